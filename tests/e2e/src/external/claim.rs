@@ -3,6 +3,7 @@
 pub(crate) mod commands;
 pub(crate) mod crashes;
 pub(crate) mod delivery;
+pub(crate) mod deployment;
 pub(crate) mod example;
 pub(crate) mod fetch_cost;
 pub(crate) mod forged_tickets;

@@ -7,74 +7,26 @@ use std::time::Duration;
 
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::batch::random;
-use sizegate_test_support::command::{Ran, sizegate};
+use sizegate_test_support::command::sizegate;
 use sizegate_test_support::process::new_dir;
 use sizegate_test_support::scripted_s3::{Fault, S3};
 use sizegate_test_support::sizegate::program;
-use sizegate_test_support::stores::{Bucket, Server};
-use sizegate_test_support::{
-    Connection, Kafka, Part, Record, Sizegate, Topic, batch, eventually, unique,
-};
+use sizegate_test_support::stores::{Server, Store};
+use sizegate_test_support::{Connection, Kafka, Part, Record, Sizegate, batch, eventually};
 
 use crate::claim_commands::SECRET;
+use crate::external::claim::deployment::Deployment;
 
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// Topics `STEM-…` that are offloaded to a bucket of their own.
-struct Setup {
-    kafka: &'static Kafka,
-    bucket: Bucket,
-    stem: String,
-    more: String,
-}
-
-impl Setup {
-    fn new(server: Server, more: &str) -> Self {
-        Self {
-            kafka: Kafka::shared("4.4.0"),
-            bucket: Bucket::new(server),
-            stem: unique("c"),
-            more: more.to_owned(),
-        }
-    }
-
-    fn claims(&self) -> String {
-        format!(
-            "claim_check:\n{}  keys: [{{id: k1, secret: '{SECRET}'}}]\n{}\
-             rules:\n- name: large\n  topics: ['{}-*']\n  limits: {{record_bytes: 64KiB}}\n  \
-             action: offload\n  offload: {{redeem: false}}\n",
-            self.bucket.yaml(),
-            self.more,
-            self.stem
-        )
-    }
-
-    fn yaml(&self) -> String {
-        let servers = self.kafka.bootstrap();
-        format!(
-            "cluster: {{bootstrap_servers: ['{servers}']}}\n{}",
-            self.claims()
-        )
-    }
-
-    fn topic(&self, name: &str, partitions: i32, configs: &[(&str, &str)]) -> Topic {
-        let name = format!("{}-{name}", self.stem);
-        self.kafka.create_topic(&name, partitions, 1, configs)
-    }
-
-    fn start(&self) -> Sizegate {
-        Sizegate::start(self.kafka, &self.claims())
-    }
-
-    fn run(&self, arguments: &[&str]) -> Ran {
-        sizegate(&[&["claim"], arguments].concat(), &self.yaml())
-    }
-
-    fn json(&self, arguments: &[&str], code: i32) -> serde_json::Value {
-        let ran = self.run(&[arguments, &["--output", "json"]].concat());
-        assert_eq!(ran.code, code, "{arguments:?}: {ran:?}");
-        ran.json()
-    }
+/// Returns a deployment that offloads the topics `STEM-…` to a bucket of their own.
+fn deploy(server: Server) -> Deployment {
+    let deployment = Deployment::new(Kafka::shared("4.4.0"), "c", Store::bucket(server));
+    deployment.with_rules(&format!(
+        "rules:\n- name: large\n  topics: ['{}-*']\n  limits: {{record_bytes: 64KiB}}\n  \
+         action: offload\n  offload: {{redeem: false}}",
+        deployment.stem
+    ))
 }
 
 fn produce(sizegate: &Sizegate, parts: &[Part]) {
@@ -85,9 +37,9 @@ fn produce(sizegate: &Sizegate, parts: &[Part]) {
 
 #[test]
 fn one_record_is_inspected_and_redeemed_by_its_offset() {
-    let setup = Setup::new(Server::Moto, "");
-    let topic = setup.topic("one", 2, &[]);
-    let proxy = setup.start();
+    let deployment = deploy(Server::Moto);
+    let topic = deployment.create_topic("-one", 2, &[]);
+    let proxy = deployment.start();
     let value = random(300_000, 1);
     let large = Record::value(value.clone())
         .key("k")
@@ -100,18 +52,18 @@ fn one_record_is_inspected_and_redeemed_by_its_offset() {
     produce(&proxy, &[Part::at(&topic, 1, second)]);
     let name = topic.name.as_str();
 
-    let seen = setup.json(&["inspect", name, "1", "1"], 0);
+    let seen = deployment.json(&["inspect", name, "1", "1"], 0);
     assert_eq!(seen["ticket"]["size"], 300_000);
     assert_eq!(seen["ticket"]["contentType"], "image/tiff");
     assert_eq!(seen["signed_by"], "k1");
     assert_eq!(seen["object"]["there"], true);
     assert_eq!(seen["object"]["bytes"], 300_000);
-    let seen = setup.json(&["inspect", name, "1", "2"], 0);
+    let seen = deployment.json(&["inspect", name, "1", "2"], 0);
     assert_eq!(
         (&seen["codec"], &seen["ticket"]["enc"]),
         (&"gzip".into(), &"zstd".into())
     );
-    let table = setup.run(&["inspect", name, "1", "1"]);
+    let table = deployment.claim(&["inspect", name, "1", "1"]);
     for words in [
         "ticket        s3://",
         "original      300,000 bytes, image/tiff",
@@ -119,19 +71,19 @@ fn one_record_is_inspected_and_redeemed_by_its_offset() {
     ] {
         assert!(table.out.contains(words), "{words}: {table:?}");
     }
-    let plain = setup.run(&["inspect", name, "1", "0"]);
+    let plain = deployment.claim(&["inspect", name, "1", "0"]);
     assert_eq!(plain.code, 1);
     assert!(
         plain.out.contains("none: the value is stored inline"),
         "{plain:?}"
     );
-    let beyond = setup.run(&["inspect", name, "1", "4"]);
+    let beyond = deployment.claim(&["inspect", name, "1", "4"]);
     assert_eq!(beyond.code, 2);
     assert!(
         beyond.err.contains("starts at offset 0 and ends before 4"),
         "{beyond:?}"
     );
-    let nowhere = setup.run(&["inspect", "nowhere", "0", "0"]);
+    let nowhere = deployment.claim(&["inspect", "nowhere", "0", "0"]);
     assert_eq!(nowhere.code, 2);
     assert!(
         nowhere.err.contains("there is no topic nowhere"),
@@ -141,26 +93,26 @@ fn one_record_is_inspected_and_redeemed_by_its_offset() {
     let dir = new_dir("redeemed");
     let out = dir.join("value").display().to_string();
     for offset in ["1", "3"] {
-        let ran = setup.run(&["redeem", name, "1", offset, "--out", &out]);
+        let ran = deployment.claim(&["redeem", name, "1", offset, "--out", &out]);
         assert_eq!(ran.code, 0, "{ran:?}");
         assert!(std::fs::read(&out).unwrap() == value);
     }
-    let ran = setup.run(&["redeem", name, "1", "2"]);
+    let ran = deployment.claim(&["redeem", name, "1", "2"]);
     assert_eq!((ran.code, ran.out), (0, "A".repeat(200_000)));
-    let ran = setup.run(&["redeem", name, "1", "0"]);
+    let ran = deployment.claim(&["redeem", name, "1", "0"]);
     assert_eq!((ran.code, ran.out.as_str()), (0, "small"));
 
-    let key = setup
-        .bucket
+    let key = deployment
+        .bucket()
         .objects()
         .into_iter()
         .find(|object| object.size == 300_000);
-    setup.bucket.delete(&key.unwrap().key);
-    let gone = setup.run(&["redeem", name, "1", "1"]);
+    deployment.bucket().delete(&key.unwrap().key);
+    let gone = deployment.claim(&["redeem", name, "1", "1"]);
     assert_eq!((gone.code, gone.out.as_str()), (1, ""));
     assert!(gone.err.contains("NoSuchKey"), "{gone:?}");
     assert_eq!(
-        setup.json(&["inspect", name, "1", "1"], 1)["object"]["there"],
+        deployment.json(&["inspect", name, "1", "1"], 1)["object"]["there"],
         false
     );
     let _ = std::fs::remove_dir_all(&dir);
@@ -168,9 +120,9 @@ fn one_record_is_inspected_and_redeemed_by_its_offset() {
 
 #[test]
 fn verify_tells_sound_missing_corrupt_and_forged_tickets_apart() {
-    let setup = Setup::new(Server::Moto, "");
-    let topic = setup.topic("verify", 2, &[]);
-    let proxy = setup.start();
+    let deployment = deploy(Server::Moto);
+    let topic = deployment.create_topic("-verify", 2, &[]);
+    let proxy = deployment.start();
     for n in 0..6 {
         let sent = batch([
             Record::value("small"),
@@ -180,7 +132,7 @@ fn verify_tells_sound_missing_corrupt_and_forged_tickets_apart() {
         produce(&proxy, &[Part::at(&topic, n as i32 % 2, sent)]);
     }
     let name = topic.name.as_str();
-    let found = setup.json(&["verify", name], 0);
+    let found = deployment.json(&["verify", name], 0);
     let counts = &found["counts"];
     assert_eq!(
         (&counts["records"], &counts["tickets"]),
@@ -192,7 +144,7 @@ fn verify_tells_sound_missing_corrupt_and_forged_tickets_apart() {
     );
 
     // Each of the three kinds once: random values do not shrink, so each object is its value.
-    let objects = setup.bucket.objects();
+    let objects = deployment.bucket().objects();
     let of = |size: u64| {
         &objects
             .iter()
@@ -200,15 +152,15 @@ fn verify_tells_sound_missing_corrupt_and_forged_tickets_apart() {
             .unwrap()
             .key
     };
-    setup.bucket.delete(of(100_000));
-    setup.bucket.put(of(100_001), "shorter");
-    setup.bucket.put(of(100_002), &"x".repeat(100_002));
+    deployment.bucket().delete(of(100_000));
+    deployment.bucket().put(of(100_001), "shorter");
+    deployment.bucket().put(of(100_002), &"x".repeat(100_002));
     let forged = Record::value("{}").header("x-claim-check", "1;k1;AAAAAAAAAAAAAAAAAAAAAA");
-    let mut past = Connection::open(setup.kafka.bootstrap());
+    let mut past = Connection::open(deployment.kafka.bootstrap());
     let responses = past.produce(9, -1, &[Part::at(&topic, 0, batch([forged]).build())]);
     assert_eq!(responses[0].code, 0);
 
-    let found = setup.json(&["verify", name], 1);
+    let found = deployment.json(&["verify", name], 1);
     let counts = &found["counts"];
     let three =
         ["sound", "missing", "corrupt", "forged", "unknown"].map(|kind| counts[kind].as_u64());
@@ -237,9 +189,9 @@ fn verify_tells_sound_missing_corrupt_and_forged_tickets_apart() {
         ]
     );
     // What has the right size is only found by reading it.
-    let sizes = setup.json(&["verify", name, "--sizes-only"], 1);
+    let sizes = deployment.json(&["verify", name, "--sizes-only"], 1);
     assert_eq!(sizes["counts"]["corrupt"], 1);
-    let table = setup.run(&["verify", name]);
+    let table = deployment.claim(&["verify", name]);
     assert!(table.out.contains("DigestMismatch"), "{table:?}");
 }
 
@@ -293,9 +245,10 @@ fn what_is_long_says_at_a_terminal_how_far_it_has_come() {
 
 #[test]
 fn orphans_are_objects_without_a_ticket_that_had_time_to_get_one() {
-    let setup = Setup::new(Server::Moto, "  grace: 1s\n");
-    let topic = setup.topic("orphans", 1, &[]);
-    let proxy = setup.start();
+    let mut deployment = deploy(Server::Moto);
+    deployment.options = "  grace: 1s\n".to_owned();
+    let topic = deployment.create_topic("-orphans", 1, &[]);
+    let proxy = deployment.start();
     for n in 0..3 {
         produce(
             &proxy,
@@ -306,7 +259,7 @@ fn orphans_are_objects_without_a_ticket_that_had_time_to_get_one() {
         );
     }
     let name = topic.name.as_str();
-    let none = setup.json(&["orphans"], 0);
+    let none = deployment.json(&["orphans"], 0);
     assert_eq!(none["topics"][0]["topic"], name);
     assert_eq!(
         (
@@ -316,16 +269,16 @@ fn orphans_are_objects_without_a_ticket_that_had_time_to_get_one() {
         (&3.into(), &3.into())
     );
     // One that nobody named, and one of a topic that is gone.
-    let key = setup.bucket.objects()[0].key.clone();
+    let key = deployment.bucket().objects()[0].key.clone();
     let folder = key.rsplit_once('/').unwrap().0;
     let nobodys = format!("{folder}/{}", "0".repeat(64));
-    setup.bucket.put(&nobodys, "nobody's");
-    setup
-        .bucket
+    deployment.bucket().put(&nobodys, "nobody's");
+    deployment
+        .bucket()
         .put(&nobodys.replace(name, "gone"), "of a topic that is gone");
     // Two are found when they are older than the grace period; moto's clock has seconds.
     let found = eventually(PATIENCE, "both are old enough", || {
-        let ran = setup.run(&["orphans", "--output", "json"]);
+        let ran = deployment.claim(&["orphans", "--output", "json"]);
         let found = ran.json();
         let old = found["topics"]
             .as_array()
@@ -350,18 +303,18 @@ fn orphans_are_objects_without_a_ticket_that_had_time_to_get_one() {
     assert_eq!(of(name)["orphan_bytes"], 8);
     assert_eq!(of(name)["keys"][0], nobodys.trim_start_matches("all/"));
     assert_eq!(of("gone (no such topic)")["orphans"], 1);
-    let one = setup.json(&["orphans", name], 1);
+    let one = deployment.json(&["orphans", name], 1);
     assert_eq!(one["topics"].as_array().unwrap().len(), 1);
 }
 
 #[test]
 fn doctor_tries_what_the_proxy_needs_and_says_what_to_do() {
     for server in Server::ALL {
-        let setup = Setup::new(server, "");
+        let deployment = deploy(server);
         // 7 days each, as Kafka has it; the tests' brokers keep records for ever.
         let week = [("retention.ms", "604800000"), ("segment.ms", "604800000")];
-        setup.topic("fine", 1, &week);
-        let fine = setup.json(&["doctor"], 0);
+        deployment.create_topic("-fine", 1, &week);
+        let fine = deployment.json(&["doctor"], 0);
         let checks = fine["checks"].as_array().unwrap();
         let names: Vec<&str> = checks
             .iter()
@@ -391,14 +344,14 @@ fn doctor_tries_what_the_proxy_needs_and_says_what_to_do() {
             "{fine:#}"
         );
         assert_eq!(
-            setup.bucket.objects(),
+            deployment.bucket().objects(),
             [],
             "{server:?}: it takes its object away again"
         );
 
-        setup.topic("compacted", 1, &[("cleanup.policy", "compact")]);
-        setup.topic("for-ever", 1, &[("retention.ms", "-1")]);
-        let ran = setup.run(&["doctor"]);
+        deployment.create_topic("-compacted", 1, &[("cleanup.policy", "compact")]);
+        deployment.create_topic("-for-ever", 1, &[("retention.ms", "-1")]);
+        let ran = deployment.claim(&["doctor"]);
         assert_eq!(ran.code, 1);
         for words in [
             "compacted",
@@ -414,29 +367,29 @@ fn doctor_tries_what_the_proxy_needs_and_says_what_to_do() {
 #[test]
 fn doctor_says_what_is_wrong_with_a_store() {
     // moto takes any credentials, s3s-fs any bucket.
-    let (setup, moto) = (Setup::new(Server::S3sFs, ""), Setup::new(Server::Moto, ""));
-    let with = |setup: &Setup, from: &str, to: &str| {
-        let yaml = setup.yaml().replace(from, to);
+    let (deployment, moto) = (deploy(Server::S3sFs), deploy(Server::Moto));
+    let with = |deployment: &Deployment, from: &str, to: &str| {
+        let yaml = deployment.yaml().replace(from, to);
         let ran = sizegate(&["claim", "doctor"], &yaml);
         assert_eq!(ran.code, 1, "{ran:?}");
         ran.out
     };
     let key = with(
-        &setup,
+        &deployment,
         "access_key_id: access-key",
         "access_key_id: another",
     );
     assert!(key.contains("Provide valid credentials"), "{key}");
     let bucket = with(
         &moto,
-        &format!("s3://{}", moto.bucket.name),
+        &format!("s3://{}", moto.bucket().name),
         "s3://no-such-bucket",
     );
     assert!(bucket.contains("Create the bucket"), "{bucket}");
     // Nobody is there, and what is no endpoint at all.
-    let nobody = with(&setup, "http://127.0.0.1:", "http://127.0.0.2:");
+    let nobody = with(&deployment, "http://127.0.0.1:", "http://127.0.0.2:");
     assert!(nobody.contains("skipped"), "{nobody}");
-    let yaml = setup
+    let yaml = deployment
         .yaml()
         .replace("http://127.0.0.1:", "http://127.0.0.1:9");
     let ran = sizegate(&["claim", "doctor"], &yaml);
@@ -556,7 +509,7 @@ fn a_google_store_is_tried_and_its_credentials_are_asked_for() {
 
 #[test]
 fn retention_is_compared_with_what_every_topic_needs() {
-    let setup = Setup::new(Server::Moto, "");
+    let deployment = deploy(Server::Moto);
     let day = |days: u64| (days * 86_400_000).to_string();
     let keeps = |retention: &str, segment: &str| {
         vec![
@@ -574,14 +527,14 @@ fn retention_is_compared_with_what_every_topic_needs() {
             .iter()
             .map(|(key, value)| (*key, value.as_str()))
             .collect();
-        setup.topic(name, 1, &configs);
+        deployment.create_topic(&format!("-{name}"), 1, &configs);
     }
-    setup.topic("compacted", 1, &[("cleanup.policy", "compact")]);
-    let found = setup.json(&["retention-check"], 1);
+    deployment.create_topic("-compacted", 1, &[("cleanup.policy", "compact")]);
+    let found = deployment.json(&["retention-check"], 1);
     assert_eq!(found["retention_seconds"], 16 * 86_400);
     let topics = found["topics"].as_array().unwrap();
     let of = |name: &str| {
-        let topic = format!("{}-{name}", setup.stem);
+        let topic = format!("{}-{name}", deployment.stem);
         let found = topics
             .iter()
             .find(|of| of["topic"] == topic.as_str())
@@ -597,11 +550,11 @@ fn retention_is_compared_with_what_every_topic_needs() {
     assert_eq!(of("for-ever"), ("short", None));
     assert_eq!(of("compacted"), ("compacted", None));
     // A consumer that is a day late needs a day more.
-    let late = setup.json(&["retention-check", "--lag", "1d"], 1);
+    let late = deployment.json(&["retention-check", "--lag", "1d"], 1);
     let week = late["topics"]
         .as_array()
         .unwrap()
         .iter()
-        .find(|of| of["topic"] == format!("{}-week", setup.stem).as_str());
+        .find(|of| of["topic"] == format!("{}-week", deployment.stem).as_str());
     assert_eq!(week.unwrap()["verdict"], "narrow");
 }

@@ -10,81 +10,49 @@ mod released;
 mod trust;
 
 use std::collections::BTreeSet;
-use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 use std::time::{Duration, SystemTime};
 
 use serde_json::Value;
 use sizegate_protocol::batch::{BatchHeader, Headers};
-use sizegate_test_support::command::{Ran, sizegate};
 use sizegate_test_support::fixtures::batches::batches;
-use sizegate_test_support::stores::files_below;
+use sizegate_test_support::stores::Store;
 use sizegate_test_support::{
     Connection, Kafka, KafkaOptions, Part, Program, Record, Sizegate, Topic, admin, batch,
-    eventually, unique,
+    eventually,
 };
 
-use crate::external::claim::redeem::{Ask, Folder, open, seen, sha256};
+use crate::external::claim::deployment::{Deployment, KEYS, both_stores, claim, folder_of};
+use crate::external::claim::redeem::{Ask, open, seen, sha256};
 
 /// A guard against hanging.
 const PATIENCE: Duration = Duration::from_secs(180);
-const KEYS: &str = "[{id: k1, secret: 'a secret of thirty-two bytes, yes'}]";
+const OPTIONS: &str = "  grace: 1s\n  layout: content\n";
 
-/// A proxy with both stores. It offloads topics that start with `STEM-age` by age, and `STEM-ref` by reference.
-struct Deployment {
-    kafka: &'static Kafka,
-    stem: String,
-    age: Folder,
-    reference: Folder,
-    proxy: Sizegate,
+/// Starts a proxy with both stores. It offloads topics that start with `STEM-age` by age, and `STEM-ref` by reference.
+fn deploy() -> Deployment {
+    let mut deployment = Deployment::with_both_stores(Kafka::shared("4.4.0"), "collect");
+    deployment.options = OPTIONS.to_owned();
+    deployment.rules = rules(&deployment.stem);
+    deployment.started()
 }
 
 impl Deployment {
-    fn start() -> Self {
-        let (kafka, stem) = (Kafka::shared("4.4.0"), unique("collect"));
-        let (age, reference) = (Folder::new(), Folder::new());
-        let proxy = Sizegate::start(kafka, &(rules(&stem) + &claim_check(&age, &reference)));
-        Self {
-            kafka,
-            stem,
-            age,
-            reference,
-            proxy,
-        }
-    }
-
     /// Creates the topic `STEM-NAME` and its fallback topic.
     fn topic(&self, name: &str, configs: &[(&str, &str)]) -> Topic {
-        let name = format!("{}-{name}", self.stem);
-        self.kafka
-            .create_topic(&format!("{name}.claim.missing"), 1, 1, &[]);
-        self.kafka.create_topic(&name, 1, 1, configs)
-    }
-
-    /// Returns the commands' configuration. It ends in the `claim_check` section, so callers can append to that.
-    fn yaml(&self) -> String {
-        cluster(self.kafka) + &rules(&self.stem) + &claim_check(&self.age, &self.reference)
+        self.create_topic(&format!("-{name}.claim.missing"), 1, &[]);
+        self.create_topic(&format!("-{name}"), 1, configs)
     }
 
     fn produce(&self, topic: &Topic, key: &str, seed: u64) {
         let record = Record::value(value(seed)).key(key);
-        send(&self.proxy.bootstrap(), topic, record);
+        send(&self.proxy().bootstrap(), topic, record);
     }
 
-    /// Makes every object, including those in the trash, older than `claim_check.retention`.
-    fn age_objects(&self) {
-        let old = SystemTime::now() - Duration::from_secs(30 * 86_400);
-        for folder in [&self.age, &self.reference] {
-            for file in files_below(&folder.0) {
-                set_modified(&folder.0.join(file), old);
-            }
-        }
-    }
-
-    /// Ages the objects, runs `claim gc --apply` and returns its report.
+    /// Makes the objects older than `claim_check.retention`, runs `claim gc --apply` and returns its report.
     fn collect(&self, yaml: &str, flags: &[&str]) -> Value {
-        self.age_objects();
+        self.age_by_days(30);
         claim(yaml, &[&["gc", "--apply"], flags].concat(), 0)
     }
 }
@@ -98,11 +66,6 @@ fn mirror_cluster() -> &'static Kafka {
         )
     });
     &MIRROR
-}
-
-fn cluster(kafka: &Kafka) -> String {
-    let servers = kafka.bootstrap();
-    format!("cluster: {{bootstrap_servers: ['{servers}']}}\n")
 }
 
 fn cluster_id(kafka: &Kafka) -> String {
@@ -119,16 +82,10 @@ fn rules(stem: &str) -> String {
     )
 }
 
-fn claim_check(age: &Folder, reference: &Folder) -> String {
-    format!(
-        "claim_check:\n  store: {}\n  reference_store: {}\n  keys: {KEYS}\n  grace: 1s\n  layout: content\n",
-        address(age),
-        address(reference)
-    )
-}
-
-fn address(folder: &Folder) -> String {
-    format!("file://{}", folder.0.display())
+/// Returns the `claim_check` section of [`deploy`] for other stores.
+fn claim_check(age: &Store, reference: &Store) -> String {
+    let stores = both_stores(age, reference);
+    format!("claim_check:\n{stores}  keys: {KEYS}\n{OPTIONS}")
 }
 
 fn value(seed: u64) -> Vec<u8> {
@@ -139,8 +96,11 @@ fn digest(seed: u64) -> String {
     sha256(&value(seed))
 }
 
-fn set_modified(path: &Path, time: SystemTime) {
-    File::open(path).unwrap().set_modified(time).unwrap();
+/// Returns the path of a value's object.
+fn object_of(store: &Store, seed: u64) -> PathBuf {
+    let name = digest(seed);
+    let key = store.keys().into_iter().find(|key| key.ends_with(&name));
+    folder_of(store).join(key.expect("an object"))
 }
 
 /// Returns the path that an object has in the trash.
@@ -152,8 +112,8 @@ fn in_trash(object: &Path) -> PathBuf {
 
 /// Asserts which values a store has at their keys and in the trash.
 #[track_caller]
-fn assert_holds(folder: &Folder, in_place: &[u64], trashed: &[u64]) {
-    let found = files_below(&folder.0).into_iter().map(|key| {
+fn assert_holds(store: &Store, in_place: &[u64], trashed: &[u64]) {
+    let found = store.keys().into_iter().map(|key| {
         let name = key.rsplit('/').next().unwrap().to_owned();
         (name, key.contains("/trash/"))
     });
@@ -223,32 +183,4 @@ fn consume(proxy: &Sizegate, topic: &Topic, records: usize) -> Vec<(i64, String)
         .arg("topic", &topic.name)
         .arg("records", records);
     seen(&consumer.run().lines)
-}
-
-/// Runs a `claim` command, asserts its exit code and returns its text output.
-#[track_caller]
-fn claim_text(yaml: &str, arguments: &[&str], code: i32) -> Ran {
-    let ran = sizegate(&[&["claim"], arguments].concat(), yaml);
-    assert_eq!(ran.code, code, "{arguments:?}\n{}{}", ran.out, ran.err);
-    ran
-}
-
-/// Runs a `claim` command, asserts its exit code and returns its JSON output.
-#[track_caller]
-fn claim(yaml: &str, arguments: &[&str], code: i32) -> Value {
-    claim_text(yaml, &[arguments, &["--output", "json"]].concat(), code).json()
-}
-
-/// Returns the rows of `claim doctor` with this name.
-fn diagnosed(yaml: &str, name: &str) -> Vec<Value> {
-    let report = sizegate(&["claim", "doctor", "--output", "json"], yaml).json();
-    let checks = report["checks"].as_array().unwrap().iter();
-    let named = checks.filter(|check| check["name"] == name);
-    named.cloned().collect()
-}
-
-#[track_caller]
-fn assert_mentions(text: &impl ToString, words: &str) {
-    let text = text.to_string();
-    assert!(text.contains(words), "no `{words}` in {text}");
 }

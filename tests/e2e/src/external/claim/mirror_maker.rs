@@ -7,8 +7,9 @@ use sizegate_test_support::admin::metadata;
 use sizegate_test_support::programs::{Running, properties};
 use sizegate_test_support::{Connection, Kafka, Program, Sizegate, Topic, eventually, unique};
 
+use crate::external::claim::deployment::WEEK;
 use crate::external::claim::redeem::{consume, sha256, value};
-use crate::external::claim::streams::{PATIENCE, Site, WEEK, produce, rule};
+use crate::external::claim::streams::{PATIENCE, deploy, produce, rule};
 
 const VERSION: &str = "4.3.0";
 /// MirrorMaker keeps its default size limits, which these values exceed.
@@ -124,7 +125,7 @@ fn assert_untrusted(sizegate: &Sizegate, topic: &Topic, originals: &[String]) {
 
 #[test]
 fn mirrored_tickets_are_redeemed_only_if_their_origin_is_trusted() {
-    let mut east = Site::new(Kafka::shared(VERSION));
+    let mut east = deploy(Kafka::shared(VERSION));
     let stem = unique("mirrored");
     let create = |name, configs| {
         let name = format!("{stem}-{name}");
@@ -154,12 +155,8 @@ fn mirrored_tickets_are_redeemed_only_if_their_origin_is_trusted() {
     // The second cluster must not depend on the first one's proxy.
     drop(source_proxy);
 
-    let mut west = Site {
-        age_store: east.age_store.clone(),
-        reference_store: east.reference_store.clone(),
-        keys: format!("[{TARGET_KEY}, {SOURCE_KEY}]"),
-        ..Site::new(Kafka::shared("4.4.0"))
-    };
+    let mut west = deploy(Kafka::shared("4.4.0")).with_store(&east.stores);
+    west.keys = format!("[{TARGET_KEY}, {SOURCE_KEY}]");
     let mirror = MirrorMaker::start(east.kafka, west.kafka, &format!("{stem}-.*"));
     let [scans_copy, table_copy, undeclared_copy] =
         topics.each_ref().map(|topic| mirror.copy_of(topic));
@@ -174,9 +171,9 @@ fn mirrored_tickets_are_redeemed_only_if_their_origin_is_trusted() {
 
     // A declared copy needs no rule.
     let cluster_id = metadata(&mut Connection::open(east.kafka.bootstrap()), &[]).cluster_id;
-    west.claim_check = format!(
-        "trusted_origins: [{{cluster_id: '{}', topics: [{}, {}], copied_to: '{prefix}.{{topic}}'}}]\n  \
-         fallback: {{topic: {}}}",
+    west.options = format!(
+        "  trusted_origins: [{{cluster_id: '{}', topics: [{}, {}], copied_to: '{prefix}.{{topic}}'}}]\n  \
+         fallback: {{topic: {}}}\n",
         cluster_id.unwrap(),
         scans.name,
         table.name,

@@ -1,16 +1,15 @@
 //! Objects with `lifetime: reference` live as long as their tickets.
 
 use serde_json::json;
+use sizegate_test_support::stores::Store;
 use sizegate_test_support::{Record, admin, eventually};
 
-use super::{
-    Deployment, Folder, PATIENCE, address, assert_holds, assert_mentions, claim, claim_text,
-    consume, diagnosed, digest, read, send,
-};
+use super::{PATIENCE, assert_holds, consume, deploy, digest, read, send};
+use crate::external::claim::deployment::{address, assert_mentions, claim, claim_text, diagnosed};
 
 #[test]
 fn overwritten_and_tombstoned_values_are_collected_after_the_log_cleaner_removes_them() {
-    let deployment = Deployment::start();
+    let deployment = deploy();
     let (broker, yaml) = (deployment.kafka.bootstrap(), deployment.yaml());
     let table = deployment.topic(
         "ref",
@@ -53,7 +52,7 @@ fn overwritten_and_tombstoned_values_are_collected_after_the_log_cleaner_removes
     assert_eq!(report["topics"][0]["removed"], 2, "{report:#}");
     assert_holds(&deployment.reference, &[3, 4], &[]);
 
-    let live = consume(&deployment.proxy, &table, 2);
+    let live = consume(deployment.proxy(), &table, 2);
     assert_eq!(live, [(2, digest(3)), (4, digest(4))]);
     let counts = &claim(&yaml, &["verify", &table.name], 0)["counts"];
     assert_eq!([&counts["tickets"], &counts["sound"]], [2, 2]);
@@ -63,7 +62,7 @@ fn overwritten_and_tombstoned_values_are_collected_after_the_log_cleaner_removes
 
 #[test]
 fn a_large_inline_value_does_not_stop_collection_after_the_last_ticket_is_gone() {
-    let deployment = Deployment::start();
+    let deployment = deploy();
     let broker = deployment.kafka.bootstrap();
     let topic = deployment.topic("ref", &[("retention.ms", "-1")]);
     deployment.produce(&topic, "offloaded", 1);
@@ -75,7 +74,7 @@ fn a_large_inline_value_does_not_stop_collection_after_the_last_ticket_is_gone()
 
 #[test]
 fn a_wrong_reference_store_protects_only_its_own_objects() {
-    let deployment = Deployment::start();
+    let deployment = deploy();
     let yaml = deployment.yaml();
     let by_age = deployment.topic("age", &[]);
     let by_reference = deployment.topic("ref", &[("retention.ms", "-1")]);
@@ -85,23 +84,23 @@ fn a_wrong_reference_store_protects_only_its_own_objects() {
         }
         admin::delete_records(&deployment.kafka.bootstrap(), &topic.name, 1);
     }
-    deployment.age_objects();
+    deployment.age_by_days(30);
 
-    let (reference, other) = (address(&deployment.reference), Folder::new());
+    let (reference, other) = (address(&deployment.reference), Store::folder());
     let moved = yaml.replace(&reference, &address(&other));
     let report = claim(&moved, &["gc", "--apply"], 2);
     assert_mentions(&report["doubts"], "claim_check.earlier_reference_stores");
     let not_copied = format!("{moved}  earlier_reference_stores: ['{reference}']\n");
     let report = claim(&not_copied, &["gc", "--apply"], 2);
     assert_mentions(&report["doubts"], "claim_check.reference_store is wrong");
-    assert_holds(&deployment.age, &[2], &[1]);
+    assert_holds(&deployment.store, &[2], &[1]);
     assert_holds(&deployment.reference, &[3, 4], &[]);
 
     deployment.collect(&yaml, &[]);
-    assert_holds(&deployment.age, &[2], &[1]);
+    assert_holds(&deployment.store, &[2], &[1]);
     assert_holds(&deployment.reference, &[4], &[3]);
     claim(&yaml, &["gc", "--restore", "--apply"], 0);
-    assert_holds(&deployment.age, &[1, 2], &[]);
+    assert_holds(&deployment.store, &[1, 2], &[]);
     assert_holds(&deployment.reference, &[3, 4], &[]);
 
     let writes = diagnosed(&yaml, "write");

@@ -4,14 +4,16 @@ use std::fs;
 
 use serde_json::json;
 use sizegate_test_support::command::sizegate;
+use sizegate_test_support::stores::Store;
 use sizegate_test_support::{
     Connection, Kafka, KafkaOptions, Part, Record, Sizegate, admin, batch, unique,
 };
 
-use super::{
-    Deployment, Folder, assert_holds, assert_mentions, claim, claim_check, claim_text, cluster,
-    cluster_id, rules, send, stored, value,
+use super::{assert_holds, claim_check, cluster_id, deploy, object_of, rules, send, stored, value};
+use crate::external::claim::deployment::{
+    assert_mentions, claim, claim_text, cluster, set_modified,
 };
+use crate::external::claim::redeem::Folder;
 
 #[test]
 fn a_ticket_above_the_high_watermark_protects_its_object() {
@@ -22,7 +24,7 @@ fn a_ticket_above_the_high_watermark_protects_its_object() {
     let topic = topics
         .find(|topic| admin::leader(&kafka.bootstrap(), &topic.name, 0) == kafka.node(1))
         .unwrap();
-    let (age, reference) = (Folder::new(), Folder::new());
+    let (age, reference) = (Store::folder(), Store::folder());
     let yaml = rules("t").replace("t-age*", &topic.name) + &claim_check(&age, &reference);
     let proxy = Sizegate::start(&kafka, &yaml);
     kafka.kill(follower);
@@ -32,7 +34,7 @@ fn a_ticket_above_the_high_watermark_protects_its_object() {
         0
     );
 
-    super::set_modified(&age.object_of(&value(1)), std::time::SystemTime::UNIX_EPOCH);
+    set_modified(&object_of(&age, 1), std::time::SystemTime::UNIX_EPOCH);
     let yaml = format!(
         "cluster: {{bootstrap_servers: ['{}']}}\n{yaml}",
         kafka.node(1)
@@ -46,7 +48,7 @@ fn a_ticket_above_the_high_watermark_protects_its_object() {
 
 #[test]
 fn an_empty_store_is_success_and_a_doubt_affects_only_its_topic() {
-    let deployment = Deployment::start();
+    let deployment = deploy();
     let (address, yaml) = (deployment.kafka.bootstrap(), deployment.yaml());
     let [doubted, other] = ["age", "age2"].map(|name| deployment.topic(name, &[]));
     assert_eq!(deployment.collect(&yaml, &[])["doubts"], json!([]));
@@ -56,17 +58,17 @@ fn an_empty_store_is_success_and_a_doubt_affects_only_its_topic() {
         admin::delete_records(&address, &topic.name, 1);
     }
     send(&address, &doubted, Record::value(value(3)));
-    deployment.age_objects();
+    deployment.age_by_days(30);
     assert_mentions(
         &claim(&yaml, &["gc", "--apply"], 2)["doubts"],
         &doubted.name,
     );
-    assert_holds(&deployment.age, &[1], &[2]);
+    assert_holds(&deployment.store, &[1], &[2]);
 }
 
 #[test]
 fn a_ticket_without_headers_in_a_share_groups_dead_letter_topic_protects_its_object() {
-    let deployment = Deployment::start();
+    let deployment = deploy();
     let (kafka, yaml) = (deployment.kafka, deployment.yaml());
     // The finding concerns the whole cluster, so the other tests' broker must not have such a topic.
     let kafka = &Kafka::start(kafka.version(), KafkaOptions::default());
@@ -90,7 +92,7 @@ fn a_ticket_without_headers_in_a_share_groups_dead_letter_topic_protects_its_obj
     admin::delete_records(&kafka.bootstrap(), &topic.name, 2);
 
     deployment.collect(&yaml, &[]);
-    assert_holds(&deployment.age, &[1], &[2]);
+    assert_holds(&deployment.store, &[1], &[2]);
     let redeemed = claim_text(&yaml, &["redeem", &queue.name, "0", "0"], 1);
     assert_eq!(redeemed.out, "");
     assert_mentions(&redeemed.err, "header was removed");
@@ -102,7 +104,7 @@ fn a_ticket_without_headers_in_a_share_groups_dead_letter_topic_protects_its_obj
 
 #[test]
 fn a_ticket_that_a_mirror_does_not_trust_protects_its_object() {
-    let source = Deployment::start();
+    let source = deploy();
     let topic = source.topic("age", &[]);
     (1..=2).for_each(|seed| source.produce(&topic, "key", seed));
     let target = super::mirror_cluster();
@@ -116,16 +118,12 @@ fn a_ticket_that_a_mirror_does_not_trust_protects_its_object() {
         "  trusted_origins: [{{cluster_id: '{}', topics: [other]}}]\n",
         cluster_id(source.kafka)
     );
-    fs::write(
-        &file,
-        cluster(target) + &claim_check(&source.age, &source.reference) + &trust,
-    )
-    .unwrap();
+    fs::write(&file, cluster(target) + &source.claim_check() + &trust).unwrap();
     let mirrors = format!(
         "  mirrors: [{{cluster_id: '{}', config_file: '{}'}}]\n",
         cluster_id(target),
         file.display()
     );
     source.collect(&(source.yaml() + &mirrors), &[]);
-    assert_holds(&source.age, &[1], &[2]);
+    assert_holds(&source.store, &[1], &[2]);
 }

@@ -9,8 +9,11 @@ use sizegate_test_support::stores::{Bucket, Server, Store, all_files_below};
 use sizegate_test_support::{Kafka, Record, Sizegate, eventually, unique};
 
 use super::{
-    Deployment, KEYS, PATIENCE, assert_holds, assert_mentions, claim, claim_text, cluster, consume,
-    diagnosed, digest, in_trash, read, rules, send, set_modified, stored, value,
+    PATIENCE, assert_holds, consume, deploy, digest, in_trash, object_of, read, rules, send,
+    stored, value,
+};
+use crate::external::claim::deployment::{
+    KEYS, assert_mentions, claim, claim_text, cluster, diagnosed, folder_of, set_modified,
 };
 use crate::external::claim::maintenance::gateway;
 
@@ -29,8 +32,8 @@ fn positions(list: &Value) -> Vec<(&str, i64)> {
 
 #[test]
 fn a_consumer_of_a_compacted_topic_moves_past_an_erased_value() {
-    let deployment = Deployment::start();
-    let (proxy, yaml) = (&deployment.proxy, deployment.yaml());
+    let deployment = deploy();
+    let (proxy, yaml) = (deployment.proxy(), deployment.yaml());
     let topic = deployment.topic("ref", &[("cleanup.policy", "compact")]);
     let name = topic.name.as_str();
     for (key, seed) in [("a", 1), ("b", 2), ("c", 2), ("d", 3)] {
@@ -38,7 +41,7 @@ fn a_consumer_of_a_compacted_topic_moves_past_an_erased_value() {
     }
     // Reading puts the value into the replica's cache.
     assert_eq!(read(&proxy.bootstrap(), &topic, 0).len(), 4);
-    let object = deployment.reference.object_of(&value(2));
+    let object = object_of(&deployment.reference, 2);
     fs::copy(&object, in_trash(&object)).unwrap();
 
     let plan = claim_text(&yaml, &["erase", name, "0", "1"], 1).out;
@@ -93,7 +96,7 @@ fn a_consumer_of_a_compacted_topic_moves_past_an_erased_value() {
 
 #[test]
 fn a_lost_value_that_is_erased_through_its_fallback_record_is_never_redriven() {
-    let deployment = Deployment::start();
+    let deployment = deploy();
     let (topic, yaml) = (deployment.topic("age", &[]), deployment.yaml());
     deployment.produce(&topic, "key", 1);
     let mut copy = topic.clone();
@@ -118,7 +121,7 @@ fn a_lost_value_that_is_erased_through_its_fallback_record_is_never_redriven() {
 
 #[test]
 fn a_record_without_a_valid_ticket_erases_nothing() {
-    let deployment = Deployment::start();
+    let deployment = deploy();
     let (kafka, yaml) = (deployment.kafka, deployment.yaml());
     let [owner, other] = ["age", "age2"].map(|name| deployment.topic(name, &[]));
     deployment.produce(&owner, "key", 1);
@@ -133,7 +136,7 @@ fn a_record_without_a_valid_ticket_erases_nothing() {
         .header("x-original-partition", "0")
         .header("x-original-offset", "0");
     let files = || {
-        let mut files = all_files_below(&deployment.age.0);
+        let mut files = all_files_below(folder_of(&deployment.store));
         files.retain(|file| file.contains("erased") || file.ends_with(&digest(1)));
         files
     };
@@ -156,10 +159,10 @@ fn a_record_without_a_valid_ticket_erases_nothing() {
 
 #[test]
 fn gc_restores_a_value_that_was_produced_again_but_never_an_erased_one() {
-    let deployment = Deployment::start();
+    let deployment = deploy();
     let (topic, yaml) = (deployment.topic("ref", &[]), deployment.yaml());
     deployment.produce(&topic, "key", 1);
-    let object = deployment.reference.object_of(&value(1));
+    let object = object_of(&deployment.reference, 1);
     claim(&yaml, &["erase", &topic.name, "0", "0", "--apply"], 0);
 
     for flags in [&[][..], &["--restore"]] {

@@ -7,10 +7,11 @@ use std::process::Command;
 use serde_json::json;
 use sizegate_test_support::{Kafka, Record, Sizegate, Topic, admin, ports};
 
-use super::{
-    Deployment, Folder, assert_holds, assert_mentions, claim, claim_check, cluster, cluster_id,
-    diagnosed, send, stored, value,
+use super::{assert_holds, cluster_id, deploy, send, stored, value};
+use crate::external::claim::deployment::{
+    Deployment, assert_mentions, claim, cluster, cluster_at, diagnosed,
 };
+use crate::external::claim::redeem::Folder;
 
 /// A topic with the values 1 to 3, and its copy in another cluster, which has only the first so far.
 struct Mirrored {
@@ -24,7 +25,7 @@ struct Mirrored {
 
 impl Mirrored {
     fn start() -> Self {
-        let source = Deployment::start();
+        let source = deploy();
         let topic = source.topic("ref", &[]);
         for seed in 1..=3 {
             source.produce(&topic, "key", seed);
@@ -44,15 +45,11 @@ impl Mirrored {
         }
     }
 
-    fn stores(&self) -> String {
-        claim_check(&self.source.age, &self.source.reference)
-    }
-
     /// Returns the mirror's `claim_check` section.
     fn trusting(&self) -> String {
         format!(
             "{}  trusted_origins: [{{cluster_id: '{}', topics: ['{}-*'], copied_to: 'east.{{topic}}'}}]\n",
-            self.stores(),
+            self.source.claim_check(),
             cluster_id(self.source.kafka),
             self.source.stem
         )
@@ -83,7 +80,7 @@ impl Mirrored {
     /// Leaves only the third ticket in the source.
     fn expire(&self) {
         admin::delete_records(&self.source.kafka.bootstrap(), &self.topic.name, 2);
-        self.source.age_objects();
+        self.source.age_by_days(30);
     }
 }
 
@@ -113,10 +110,7 @@ fn gc_keeps_an_object_while_either_cluster_references_it() {
     // The mirror's proxy redeems the tickets for consumers, but not for `gc`.
     let proxy = Sizegate::start(mirrored.target, &mirrored.trusting());
     assert!(super::read(&proxy.bootstrap(), copy, 0)[0].1.value == Some(value(1)));
-    let servers = format!(
-        "cluster: {{bootstrap_servers: ['{}']}}\n",
-        proxy.bootstrap()
-    );
+    let servers = cluster_at(&proxy.bootstrap());
     let yaml = mirrored.source_yaml(Some(&(servers + &mirrored.trusting())));
 
     // The second ticket was in transit during the first run.
@@ -130,7 +124,7 @@ fn gc_keeps_an_object_while_either_cluster_references_it() {
 
     // An override in the environment applies only to the source's configuration.
     admin::delete_records(&mirrored.target.bootstrap(), &copy.name, 1);
-    source.age_objects();
+    source.age_by_days(30);
     let output = Command::new(sizegate_test_support::sizegate::program())
         .args(["claim", "gc", "--apply", "--config"])
         .arg(mirrored.write("source.yaml", &yaml))
@@ -150,7 +144,7 @@ fn gc_deletes_nothing_unless_it_has_read_the_declared_mirror() {
     let mirrored = Mirrored::start();
     let (source, trusting) = (&mirrored.source, mirrored.trusting());
     mirrored.expire();
-    let at = |address: &str| format!("cluster: {{bootstrap_servers: ['{address}']}}\n{trusting}");
+    let at = |servers: &str| cluster_at(servers) + &trusting;
     let closed = format!("127.0.0.1:{}", ports::free_ports(1));
     let other_cluster = format!("leads to cluster {}", cluster_id(source.kafka));
     for (mirror, expected) in [
@@ -158,7 +152,7 @@ fn gc_deletes_nothing_unless_it_has_read_the_declared_mirror() {
         (Some("clustre: {}".to_owned()), "cannot be used"),
         (Some(cluster(mirrored.target)), "no claim_check section"),
         (
-            Some(cluster(mirrored.target) + &mirrored.stores()),
+            Some(cluster(mirrored.target) + &source.claim_check()),
             "in claim_check.trusted_origins",
         ),
         (Some(at(&source.kafka.bootstrap())), &other_cluster),
@@ -176,7 +170,7 @@ fn gc_deletes_nothing_unless_it_has_read_the_declared_mirror() {
 
     // The same holds for objects that are already in the trash, which can still be restored.
     source.collect(&source.yaml(), &[]);
-    source.age_objects();
+    source.age_by_days(30);
     let yaml = mirrored.source_yaml(None);
     claim(&yaml, &["gc", "--apply"], 2);
     claim(&yaml, &["orphans"], 2);

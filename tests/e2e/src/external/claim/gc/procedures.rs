@@ -8,18 +8,12 @@ use sizegate_test_support::command::sizegate;
 use sizegate_test_support::stores::all_files_below;
 use sizegate_test_support::{Connection, Part, Record, Sizegate, Topic, admin, batch, eventually};
 
-use super::{
-    Deployment, KEYS, PATIENCE, assert_holds, assert_mentions, claim, claim_check, claim_text,
-    read, rules, send, stored, value,
-};
+use super::{PATIENCE, assert_holds, deploy, object_of, read, send, stored, value};
 use crate::external::claim::delivery::Replica;
-
-impl Deployment {
-    /// Returns the proxy's configuration.
-    fn policy(&self) -> String {
-        rules(&self.stem) + &claim_check(&self.age, &self.reference)
-    }
-}
+use crate::external::claim::deployment::{
+    KEYS, assert_mentions, claim, claim_text, cluster, folder_of,
+};
+use crate::external::claim::redeem::Folder;
 
 fn verified(yaml: &str, topic: &Topic) -> [u64; 2] {
     let counts = &claim(yaml, &["verify", &topic.name], 0)["counts"];
@@ -38,10 +32,7 @@ fn the_tutorial_returns_the_value_through_sizegate_and_the_ticket_from_the_broke
         .split("```")
         .next()
         .unwrap();
-    let (kafka, folder) = (
-        sizegate_test_support::Kafka::shared("4.4.0"),
-        super::Folder::new(),
-    );
+    let (kafka, folder) = (sizegate_test_support::Kafka::shared("4.4.0"), Folder::new());
     let topic = kafka.topic("tutorial", 1, &[]);
     let policy = block
         .split_once('\n')
@@ -63,7 +54,7 @@ fn the_tutorial_returns_the_value_through_sizegate_and_the_ticket_from_the_broke
 
 #[test]
 fn an_erased_record_stays_erased_when_its_value_is_produced_again() {
-    let deployment = Deployment::start();
+    let deployment = deploy();
     for layout in ["day", "content", "event"] {
         let with_layout =
             |yaml: String| yaml.replace("layout: content", &format!("layout: {layout}"));
@@ -88,11 +79,9 @@ fn an_erased_record_stays_erased_when_its_value_is_produced_again() {
 
 #[test]
 fn equal_records_in_two_partitions_have_their_own_objects_in_the_event_layout() {
-    let deployment = Deployment::start();
+    let deployment = deploy();
     let with_layout = |yaml: String| yaml.replace("layout: content", "layout: event");
-    let topic = deployment
-        .kafka
-        .create_topic(&format!("{}-age", deployment.stem), 2, 1, &[]);
+    let topic = deployment.create_topic("-age", 2, &[]);
     let proxy = Sizegate::start(deployment.kafka, &with_layout(deployment.policy()));
     let parts = [0, 1]
         .map(|partition| Part::at(&topic, partition, batch([Record::value(value(1))]).build()));
@@ -107,14 +96,14 @@ fn equal_records_in_two_partitions_have_their_own_objects_in_the_event_layout() 
 
 #[test]
 fn erase_removes_an_interrupted_upload_and_advises_gc_for_a_record_that_is_gone() {
-    let deployment = Deployment::start();
+    let deployment = deploy();
     let (topic, yaml) = (deployment.topic("age", &[]), deployment.yaml());
     (1..=2).for_each(|seed| deployment.produce(&topic, "key", seed));
-    let object = deployment.age.object_of(&value(2));
+    let object = object_of(&deployment.store, 2);
     fs::copy(&object, format!("{}#1", object.display())).unwrap();
     claim(&yaml, &["erase", &topic.name, "0", "1", "--apply"], 0);
     assert!(
-        all_files_below(&deployment.age.0)
+        all_files_below(folder_of(&deployment.store))
             .iter()
             .all(|file| !file.contains('#'))
     );
@@ -125,12 +114,12 @@ fn erase_removes_an_interrupted_upload_and_advises_gc_for_a_record_that_is_gone(
         "claim gc --apply` twice",
     );
     (0..2).for_each(|_| drop(deployment.collect(&yaml, &[])));
-    assert_holds(&deployment.age, &[], &[]);
+    assert_holds(&deployment.store, &[], &[]);
 }
 
 #[test]
 fn verify_shows_when_an_old_key_can_be_removed() {
-    let deployment = Deployment::start();
+    let deployment = deploy();
     let (topic, name) = (
         deployment.topic("age", &[]),
         "{id: k2, secret: 'another secret of thirty-two bytes'}",
@@ -155,7 +144,7 @@ fn verify_shows_when_an_old_key_can_be_removed() {
 
 #[test]
 fn a_redriven_record_shows_as_resolved_and_is_not_redriven_into_a_compacted_topic() {
-    let deployment = Deployment::start();
+    let deployment = deploy();
     let (kafka, topic, yaml) = (
         deployment.kafka,
         deployment.topic("age", &[]),
@@ -191,7 +180,7 @@ fn a_redriven_record_shows_as_resolved_and_is_not_redriven_into_a_compacted_topi
 
 #[test]
 fn a_compacted_topic_gets_no_expiring_ticket_and_its_old_ones_are_reported() {
-    let deployment = Deployment::start();
+    let deployment = deploy();
     let compacted = deployment.topic("age", &[("cleanup.policy", "compact")]);
     deployment.produce(&compacted, "key", 1);
     assert_holds(&deployment.reference, &[1], &[]);
@@ -215,7 +204,7 @@ fn a_compacted_topic_gets_no_expiring_ticket_and_its_old_ones_are_reported() {
 
 #[test]
 fn a_copy_that_loses_its_trust_stays_inspected_after_a_restart() {
-    let deployment = Deployment::start();
+    let deployment = deploy();
     let (kafka, topic, copy) = (
         deployment.kafka,
         deployment.topic("age", &[]),
@@ -230,7 +219,7 @@ fn a_copy_that_loses_its_trust_stays_inspected_after_a_restart() {
     let mut replica = Replica::start(kafka, &(deployment.policy() + &trust));
     assert!(read(&replica.bootstrap(), &copy, 0)[0].1.value == Some(value(1)));
     eventually(PATIENCE, "the copy's marker", || {
-        all_files_below(&deployment.age.0)
+        all_files_below(folder_of(&deployment.store))
             .iter()
             .any(|file| file.contains(&copy.name))
             .then_some(())
@@ -248,21 +237,17 @@ fn a_copy_that_loses_its_trust_stays_inspected_after_a_restart() {
 
 #[test]
 fn the_advice_to_give_tickets_to_one_consumer_works() {
-    let deployment = Deployment::start();
+    let deployment = deploy();
     let topic = deployment.topic("age", &[]);
     deployment.produce(&topic, "key", 1);
     let policy = |first: &str, second: &str| {
-        let (name, stores) = (
-            &topic.name,
-            claim_check(&deployment.age, &deployment.reference),
-        );
+        let (name, stores) = (&topic.name, deployment.claim_check());
         format!(
             "rules:\n- {{name: a, topics: [{name}], clients: {{client_ids: [browser]}}, action: offload, offload: {{redeem: {first}}}}}\n\
              - {{name: b, topics: [{name}], action: offload, offload: {{redeem: {second}}}}}\n{stores}"
         )
     };
-    let check =
-        |policy: &str| sizegate(&["check"], &(super::cluster(deployment.kafka) + policy)).out;
+    let check = |policy: &str| sizegate(&["check"], &(cluster(deployment.kafka) + policy)).out;
     let checked = check(&policy("false", "true"));
     assert!(
         checked.contains("redeem: {except:") && !checked.contains("all consumers"),
@@ -285,7 +270,7 @@ fn the_advice_to_give_tickets_to_one_consumer_works() {
 
 #[test]
 fn a_refusal_under_an_offloading_rule_names_the_real_cause() {
-    let deployment = Deployment::start();
+    let deployment = deploy();
     let topic = deployment.topic("age", &[]);
     let memory = "memory: {limit: 128MiB}\n";
     let proxy = Sizegate::start(deployment.kafka, &(deployment.policy() + memory));

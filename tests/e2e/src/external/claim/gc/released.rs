@@ -5,9 +5,11 @@ use std::process::Command;
 
 use sizegate_test_support::fixtures::batches::batches;
 use sizegate_test_support::programs::repo;
+use sizegate_test_support::stores::Store;
 use sizegate_test_support::{Connection, Kafka, KafkaOptions, Part, Sizegate};
 
-use super::{Folder, assert_mentions, claim, claim_check, cluster, diagnosed, read};
+use super::{claim_check, read};
+use crate::external::claim::deployment::{assert_mentions, claim, cluster, diagnosed, folder_of};
 
 #[test]
 fn both_lifetimes_the_markers_and_the_fallback_records_of_release_0_2_0_are_read() {
@@ -34,17 +36,17 @@ fn both_lifetimes_the_markers_and_the_fallback_records_of_release_0_2_0_are_read
         topic
     });
     let [age, reference] = ["age", "reference"].map(|name| {
-        let folder = Folder::new();
+        let store = Store::folder();
         assert!(
             Command::new("cp")
                 .arg("-R")
                 .arg(fixture.join(name).join("."))
-                .arg(&folder.0)
+                .arg(folder_of(&store))
                 .status()
                 .unwrap()
                 .success()
         );
-        folder
+        store
     });
     let policy = claim_check(&age, &reference)
         + "  earlier_stores: [file:///var/lib/sizegate/age]\n  earlier_reference_stores: [file:///var/lib/sizegate/reference]\n";

@@ -3,15 +3,16 @@
 use std::fs;
 
 use sizegate_test_support::admin;
+use sizegate_test_support::stores::Store;
 
-use super::{
-    Deployment, Folder, address, assert_holds, assert_mentions, claim, claim_text, diagnosed, read,
-    send, stored, value,
+use super::{assert_holds, deploy, read, send, stored, value};
+use crate::external::claim::deployment::{
+    address, assert_mentions, claim, claim_text, diagnosed, folder_of,
 };
 
 #[test]
 fn tickets_in_trusting_topics_keep_their_objects_after_the_original_topic_is_deleted() {
-    let deployment = Deployment::start();
+    let deployment = deploy();
     let (kafka, stem) = (deployment.kafka, &deployment.stem);
     let main = deployment.topic("ref", &[]);
     let [renamed, parked] = ["renamed", "parked"].map(|name| deployment.topic(name, &[]));
@@ -51,7 +52,7 @@ fn tickets_in_trusting_topics_keep_their_objects_after_the_original_topic_is_del
 
 #[test]
 fn after_a_move_the_commands_use_the_new_stores() {
-    let deployment = Deployment::start();
+    let deployment = deploy();
     let broker = deployment.kafka.bootstrap();
     let topics = ["age", "ref"].map(|name| deployment.topic(name, &[]));
     for topic in &topics {
@@ -59,12 +60,12 @@ fn after_a_move_the_commands_use_the_new_stores() {
         deployment.produce(topic, "key", 2);
         admin::delete_records(&broker, &topic.name, 1);
     }
-    deployment.age_objects();
-    let old = [&deployment.age, &deployment.reference];
-    let new = [Folder::new(), Folder::new()];
+    deployment.age_by_days(30);
+    let old = [&deployment.store, &deployment.reference];
+    let new = [Store::folder(), Store::folder()];
     let mut moved = deployment.yaml();
     for (old, new) in old.iter().zip(&new) {
-        fs::rename(&old.0, &new.0).unwrap();
+        fs::rename(folder_of(old), folder_of(new)).unwrap();
         moved = moved.replace(&address(old), &address(new));
     }
 
@@ -89,7 +90,7 @@ fn after_a_move_the_commands_use_the_new_stores() {
         assert_mentions(&inspected["ticket"]["claimUri"], &address(old));
         assert_mentions(&inspected["location"]["uri"], &address(new));
 
-        let out = new.0.join("redeemed");
+        let out = folder_of(new).join("redeemed");
         let arguments = ["redeem", &topic.name, "0", "1", "--out"];
         claim_text(
             &yaml,

@@ -1,16 +1,15 @@
 //! `check --cluster` and `claim doctor` notice when a key or the claim check that tickets need is gone.
 
-use std::fs::File;
 use std::time::{Duration, SystemTime};
 
 use serde_json::Value;
 use sizegate_test_support::admin::delete_records;
-use sizegate_test_support::command::sizegate;
 use sizegate_test_support::stores::{Server, Store, all_files_below};
-use sizegate_test_support::{Record, Sizegate, eventually};
+use sizegate_test_support::{Record, eventually};
 
-use super::{
-    Deployment, KEYS, PATIENCE, assert_says, claim_findings, diagnosed, gateway, rule, send,
+use super::{PATIENCE, claim_findings, deploy, gateway, rule, send};
+use crate::external::claim::deployment::{
+    Deployment, KEYS, assert_mentions, diagnosed, folder_of, set_modified,
 };
 
 const NEW_KEY: &str = "{id: k2, secret: 'the next secret of thirty-two bytes'}";
@@ -26,7 +25,7 @@ fn kinds(findings: &[Value]) -> Vec<String> {
 }
 
 fn with_fallback() -> Deployment {
-    let deployment = Deployment::start(Store::folder());
+    let deployment = deploy(Store::folder());
     deployment.sibling(".claim.missing");
     deployment
 }
@@ -34,20 +33,20 @@ fn with_fallback() -> Deployment {
 #[test]
 fn a_removed_key_is_found_by_the_oldest_ticket_with_or_without_a_rule() {
     let deployment = with_fallback();
-    let (settings, topic) = (&deployment.settings, &deployment.topic);
-    deployment.produce(1);
-    let rotated = settings.with_keys(&KEYS.replace('[', &format!("[{NEW_KEY}, ")));
-    let proxy = Sizegate::start(deployment.kafka, &rotated.claims());
+    let topic = deployment.main_topic();
+    deployment.offload(1);
+    let rotated = deployment.with_keys(&KEYS.replace('[', &format!("[{NEW_KEY}, ")));
+    let proxy = rotated.start();
     send(&proxy.bootstrap(), topic, Record::of_random(100_000, 2));
 
-    let removed = settings.with_keys(&format!("[{NEW_KEY}]"));
-    for settings in [&removed, &removed.with_rules("")] {
-        let found = claim_findings(&settings.yaml(), topic);
+    let removed = deployment.with_keys(&format!("[{NEW_KEY}]"));
+    for variant in [&removed, &removed.with_rules("")] {
+        let found = claim_findings(&variant.yaml(), topic);
         assert_eq!(kinds(&found), ["error claim_key_missing"]);
-        assert_says(&found[0]["fix"], "Add key `k1`");
+        assert_mentions(&found[0]["fix"], "Add key `k1`");
     }
-    assert_says(
-        &diagnosed(&removed, "tickets")[0]["said"],
+    assert_mentions(
+        &diagnosed(&removed.yaml(), "tickets")[0]["said"],
         "`k1`, which is not in claim_check.keys",
     );
     assert_eq!(
@@ -59,67 +58,57 @@ fn a_removed_key_is_found_by_the_oldest_ticket_with_or_without_a_rule() {
 #[test]
 fn a_changed_secret_is_found_and_has_another_fingerprint() {
     let deployment = with_fallback();
-    let (settings, topic) = (&deployment.settings, &deployment.topic);
-    deployment.produce(1);
-    let changed = settings.with_keys(CHANGED);
+    let topic = deployment.main_topic();
+    deployment.offload(1);
+    let changed = deployment.with_keys(CHANGED);
     assert_eq!(
         kinds(&claim_findings(&changed.yaml(), topic)),
         ["error claim_key_changed"]
     );
-    let ticket = &diagnosed(&changed, "tickets")[0];
+    let ticket = &diagnosed(&changed.yaml(), "tickets")[0];
     assert_eq!(ticket["verdict"], "error");
-    assert_says(&ticket["remedy"], "Restore the original secret of key `k1`");
+    assert_mentions(&ticket["remedy"], "Restore the original secret of key `k1`");
 
-    let fingerprints = |keys: &str| diagnosed(&settings.with_keys(keys), "keys")[0]["said"].clone();
-    assert_says(&fingerprints(KEYS), "k1 (fingerprint ");
+    let fingerprints =
+        |keys: &str| diagnosed(&deployment.with_keys(keys).yaml(), "keys")[0]["said"].clone();
+    assert_mentions(&fingerprints(KEYS), "k1 (fingerprint ");
     assert_ne!(fingerprints(KEYS), fingerprints(CHANGED));
     let with_newline = r#"[{id: k1, secret: "a secret of thirty-two bytes, yes\n"}]"#;
     assert_eq!(fingerprints(KEYS), fingerprints(with_newline));
     assert_eq!(
-        kinds(&claim_findings(&settings.yaml(), topic)),
+        kinds(&claim_findings(&deployment.yaml(), topic)),
         [] as [&str; 0]
     );
 }
 
 #[test]
 fn a_keys_marker_warns_until_its_tickets_must_have_expired() {
-    let deployment = with_fallback();
-    let (settings, topic) = (&deployment.settings, &deployment.topic);
-    deployment.produce(1);
+    let mut deployment = with_fallback();
+    let topic = deployment.main_topic();
+    deployment.offload(1);
     let marker = eventually(PATIENCE, "the key has a marker", || {
-        all_files_below(deployment.folder())
+        all_files_below(folder_of(&deployment.store))
             .into_iter()
             .find(|file| file.contains("/=keys/k1."))
     });
     delete_records(&deployment.kafka.bootstrap(), &topic.name, 1);
-    let removed = settings.with_keys(&format!("[{NEW_KEY}]")).yaml();
+    let removed = deployment.with_keys(&format!("[{NEW_KEY}]")).yaml();
     assert_eq!(
         kinds(&claim_findings(&removed, topic)),
         ["warning claim_key_missing"]
     );
-    let changed = settings.with_keys(CHANGED).yaml();
+    let changed = deployment.with_keys(CHANGED).yaml();
     assert_eq!(
         kinds(&claim_findings(&changed, topic)),
         ["warning claim_key_changed"]
     );
 
     // The topics keep a record for 14 days at most.
-    let Deployment {
-        proxy,
-        store,
-        topic,
-        ..
-    } = deployment;
-    drop(proxy);
-    let Store::Folder(folder) = &store else {
-        panic!("not a folder");
-    };
+    let topic = topic.clone();
+    deployment.proxy = None;
     for (days, expected) in [(13, 1), (15, 0)] {
         let signed = SystemTime::now() - Duration::from_secs(days * 86_400);
-        File::open(folder.join(&marker))
-            .unwrap()
-            .set_modified(signed)
-            .unwrap();
+        set_modified(&folder_of(&deployment.store).join(&marker), signed);
         assert_eq!(
             claim_findings(&removed, &topic).len(),
             expected,
@@ -130,22 +119,24 @@ fn a_keys_marker_warns_until_its_tickets_must_have_expired() {
 
 #[test]
 fn a_removed_claim_check_is_found_by_the_rule_or_the_fallback_topic() {
-    let deployment = Deployment::start(Store::folder());
-    let topic = &deployment.topic;
+    let deployment = deploy(Store::folder());
+    let topic = deployment.main_topic();
     let found = |rules: &str| {
-        let yaml = format!("cluster: {}\n{rules}\n", deployment.settings.cluster);
+        let yaml = format!("{}{rules}\n", deployment.cluster);
         kinds(&claim_findings(&yaml, topic))
     };
     let rejecting = rule(&topic.name, "action: reject");
     assert_eq!(found(&rejecting), [] as [&str; 0]);
-    deployment.produce(1);
-    send(&deployment.proxy.bootstrap(), topic, Record::value("small"));
+    deployment.offload(1);
+    send(
+        &deployment.proxy().bootstrap(),
+        topic,
+        Record::value("small"),
+    );
     assert_eq!(found(&rejecting), ["error claim_check_missing"]);
     deployment.sibling(".claim.missing");
     assert_eq!(found(""), ["error claim_check_missing"]);
-    let restored = deployment
-        .settings
-        .with_rules(&rule(&topic.name, "action: redeem"));
+    let restored = deployment.with_rules(&rule(&topic.name, "action: redeem"));
     assert_eq!(
         kinds(&claim_findings(&restored.yaml(), topic)),
         [] as [&str; 0]
@@ -154,21 +145,18 @@ fn a_removed_claim_check_is_found_by_the_rule_or_the_fallback_topic() {
 
 #[test]
 fn check_says_what_it_could_not_read_and_does_not_fail_for_it() {
-    let deployment = Deployment::start(Store::bucket(Server::Moto));
+    let deployment = deploy(Store::bucket(Server::Moto));
     deployment.sibling(".claim.missing");
-    deployment.produce(1);
+    deployment.offload(1);
     let denied = gateway::before(&deployment.store.yaml(), |_| Some((403, "AccessDenied")));
-    let settings = deployment.settings.with_store(&denied);
-    let ran = sizegate(
-        &["check", "--cluster", "--output", "json"],
-        &settings.yaml(),
-    );
+    let unlisted = deployment.with_store(&denied);
+    let ran = unlisted.run(&["check", "--cluster", "--output", "json"]);
     assert_ne!(ran.code, 2, "{ran:?}");
-    assert_says(&ran.json()["advice"], "the store could not be listed");
-    assert_says(&ran.json()["advice"], "receive.message.max.bytes");
-    let changed = settings.with_keys(CHANGED).yaml();
+    assert_mentions(&ran.json()["advice"], "the store could not be listed");
+    assert_mentions(&ran.json()["advice"], "receive.message.max.bytes");
+    let changed = unlisted.with_keys(CHANGED).yaml();
     assert_eq!(
-        kinds(&claim_findings(&changed, &deployment.topic)),
+        kinds(&claim_findings(&changed, deployment.main_topic())),
         ["error claim_key_changed"]
     );
 }

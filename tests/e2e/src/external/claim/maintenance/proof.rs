@@ -11,7 +11,8 @@ use sizegate_test_support::kafka::GRANTED_USER;
 use sizegate_test_support::stores::{Server, Store};
 use sizegate_test_support::{Record, Topic, eventually};
 
-use super::{Deployment, PATIENCE, Settings, WEEK, gateway, rule, send};
+use super::{PATIENCE, deploy, deploy_on, gateway, rule, send};
+use crate::external::claim::deployment::{Deployment, WEEK, cluster_at, folder_of};
 
 /// `AclOperation.READ`, which implies DESCRIBE.
 const READ: i8 = 3;
@@ -26,35 +27,35 @@ fn assert_stops(ran: &Ran, cause: &str) {
 
 /// Leaves one old object whose only ticket is a copy in `holder`, in the form that `copy` gives it.
 fn move_ticket(deployment: &Deployment, holder: &Topic, copy: impl Fn(String) -> String) {
-    let offset = deployment.kafka.latest_offset(&deployment.topic.name, 0);
-    deployment.produce(offset as u64);
+    let offset = deployment
+        .kafka
+        .latest_offset(&deployment.main_topic().name, 0);
+    deployment.offload(offset as u64);
     let broker = deployment.kafka.bootstrap();
     send(
         &broker,
         holder,
         Record::value(copy(deployment.ticket(offset))),
     );
-    delete_records(&broker, &deployment.topic.name, offset + 1);
-    deployment.age();
+    delete_records(&broker, &deployment.main_topic().name, offset + 1);
+    deployment.age_by_days(3);
 }
 
 #[test]
 fn tickets_protect_their_objects_when_the_store_has_another_address() {
-    let deployment = Deployment::start(Store::folder());
-    deployment.produce(1);
-    deployment.produce(2);
+    let deployment = deploy(Store::folder());
+    deployment.offload(1);
+    deployment.offload(2);
     let elsewhere = tempfile::tempdir().unwrap();
     let mount = elsewhere.path().join("claims");
-    std::os::unix::fs::symlink(deployment.folder(), &mount).unwrap();
-    let moved = deployment
-        .settings
-        .with_store(&format!("  store: file://{}\n", mount.display()));
+    std::os::unix::fs::symlink(folder_of(&deployment.store), &mount).unwrap();
+    let moved = deployment.with_store(&format!("  store: file://{}\n", mount.display()));
     let theirs = format!(
         "refer to the store file://{}",
-        deployment.folder().display()
+        folder_of(&deployment.store).display()
     );
     for _ in 0..2 {
-        deployment.age();
+        deployment.age_by_days(3);
         assert_stops(&moved.claim(&["gc", "--apply"]), &theirs);
         assert_eq!(deployment.objects(), 2);
     }
@@ -69,19 +70,23 @@ fn tickets_protect_their_objects_when_the_store_has_another_address() {
 
 #[test]
 fn a_forged_ticket_with_another_address_does_not_stop_gc() {
-    let deployment = Deployment::start(Store::folder());
-    deployment.produce(1);
+    let deployment = deploy(Store::folder());
+    deployment.offload(1);
     let forged = deployment.ticket(0).replace("file://", "s3://other");
     let forged = Record::value(forged).header("x-claim-check", "1;k1;AAAAAAAAAAAAAAAAAAAAAA");
-    send(&deployment.kafka.bootstrap(), &deployment.topic, forged);
-    let ran = deployment.settings.claim(&["gc", "--apply"]);
+    send(
+        &deployment.kafka.bootstrap(),
+        deployment.main_topic(),
+        forged,
+    );
+    let ran = deployment.claim(&["gc", "--apply"]);
     assert_eq!(ran.code, 0, "{ran:?}");
 }
 
 #[test]
 fn a_misspelt_topic_stops_gc_and_orphans() {
-    let deployment = Deployment::start(Store::folder());
-    let (settings, copy) = (&deployment.settings, deployment.sibling("-copy"));
+    let deployment = deploy(Store::folder());
+    let copy = deployment.sibling("-copy");
     move_ticket(&deployment, &copy, |ticket| ticket);
     let typo = format!("{}y", copy.name);
     let cause = format!("there is no topic {typo}");
@@ -91,25 +96,25 @@ fn a_misspelt_topic_stops_gc_and_orphans() {
         &["orphans"],
     ] {
         assert_stops(
-            &settings.claim(&[command, &["--also", &typo]].concat()),
+            &deployment.claim(&[command, &["--also", &typo]].concat()),
             &cause,
         );
-        assert_stops(&settings.claim(&[command, &[&typo]].concat()), &cause);
+        assert_stops(&deployment.claim(&[command, &[&typo]].concat()), &cause);
     }
-    let ran = settings.claim(&["gc", "--apply", "--also", &copy.name, "--output", "json"]);
+    let ran = deployment.claim(&["gc", "--apply", "--also", &copy.name, "--output", "json"]);
     assert_eq!(ran.code, 0, "{ran:?}");
     assert_eq!(
         ran.json()["tickets_read_from"],
-        serde_json::json!([deployment.topic.name, copy.name])
+        serde_json::json!([deployment.main_topic().name, copy.name])
     );
     assert_eq!(deployment.objects(), 1);
-    assert_eq!(settings.claim(&["gc", "--apply"]).code, 0);
+    assert_eq!(deployment.claim(&["gc", "--apply"]).code, 0);
     assert_eq!(deployment.objects(), 0);
 }
 
 #[test]
 fn a_ticket_protects_its_object_in_any_form() {
-    let deployment = Deployment::start(Store::folder());
+    let deployment = deploy(Store::folder());
     let dead_letters = deployment.sibling("-dlt");
     move_ticket(&deployment, &dead_letters, |ticket| {
         ticket.replace("\"v\":1", "\"v\":2")
@@ -120,14 +125,14 @@ fn a_ticket_protects_its_object_in_any_form() {
     move_ticket(&deployment, &dead_letters, |ticket| {
         serde_json::json!({"error": "failed", "payload": ticket}).to_string()
     });
-    assert_eq!(deployment.settings.claim(&["gc", "--apply"]).code, 0);
+    assert_eq!(deployment.claim(&["gc", "--apply"]).code, 0);
     assert_eq!(deployment.objects(), 3);
 }
 
 #[test]
 fn side_topics_protect_objects_after_the_rule_or_the_topic_is_gone() {
-    let deployment = Deployment::start(Store::folder());
-    let name = deployment.topic.name.as_str();
+    let deployment = deploy(Store::folder());
+    let name = deployment.main_topic().name.as_str();
     for suffix in [".claim.missing", "-retry-0", "-dlt"] {
         move_ticket(&deployment, &deployment.sibling(suffix), |ticket| ticket);
     }
@@ -143,24 +148,20 @@ fn side_topics_protect_objects_after_the_rule_or_the_topic_is_gone() {
             &format!("{}{}", &key[..key.len() - 64], "0".repeat(64)),
             "garbage",
         );
-        deployment.age();
+        deployment.age_by_days(3);
     };
-    let collects = |settings: &Settings, words: &[&str]| {
+    let collects = |variant: &Deployment, words: &[&str]| {
         add_garbage();
-        let orphans = settings.claim(&["orphans", "--output", "json"]).json();
+        let orphans = variant.claim(&["orphans", "--output", "json"]).json();
         assert_eq!(orphans["topics"][0]["with_ticket"], 3, "{orphans:#}");
-        let ran = settings.claim(&[&["gc", "--apply"], words].concat());
+        let ran = variant.claim(&[&["gc", "--apply"], words].concat());
         assert_eq!((ran.code, deployment.objects()), (0, 3), "{ran:?}");
     };
-    let without_rule = deployment.settings.with_rules("");
+    let without_rule = deployment.with_rules("");
     collects(&without_rule, &[name]);
-    collects(
-        &deployment
-            .settings
-            .with_rules(&rule(name, "action: redeem")),
-        &[],
-    );
-    let renamed = without_rule.with_rules("  fallback: {topic: lost-claims}");
+    collects(&deployment.with_rules(&rule(name, "action: redeem")), &[]);
+    let mut renamed = without_rule.clone();
+    renamed.options += "  fallback: {topic: lost-claims}\n";
     collects(&renamed, &[name]);
     deployment.kafka.delete_topic(name);
     eventually(PATIENCE, "the topic is gone", || {
@@ -173,9 +174,9 @@ fn side_topics_protect_objects_after_the_rule_or_the_topic_is_gone() {
 #[test]
 fn a_hidden_topic_is_not_a_deleted_one() {
     let kafka = guarded();
-    let deployment = Deployment::on(kafka, Store::folder(), 1, &WEEK);
-    let (name, dead_letters) = (&deployment.topic.name, deployment.sibling("-dlt"));
-    deployment.produce(100);
+    let deployment = deploy_on(kafka, Store::folder(), 1, &WEEK);
+    let (name, dead_letters) = (&deployment.main_topic().name, deployment.sibling("-dlt"));
+    deployment.offload(100);
     move_ticket(&deployment, &dead_letters, |ticket| ticket);
     let other = kafka.topic("tools-other", 1, &WEEK);
     let (user, password) = GRANTED_USER;
@@ -189,28 +190,26 @@ fn a_hidden_topic_is_not_a_deleted_one() {
         }
         .create(&kafka.bootstrap());
     };
-    let restricted = Settings {
+    let restricted = Deployment {
         cluster: format!(
-            "{{bootstrap_servers: ['{}'], admin: {{sasl: {{mechanism: SCRAM-SHA-256, username: {user}, password: {password}}}}}}}",
+            "cluster: {{bootstrap_servers: ['{}'], admin: {{sasl: {{mechanism: SCRAM-SHA-256, username: {user}, password: {password}}}}}}}\n",
             kafka.sasl_bootstrap()
         ),
-        ..deployment
-            .settings
-            .with_rules(&rule(&other.name, "action: offload"))
+        ..deployment.with_rules(&rule(&other.name, "action: offload"))
     };
     acl(&other.name, READ, true);
     acl(&format!("{}.claim.missing", other.name), DESCRIBE, true);
     // The ACLs take effect a moment later.
-    let stops_for = |settings: &Settings, hidden: &str| {
+    let stops_for = |variant: &Deployment, hidden: &str| {
         let cause = format!("sizegate: topic {hidden} may hold tickets");
         let ran = eventually(PATIENCE, "gc names the hidden topic", || {
-            let ran = settings.claim(&["gc", "--gone-topics", "--apply"]);
+            let ran = variant.claim(&["gc", "--gone-topics", "--apply"]);
             assert_eq!(deployment.objects(), 2, "{ran:?}");
             ran.err.starts_with(&cause).then_some(ran)
         });
         assert_stops(&ran, "kafka-acls.sh");
         assert_stops(
-            &settings.claim(&["orphans"]),
+            &variant.claim(&["orphans"]),
             &format!("topic {hidden} may hold"),
         );
     };
@@ -227,8 +226,8 @@ fn a_hidden_topic_is_not_a_deleted_one() {
         "{}\nfamilies: {{detect: false, members: [{{main: {name}, dead_letter: ['{{main}}-dl?']}}]}}",
         copies.rules
     );
-    for settings in [&copies, &copies.with_rules(&declared)] {
-        let ran = settings.claim(&["gc", "--apply"]);
+    for variant in [&copies, &copies.with_rules(&declared)] {
+        let ran = variant.claim(&["gc", "--apply"]);
         assert_stops(&ran, "retry and dead-letter topics may hold tickets");
         assert_eq!(deployment.objects(), 2);
     }
@@ -245,56 +244,57 @@ fn a_hidden_topic_is_not_a_deleted_one() {
 
 #[test]
 fn an_empty_store_is_reported_instead_of_passing_for_clean() {
-    let deployment = Deployment::start(Store::folder());
-    deployment.produce(1);
+    let deployment = deploy(Store::folder());
+    deployment.offload(1);
     let unmounted = Store::folder();
-    let settings = deployment.settings.with_store(&unmounted.yaml());
+    let variant = deployment.with_store(&unmounted.yaml());
     for command in [
         &["gc", "--apply"][..],
         &["gc", "--restore"],
-        &["gc", &deployment.topic.name],
+        &["gc", &deployment.main_topic().name],
         &["orphans"],
     ] {
-        assert_stops(&settings.claim(command), "is empty");
+        assert_stops(&variant.claim(command), "is empty");
     }
 }
 
 #[test]
 fn reading_through_a_proxy_that_redeems_deletes_nothing() {
-    let deployment = Deployment::start(Store::folder());
-    deployment.produce(1);
-    deployment.age();
-    let through = Settings {
-        cluster: format!(
-            "{{bootstrap_servers: ['{}']}}",
-            deployment.proxy.bootstrap()
-        ),
-        ..deployment.settings.clone()
+    let deployment = deploy(Store::folder());
+    deployment.offload(1);
+    deployment.age_by_days(3);
+    let through = Deployment {
+        cluster: cluster_at(&deployment.proxy().bootstrap()),
+        ..deployment.clone()
     };
     let ran = through.claim(&["gc", "--apply"]);
     assert_eq!((ran.code, deployment.objects()), (0, 1), "{ran:?}");
-    let ran = through.claim(&["verify", &deployment.topic.name, "--output", "json"]);
+    let ran = through.claim(&["verify", &deployment.main_topic().name, "--output", "json"]);
     assert_eq!(ran.json()["counts"]["tickets"], 1, "{ran:?}");
 }
 
 /// A proxy of commit 615bc8d redeems for `claim gc` too, and the topic then looks like this one.
 #[test]
 fn a_topic_with_objects_and_large_values_but_no_ticket_deletes_nothing() {
-    let deployment = Deployment::start(Store::folder());
-    deployment.produce(1);
+    let deployment = deploy(Store::folder());
+    deployment.offload(1);
     let broker = deployment.kafka.bootstrap();
-    send(&broker, &deployment.topic, Record::of_random(200_000, 1));
-    delete_records(&broker, &deployment.topic.name, 1);
-    deployment.age();
-    let ran = deployment.settings.claim(&["gc", "--apply"]);
+    send(
+        &broker,
+        deployment.main_topic(),
+        Record::of_random(200_000, 1),
+    );
+    delete_records(&broker, &deployment.main_topic().name, 1);
+    deployment.age_by_days(3);
+    let ran = deployment.claim(&["gc", "--apply"]);
     assert_stops(&ran, "use the brokers' addresses instead");
     assert_eq!(deployment.objects(), 1);
 }
 
 #[test]
 fn a_listing_resumes_after_a_failed_page_and_markers_are_not_objects() {
-    let deployment = Deployment::start(Store::bucket(Server::Moto));
-    (0..5).for_each(|seed| deployment.produce(seed));
+    let deployment = deploy(Store::bucket(Server::Moto));
+    (0..5).for_each(|seed| deployment.offload(seed));
     let pages = Arc::new(AtomicUsize::new(0));
     let counted = Arc::clone(&pages);
     let flaky = gateway::before(&deployment.store.yaml(), move |head| {
@@ -304,7 +304,6 @@ fn a_listing_resumes_after_a_failed_page_and_markers_are_not_objects() {
     for command in ["gc", "orphans"] {
         pages.store(0, Relaxed);
         let ran = deployment
-            .settings
             .with_store(&flaky)
             .claim(&[command, "--output", "json"]);
         assert_eq!(ran.code, 0, "{ran:?}");
@@ -323,17 +322,14 @@ fn a_listing_resumes_after_a_failed_page_and_markers_are_not_objects() {
 
 #[test]
 fn an_unrecognised_response_to_a_listing_stops_gc() {
-    let deployment = Deployment::start(Store::bucket(Server::Moto));
-    deployment.produce(1);
+    let deployment = deploy(Store::bucket(Server::Moto));
+    deployment.offload(1);
     for (status, reason) in [(200, "is empty"), (404, "object store error")] {
         let broken = gateway::before(&deployment.store.yaml(), move |_| {
             Some((status, "page not found"))
         });
         for command in [&["gc", "--apply"][..], &["orphans"]] {
-            assert_stops(
-                &deployment.settings.with_store(&broken).claim(command),
-                reason,
-            );
+            assert_stops(&deployment.with_store(&broken).claim(command), reason);
         }
     }
 }

@@ -4,19 +4,20 @@ use sizegate_test_support::admin::fetch_stored;
 use sizegate_test_support::stores::Store;
 use sizegate_test_support::{Kafka, Program, admin, eventually};
 
-use super::{Deployment, PATIENCE, WEEK};
+use super::{PATIENCE, deploy_on};
+use crate::external::claim::deployment::WEEK;
 
 const PARTITIONS: i32 = 4;
 
 #[test]
 fn records_that_librdkafka_partitioned_return_to_their_partitions() {
-    let deployment = Deployment::on(Kafka::shared("4.4.0"), Store::folder(), PARTITIONS, &WEEK);
-    let (kafka, name) = (deployment.kafka, deployment.topic.name.as_str());
+    let deployment = deploy_on(Kafka::shared("4.4.0"), Store::folder(), PARTITIONS, &WEEK);
+    let (kafka, name) = (deployment.kafka, deployment.main_topic().name.as_str());
     let fallback = deployment.sibling(".claim.missing");
     // Partition -1 leaves the choice to librdkafka, which hashes keys differently from Java.
     let sent = Program::python("produce.py")
         .arg("client", "confluent")
-        .arg("bootstrap", deployment.proxy.bootstrap())
+        .arg("bootstrap", deployment.proxy().bootstrap())
         .arg("topic", name)
         .arg("partition", -1)
         .arg("keyed", true)
@@ -40,7 +41,7 @@ fn records_that_librdkafka_partitioned_return_to_their_partitions() {
         .for_each(|key| deployment.store.rename(key, &format!("{key}.lost")));
     eventually(PATIENCE, "all six are in the fallback topic", || {
         for partition in (0..PARTITIONS).filter(|partition| before[*partition as usize] > 0) {
-            fetch_stored(&deployment.proxy.bootstrap(), name, partition, 1 << 20);
+            fetch_stored(&deployment.proxy().bootstrap(), name, partition, 1 << 20);
         }
         (kafka.latest_offset(&fallback.name, 0) == 6).then_some(())
     });
@@ -49,7 +50,7 @@ fn records_that_librdkafka_partitioned_return_to_their_partitions() {
 
     // More partitions change where a key would go.
     admin::create_partitions(&kafka.bootstrap(), name, PARTITIONS + 3);
-    let ran = deployment.settings.claim(&["redrive", name, "--apply"]);
+    let ran = deployment.claim(&["redrive", name, "--apply"]);
     assert_eq!(ran.code, 0, "{ran:?}");
     assert_eq!(ends(), before.iter().map(|end| 2 * end).collect::<Vec<_>>());
 }

@@ -10,7 +10,8 @@ use sizegate_test_support::client::text;
 use sizegate_test_support::stores::Store;
 use sizegate_test_support::{Connection, Kafka, Part, Record, Sizegate, batch, eventually};
 
-use super::{Deployment, PATIENCE, assert_says, claim_findings, rule};
+use super::{PATIENCE, claim_findings, deploy, deploy_on, rule};
+use crate::external::claim::deployment::assert_mentions;
 
 /// `ConfigResource.Type.TOPIC`
 const TOPIC: i8 = 2;
@@ -21,25 +22,23 @@ fn following_the_advice_ends_the_findings_and_keeps_old_values_readable() {
         (("cleanup.policy", "compact"), 2),
         (("retention.ms", "-1"), 1),
     ] {
-        let deployment = Deployment::on(Kafka::shared("4.4.0"), Store::folder(), 1, &[config]);
-        let topic = &deployment.topic;
+        let deployment = deploy_on(Kafka::shared("4.4.0"), Store::folder(), 1, &[config]);
+        let topic = deployment.main_topic();
         deployment.sibling(".claim.missing");
         let produce = |proxy: &Sizegate| {
             let sent = batch([Record::value(random(100_000, 1)).key("k")]).build();
             Connection::open(proxy.bootstrap()).produce(9, -1, &[Part::new(topic, sent)])[0].code
         };
-        assert_eq!(produce(&deployment.proxy), 0);
-        let found = claim_findings(&deployment.settings.yaml(), topic);
+        assert_eq!(produce(deployment.proxy()), 0);
+        let found = claim_findings(&deployment.yaml(), topic);
         assert_eq!(found.len(), count, "{found:#?}");
         found
             .iter()
-            .for_each(|finding| assert_says(&finding["fix"], "`action: redeem`"));
+            .for_each(|finding| assert_mentions(&finding["fix"], "`action: redeem`"));
 
-        let advised = deployment
-            .settings
-            .with_rules(&rule(&topic.name, "action: redeem"));
+        let advised = deployment.with_rules(&rule(&topic.name, "action: redeem"));
         assert_eq!(claim_findings(&advised.yaml(), topic).len(), 0);
-        let proxy = Sizegate::start(deployment.kafka, &advised.claims());
+        let proxy = advised.start();
         let read = fetch_stored(&proxy.bootstrap(), &topic.name, 0, 1 << 20);
         assert!(memchr::memmem::find(&read, &random(100_000, 1)).is_some());
         // MESSAGE_TOO_LARGE: the rule's limit applies, and nothing more is offloaded.
@@ -49,8 +48,8 @@ fn following_the_advice_ends_the_findings_and_keeps_old_values_readable() {
 
 #[test]
 fn a_refused_change_of_retention_is_allowed_after_following_its_advice() {
-    let deployment = Deployment::start(Store::folder());
-    let name = &deployment.topic.name;
+    let deployment = deploy(Store::folder());
+    let name = &deployment.main_topic().name;
     let keep_forever = |proxy: &Sizegate, is_dry_run: bool| {
         let config = AlterableConfig::default()
             .with_name(text("retention.ms"))
@@ -68,7 +67,7 @@ fn a_refused_change_of_retention_is_allowed_after_following_its_advice() {
             .remove(0)
     };
     let refusal = eventually(PATIENCE, "the change is refused", || {
-        Some(keep_forever(&deployment.proxy, true)).filter(|response| response.error_code != 0)
+        Some(keep_forever(deployment.proxy(), true)).filter(|response| response.error_code != 0)
     });
     assert!(
         refusal
@@ -78,9 +77,7 @@ fn a_refused_change_of_retention_is_allowed_after_following_its_advice() {
             .contains("action: redeem"),
         "{refusal:?}"
     );
-    let advised = deployment
-        .settings
-        .with_rules(&rule(name, "action: redeem"));
-    let proxy = Sizegate::start(deployment.kafka, &advised.claims());
+    let advised = deployment.with_rules(&rule(name, "action: redeem"));
+    let proxy = advised.start();
     assert_eq!(keep_forever(&proxy, false).error_code, 0);
 }

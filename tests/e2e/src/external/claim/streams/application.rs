@@ -5,10 +5,9 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 use sizegate_test_support::admin::topic_config;
 use sizegate_test_support::process::new_dir;
-use sizegate_test_support::stores::files_below;
 use sizegate_test_support::{Kafka, Program, Sizegate, Topic, unique};
 
-use super::{Site, produce, rule};
+use super::{deploy, produce, rule};
 use crate::external::claim::redeem::{sha256, value};
 
 const VERSION: &str = "4.4.0";
@@ -92,21 +91,21 @@ fn processes_and_restores_large_values(protocol: &'static str) {
         format!("{id}-documents-changelog"),
     );
     let fallback = kafka.topic("lost", 1, &[]).name;
-    let mut site = Site::new(kafka);
-    site.claim_check = format!("fallback: {{topic: {fallback}}}");
+    let mut deployment = deploy(kafka);
+    deployment.options = format!("  fallback: {{topic: {fallback}}}\n");
     let rules = |lifetime| format!("rules: [{}]", rule("merge", &format!("{id}-*"), lifetime));
 
     // With lifetime by age, the internal topics are refused, and the application reports the remedy. A failed
     // instance stays in its group until its session expires, so it gets an id of its own.
-    site.rules = rules("age");
+    deployment.rules = rules("age");
     let failure =
-        application.run_as(&format!("{id}-refused"), &site.start())["failure"].to_string();
+        application.run_as(&format!("{id}-refused"), &deployment.start())["failure"].to_string();
     for words in ["sizegate refused to create", "lifetime: reference"] {
         assert!(failure.contains(words), "{words}: {failure}");
     }
 
-    site.rules = rules("reference");
-    let sizegate = site.start();
+    deployment.rules = rules("reference");
+    let sizegate = deployment.start();
     for document in ["a", "b", "a"] {
         application.add_part(&sizegate, document);
     }
@@ -117,18 +116,18 @@ fn processes_and_restores_large_values(protocol: &'static str) {
         config(&changelog, "cleanup.policy"),
         ("compact".into(), true)
     );
-    assert_eq!(site.findings(&id), [] as [Value; 0]);
+    assert_eq!(deployment.findings(&id), [] as [Value; 0]);
 
     // The new proxy has an empty cache, so the restored values come from the store. Document b gets no further part:
     // it can only be in the new instance's state store if it was restored.
     drop(sizegate);
-    let sizegate = site.start();
+    let sizegate = deployment.start();
     application.add_part(&sizegate, "a");
     assert_eq!(application.run(&sizegate), application.expected(3));
 
     // Each of the four parts makes an object in the input, repartition, changelog and output topics.
-    assert_eq!(files_below(&site.reference_store).len(), 16);
-    assert_eq!(files_below(&site.age_store).len(), 0);
+    assert_eq!(deployment.reference.keys().len(), 16);
+    assert_eq!(deployment.store.keys().len(), 0);
     assert_eq!(kafka.latest_offset(&fallback, 0), 0);
     kafka.delete_topic(&repartition);
     kafka.delete_topic(&changelog);

@@ -5,7 +5,8 @@ use serde_json::Value;
 use sizegate_test_support::admin::delete_records;
 use sizegate_test_support::{Connection, Kafka, eventually, unique};
 
-use super::{PATIENCE, Site, WEEK, produce, rule};
+use super::{PATIENCE, deploy, produce, rule};
+use crate::external::claim::deployment::{Deployment, WEEK};
 use crate::external::claim::redeem::value;
 use crate::governed::{create, is_refused, set};
 
@@ -28,14 +29,14 @@ fn summary(findings: &[Value]) -> Vec<String> {
     findings.iter().map(line).collect()
 }
 
-/// Returns a site whose topics share a fallback topic, which `claim_check.retention` covers.
-fn site_with_fallback(kafka: &'static Kafka) -> Site {
-    let mut site = Site::new(kafka);
-    site.claim_check = format!(
-        "fallback: {{topic: {}}}",
+/// Returns a deployment whose topics share a fallback topic, which `claim_check.retention` covers.
+fn deploy_with_fallback(kafka: &'static Kafka) -> Deployment {
+    let mut deployment = deploy(kafka);
+    deployment.options = format!(
+        "  fallback: {{topic: {}}}\n",
         kafka.topic("lost", 1, &WEEK).name
     );
-    site
+    deployment
 }
 
 #[test]
@@ -43,19 +44,19 @@ fn the_config_gate_accepts_any_retention_after_its_advice_is_followed() {
     let kafka = Kafka::shared("4.4.0");
     let stem = unique("gate");
     let existing = kafka.create_topic(&format!("{stem}-existing"), 1, 1, &WEEK);
-    let mut site = Site::new(kafka);
+    let mut deployment = deploy(kafka);
     for lifetime in ["age", "reference"] {
         // The later rule matches too, but never applies.
-        site.rules = format!(
+        deployment.rules = format!(
             "rules: [{}, {}]",
             rule("first", &format!("{stem}-*"), lifetime),
             rule("later", &format!("{stem}*"), "age")
         );
-        let sizegate = site.start();
+        let sizegate = deployment.start();
         let mut connection = Connection::open(sizegate.bootstrap());
         for (name, (key, value)) in UNCOVERED {
             let new = format!("{stem}-{name}");
-            let explained = site.run(&["explain", &new, "--set", &format!("{key}={value}")]);
+            let explained = deployment.run(&["explain", &new, "--set", &format!("{key}={value}")]);
             let created = create(&mut connection, 7, &[(&new, &[(key, Some(value))])]).remove(0);
             let changed = set(&mut connection, &existing.name, &[(0, key, Some(value))]);
             if lifetime == "age" {
@@ -98,11 +99,11 @@ fn the_checks_accept_any_retention_after_their_advice_is_followed() {
             .create_topic(&format!("{stem}-{name}"), 1, 1, &[config])
             .name
     });
-    let mut site = site_with_fallback(kafka);
+    let mut deployment = deploy_with_fallback(kafka);
     let pattern = format!("{stem}-*");
 
-    site.rules = format!("rules: [{}]", rule("large", &pattern, "age"));
-    let findings = site.findings(&stem);
+    deployment.rules = format!("rules: [{}]", rule("large", &pattern, "age"));
+    let findings = deployment.findings(&stem);
     assert_eq!(
         summary(&findings),
         [
@@ -115,20 +116,20 @@ fn the_checks_accept_any_retention_after_their_advice_is_followed() {
     for finding in &findings {
         assert!(finding["fix"].to_string().contains(REMEDY), "{finding}");
     }
-    let checked = site.run(&["claim", "retention-check"]);
+    let checked = deployment.run(&["claim", "retention-check"]);
     assert!(
         checked.code == 1 && checked.out.contains(REMEDY),
         "{checked:?}"
     );
 
     let aged = kafka.topic("aged", 1, &WEEK).name;
-    site.rules = format!(
+    deployment.rules = format!(
         "rules: [{}, {}]",
         rule("large", &pattern, "reference"),
         rule("aged", &aged, "age")
     );
-    assert_eq!(summary(&site.findings(&stem)), [""; 0]);
-    let checked = site.run(&["claim", "retention-check", "--output", "json"]);
+    assert_eq!(summary(&deployment.findings(&stem)), [""; 0]);
+    let checked = deployment.run(&["claim", "retention-check", "--output", "json"]);
     assert_eq!(checked.code, 0, "{checked:?}");
     let report = checked.json();
     let verdict = |topic: &str| {
@@ -142,7 +143,7 @@ fn the_checks_accept_any_retention_after_their_advice_is_followed() {
     assert_eq!(verdict(&aged), ("enough", Some(86_400)));
 
     // All margins are published together.
-    let sizegate = site.start();
+    let sizegate = deployment.start();
     let margin = |topic: &str| {
         let metrics = sizegate.metrics();
         metrics.sum("claim_retention_margin_seconds", &[("topic", topic)])
@@ -160,12 +161,12 @@ fn the_checks_accept_any_retention_after_their_advice_is_followed() {
 fn tickets_from_before_a_switch_to_reference_are_reported_until_they_are_gone() {
     let kafka = Kafka::shared("4.4.0");
     let topic = kafka.topic("switched", 1, &[("retention.ms", "-1")]);
-    let mut site = site_with_fallback(kafka);
+    let mut deployment = deploy_with_fallback(kafka);
     for lifetime in ["age", "reference"] {
-        site.rules = format!("rules: [{}]", rule("large", &topic.name, lifetime));
-        produce(&site.start(), &topic, "key", &value(100_000, 1));
+        deployment.rules = format!("rules: [{}]", rule("large", &topic.name, lifetime));
+        produce(&deployment.start(), &topic, "key", &value(100_000, 1));
     }
-    let findings = site.findings(&topic.name);
+    let findings = deployment.findings(&topic.name);
     assert_eq!(
         summary(&findings),
         [format!("claim_retention_short {}", topic.name)]
@@ -177,7 +178,7 @@ fn tickets_from_before_a_switch_to_reference_are_reported_until_they_are_gone() 
     );
 
     delete_records(&kafka.bootstrap(), &topic.name, 1);
-    assert_eq!(summary(&site.findings(&topic.name)), [""; 0]);
+    assert_eq!(summary(&deployment.findings(&topic.name)), [""; 0]);
 }
 
 #[test]
@@ -194,9 +195,9 @@ fn the_advice_for_the_topics_of_kafka_streams_leads_to_a_clean_check() {
             .name
     });
     let both = format!("{changelog} {repartition}");
-    let mut site = Site::new(kafka);
-    let only_finding = |site: &Site, expected: String| {
-        let mut findings = site.findings(&stem);
+    let mut deployment = deploy(kafka);
+    let only_finding = |deployment: &Deployment, expected: String| {
+        let mut findings = deployment.findings(&stem);
         assert_eq!(summary(&findings), [expected]);
         findings.remove(0)
     };
@@ -204,13 +205,13 @@ fn the_advice_for_the_topics_of_kafka_streams_leads_to_a_clean_check() {
         "name: app, topics: ['{stem}-*'], limits: {{record_bytes: 64KiB, key_bytes: 1KiB}}"
     );
 
-    site.rules = format!("rules: [{{{limited}}}]");
-    let finding = only_finding(&site, format!("internal_topic {both}"));
+    deployment.rules = format!("rules: [{{{limited}}}]");
+    let finding = only_finding(&deployment, format!("internal_topic {both}"));
     assert!(finding["also"].to_string().contains(REMEDY), "{finding}");
 
     // Offloading does not shrink keys, so their limit still applies.
-    site.rules = format!("rules: [{{{limited}, action: offload, offload: {{{REMEDY}}}}}]");
-    let findings = site.findings(&stem);
+    deployment.rules = format!("rules: [{{{limited}, action: offload, offload: {{{REMEDY}}}}}]");
+    let findings = deployment.findings(&stem);
     assert_eq!(
         summary(&findings),
         [
@@ -227,20 +228,20 @@ fn the_advice_for_the_topics_of_kafka_streams_leads_to_a_clean_check() {
     );
 
     let fallback = unique("lost");
-    site.rules = site.rules.replace("1KiB", "none");
-    site.claim_check = format!("fallback: {{topic: {fallback}}}");
-    only_finding(&site, format!("claim_fallback_missing {both}"));
+    deployment.rules = deployment.rules.replace("1KiB", "none");
+    deployment.options = format!("  fallback: {{topic: {fallback}}}\n");
+    only_finding(&deployment, format!("claim_fallback_missing {both}"));
     kafka.create_topic(&fallback, 1, 1, &[]);
-    assert_eq!(summary(&site.findings(&stem)), [""; 0]);
+    assert_eq!(summary(&deployment.findings(&stem)), [""; 0]);
 }
 
 #[test]
 fn the_proposed_fallback_topic_does_not_outlive_objects_that_expire() {
     let kafka = Kafka::shared("4.4.0");
     let topic = kafka.topic("proposed", 1, &WEEK).name;
-    let mut site = Site::new(kafka);
-    site.rules = format!("rules: [{}]", rule("large", &topic, "age"));
-    let findings = site.findings(&topic);
+    let mut deployment = deploy(kafka);
+    deployment.rules = format!("rules: [{}]", rule("large", &topic, "age"));
+    let findings = deployment.findings(&topic);
     assert_eq!(
         summary(&findings),
         [format!("claim_fallback_missing {topic}")]
@@ -251,22 +252,24 @@ fn the_proposed_fallback_topic_does_not_outlive_objects_that_expire() {
         .filter_map(|config| config.split_once('='))
         .collect();
     kafka.create_topic(&format!("{topic}.claim.missing"), 1, 1, &configs);
-    assert_eq!(summary(&site.findings(&topic)), [""; 0]);
-    assert_eq!(site.run(&["claim", "retention-check"]).code, 0);
+    assert_eq!(summary(&deployment.findings(&topic)), [""; 0]);
+    assert_eq!(deployment.run(&["claim", "retention-check"]).code, 0);
 }
 
 #[test]
 fn a_removed_key_is_reported_while_a_topic_may_keep_its_tickets_indefinitely() {
     let kafka = Kafka::shared("4.4.0");
     let topic = kafka.topic("rotated", 1, &[("retention.ms", "-1")]);
-    let mut site = site_with_fallback(kafka);
-    site.rules = format!("rules: [{}]", rule("large", &topic.name, "reference"));
-    produce(&site.start(), &topic, "key", &value(100_000, 1));
+    let mut deployment = deploy_with_fallback(kafka);
+    deployment.rules = format!("rules: [{}]", rule("large", &topic.name, "reference"));
+    produce(&deployment.start(), &topic, "key", &value(100_000, 1));
     // No sample proves the loss, so the finding depends on the store's key marker.
     delete_records(&kafka.bootstrap(), &topic.name, 1);
 
-    site.keys = "[{id: k2, secret: 'another secret, of thirty-two bytes'}]".to_owned();
-    let report = site.run(&["check", "--cluster", "--output", "json"]).json();
+    deployment.keys = "[{id: k2, secret: 'another secret, of thirty-two bytes'}]".to_owned();
+    let report = deployment
+        .run(&["check", "--cluster", "--output", "json"])
+        .json();
     let mut findings = report["findings"].as_array().unwrap().iter();
     let missing = findings.find(|finding| finding["rule"] == "claim_key_missing");
     let why = missing.unwrap_or_else(|| panic!("{report}"))["why"].to_string();
