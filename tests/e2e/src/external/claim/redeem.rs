@@ -606,6 +606,19 @@ fn killed_at_any_moment_it_has_skipped_nothing_that_is_not_in_the_fallback_topic
     let mut seen = BTreeMap::new();
     let mut next = 0;
     let end = values.len() as i64;
+    let assert_nothing_skipped = |next: i64, seen: &BTreeMap<i64, String>| {
+        let lost: Vec<i64> = fallen(kafka, &topic).iter().map(|of| of.at.2).collect();
+        for offset in 0..next {
+            let is_lost = offset % 3 == 1;
+            assert_eq!(
+                lost.contains(&offset),
+                is_lost,
+                "{offset} of {next}: {lost:?}"
+            );
+            let right = (!is_lost).then(|| sha256(&values[offset as usize]));
+            assert_eq!(seen.get(&offset), right.as_ref(), "{offset}");
+        }
+    };
     for round in 0..rounds() {
         let mut sizegate = folder.start(kafka, "  grace: 10ms\n");
         // Here, because the thread may begin after the kill.
@@ -629,22 +642,20 @@ fn killed_at_any_moment_it_has_skipped_nothing_that_is_not_in_the_fallback_topic
             sizegate.process().wait(PATIENCE);
             next = reading.join().unwrap();
         });
-        let lost: Vec<i64> = fallen(kafka, &topic).iter().map(|of| of.at.2).collect();
-        for offset in 0..next {
-            let is_lost = offset % 3 == 1;
-            assert_eq!(
-                lost.contains(&offset),
-                is_lost,
-                "{offset} of {next}: {lost:?}"
-            );
-            let right = (!is_lost).then(|| sha256(&values[offset as usize]));
-            assert_eq!(seen.get(&offset), right.as_ref(), "{offset}");
-        }
+        assert_nothing_skipped(next, &seen);
         if next == end {
             // From the start again: what is there already is written again, and never not.
             next = 0;
         }
     }
+    // On a busy machine, every kill may come before the first record. A last proxy therefore reads to the end.
+    let sizegate = folder.start(kafka, "  grace: 10ms\n");
+    let mut connection = Connection::open(sizegate.bootstrap());
+    eventually(PATIENCE, "the end of the partition", || {
+        next = consume(&mut connection, &topic, next, 1, &mut seen)?;
+        (next == end).then_some(())
+    });
+    assert_nothing_skipped(end, &seen);
 }
 
 #[test]

@@ -183,6 +183,7 @@ fn a_batch_that_was_retried_on_another_connection_does_not_block_the_first_one()
     assert_eq!(producer.send(0, 0, 100_000), 0);
 
     producer.connection = first;
+    // The failed batch must be older than the proxy's `RETRY_TIMEOUT` when the next one arrives.
     std::thread::sleep(std::time::Duration::from_millis(10_100));
     assert_eq!(producer.send(0, 1, 10), 19);
     proxy.log_line(&["connection closed", "retry_overdue"]);

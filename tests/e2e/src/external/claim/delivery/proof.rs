@@ -83,6 +83,7 @@ fn an_empty_store_holds_the_tickets_of_topics_that_have_no_rule() {
     proxy.replace(&(without_rules + &rule(&topics[0].name, "redeem")));
     assert_held(&proxy, &topics[0], &["NoTraceInStore"]);
     proxy.log_line(&["level=warn", "may be the wrong one"]);
+    // The last trusted listing has a lease of one second, and nothing reports its expiry.
     std::thread::sleep(Duration::from_secs(1));
     assert_held(&proxy, &topics[1], &["NoTraceInStore"]);
 

@@ -19,8 +19,8 @@ use crate::external::claim::redeem::{fallen, sha256, with_fallback};
 
 /// The acquisition lock of [`broker_with_short_locks`].
 const LOCK: Duration = Duration::from_secs(3);
-/// A time in which the broker would deliver a record five times and archive it.
-const FIVE_DELIVERIES: Duration = LOCK.saturating_mul(6);
+/// The number of lock periods in which the broker would deliver a record five times and archive it.
+const LOCKS_UNTIL_ARCHIVED: u32 = 6;
 
 fn broker_with_short_locks() -> Kafka {
     let millis = LOCK.as_millis().to_string();
@@ -28,6 +28,20 @@ fn broker_with_short_locks() -> Kafka {
         .property("group.share.min.record.lock.duration.ms", &millis)
         .property("group.share.record.lock.duration.ms", &millis);
     Kafka::start("4.4.0", options)
+}
+
+/// Lets the broker's locks expire `count` times. Each period lasts until the proxy has answered another ShareFetch
+/// request, so a stalled consumer is not mistaken for one that was given nothing.
+fn keep_fetching_for_locks(proxy: &Replica, count: u32) {
+    let labels = [("api", "ShareFetch")];
+    let fetches = || proxy.metrics().sum("request_seconds_count", &labels);
+    for _ in 0..count {
+        let before = fetches();
+        std::thread::sleep(LOCK);
+        eventually(PATIENCE, "another ShareFetch response", || {
+            (fetches() > before).then_some(())
+        });
+    }
 }
 
 fn on_missing(action: &str) -> String {
@@ -221,7 +235,7 @@ fn a_store_outage_that_outlasts_five_deliveries_archives_nothing() {
     expected.extend(produce(&writer, &topic, 0, &large[1..]));
     let mut others = produce(&writer, &ordinary, 0, &["first".into()]);
     wait_for_all(&consumers, &ordinary, &others);
-    std::thread::sleep(FIVE_DELIVERIES);
+    keep_fetching_for_locks(&proxy, LOCKS_UNTIL_ARCHIVED);
     // A replica that starts during the outage acquires nothing from the topic either.
     proxy.replace(&offloading(&store));
     others.extend(produce(&writer, &ordinary, 0, &["second".into()]));
@@ -263,7 +277,7 @@ fn a_missing_value_without_a_fallback_topic_is_not_archived_and_its_neighbours_a
     drop(first);
     let second = start();
     expected.extend(produce(&proxy, &topic, 0, &["later".into()]));
-    std::thread::sleep(FIVE_DELIVERIES);
+    keep_fetching_for_locks(&proxy, LOCKS_UNTIL_ARCHIVED);
     assert!(!received(&[&second], &topic).contains_key(&4));
     assert_eq!(proxy.count("claim_held_partitions", &topic), 1.0);
 
@@ -288,7 +302,7 @@ fn an_erased_record_pauses_its_partition_until_it_is_in_the_fallback_topic() {
     let consumer = share_consumer(&proxy, &[&topic]).spawn();
     wait_for_record(&consumer, &topic, "after");
     expected.extend(produce(&proxy, &topic, 0, &["later".into()]));
-    std::thread::sleep(FIVE_DELIVERIES);
+    keep_fetching_for_locks(&proxy, LOCKS_UNTIL_ARCHIVED);
     assert!(!received(&[&consumer], &topic).contains_key(&2));
     eventually(PATIENCE, "the partition counts as held", || {
         (proxy.count("claim_held_partitions", &topic) == 1.0).then_some(())
@@ -311,7 +325,7 @@ fn a_ticket_that_uses_up_deliveries_across_restarts_is_copied_to_the_fallback_to
     proxy.replace(&without_key);
     let consumer = share_consumer(&proxy, &[&topic]).spawn();
     proxy.log_line(&[&topic.name, "add that key again"]);
-    std::thread::sleep(LOCK);
+    keep_fetching_for_locks(&proxy, 1);
     assert_eq!(fallback_records(&kafka, &topic), BTreeSet::new());
 
     proxy.replace(&without_key);
@@ -338,7 +352,7 @@ fn a_batch_that_is_too_large_to_open_is_delivered_as_stored_before_it_can_be_arc
     let consumer = share_consumer(&proxy, &[&topic]).spawn();
     proxy.log_line(&[&topic.name, "BatchTooLarge"]);
     // The broker records the delivery when its lock expires.
-    std::thread::sleep(LOCK.saturating_mul(2));
+    keep_fetching_for_locks(&proxy, 2);
     assert_eq!(received(&[&consumer], &topic), Digests::new());
 
     proxy.replace(&small_budget);
