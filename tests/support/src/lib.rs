@@ -40,6 +40,7 @@ pub mod scripted_s3;
 pub mod sizegate;
 pub mod store_link;
 pub mod stores;
+pub mod tcp;
 pub mod toolchain;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -1,12 +1,12 @@
-//! A relay between sizegate and a real broker that stops at a step: it holds back the one request or response that a
-//! test waits for, so that a process can be killed exactly there.
+//! A relay between sizegate and a real broker that holds back one chosen request or response, so that a test can kill a
+//! process at exactly that step.
 //!
-//! All brokers that a cluster names are itself: addresses in Metadata are replaced by its own, so it is in the way of
-//! sessions and of the control plane alike. It serves clusters of one broker.
+//! The relay replaces the broker addresses in Metadata responses with its own, so both client sessions and the control
+//! plane pass through it. It supports only single-broker clusters.
 
 use std::collections::VecDeque;
-use std::io::{self, Read, Write};
-use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::io::{self, Read};
+use std::net::{SocketAddr, TcpStream};
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::{Duration, Instant};
 
@@ -15,6 +15,7 @@ use kafka_protocol::messages::{ApiKey, MetadataResponse, ResponseHeader};
 use kafka_protocol::protocol::{Decodable, Encodable};
 
 use super::client::text;
+use super::tcp;
 
 /// Whose request it is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -72,24 +73,20 @@ pub struct Relay {
 impl Relay {
     /// In front of a broker.
     pub fn before(broker: &str) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let address = listener.local_addr().unwrap();
         let trap = Arc::<Trap>::default();
-        let (theirs, broker) = (Arc::clone(&trap), broker.to_owned());
-        std::thread::spawn(move || {
-            for client in listener.incoming() {
-                let (client, trap) = (client.unwrap(), Arc::clone(&theirs));
-                let Ok(upstream) = TcpStream::connect(&broker) else {
-                    continue;
-                };
-                let asked = Arc::default();
-                let link = Link {
-                    trap,
-                    asked,
-                    address,
-                };
-                link.start(&client, &upstream).unwrap();
-            }
+        let (shared, broker) = (Arc::clone(&trap), broker.to_owned());
+        let address = tcp::listen(move |client| {
+            let link = Link {
+                trap: Arc::clone(&shared),
+                asked: Mutex::default(),
+                address: client.local_addr()?,
+            };
+            tcp::forward(
+                client,
+                broker.as_str(),
+                |from, to| link.pass(from, to, Moment::Request),
+                |from, to| link.pass(from, to, Moment::Response),
+            )
         });
         Self { address, trap }
     }
@@ -158,44 +155,23 @@ impl Asked {
 }
 
 /// One connection.
-#[derive(Clone)]
 struct Link {
     trap: Arc<Trap>,
-    asked: Arc<Mutex<VecDeque<Asked>>>,
+    asked: Mutex<VecDeque<Asked>>,
     address: SocketAddr,
 }
 
 impl Link {
-    fn start(self, client: &TcpStream, upstream: &TcpStream) -> io::Result<()> {
-        client.set_nodelay(true)?;
-        upstream.set_nodelay(true)?;
-        for (from, to, is_request) in [(client, upstream, true), (upstream, client, false)] {
-            let (mut from, mut to) = (from.try_clone()?, to.try_clone()?);
-            let link = self.clone();
-            std::thread::spawn(move || {
-                // It ends when either side does.
-                let _ = link.pass(&mut from, &mut to, is_request);
-                let _ = from.shutdown(Shutdown::Both);
-                let _ = to.shutdown(Shutdown::Both);
-            });
-        }
-        Ok(())
-    }
-
-    fn pass(&self, from: &mut TcpStream, to: &mut TcpStream, is_request: bool) -> io::Result<()> {
+    fn pass(&self, mut from: &TcpStream, to: &TcpStream, moment: Moment) -> io::Result<()> {
         loop {
-            let mut prefix = [0; 4];
-            from.read_exact(&mut prefix)?;
-            let mut body = vec![0; u32::from_be_bytes(prefix) as usize];
-            from.read_exact(&mut body)?;
-            let (asked, moment) = if is_request {
-                let asked = Asked::read(&body);
-                if let Some(asked) = asked {
-                    self.asked.lock().unwrap().push_back(asked);
+            let mut body = tcp::read_frame(from)?;
+            let asked = match moment {
+                Moment::Request => {
+                    let asked = Asked::read(&body);
+                    self.asked.lock().unwrap().extend(asked);
+                    asked
                 }
-                (asked, Moment::Request)
-            } else {
-                (self.asked.lock().unwrap().pop_front(), Moment::Response)
+                Moment::Response => self.asked.lock().unwrap().pop_front(),
             };
             let step = asked.and_then(|asked| asked.step(moment));
             if step.is_some_and(|step| self.trap.catches(step)) {
@@ -206,19 +182,17 @@ impl Link {
                 && asked.key == ApiKey::Metadata as i16
                 && moment == Moment::Response
             {
-                body = self.named(&body, asked.version);
+                body = self.named(body, asked.version);
             }
-            to.write_all(&(body.len() as u32).to_be_bytes())?;
-            to.write_all(&body)?;
+            tcp::write_frame(to, &body)?;
         }
     }
 
     /// Metadata with this address for every broker.
-    fn named(&self, response: &[u8], version: i16) -> Vec<u8> {
+    fn named(&self, mut response: Bytes, version: i16) -> Bytes {
         let header_version = ApiKey::Metadata.response_header_version(version);
-        let mut rest = Bytes::copy_from_slice(response);
-        let header = ResponseHeader::decode(&mut rest, header_version).unwrap();
-        let mut metadata = MetadataResponse::decode(&mut rest, version).unwrap();
+        let header = ResponseHeader::decode(&mut response, header_version).unwrap();
+        let mut metadata = MetadataResponse::decode(&mut response, version).unwrap();
         for broker in &mut metadata.brokers {
             broker.host = text(&self.address.ip().to_string());
             broker.port = self.address.port().into();
@@ -226,6 +200,6 @@ impl Link {
         let mut out = BytesMut::new();
         header.encode(&mut out, header_version).unwrap();
         metadata.encode(&mut out, version).unwrap();
-        out.to_vec()
+        out.freeze()
     }
 }

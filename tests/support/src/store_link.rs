@@ -1,13 +1,13 @@
 //! A TCP link between sizegate and a real object store, which can be cut, throttled or replaced by a web server.
 
 use std::io::{self, Read, Write};
-use std::net::{Shutdown, TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use super::lock;
+use super::{lock, tcp};
 
 /// The link's treatment of requests.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -44,21 +44,19 @@ pub struct StoreLink {
 impl StoreLink {
     /// Starts a link to a port on the loopback interface.
     pub fn to(store_port: u16) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let link = Self {
-            port: listener.local_addr().unwrap().port(),
-            state: Arc::default(),
-        };
-        let state = Arc::clone(&link.state);
-        std::thread::spawn(move || {
-            for client in listener.incoming().flatten() {
-                if state.is_dropped.load(Relaxed) {
-                    return;
-                }
-                let _ = connect(&state, &client, store_port);
-            }
+        let state = Arc::<State>::default();
+        let (watched, shared) = (Arc::clone(&state), Arc::clone(&state));
+        let is_open = move || !watched.is_dropped.load(Relaxed);
+        let address = tcp::listen_while(is_open, move |client| {
+            tcp::forward(
+                client,
+                ("127.0.0.1", store_port),
+                |from, to| shared.copy(from, to, true),
+                |from, to| shared.copy(from, to, false),
+            )
         });
-        link
+        let port = address.port();
+        Self { port, state }
     }
 
     /// Changes the condition, for open connections too.
@@ -84,22 +82,8 @@ impl Drop for StoreLink {
     }
 }
 
-fn connect(state: &Arc<State>, client: &TcpStream, store_port: u16) -> io::Result<()> {
-    let store = TcpStream::connect(("127.0.0.1", store_port))?;
-    for (from, to, is_request) in [(client, &store, true), (&store, client, false)] {
-        to.set_nodelay(true)?;
-        let (mut from, mut to, state) = (from.try_clone()?, to.try_clone()?, Arc::clone(state));
-        std::thread::spawn(move || {
-            let _ = state.copy(&mut from, &mut to, is_request);
-            let _ = from.shutdown(Shutdown::Both);
-            let _ = to.shutdown(Shutdown::Both);
-        });
-    }
-    Ok(())
-}
-
 impl State {
-    fn copy(&self, from: &mut TcpStream, to: &mut TcpStream, is_request: bool) -> io::Result<()> {
+    fn copy(&self, mut from: &TcpStream, mut to: &TcpStream, is_request: bool) -> io::Result<()> {
         let mut buffer = vec![0; 32 * 1024];
         loop {
             let bytes = from.read(&mut buffer)?;

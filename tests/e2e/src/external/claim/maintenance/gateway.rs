@@ -1,10 +1,10 @@
 //! An HTTP gateway in front of a real S3 server, for faults that the server will not produce.
 
 use std::io::{BufRead, BufReader, Write};
-use std::net::{Shutdown, TcpListener, TcpStream};
-use std::sync::Arc;
+use std::net::{Shutdown, TcpStream};
 
 use regex::Regex;
+use sizegate_test_support::tcp;
 
 /// Returns the status and error code with which to refuse a request, given its head in lower case.
 type Filter = dyn Fn(&str) -> Option<(u16, &'static str)> + Send + Sync;
@@ -16,21 +16,14 @@ pub fn before(
     filter: impl Fn(&str) -> Option<(u16, &'static str)> + Send + Sync + 'static,
 ) -> String {
     let address = Regex::new(r"127\.0\.0\.1:\d+").unwrap();
-    let server = address.find(store_yaml).unwrap().as_str().to_owned();
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let yaml = store_yaml.replace(&server, &listener.local_addr().unwrap().to_string());
-    let filter: Arc<Filter> = Arc::new(filter);
-    std::thread::spawn(move || {
-        for client in listener.incoming().map_while(Result::ok) {
-            let (server, filter) = (server.clone(), Arc::clone(&filter));
-            std::thread::spawn(move || serve(client, &server, &*filter));
-        }
-    });
-    yaml
+    let server = address.find(store_yaml).unwrap().as_str();
+    let upstream = server.to_owned();
+    let gateway = tcp::listen(move |client| serve(client, &upstream, &filter));
+    store_yaml.replace(server, &gateway.to_string())
 }
 
 /// Serves one request and closes the connection.
-fn serve(mut client: TcpStream, server: &str, filter: &Filter) -> std::io::Result<()> {
+fn serve(mut client: &TcpStream, server: &str, filter: &Filter) -> std::io::Result<()> {
     let mut reader = BufReader::new(client.try_clone()?);
     let mut head = String::new();
     while !head.ends_with("\r\n\r\n") {
@@ -54,6 +47,7 @@ fn serve(mut client: TcpStream, server: &str, filter: &Filter) -> std::io::Resul
     let mut from_server = TcpStream::connect(server)?;
     let mut to_server = from_server.try_clone()?;
     to_server.write_all(head.as_bytes())?;
+    // Unlike in `tcp::forward`, a failed upload must not close the connection: the server may have responded early.
     std::thread::spawn(move || std::io::copy(&mut reader, &mut to_server));
     std::io::copy(&mut from_server, &mut client)?;
     client.shutdown(Shutdown::Both)

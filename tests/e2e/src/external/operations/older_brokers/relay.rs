@@ -1,13 +1,13 @@
 //! A relay that makes real brokers look like a service with older protocol versions and a request size limit.
 
-use std::io::{self, Read, Write};
-use std::net::{Shutdown, TcpListener, TcpStream};
+use std::io;
+use std::net::TcpStream;
 use std::sync::{Arc, Mutex, mpsc};
-use std::thread;
 
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 use kafka_protocol::messages::{ApiKey, ApiVersionsResponse, MetadataResponse};
 use kafka_protocol::protocol::{Decodable, Encodable};
+use sizegate_test_support::tcp::{self, read_frame, write_frame};
 
 /// The size above which Azure Event Hubs closes the connection.
 pub const MAX_REQUEST_BYTES: usize = 1_046_528;
@@ -26,25 +26,15 @@ pub struct OldBrokers {
 impl OldBrokers {
     /// Starts relaying to `brokers`, whose ids count from 1.
     pub fn start(brokers: &[String], versions: Versions) -> Arc<Self> {
-        let listeners: Vec<_> = brokers
-            .iter()
-            .map(|_| TcpListener::bind("127.0.0.1:0").unwrap())
-            .collect();
-        let ports = listeners
-            .iter()
-            .map(|listener| listener.local_addr().unwrap().port());
         let relay = Arc::new(Self {
             versions,
-            ports: Mutex::new(ports.collect()),
+            ports: Mutex::default(),
             rejected: Mutex::default(),
         });
-        for (listener, broker) in listeners.into_iter().zip(brokers.to_vec()) {
-            let relay = Arc::clone(&relay);
-            thread::spawn(move || {
-                for client in listener.incoming() {
-                    Arc::clone(&relay).serve(client.unwrap(), TcpStream::connect(&broker).unwrap());
-                }
-            });
+        for broker in brokers {
+            let (shared, broker) = (Arc::clone(&relay), broker.clone());
+            let address = tcp::listen(move |client| shared.serve(client, &broker));
+            relay.ports.lock().unwrap().push(address.port());
         }
         relay
     }
@@ -67,18 +57,14 @@ impl OldBrokers {
         self.rejected.lock().unwrap().clone()
     }
 
-    fn serve(self: Arc<Self>, client: TcpStream, broker: TcpStream) {
-        let sockets = Arc::new([client, broker]);
+    fn serve(&self, client: &TcpStream, broker: &str) -> io::Result<()> {
         let (sender, requests) = mpsc::channel();
-        let (relay, shared) = (Arc::clone(&self), Arc::clone(&sockets));
-        thread::spawn(move || {
-            let _ = relay.forward_requests(&shared[0], &shared[1], &sender);
-            let _ = shared[1].shutdown(Shutdown::Both);
-        });
-        thread::spawn(move || {
-            let _ = self.forward_responses(&sockets[1], &sockets[0], &requests);
-            let _ = sockets[0].shutdown(Shutdown::Both);
-        });
+        tcp::forward(
+            client,
+            broker,
+            move |from, to| self.forward_requests(from, to, &sender),
+            move |from, to| self.forward_responses(from, to, &requests),
+        )
     }
 
     fn newest(&self, api_key: i16) -> Option<i16> {
@@ -137,16 +123,4 @@ impl OldBrokers {
             write_frame(client, &frame)?;
         }
     }
-}
-
-fn read_frame(mut stream: &TcpStream) -> io::Result<Bytes> {
-    let mut length = [0; 4];
-    stream.read_exact(&mut length)?;
-    let mut frame = vec![0; u32::from_be_bytes(length) as usize];
-    stream.read_exact(&mut frame)?;
-    Ok(frame.into())
-}
-
-fn write_frame(mut stream: &TcpStream, frame: &[u8]) -> io::Result<()> {
-    stream.write_all(&[&(frame.len() as u32).to_be_bytes(), frame].concat())
 }
