@@ -1,7 +1,7 @@
 //! Responses that come in pieces: whatever happens between two of them, the client gets every byte.
 
 use sizegate_test_support::fixtures::pieces::{
-    A_WHILE, InPieces, PATIENCE, Waiting, assert_all_get_everything, request,
+    InPieces, PATIENCE, Waiting, assert_all_get_everything, request,
 };
 use sizegate_test_support::{Connection, Sizegate};
 
@@ -10,11 +10,12 @@ fn sigterm_between_two_pieces_waits_for_every_byte() {
     let in_pieces = InPieces::start();
     let broker = &in_pieces.broker;
     let mut sizegate = Sizegate::before(&broker.bootstrap()).start();
-    let mut clients = Vec::new();
+    let (mut clients, mut idle) = (Vec::new(), Vec::new());
     for (kind, at) in [("fetch-4", 2000), ("fetch-17", 600_000), ("merged", 20)] {
         let mut whole = Connection::open(sizegate.bootstrap());
         whole.send_bytes(&request(kind, broker, 1, "whole"));
         let expected = vec![whole.read_frame().unwrap()];
+        idle.push(whole);
         let mut connection = Connection::open(sizegate.bootstrap());
         connection.send_bytes(&request(kind, broker, 1, &format!("cut-{at}")));
         clients.push(Waiting {
@@ -26,7 +27,10 @@ fn sigterm_between_two_pieces_waits_for_every_byte() {
     in_pieces.wait_for_first_pieces(clients.len());
     sizegate.process().signal("TERM");
     sizegate.log_line(&["shutting down"]);
-    std::thread::sleep(A_WHILE);
+    // Idle sessions close as soon as they see the drain, so the second pieces arrive during it.
+    for mut connection in idle {
+        assert!(connection.is_closed_within(PATIENCE));
+    }
     in_pieces.go_on.cancel();
     assert_all_get_everything(clients, true);
     assert_eq!(sizegate.process().wait(PATIENCE), Some(0));

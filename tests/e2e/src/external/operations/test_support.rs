@@ -74,6 +74,9 @@ fn nothing_responses_acks_0_and_a_closed_connection_is_told_from_a_silent_one() 
     let topic = kafka.topic("acks0", 1, &[("max.message.bytes", "1000")]);
     let mut connection = Connection::open(kafka.bootstrap());
     connection.send_produce(9, 0, &[Part::new(&topic, batch_of_bytes(1_000).build())]);
+    eventually(Duration::from_secs(60), "the batch is stored", || {
+        (kafka.latest_offset(&topic.name, 0) == 1).then_some(())
+    });
     assert!(!connection.is_closed_within(Duration::from_millis(300)));
     connection.send_produce(9, 0, &[Part::new(&topic, batch_of_bytes(1_001).build())]);
     assert!(connection.is_closed_within(Duration::from_secs(20)));
