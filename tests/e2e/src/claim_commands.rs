@@ -8,9 +8,9 @@ use sizegate_test_support::sizegate::program;
 
 pub const SECRET: &str = "a secret of thirty-two bytes, yes";
 
-/// An endpoint that is none panicked at the first request where it came from the environment.
+/// Without validation, an invalid endpoint causes a panic at the first request.
 #[test]
-fn an_endpoint_of_the_environment_is_checked_like_one_of_the_configuration() {
+fn an_invalid_store_endpoint_in_the_environment_is_reported() {
     let dir = new_dir("environment");
     let file = dir.join("sizegate.yaml");
     let yaml = format!(
@@ -36,7 +36,7 @@ fn an_endpoint_of_the_environment_is_checked_like_one_of_the_configuration() {
 }
 
 #[test]
-fn capacity_gives_the_published_account_and_takes_every_price() {
+fn capacity_prints_the_documented_estimate_and_validates_prices() {
     let rates = [
         "claim",
         "capacity",
@@ -86,7 +86,7 @@ fn capacity_gives_the_published_account_and_takes_every_price() {
 }
 
 #[test]
-fn without_a_claim_check_or_a_cluster_it_says_so() {
+fn claim_commands_report_a_missing_claim_check_or_an_unreachable_cluster() {
     let none = sizegate(
         &["claim", "doctor"],
         "cluster: {bootstrap_servers: ['127.0.0.1:1']}\n",

@@ -1,5 +1,5 @@
-//! Tickets and Fetch responses that lie: nothing panics, nothing grows beyond the budget, and what is not sound is never
-//! taken for an original. And originals that are many times the memory there is.
+//! Forged tickets and corrupted Fetch responses cause no panic and no unbounded memory use, and an invalid ticket is
+//! never redeemed.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 
@@ -34,7 +34,7 @@ pub fn sizegate(bootstrap: &str, folder: &std::path::Path) -> Sizegate {
 }
 
 #[test]
-fn a_ticket_that_lies_is_never_taken_for_an_original_and_costs_no_memory() {
+fn a_forged_or_inconsistent_ticket_is_never_redeemed_and_memory_stays_bounded() {
     let issued = Issued::new();
     let answer = Arc::new(Mutex::new(Vec::new()));
     let broker = broker(&answer);
@@ -123,7 +123,7 @@ fn a_ticket_that_lies_is_never_taken_for_an_original_and_costs_no_memory() {
 }
 
 #[test]
-fn a_response_with_any_byte_changed_is_passed_closed_or_held() {
+fn a_corrupted_fetch_response_causes_no_panic_and_memory_stays_bounded() {
     let issued = Issued::new();
     let answer = Arc::new(Mutex::new(Vec::new()));
     let broker = broker(&answer);
@@ -166,9 +166,9 @@ fn a_response_with_any_byte_changed_is_passed_closed_or_held() {
     assert!(peak <= 2 * budget(), "{} MiB at the peak", peak >> 20);
 }
 
-/// Before a record falls the cluster is asked whether its topic is compacted, which may take longer than a response waits.
+/// Before a fallback write, the proxy asks the cluster whether the topic is compacted. That may outlast the response.
 #[test]
-fn a_lost_record_goes_on_to_the_fallback_topic_when_its_response_has_left() {
+fn the_fallback_write_is_attempted_even_after_the_fetch_response_was_sent() {
     let issued = Issued::new();
     let shorter = Ticket {
         size: 1_000,

@@ -1,3 +1,3 @@
-//! The claim check's commands when something is wrong: they delete nothing in doubt, and they name the cause.
+//! Deployment files that the claim check depends on.
 
 pub mod memory;

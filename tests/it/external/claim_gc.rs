@@ -1,5 +1,5 @@
-//! `sizegate claim gc`: what nothing names goes into the trash and then away, whatever the store; what is named stays or
-//! comes back, beside producers that go on meanwhile.
+//! `sizegate claim gc` moves unreferenced objects to the trash and deletes them later, in every kind of store. It keeps or
+//! restores referenced objects, even while producers are running.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::atomic::AtomicBool;
@@ -102,7 +102,7 @@ const NUMBERS: [&str; 5] = [
 ];
 
 #[test]
-fn what_nothing_names_goes_into_the_trash_and_is_gone_a_while_later() {
+fn gc_moves_unreferenced_objects_to_the_trash_and_deletes_them_later() {
     for store in [
         Store::folder(),
         Store::bucket(Server::S3sFs),
@@ -174,7 +174,7 @@ fn what_nothing_names_goes_into_the_trash_and_is_gone_a_while_later() {
 }
 
 #[test]
-fn what_is_named_after_all_is_read_from_the_trash_and_comes_back() {
+fn a_referenced_object_in_the_trash_is_readable_and_gc_restores_it() {
     for store in [Store::folder(), Store::bucket(Server::S3sFs)] {
         let setup = Setup::new(store);
         let topic = setup.topic();
@@ -230,9 +230,9 @@ fn objects_of_topics_whose_tickets_were_not_read_are_left_alone() {
     assert_eq!(of(&done, &topic.name, "with_ticket"), Some(1));
 }
 
-/// A ticket for an object that nothing named when it looked.
+/// The object was unreferenced when `gc` read the topics, and gets a new ticket before `gc` acts on it.
 #[test]
-fn what_is_sent_again_while_it_stands_between_two_steps_keeps_its_object() {
+fn gc_keeps_an_object_whose_value_is_produced_again_during_the_run() {
     for (method, retention, outcome) in [
         // It has read the topics, and is about to look at the objects: this one is young, and given to a new ticket.
         ("GET", "10m", "young"),
@@ -345,7 +345,7 @@ fn send_twice(
 }
 
 #[test]
-fn beside_producers_no_ticket_loses_its_object() {
+fn gc_deletes_no_referenced_object_while_producers_are_running() {
     let setup = Setup {
         retention: "10s",
         ..Setup::new(Store::folder())

@@ -1,5 +1,4 @@
-//! `sizegate claim …` as a user types it, against a real broker and a real S3 server, looked at from the other side by
-//! another S3 client.
+//! The `sizegate claim` commands against a real broker and a real S3 server, checked with an independent S3 client.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 
@@ -119,7 +118,7 @@ fn one_record_is_inspected_and_redeemed_by_its_offset() {
 }
 
 #[test]
-fn verify_tells_sound_missing_corrupt_and_forged_tickets_apart() {
+fn verify_distinguishes_intact_missing_corrupt_and_forged_tickets() {
     let deployment = deploy(Server::Moto);
     let topic = deployment.create_topic("-verify", 2, &[]);
     let proxy = deployment.start();
@@ -195,9 +194,9 @@ fn verify_tells_sound_missing_corrupt_and_forged_tickets_apart() {
     assert!(table.out.contains("DigestMismatch"), "{table:?}");
 }
 
-/// For a person at a terminal, on one line that is gone at the end.
+/// The progress is one line, which is erased at the end.
 #[test]
-fn what_is_long_says_at_a_terminal_how_far_it_has_come() {
+fn verify_shows_its_progress_on_a_terminal() {
     let kafka = Kafka::shared("4.4.0");
     let s3 = S3::start();
     let topic = kafka.topic("progress", 1, &[]);
@@ -244,7 +243,7 @@ fn what_is_long_says_at_a_terminal_how_far_it_has_come() {
 }
 
 #[test]
-fn orphans_are_objects_without_a_ticket_that_had_time_to_get_one() {
+fn orphans_reports_unreferenced_objects_older_than_the_grace_period() {
     let mut deployment = deploy(Server::Moto);
     deployment.options = "  grace: 1s\n".to_owned();
     let topic = deployment.create_topic("-orphans", 1, &[]);
@@ -308,7 +307,7 @@ fn orphans_are_objects_without_a_ticket_that_had_time_to_get_one() {
 }
 
 #[test]
-fn doctor_tries_what_the_proxy_needs_and_says_what_to_do() {
+fn doctor_checks_each_store_operation_and_reports_unsuitable_topics() {
     for server in Server::ALL {
         let deployment = deploy(server);
         // 7 days each, as Kafka has it; the tests' brokers keep records for ever.
@@ -365,7 +364,7 @@ fn doctor_tries_what_the_proxy_needs_and_says_what_to_do() {
 }
 
 #[test]
-fn doctor_says_what_is_wrong_with_a_store() {
+fn doctor_reports_wrong_credentials_a_missing_bucket_and_a_bad_endpoint() {
     // moto takes any credentials, s3s-fs any bucket.
     let (deployment, moto) = (deploy(Server::S3sFs), deploy(Server::Moto));
     let with = |deployment: &Deployment, from: &str, to: &str| {
@@ -400,9 +399,9 @@ fn doctor_says_what_is_wrong_with_a_store() {
     );
 }
 
-/// Without the right to list, what is missing is denied: a lost object would hold its partition for ever.
+/// Without this permission, S3 reports a missing object as AccessDenied, which would hold its partition indefinitely.
 #[test]
-fn doctor_tells_a_missing_right_to_list_before_it_pins_a_partition() {
+fn doctor_reports_a_missing_list_permission() {
     let kafka = Kafka::shared("4.4.0");
     kafka.topic(
         "claims",
@@ -444,9 +443,9 @@ fn doctor_tells_a_missing_right_to_list_before_it_pins_a_partition() {
     }
 }
 
-/// As far as a scripted endpoint shows: there is no server of Google's to test with.
+/// The endpoint is scripted, because no GCS server is available to the tests.
 #[test]
-fn a_google_store_is_tried_and_its_credentials_are_asked_for() {
+fn a_gcs_store_holds_values_and_doctor_reports_its_credential_errors() {
     let kafka = Kafka::shared("4.4.0");
     let claims = |store: &str| {
         format!(
@@ -508,7 +507,7 @@ fn a_google_store_is_tried_and_its_credentials_are_asked_for() {
 }
 
 #[test]
-fn retention_is_compared_with_what_every_topic_needs() {
+fn retention_check_reports_the_margin_of_each_offloaded_topic() {
     let deployment = deploy(Server::Moto);
     let day = |days: u64| (days * 86_400_000).to_string();
     let keeps = |retention: &str, segment: &str| {

@@ -1,9 +1,9 @@
-//! kill -9 at each step of producing and consuming, on purpose: whoever is between two steps never leaves a ticket without
-//! an object, and never a record skipped that is not in the fallback topic.
+//! A crash at any step of producing or consuming leaves no ticket without an object, and skips no record that is not in
+//! the fallback topic.
 //!
-//! What a step waits for is held back: by the store, which says nothing, or by a relay in front of a real broker. So the
-//! process is killed exactly there, and nothing in it knows of the test. `CLAIM_KILLS=100` kills it a hundred times at
-//! each step; `claim_produce` and `claim_consume` kill it at any moment.
+//! An unresponsive store or a relay in front of a real broker blocks the proxy at the chosen step, so SIGKILL arrives
+//! exactly there without any test hook in the proxy. `CLAIM_KILLS=100` kills it a hundred times at each step. The
+//! `offload` and `redeem` modules kill it at arbitrary moments.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -180,22 +180,22 @@ fn killed_while_producing(step: Producing) {
 }
 
 #[test]
-fn killed_when_the_store_has_an_object_and_has_not_said_so() {
+fn a_crash_before_uploads_are_acknowledged_leaves_no_dangling_ticket() {
     killed_while_producing(Producing::ObjectWritten);
 }
 
 #[test]
-fn killed_when_an_object_is_acknowledged_and_no_ticket_is_sent() {
+fn a_crash_between_two_uploads_of_a_batch_leaves_no_dangling_ticket() {
     killed_while_producing(Producing::ObjectAcknowledged);
 }
 
 #[test]
-fn killed_when_tickets_are_sent_and_no_broker_has_them() {
+fn a_crash_before_the_broker_receives_the_tickets_loses_no_retried_record() {
     killed_while_producing(Producing::TicketsSent);
 }
 
 #[test]
-fn killed_when_a_broker_has_the_tickets_and_nobody_was_told() {
+fn a_crash_before_the_tickets_are_acknowledged_duplicates_no_retried_record() {
     killed_while_producing(Producing::TicketsTaken);
 }
 
@@ -387,21 +387,21 @@ fn killed_while_consuming(step: Consuming) {
 }
 
 #[test]
-fn killed_when_a_value_is_lost_and_nothing_is_written_of_it() {
+fn a_crash_before_the_fallback_record_is_sent_does_not_skip_the_record() {
     killed_while_consuming(Consuming::Lost);
 }
 
 #[test]
-fn killed_when_a_fallback_record_is_sent_and_no_broker_has_it() {
+fn a_crash_before_the_broker_receives_the_fallback_record_does_not_skip_the_record() {
     killed_while_consuming(Consuming::FallbackSent);
 }
 
 #[test]
-fn killed_when_a_broker_has_the_fallback_record_and_nobody_was_told() {
+fn a_crash_before_the_fallback_record_is_acknowledged_does_not_duplicate_it() {
     killed_while_consuming(Consuming::FallbackTaken);
 }
 
 #[test]
-fn killed_when_a_fallback_record_is_acknowledged_and_no_consumer_was_told() {
+fn a_crash_after_the_fallback_record_is_acknowledged_does_not_duplicate_it() {
     killed_while_consuming(Consuming::FallbackAcknowledged);
 }

@@ -1,5 +1,4 @@
-//! Tickets and Fetch responses that lie: nothing panics, nothing grows beyond the budget, and what is not sound is never
-//! taken for an original. And originals that are many times the memory there is.
+//! Redeeming more data than the memory budget holds, and the tickets of aborted transactions.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 
@@ -29,7 +28,7 @@ fn many() -> u64 {
 }
 
 #[test]
-fn three_groups_read_many_times_the_memory_there_is_and_nobody_asks_in_vain() {
+fn three_consumers_read_more_than_the_memory_budget_without_busy_polling() {
     const VALUE: usize = 5 << 20;
     let kafka = Kafka::shared("4.4.0");
     let folder = new_dir("claims");
@@ -104,7 +103,7 @@ fn take(
 }
 
 #[test]
-fn of_an_aborted_transaction_nothing_is_asked_for_and_nothing_falls() {
+fn read_committed_does_not_redeem_the_tickets_of_an_aborted_transaction() {
     const PAD: usize = 100_000;
     let kafka = Kafka::shared("4.4.0");
     let folder = new_dir("claims");

@@ -1,7 +1,6 @@
-//! Producing through a proxy that offloads: what the client hears, what lies on the broker, what lies in the store.
+//! Producing through a proxy that offloads: the client's response, the records on the broker and the objects in the store.
 //!
-//! Values come back by [`sizegate::claim::redeem`] from the objects' own bytes, so that what is compared is what the
-//! client sent.
+//! The tests rebuild each batch from its objects with `sizegate_ticket::redeem`, and compare it with the one sent.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 
@@ -192,7 +191,7 @@ fn large(bytes: usize, seed: u64) -> Record {
 }
 
 #[test]
-fn with_every_codec_the_ticket_travels_and_the_object_is_what_was_sent() {
+fn large_values_are_replaced_by_tickets_and_stored_intact_with_every_codec() {
     let kafka = Kafka::shared("4.4.0");
     let folder = Folder::new();
     let sizegate = folder.start(kafka, "");
@@ -243,7 +242,7 @@ fn with_every_codec_the_ticket_travels_and_the_object_is_what_was_sent() {
 }
 
 #[test]
-fn of_one_request_some_is_offloaded_some_refused_and_some_goes_as_it_came() {
+fn batches_of_one_request_are_offloaded_refused_or_forwarded_independently() {
     let kafka = Kafka::shared("4.4.0");
     let folder = Folder::new();
     let sizegate = folder.start(kafka, "");
@@ -298,7 +297,7 @@ fn of_one_request_some_is_offloaded_some_refused_and_some_goes_as_it_came() {
 }
 
 #[test]
-fn a_batch_that_is_sent_again_finds_its_object_and_is_stored_once() {
+fn a_retried_batch_reuses_its_object_and_is_stored_once() {
     let kafka = Kafka::shared("4.4.0");
     let folder = Folder::new();
     let sizegate = folder.start(kafka, "");
@@ -323,9 +322,9 @@ fn a_batch_that_is_sent_again_finds_its_object_and_is_stored_once() {
     assert!(!metrics.has("claim_orphans_total"));
 }
 
-/// Objects live 16 days unless said, of which a day is for clocks.
+/// Objects are retained for 16 days by default, of which one day allows for clock skew.
 #[test]
-fn how_much_longer_objects_live_than_their_tickets_is_shown() {
+fn the_retention_margin_of_each_topic_is_exported_as_a_metric() {
     let kafka = Kafka::shared("4.4.0");
     let folder = Folder::new();
     let days = |days: u64| (days * 86_400_000).to_string();
@@ -380,7 +379,7 @@ fn an_object_whose_ticket_the_broker_refused_is_an_orphan() {
 }
 
 #[test]
-fn a_ticket_that_is_none_of_ours_is_refused() {
+fn a_forged_ticket_is_refused_with_invalid_record() {
     let kafka = Kafka::shared("4.4.0");
     let folder = Folder::new();
     let sizegate = folder.start(kafka, "");
@@ -411,7 +410,7 @@ fn broken(kafka: &Kafka, more: &str) -> (Sizegate, Folder) {
 }
 
 #[test]
-fn without_a_store_a_client_is_told_to_send_again_and_nothing_is_on_the_broker() {
+fn a_store_failure_returns_a_retriable_error_and_the_batch_is_not_forwarded() {
     let kafka = Kafka::shared("4.4.0");
     let (sizegate, _folder) = broken(kafka, "");
     let topic = kafka.topic("down", 2, &[]);
@@ -436,7 +435,7 @@ fn without_a_store_a_client_is_told_to_send_again_and_nothing_is_on_the_broker()
 }
 
 #[test]
-fn inline_if_fits_lets_through_what_is_within_the_limits_and_no_more() {
+fn inline_if_fits_forwards_only_batches_within_the_limits_when_the_store_fails() {
     let kafka = Kafka::shared("4.4.0");
     let (sizegate, _folder) = broken(kafka, ", above: 16KiB, on_store_failure: inline_if_fits");
     let topic = kafka.topic("inline", 2, &[]);
@@ -462,7 +461,7 @@ fn rounds() -> u64 {
 }
 
 #[test]
-fn killed_between_object_and_ticket_it_leaves_no_ticket_without_an_object() {
+fn a_crash_while_offloading_leaves_no_ticket_without_an_object() {
     let kafka = Kafka::shared("4.4.0");
     let folder = Folder::new();
     let topic = kafka.topic("killed", 1, &[]);
@@ -491,7 +490,7 @@ fn killed_between_object_and_ticket_it_leaves_no_ticket_without_an_object() {
 }
 
 #[test]
-fn more_than_the_budget_holds_is_offloaded_by_turns_within_twice_the_budget() {
+fn concurrent_offloads_larger_than_the_budget_use_at_most_twice_the_budget() {
     const CONNECTIONS: usize = 60;
     const BUDGET: u64 = 64 << 20;
     const VALUE: usize = 20 << 20;
@@ -528,7 +527,7 @@ fn more_than_the_budget_holds_is_offloaded_by_turns_within_twice_the_budget() {
 }
 
 #[test]
-fn observing_says_what_would_be_offloaded_and_touches_nothing() {
+fn observe_mode_reports_what_it_would_offload_and_forwards_the_batch_unchanged() {
     let kafka = Kafka::shared("4.4.0");
     let folder = Folder::new();
     let yaml = format!("mode: observe\n{}", folder.yaml(", above: 16KiB"));
@@ -578,9 +577,9 @@ fn observing_says_what_would_be_offloaded_and_touches_nothing() {
     assert_eq!(folder.objects().len(), 0);
 }
 
-/// To the byte: what `explain` says of a record that is offloaded is what lies on the broker.
+/// The sizes that `explain` predicts are compared with the batches on the broker.
 #[test]
-fn explain_knows_what_a_record_becomes_and_who_refuses_that() {
+fn explain_predicts_the_exact_size_after_offloading_and_which_layer_refuses() {
     let kafka = Kafka::shared("4.4.0");
     let folder = Folder::new();
     let sizegate = folder.start(kafka, "");

@@ -1,5 +1,5 @@
-//! Real producers, unchanged but for their own limit, whose values are too large for the topic: what they send arrives as
-//! tickets, and every object is the value.
+//! Real producers, with only their own size limit raised, send values that are too large for the topic. The broker
+//! receives tickets, and the store receives the values.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 
@@ -26,7 +26,7 @@ fn list(sizes: &[usize], separator: &str, before: &str) -> String {
 }
 
 #[test]
-fn real_producers_unchanged_send_what_is_too_large() {
+fn real_producers_have_their_oversized_values_offloaded() {
     let kafka = Kafka::shared("4.4.0");
     let folder = Folder::new();
     let sizegate = folder.start(kafka, "");

@@ -1,5 +1,5 @@
-//! Whoever reads, and however what they read was stored: frameworks, groups that rebalance and pause, topics with
-//! LogAppendTime, tails that compaction took away, and clients that are too old.
+//! Redeeming for Kafka Streams, Kafka Connect, consumers that rebalance or pause, topics with LogAppendTime, compacted
+//! batches and old Fetch versions.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,7 +24,7 @@ fn produce(sizegate: &Sizegate, topic: &Topic, partition: i32, records: Vec<Reco
 }
 
 #[test]
-fn streams_counts_the_words_of_originals() {
+fn a_kafka_streams_word_count_receives_the_original_values() {
     let kafka = Kafka::shared("4.4.0");
     let folder = Folder::new();
     let sizegate = folder.start(kafka, "");
@@ -127,7 +127,7 @@ fn a_group_that_rebalances_reads_every_original() {
 }
 
 #[test]
-fn a_consumer_that_pauses_and_goes_on_reads_every_original() {
+fn a_consumer_that_pauses_and_resumes_reads_every_original() {
     // Nothing of it depends on the broker: here a real consumer reads from the oldest.
     let kafka = Kafka::shared("3.9.1");
     let folder = Folder::new();
@@ -160,7 +160,7 @@ fn a_consumer_that_pauses_and_goes_on_reads_every_original() {
 }
 
 #[test]
-fn with_the_brokers_own_time_a_batch_keeps_it() {
+fn a_redeemed_batch_keeps_its_log_append_time() {
     for kafka in sizegate_test_support::KAFKA_VERSIONS.map(Kafka::shared) {
         let folder = Folder::new();
         let sizegate = folder.start(kafka, "");
@@ -189,7 +189,7 @@ fn with_the_brokers_own_time_a_batch_keeps_it() {
 }
 
 #[test]
-fn past_a_tail_that_compaction_took_away_consumers_go_on() {
+fn consumers_advance_past_a_batch_whose_last_record_was_compacted_away() {
     let kafka = Kafka::shared("4.4.0");
     let folder = Folder::new();
     let sizegate = folder.start(kafka, "");
@@ -274,7 +274,7 @@ fn fetch_3(topic: &Topic) -> Vec<u8> {
 }
 
 #[test]
-fn a_fetch_too_old_to_be_redeemed_ends_its_connection_and_elsewhere_goes_as_ever() {
+fn fetch_v3_closes_the_connection_for_an_offloaded_topic_and_works_for_others() {
     // Kafka 4 has no such versions; 3.9 still does.
     let kafka = Kafka::shared("3.9.1");
     let folder = Folder::new();

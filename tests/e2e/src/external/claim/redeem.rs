@@ -1,5 +1,5 @@
-//! Consuming through a proxy that redeems: what a consumer gets is what the producer sent, byte for byte, as much as
-//! fits, and nothing is skipped that is not in the fallback topic.
+//! Consuming through a proxy that redeems. Consumers receive the produced bytes within their fetch limits, and a record is
+//! skipped only if it is in the fallback topic.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 
@@ -174,7 +174,7 @@ fn without_brokers_own(batch: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn in_every_version_what_was_sent_comes_back_byte_for_byte() {
+fn every_fetch_version_returns_the_produced_records_byte_for_byte() {
     for kafka in KAFKA_VERSIONS.map(Kafka::shared) {
         comes_back(kafka);
     }
@@ -278,7 +278,7 @@ pub fn seen(lines: &[Value]) -> Vec<(i64, String)> {
 }
 
 #[test]
-fn real_consumers_unchanged_read_what_was_sent() {
+fn real_consumers_receive_the_original_values() {
     let kafka = Kafka::shared("4.4.0");
     let folder = Folder::new();
     let sizegate = folder.start(kafka, "");
@@ -408,7 +408,7 @@ fn five_events(
 }
 
 #[test]
-fn of_five_events_one_missing_and_one_tampered_three_arrive_and_two_are_in_the_fallback_topic() {
+fn missing_and_corrupt_values_go_to_the_fallback_topic_and_the_others_are_delivered() {
     let kafka = Kafka::shared("4.4.0");
     let folder = Folder::new();
     let sizegate = folder.start(kafka, SOON);
@@ -500,7 +500,7 @@ pub fn consume_at(
 }
 
 #[test]
-fn while_the_fallback_topic_takes_nothing_nothing_is_skipped() {
+fn no_record_is_skipped_while_the_fallback_topic_rejects_writes() {
     let kafka = Kafka::shared("4.4.0");
     let folder = Folder::new();
     let sizegate = folder.start(kafka, SOON);
@@ -542,7 +542,7 @@ fn while_the_fallback_topic_takes_nothing_nothing_is_skipped() {
 }
 
 #[test]
-fn a_store_that_comes_and_goes_holds_its_consumers_and_lets_them_go() {
+fn a_store_outage_holds_consumers_until_the_store_recovers() {
     let kafka = Kafka::shared("4.4.0");
     let folder = Folder::new();
     let sizegate = folder.start(kafka, "");
@@ -586,7 +586,7 @@ fn rounds() -> u64 {
 }
 
 #[test]
-fn killed_at_any_moment_it_has_skipped_nothing_that_is_not_in_the_fallback_topic() {
+fn a_crash_while_redeeming_skips_only_records_that_are_in_the_fallback_topic() {
     let kafka = Kafka::shared("4.4.0");
     let folder = Folder::new();
     let topic = with_fallback(kafka, &[]);
@@ -702,7 +702,7 @@ fn a_share_group_is_refused_where_it_would_lose_records() {
 }
 
 #[test]
-fn a_fetch_session_is_remembered_and_one_that_was_not_heard_begins_again() {
+fn incremental_fetches_are_redeemed_and_another_connection_cannot_use_the_session() {
     let kafka = Kafka::shared("4.4.0");
     let folder = Folder::new();
     // A family of another test that comes or goes would begin every fetch session again.
@@ -768,7 +768,7 @@ fn a_fetch_session_is_remembered_and_one_that_was_not_heard_begins_again() {
 }
 
 #[test]
-fn followers_are_given_what_is_stored_and_so_is_who_is_not_chosen() {
+fn followers_and_unselected_clients_do_not_receive_original_values() {
     let kafka = Kafka::shared("4.4.0");
     let folder = Folder::new();
     let yaml = folder.yaml("").replace(
@@ -803,7 +803,7 @@ fn followers_are_given_what_is_stored_and_so_is_who_is_not_chosen() {
 }
 
 #[test]
-fn a_response_is_cut_at_a_record_within_the_clients_limits_and_all_of_it_arrives() {
+fn a_response_is_truncated_to_the_fetch_limits_and_every_record_still_arrives() {
     let kafka = Kafka::shared("4.4.0");
     let folder = Folder::new();
     let sizegate = folder.start(kafka, "");

@@ -1,5 +1,5 @@
-//! The claim check's whole story, on a folder and on S3: five events, of which one object goes missing and one is tampered
-//! with; three arrive, two are in the fallback topic; the objects come back, and so do the two.
+//! Loss and recovery from end to end, on a folder and on S3. Of five records, one loses its object and one has it
+//! corrupted. Both go to the fallback topic, and are redriven after their objects are restored.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 
@@ -190,11 +190,11 @@ fn tell(store: Store) {
 }
 
 #[test]
-fn on_a_folder_five_events_come_to_their_end() {
+fn lost_records_are_redriven_after_their_objects_are_restored_in_a_folder() {
     tell(Store::folder());
 }
 
 #[test]
-fn on_s3_five_events_come_to_their_end() {
+fn lost_records_are_redriven_after_their_objects_are_restored_in_s3() {
     tell(Store::bucket(Server::S3sFs));
 }

@@ -1,5 +1,5 @@
-//! Tickets that cannot be redeemed: which record falls once and which is held, whoever comes upon it, and how often the
-//! store is asked meanwhile.
+//! Tickets that cannot be redeemed: when a record goes to the fallback topic, when its partition is held, and how often
+//! the store is retried.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -52,7 +52,7 @@ fn sum(sizegate: &Sizegate, topic: &Topic, name: &str) -> f64 {
 }
 
 #[test]
-fn a_record_falls_once_whichever_process_comes_upon_it_and_again_in_another_life_of_its_topic() {
+fn replicas_write_a_fallback_record_once_and_again_after_the_topic_is_recreated() {
     let kafka = Kafka::shared("4.4.0");
     let folder = Folder::new();
     let topic = with_fallback(kafka, &[]);
@@ -82,7 +82,7 @@ fn a_record_falls_once_whichever_process_comes_upon_it_and_again_in_another_life
 }
 
 #[test]
-fn however_many_groups_come_upon_it_at_a_time_each_process_writes_a_record_once() {
+fn concurrent_consumers_cause_at_most_one_fallback_record_per_replica() {
     const VALUES: usize = 9;
     let kafka = Kafka::shared("4.4.0");
     let folder = Folder::new();
@@ -126,7 +126,7 @@ fn however_many_groups_come_upon_it_at_a_time_each_process_writes_a_record_once(
 }
 
 #[test]
-fn of_a_compacted_topic_no_record_is_left_out_and_check_says_so() {
+fn a_lost_value_holds_a_compacted_topic_and_check_reports_the_risk() {
     let kafka = Kafka::shared("4.4.0");
     let folder = Folder::new();
     let sizegate = folder.start(kafka, SOON);
@@ -187,7 +187,7 @@ fn of_a_compacted_topic_no_record_is_left_out_and_check_says_so() {
 }
 
 #[test]
-fn what_is_to_pass_goes_out_as_a_ticket_and_what_is_to_be_held_waits() {
+fn on_missing_pass_delivers_the_ticket_and_on_corrupt_hold_blocks_the_partition() {
     let kafka = Kafka::shared("4.4.0");
     let folder = Folder::new();
     let claim = "  grace: 1s\n  fallback: {on_missing: pass, on_corrupt: hold}\n";
@@ -235,7 +235,7 @@ fn before_scripted(kafka: &Kafka, s3: &S3, more: &str) -> Sizegate {
 }
 
 #[test]
-fn a_missing_object_is_looked_for_with_growing_pauses_of_which_no_two_are_alike() {
+fn a_missing_object_is_retried_with_exponential_backoff_and_jitter() {
     let kafka = Kafka::shared("4.4.0");
     let s3 = S3::start();
     let sizegate = before_scripted(kafka, &s3, "  grace: 2s\n");
@@ -266,9 +266,9 @@ fn a_missing_object_is_looked_for_with_growing_pauses_of_which_no_two_are_alike(
     assert!(pauses[0] != pauses[1] && pauses[1] != pauses[2]);
 }
 
-/// Three consumers ask, and none of their responses waits as long as the store takes.
+/// Three consumers fetch the same value, and the download outlasts their first responses.
 #[test]
-fn a_value_that_takes_longer_than_a_response_waits_is_asked_for_once_and_serves_the_next() {
+fn a_slow_download_is_shared_by_consumers_and_serves_their_next_fetch() {
     // A request to the store is given eight seconds, and a response waits for five of them.
     const IN_TIME: Duration = Duration::from_secs(8);
     let kafka = Kafka::shared("4.4.0");
@@ -309,9 +309,9 @@ fn a_value_that_takes_longer_than_a_response_waits_is_asked_for_once_and_serves_
     });
 }
 
-/// A second record with the same ticket, a moment after the first one fell.
+/// A second record with the same ticket is read just after the first one went to the fallback topic.
 #[test]
-fn an_object_that_is_put_back_is_found_by_the_next_record_at_once() {
+fn a_restored_object_is_found_immediately_for_the_next_record() {
     let kafka = Kafka::shared("4.4.0");
     let folder = Folder::new();
     let topic = with_fallback(kafka, &[]);
@@ -329,7 +329,7 @@ fn an_object_that_is_put_back_is_found_by_the_next_record_at_once() {
 }
 
 #[test]
-fn without_its_bucket_the_store_is_asked_by_one_at_a_time() {
+fn a_missing_bucket_holds_all_partitions_and_limits_retries_to_the_store() {
     const PARTITIONS: i32 = 20;
     let kafka = Kafka::shared("4.4.0");
     let s3 = S3::start();
@@ -384,7 +384,7 @@ fn link(folder: &Folder, to: &Path) {
 }
 
 #[test]
-fn of_ten_thousand_records_each_arrives_or_falls_while_the_store_comes_and_goes() {
+fn every_record_is_delivered_or_in_the_fallback_topic_despite_repeated_store_outages() {
     const RECORDS: usize = 10_000;
     const VALUES: usize = 500;
     const LOST: usize = 5;

@@ -1,6 +1,5 @@
-//! Producing through a proxy whose store is a real server: moto and s3s-fs for S3, Azurite for Azure. What lies there is
-//! looked at by another client, and what lies on the broker is a ticket for it. Then what a producer sees of each thing
-//! that can go wrong at a store: the table of docs/claim-check.md, row by row.
+//! Offloading to real servers: moto and s3s-fs for S3, and Azurite for Azure. An independent client checks the objects.
+//! A scripted store covers each row of the table of store failures in docs/claim-check.md.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 
@@ -81,7 +80,7 @@ fn assert_layout(layout: &str, key: &str, digest: &Digest) {
 }
 
 #[test]
-fn in_a_real_s3_lies_what_was_sent_and_the_ticket_names_it() {
+fn s3_stores_the_produced_value_under_the_tickets_key_in_every_layout() {
     let kafka = Kafka::shared("4.4.0");
     let value = Bytes::from(random(1_500_000, 7));
     for server in Server::ALL {
@@ -159,7 +158,7 @@ fn a_real_producer_offloads_into_each_s3() {
 }
 
 #[test]
-fn a_wrong_credential_is_told_again_and_nothing_is_stored() {
+fn wrong_store_credentials_return_a_retriable_error_and_nothing_is_stored() {
     let kafka = Kafka::shared("4.4.0");
     let bucket = Bucket::new(Server::S3sFs);
     let sizegate = Sizegate::start(kafka, &yaml(&bucket.yaml_as("another", "secret"), ""));
@@ -175,7 +174,7 @@ fn a_wrong_credential_is_told_again_and_nothing_is_stored() {
 }
 
 #[test]
-fn in_azurite_lies_what_was_sent_and_the_ticket_names_it() {
+fn azurite_stores_the_produced_value_under_the_tickets_key() {
     let kafka = Kafka::shared("4.4.0");
     let azurite = Azurite::start();
     let sizegate = Sizegate::start(kafka, &yaml(&azurite.yaml(), ""));
@@ -283,7 +282,7 @@ fn rows() -> Vec<Row> {
 }
 
 #[test]
-fn what_a_producer_sees_of_a_store_that_fails_is_what_the_docs_say() {
+fn each_store_failure_gives_the_producer_the_documented_response() {
     let kafka = Kafka::shared("4.4.0");
     let docs = std::fs::read_to_string(
         sizegate_test_support::programs::repo().join("docs/claim-check.md"),
@@ -340,7 +339,7 @@ fn what_a_producer_sees_of_a_store_that_fails_is_what_the_docs_say() {
 }
 
 #[test]
-fn a_silent_store_costs_a_client_no_more_than_it_waits() {
+fn an_unresponsive_store_is_retried_and_fails_within_the_request_timeout() {
     let kafka = Kafka::shared("4.4.0");
     let s3 = S3::start();
     let sizegate = Sizegate::start(kafka, &yaml(&s3.yaml(), ""));
@@ -366,10 +365,9 @@ fn a_silent_store_costs_a_client_no_more_than_it_waits() {
     assert_eq!(stored(kafka, &topic).len(), 1);
 }
 
-/// The store has the object, the proxy does not know it yet: killed there, it leaves an orphan and no ticket; and what is
-/// sent again finds its object.
+/// The proxy is killed after the store has written the object and before it responds.
 #[test]
-fn killed_before_the_store_has_answered_it_leaves_an_object_and_no_ticket() {
+fn a_crash_during_an_upload_leaves_an_orphan_that_the_retry_reuses() {
     let kafka = Kafka::shared("4.4.0");
     let s3 = S3::start();
     let topic = kafka.topic("killed", 1, &[]);

@@ -47,7 +47,7 @@ fn a_ticket_above_the_high_watermark_protects_its_object() {
 }
 
 #[test]
-fn an_empty_store_is_success_and_a_doubt_affects_only_its_topic() {
+fn gc_accepts_an_empty_store_and_skips_only_the_topic_that_it_cannot_verify() {
     let deployment = deploy();
     let (address, yaml) = (deployment.kafka.bootstrap(), deployment.yaml());
     let [doubted, other] = ["age", "age2"].map(|name| deployment.topic(name, &[]));

@@ -51,7 +51,7 @@ fn a_versioned_bucket_is_reported() {
 }
 
 #[test]
-fn the_newest_ticket_is_redeemed() {
+fn doctor_redeems_the_newest_ticket_and_reports_why_it_cannot() {
     let deployment = deploy(Store::folder());
     deployment.offload(1);
     deployment.offload(2);

@@ -144,7 +144,7 @@ fn a_removed_claim_check_is_found_by_the_rule_or_the_fallback_topic() {
 }
 
 #[test]
-fn check_says_what_it_could_not_read_and_does_not_fail_for_it() {
+fn check_reports_a_store_that_it_cannot_list_and_continues() {
     let deployment = deploy(Store::bucket(Server::Moto));
     deployment.sibling(".claim.missing");
     deployment.offload(1);

@@ -172,7 +172,7 @@ fn side_topics_protect_objects_after_the_rule_or_the_topic_is_gone() {
 }
 
 #[test]
-fn a_hidden_topic_is_not_a_deleted_one() {
+fn gc_does_not_treat_a_topic_hidden_by_acls_as_deleted() {
     let kafka = guarded();
     let deployment = deploy_on(kafka, Store::folder(), 1, &WEEK);
     let (name, dead_letters) = (&deployment.main_topic().name, deployment.sibling("-dlt"));
@@ -243,7 +243,7 @@ fn a_hidden_topic_is_not_a_deleted_one() {
 }
 
 #[test]
-fn an_empty_store_is_reported_instead_of_passing_for_clean() {
+fn an_unexpectedly_empty_store_stops_gc_and_orphans() {
     let deployment = deploy(Store::folder());
     deployment.offload(1);
     let unmounted = Store::folder();

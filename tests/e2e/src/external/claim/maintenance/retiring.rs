@@ -17,7 +17,7 @@ use crate::external::claim::deployment::assert_mentions;
 const TOPIC: i8 = 2;
 
 #[test]
-fn following_the_advice_ends_the_findings_and_keeps_old_values_readable() {
+fn switching_to_action_redeem_clears_the_findings_and_keeps_old_values_readable() {
     for (config, count) in [
         (("cleanup.policy", "compact"), 2),
         (("retention.ms", "-1"), 1),
