@@ -1,11 +1,11 @@
-//! `sizegate align` fails when there is nothing to align.
+//! The exit codes of `sizegate align` for an unreachable cluster and for bad usage.
 
 use sizegate_test_support::command;
 
 pub const FAILED: i32 = 2;
 
 #[test]
-fn what_is_not_there_cannot_be_aligned() {
+fn align_exits_with_2_for_an_unreachable_cluster_and_64_for_bad_usage() {
     let nobody = "cluster: {bootstrap_servers: ['127.0.0.1:1']}\n";
     let down = command::sizegate(&["align"], nobody);
     assert_eq!((down.code, down.out.as_str()), (FAILED, ""));

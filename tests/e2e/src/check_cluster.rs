@@ -6,7 +6,7 @@ pub const EXIT_FAILED: i32 = 2;
 const EXIT_USAGE: i32 = 64;
 
 #[test]
-fn what_cannot_be_done_is_said_and_exits_with_2_or_64() {
+fn check_cluster_exits_with_2_for_an_unreachable_cluster_and_64_for_invalid_input() {
     let nobody = "cluster: {bootstrap_servers: ['127.0.0.1:1']}\n";
     let down = command::sizegate(&["check", "--cluster"], nobody);
     assert_eq!((down.code, down.out.as_str()), (EXIT_FAILED, ""));

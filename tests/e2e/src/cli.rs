@@ -1,4 +1,4 @@
-//! The `sizegate` command as a user meets it: output, exit codes, help.
+//! The `sizegate` command line: output, exit codes and help.
 
 use std::process::Command;
 
@@ -6,7 +6,7 @@ use sizegate_test_support::fixtures::cli::{err, file, out, sizegate};
 use sizegate_test_support::sizegate::program;
 
 #[test]
-fn check_says_what_a_config_means() {
+fn check_prints_a_summary_of_a_valid_config() {
     let env = [("SIZEGATE__MEMORY__LIMIT", "none")];
     let output = sizegate(&["check", "--config", "config/libraryd.yaml"], &env);
     assert_eq!(output.status.code(), Some(0), "{}", err(&output));
@@ -63,7 +63,7 @@ claim_check.mirrors                   west
 }
 
 #[test]
-fn check_shows_what_a_rule_takes_from_limits_and_gives_advice() {
+fn check_shows_the_limits_that_a_rule_inherits_and_gives_advice() {
     let (_dir, path) = file(
         "cluster: {bootstrap_servers: [b:9092]}\nlistener: {bind: '0.0.0.0:9092'}\nlimits: {record_bytes: 1MiB, ratio: 100}\n\
          rules: [{name: a, topics: [t], limits: {record_bytes: 64KiB}, action: observe},\n\
@@ -101,7 +101,7 @@ all       *                  all                              reject  auto  batc
 }
 
 #[test]
-fn check_and_run_say_the_same_mistakes_and_exit_with_64() {
+fn check_and_run_report_the_same_config_errors_and_exit_with_64() {
     let (_dir, path) = file("cluster: {bootstrap_servers: [b:9092]}\nmode: on\nnear_limit: 2\n");
     let path = path.to_str().expect("a path");
     let expected = format!(
@@ -127,7 +127,7 @@ fn check_and_run_say_the_same_mistakes_and_exit_with_64() {
 }
 
 #[test]
-fn check_prints_the_config_in_force_as_json() {
+fn check_prints_the_effective_config_as_json() {
     let output = sizegate(
         &["check", "--bootstrap-servers", "b:9092", "--output", "json"],
         &[("SIZEGATE__LISTENER__FRAME_BYTES", "1MiB")],
@@ -175,7 +175,7 @@ fn bad_usage_exits_with_64_and_help_and_version_with_0() {
 }
 
 #[test]
-fn the_version_tells_the_commit_and_the_compiler() {
+fn the_version_includes_the_commit_and_the_compiler() {
     let line = out(&sizegate(&["--version"], &[]));
     let expected = regex::Regex::new(
         r"^sizegate \d+\.\d+\.\d+ \(commit ([0-9a-f]{12}|unknown), rustc \d+\.\d+\.\d+.*\)\n$",
@@ -184,7 +184,7 @@ fn the_version_tells_the_commit_and_the_compiler() {
 }
 
 #[test]
-fn flags_that_say_nothing_alone_are_refused_with_what_is_missing() {
+fn invalid_flag_combinations_and_sizes_are_rejected_with_an_explanation() {
     let brokers = "--bootstrap-servers=127.0.0.1:1";
     let lacking = "requires a record size: add --value-bytes, --key-bytes or --headers-bytes\n";
     for (arguments, expected) in [
@@ -233,7 +233,7 @@ fn flags_that_say_nothing_alone_are_refused_with_what_is_missing() {
 }
 
 #[test]
-fn a_response_that_cannot_be_written_exits_with_2() {
+fn a_failed_write_to_stdout_exits_with_2() {
     for arguments in [
         &["check", "--bootstrap-servers=b:9092"][..],
         &["completions", "bash"],
@@ -258,7 +258,7 @@ fn a_response_that_cannot_be_written_exits_with_2() {
 }
 
 #[test]
-fn an_empty_variable_for_the_config_file_is_one_that_is_not_set() {
+fn an_empty_sizegate_config_variable_counts_as_unset() {
     let output = sizegate(
         &["check", "--bootstrap-servers=b:9092"],
         &[("SIZEGATE_CONFIG", "")],
@@ -267,7 +267,7 @@ fn an_empty_variable_for_the_config_file_is_one_that_is_not_set() {
 }
 
 #[test]
-fn every_broker_that_was_tried_is_told_with_its_own_reason() {
+fn a_connection_error_lists_every_bootstrap_server_with_its_own_reason() {
     let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     let silent = silent.local_addr().expect("an address");
     let servers = format!("--bootstrap-servers=127.0.0.1:1,127.0.0.1:2,{silent}");
@@ -287,7 +287,7 @@ fn every_broker_that_was_tried_is_told_with_its_own_reason() {
 
 /// A script that asked for JSON gets JSON, whatever goes wrong.
 #[test]
-fn what_fails_with_json_asked_for_says_so_as_json() {
+fn errors_are_printed_as_json_when_json_output_is_requested() {
     let (_dir, bad) = file("mode: on\n");
     let (_other, good) = file("cluster: {bootstrap_servers: ['127.0.0.1:1']}\n");
     let (bad, good) = (bad.to_str().unwrap(), good.to_str().unwrap());
@@ -324,7 +324,7 @@ fn what_fails_with_json_asked_for_says_so_as_json() {
 }
 
 #[test]
-fn a_variable_that_sets_nothing_is_told_of_with_the_one_that_was_meant() {
+fn a_misspelled_environment_variable_is_reported_with_a_suggestion() {
     let (_dir, path) = file("cluster: {bootstrap_servers: [kafka:9092]}\n");
     let check = ["check", "--config", path.to_str().unwrap()];
     let output = sizegate(&check, &[("SIZEGATE_MODE", "observe")]);
@@ -345,7 +345,7 @@ fn a_variable_that_sets_nothing_is_told_of_with_the_one_that_was_meant() {
 }
 
 #[test]
-fn a_file_that_is_no_text_is_said_to_be_none() {
+fn a_binary_config_file_is_rejected_as_not_utf_8() {
     let (_dir, path) = file("");
     std::fs::write(&path, [0x1f, 0x8b, 0x08, 0xff, 0xfe]).unwrap();
     let output = sizegate(&["check", "--config", path.to_str().unwrap()], &[]);

@@ -1,5 +1,5 @@
-//! Running it: health checks, replicas behind a load balancer, upgrades that nobody notices, and the files in
-//! `deploy/`. What needs Helm and container tools is in `scripts/check-deploy.sh`.
+//! systemd notifications, the Dockerfile and the files in `deploy/`. `scripts/check-deploy.sh` has the checks that need
+//! Helm or container tools.
 
 use std::fs;
 use std::os::linux::net::SocketAddrExt as _;
@@ -22,9 +22,9 @@ pub fn check(arguments: &[&str], env: &[(&str, String)]) -> Output {
         .unwrap()
 }
 
-/// What systemd reads of a service of `Type=notify`: by a path, and by an abstract name.
+/// Covers both forms of `NOTIFY_SOCKET` for a `Type=notify` service: a path and an abstract name.
 #[test]
-fn systemd_is_told_of_ready_reloading_and_stopping() {
+fn systemd_is_notified_of_readiness_reloads_and_shutdown() {
     let dir = new_dir("notify");
     let path = dir.join("s");
     let name = format!("sizegate-{}", unique("notify"));
@@ -113,7 +113,7 @@ fn the_chart_the_image_and_the_sidecar_have_the_workspaces_version() {
 
 /// Copies the files that the Dockerfile copies and lets Cargo load them, because the tests have no container engine.
 #[test]
-fn the_image_is_built_from_all_that_the_manifest_names() {
+fn the_dockerfile_copies_every_file_that_the_cargo_manifest_needs() {
     let repo = programs::repo();
     let read = |name: &str| fs::read_to_string(repo.join(name)).unwrap();
     let (dockerfile, ignored) = (read("Dockerfile"), read(".dockerignore"));

@@ -128,9 +128,9 @@ pub fn families(main: &str, alignment: &str) -> String {
     )
 }
 
-/// Who raises the member and at once the main topic, as the text says, is not refused for what the broker has yet to hear.
+/// Raising a member's limit and then the main topic's, as the refusal advises, succeeds even if the broker lags.
 #[test]
-fn a_broker_that_tells_a_change_late_is_waited_for_and_asked_again() {
+fn the_config_gate_waits_and_rereads_when_a_broker_reports_a_change_late() {
     let readings = Arc::new(Mutex::new(None::<Vec<Instant>>));
     let noted = Arc::clone(&readings);
     let broker = Broker::start_behind(
@@ -170,9 +170,9 @@ fn a_broker_that_tells_a_change_late_is_waited_for_and_asked_again() {
     assert!(first - sent >= Duration::from_millis(100));
 }
 
-/// A broker that tells nobody its own settings, as one does without the permission to describe configs.
+/// The broker does not report its own settings, as happens without the DescribeConfigs permission.
 #[test]
-fn what_cannot_be_read_is_refused_and_what_passes_goes_on_byte_for_byte() {
+fn unverifiable_topics_are_refused_and_the_others_are_forwarded_unchanged() {
     let broker = Broker::start(&[], |request, _| {
         let is_create = request.api_key == ApiKey::CreateTopics as i16;
         is_create.then(|| {

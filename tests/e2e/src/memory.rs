@@ -1,4 +1,4 @@
-//! What a running sizegate takes of the machine's memory at its peak, bombs and lies included: twice the budget at most.
+//! Peak memory use stays within twice the budget, even with decompression bombs and malformed requests.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 
@@ -46,7 +46,7 @@ fn assert_took_twice_at_most(sizegate: &mut Sizegate, budget: u64) {
 }
 
 #[test]
-fn sixty_four_bombs_at_once_take_twice_the_budget_at_most() {
+fn sixty_four_concurrent_decompression_bombs_use_at_most_twice_the_budget() {
     // What docs/performance.md gives a sidecar, which is then to do with 256 MiB in all.
     const BUDGET: u64 = 128 << 20;
     let broker = Broker::sound(&topics());
@@ -82,7 +82,7 @@ fn sixty_four_bombs_at_once_take_twice_the_budget_at_most() {
 }
 
 #[test]
-fn millions_of_empty_entries_in_a_request_take_twice_the_budget_at_most() {
+fn millions_of_empty_entries_in_a_request_use_at_most_twice_the_budget() {
     // A third of which are the pages of a program without optimisation.
     const BUDGET: u64 = 48 << 20;
     let broker = Broker::sound(&topics());
@@ -125,9 +125,9 @@ fn millions_of_empty_entries_in_a_request_take_twice_the_budget_at_most() {
     assert_took_twice_at_most(&mut sizegate, BUDGET);
 }
 
-/// Topics that do not exist cost nothing but to invent.
+/// A client can invent any number of topic names at no cost.
 #[test]
-fn sessions_that_name_eight_thousand_unknown_topics_are_charged_for_them() {
+fn state_for_thousands_of_unknown_topics_is_charged_to_the_memory_budget() {
     const BUDGET: u64 = 64 << 20;
     const SESSIONS: usize = 12;
     let (go_on, until) = pair();
@@ -194,7 +194,7 @@ fn pair() -> (CancellationToken, CancellationToken) {
 }
 
 #[test]
-fn glibc_is_told_what_to_give_back_unless_somebody_told_it_already() {
+fn glibc_malloc_thresholds_are_set_unless_the_environment_overrides_them() {
     let broker = Broker::sound(&topics());
     let before = || Sizegate::before(&broker.bootstrap());
     let assert_told = |builder: Builder, expected: [&str; 2]| {

@@ -1,5 +1,4 @@
-//! A proxy that is pointed at itself: by its configuration, by brokers that advertise its ports, through another proxy.
-//! And a broker for which it has no port.
+//! Loop detection: a proxy that points at itself in its configuration or through another proxy.
 
 use std::collections::HashSet;
 use std::net::TcpStream;
@@ -37,7 +36,7 @@ pub fn readiness(sizegate: &Sizegate) -> Option<(u16, String)> {
 }
 
 #[test]
-fn bootstrap_servers_that_are_its_own_are_a_mistake_with_file_line_and_key() {
+fn a_bootstrap_server_that_is_the_proxy_itself_is_rejected_with_file_line_and_key() {
     let ports = "node_ports: {first: 19093, node_ids: 1-3}";
     let sni = "sni: {bootstrap: kafka.example.com, node: \"b{node_id}.kafka.example.com\", advertised_port: 9092}\n  \
                tls: {cert_file: /x, key_file: /y}";
@@ -110,9 +109,9 @@ fn bootstrap_servers_that_are_its_own_are_a_mistake_with_file_line_and_key() {
     }
 }
 
-/// What leads back through another proxy cannot be told by an address.
+/// A loop through another proxy cannot be detected from addresses alone.
 #[test]
-fn two_proxies_that_point_at_each_other_end_the_loop_and_name_it() {
+fn two_proxies_that_point_at_each_other_detect_and_report_the_loop() {
     at_last(one_of_two_finds_the_loop);
 }
 
@@ -170,9 +169,9 @@ fn one_of_two_finds_the_loop() -> Result<(), String> {
     Ok(())
 }
 
-/// The operating system gives a port again where the connection's other end differs.
+/// The operating system reuses a source port for connections to different destinations.
 #[test]
-fn a_client_on_a_port_from_which_we_are_connected_to_a_broker_is_no_loop() {
+fn a_client_with_the_source_port_of_a_broker_connection_is_not_mistaken_for_a_loop() {
     let broker = Broker::sound(&[("orders", 1, 1_000)]);
     let bind = ports::free_ports(1);
     let sizegate = Sizegate::before(&broker.bootstrap())

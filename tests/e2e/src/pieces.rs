@@ -1,4 +1,4 @@
-//! Responses that come in pieces: whatever happens between two of them, the client gets every byte.
+//! A client receives the whole of a fragmented response, even if shutdown begins between two fragments.
 
 use sizegate_test_support::fixtures::pieces::{
     InPieces, PATIENCE, Waiting, assert_all_get_everything, request,
@@ -6,7 +6,7 @@ use sizegate_test_support::fixtures::pieces::{
 use sizegate_test_support::{Connection, Sizegate};
 
 #[test]
-fn sigterm_between_two_pieces_waits_for_every_byte() {
+fn sigterm_during_a_partly_received_response_still_delivers_every_byte() {
     let in_pieces = InPieces::start();
     let broker = &in_pieces.broker;
     let mut sizegate = Sizegate::before(&broker.bootstrap()).start();

@@ -10,9 +10,9 @@ use kafka_protocol::messages::{
 use sizegate_test_support::scripted::{Broker, Cluster, Request, Step};
 use sizegate_test_support::{command, lock, scripted};
 
-/// A cluster says yes to CreateTopics before its brokers have heard of the topic, and of its configs.
+/// A cluster acknowledges CreateTopics before its brokers know the topic and its configs.
 #[test]
-fn a_topic_of_its_own_that_the_broker_hears_of_late_is_probed_at_its_limit() {
+fn probe_finds_the_limit_of_its_temporary_topic_despite_lagging_metadata() {
     let (created, looks) = (Mutex::new(None), AtomicUsize::new(0));
     let script = move |request: &Request, cluster: &Cluster| {
         let mut cluster = cluster.clone();

@@ -1,4 +1,3 @@
-//! A rule holds for every batch that a broker would store, at any moment: whatever the control plane knows of the topic,
-//! of its partitions, or was told by a broker that is behind the others.
+//! Rules apply to every batch that a broker would store, even if the control plane has stale or missing metadata.
 
 pub mod behind;

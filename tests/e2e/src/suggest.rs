@@ -54,7 +54,7 @@ fn written(dir: &Path, text: &str) -> String {
 }
 
 #[test]
-fn a_file_of_measurements_becomes_rules_that_check_accepts() {
+fn a_metrics_file_becomes_rules_that_check_accepts() {
     let dir = tempfile::tempdir().unwrap();
     let text = [
         histogram(
@@ -185,7 +185,7 @@ fn a_file_of_measurements_becomes_rules_that_check_accepts() {
 }
 
 #[test]
-fn what_cannot_be_read_is_said_with_what_to_do() {
+fn an_unreadable_metrics_source_is_reported_with_advice() {
     let dir = tempfile::tempdir().unwrap();
     let empty = written(dir.path(), "up 1\n");
     for (from, words) in [

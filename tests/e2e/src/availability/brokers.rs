@@ -1,4 +1,4 @@
-//! Brokers that hang, vanish, have no address here or belong to another cluster.
+//! Readiness and bootstrapping when brokers hang, disappear or have no port on the proxy.
 
 use std::io::Write as _;
 use std::sync::atomic::AtomicBool;

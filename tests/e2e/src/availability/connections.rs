@@ -1,4 +1,4 @@
-//! Clients that are many, idle, deaf, or behind a load balancer that speaks the PROXY protocol.
+//! Connection limits, idle clients, clients that never read, and unexpected PROXY protocol headers.
 
 use std::net::{SocketAddr, TcpStream};
 use std::process::Command;
@@ -146,7 +146,7 @@ fn keepalive_seconds(local_port: u16, remote_port: u16) -> Option<u64> {
 
 #[test]
 #[cfg(target_os = "linux")]
-fn both_sides_of_an_idle_connection_are_kept_alive() {
+fn both_sides_of_an_idle_connection_use_tcp_keepalive() {
     let broker = Broker::sound(&TOPICS);
     let sizegate = Sizegate::before(&broker.bootstrap()).start();
     let mut connection = Connection::open(sizegate.node(1));

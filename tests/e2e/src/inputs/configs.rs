@@ -156,7 +156,7 @@ fn empty_documents_byte_order_marks_and_utf_16_change_nothing() {
 }
 
 #[test]
-fn remnants_of_pasting_are_named_only_in_a_file_with_mistakes() {
+fn copy_and_paste_artifacts_are_reported_only_in_an_invalid_file() {
     assert_has(
         &mistakes(format!("```yaml\n{MINIMAL}```\n")),
         "F:1: is a Markdown code fence",
@@ -176,7 +176,7 @@ fn remnants_of_pasting_are_named_only_in_a_file_with_mistakes() {
 }
 
 #[test]
-fn kafka_settings_lead_to_the_keys_that_mean_the_same() {
+fn a_kafka_setting_name_gets_the_equivalent_key_as_a_suggestion() {
     assert_has(
         &mistakes(sample("kafka-key.yaml")),
         "did you mean `batch_bytes`?",
@@ -197,7 +197,7 @@ fn kafka_settings_lead_to_the_keys_that_mean_the_same() {
 }
 
 #[test]
-fn tls_written_as_a_switch_says_what_to_write() {
+fn a_boolean_tls_value_is_rejected_with_the_correct_syntax() {
     let error = mistakes(sample("tls-true.yaml"));
     assert_has(&error, "is a single value, not a section");
     assert_has(&error, "write `tls: {}`");
@@ -247,7 +247,7 @@ fn an_unspecified_advertised_host_gets_a_warning() {
 }
 
 #[test]
-fn ten_thousand_families_load_and_a_circle_through_all_of_them_is_found() {
+fn ten_thousand_families_load_and_a_cycle_through_all_of_them_is_detected() {
     const FAMILIES: usize = 10_000;
     let yaml = |last_retry: usize| {
         let mut text = format!("{MINIMAL}families:\n  members:\n");

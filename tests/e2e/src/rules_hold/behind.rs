@@ -1,4 +1,4 @@
-//! Brokers whose metadata is not what their log takes: behind, hidden from us, or ahead of what was read.
+//! Rule enforcement when metadata lags behind the log, is hidden from the control plane or has changed since it was read.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Barrier, Mutex};
@@ -189,9 +189,9 @@ fn stored(broker: &Broker) -> Vec<usize> {
         .collect()
 }
 
-/// W1: nobody tells the proxy of a new partition before its next refresh.
+/// The proxy is not notified of a new partition before its next refresh.
 #[test]
-fn a_rule_holds_on_a_partition_that_was_added_a_moment_ago() {
+fn a_rule_is_enforced_on_a_newly_added_partition() {
     for by_name in [true, false] {
         let version = if by_name { 9 } else { 13 };
         let view = View::of(1);
@@ -238,9 +238,9 @@ fn a_rule_holds_on_a_partition_that_was_added_a_moment_ago() {
     }
 }
 
-/// W2: the topic was created a moment ago; the broker's log takes it, its metadata does not name it yet.
+/// The broker accepts writes to a new topic before its metadata lists it.
 #[test]
-fn a_rule_holds_where_a_brokers_metadata_is_behind_its_log() {
+fn a_rule_is_enforced_when_a_brokers_metadata_lags_behind_its_log() {
     let view = View::nothing();
     let broker = broker(&view);
     let sizegate = proxy(&broker, "10m", RULE);
@@ -290,9 +290,9 @@ fn a_rule_holds_where_a_brokers_metadata_is_behind_its_log() {
     assert!(all.iter().all(|bytes| *bytes < 1_000), "{all:?}");
 }
 
-/// W2: the broker that the control plane asks is behind the one that the session talks to.
+/// The control plane's broker lags behind the session's broker.
 #[test]
-fn the_sessions_own_broker_is_asked_and_not_another_one() {
+fn an_unknown_partition_is_looked_up_on_the_sessions_own_broker() {
     for version in [9, 13] {
         let (behind, ahead) = (View::nothing(), View::of(1));
         let (one, two) = (broker(&behind), broker(&ahead));
@@ -331,9 +331,9 @@ fn listed_anew(view: &Mutex<View>) {
     });
 }
 
-/// W3, R3: Describe is taken from the control plane and given back, under sessions that were open before.
+/// The control plane loses and regains the Describe permission while sessions stay open.
 #[test]
-fn a_rule_holds_while_the_topic_is_hidden_from_us_and_after() {
+fn a_rule_is_enforced_while_and_after_the_topic_is_hidden_from_the_control_plane() {
     let view = View::of(1);
     let broker = broker(&view);
     let sizegate = proxy(&broker, "100ms", RULE);
@@ -374,9 +374,9 @@ fn a_rule_holds_while_the_topic_is_hidden_from_us_and_after() {
     assert!(all.iter().all(|bytes| *bytes < 1_000), "{all:?}");
 }
 
-/// R3: what a session knows by id ends with what it was resolved from, as by name: limits are learned, batches counted.
+/// A session's cached topic expires whether it was resolved by id or by name, so limits and counters stay current.
 #[test]
-fn a_topic_that_one_list_did_not_name_is_resolved_again_by_old_sessions() {
+fn open_sessions_resolve_a_topic_again_after_it_was_missing_from_a_listing() {
     let view = View::of(1);
     let broker = broker(&view);
     let sizegate = proxy(&broker, "100ms", RULE);
@@ -430,9 +430,9 @@ fn a_topic_that_one_list_did_not_name_is_resolved_again_by_old_sessions() {
     }
 }
 
-/// Many violations where nothing is known cost few requests, and never two at a time to one broker.
+/// Many violations on unknown partitions cause few requests, and never two at a time to one broker.
 #[test]
-fn askers_of_one_moment_share_a_request() {
+fn concurrent_lookups_of_unknown_partitions_share_a_metadata_request() {
     const ASKERS: usize = 40;
     const ROUNDS: usize = 3;
     let view = View::of(1);
@@ -465,9 +465,9 @@ fn askers_of_one_moment_share_a_request() {
     assert!(stored(&broker).is_empty());
 }
 
-/// A learned limit is exceeded first and then does not count: it must not hide the rule that is broken inside.
+/// A learned limit that is exceeded but not enforced must not hide a rule violation inside the batch.
 #[test]
-fn a_learned_limit_that_falls_leaves_the_rules() {
+fn rules_still_apply_when_an_exceeded_learned_limit_is_left_to_the_broker() {
     let view = View::of(2);
     let broker = broker(&view);
     let sizegate = proxy(&broker, "10m", RULE);
@@ -500,9 +500,9 @@ fn a_learned_limit_that_falls_leaves_the_rules() {
     );
 }
 
-/// W8: only the broker knows whether a transaction was begun, and it looks at that before it looks at sizes.
+/// Only the broker knows whether a transaction has begun, and it checks that before it checks sizes.
 #[test]
-fn a_transactional_batch_over_a_learned_limit_is_the_brokers_and_a_rule_refuses_it() {
+fn a_transactional_batch_bypasses_learned_limits_but_not_rules() {
     let view = View::of(1);
     let broker = broker(&view);
     let sizegate = proxy(&broker, "10m", RULE);

@@ -75,7 +75,7 @@ fn decodings(text: &str) -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn a_piece_is_found_in_each_encoding() {
+fn a_fragment_of_a_secret_is_found_in_each_encoding() {
     let mut pieces = Pieces::default();
     pieces.add(b"q7Rz0pLw3XkV9mTb");
     let piece = b"Rz0pLw3Xk";

@@ -1,4 +1,4 @@
-//! The clients of an hour: who writes what, and who reads.
+//! The producers and consumers of the soak test.
 
 use sizegate_test_support::Program;
 

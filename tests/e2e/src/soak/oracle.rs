@@ -1,10 +1,10 @@
-//! What must hold of an hour, from what clients wrote down and what the brokers have.
+//! The invariants of the soak test, checked against the clients' logs and the brokers' data.
 //!
-//! * What was acknowledged is stored where the client was told.
-//! * A record of a producer that promises it is stored once; what was refused for its size is not stored.
-//! * Nothing above the larger limit is stored, nothing within the smaller is refused for its size; and while one limit was in
-//!   force everywhere, from before a record was sent until its fate was known, its verdict is that limit's.
-//! * Every consumer got every stored record, at its place.
+//! * Every acknowledged record is stored at the offset that the client received.
+//! * A record from a producer that guarantees it is stored exactly once. A record refused for its size is not stored.
+//! * No record above the larger limit is stored, and none within the smaller limit is refused for its size. If one limit
+//!   applied everywhere from before a record was sent until its result arrived, that limit decides the verdict.
+//! * Every consumer received every stored record at its offset.
 
 use std::collections::HashMap;
 use std::io::{BufRead, BufReader};
@@ -329,7 +329,7 @@ impl Run {
 }
 
 #[test]
-fn the_oracle_finds_nothing_where_all_is_well_and_each_wrong_where_it_is() {
+fn the_oracle_accepts_a_correct_run_and_detects_each_kind_of_violation() {
     assert_eq!(Run::new().verdicts(), Vec::<String>::new());
     type Change = fn(&Run);
     let cases: [(&str, Change); 9] = [

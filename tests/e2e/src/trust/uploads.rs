@@ -16,7 +16,7 @@ pub fn produce_large(connection: &mut Connection, topic: &Topic, seed: u64) -> i
 }
 
 #[test]
-fn a_broker_that_reports_no_permissions_is_believed_when_it_denies_a_batch() {
+fn uploads_stop_after_a_denied_batch_if_the_broker_reports_no_permissions() {
     let broker = Broker::start(&[("scans", 1, 1_000_000)], |request, _| {
         (request.api_key == ApiKey::Produce as i16).then(|| {
             let mut response =

@@ -1,4 +1,4 @@
-//! What brokers refuse, and what clients that name no software are shown as.
+//! How sizegate reports batches that the broker refuses, and clients that send no software name.
 
 use std::process::Command;
 
@@ -15,7 +15,7 @@ fn refusals(sizegate: &Sizegate, query: &str) -> Vec<Value> {
 }
 
 #[test]
-fn what_the_broker_refused_is_listed_as_its_own_and_is_no_measure() {
+fn batches_that_the_broker_refuses_are_attributed_to_it_and_excluded_from_size_metrics() {
     let kafka = Kafka::shared("4.4.0");
     let topic = kafka.topic("stored", 1, &[("max.message.bytes", "3000")]);
     // The broker judges.
@@ -111,7 +111,7 @@ fn what_the_broker_refused_is_listed_as_its_own_and_is_no_measure() {
 }
 
 #[test]
-fn clients_that_name_no_software_are_listed_by_their_ids() {
+fn clients_without_a_software_name_are_listed_by_client_id() {
     let kafka = Kafka::shared("4.4.0");
     let sizegate = Sizegate::start(kafka, "");
     let topic = kafka.topic("unnamed", 1, &[]);

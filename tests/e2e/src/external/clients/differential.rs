@@ -1,7 +1,7 @@
-//! The same bytes sent straight to a real broker and through sizegate get the same responses, but for our text.
+//! The same bytes get the same responses from a real broker and through sizegate, except for sizegate's error messages.
 //!
-//! Each case is sent to mirrored topics on both ways, with a probe behind it that tells a connection that lives
-//! from one that was closed or hangs. Whatever is meant to differ is an [`Intended`] difference of its case.
+//! Each case is sent to mirrored topics over both paths, followed by a probe that distinguishes a live connection from a
+//! closed or hung one. A case declares each expected difference as an [`Intended`].
 
 mod passing;
 mod produce;
@@ -30,19 +30,19 @@ macro_rules! on_each_kafka {
 }
 
 on_each_kafka![
-    passing::large_requests_broken_anywhere_and_sent_in_pieces,
+    passing::corrupted_large_requests_sent_in_fragments,
     produce::sizes_around_the_limit_at_every_version_acks_and_codec,
-    produce::batches_wrong_in_a_way_the_broker_checks_before_or_after_the_size,
+    produce::invalid_batches_that_the_broker_rejects_before_or_after_its_size_check,
     produce::topics_and_partitions_that_do_not_exist,
     produce::a_partition_named_twice_counts_once_with_its_last_batch,
     produce::a_topic_repeated_in_many_entries_is_answered_once_per_partition,
-    produce::refused_and_sound_partitions_in_one_request,
+    produce::refused_and_valid_partitions_in_one_request,
     produce::transactional_batches_out_of_order,
-    together::flawed_batches_beside_others_and_twice_in_a_partition,
+    together::invalid_batches_mixed_with_others_and_repeated_in_a_partition,
     together::null_records_for_a_partition_that_does_not_exist,
-    requests::tagged_fields_nobody_knows,
+    requests::unknown_tagged_fields,
     requests::client_ids_of_every_kind,
-    requests::keys_and_versions_nobody_knows,
+    requests::unknown_api_keys_and_versions,
     requests::frames_of_impossible_lengths,
     requests::api_versions_in_every_version,
     requests::pipelined_requests_are_answered_in_order,

@@ -1,5 +1,5 @@
-//! The worked example, `config/libraryd.yaml` as it is shipped: its acceptance steps with a real Java producer,
-//! and beside each what the same event meets without sizegate.
+//! The acceptance steps of the worked example, `config/libraryd.yaml`, with a real Java producer. Each step is compared
+//! with a direct connection.
 
 use std::time::Duration;
 
@@ -47,7 +47,7 @@ fn assert_ours(text: &str, facts: &str) {
 }
 
 #[test]
-fn the_worked_example_holds_producers_to_what_was_agreed() {
+fn the_worked_example_enforces_its_limits_on_a_java_producer() {
     let kafka = Kafka::start(VERSION, KafkaOptions::default());
     for topic in [EVENTS, "library.events-retry-1", "library.events-dlt"] {
         kafka.create_topic(topic, 1, 1, &[]);

@@ -1,6 +1,5 @@
-//! Who is to blame, as users of real clients see it: five records in one batch, the middle one too large, through
-//! sizegate to a real broker. What each client makes of the same response stands in docs/compatibility.md; here
-//! it is held to that.
+//! How each client library handles a refused batch of five records whose middle record is oversized. These tests verify
+//! the behaviour described in docs/compatibility.md.
 
 use std::sync::OnceLock;
 
@@ -143,7 +142,7 @@ fn all_say_only(output: &Output, exception: &str, words: &str) {
 }
 
 #[test]
-fn java_3_9_is_freed_at_the_second_refusal_from_splitting_a_batch_into_itself() {
+fn java_3_9s_batch_splitting_loop_is_ended_at_the_second_refusal() {
     for ((stem, values), gate) in BOTH.into_iter().zip(["gate=record", "gate=batch"]) {
         let topic = topic(&format!("{stem}-java39"));
         let output = java("3.9.1", &topic, values);
@@ -166,7 +165,7 @@ fn java_3_9_is_freed_at_the_second_refusal_from_splitting_a_batch_into_itself() 
 }
 
 #[test]
-fn java_3_9_with_a_limit_above_its_batch_size_loses_only_the_guilty_record() {
+fn java_3_9_with_a_limit_above_its_batch_size_loses_only_the_oversized_record() {
     let topic = topic("large-java39");
     let program = Program::java("SendSizes", "3.9.1")
         .arg("p.linger.ms", 10_000)
@@ -182,7 +181,7 @@ fn java_3_9_with_a_limit_above_its_batch_size_loses_only_the_guilty_record() {
 }
 
 #[test]
-fn java_4_3_delivers_all_four_innocents_and_shows_our_text_for_the_guilty_one() {
+fn java_4_3_loses_only_the_oversized_record_and_shows_the_refusal_message() {
     let guilty = topic("guilty-java43");
     let output = java("4.3.0", &guilty, ONE_GUILTY);
     assert_eq!(fates(&output, &guilty), "++-+++");
@@ -206,7 +205,7 @@ fn java_4_3_delivers_all_four_innocents_and_shows_our_text_for_the_guilty_one() 
 }
 
 #[test]
-fn librdkafka_loses_the_batch_without_our_text_and_works_afterwards() {
+fn librdkafka_loses_the_batch_without_the_refusal_message_and_recovers() {
     for idempotent in [false, true] {
         for (stem, values) in BOTH {
             let topic = topic(&format!("{stem}-librdkafka"));
@@ -220,7 +219,7 @@ fn librdkafka_loses_the_batch_without_our_text_and_works_afterwards() {
 }
 
 #[test]
-fn kafka_python_delivers_all_innocents_unless_it_is_idempotent_then_it_is_dead() {
+fn kafka_python_loses_the_oversized_record_and_if_idempotent_everything_after_it() {
     let fates_of = [(false, "+++-++++"), (true, "+++-----")];
     at_once(&fates_of, |&(idempotent, expected)| {
         let guilty = topic("guilty-kafkapython");
@@ -261,7 +260,7 @@ fn aiokafka_loses_the_batch_and_if_idempotent_everything_after_it() {
 }
 
 #[test]
-fn kafkajs_loses_the_whole_send_and_if_idempotent_says_ok_of_a_record_that_is_not_stored() {
+fn kafkajs_fails_the_whole_send_and_if_idempotent_silently_loses_a_later_record() {
     let send = |topic: &Topic, idempotent: bool, sends: &str| {
         Program::node("kafkajs.js")
             .arg("bootstrap", pair().1.bootstrap())
@@ -300,7 +299,7 @@ fn kafkajs_loses_the_whole_send_and_if_idempotent_says_ok_of_a_record_that_is_no
 }
 
 #[test]
-fn franz_go_and_sarama_lose_the_batch_without_our_text_and_work_afterwards() {
+fn franz_go_and_sarama_lose_the_batch_without_the_refusal_message_and_recover() {
     for (program, class, words) in [
         ("franz", "*fmt.wrapError", "MESSAGE_TOO_LARGE"),
         ("sarama", "sarama.KError", "Message was too large"),

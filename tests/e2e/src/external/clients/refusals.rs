@@ -1,5 +1,5 @@
-//! What the users of real clients get: at a limit, one byte either side of it, and when one record of a batch is
-//! too large. The brokers are real too.
+//! Refusals as real clients see them with real brokers: at a limit, one byte either side of it, and when one record of a
+//! batch is oversized.
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
@@ -68,7 +68,7 @@ fn senders(version: &str) -> Vec<(&'static str, Program)> {
 }
 
 #[test]
-fn every_client_is_stopped_at_the_limit_and_not_one_byte_before() {
+fn every_client_is_accepted_at_the_limit_and_refused_one_byte_above_it() {
     for version in KAFKA_VERSIONS {
         let (kafka, sizegate) = pair(version);
         let value = LIMIT - OVERHEAD;
@@ -114,7 +114,7 @@ fn every_client_is_stopped_at_the_limit_and_not_one_byte_before() {
 }
 
 #[test]
-fn java_splits_a_refused_batch_and_only_the_guilty_records_fail() {
+fn java_splits_a_refused_batch_and_only_the_oversized_records_fail() {
     for version in KAFKA_VERSIONS {
         let (kafka, sizegate) = pair(version);
         let topic = topic(kafka, 600);
@@ -142,7 +142,7 @@ fn java_splits_a_refused_batch_and_only_the_guilty_records_fail() {
 }
 
 #[test]
-fn java_heals_a_batch_in_which_no_record_is_too_large() {
+fn java_delivers_every_record_of_a_refused_batch_if_none_is_oversized() {
     for version in KAFKA_VERSIONS {
         let (kafka, sizegate) = pair(version);
         let topic = topic(kafka, 10_000);
@@ -159,7 +159,7 @@ fn java_heals_a_batch_in_which_no_record_is_too_large() {
 }
 
 #[test]
-fn an_older_java_that_would_split_for_ever_is_ended_at_once() {
+fn an_older_java_client_fails_fast_instead_of_splitting_a_batch_forever() {
     let (kafka, sizegate) = pair("4.3.0");
     let topic = topic(kafka, 10_000);
     let output = Program::java("SendSizes", "3.9.1")
@@ -179,7 +179,7 @@ fn an_older_java_that_would_split_for_ever_is_ended_at_once() {
 }
 
 #[test]
-fn a_python_producer_works_on_after_a_batch_of_its_was_refused() {
+fn python_producers_keep_working_after_a_refused_batch() {
     let (kafka, sizegate) = pair("4.4.0");
     for client in ["confluent", "kafka-python", "aiokafka"] {
         let topic = topic(kafka, 2_000);
@@ -203,7 +203,7 @@ fn a_python_producer_works_on_after_a_batch_of_its_was_refused() {
 }
 
 #[test]
-fn kafkajs_sends_to_other_partitions_and_goes_on_after_a_refusal() {
+fn kafkajs_keeps_sending_to_all_partitions_after_a_refusal() {
     let (kafka, sizegate) = pair("4.3.0");
     let topic = kafka.topic("kafkajs", 2, &[("max.message.bytes", "2000")]);
     let output = Program::node("kafkajs.js")
@@ -225,7 +225,7 @@ fn kafkajs_sends_to_other_partitions_and_goes_on_after_a_refusal() {
 }
 
 #[test]
-fn in_one_request_the_guilty_topic_is_refused_and_its_neighbour_stored() {
+fn a_request_for_two_topics_is_refused_only_for_the_one_whose_limit_is_exceeded() {
     for version in KAFKA_VERSIONS {
         let (kafka, sizegate) = pair(version);
         let small = kafka.topic("small", 1, &[("max.message.bytes", "1048588")]);

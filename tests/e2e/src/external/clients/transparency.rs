@@ -109,7 +109,7 @@ fn a_transaction_with_a_record_too_large_can_be_aborted_and_the_next_one_commits
 }
 
 #[test]
-fn admin_makes_changes_and_deletes_topics_and_is_told_no_address_but_the_proxys() {
+fn admin_client_operations_work_and_see_only_the_proxys_addresses() {
     for version in KAFKA_VERSIONS {
         let (_, sizegate) = pair(version);
         let output = java("AdminOps", version, sizegate).run();
@@ -175,7 +175,7 @@ fn a_share_group_accepts_every_record_and_gets_a_released_one_again() {
 }
 
 #[test]
-fn connect_carries_a_file_through_a_topic_into_another_file() {
+fn connect_copies_a_file_through_a_topic_into_another_file() {
     let (kafka, sizegate) = pair("4.3.0");
     let topic = kafka.topic("connect", 1, &[]);
     let worker = Program::connect_worker("4.3.0");
@@ -225,8 +225,7 @@ fn connect_carries_a_file_through_a_topic_into_another_file() {
 }
 
 #[test]
-fn clients_authenticate_through_the_proxy_with_plain_and_scram_and_a_wrong_password_is_the_brokers_no()
- {
+fn plain_and_scram_logins_pass_through_and_the_broker_rejects_a_wrong_password() {
     for version in KAFKA_VERSIONS {
         let kafka = Kafka::start(
             version,
@@ -301,7 +300,7 @@ fn clients_authenticate_through_the_proxy_with_plain_and_scram_and_a_wrong_passw
 }
 
 #[test]
-fn every_broker_has_an_address_of_its_own_and_a_wrong_leader_points_to_the_right_ones() {
+fn every_broker_has_its_own_proxy_address_in_metadata_and_in_leader_hints() {
     let trio = trio();
     let (kafka, sizegate) = &*trio;
     let topic = kafka.create_topic(&unique("spread"), 3, 1, &[]);
@@ -343,7 +342,7 @@ fn every_broker_has_an_address_of_its_own_and_a_wrong_leader_points_to_the_right
 }
 
 #[test]
-fn a_broker_killed_under_load_loses_and_doubles_nothing_that_was_acknowledged() {
+fn killing_a_broker_under_load_loses_and_duplicates_no_acknowledged_record() {
     let trio = trio();
     let (kafka, sizegate) = &*trio;
     let topic = kafka.create_topic(&unique("load"), 6, 3, &[("min.insync.replicas", "2")]);
@@ -418,8 +417,7 @@ fn a_broker_that_joins_later_is_reached_through_the_proxy() {
 }
 
 #[test]
-fn two_proxies_with_the_same_configuration_tell_clients_the_same_addresses_apart_from_their_own_ports()
- {
+fn identically_configured_proxies_advertise_the_same_hosts_and_port_offsets() {
     let kafka = Kafka::shared("4.3.0");
     let topic = kafka.topic("replicas", 1, &[]);
     let brokers = |sizegate: &Sizegate| {
@@ -449,7 +447,7 @@ fn two_proxies_with_the_same_configuration_tell_clients_the_same_addresses_apart
 }
 
 #[test]
-fn a_start_while_kafka_is_down_waits_says_so_and_becomes_ready_when_it_comes() {
+fn a_proxy_started_while_kafka_is_down_reports_it_and_becomes_ready_later() {
     let kafka = Kafka::start("4.3.0", KafkaOptions::default().apart([1]));
     kafka.kill(1);
     let sizegate = Sizegate::before(&kafka.bootstrap()).start_unready();

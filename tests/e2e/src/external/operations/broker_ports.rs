@@ -157,7 +157,7 @@ fn findings(bootstrap: &str, node_ports: &str) -> Vec<Value> {
 }
 
 #[test]
-fn a_connection_is_closed_when_its_port_stands_for_another_broker() {
+fn a_connection_is_closed_when_its_port_is_reassigned_to_another_broker() {
     let mut fleet = Fleet::start(&[1001, 1002], true);
     let sizegate = fleet.replica();
     wait_until_port_leads_to(&sizegate, 1, 1001);
@@ -177,7 +177,7 @@ fn a_connection_is_closed_when_its_port_stands_for_another_broker() {
 }
 
 #[test]
-fn a_replacement_takes_over_the_port_on_a_replica_that_was_not_told() {
+fn a_replacement_broker_gets_the_port_even_on_a_replica_that_served_no_metadata() {
     for serves_control_plane in [true, false] {
         let mut fleet = Fleet::start(&[1001, 1002], serves_control_plane);
         let (told, other) = (fleet.replica(), fleet.replica());
@@ -208,7 +208,7 @@ fn a_port_without_a_broker_closes_the_connection_until_one_joins() {
 }
 
 #[test]
-fn replicas_resolve_a_conflict_alike_and_report_it_while_it_lasts() {
+fn replicas_resolve_a_port_conflict_identically_and_report_it_while_it_lasts() {
     let mut fleet = Fleet::start(&[5], true);
     let early = fleet.replica();
     assert_eq!(

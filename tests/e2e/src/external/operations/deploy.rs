@@ -1,5 +1,4 @@
-//! Running it: health checks, replicas behind a load balancer, upgrades that nobody notices, and the files in
-//! `deploy/`. What needs Helm and container tools is in `scripts/check-deploy.sh`.
+//! Health checks, and rolling restarts of replicas behind a load balancer.
 
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::process::Command;
@@ -93,7 +92,7 @@ const RECORDS: u64 = 12_000;
 const REPLICAS: &[&str] = &["127.0.0.2", "127.0.0.3"];
 
 #[test]
-fn replicas_are_replaced_one_by_one_and_neither_producer_nor_group_notices() {
+fn a_rolling_restart_disrupts_neither_a_producer_nor_a_consumer_group() {
     let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
     let topic = kafka.topic("rolling", 3, &[]);
     let fleet = Fleet {
@@ -144,7 +143,7 @@ fn replicas_are_replaced_one_by_one_and_neither_producer_nor_group_notices() {
 }
 
 #[test]
-fn a_health_check_asks_the_running_proxy_and_says_why_it_is_not_ready() {
+fn check_ready_queries_the_running_proxy_and_reports_why_it_is_not_ready() {
     let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
     let fleet = Fleet {
         kafka,

@@ -43,7 +43,7 @@ fn offloading(store: &S3, topics: &[&Topic], above: &str) -> String {
 }
 
 #[test]
-fn work_that_can_never_fit_names_the_setting_and_passes_once_it_is_raised() {
+fn a_batch_too_large_for_the_memory_limit_names_the_setting_and_passes_once_it_is_raised() {
     let kafka = Kafka::shared("4.4.0");
     let topic = kafka.topic("never-fits", 1, &[("max.message.bytes", "50000000")]);
     let window = batches::zstd_window(27, 130);

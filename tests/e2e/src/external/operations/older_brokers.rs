@@ -227,7 +227,7 @@ const WITHOUT_CONFIGS: Versions = &[
 ];
 
 #[test]
-fn commands_say_what_a_service_does_not_offer_and_succeed() {
+fn commands_succeed_and_report_the_apis_that_a_service_does_not_offer() {
     let relay = OldBrokers::start(&[kafka().node(1), kafka().node(2)], WITHOUT_CONFIGS);
     let ((topic, _), store) = (topic_and_leader("less", &[]), Store::folder());
     kafka().create_topic(&format!("{}.claim.missing", topic.name), 1, 1, &[]);

@@ -1,5 +1,4 @@
-//! A proxy that is pointed at itself: by its configuration, by brokers that advertise its ports, through another proxy.
-//! And a broker for which it has no port.
+//! Brokers that advertise the proxy's own ports, and brokers for which the proxy has no port.
 
 use serde_json::Value;
 use sizegate_test_support::kafka::KafkaOptions;
@@ -8,7 +7,7 @@ use sizegate_test_support::{Connection, Kafka, Part, Record, Sizegate, batch, ev
 use crate::own_addresses::{PATIENCE, check, readiness};
 
 #[test]
-fn brokers_that_advertise_its_ports_make_it_not_ready_and_no_connection_multiplies() {
+fn a_broker_that_advertises_the_proxys_port_fails_readiness_and_causes_no_loop() {
     let first = ports::free_ports(6);
     let advertised = format!("PLAIN://127.0.0.1:{first}");
     let options = KafkaOptions::default().property("advertised.listeners", &advertised);

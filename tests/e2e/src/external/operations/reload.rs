@@ -1,5 +1,4 @@
-//! A changed configuration in a running proxy: by SIGHUP, by content, through a ConfigMap's symlinks; and one with a
-//! mistake, which changes nothing.
+//! Configuration reloads on SIGHUP, on a file change and on a ConfigMap symlink swap. An invalid file changes nothing.
 
 use std::io::Write;
 use std::os::unix::fs::symlink;
@@ -69,7 +68,7 @@ fn folder() -> (tempfile::TempDir, PathBuf) {
 }
 
 #[test]
-fn a_change_while_it_starts_is_not_missed() {
+fn a_config_change_during_startup_is_applied() {
     let (dir, file) = folder();
     // It has read the configuration when it opens the secret, and stands there until that is written.
     let secret = dir.path().join("secret");
@@ -96,7 +95,7 @@ fn a_change_while_it_starts_is_not_missed() {
 }
 
 #[test]
-fn a_signal_or_changed_content_is_in_force_for_a_session_that_lives_on() {
+fn sighup_or_a_changed_file_applies_the_new_config_to_open_sessions() {
     let (dir, file) = folder();
     std::fs::write(&file, limited(1_000)).unwrap();
     let mut running = Running::start("reload", dir, &file);
@@ -118,7 +117,7 @@ fn a_signal_or_changed_content_is_in_force_for_a_session_that_lives_on() {
 }
 
 #[test]
-fn a_configmap_that_swaps_its_symlink_is_taken_over() {
+fn a_configmap_symlink_swap_triggers_a_reload() {
     let dir = tempfile::tempdir().unwrap();
     // As the kubelet lays it out: the file is a link to ..data/file, ..data a link that is replaced at once.
     let write = |version: &str, text: &str| {
@@ -141,7 +140,7 @@ fn a_configmap_that_swaps_its_symlink_is_taken_over() {
 }
 
 #[test]
-fn a_mistake_changes_nothing_and_is_said_once() {
+fn an_invalid_config_is_logged_once_and_the_previous_one_is_kept() {
     let (dir, file) = folder();
     std::fs::write(&file, limited(1_000)).unwrap();
     let mut running = Running::start("mistake", dir, &file);

@@ -1,15 +1,16 @@
-//! An hour of everything at once (`make soak`, by hand): three brokers, two proxies, producers and consumers of five client
-//! libraries; brokers and proxies are killed and stopped, limits change, topics and clients come and go. What must hold, the
-//! oracle says ([`crate::soak::oracle`]). `SIZEGATE_SOAK_SECONDS` says how long (3600), `SIZEGATE_SOAK_SEED` repeats what was drawn.
+//! The soak test (`make soak`, run manually): three brokers, two proxies, and producers and consumers from five client
+//! libraries. Brokers and proxies are killed and stopped, limits change, and topics and clients come and go.
+//! [`crate::soak::oracle`] checks the invariants. `SIZEGATE_SOAK_SECONDS` sets the duration (default 3600) and
+//! `SIZEGATE_SOAK_SEED` the random seed.
 //!
-//! A producer (`role=produce`) writes a line for each record to `out`: its number, the bytes of its value, partition, when it
-//! was sent and when its fate was known (ms since 1970), offset, and `ok`, `size` (refused for its size) or another error.
-//! A value begins with `NAME NUMBER `. One of `every` records has a size of `specials` and travels alone; with `single` all do.
-//! It ends when the file `stop` is there. A consumer (`role=consume`) writes topic, partition, offset, name, number and bytes,
-//! until it has come to the offsets in the file `ends`; the reader (`role=read`) writes the same, without a group and without
-//! a proxy.
+//! A producer (`role=produce`) writes one line per record to `out`: number, value size, partition, send time and result
+//! time (ms since 1970), offset, and `ok`, `size` (refused for its size) or another error. A value begins with
+//! `NAME NUMBER `. One in `every` records has a size from `specials` and is sent alone; with `single`, every record is.
+//! The producer exits when the file `stop` exists. A consumer (`role=consume`) writes topic, partition, offset, name,
+//! number and size until it reaches the offsets in the file `ends`. The reader (`role=read`) writes the same, without a
+//! group or a proxy.
 //!
-//! The second proxy is never killed: its memory and descriptors are those of the whole time.
+//! The second proxy is never killed, so its memory and file descriptor use cover the whole run.
 
 use std::fmt::Write as _;
 use std::path::PathBuf;
@@ -97,7 +98,7 @@ struct World {
 
 #[test]
 #[ignore = "make soak: an hour"]
-fn nothing_is_lost_doubled_or_judged_wrongly_and_nothing_grows_over_an_hour() {
+fn an_hour_of_faults_causes_no_loss_duplicate_wrong_verdict_or_resource_leak() {
     let seconds = number_from("SIZEGATE_SOAK_SECONDS", 3_600);
     let seed = number_from("SIZEGATE_SOAK_SEED", now_ms());
     println!("{seconds} s, SIZEGATE_SOAK_SEED={seed}");

@@ -1,4 +1,4 @@
-//! The test support itself, against real brokers: what every other integration test relies on.
+//! Tests of the test support against real brokers.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use sizegate_test_support::{
 };
 
 #[test]
-fn a_broker_takes_a_batch_of_its_limit_in_every_produce_version_and_refuses_one_byte_more() {
+fn a_broker_accepts_a_batch_at_its_limit_but_not_above_it_in_every_produce_version() {
     for kafka in KAFKA_VERSIONS.map(Kafka::shared) {
         let topic = kafka.topic("limit", 1, &[("max.message.bytes", "20000")]);
         let mut connection = Connection::open(kafka.bootstrap());
@@ -46,7 +46,7 @@ fn a_broker_stores_batches_of_every_codec() {
 }
 
 #[test]
-fn a_wrong_crc_an_idempotent_repeat_and_a_changed_limit_are_judged_as_kafka_does() {
+fn a_broker_rejects_a_wrong_crc_deduplicates_a_retry_and_applies_a_changed_limit() {
     let kafka = Kafka::shared("4.3.0");
     let topic = kafka.topic("judged", 1, &[]);
     let mut connection = Connection::open(kafka.bootstrap());
@@ -69,7 +69,7 @@ fn a_wrong_crc_an_idempotent_repeat_and_a_changed_limit_are_judged_as_kafka_does
 }
 
 #[test]
-fn nothing_responses_acks_0_and_a_closed_connection_is_told_from_a_silent_one() {
+fn with_acks_0_a_broker_stays_silent_on_success_and_closes_the_connection_on_error() {
     let kafka = Kafka::shared("4.4.0");
     let topic = kafka.topic("acks0", 1, &[("max.message.bytes", "1000")]);
     let mut connection = Connection::open(kafka.bootstrap());
@@ -83,7 +83,7 @@ fn nothing_responses_acks_0_and_a_closed_connection_is_told_from_a_silent_one() 
 }
 
 #[test]
-fn a_killed_broker_comes_back_with_what_it_stored_and_another_can_join() {
+fn a_killed_broker_restarts_with_its_data_and_another_can_join() {
     let mut kafka = Kafka::start(
         "4.3.0",
         KafkaOptions {
@@ -126,7 +126,7 @@ fn a_killed_broker_comes_back_with_what_it_stored_and_another_can_join() {
 }
 
 #[test]
-fn a_topic_on_a_shared_broker_goes_with_its_test_and_not_with_a_helper_of_it() {
+fn a_topic_on_a_shared_broker_is_deleted_when_its_test_ends_not_when_a_helper_thread_does() {
     let kafka = Kafka::shared("4.4.0");
     let made_by = |thread: std::thread::Builder| {
         let made = thread.spawn(|| kafka.topic("goes", 1, &[]).name);
@@ -143,7 +143,7 @@ fn a_topic_on_a_shared_broker_goes_with_its_test_and_not_with_a_helper_of_it() {
 }
 
 #[test]
-fn programs_that_share_a_jvm_tell_only_their_own_lines_and_one_that_throws_fails() {
+fn programs_that_share_a_jvm_have_separate_output_and_an_exception_is_a_failure() {
     let kafka = Kafka::shared("4.4.0");
     let topic = kafka.topic("resident", 1, &[]);
     let program = || {

@@ -1,4 +1,4 @@
-//! Who a client is: names learned from SASL as it passes by, authentication that is renewed, rules for some clients.
+//! Principals learned from SASL exchanges, reauthentication, and rules that apply only to some clients.
 
 use std::collections::BTreeSet;
 use std::sync::OnceLock;
@@ -126,7 +126,7 @@ fn a_refusal_names_the_user_that_the_broker_accepted() {
 }
 
 #[test]
-fn librdkafka_is_named_by_its_password_login_and_by_its_token() {
+fn librdkafkas_principal_is_taken_from_its_scram_login_or_its_token() {
     let send = |more: &[(&str, &str)]| {
         let topic = guarded().topic("librdkafka", 1, &[("max.message.bytes", "5000")]);
         let program = Program::python("produce.py")
@@ -157,7 +157,7 @@ fn librdkafka_is_named_by_its_password_login_and_by_its_token() {
 }
 
 #[test]
-fn java_is_named_by_the_subject_of_its_token() {
+fn a_java_clients_principal_is_the_subject_of_its_token() {
     let topic = guarded().topic("token", 1, &[("max.message.bytes", "5000")]);
     let output = java("SendSizes", sizegate(), &topic, "OAUTHBEARER", DORA)
         .arg("values", "100,6000,100")
@@ -169,7 +169,7 @@ fn java_is_named_by_the_subject_of_its_token() {
 }
 
 #[test]
-fn a_user_the_broker_turns_away_is_never_believed() {
+fn a_login_that_the_broker_rejects_fails_and_records_no_refusal() {
     let topic = guarded().topic("turned-away", 1, &[]);
     let output = java(
         "SendSizes",
@@ -189,7 +189,7 @@ fn a_user_the_broker_turns_away_is_never_believed() {
 }
 
 #[test]
-fn producers_authenticate_anew_through_sizegate_and_lose_nothing() {
+fn producers_reauthenticate_through_sizegate_without_losing_records() {
     let seconds = 3 * REAUTHENTICATE.as_secs();
     // Whether a connection authenticated again: where the machine was too busy for it, its session ended and another
     // connection took over. Nothing is lost in either way.
@@ -227,7 +227,7 @@ rules:
 "#;
 
 #[test]
-fn a_rule_for_some_clients_is_for_them_alone_and_follows_what_becomes_known() {
+fn client_rules_match_on_the_current_client_id_software_and_principal() {
     let sizegate = start(RULES);
     let topic = guarded().topic("some", 1, &[]);
     let send = |connection: &mut Connection, bytes| {

@@ -11,9 +11,9 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
 
-/// README and the operations guide say where it shows; `carol` is whom the proxy asks as.
+/// The README and the operations guide list where this is reported. The control plane logs in as `carol`.
 #[test]
-fn a_proxy_that_may_not_read_limits_serves_by_its_rules_and_says_so_until_it_may() {
+fn without_describe_configs_rules_still_apply_and_the_missing_permission_is_reported() {
     let kafka = guarded();
     let topic = kafka.topic("denied", 1, &[("max.message.bytes", "5000")]);
     let (user, password) = SCRAM_512_USER;

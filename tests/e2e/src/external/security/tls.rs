@@ -1,5 +1,4 @@
-//! TLS on both sides: real clients through sizegate to a Kafka that asks for certificates, one port for all brokers,
-//! certificates that change, and what the log says where there is no TLS session.
+//! TLS on both sides of the proxy: mutual TLS with real clients, SNI routing, certificate reloads and handshake errors.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -189,9 +188,9 @@ fn kafka_python_is_served_over_mutual_tls_on_both_sides() {
     assert_served(&kafka_python(&both_sides().bootstrap()).run());
 }
 
-/// Names mean 127.0.0.1 in the client's process only: the system's own resolver is left alone.
+/// Host names resolve to 127.0.0.1 only in the client's process; the system resolver is unchanged.
 #[test]
-fn one_port_serves_all_brokers_to_clients_that_say_their_names() {
+fn one_port_serves_all_brokers_by_sni() {
     let sizegate = behind_tls()
         .listener(&listener_tls("server", &asks_for_certificates()))
         .sni("kafka.test", "b{node_id}.kafka.test")
@@ -231,7 +230,7 @@ fn one_port_serves_all_brokers_to_clients_that_say_their_names() {
 }
 
 #[test]
-fn certificates_that_change_are_taken_over_and_open_connections_live_on() {
+fn changed_certificates_are_reloaded_and_open_connections_survive() {
     let dir = new_dir("certificates");
     let put = |name: &str, from: &Path| {
         // Beside and renamed over, as every tool that renews certificates does.
@@ -277,7 +276,7 @@ fn certificates_that_change_are_taken_over_and_open_connections_live_on() {
 }
 
 #[test]
-fn a_client_without_tls_on_a_port_with_tls_is_named_with_what_it_speaks() {
+fn a_plaintext_client_on_a_tls_port_is_logged_with_its_protocol() {
     let sizegate = both_sides();
     let mut kafka = Connection::open(sizegate.bootstrap());
     kafka.send_bytes(&[0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 1, 0xff, 0xff]);
@@ -294,7 +293,7 @@ fn a_client_without_tls_on_a_port_with_tls_is_named_with_what_it_speaks() {
 }
 
 #[test]
-fn a_client_whose_certificate_is_missing_expired_or_a_strangers_is_told_apart_in_the_log() {
+fn missing_expired_and_untrusted_client_certificates_are_distinguished_in_the_log() {
     let sizegate = both_sides();
     let address = sizegate.bootstrap();
     Tls::open(&address, "localhost", None).fails();
@@ -330,7 +329,7 @@ fn a_client_that_does_not_accept_our_certificate_is_named_in_the_log() {
 }
 
 #[test]
-fn a_broker_that_is_reached_in_the_wrong_way_is_named_in_the_log_and_keeps_sizegate_unready() {
+fn a_tls_mismatch_with_the_broker_fails_readiness_with_an_explanation() {
     let why_not = |sizegate: &Sizegate, words: &[&str]| {
         let (began, mut said) = (Instant::now(), String::new());
         while !words.iter().all(|word| said.contains(word)) {
@@ -436,7 +435,7 @@ fn large_batches_pass_in_both_directions_with_tls_on_either_side_and_on_both() {
 }
 
 #[test]
-fn over_tls_too_the_broker_sees_the_first_bytes_before_the_client_has_sent_the_last() {
+fn a_large_request_over_tls_is_streamed_to_the_broker_before_it_is_complete() {
     let broker = Broker::sound(&[("orders", 1, 4 << 20)]);
     let sizegate = Sizegate::before(&broker.bootstrap())
         .listener(&listener_tls("server", ""))

@@ -1,6 +1,6 @@
-//! Produce requests around the size from which they may pass before they are whole: broken anywhere, and sent in pieces.
+//! Produce requests near the size at which streaming begins, corrupted at any position and sent in fragments.
 //!
-//! Whatever is changed in one is changed in the other. Names and ids of topics differ, and are left alone.
+//! Both copies of a request get the same corruption. Topic names and ids differ between them and are not corrupted.
 
 use std::ops::Range;
 
@@ -186,7 +186,7 @@ fn compare_one(ways: &Ways, topics: &[Vec<Topic>; 2], seed: u64) -> Option<(Vec<
     Some((responses.iter().map(|of| of.code).collect(), end))
 }
 
-pub fn large_requests_broken_anywhere_and_sent_in_pieces(version: &str) {
+pub fn corrupted_large_requests_sent_in_fragments(version: &str) {
     let ways = ways(version);
     let limit = LIMIT.to_string();
     let limited = [("max.message.bytes", limit.as_str())];

@@ -1,4 +1,4 @@
-//! Produce: sound, too large, and wrong in every way that a broker tells apart.
+//! Produce requests that are valid, oversized, or invalid in each way that a broker distinguishes.
 
 use std::time::Duration;
 
@@ -68,7 +68,7 @@ pub fn sizes_around_the_limit_at_every_version_acks_and_codec(version: &str) {
     }
 }
 
-pub fn batches_wrong_in_a_way_the_broker_checks_before_or_after_the_size(version: &str) {
+pub fn invalid_batches_that_the_broker_rejects_before_or_after_its_size_check(version: &str) {
     let ways = ways(version);
     let topics = ways.mirrored(&[(1, &[("max.message.bytes", LIMIT_TEXT)])]);
     let of = |bytes: usize| batch_of_bytes(bytes);
@@ -384,7 +384,7 @@ pub fn a_topic_repeated_in_many_entries_is_answered_once_per_partition(version: 
     assert_eq!(heard.frames.len(), 1);
 }
 
-pub fn refused_and_sound_partitions_in_one_request(version: &str) {
+pub fn refused_and_valid_partitions_in_one_request(version: &str) {
     let ways = ways(version);
     let topics = ways.mirrored(&[
         (3, &[("max.message.bytes", LIMIT_TEXT)]),

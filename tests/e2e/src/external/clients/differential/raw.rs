@@ -1,4 +1,4 @@
-//! Produce requests written by hand, so that every field can be a lie.
+//! Produce requests encoded by hand, so that any field can be invalid.
 
 use bytes::Bytes;
 use sizegate_test_support::Topic;

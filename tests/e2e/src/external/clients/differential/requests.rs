@@ -1,4 +1,4 @@
-//! What holds for requests of every kind: headers, tagged fields, lengths, versions, order.
+//! Behaviour common to all requests: headers, tagged fields, lengths, versions and ordering.
 
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ fn both_at_rest(ways: &super::ways::Ways, frames: &[Vec<u8>]) -> [Heard; 2] {
     })
 }
 
-pub fn tagged_fields_nobody_knows(version: &str) {
+pub fn unknown_tagged_fields(version: &str) {
     let ways = ways(version);
     let topics = ways.mirrored(&[(2, &[("max.message.bytes", "2000")])]);
     let many = |count: u32| {
@@ -201,7 +201,7 @@ pub fn client_ids_of_every_kind(version: &str) {
     }
 }
 
-pub fn keys_and_versions_nobody_knows(version: &str) {
+pub fn unknown_api_keys_and_versions(version: &str) {
     let ways = ways(version);
     let keys = (-3..=100).chain([127, 128, 999, i16::MAX, i16::MIN]);
     for api_key in keys.filter(|key| *key != 18) {

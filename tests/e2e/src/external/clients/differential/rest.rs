@@ -1,4 +1,4 @@
-//! Every request but Produce: the responses are the broker's, byte for byte, but for addresses.
+//! Requests other than Produce: responses are identical to the broker's, except for addresses.
 
 use std::time::Duration;
 

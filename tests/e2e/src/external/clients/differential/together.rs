@@ -1,5 +1,5 @@
-//! Produce: batches that are wrong, in one request with others. Some spoil the whole request, some their partition
-//! whatever else it is sent, some only count as the last batch of their partition.
+//! Produce requests that mix invalid and valid batches. Some defects fail the whole request, some fail their partition,
+//! and some matter only in the last batch of a partition.
 
 use bytes::Bytes;
 use sizegate_test_support::{Topic, batch_of_bytes};
@@ -39,7 +39,7 @@ fn flaws() -> Vec<(&'static str, Bytes)> {
     ]
 }
 
-pub fn flawed_batches_beside_others_and_twice_in_a_partition(version: &str) {
+pub fn invalid_batches_mixed_with_others_and_repeated_in_a_partition(version: &str) {
     let ways = ways(version);
     let topics = ways.mirrored(&[(3, &[("max.message.bytes", LIMIT_TEXT)])]);
     for (name, flawed) in flaws() {

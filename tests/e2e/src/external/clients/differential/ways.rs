@@ -1,4 +1,4 @@
-//! The two ways to the broker, what is heard on each, and how the two are compared.
+//! Sends requests to the broker directly and through sizegate, and compares the responses.
 
 use std::collections::HashMap;
 use std::fmt::Debug;

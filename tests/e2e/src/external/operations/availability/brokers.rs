@@ -1,4 +1,4 @@
-//! Brokers that hang, vanish, have no address here or belong to another cluster.
+//! Brokers that hang, disappear, have no port on the proxy or belong to another cluster.
 
 use std::net::TcpListener;
 
@@ -90,7 +90,7 @@ fn a_controller_is_not_a_usable_broker() {
 }
 
 #[test]
-fn without_credentials_readiness_follows_the_broker_list_that_clients_received_until_it_expires() {
+fn without_credentials_readiness_uses_the_clients_broker_list_until_it_expires() {
     let sizegate = Sizegate::before(&guarded().sasl_bootstrap())
         .env("SIZEGATE__LISTENER__NODE_PORTS__NODE_IDS", "5")
         .start();

@@ -1,4 +1,4 @@
-//! Clients that are many, idle, deaf, or behind a load balancer that speaks the PROXY protocol.
+//! A producer with acks=0 notices a closed connection as quickly through sizegate as with the broker alone.
 
 use std::io::Write as _;
 use std::time::Duration;

@@ -75,7 +75,7 @@ fn haproxys_health_checks_are_not_logged() {
 }
 
 #[test]
-fn a_trusted_peer_that_names_no_client_is_the_client() {
+fn a_trusted_peer_that_sends_no_client_address_is_treated_as_the_client() {
     let broker = Broker::sound(&TOPICS);
     let sizegate = trusting(&broker.bootstrap(), "127.0.0.1/32", LIMIT);
     let local = b"\r\n\r\n\0\r\nQUIT\n\x20\0\0\0";

@@ -72,7 +72,7 @@ fn the_subject_of_an_accepted_token_selects_rules_and_survives_reauthentication(
 }
 
 #[test]
-fn a_rejected_token_is_neither_a_name_nor_a_login() {
+fn a_rejected_token_sets_no_principal_and_does_not_count_as_a_login() {
     let topic = oauth::kafka().topic("rejected", 1, &[]);
     let sizegate = before_oauth().yaml(&rules("billing")).start();
     let (billing, shipping) = (
@@ -134,7 +134,7 @@ fn a_certificates_subject_selects_rules() {
 }
 
 #[test]
-fn a_certificate_is_not_a_login_and_yields_to_one() {
+fn a_certificate_does_not_count_as_a_login_and_a_sasl_principal_overrides_it() {
     let topic = oauth::kafka().topic("both", 1, &[]);
     let (sizegate, _haproxy, port) = with_certificate(before_oauth().yaml(&rules("CN=client")));
     let address = format!("127.0.0.1:{port}");

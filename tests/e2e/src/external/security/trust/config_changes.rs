@@ -97,7 +97,7 @@ fn a_rule_that_observes_does_not_hide_one_that_rejects() {
 }
 
 #[test]
-fn values_are_judged_as_the_broker_parses_them() {
+fn values_are_validated_as_the_broker_parses_them() {
     let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
     let topic = kafka.topic("parsed", 1, &[]);
     let rule = "rules: [{name: r, topics: ['parsed-*'], topic_config: {max_message_bytes: {min: 64KiB}, \
@@ -131,7 +131,7 @@ fn values_are_judged_as_the_broker_parses_them() {
 }
 
 #[test]
-fn simultaneous_changes_to_one_family_take_turns() {
+fn simultaneous_changes_to_one_family_are_serialized() {
     let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
     let families = "families: {members: [{main: '/^turns-[0-9a-f]+$/', dead_letter: ['{main}-dlt'], alignment: enforce}]}";
     let sizegate = Sizegate::start(kafka, families);
