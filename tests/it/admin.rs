@@ -1,4 +1,4 @@
-//! The admin server over a real socket: what it answers, to whom it says no, and how long a peer can hold it.
+//! Tests the admin server over a real socket: responses, rejected requests, timeouts and shutdown.
 
 use std::io;
 use std::net::SocketAddr;
@@ -255,9 +255,9 @@ impl Response {
     }
 }
 
-/// With ten thousand rules an explanation takes its time, and the thread that serves admin requests accepts clients too.
+/// An explanation is slow with ten thousand rules, and the thread that serves admin requests also accepts clients.
 #[tokio::test]
-async fn others_are_served_while_a_question_is_explained() {
+async fn a_slow_explain_request_does_not_block_other_requests() {
     let (go_on, wait) = std::sync::mpsc::channel();
     let wait = std::sync::Mutex::new(wait);
     let server = Server::start(AdminState {
@@ -304,7 +304,7 @@ const PATHS: [&str; 17] = [
 ];
 
 #[tokio::test]
-async fn every_response_forbids_browsers_to_run_load_frame_or_guess_anything() {
+async fn every_response_has_the_browser_security_headers() {
     let server = Server::ready().await;
     for path in PATHS {
         let response = server.get(path).await;
@@ -330,7 +330,7 @@ async fn every_response_forbids_browsers_to_run_load_frame_or_guess_anything() {
 }
 
 #[tokio::test]
-async fn no_endpoint_takes_anything_but_a_question() {
+async fn read_only_endpoints_reject_write_methods() {
     let server = Server::ready().await;
     for path in PATHS {
         for method in ["POST", "PUT", "DELETE", "PATCH"] {
@@ -342,7 +342,7 @@ async fn no_endpoint_takes_anything_but_a_question() {
 }
 
 #[tokio::test]
-async fn readiness_says_why_not() {
+async fn readyz_reports_why_the_proxy_is_not_ready() {
     let server = Server::ready().await;
     let response = server.get("/readyz").await;
     assert_eq!((response.status, response.body.as_str()), (200, "ready\n"));
@@ -371,7 +371,7 @@ async fn readiness_says_why_not() {
 }
 
 #[tokio::test]
-async fn the_page_lists_every_path_there_is() {
+async fn the_page_links_to_every_endpoint() {
     let server = Server::ready().await;
     let page = server.get("/").await.body;
     for path in PATHS
@@ -384,7 +384,7 @@ async fn the_page_lists_every_path_there_is() {
 }
 
 #[tokio::test]
-async fn the_page_runs_its_own_files_and_no_others() {
+async fn the_page_may_load_only_its_own_assets() {
     let server = Server::ready().await;
     let page = server.get("/").await;
     let policy = page.header("content-security-policy");
@@ -413,7 +413,7 @@ async fn the_page_runs_its_own_files_and_no_others() {
 }
 
 #[tokio::test]
-async fn the_status_has_the_mistakes_of_the_last_reload() {
+async fn the_status_includes_the_error_of_the_last_reload() {
     let server = Server::ready().await;
     let status = server.json("/api/v1/status").await;
     assert_eq!(
@@ -428,7 +428,7 @@ async fn the_status_has_the_mistakes_of_the_last_reload() {
 }
 
 #[tokio::test]
-async fn sizes_of_a_topic_come_by_gate_and_only_where_something_was_counted() {
+async fn the_sizes_endpoint_returns_histograms_by_gate_or_null_for_an_unseen_topic() {
     let state = state(Readiness::default());
     let topic = state.metrics.topic("orders");
     topic.batch(Codec::None, 1_048_588, 1);
@@ -456,7 +456,7 @@ async fn sizes_of_a_topic_come_by_gate_and_only_where_something_was_counted() {
 }
 
 #[tokio::test]
-async fn metrics_have_the_type_that_prometheus_reads() {
+async fn metrics_have_the_prometheus_content_type() {
     let server = Server::ready().await;
     let response = server.get("/metrics").await;
     assert!(
@@ -472,7 +472,7 @@ async fn metrics_have_the_type_that_prometheus_reads() {
 }
 
 #[tokio::test]
-async fn metrics_come_as_open_metrics_and_with_other_histograms_for_who_asks() {
+async fn metrics_support_openmetrics_and_the_histograms_parameter() {
     let served = state(Readiness::default());
     let topic = served.metrics.topic("orders");
     topic.batch(Codec::None, 5_000, 1);
@@ -524,7 +524,7 @@ async fn metrics_come_as_open_metrics_and_with_other_histograms_for_who_asks() {
 }
 
 #[tokio::test]
-async fn topics_come_by_name_with_their_limits_and_sources() {
+async fn topics_are_listed_by_name_with_their_limits_and_sources() {
     let server = Server::ready().await;
     let topics = server.json("/api/v1/topics").await;
     let names: Vec<_> = topics["topics"]
@@ -574,9 +574,9 @@ fn http_response(body: &str) -> Vec<u8> {
     format!("HTTP/1.0 200 OK\r\n{who}\r\n\r\n{body}").into_bytes()
 }
 
-/// A peer is somebody else: it may be silent, wrong, endless, or this process itself.
+/// A peer is untrusted: it may not respond, send an invalid or oversized response, or be this process itself.
 #[tokio::test]
-async fn peers_that_are_silent_wrong_or_endless_are_named_and_the_rest_is_shown() {
+async fn failing_peers_are_reported_and_data_from_the_others_is_returned() {
     // Its backlog takes the connection, and nobody reads from it.
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let silent_at = silent.local_addr().unwrap();
@@ -682,7 +682,7 @@ async fn peers_that_are_silent_wrong_or_endless_are_named_and_the_rest_is_shown(
 }
 
 #[tokio::test]
-async fn families_come_with_what_each_member_lacks() {
+async fn families_are_listed_with_the_gaps_of_each_member() {
     let server = Server::ready().await;
     assert_eq!(
         server.json("/api/v1/families").await,
@@ -702,7 +702,7 @@ async fn families_come_with_what_each_member_lacks() {
 }
 
 #[tokio::test]
-async fn refusals_come_newest_first_and_can_be_narrowed() {
+async fn refusals_are_listed_newest_first_and_can_be_filtered() {
     let server = Server::ready().await;
     for (query, expected) in [
         ("", "3 2 1"),
@@ -728,7 +728,7 @@ async fn refusals_come_newest_first_and_can_be_narrowed() {
 }
 
 #[tokio::test]
-async fn a_question_that_makes_no_sense_is_told_so() {
+async fn an_invalid_query_returns_400_with_a_json_error() {
     let server = Server::ready().await;
     let response = server.get("/api/v1/refusals?gate=batches").await;
     assert_eq!(response.status, 400);
@@ -755,7 +755,7 @@ async fn a_question_that_makes_no_sense_is_told_so() {
 }
 
 #[tokio::test]
-async fn hostile_names_are_data_and_nothing_else() {
+async fn hostile_client_names_cannot_inject_headers_or_markup() {
     let state = state(Readiness::default());
     let _connection = state.metrics.client_software(HOSTILE, "1.0", HOSTILE);
     let server = Server::start(state).await;
@@ -776,7 +776,7 @@ async fn hostile_names_are_data_and_nothing_else() {
 }
 
 #[tokio::test]
-async fn the_configuration_is_what_the_proxy_gives() {
+async fn the_config_endpoint_returns_the_proxys_configuration() {
     let server = Server::ready().await;
     assert_eq!(
         server.json("/api/v1/config").await,
@@ -792,7 +792,7 @@ async fn a_head_request_has_no_body() {
 }
 
 #[tokio::test]
-async fn a_head_larger_than_16_kib_is_refused_without_being_kept() {
+async fn request_headers_larger_than_16_kib_are_rejected() {
     let server = Server::ready().await;
     let mut stream = server.connect().await;
     let endless = async {
@@ -814,7 +814,7 @@ async fn a_head_larger_than_16_kib_is_refused_without_being_kept() {
 }
 
 #[tokio::test]
-async fn what_is_not_http_is_closed() {
+async fn a_non_http_request_gets_400_and_is_closed() {
     let server = Server::ready().await;
     let mut stream = server.connect().await;
     stream
@@ -828,7 +828,7 @@ async fn what_is_not_http_is_closed() {
 }
 
 #[tokio::test]
-async fn a_peer_that_never_ends_its_request_is_cut_off() {
+async fn an_incomplete_request_times_out() {
     let server = Server::ready().await;
     let started = Instant::now();
     let mut stream = server.connect().await;
@@ -869,7 +869,7 @@ async fn is_served_beside(silent: usize) -> bool {
 }
 
 #[tokio::test]
-async fn peers_that_stall_before_they_ask_delay_nobody() {
+async fn connections_with_incomplete_requests_do_not_delay_others() {
     for silent in [16, 64, 200] {
         assert!(is_served_beside(silent).await, "{silent}");
     }
@@ -904,7 +904,7 @@ async fn peers_that_do_not_read_their_responses_delay_no_health_check() {
 }
 
 #[tokio::test]
-async fn an_address_in_use_is_named_with_the_key_that_sets_it() {
+async fn a_bind_failure_names_the_address_and_the_config_key() {
     let server = Server::ready().await;
     let Err(error) = admin::serve(
         server.address,
@@ -924,7 +924,7 @@ async fn an_address_in_use_is_named_with_the_key_that_sets_it() {
 }
 
 #[tokio::test]
-async fn shutdown_answers_what_is_in_flight_and_takes_nothing_new() {
+async fn shutdown_completes_in_flight_requests_and_refuses_new_connections() {
     let mut state = state(Readiness::default());
     let (started, mut begun) = tokio::sync::mpsc::channel(1);
     state.topics = Arc::new(move || {
@@ -990,7 +990,7 @@ async fn bytes_of(server: &Server, request: &str) -> (String, Vec<u8>) {
 
 #[expect(clippy::disallowed_types, reason = "what a scraper does")]
 #[tokio::test]
-async fn metrics_are_compressed_for_who_takes_gzip_and_describe_the_process() {
+async fn metrics_support_gzip_and_include_process_metrics() {
     let server = Server::ready().await;
     let plain = "GET /metrics HTTP/1.1\r\nHost: localhost\r\n\r\n";
     let (head, body) = bytes_of(&server, plain).await;
@@ -1020,7 +1020,7 @@ async fn metrics_are_compressed_for_who_takes_gzip_and_describe_the_process() {
 }
 
 #[tokio::test]
-async fn what_is_not_there_is_answered_as_json_to_programs_and_as_text_to_people() {
+async fn not_found_is_json_for_api_paths_and_text_for_others() {
     let server = Server::ready().await;
     for path in ["/api/v1/nothing", "/api", "/api/v2/topics"] {
         let response = server.get(path).await;

@@ -7,7 +7,7 @@ use sizegate_test_support::scripted;
 use sizegate_test_support::scripted::{Broker, Step};
 
 #[test]
-fn a_topic_that_is_deleted_while_the_cluster_is_read_is_not_there() {
+fn a_topic_deleted_during_a_survey_is_omitted() {
     let topics = [
         ("stays", 1, 1_000),
         ("goes", 1, 1_000),

@@ -42,7 +42,7 @@ fn every_help_text_carries_an_example_that_parses() {
 }
 
 #[test]
-fn the_definition_of_the_command_line_is_sound() {
+fn the_command_line_definition_passes_claps_assertions() {
     Cli::command().debug_assert();
 }
 

@@ -40,7 +40,7 @@ impl RequestVisitor for Told {
 }
 
 #[test]
-fn a_request_is_understood_in_every_version_in_whatever_pieces_it_comes() {
+fn a_fragmented_fetch_request_is_parsed_in_every_version() {
     let topics = [
         (
             topic(1),

@@ -197,7 +197,7 @@ fn has_section(config: &str, key: &str) -> bool {
 
 /// A block without `cluster` is a fragment, so the test prepends a minimal one.
 #[test]
-fn every_configuration_they_show_is_accepted() {
+fn every_documented_configuration_is_valid() {
     let mut count = 0;
     for document in documents() {
         for block in document.blocks("yaml") {
@@ -235,7 +235,7 @@ fn every_managed_platform_has_a_complete_configuration() {
 }
 
 #[test]
-fn every_sizegate_command_they_show_is_one() {
+fn every_documented_sizegate_command_parses() {
     let commands: Vec<String> = Cli::command()
         .get_subcommands()
         .map(|command| command.get_name().to_owned())
@@ -261,7 +261,7 @@ fn every_sizegate_command_they_show_is_one() {
 }
 
 #[test]
-fn every_make_target_they_show_is_one() {
+fn every_documented_make_target_exists() {
     let makefile = std::fs::read_to_string(programs::repo().join("Makefile")).unwrap();
     let mut count = 0;
     for document in documents() {
@@ -277,7 +277,7 @@ fn every_make_target_they_show_is_one() {
 }
 
 #[test]
-fn every_link_leads_to_a_file_and_a_heading_that_are_there() {
+fn every_relative_link_points_to_an_existing_file_and_heading() {
     let mut count = 0;
     for document in documents() {
         let links = document.text.split("](").skip(1);
@@ -305,7 +305,7 @@ fn every_link_leads_to_a_file_and_a_heading_that_are_there() {
 
 /// Checks the repository paths in code spans, such as `scripts/reproduce.sh`.
 #[test]
-fn every_file_they_name_is_there() {
+fn every_documented_repository_path_exists() {
     const FOLDERS: [&str; 8] = [
         "crates/", "tests/", "scripts/", "deploy/", "docs/", "config/", "src/", "benches/",
     ];

@@ -1,4 +1,4 @@
-//! What the control plane holds for a topic: at most 200 bytes beyond its name, on a cluster of 100,000 of them.
+//! Measures the control plane's memory per topic on a cluster of 100,000 topics.
 //!
 //! One test, because the allocator counts for all threads.
 
@@ -29,7 +29,7 @@ static ALLOCATOR: PeakAlloc = PeakAlloc;
 const TOPICS: usize = 100_000;
 
 #[test]
-fn a_hundred_thousand_topics_take_at_most_200_bytes_each_beyond_their_names() {
+fn a_cached_topic_takes_at_most_200_bytes_in_addition_to_its_name() {
     let servers = (
         format!("{ENV_PREFIX}CLUSTER__BOOTSTRAP_SERVERS"),
         "127.0.0.1:1".to_owned(),

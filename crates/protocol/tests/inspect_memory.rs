@@ -1,4 +1,4 @@
-//! What inspecting allocates: nothing that grows with what a batch claims, and nothing at all once warm.
+//! Checks that inspection allocates a bounded amount regardless of declared sizes, and nothing once its buffers are warm.
 //!
 //! One test, because the allocator counts for all threads. zstd's C library allocates by itself; what it
 //! may is in `codec/zstd.rs`.

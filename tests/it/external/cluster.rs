@@ -1,5 +1,5 @@
-//! The control plane against a real Kafka: limits and their sources, changes, look-ups, and brokers that differ or
-//! go away.
+//! Tests the control plane against a real Kafka cluster: limits and their sources, changes, lookups, per-broker defaults
+//! and outages.
 
 use sizegate_cluster::{LearnedLimit, LimitsError, Lookup, Origin};
 use sizegate_protocol::vocabulary::{Codec, CompressionType, LimitSource};
@@ -72,7 +72,7 @@ fn limits_come_with_their_sources() {
 }
 
 #[test]
-fn a_changed_limit_is_seen_by_the_next_reading_and_by_a_refresh() {
+fn a_changed_limit_is_picked_up_on_demand_and_by_the_periodic_refresh() {
     let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
     let name = kafka.topic("changes", 1, &[]).name;
     let running = Running::start(&kafka.bootstrap(), &[NO_REFRESH]).up();
@@ -123,7 +123,7 @@ fn a_topic_is_found_by_its_id_before_a_refresh_saw_it() {
 }
 
 #[test]
-fn a_deleted_topic_leaves_and_one_created_again_is_another() {
+fn a_deleted_topic_is_evicted_and_a_recreated_one_has_a_new_id() {
     let kafka = Kafka::shared(KAFKA_VERSIONS[0]);
     let name = kafka.topic("again", 1, &[]).name;
     let running = Running::start(&kafka.bootstrap(), &[]).up();
@@ -141,7 +141,7 @@ fn a_deleted_topic_leaves_and_one_created_again_is_another() {
 }
 
 #[test]
-fn where_brokers_have_different_defaults_the_one_asked_counts() {
+fn default_limits_are_tracked_per_broker() {
     let kafka = Kafka::start(KAFKA_VERSIONS[1], KafkaOptions::nodes(2));
     let name = kafka.create_topic("inherits", 2, 2, &[]).name;
     let running = Running::start(&kafka.bootstrap(), &[NO_REFRESH]).up();
@@ -175,7 +175,7 @@ fn where_brokers_have_different_defaults_the_one_asked_counts() {
 }
 
 #[test]
-fn a_broker_killed_takes_no_knowledge_with_it_and_is_met_again() {
+fn cached_limits_survive_a_broker_outage_and_the_control_plane_reconnects() {
     let kafka = Kafka::start(KAFKA_VERSIONS[0], KafkaOptions::default().apart([1]));
     let name = kafka.topic("orders", 1, &[]).name;
     let running = Running::start(&kafka.bootstrap(), &[]).up();

@@ -1,5 +1,5 @@
-//! Three brokers behind the proxy: whoever asks the wrong one is sent to the right one through the proxy, whatever
-//! the request and however large the response; and a dead address in the bootstrap list is stepped over.
+//! Tests a three-broker cluster behind the proxy: leader hints point to the proxy for every request type and response
+//! size, and a dead bootstrap address is skipped.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -92,7 +92,7 @@ fn assert_endpoint(trio: &Trio, case: &str, leader: i32, host: &str, port: i32) 
 }
 
 #[test]
-fn a_produce_to_the_wrong_broker_is_pointed_through_the_proxy_also_beside_a_refusal() {
+fn produce_leader_hints_point_to_the_proxy_with_or_without_a_refusal() {
     let trio = trio();
     for version in 3..=13 {
         for refused in [false, true] {
@@ -156,7 +156,7 @@ fn decode(frame: Vec<u8>, version: i16) -> FetchResponse {
 }
 
 #[test]
-fn a_fetch_from_the_wrong_broker_is_pointed_through_the_proxy_however_large_its_response() {
+fn fetch_leader_hints_point_to_the_proxy_at_any_response_size() {
     let trio = trio();
     let wrong = 1;
     let node_id = trio.stranger(wrong);
@@ -246,7 +246,7 @@ fn a_fetch_from_the_wrong_broker_is_pointed_through_the_proxy_however_large_its_
 }
 
 #[test]
-fn a_share_fetch_from_the_wrong_broker_names_no_broker() {
+fn a_share_fetch_to_a_non_leader_reveals_no_broker_address() {
     let trio = trio();
     let wrong = 2;
     let part = share_fetch_request::FetchPartition::default()
@@ -275,7 +275,7 @@ fn a_share_fetch_from_the_wrong_broker_names_no_broker() {
 }
 
 #[test]
-fn every_response_about_the_cluster_names_each_broker_by_its_own_address_on_the_proxy() {
+fn discovery_responses_list_each_broker_at_its_proxy_address() {
     use kafka_protocol::messages::{
         DescribeClusterRequest, FindCoordinatorRequest, MetadataRequest,
     };
@@ -340,7 +340,7 @@ fn every_response_about_the_cluster_names_each_broker_by_its_own_address_on_the_
 }
 
 #[test]
-fn a_dead_bootstrap_address_is_stepped_over() {
+fn a_dead_bootstrap_address_is_skipped() {
     let trio = trio();
     let dead = format!("127.0.0.1:{}", ports::free_ports(1));
     let sizegate = Sizegate::before(&format!("{dead},{}", trio.kafka.node(2))).start();

@@ -1,4 +1,4 @@
-//! The control plane against a real Kafka that guards itself: SASL, TLS, rights.
+//! Tests the control plane against a real Kafka cluster with SASL, TLS and ACLs.
 
 use std::time::{Duration, Instant};
 
@@ -32,7 +32,7 @@ const MECHANISMS: [(&str, (&str, &str)); 3] = [
 ];
 
 #[test]
-fn every_sasl_mechanism_authenticates_and_stays_so_beyond_its_session() {
+fn every_sasl_mechanism_authenticates_and_outlasts_the_session_lifetime() {
     let kafka = guarded();
     let running = MECHANISMS.map(|(mechanism, user)| {
         Running::start(&kafka.sasl_bootstrap(), &sasl(mechanism, user)).up()
@@ -59,7 +59,7 @@ fn stay_up(kafka: &Kafka, running: &[Running], time: Duration) -> bool {
 }
 
 #[test]
-fn a_wrong_password_is_said_with_user_and_mechanism() {
+fn a_wrong_password_error_names_the_user_and_the_mechanism() {
     for (mechanism, (username, _)) in MECHANISMS {
         let credentials = sasl(mechanism, (username, "wrong"));
         let running = Running::start(&guarded().sasl_bootstrap(), &credentials);
@@ -75,7 +75,7 @@ fn a_wrong_password_is_said_with_user_and_mechanism() {
 }
 
 #[test]
-fn credentials_on_the_wrong_listener_are_said() {
+fn a_security_protocol_mismatch_is_diagnosed() {
     let kafka = guarded();
     let none = Running::start(&kafka.sasl_bootstrap(), &[]).error();
     assert!(none.contains("is cluster.admin.sasl missing?"), "{none}");
@@ -106,7 +106,7 @@ fn tls_is_verified() {
 }
 
 #[test]
-fn a_broker_that_asks_for_a_certificate_gets_ours() {
+fn the_client_certificate_is_sent_to_a_broker_that_requires_one() {
     let kafka = guarded();
     let path = |path: std::path::PathBuf| path.display().to_string();
     let (ca, cert, key) = (
@@ -126,7 +126,7 @@ fn a_broker_that_asks_for_a_certificate_gets_ours() {
 }
 
 #[test]
-fn missing_rights_are_named_with_the_acl_to_grant_and_end_when_it_is_granted() {
+fn missing_permissions_are_reported_with_the_required_acl_until_it_is_granted() {
     let kafka = guarded();
     let topic = kafka.topic("guarded", 1, &[]);
     let running = Running::start(

@@ -1,5 +1,5 @@
-//! What sizegate writes itself: every record once, in order, at the offset that it was told, whatever the brokers do;
-//! and whoever writes is never kept waiting.
+//! Tests sizegate's internal producer: each record is stored once, in order and at its acknowledged offset despite broker
+//! failures, and callers are never blocked.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -53,7 +53,7 @@ fn text(value: Option<&Bytes>) -> String {
 }
 
 #[test]
-fn what_is_written_is_stored_whole_at_the_offset_that_is_acknowledged() {
+fn records_are_stored_intact_at_their_acknowledged_offsets() {
     for version in KAFKA_VERSIONS {
         let kafka = Kafka::shared(version);
         let topic = kafka.topic("own", 3, &[]).name;
@@ -104,7 +104,7 @@ fn what_is_written_is_stored_whole_at_the_offset_that_is_acknowledged() {
 }
 
 #[test]
-fn a_topic_that_is_created_late_gets_what_waited_for_it() {
+fn records_for_a_missing_topic_are_delivered_once_it_is_created() {
     let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
     let running = running(kafka);
     let producer = running.cluster.producer(ROOM);
@@ -127,7 +127,7 @@ fn a_topic_that_is_created_late_gets_what_waited_for_it() {
 }
 
 #[test]
-fn what_has_no_room_is_refused_at_once_and_takes_no_other_writers_room() {
+fn a_full_buffer_rejects_writes_immediately_without_affecting_other_producers() {
     let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
     let running = running(kafka);
     let (absent, here) = (unique("own-absent"), kafka.topic("own-room", 1, &[]).name);
@@ -181,7 +181,7 @@ fn a_record_over_the_topics_limit_is_refused_alone() {
 }
 
 #[test]
-fn who_may_not_write_is_told_so_and_writes_once_it_may() {
+fn writes_fail_with_topic_authorization_failed_until_write_is_granted() {
     let kafka = guarded();
     let topic = kafka.topic("own-guarded", 1, &[]).name;
     let ca = kafka.certs().ca().display().to_string();
@@ -218,7 +218,7 @@ fn write_on(producer: &Producer, topic: &str, from: usize, count: usize) -> Vec<
 }
 
 #[test]
-fn a_leader_that_is_killed_or_paused_costs_no_record_and_doubles_none() {
+fn no_record_is_lost_or_duplicated_when_the_leader_is_killed_or_paused() {
     let kafka = Kafka::start(KAFKA_VERSIONS[1], KafkaOptions::nodes(3).apart(1..=3));
     let topic = unique("own-moved");
     kafka.create_topic(&topic, 1, 3, &[("min.insync.replicas", "2")]);

@@ -1,5 +1,5 @@
-//! The page at `/` in a real Chromium: clicked through, typed into, walked with the keyboard, before a real cluster
-//! with refusals and before a thousand topics with hostile names. The checks are in `tests/browser`.
+//! Drives the page at `/` in Chromium with mouse and keyboard, against a real cluster with refusals and against a thousand
+//! topics with hostile names. The checks are in `tests/browser`.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -250,7 +250,7 @@ impl<'a> Shop<'a> {
 }
 
 #[test]
-fn a_person_on_call_finds_their_way_in_a_real_browser() {
+fn the_page_supports_the_on_call_workflow_in_a_real_browser() {
     // Of its own: its topics have names that people know, and the page shows every topic.
     let kafka = Kafka::start("4.3.0", KafkaOptions::default());
     let mut shop = Shop::open(&kafka);
@@ -360,7 +360,7 @@ fn a_healthy_system_shows_only_its_few_refusals() {
 }
 
 #[tokio::test]
-async fn a_thousand_topics_stay_usable_and_hostile_names_stay_words() {
+async fn the_page_handles_a_thousand_topics_and_renders_hostile_names_as_text() {
     let shutdown = CancellationToken::new();
     let bind = SocketAddr::from(([127, 0, 0, 1], 0));
     let crowd = crowd();

@@ -1,5 +1,5 @@
-//! Reading what is stored with the control plane's own credentials: every batch once and in order, whatever its size,
-//! and whatever happens to the log and its leader meanwhile.
+//! Reads stored batches with the control plane's credentials: every batch once and in order, at any size, and while
+//! records are being deleted.
 
 use std::time::Duration;
 
@@ -55,7 +55,7 @@ fn fill(kafka: &Kafka, topic: &Topic) {
 const LARGE: &[(&str, &str)] = &[("max.message.bytes", "20000000")];
 
 #[test]
-fn every_batch_comes_once_in_order_and_as_it_is_stored() {
+fn every_batch_is_read_once_in_order_and_unchanged() {
     for version in KAFKA_VERSIONS {
         let kafka = Kafka::shared(version);
         let topic = kafka.topic("read", 2, LARGE);
@@ -111,7 +111,7 @@ fn an_offset_is_found_by_time() {
 }
 
 #[test]
-fn what_cannot_be_read_is_said_with_its_place() {
+fn read_errors_name_the_topic_partition_and_offset() {
     let kafka = Kafka::shared("4.4.0");
     let topic = kafka.topic("unread", 1, LARGE);
     fill(kafka, &topic);
@@ -154,7 +154,7 @@ fn what_cannot_be_read_is_said_with_its_place() {
 }
 
 #[test]
-fn what_is_deleted_meanwhile_is_passed_and_counted() {
+fn records_deleted_during_a_read_are_skipped_and_counted() {
     let kafka = Kafka::shared("4.4.0");
     let topic = kafka.topic("deleted", 1, LARGE);
     fill(kafka, &topic);

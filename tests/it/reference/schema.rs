@@ -184,6 +184,6 @@ fn the_schema_of_the_configuration_file_is_current() {
 }
 
 #[test]
-fn the_charts_schema_knows_every_key_of_the_config_and_what_it_takes() {
+fn the_schema_of_the_helm_chart_is_current() {
     check(CHART_SCHEMA, &chart_schema());
 }

@@ -1,4 +1,4 @@
-//! Configurations as users write them: what is read from where, what is refused and in which words.
+//! Tests configuration sources, validation and error messages.
 
 mod arbitrary;
 mod claim;

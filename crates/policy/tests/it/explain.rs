@@ -545,7 +545,7 @@ fn cases() -> Vec<Case> {
 }
 
 #[test]
-fn public_reports_are_answered_from_its_output_alone() {
+fn explain_diagnoses_the_cases_from_public_reports() {
     let cases = cases();
     assert!(cases.len() >= 20);
     for case in cases {
@@ -624,7 +624,7 @@ fn each_boundary_is_passed_at_the_limit_and_refused_above_it() {
 }
 
 #[test]
-fn the_docs_show_what_it_prints() {
+fn the_documented_explain_output_is_current() {
     let families = "families: {members: [{main: orders, dead_letter: [orders-dlt]}]}";
     let topics = vec![own("orders", 2 * MIB), topic("orders-dlt")];
     let question = with(ask(2_000_000), |question| {
@@ -660,7 +660,7 @@ fn unseen<'a>(config: &'a Config, policy: &'a Policy) -> ExplainInputs<'a> {
 }
 
 #[test]
-fn what_is_not_known_is_never_a_pass_by_its_limit() {
+fn an_unknown_limit_is_reported_as_unknown_and_not_as_a_pass() {
     let config =
         configured("rules: [{name: orders, topics: [orders], limits: {record_bytes: 64KiB}}]");
     let policy = Policy::compile(&config).unwrap();
@@ -685,7 +685,7 @@ fn what_is_not_known_is_never_a_pass_by_its_limit() {
 }
 
 #[test]
-fn a_rules_none_lifts_what_limits_sets_and_the_response_shows_it() {
+fn none_in_a_rule_overrides_the_default_limit_and_is_shown_as_lifted() {
     let config = configured(
         "limits: {record_bytes: 64KiB, key_bytes: 100, ratio: 10}\n\
          rules: [{name: bulk, topics: [orders], limits: {batch_bytes: none, record_bytes: none, ratio: none}}]",
@@ -722,7 +722,7 @@ fn a_rules_none_lifts_what_limits_sets_and_the_response_shows_it() {
 }
 
 #[test]
-fn impossible_sizes_are_refused_with_what_is_wrong() {
+fn invalid_questions_are_rejected_with_the_reason() {
     let config = configured("");
     let policy = Policy::compile(&config).unwrap();
     let facts = unseen(&config, &policy);
@@ -740,7 +740,7 @@ fn impossible_sizes_are_refused_with_what_is_wrong() {
 
 /// The largest sizes are handled without overflow.
 #[test]
-fn the_largest_numbers_have_a_response() {
+fn maximum_sizes_are_explained_without_overflow() {
     let most = i32::MAX.unsigned_abs().into();
     let question = Question {
         topic: "orders".to_owned(),

@@ -1,4 +1,4 @@
-//! What the text of a refusal says on each side of the byte at which it must say something else.
+//! Tests refusal messages on both sides of each size at which their wording changes.
 
 use sizegate_policy::{BatchFacts, Enforcement, Refusal, TopicPartition, Violation};
 use sizegate_protocol::inspect::RecordSummary;
@@ -75,7 +75,7 @@ fn assert_says(text: &str, words: &str, is_said: bool) {
 }
 
 #[test]
-fn a_record_is_blamed_where_a_batch_of_it_alone_is_too_large() {
+fn a_record_is_blamed_only_if_it_would_exceed_the_batch_limit_alone() {
     for (record_bytes, is_blamed) in [(1_000 - 61, false), (1_000 - 60, true)] {
         let text = on_the_wire(BatchFacts {
             largest: Some(record(record_bytes, 0)),
@@ -89,7 +89,7 @@ fn a_record_is_blamed_where_a_batch_of_it_alone_is_too_large() {
 }
 
 #[test]
-fn fewer_records_are_advised_of_an_unmeasured_batch_only_where_it_has_several() {
+fn batch_size_advice_for_an_unmeasured_batch_requires_several_records() {
     for records in [0, 1, 2] {
         let text = on_the_wire(batch(Codec::Gzip, records));
         assert_says(&text, "Not all records were measured", records == 2);
@@ -100,7 +100,7 @@ fn fewer_records_are_advised_of_an_unmeasured_batch_only_where_it_has_several() 
 }
 
 #[test]
-fn no_compression_is_advised_only_where_the_batch_is_known_to_fit_without() {
+fn disabling_compression_is_advised_only_if_the_uncompressed_batch_fits() {
     for (uncompressed, fits) in [
         (Size::Exact(1_000), true),
         (Size::Exact(1_001), false),
@@ -117,7 +117,7 @@ fn no_compression_is_advised_only_where_the_batch_is_known_to_fit_without() {
 }
 
 #[test]
-fn at_the_uncompressed_gate_nothing_is_said_of_compression() {
+fn a_refusal_at_the_uncompressed_gate_does_not_mention_compression() {
     for uncompressed in [None, Some(Size::Exact(5_000))] {
         let facts = BatchFacts {
             uncompressed,
@@ -134,7 +134,7 @@ fn at_the_uncompressed_gate_nothing_is_said_of_compression() {
 }
 
 #[test]
-fn headers_are_named_above_a_fiftieth_and_blamed_where_the_record_fits_without() {
+fn headers_are_mentioned_above_2_percent_and_blamed_if_the_record_fits_without_them() {
     for (gate, bytes, headers_bytes, is_named, is_blamed) in [
         (Gate::Record, 1_010, 9, false, false),
         (Gate::Record, 1_010, 10, true, true),
@@ -153,7 +153,7 @@ fn headers_are_named_above_a_fiftieth_and_blamed_where_the_record_fits_without()
 }
 
 #[test]
-fn headers_are_no_part_of_a_value_and_are_not_blamed_for_it() {
+fn a_refusal_at_the_value_gate_does_not_mention_headers() {
     let violation = Violation {
         record: Some(record(1_120, 100)),
         ..over(limit(Gate::Value), 1_010)
@@ -163,7 +163,7 @@ fn headers_are_no_part_of_a_value_and_are_not_blamed_for_it() {
 }
 
 #[test]
-fn a_members_limit_that_needs_no_headroom_is_told_without_it() {
+fn a_key_limit_derived_from_a_family_member_does_not_mention_headroom() {
     let kept = Limit {
         source: LimitSource::Family,
         name: Some("orders-dlt".into()),
@@ -177,7 +177,7 @@ fn a_members_limit_that_needs_no_headroom_is_told_without_it() {
 }
 
 #[test]
-fn a_text_is_cut_above_1024_bytes_and_keeps_its_tail() {
+fn a_message_is_truncated_to_1024_bytes_and_keeps_its_trailing_fields() {
     let with_remedy = |bytes: usize| {
         let violation = over(limit(Gate::Batch), 1_010);
         text(violation, batch(Codec::None, 1), Some(&"r".repeat(bytes)))

@@ -1,5 +1,5 @@
-//! CreateTopics, AlterConfigs and IncrementalAlterConfigs as bytes: laid out, spliced and answered in every version that
-//! brokers offer, by the word of another implementation of the protocol; and whatever a peer sends.
+//! Parses, splices and answers CreateTopics, AlterConfigs and IncrementalAlterConfigs in every supported version.
+//! The results are compared with an independent implementation of the protocol. Malformed input is covered too.
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::alter_configs_request::{
@@ -146,7 +146,7 @@ fn topic(name: &str, version: i16) -> CreatableTopic {
 }
 
 #[test]
-fn create_topics_is_laid_out_and_spliced_in_every_version() {
+fn create_topics_is_parsed_and_spliced_in_every_version() {
     for version in 2..=7 {
         let request = CreateTopicsRequest::default()
             .with_topics(["a", "bb", "ccc"].map(|name| topic(name, version)).to_vec())
@@ -173,7 +173,7 @@ fn create_topics_is_laid_out_and_spliced_in_every_version() {
 }
 
 #[test]
-fn both_ways_to_alter_configs_are_laid_out_and_spliced_in_every_version() {
+fn alter_configs_and_incremental_alter_configs_are_parsed_and_spliced_in_every_version() {
     for version in 0..=2 {
         let resource = |kind, name: &str| {
             let configs = CONFIGS.map(|(key, value)| {
@@ -256,9 +256,9 @@ fn both_ways_to_alter_configs_are_laid_out_and_spliced_in_every_version() {
     }
 }
 
-/// Versions 0 and 1 are in no broker since 4.0: their bytes by hand, after the protocol guide.
+/// Kafka 4.0 removed versions 0 and 1, so their bytes are written out here from the protocol guide.
 #[test]
-fn the_oldest_create_topics_is_read_too() {
+fn create_topics_v0_and_v1_are_supported() {
     for version in [0i16, 1] {
         let mut body = vec![0, 19, 0, version as u8, 0, 0, 0, 7, 0, 1, b'c'];
         body.extend([0, 0, 0, 1, 0, 1, b't', 0, 0, 0, 3, 0, 2]);
@@ -395,7 +395,7 @@ fn refusals_are_merged_into_the_brokers_response_in_every_version() {
 }
 
 #[test]
-fn a_request_that_claims_more_than_it_has_is_malformed_and_allocates_nothing() {
+fn a_request_with_an_impossible_entry_count_is_malformed() {
     let head = |key: u8, version: u8| vec![0, 0, 0, 0, 0, key, 0, version, 0, 0, 0, 7, 0, 0];
     for (kind, key, version) in [
         (ConfigApi::Create, 19, 2),
@@ -421,7 +421,7 @@ fn a_request_that_claims_more_than_it_has_is_malformed_and_allocates_nothing() {
 
 proptest! {
     #[test]
-    fn arbitrary_bytes_are_laid_out_or_refused(
+    fn parsing_and_merging_arbitrary_bytes_never_panics(
         bytes in proptest::collection::vec(any::<u8>(), 0..300),
         count in 0u8..4,
         version in 0i16..8,

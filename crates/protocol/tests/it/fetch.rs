@@ -94,7 +94,7 @@ fn told_of(bytes: &[u8], version: i16, size: usize) -> Told {
 }
 
 #[test]
-fn the_batches_of_a_response_are_counted_in_every_version_in_whatever_pieces_it_comes() {
+fn batches_in_a_fragmented_fetch_response_are_counted_in_every_version() {
     let batches = [100, 5_000, 70].map(|bytes| batch_of_bytes(bytes).build());
     let all = batches.concat();
     let cut = [&all[..], &batch_of_bytes(9_000).build()[..8_999]].concat();
@@ -143,7 +143,7 @@ fn the_batches_of_a_response_are_counted_in_every_version_in_whatever_pieces_it_
 }
 
 #[test]
-fn records_that_are_no_batches_are_passed_over() {
+fn partitions_with_an_invalid_batch_header_are_skipped() {
     for (length, magic) in [(-1_i32, 2), (13, 2), (i32::MIN, 0), (100, 3), (100, 255)] {
         let head = [&[0; 8][..], &length.to_be_bytes(), &[0; 4], &[magic]].concat();
         let junk = [head, batch_of_bytes(500).build().to_vec()].concat();
@@ -221,7 +221,7 @@ fn position_of<R: Request>(requests: impl Fn(i16) -> R, expected: &[&str]) {
 }
 
 #[test]
-fn how_a_consumer_came_to_an_offset_is_understood_in_every_version() {
+fn group_and_offset_requests_are_parsed_in_every_version() {
     for (member_id, expected) in [("", "joins false"), ("importer-1", "joins true")] {
         let join = JoinGroupRequest::default()
             .with_group_id(GroupId(text("importers")))

@@ -1,4 +1,4 @@
-//! What is found inside batches: measures, findings and proofs, for the bytes of real clients and of liars.
+//! Tests the sizes, verdicts and proofs of batch inspection, on real clients' batches and on malformed ones.
 
 // Encoders and a bare decoder or two: only what is under test must go through `codec`.
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]

@@ -44,7 +44,7 @@ fn a_bomb_inside_a_message_is_not_decompressed() {
 }
 
 #[test]
-fn a_batch_among_messages_is_looked_into_like_them() {
+fn a_record_batch_inside_a_message_set_is_inspected() {
     let limits = ContentLimits {
         value_bytes: Some(1_000),
         ..ContentLimits::NONE
@@ -64,7 +64,7 @@ fn a_batch_among_messages_is_looked_into_like_them() {
 }
 
 #[test]
-fn a_wrapper_that_states_its_size_is_decoded_only_where_a_message_may_be_near_its_limit() {
+fn a_wrapper_with_a_declared_size_is_decoded_only_if_a_message_may_be_near_the_limit() {
     let set = wrapper(1, Codec::Snappy, &[message_of_bytes(1, 9_000)]);
     for (limit, is_near) in [(100_000, false), (10_000, true)] {
         let limits = ContentLimits {
@@ -83,7 +83,7 @@ fn a_wrapper_that_states_its_size_is_decoded_only_where_a_message_may_be_near_it
 }
 
 #[test]
-fn the_batch_that_messages_become_is_over_only_where_their_checksums_are_right() {
+fn a_converted_message_set_is_over_the_limit_only_if_its_checksums_are_valid() {
     let sound = [message_of_bytes(1, 1_000), message_of_bytes(1, 1_000)].concat();
     let stored = batch([966, 966].map(Record::of_a)).build().len() as u64;
     let mut damaged = sound.clone();
@@ -112,7 +112,7 @@ fn the_batch_that_messages_become_is_over_only_where_their_checksums_are_right()
 }
 
 #[test]
-fn messages_behind_one_that_is_over_are_looked_at_for_all_gates_only() {
+fn checking_all_gates_continues_after_the_first_oversized_message() {
     let long_value = message(1, Codec::None, None, &[b'A'; 101]);
     let long_key = message(1, Codec::None, Some(&[b'k'; 11]), &[]);
     let set = [long_value, long_key].concat();
@@ -135,7 +135,7 @@ fn messages_behind_one_that_is_over_are_looked_at_for_all_gates_only() {
 }
 
 #[test]
-fn a_set_is_cut_where_the_effort_ends_in_any_of_its_wrappers() {
+fn a_message_set_is_unfinished_if_a_wrapper_exhausts_the_decode_budget() {
     let wrapped = wrapper(1, Codec::Gzip, &[message_of_bytes(1, 9_000)]);
     let set = [wrapped, message_of_bytes(1, 100)].concat();
     let limits = ContentLimits {
@@ -155,7 +155,7 @@ fn a_set_is_cut_where_the_effort_ends_in_any_of_its_wrappers() {
 }
 
 #[test]
-fn two_messages_near_one_gate_are_near_it() {
+fn two_messages_near_the_same_limit_report_the_gate() {
     let set = [message_of_bytes(1, 900), message_of_bytes(1, 950)].concat();
     let limits = ContentLimits {
         record_bytes: Some(1_000),

@@ -1,4 +1,5 @@
-//! What `wire` reads at its bounds and in pieces, where no broker leads it on demand. Frames are kafka-protocol's.
+//! Tests `wire` with boundary values and fragmented input that a real broker cannot produce on demand.
+//! The frames are encoded by `kafka-protocol`.
 
 use std::collections::BTreeMap;
 
@@ -60,7 +61,7 @@ fn assert_most<T>(most: usize, read: impl Fn(usize) -> Result<T, Malformed>) {
 }
 
 #[test]
-fn no_more_partitions_of_one_message_are_remembered_than_128_ki() {
+fn a_message_may_have_at_most_131072_partitions() {
     const MOST: usize = 128 * 1024;
     assert_most(MOST, |n| {
         produce::ProduceLayout::default().read(&request(&produce_request(n), 9), 9)
@@ -87,7 +88,7 @@ fn no_more_partitions_of_one_message_are_remembered_than_128_ki() {
 }
 
 #[test]
-fn no_more_resources_of_one_change_are_remembered_than_32_ki() {
+fn alter_configs_may_have_at_most_32768_resources() {
     assert_most(32 * 1024, |n| {
         let change = m::AlterConfigsRequest::default().with_resources(vec![Default::default(); n]);
         config_requests::ConfigRequestLayout::read(&request(&change, 2), ConfigApi::Replace, 2)
@@ -95,7 +96,7 @@ fn no_more_resources_of_one_change_are_remembered_than_32_ki() {
 }
 
 #[test]
-fn a_request_for_more_than_a_thousand_partitions_is_not_laid_out_ahead() {
+fn a_partial_produce_with_more_than_1000_partitions_is_not_parsed_early() {
     for (partitions, expected) in [
         (1_000, PartialParse::Known),
         (1_001, PartialParse::Never),
@@ -109,7 +110,7 @@ fn a_request_for_more_than_a_thousand_partitions_is_not_laid_out_ahead() {
 }
 
 #[test]
-fn nobody_waits_for_more_topics_than_the_frame_has_bytes() {
+fn partial_parsing_gives_up_if_the_topic_count_exceeds_the_frame_size() {
     let frame = request(&produce_request(1), 3);
     // Head, null client id, null transactional id, acks, timeout.
     let count_at = 12 + 2 + 2 + 2 + 4;
@@ -125,7 +126,7 @@ fn nobody_waits_for_more_topics_than_the_frame_has_bytes() {
 }
 
 #[test]
-fn more_than_ten_thousand_tagged_fields_are_noted_in_one_section_or_in_two() {
+fn a_section_with_more_than_10000_tagged_fields_is_flagged() {
     let tags = |n: i32| -> BTreeMap<_, _> { (0..n).map(|tag| (tag, Bytes::new())).collect() };
     for (of_topic, of_request, is_noted) in [
         (10_000, 10_000, false),
@@ -142,7 +143,7 @@ fn more_than_ten_thousand_tagged_fields_are_noted_in_one_section_or_in_two() {
 }
 
 #[test]
-fn no_other_tagged_field_than_its_own_makes_a_fetch_a_followers() {
+fn an_unknown_tagged_field_does_not_mark_a_fetch_as_a_follower_fetch() {
     let seven = Bytes::from_static(&[0, 0, 0, 7]);
     let fetch = FetchRequest::default().with_unknown_tagged_field(9, seven);
     for version in [12, 15, 18] {
@@ -165,7 +166,7 @@ fn walk(front: &[u8], version: i16, message_bytes: usize) -> Result<usize, Malfo
 }
 
 #[test]
-fn a_walk_holds_no_longer_text_than_kafka_reads() {
+fn the_streaming_parser_rejects_strings_longer_than_kafkas_maximum() {
     assert_most(32_767, |n| {
         let mut written = produce_request(1);
         written.topic_data[0].name = m::TopicName(text(&"t".repeat(n)));
@@ -175,7 +176,7 @@ fn a_walk_holds_no_longer_text_than_kafka_reads() {
 }
 
 #[test]
-fn a_walk_ends_at_a_count_or_a_field_that_its_message_cannot_hold() {
+fn the_streaming_parser_rejects_a_count_or_field_that_exceeds_the_message() {
     // Null client id, null transactional id, acks, timeout, 50 topics.
     let front = [255, 255, 255, 255, 0, 1, 0, 0, 0, 0, 0, 0, 0, 50];
     let reason = |bytes| walk(&front, 3, bytes).err().map(|error| error.reason);
@@ -210,7 +211,7 @@ fn metadata(brokers: [(i32, &str, i32); 3], version: i16) -> Vec<u8> {
 }
 
 #[test]
-fn brokers_that_come_in_pieces_are_waited_for_and_none_keeps_its_address() {
+fn a_fragmented_broker_list_is_awaited_and_every_address_is_rewritten() {
     for version in 0..=13 {
         // Neither id 0, nor an empty host, nor an id that is none lets an address pass.
         let frame = metadata([(0, "", 1), (1, "b1", 2), (-1, "b2", 3)], version);
@@ -227,7 +228,7 @@ fn brokers_that_come_in_pieces_are_waited_for_and_none_keeps_its_address() {
 }
 
 #[test]
-fn brokers_that_a_whole_frame_does_not_hold_are_not_waited_for() {
+fn a_broker_list_that_exceeds_its_frame_is_malformed() {
     for (brokers, expected) in [
         (8, MalformedReason::Truncated),
         (9, MalformedReason::ImpossibleCount),
@@ -288,7 +289,7 @@ fn a_share_consumers_new_leader_gets_the_proxys_address() {
 }
 
 #[test]
-fn a_refusal_joins_a_produce_response_without_offsets_and_its_new_leader_is_the_proxy() {
+fn a_refusal_is_merged_without_offsets_and_the_new_leader_address_is_rewritten() {
     use m::produce_response::{NodeEndpoint, PartitionProduceResponse, TopicProduceResponse};
     let written = |partitions, host, port| {
         let topic = TopicProduceResponse::default().with_partition_responses(partitions);
@@ -372,7 +373,7 @@ fn results_without_an_append_time_are_visited_up_to_the_first_error() {
 }
 
 #[test]
-fn a_produce_response_is_plain_without_errors_and_tags_and_tells_its_throttle() {
+fn throttle_time_is_read_only_from_a_produce_response_without_errors_or_tags() {
     use m::produce_response::{PartitionProduceResponse, TopicProduceResponse};
     for version in 3..=13 {
         let throttle = |second: PartitionProduceResponse, tags| {

@@ -1,4 +1,4 @@
-//! Brokers that hang, vanish, have no address here or belong to another cluster.
+//! Tests failover from a hanging bootstrap server and changes of the cluster id.
 
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, Mutex};
@@ -25,7 +25,7 @@ fn a_bootstrap_server_that_begins_to_hang_is_abandoned_and_not_tried_first_again
 }
 
 #[test]
-fn a_new_cluster_id_is_in_force_once_a_client_has_seen_it_or_it_is_confirmed() {
+fn a_new_cluster_id_is_adopted_once_a_client_sees_it_or_it_is_confirmed() {
     let id = Arc::new(Mutex::new("first"));
     let shown = Arc::clone(&id);
     let broker =

@@ -1,5 +1,5 @@
-//! Consumers of topics without tickets, where tickets of another topic are redeemed: what they ask for goes as it came, and
-//! what they are served streams past; whichever topics a fetch session comes to ask for, and whatever is reloaded meanwhile.
+//! Tests that fetches of topics without tickets stream through unchanged while other topics are redeemed, including when
+//! a fetch session changes its topics or the configuration is reloaded.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::AtomicUsize;
@@ -213,7 +213,7 @@ fn served(response: &FetchResponse, topic: &Topic) -> Vec<Bytes> {
 }
 
 #[test]
-fn other_topics_stream_past_and_tickets_are_redeemed_in_one_connection() {
+fn one_connection_streams_topics_without_tickets_and_redeems_the_others() {
     let issued = Issued::new();
     let record = issued.record(&issued.ticket());
     let halves = Halves::start(batch([record]).build());
@@ -273,7 +273,7 @@ fn other_topics_stream_past_and_tickets_are_redeemed_in_one_connection() {
 }
 
 #[test]
-fn a_request_that_comes_in_pieces_is_heard_like_any_other() {
+fn a_fragmented_fetch_request_is_handled_like_a_complete_one() {
     let issued = Issued::new();
     let record = issued.record(&issued.ticket());
     let halves = Halves::start(batch([record]).build());

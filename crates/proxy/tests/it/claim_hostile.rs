@@ -18,7 +18,7 @@ use crate::claim_elsewhere::redeems;
 use crate::inside::Inside;
 
 #[test]
-fn what_bears_no_ticket_goes_out_as_it_came_between_what_does() {
+fn batches_without_tickets_are_unchanged_between_redeemed_batches() {
     let issued = Issued::new();
     let answer = Arc::new(Mutex::new(Vec::new()));
     let broker = broker(&answer);
@@ -71,7 +71,7 @@ fn what_bears_no_ticket_goes_out_as_it_came_between_what_does() {
 }
 
 #[test]
-fn a_response_is_no_larger_than_most_clients_take_whatever_they_say() {
+fn a_redeemed_response_is_capped_at_48_mib_regardless_of_max_bytes() {
     const MOST: usize = 48 << 20;
     let issued = Issued::new();
     let answer = Arc::new(Mutex::new(Vec::new()));

@@ -1,5 +1,5 @@
-//! Requests of one connection that wait side by side and leave in their order: the broker is scripted, and the object
-//! store keeps every PUT until the test lets it go.
+//! Tests that one connection's requests are offloaded concurrently and forwarded in order. The broker is scripted, and the
+//! object store holds every PUT until the test releases it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, BufReader, Read, Write};
@@ -238,7 +238,7 @@ fn assert_closed(connection: &mut Connection) {
 }
 
 #[test]
-fn five_in_flight_are_uploaded_side_by_side_and_forwarded_in_their_order() {
+fn five_pipelined_requests_are_uploaded_concurrently_and_forwarded_in_order() {
     let setting = setting();
     let mut connection = setting.connect("five");
     let sent = setting.send(&mut connection, (1..=5).map(|object| setting.large(object)));
@@ -260,7 +260,7 @@ fn five_in_flight_are_uploaded_side_by_side_and_forwarded_in_their_order() {
 }
 
 #[test]
-fn whatever_is_pipelined_is_answered_and_forwarded_in_its_order() {
+fn mixed_pipelined_requests_are_forwarded_and_answered_in_order() {
     let setting = setting();
     let mut connection = setting.connect("mixed");
     let mut expected: Vec<(i32, Option<i16>)> = Vec::new();
@@ -323,7 +323,7 @@ fn whatever_is_pipelined_is_answered_and_forwarded_in_its_order() {
 }
 
 #[test]
-fn so_many_wait_at_once_and_the_rest_follow_as_these_leave() {
+fn at_most_16_requests_of_a_connection_upload_concurrently() {
     let setting = setting();
     let mut connection = setting.connect("many");
     let many = 2 * MOST_WAITING as u8 + 5;
@@ -346,7 +346,7 @@ fn so_many_wait_at_once_and_the_rest_follow_as_these_leave() {
 }
 
 #[test]
-fn while_memory_is_short_one_follows_the_other() {
+fn uploads_run_one_at_a_time_while_memory_is_low() {
     let setting = setting();
     let mut connection = setting.connect("short");
     let budget = &setting.proxy.shared.budget;
@@ -367,7 +367,7 @@ fn while_memory_is_short_one_follows_the_other() {
 }
 
 #[test]
-fn a_client_that_half_closes_gets_the_responses_to_all_that_wait() {
+fn a_half_closed_client_gets_responses_to_all_queued_requests() {
     let setting = setting();
     // The last of them is not all there, and never will be.
     for (nth, half) in (0..).zip([0, 3, 11, 5_000, 700_000]) {
@@ -390,7 +390,7 @@ fn a_client_that_half_closes_gets_the_responses_to_all_that_wait() {
 }
 
 #[test]
-fn a_frame_that_is_half_here_comes_to_its_end_while_others_wait() {
+fn a_partially_received_frame_completes_while_earlier_requests_are_queued() {
     let setting = setting();
     let mut connection = setting.connect("half");
     let first = setting.send(&mut connection, [setting.large(1)])[0];
@@ -418,7 +418,7 @@ fn a_frame_that_is_half_here_comes_to_its_end_while_others_wait() {
 }
 
 #[test]
-fn a_drain_waits_for_all_that_wait() {
+fn a_drain_waits_for_all_queued_requests() {
     let setting = setting();
     let mut connection = setting.connect("drain");
     let sent = setting.send(&mut connection, (1..=3).map(|object| setting.large(object)));
@@ -432,7 +432,7 @@ fn a_drain_waits_for_all_that_wait() {
 }
 
 #[test]
-fn after_a_refusal_that_closes_nothing_that_waited_behind_it_is_forwarded() {
+fn requests_queued_after_a_refused_acks_0_request_are_not_forwarded() {
     let setting = setting();
     let mut connection = setting.connect("closes");
     let first = setting.send(&mut connection, [setting.large(1)])[0];
@@ -451,7 +451,7 @@ fn after_a_refusal_that_closes_nothing_that_waited_behind_it_is_forwarded() {
 }
 
 #[test]
-fn what_is_malformed_ends_the_connection_when_those_before_it_are_answered() {
+fn a_malformed_request_closes_the_connection_after_queued_requests_are_answered() {
     let setting = setting();
     let mut connection = setting.connect("malformed");
     let first = setting.send(&mut connection, [setting.large(1)])[0];
@@ -473,7 +473,7 @@ fn what_is_malformed_ends_the_connection_when_those_before_it_are_answered() {
 }
 
 #[test]
-fn a_request_that_waits_behind_others_is_judged_by_the_rules_it_came_under() {
+fn a_queued_request_is_evaluated_with_the_rules_in_effect_when_it_arrived() {
     let setting = setting();
     let mut connection = setting.connect("rules");
     let sent = setting.send(
@@ -495,7 +495,7 @@ fn a_request_that_waits_behind_others_is_judged_by_the_rules_it_came_under() {
 }
 
 #[test]
-fn what_waited_behind_others_is_not_refused_by_what_the_broker_said_before() {
+fn a_queued_request_is_not_refused_by_a_stale_broker_limit() {
     let limit = Arc::new(AtomicU64::new(1_000));
     let theirs = Arc::clone(&limit);
     let broker = Broker::start_behind(

@@ -1,4 +1,4 @@
-//! The gates inside a batch, as a client meets them: each with its numbers, bombs included, and what cannot be read.
+//! Tests the content gates from a client's side: boundaries, decompression bombs and undecodable batches.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 
@@ -49,7 +49,7 @@ fn assert_refused(response: &Response, words: &str) {
 }
 
 #[test]
-fn every_gate_inside_a_batch_passes_its_limit_and_refuses_one_byte_more_with_its_numbers() {
+fn every_content_gate_passes_at_its_limit_and_refuses_one_byte_more_with_the_sizes() {
     let broker = Broker::sound(&TOPICS);
     let header = |value: usize| vec![(b"name".to_vec(), Some(text(9, value)))];
     let record = |key: usize, value: usize, headers: usize| Record {
@@ -129,7 +129,7 @@ fn zeros(codec: Codec, uncompressed: usize) -> Vec<u8> {
 }
 
 #[test]
-fn a_ratio_is_passed_at_its_limit_and_refused_one_byte_above_it_and_small_batches_have_none() {
+fn the_ratio_gate_refuses_one_byte_over_its_limit_and_exempts_small_batches() {
     let broker = Broker::sound(&TOPICS);
     for codec in COMPRESSED {
         // Two sizes that take the same bytes on the wire.
@@ -158,7 +158,7 @@ fn a_ratio_is_passed_at_its_limit_and_refused_one_byte_above_it_and_small_batche
 }
 
 #[test]
-fn a_batch_too_long_to_decode_on_its_sessions_turn_is_judged_all_the_same() {
+fn batches_too_large_to_decode_inline_are_evaluated_and_answered_in_order() {
     let broker = Broker::sound(&TOPICS);
     let yaml = "rules: [{name: r, topics: [deep], error_code: MESSAGE_TOO_LARGE, limits: {record_bytes: 100000}}]";
     let proxy = Inside::start(&broker, &[], yaml);
@@ -203,7 +203,7 @@ fn a_batch_too_long_to_decode_on_its_sessions_turn_is_judged_all_the_same() {
 }
 
 #[test]
-fn bombs_from_many_connections_are_answered_by_gate_and_numbers_and_a_neighbour_is_served() {
+fn concurrent_decompression_bombs_are_refused_while_another_client_is_served() {
     const BUDGET: usize = 64 << 20;
     let broker = Broker::sound(&TOPICS);
     let yaml = "memory: {budget: 64MiB}\n\
@@ -258,7 +258,7 @@ fn bombs_from_many_connections_are_answered_by_gate_and_numbers_and_a_neighbour_
 }
 
 #[test]
-fn what_cannot_be_read_is_refused_where_a_limit_needs_it_and_a_wrong_checksum_goes_on() {
+fn undecodable_batches_are_refused_under_a_content_limit_unless_the_crc_is_wrong() {
     let broker = Broker::sound(&TOPICS);
     let yaml = "rules: [{name: r, topics: [deep], limits: {record_bytes: 1000}}]";
     let proxy = Inside::start(&broker, &[], yaml);

@@ -1,4 +1,4 @@
-//! Brokers that misbehave: whatever they answer, one connection pays for it, and its client is told the truth.
+//! Tests misbehaving brokers: a fault affects only one connection, and its client never gets a wrong response.
 
 use std::io::Read as _;
 use std::net::TcpStream;
@@ -187,7 +187,7 @@ fn assert_rubbish_closes(
 }
 
 #[test]
-fn a_response_with_a_correlation_id_nobody_asked_for_closes_one_connection() {
+fn a_response_with_an_unknown_correlation_id_closes_one_connection() {
     assert_rubbish_closes("unexpected_correlation_id", |request, cluster| {
         let wrong = Request {
             correlation_id: request.correlation_id + 1000,
@@ -224,7 +224,7 @@ fn a_response_too_short_for_a_correlation_id_closes_one_connection() {
 }
 
 #[test]
-fn a_response_longer_than_any_response_closes_one_connection() {
+fn an_oversized_response_closes_one_connection() {
     assert_rubbish_closes("too_long", |request, _| {
         let id = request.correlation_id.to_be_bytes();
         vec![Step::Send(
@@ -234,7 +234,7 @@ fn a_response_longer_than_any_response_closes_one_connection() {
 }
 
 #[test]
-fn a_response_whose_counts_are_lies_closes_one_connection() {
+fn a_response_with_an_impossible_count_closes_one_connection() {
     assert_rubbish_closes("impossible_count", |request, _| {
         let id = request.correlation_id.to_be_bytes();
         let body = [&id[..], &[0], &[0xff, 0xff, 0xff, 0xff, 0x0f], &[0; 30]].concat();
@@ -259,7 +259,7 @@ fn a_response_cut_off_in_the_middle_closes_one_connection() {
 }
 
 #[test]
-fn a_broker_that_stops_in_the_middle_of_a_response_harms_nobody_else() {
+fn a_broker_that_stalls_mid_response_does_not_affect_other_connections() {
     let broker = Broker::start(&topics(), |request, cluster| {
         let stops = is_produce(request) && request.body.len() > 700;
         stops.then(|| {
@@ -283,7 +283,7 @@ fn a_broker_that_stops_in_the_middle_of_a_response_harms_nobody_else() {
 }
 
 #[test]
-fn a_broker_that_speaks_unasked_loses_its_connection() {
+fn an_unsolicited_response_closes_the_connection() {
     let broker = Broker::start(&topics(), |request, cluster| {
         is_produce(request).then(|| {
             let response = scripted::sound(request, cluster).unwrap();
@@ -302,7 +302,7 @@ fn a_broker_that_speaks_unasked_loses_its_connection() {
 }
 
 #[test]
-fn a_broker_that_closes_after_its_responses_takes_only_its_session_with_it() {
+fn a_broker_disconnect_closes_only_the_affected_session() {
     let broker = Broker::start(&topics(), |request, cluster| {
         is_produce(request).then(|| {
             vec![
@@ -354,10 +354,10 @@ fn a_half_closed_client_gets_all_fifty_responses() {
     assert_closed(&mut connection);
 }
 
-/// A client that half-closes while something of ours is not done yet: its frame is being judged, its broker is being
-/// connected to, answers made here wait for one of the broker's.
+/// The client half-closes while its request is being evaluated, or while the proxy's own responses are queued after one
+/// from the broker.
 #[test]
-fn a_half_closed_client_gets_its_responses_whatever_is_being_waited_for() {
+fn a_half_closed_client_gets_responses_that_wait_for_the_control_plane_or_the_broker() {
     let (go_on, until) = pair();
     let broker = Broker::start(&topics(), move |request, cluster| {
         is_produce(request).then(|| {
@@ -455,7 +455,7 @@ fn a_client_that_half_closes_before_its_broker_is_connected_to_gets_its_response
 }
 
 #[test]
-fn a_client_is_not_idle_while_it_waits_for_us() {
+fn the_idle_timeout_does_not_apply_while_a_client_waits_for_the_proxy() {
     let broker = Broker::sound(&topics());
     // Its codec is judged too, so that what waits for memory must be whole.
     let limits = "limits: {uncompressed_bytes: 2MB}, codecs: {allow: [none, gzip]}";
@@ -499,7 +499,7 @@ fn a_client_is_not_idle_while_it_waits_for_us() {
 }
 
 #[test]
-fn a_request_is_judged_by_the_rules_it_was_first_judged_by() {
+fn a_reload_does_not_affect_a_request_that_is_being_evaluated() {
     let broker = Broker::sound(&topics());
     let proxy = Inside::start(&broker, &[], "");
     let held = broker.hold_control_plane();
@@ -531,7 +531,7 @@ fn long_to_decode() -> bytes::Bytes {
 }
 
 #[test]
-fn a_refusal_without_acks_forwards_the_sound_partitions_and_closes() {
+fn a_refusal_with_acks_0_forwards_the_valid_partitions_and_closes_the_connection() {
     let broker = Broker::sound(&topics());
     let proxy = Inside::start(&broker, &[], "");
     let mut connection = proxy.connect();
@@ -557,7 +557,7 @@ fn a_refusal_without_acks_forwards_the_sound_partitions_and_closes() {
 }
 
 #[test]
-fn requests_without_acks_leave_no_trace_between_answered_ones() {
+fn acks_0_requests_do_not_disturb_the_responses_to_other_requests() {
     let broker = Broker::sound(&topics());
     let proxy = Inside::start(&broker, &[], "");
     let mut connection = proxy.connect();
@@ -577,7 +577,7 @@ fn requests_without_acks_leave_no_trace_between_answered_ones() {
 }
 
 #[test]
-fn a_broker_that_nobody_reaches_resets_the_connection_and_says_so() {
+fn an_unreachable_broker_resets_the_client_connection_and_is_logged() {
     let broker = Broker::sound(&topics());
     let proxy = Inside::start(&broker, &[], "");
     let address = proxy.address();
@@ -638,7 +638,7 @@ fn a_refusal_waits_for_the_responses_before_it_and_comes_before_those_after_it()
 }
 
 #[test]
-fn a_metadata_response_in_single_bytes_is_rewritten_all_the_same() {
+fn a_metadata_response_that_arrives_byte_by_byte_is_rewritten() {
     let broker = Broker::start(&topics(), |request, cluster| {
         (request.api_key == ApiKey::Metadata as i16).then(|| {
             let response = scripted::sound(request, cluster).unwrap();
@@ -715,7 +715,7 @@ fn a_fetch_response_of_many_mebibytes_streams_through_to_a_slow_reader_in_bounde
 }
 
 #[test]
-fn a_broker_that_reads_nothing_holds_up_one_client_in_bounded_memory() {
+fn a_broker_that_stops_reading_blocks_only_one_client_in_bounded_memory() {
     let broker = Broker::start(&topics(), |request, _| {
         (is_produce(request) && request.body.len() > 100_000).then(|| vec![Step::Deaf])
     });
@@ -773,10 +773,9 @@ fn an_address_in_a_coordinator_response_that_comes_in_pieces_is_rewritten() {
     }
 }
 
-/// A broker that refuses very much at once makes no work without bound: its limits are read once for each topic, by
-/// nobody's own task.
+/// Mass refusals must cause bounded work: limits are read once per topic, without a task for each refusal.
 #[test]
-fn many_refusals_by_the_broker_start_no_task_for_each() {
+fn broker_refusals_do_not_spawn_a_task_each() {
     const EACH: usize = 2000;
     let names: Vec<String> = (0..20).map(|n| format!("t{n}")).collect();
     let topics: Vec<(&str, i32, u64)> = names

@@ -1,4 +1,4 @@
-//! Clients that send what no client should: each pays for it alone, and nothing it declares is believed.
+//! Tests misbehaving clients: each affects only its own connection, and declared sizes are never trusted.
 
 use std::io::Write;
 use std::time::Duration;
@@ -100,7 +100,7 @@ fn assert_closes_one(
 }
 
 #[test]
-fn lengths_that_no_request_has_close_the_connection() {
+fn a_negative_or_too_short_request_length_closes_the_connection() {
     for (length, problem) in [
         (0, "truncated"),
         (1, "truncated"),
@@ -112,9 +112,9 @@ fn lengths_that_no_request_has_close_the_connection() {
     }
 }
 
-/// Kafka closes on such a length at once; what a client that says it means to send would never come.
+/// Kafka closes the connection as soon as it reads such a length, and the rest of the header may never arrive.
 #[test]
-fn a_length_above_the_limit_closes_the_connection_before_its_head_is_whole() {
+fn a_length_above_the_limit_closes_the_connection_before_the_header_is_complete() {
     // A TLS alert; then a key that is no Produce, known by its first byte but one.
     for bytes in [
         &[0x15, 0x03, 0x01, 0x00, 0x02, 0x02, 0x28][..],
@@ -126,7 +126,7 @@ fn a_length_above_the_limit_closes_the_connection_before_its_head_is_whole() {
 }
 
 #[test]
-fn a_head_that_never_comes_to_its_end_closes_the_connection() {
+fn an_incomplete_request_header_times_out() {
     let (broker, proxy) = broker_and_proxy();
     let sound = frame(&MetadataRequest::default(), 9, 7, None);
     // A length alone, too large for a request or not; half of a length; a head but for its last byte.
@@ -162,7 +162,7 @@ fn a_head_that_never_comes_to_its_end_closes_the_connection() {
 }
 
 #[test]
-fn a_head_in_pieces_is_read_and_an_idle_connection_is_left_alone() {
+fn the_header_timeout_does_not_apply_to_a_slow_body_or_an_idle_connection() {
     let (broker, proxy) = broker_and_proxy();
     let (mut idle, mut slow) = (proxy.connect(), proxy.connect());
     assert_works(&mut idle, &broker);
@@ -184,7 +184,7 @@ fn a_head_in_pieces_is_read_and_an_idle_connection_is_left_alone() {
 }
 
 #[test]
-fn tls_and_http_on_the_plain_port_are_named() {
+fn tls_and_http_on_the_plaintext_port_are_identified_in_the_log() {
     assert_closes(
         b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03\0\0",
         &["connection closed", "tls"],
@@ -200,7 +200,7 @@ fn tls_and_http_on_the_plain_port_are_named() {
 }
 
 #[test]
-fn tls_is_named_also_where_a_request_may_be_that_long() {
+fn tls_is_identified_even_if_its_first_bytes_are_a_valid_request_length() {
     let broker = Broker::sound(&topics());
     let proxy = Inside::start(&broker, &["frame_bytes: 1GiB"], "memory: {budget: 2GiB}");
     let mut connection = proxy.connect();
@@ -244,7 +244,7 @@ fn produce_of_an_unknown_version_closes_the_connection() {
 }
 
 #[test]
-fn a_token_after_a_handshake_of_version_0_may_have_any_length_and_its_response_none() {
+fn sasl_tokens_after_a_v0_handshake_may_be_short_or_empty() {
     let broker = Broker::start(&topics(), |request, _| {
         if request.api_key == ApiKey::SaslHandshake as i16 && request.version == 0 {
             return Some(vec![Step::Send(
@@ -283,7 +283,7 @@ fn a_token_after_a_handshake_of_version_0_may_have_any_length_and_its_response_n
 }
 
 #[test]
-fn a_produce_in_place_of_a_token_is_judged() {
+fn a_produce_sent_instead_of_a_sasl_token_is_still_evaluated() {
     let broker = Broker::start(&topics(), |request, _| {
         (request.api_key == ApiKey::SaslHandshake as i16).then(|| {
             vec![Step::Send(request.response(
@@ -342,7 +342,7 @@ fn api_versions_of_any_version_is_answered_and_the_connection_stays() {
 }
 
 #[test]
-fn a_partition_without_records_is_answered_and_its_neighbours_are_forwarded() {
+fn a_partition_with_null_records_is_refused_and_the_others_are_forwarded() {
     let broker = Broker::sound(&topics());
     let proxy = Inside::start(&broker, &[], "");
     for version in 3..=13 {
@@ -371,10 +371,10 @@ fn a_partition_without_records_is_answered_and_its_neighbours_are_forwarded() {
     }
 }
 
-/// A broker refuses a whole request for a transactional batch without a transactional id, unless that batch is cut; so
-/// such a request is left to it. But not what a rule forbids.
+/// A broker refuses the whole request if it has a complete transactional batch but no transactional id, so the proxy
+/// leaves that error to the broker. Batches that violate a rule must still be refused.
 #[test]
-fn a_batch_that_spoils_its_request_opens_no_gate() {
+fn an_invalid_batch_does_not_let_other_batches_in_its_request_bypass_the_limits() {
     let broker = Broker::sound(&topics());
     let rules =
         "rules:\n  - {name: r, topics: [wide], limits: {batch_bytes: 1000, record_bytes: 600}}";
@@ -454,7 +454,7 @@ fn a_topic_repeated_a_thousand_times_reaches_the_broker_once() {
 }
 
 #[test]
-fn only_the_last_batch_of_a_partition_named_twice_is_judged() {
+fn only_the_last_batch_of_a_duplicated_partition_is_evaluated() {
     let broker = Broker::sound(&topics());
     let proxy = Inside::start(&broker, &[], "");
     let mut connection = proxy.connect();
@@ -472,7 +472,7 @@ fn only_the_last_batch_of_a_partition_named_twice_is_judged() {
 }
 
 #[test]
-fn unknown_requests_and_versions_pass_with_whatever_is_in_them() {
+fn unknown_api_keys_and_versions_are_forwarded_unchanged() {
     let broker = Broker::start(&topics(), |request, _| {
         (request.api_key > 100 || request.version > 50).then(|| {
             let body = [&request.correlation_id.to_be_bytes()[..], b"anything"].concat();
@@ -511,7 +511,7 @@ fn unknown_requests_and_versions_pass_with_whatever_is_in_them() {
 }
 
 #[test]
-fn ten_thousand_partitions_in_one_request_are_judged_before_their_client_gives_up() {
+fn a_request_with_ten_thousand_partitions_is_answered_before_the_client_times_out() {
     let broker = Broker::sound(&[("many", 10_000, 1_000), ("few", 4, 1_000)]);
     let proxy = Inside::start(&broker, &[], "");
     let topic = broker.topic("many");
@@ -550,7 +550,7 @@ fn ten_thousand_partitions_in_one_request_are_judged_before_their_client_gives_u
 }
 
 #[test]
-fn a_client_that_reads_nothing_is_read_no_more() {
+fn a_client_that_does_not_read_its_responses_gets_backpressure() {
     let broker = Broker::sound(&topics());
     let proxy = Inside::start(&broker, &[], "");
     // Refusals are much larger than these requests.
@@ -581,7 +581,7 @@ fn a_client_that_reads_nothing_is_read_no_more() {
 }
 
 #[test]
-fn a_refused_request_gives_its_memory_back_although_the_connection_stays() {
+fn a_refused_request_releases_its_memory_while_the_connection_stays_open() {
     let broker = Broker::sound(&topics());
     let proxy = Inside::start(&broker, &["frame_bytes: 4MiB"], "memory: {budget: 4MiB}");
     let mut idle = Vec::new();
@@ -648,7 +648,7 @@ fn an_oversized_produce_is_answered_for_each_partition_and_the_connection_lives(
 }
 
 #[test]
-fn an_oversized_produce_cut_off_in_the_middle_leaves_nothing_behind() {
+fn a_truncated_oversized_produce_releases_its_connection_and_memory() {
     let broker = Broker::sound(&topics());
     let proxy = Inside::start(&broker, &["frame_bytes: 1MiB"], "");
     let bytes = frame(
@@ -669,7 +669,7 @@ fn an_oversized_produce_cut_off_in_the_middle_leaves_nothing_behind() {
 }
 
 #[test]
-fn an_oversized_produce_without_acks_closes_and_other_oversized_requests_do_too() {
+fn an_oversized_acks_0_produce_or_non_produce_request_closes_the_connection() {
     let broker = Broker::sound(&topics());
     let proxy = Inside::start(&broker, &["frame_bytes: 1MiB"], "");
     let mut connection = proxy.connect();
@@ -691,7 +691,7 @@ fn an_oversized_produce_without_acks_closes_and_other_oversized_requests_do_too(
 }
 
 #[test]
-fn an_oversized_produce_of_lies_closes_the_connection() {
+fn an_oversized_produce_with_an_impossible_count_closes_the_connection() {
     let broker = Broker::sound(&topics());
     let proxy = Inside::start(&broker, &["frame_bytes: 1MiB"], "");
     // Its counts say more than its bytes hold, or its bytes end inside an entry.
@@ -752,7 +752,7 @@ fn an_oversized_produce_that_is_only_observed_passes_in_order_with_addresses_rew
 }
 
 #[test]
-fn a_request_cut_off_on_its_way_through_ends_the_session() {
+fn a_truncated_passthrough_request_ends_the_session() {
     let broker = Broker::sound(&topics());
     let proxy = Inside::start(&broker, &[], "");
     let request = MetadataRequest::default().with_topics(None);

@@ -1,4 +1,4 @@
-//! The proxy inside the test's own process: its metrics, budget and log can be asked directly.
+//! Runs the proxy in the test's process, with direct access to its metrics, memory budget and log.
 
 use std::io;
 use std::net::SocketAddr;

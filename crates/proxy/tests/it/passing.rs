@@ -1,5 +1,5 @@
-//! What passes before it is whole, or without being read: a Produce whose verdict its heads decide, and the records of
-//! responses. Every byte arrives, nothing that a rule forbids is begun, and no memory is taken for it.
+//! Tests streaming of Fetch responses and of Produce requests whose headers decide the verdict. Every byte must arrive
+//! without being buffered, and no part of a request that a rule forbids may be forwarded.
 
 mod hostile;
 
@@ -85,7 +85,7 @@ fn assert_stored(connection: &mut Connection, version: i16, correlation: i32) {
 }
 
 #[test]
-fn the_broker_sees_the_first_bytes_before_the_client_has_sent_the_last() {
+fn a_large_produce_streams_to_the_broker_before_it_is_fully_received() {
     let broker = broker();
     let proxy = Inside::start(&broker, &[], "");
     for (version, wire_bytes) in [(3, MIB), (8, MIB), (9, MIB), (12, MIB), (13, 50 * MIB)] {
@@ -106,7 +106,7 @@ fn the_broker_sees_the_first_bytes_before_the_client_has_sent_the_last() {
 }
 
 #[test]
-fn of_several_partitions_the_last_one_passes_once_its_head_is_here() {
+fn a_multi_partition_produce_streams_once_its_last_batch_header_arrives() {
     let broker = broker();
     let proxy = Inside::start(&broker, &[], "");
     for version in [7, 13] {
@@ -233,7 +233,7 @@ fn held(broker: &Broker) -> Vec<(&'static str, &'static str, Vec<u8>)> {
 }
 
 #[test]
-fn what_needs_more_than_its_heads_is_not_begun_before_it_is_whole() {
+fn a_produce_that_its_headers_cannot_clear_is_buffered_before_it_is_forwarded() {
     let broker = broker();
     for (name, yaml, frame) in held(&broker) {
         let proxy = Inside::start(&broker, &[], yaml);
@@ -261,7 +261,7 @@ fn what_needs_more_than_its_heads_is_not_begun_before_it_is_whole() {
 }
 
 #[test]
-fn a_client_that_goes_away_in_the_middle_is_counted_nowhere_and_the_broker_is_told() {
+fn a_client_disconnect_mid_request_closes_the_broker_connection_and_counts_no_batch() {
     let broker = broker();
     let proxy = Inside::start(&broker, &[], "");
     for (nth, acks) in [-1, 0, 1].into_iter().enumerate() {
@@ -297,7 +297,7 @@ fn slow_at_first(go_on: &CancellationToken) -> Broker {
 }
 
 #[test]
-fn a_client_that_half_closes_in_the_middle_gets_what_it_is_owed() {
+fn a_client_that_half_closes_mid_request_gets_its_earlier_responses() {
     let go_on = CancellationToken::new();
     let broker = slow_at_first(&go_on);
     let proxy = Inside::start(&broker, &[], "");
@@ -319,7 +319,7 @@ fn a_client_that_half_closes_in_the_middle_gets_what_it_is_owed() {
 }
 
 #[test]
-fn a_client_that_half_closes_behind_the_last_byte_gets_its_response() {
+fn a_client_that_half_closes_after_the_last_byte_gets_its_response() {
     let go_on = CancellationToken::new();
     let broker = slow_at_first(&go_on);
     let proxy = Inside::start(&broker, &[], "");
@@ -334,7 +334,7 @@ fn a_client_that_half_closes_behind_the_last_byte_gets_its_response() {
 }
 
 #[test]
-fn a_drain_in_the_middle_waits_for_the_rest_and_its_response() {
+fn a_drain_waits_for_a_streaming_request_and_its_response() {
     let broker = broker();
     let proxy = Inside::start(&broker, &[], "");
     let mut connection = proxy.connect();
@@ -349,7 +349,7 @@ fn a_drain_in_the_middle_waits_for_the_rest_and_its_response() {
 }
 
 #[test]
-fn a_reload_in_the_middle_is_for_the_next_request() {
+fn a_reload_during_a_streaming_request_applies_from_the_next_request() {
     let broker = broker();
     let proxy = Inside::start(&broker, &[], "");
     let mut connection = proxy.connect();
@@ -365,7 +365,7 @@ fn a_reload_in_the_middle_is_for_the_next_request() {
 }
 
 #[test]
-fn a_broker_that_closes_in_the_middle_ends_the_connection() {
+fn a_broker_disconnect_during_a_streaming_request_closes_the_client_connection() {
     let broker = Broker::start(&topics(), |request, _| {
         (request.api_key == ApiKey::Produce as i16).then(|| vec![Step::Close])
     });
@@ -558,7 +558,7 @@ fn fetches(broker: &Broker, version: i16) -> (Vec<u8>, Vec<Vec<u8>>) {
 }
 
 #[test]
-fn responses_with_runs_and_without_arrive_byte_for_byte() {
+fn spliced_and_copied_fetch_responses_arrive_byte_for_byte() {
     for piece in [None, Some(500)] {
         let broker = serving(piece);
         let proxy = Inside::start(&broker, &[], "");
@@ -591,7 +591,7 @@ fn responses_with_runs_and_without_arrive_byte_for_byte() {
 }
 
 #[test]
-fn what_a_consumer_left_in_the_middle_of_a_response_reaches_nobody_else() {
+fn an_abandoned_fetch_response_does_not_leak_into_other_connections() {
     let broker = serving(None);
     let proxy = Inside::start(&broker, &[], "");
     let (requests, responses) = fetches(&broker, 17);
@@ -615,7 +615,7 @@ fn what_a_consumer_left_in_the_middle_of_a_response_reaches_nobody_else() {
 }
 
 #[test]
-fn of_responses_with_runs_the_first_is_counted_and_then_each_sixteenth_for_all_before_it() {
+fn spliced_fetch_responses_are_sampled_one_in_sixteen_and_weighted_in_metrics() {
     let broker = serving(None);
     let proxy = Inside::start(&broker, &[], "");
     let mut connection = proxy.connect();

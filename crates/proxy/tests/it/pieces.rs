@@ -1,4 +1,4 @@
-//! Responses that come in pieces: whatever happens between two of them, the client gets every byte.
+//! Tests fragmented responses: the client gets every byte, whatever happens between two pieces.
 
 use std::time::Duration;
 
@@ -119,7 +119,7 @@ fn a_broker_that_pauses_for_longer_than_the_idle_timeout_is_waited_for() {
 }
 
 #[test]
-fn a_reload_between_two_pieces_changes_nothing_of_them() {
+fn a_reload_between_two_pieces_does_not_change_the_response() {
     let in_pieces = InPieces::start();
     let proxy = Inside::start(&in_pieces.broker, &[], "");
     let clients = clients(&in_pieces, &proxy);

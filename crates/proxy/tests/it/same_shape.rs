@@ -1,5 +1,5 @@
-//! Small requests that follow each other with the same heads are judged and answered together. Each is judged by its own
-//! size and by the rules of the moment, counted once, and answered in its turn.
+//! Tests the fast path for consecutive small requests with identical headers. Each is evaluated by its own size against
+//! the current rules, counted once and answered in order.
 
 use kafka_protocol::messages::ApiKey;
 use sizegate_test_support::client::{frame, produce_request};
@@ -64,7 +64,7 @@ impl<'a> Producer<'a> {
 }
 
 #[test]
-fn one_byte_over_among_them_is_refused_in_its_turn_and_the_rest_arrives_and_is_counted() {
+fn an_oversized_request_is_refused_in_order_and_the_others_are_forwarded_and_counted() {
     for (version, gate, yaml, limit) in [
         (3, "batch", rule("batch_bytes: 1000"), 1_000),
         (9, "uncompressed", rule("uncompressed_bytes: 1000"), 1_000),
@@ -95,7 +95,7 @@ fn one_byte_over_among_them_is_refused_in_its_turn_and_the_rest_arrives_and_is_c
 }
 
 #[test]
-fn a_reload_another_topic_and_another_client_id_count_from_the_next_request_on() {
+fn a_reload_or_a_new_topic_or_client_id_takes_effect_on_the_next_request() {
     let broker = Broker::sound(&TOPICS);
     let proxy = Inside::start(&broker, &[], "");
     let mut producer = Producer::new(&broker, &proxy, 9);
@@ -118,7 +118,7 @@ fn a_reload_another_topic_and_another_client_id_count_from_the_next_request_on()
 }
 
 #[test]
-fn the_frame_gate_holds_for_each_of_them() {
+fn the_frame_gate_applies_to_each_pipelined_request() {
     const LIMIT: usize = 2_048;
     let broker = Broker::sound(&TOPICS);
     let proxy = Inside::start(&broker, &[&format!("frame_bytes: {LIMIT}")], "");
@@ -128,7 +128,7 @@ fn the_frame_gate_holds_for_each_of_them() {
 }
 
 #[test]
-fn those_without_acks_are_counted_and_no_response_is_waited_for() {
+fn acks_0_requests_are_counted_and_await_no_response() {
     let broker = Broker::sound(&TOPICS);
     let proxy = Inside::start(&broker, &[], "");
     let mut producer = Producer::new(&broker, &proxy, 9);
@@ -140,7 +140,7 @@ fn those_without_acks_are_counted_and_no_response_is_waited_for() {
 }
 
 #[test]
-fn of_responses_that_come_at_once_the_brokers_refusal_is_noticed_and_its_batch_not_counted() {
+fn a_broker_refusal_among_coalesced_responses_is_counted_and_its_batch_is_not() {
     let due = std::sync::Mutex::new(Vec::new());
     let broker = Broker::start(&TOPICS, move |request, _| {
         (request.api_key == ApiKey::Produce as i16).then(|| {

@@ -1,4 +1,4 @@
-//! The object store as the claim check uses it: a folder, and an S3 that answers what a test scripts.
+//! Tests the claim check's object store against a directory and a scripted S3 server.
 
 use std::fs;
 use std::path::Path;
@@ -73,7 +73,7 @@ fn folder_store(folder: &Path) -> Store {
 }
 
 #[test]
-fn a_folder_keeps_what_was_put_and_gives_it_back() {
+fn a_file_store_supports_put_get_head_list_and_delete() {
     let outside = tempfile::tempdir().unwrap();
     let folder = outside.path().join("claims");
     let store = folder_store(&folder);
@@ -118,7 +118,7 @@ fn a_folder_keeps_what_was_put_and_gives_it_back() {
 }
 
 #[test]
-fn nothing_leaves_the_folder_whatever_a_topic_is_called() {
+fn topic_names_cannot_escape_the_store_directory() {
     let outside = tempfile::tempdir().unwrap();
     let folder = outside.path().join("claims");
     let store = folder_store(&folder);
@@ -153,7 +153,7 @@ fn nothing_leaves_the_folder_whatever_a_topic_is_called() {
 }
 
 #[test]
-fn a_folder_that_cannot_be_written_is_a_matter_of_configuration() {
+fn an_unwritable_directory_is_a_configuration_failure() {
     let outside = tempfile::tempdir().unwrap();
     let folder = outside.path().join("claims");
     let store = folder_store(&folder);
@@ -170,7 +170,7 @@ fn a_folder_that_cannot_be_written_is_a_matter_of_configuration() {
 const VALUE: &[u8] = &[b'v'; 100_000];
 
 #[test]
-fn what_passes_is_tried_again_and_the_object_is_there() {
+fn transient_failures_are_retried_until_the_request_succeeds() {
     for fault in [
         Fault::Error(500, "InternalError"),
         Fault::Error(503, "SlowDown"),
@@ -216,7 +216,7 @@ fn attempts_are_bounded() {
 }
 
 #[test]
-fn what_somebody_must_mend_is_tried_once() {
+fn configuration_failures_are_not_retried() {
     for (status, code) in [
         (403, "AccessDenied"),
         (403, "InvalidAccessKeyId"),
@@ -246,7 +246,7 @@ fn what_somebody_must_mend_is_tried_once() {
 }
 
 #[test]
-fn a_missing_object_is_told_from_a_missing_bucket() {
+fn no_such_key_is_classified_as_a_missing_object() {
     let s3 = S3::start();
     let got = runtime().block_on(store_on(&s3, quick()).get(&place("orders", VALUE), 5));
     let failure = got.unwrap_err();
@@ -257,7 +257,7 @@ fn a_missing_object_is_told_from_a_missing_bucket() {
 }
 
 #[test]
-fn a_put_that_was_done_and_not_answered_is_found_to_be_there() {
+fn a_put_whose_response_was_lost_is_not_repeated() {
     let s3 = S3::start();
     let at = place("orders", VALUE);
     s3.script("PUT", [Fault::DoneAndReset]);
@@ -267,7 +267,7 @@ fn a_put_that_was_done_and_not_answered_is_found_to_be_there() {
 }
 
 #[test]
-fn what_is_there_is_looked_at_before_it_counts() {
+fn an_existing_object_is_reused_only_if_it_is_recent_and_has_the_right_size() {
     let old = SystemTime::now() - 3 * DAY;
     for (object, written, expected) in [
         (VALUE, SystemTime::now(), PutOutcome::There),
@@ -293,7 +293,7 @@ fn what_is_there_is_looked_at_before_it_counts() {
 }
 
 #[test]
-fn silence_ends_and_is_tried_again() {
+fn an_unanswered_request_times_out_and_is_retried() {
     let s3 = S3::start();
     let at = place("orders", VALUE);
     let patience = RetryPolicy {
@@ -314,7 +314,7 @@ fn silence_ends_and_is_tried_again() {
 }
 
 #[test]
-fn a_body_cut_short_is_read_again_and_another_size_is_not() {
+fn a_truncated_body_is_retried_but_a_size_mismatch_is_not() {
     let s3 = S3::start();
     let at = place("orders", VALUE);
     s3.put(&at, VALUE, SystemTime::now());
@@ -348,7 +348,7 @@ fn offloaded(value: &[u8], form: ObjectForm) -> (Ticket, ObjectKey, Vec<u8>) {
 }
 
 #[test]
-fn a_value_comes_back_right_or_not_at_all() {
+fn a_value_that_does_not_match_its_ticket_is_reported_as_corrupt() {
     for form in ObjectForm::ALL {
         let s3 = S3::start();
         let store = store_on(&s3, quick());
@@ -405,7 +405,7 @@ fn upload(value: &Bytes, form: ObjectForm, lease: impl Send + 'static) -> Upload
 }
 
 #[test]
-fn one_object_that_many_want_at_a_time_is_written_once() {
+fn concurrent_uploads_of_the_same_object_are_coalesced() {
     let s3 = S3::start();
     // The first attempt hangs until all have asked.
     s3.script("PUT", [Fault::Silence]);
@@ -435,7 +435,7 @@ fn one_object_that_many_want_at_a_time_is_written_once() {
 }
 
 #[test]
-fn an_upload_outlives_who_asked_and_keeps_its_lease_until_it_is_over() {
+fn an_upload_completes_and_releases_its_lease_after_its_caller_is_dropped() {
     let s3 = S3::start();
     s3.script("PUT", [Fault::Error(503, "SlowDown"), Fault::Reset]);
     let service = StoreService::start(
@@ -458,7 +458,7 @@ fn an_upload_outlives_who_asked_and_keeps_its_lease_until_it_is_over() {
 }
 
 #[test]
-fn objects_of_compressed_batches_lie_compressed_if_that_makes_them_smaller() {
+fn objects_are_stored_compressed_only_if_that_makes_them_smaller() {
     let s3 = S3::start();
     let service = StoreService::start(
         store_on(&s3, quick()),

@@ -1,5 +1,4 @@
-//! `/metrics` as Prometheus reads it: valid, bounded whatever clients and topics are called, and without stale
-//! series.
+//! Checks that `/metrics` is valid, has bounded cardinality for any client and topic names, and has no stale series.
 
 use std::collections::HashSet;
 use std::sync::atomic::Ordering::Relaxed;
@@ -33,7 +32,7 @@ fn families(text: &str) -> Vec<&str> {
 }
 
 #[test]
-fn every_family_of_the_contract_is_there_once_it_is_used() {
+fn every_metric_family_is_exported_once_it_is_used() {
     let (metrics, _cluster) = everything();
     let text = metrics.render().unwrap();
     let mut expected: Vec<_> = "refused_records_total collateral_records_total diverted_records_total \
@@ -58,7 +57,7 @@ fn every_family_of_the_contract_is_there_once_it_is_used() {
 }
 
 #[test]
-fn each_sample_says_what_was_counted() {
+fn samples_have_the_recorded_values() {
     let (metrics, cluster) = everything();
     let text = metrics.render().unwrap();
     for (series, expected) in [
@@ -151,7 +150,7 @@ fn each_sample_says_what_was_counted() {
 }
 
 #[test]
-fn a_topic_has_no_series_for_what_never_happened_to_it() {
+fn a_topic_has_no_series_for_unused_metrics() {
     let metrics = Metrics::new(10);
     let topic = metrics.topic("orders");
     topic.forwarded.inc();
@@ -221,7 +220,7 @@ fn a_topic_has_as_many_series_as_the_documentation_says() {
 }
 
 #[test]
-fn a_hundred_thousand_topics_and_ten_thousand_softwares_stay_within_their_bounds() {
+fn topic_and_client_software_labels_have_bounded_cardinality() {
     let metrics = Metrics::new(1_000);
     let mut open = Vec::new();
     for n in 0..100_000 {
@@ -283,7 +282,7 @@ fn a_deleted_topic_leaves_no_series_and_frees_its_label() {
 }
 
 #[test]
-fn hostile_names_stay_within_their_label() {
+fn hostile_names_are_escaped_in_label_values() {
     let metrics = Metrics::new(10);
     metrics.topic("a\"} 1\nsizegate_fake 1\\").forwarded.inc();
     drop(metrics.client_software("x\"} 1\nsizegate_fake 1", "1.0", "y"));

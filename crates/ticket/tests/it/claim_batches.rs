@@ -1,5 +1,5 @@
-//! Batches whose values are offloaded and redeemed: spliced, never built again. Byte for byte what they were without
-//! compression; with it, record for record; and readable to Kafka's own reader on the way.
+//! Tests offloading and redeeming, which splice a batch instead of rebuilding it. A round trip restores an uncompressed
+//! batch byte for byte, and a compressed one record for record.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 
@@ -342,7 +342,7 @@ fn a_value_above_the_threshold_is_offloaded_and_its_neighbours_are_not() {
 }
 
 #[test]
-fn what_a_ticket_would_not_make_shorter_stays() {
+fn a_value_is_offloaded_only_if_its_ticket_makes_the_record_smaller() {
     // A ticket of this issuer for a value of three digits, and its header.
     let opened = open(&batch([Record::of_a(900)]).build());
     let issuer = issuer(KeyLayout::Day);
@@ -367,7 +367,7 @@ fn what_a_ticket_would_not_make_shorter_stays() {
 }
 
 #[test]
-fn gates_of_one_record_offload_that_record() {
+fn a_record_over_a_record_level_limit_is_offloaded() {
     let record = Record::of_a(2_000).key("k").header("a", "b");
     let sizes = open(&batch([record.clone()]).build())
         .parts()
@@ -392,7 +392,7 @@ fn gates_of_one_record_offload_that_record() {
 }
 
 #[test]
-fn gates_of_the_batch_offload_the_largest_first_and_no_more_than_needed() {
+fn batch_limits_offload_the_largest_values_first_and_no_more_than_needed() {
     let built = batch([3_000, 9_000, 5_000, 7_000].map(Record::of_a)).build();
     let total = built.len() as u64;
     for set in [
@@ -413,7 +413,7 @@ fn gates_of_the_batch_offload_the_largest_first_and_no_more_than_needed() {
 }
 
 #[test]
-fn a_compressed_batch_is_measured_as_it_will_travel() {
+fn offloading_a_compressed_batch_is_planned_by_its_recompressed_size() {
     for codec in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
         let records = (0..6).map(|i| Record::of_random(20_000 + i, i as u64));
         let built = batch(records).codec(codec).build();
@@ -452,9 +452,9 @@ fn a_compressed_batch_is_measured_as_it_will_travel() {
     }
 }
 
-/// Stand-ins are as long as the tickets, but other digits: how much longer these compress is what the planner allows for.
+/// Placeholders have the same length as real tickets but different digits, so real tickets may compress less well.
 #[test]
-fn true_tickets_are_no_longer_than_their_stand_ins_and_what_is_allowed_for() {
+fn real_tickets_stay_within_the_compression_margin_of_their_placeholders() {
     let compressing = Codec::ALL.iter().filter(|codec| **codec != Codec::None);
     for codec in compressing {
         for layout in [KeyLayout::Day, KeyLayout::Event] {
@@ -489,7 +489,7 @@ fn true_tickets_are_no_longer_than_their_stand_ins_and_what_is_allowed_for() {
 }
 
 #[test]
-fn a_record_with_a_ticket_that_is_not_ours_is_forged() {
+fn a_ticket_that_fails_verification_is_reported_as_forged() {
     let issuer = issuer(KeyLayout::Day);
     let opened = open(&batch([Record::of_a(9_000)]).build());
     let PlanOutcome::Offload(plan) = plan_offload(&opened, 0, &OffloadLimits::default(), &issuer)
@@ -572,7 +572,7 @@ fn a_record_with_a_ticket_that_is_not_ours_is_forged() {
 }
 
 #[test]
-fn what_cannot_be_trusted_stays_closed() {
+fn malformed_corrupt_and_control_batches_cannot_be_opened() {
     let sound = batch([Record::of_a(900), Record::of_a(5)]);
     let open = |batch: &Bytes| OpenBatch::open(batch, ANY_SIZE, &mut Decoders::new()).map(|_| ());
     let built = sound.clone().build();
@@ -653,7 +653,7 @@ fn what_cannot_be_trusted_stays_closed() {
 }
 
 #[test]
-fn no_more_is_uncompressed_than_may_be_held() {
+fn opening_a_batch_enforces_the_uncompressed_size_limit() {
     for codec in Codec::ALL {
         let sound = batch([Record::of_a(100_000)]).codec(*codec);
         let records_bytes = sound.uncompressed_bytes() as u64 - 61;
@@ -669,7 +669,7 @@ fn no_more_is_uncompressed_than_may_be_held() {
 }
 
 #[test]
-fn tickets_go_where_they_were_planned_and_originals_where_tickets_are() {
+fn rewriting_rejects_tickets_or_values_that_do_not_match_the_records() {
     let issuer = issuer(KeyLayout::Day);
     let opened = open(&batch([900, 5, 900].map(Record::of_a)).build());
     let PlanOutcome::Offload(plan) = plan_offload(&opened, 800, &OffloadLimits::default(), &issuer)
@@ -706,7 +706,7 @@ proptest! {
     #![proptest_config(Config { cases: 300, failure_persistence: None, ..Config::default() })]
 
     #[test]
-    fn arbitrary_records_behind_a_right_checksum_never_panic(
+    fn arbitrary_records_with_a_valid_crc_never_panic(
         payload in prop::collection::vec(any::<u8>(), 0..400),
         count in 0..9i32,
         codec in prop::sample::select(Codec::ALL.to_vec()),

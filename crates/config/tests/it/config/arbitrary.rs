@@ -1,4 +1,4 @@
-//! Whatever a file holds, reading it ends with a config or mistakes.
+//! Property tests: loading arbitrary input never panics.
 
 use std::collections::BTreeMap;
 
@@ -72,7 +72,7 @@ proptest! {
     }
 
     #[test]
-    fn the_reference_with_a_piece_replaced_never_panics(at in 0.0..1.0f64, length in 0..200usize, piece in yamlish()) {
+    fn loading_a_mutated_reference_config_never_panics(at in 0.0..1.0f64, length in 0..200usize, piece in yamlish()) {
         let text = include_str!("../../../../../config/sizegate.yaml");
         let boundary = |mut i: usize| { while !text.is_char_boundary(i) { i -= 1 } i };
         let start = boundary((at * text.len() as f64) as usize);

@@ -19,7 +19,7 @@ const RULE: &str =
     "rules: [{name: loans, topics: [loans], action: offload, offload: {redeem: false}}]\n";
 
 #[test]
-fn the_least_that_is_needed_has_the_defaults_of_the_contract() {
+fn a_minimal_claim_check_section_has_the_documented_defaults() {
     let config = with(&format!("{}{RULE}", claim_check("")));
     let claim = config.claim_check.unwrap();
     assert_eq!(claim.store.to_string(), "file:///var/lib/sizegate/claims");
@@ -37,7 +37,7 @@ fn the_least_that_is_needed_has_the_defaults_of_the_contract() {
 }
 
 #[test]
-fn everything_of_the_contract_is_read_and_shown_without_its_secrets() {
+fn every_claim_check_key_is_loaded_and_secrets_are_redacted() {
     let text = "
 claim_check:
   store: s3://bucket/claims
@@ -84,7 +84,7 @@ rules:
 }
 
 #[test]
-fn what_is_wrong_in_it_is_said_at_its_key() {
+fn claim_check_errors_name_the_offending_key() {
     for (text, expected) in [
         (
             RULE.to_owned(),
@@ -157,7 +157,7 @@ fn a_missing_or_short_key_says_how_to_generate_one() {
 }
 
 #[test]
-fn keys_are_rotated_without_a_restart_and_the_store_is_not_changed() {
+fn a_reload_rotates_signing_keys_but_a_store_change_needs_a_restart() {
     let old = with(&claim_check("  store_options: {}"));
     let rotated = with(&claim_check("").replace("id: k1", "id: k2"));
     let secret = with(&claim_check("").replace("a secret", "A secret"));
@@ -177,7 +177,7 @@ fn keys_are_rotated_without_a_restart_and_the_store_is_not_changed() {
 }
 
 #[test]
-fn originals_are_for_everybody_unless_somebody_is_named() {
+fn redeem_defaults_to_true_and_accepts_false_or_a_client_selector() {
     for (offload, expected) in [
         ("", "true"),
         (", offload: {above: 1MiB}", "true"),

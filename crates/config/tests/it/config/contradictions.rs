@@ -1,4 +1,4 @@
-//! Keys that are right alone and wrong together; sections that must be whole; advice.
+//! Tests conflicting keys, incomplete sections and configuration advice.
 
 use sizegate_config::Advertise;
 
@@ -155,7 +155,7 @@ fn contradictions_are_refused_at_the_key_that_has_to_change() {
 }
 
 #[test]
-fn a_limit_that_needs_a_decode_contradicts_never() {
+fn limits_that_need_decoding_conflict_with_decode_never() {
     let why = "needs compressed batches to be decoded, but `inspection.decode` is `never`: write `when_needed`, or remove \
                this limit";
     for limit in [
@@ -181,9 +181,9 @@ fn a_limit_that_needs_a_decode_contradicts_never() {
     with("limits: {batch_bytes: 1MiB}\ninspection: {decode: never}\n");
 }
 
-/// Each would have to take less than the next: `align` would raise them for ever.
+/// Each topic would need a lower limit than the next, so `align` would raise the limits forever.
 #[test]
-fn families_in_a_circle_are_refused_as_far_as_names_tell() {
+fn cyclic_families_are_rejected() {
     let of = |along: &str| {
         format!(
             "forms a cycle: {along}. Each topic has the next as a retry or dead-letter topic, so it would need a \
@@ -229,7 +229,7 @@ fn families_in_a_circle_are_refused_as_far_as_names_tell() {
 }
 
 #[test]
-fn a_writer_that_leaves_nothing_or_needs_a_decode_contradicts() {
+fn writer_max_request_size_must_exceed_the_headroom_and_conflicts_with_decode_never() {
     let family = |more: &str| {
         format!("families: {{headroom: 2MiB, members: [{{main: a, dead_letter: [b]{more}}}]}}")
     };
@@ -274,7 +274,7 @@ fn a_writer_that_leaves_nothing_or_needs_a_decode_contradicts() {
 }
 
 #[test]
-fn an_acknowledgement_names_a_finding_and_a_reason() {
+fn an_ignore_entry_requires_a_known_finding_and_a_reason() {
     refused(
         "ignore:\n- {finding: override_above_broker}\n- {reason: because}\n",
         &[
@@ -297,7 +297,7 @@ fn an_acknowledgement_names_a_finding_and_a_reason() {
 }
 
 #[test]
-fn tls_and_sasl_are_whole_or_a_mistake() {
+fn incomplete_or_invalid_tls_and_sasl_settings_are_rejected() {
     let sasl =
         |text: &str| format!("cluster: {{bootstrap_servers: [b:1], admin: {{sasl: {{{text}}}}}}}");
     let tls = |text: &str| format!("cluster: {{bootstrap_servers: [b:1], tls: {{{text}}}}}");
@@ -381,7 +381,7 @@ fn tls_and_sasl_are_whole_or_a_mistake() {
 }
 
 #[test]
-fn sni_is_whole_or_a_mistake() {
+fn incomplete_or_invalid_sni_settings_are_rejected() {
     let tls = "listener:\n  tls: {cert_file: DIR/cert.pem, key_file: DIR/key.pem}\n";
     refused(
         &format!("{tls}  sni: {{advertised_port: 0}}\n"),
@@ -418,7 +418,7 @@ fn sni_is_whole_or_a_mistake() {
 }
 
 #[test]
-fn advice_is_given_on_what_is_most_likely_not_meant() {
+fn valid_but_probably_unintended_settings_cause_advice() {
     for (text, expected) in [
         ("", vec![]),
         (

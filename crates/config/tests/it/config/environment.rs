@@ -1,4 +1,4 @@
-//! What the environment and the command line set, and what they may get wrong.
+//! Tests overrides from environment variables and command-line flags.
 
 use sizegate_config::{Mode, Overrides};
 
@@ -115,7 +115,7 @@ fn every_scalar_and_list_is_overridden_by_the_environment() {
 }
 
 #[test]
-fn the_command_line_stands_over_the_environment_and_that_over_the_file() {
+fn flags_override_the_environment_which_overrides_the_file() {
     let env = [("SIZEGATE__CLUSTER__BOOTSTRAP_SERVERS", "env:1")];
     let overrides = Overrides {
         bootstrap_servers: Some("flag:1".to_owned()),
@@ -130,7 +130,7 @@ fn the_command_line_stands_over_the_environment_and_that_over_the_file() {
 }
 
 #[test]
-fn an_empty_variable_and_one_of_kubernetes_set_nothing() {
+fn empty_variables_and_kubernetes_service_variables_are_ignored() {
     let env = [
         ("SIZEGATE__LISTENER__BIND", ""),
         ("SIZEGATE_PORT", "tcp://10.0.0.1:9092"),
@@ -144,7 +144,7 @@ fn an_empty_variable_and_one_of_kubernetes_set_nothing() {
 }
 
 #[test]
-fn mistakes_of_the_environment_and_the_command_line_name_the_variable_and_the_flag() {
+fn errors_in_overrides_name_the_variable_or_the_flag() {
     for (name, value, expected) in [
         (
             "SIZEGATE__LISTENER__BIND",
@@ -221,7 +221,7 @@ fn mistakes_of_the_environment_and_the_command_line_name_the_variable_and_the_fl
 }
 
 #[test]
-fn variables_are_replaced_in_values_of_the_file_once() {
+fn variables_in_the_file_are_expanded_but_not_recursively() {
     let env = [
         ("HOSTS", "a:1,b:2"),
         ("WORD", "observe"),

@@ -1,4 +1,4 @@
-//! What is read from where: defaults, file, environment, command line; and written back.
+//! Tests defaults, loading from a file and rendering the effective configuration.
 
 use std::path::Path;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use tempfile::TempDir;
 use super::{MINIMAL, load, load_with, with};
 
 #[test]
-fn without_a_file_the_brokers_are_enough_and_the_defaults_hold() {
+fn bootstrap_servers_alone_give_a_valid_config_with_the_defaults() {
     let overrides = Overrides {
         bootstrap_servers: Some("kafka-1:9092,[::1]:9093".to_owned()),
     };
@@ -76,7 +76,7 @@ fn without_a_file_the_brokers_are_enough_and_the_defaults_hold() {
 }
 
 #[test]
-fn a_start_without_brokers_says_the_three_ways_to_name_them() {
+fn the_missing_bootstrap_servers_error_lists_the_three_ways_to_set_them() {
     let errors = sizegate_config::load(
         None,
         &Overrides::default(),
@@ -258,7 +258,7 @@ telemetry: {topics: 0, log: json, log_level: debug}
 "#;
 
 #[test]
-fn what_is_rendered_and_read_again_is_the_same_but_for_the_password() {
+fn a_rendered_config_round_trips_except_for_the_password() {
     let node_ports = EVERY_KEY.replace(
         "  sni:",
         "  node_ports: {first: 100, node_ids: [3, 0-1]}\n  #sni:",
@@ -326,7 +326,7 @@ fn a_password_is_never_shown() {
 }
 
 #[test]
-fn values_stay_the_text_that_was_written() {
+fn strings_that_look_like_numbers_or_booleans_are_not_converted() {
     let text = "cluster:\n  bootstrap_servers: [b:9092]\n  admin: {sasl: {mechanism: PLAIN, username: no, password: 007}}\n\
                 rules: [{name: 1.0, topics: [2024, on]}]\n";
     let config = load(text).expect("a config");

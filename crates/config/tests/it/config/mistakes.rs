@@ -1,9 +1,9 @@
-//! Single mistakes: what is said of each.
+//! Tests the error message for each kind of invalid setting.
 
 use super::{MINIMAL, load, refused};
 
 #[test]
-fn unknown_and_doubled_keys_are_refused_with_the_nearest_known() {
+fn unknown_keys_are_rejected_with_a_suggestion_and_duplicates_with_both_lines() {
     let top = "cluster, listener, mode, limits, rules, families, ignore, claim_check, near_limit, memory, inspection, admin, refusals, telemetry";
     refused(
         "listner: {}\nbatch_bytes: 5\nlistener.bind: x\nwhatever: 1\nrules[0]: 1\n",
@@ -29,7 +29,7 @@ fn unknown_and_doubled_keys_are_refused_with_the_nearest_known() {
 }
 
 #[test]
-fn clients_of_a_rule_are_names_globs_or_expressions_and_never_nobody() {
+fn empty_or_invalid_client_selectors_are_rejected() {
     refused(
         "rules:\n- {name: a, topics: [t], clients: {}}\n- {name: b, topics: [u], clients: {client_ids: []}}\n\
          - {name: c, topics: [v], clients: {principals: [/(/], softwares: [x]}}\n",
@@ -45,7 +45,7 @@ fn clients_of_a_rule_are_names_globs_or_expressions_and_never_nobody() {
 }
 
 #[test]
-fn a_misspelt_key_is_not_missing_too() {
+fn a_misspelt_key_is_not_also_reported_as_missing() {
     assert_eq!(
         load("cluster: {bootstrap_server: [b:1]}\n").expect_err("misspelt"),
         [
@@ -156,7 +156,7 @@ fn impossible_values_say_what_is_allowed() {
 }
 
 #[test]
-fn what_is_not_yaml_as_we_take_it_is_refused_with_its_line() {
+fn invalid_or_unsupported_yaml_is_rejected_with_its_line_number() {
     for (text, expected) in [
         (
             "mode: [a",
@@ -199,7 +199,7 @@ fn what_is_not_yaml_as_we_take_it_is_refused_with_its_line() {
 }
 
 #[test]
-fn all_mistakes_come_in_one_go_in_the_order_of_the_file_and_no_more_than_fifty() {
+fn up_to_fifty_errors_are_reported_together_in_file_order() {
     let text = "listener: {bind: x}\nmode: y\nrules:\n- {name: a, topics: [t], action: z}\n- {name: a, topics: [u]}\n";
     let mistakes = load(&format!("{MINIMAL}{text}nope: 1\n")).expect_err(text);
     let starts: Vec<&str> = mistakes

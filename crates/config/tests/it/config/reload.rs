@@ -1,9 +1,9 @@
-//! What a changed config changes in a running process.
+//! Tests which changes a reload applies and which need a restart.
 
 use super::{load, with};
 
 #[test]
-fn a_reload_takes_over_what_it_can_and_names_what_needs_a_restart() {
+fn a_reload_applies_reloadable_keys_and_lists_those_that_need_a_restart() {
     let old = with("");
     let cases = [
         ("mode: observe", vec!["mode"], vec![]),

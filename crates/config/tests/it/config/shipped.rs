@@ -77,7 +77,7 @@ fn the_reference_names_every_key_and_no_other() {
 }
 
 #[test]
-fn what_is_on_in_the_reference_is_the_default() {
+fn uncommented_settings_in_the_reference_config_equal_the_defaults() {
     assert_eq!(
         load(&read("sizegate.yaml")),
         load("cluster: {bootstrap_servers: [localhost:9092]}\n")
@@ -85,7 +85,7 @@ fn what_is_on_in_the_reference_is_the_default() {
 }
 
 #[test]
-fn what_is_off_in_the_reference_can_be_switched_on() {
+fn commented_out_settings_in_the_reference_config_are_valid() {
     let text = switched_on(&read("sizegate.yaml"));
     let env = [
         ("KAFKA_PASSWORD", "hunter2"),
@@ -107,7 +107,7 @@ fn what_is_off_in_the_reference_can_be_switched_on() {
 }
 
 #[test]
-fn the_smallest_config_is_the_defaults() {
+fn the_minimal_config_equals_the_defaults() {
     assert_eq!(
         load(&read("minimal.yaml")),
         load("cluster: {bootstrap_servers: [localhost:9092]}\n")
@@ -115,7 +115,7 @@ fn the_smallest_config_is_the_defaults() {
 }
 
 #[test]
-fn the_worked_example_holds_events_to_64_kib() {
+fn the_libraryd_example_limits_values_to_64_kib() {
     let config = load(&read("libraryd.yaml")).expect("the worked example");
     assert_eq!(
         config.rules[0].limits.value_bytes,

@@ -17,7 +17,7 @@ const RULE: &str =
     "rules: [{name: loans, topics: [loans], action: offload, offload: {redeem: false}}]\n";
 
 #[test]
-fn a_rule_for_all_topics_leaves_kafkas_own_and_the_fallback_topics_alone_and_no_other() {
+fn a_wildcard_offload_rule_skips_only_internal_and_fallback_topics() {
     for (fallback, left, offloaded) in [
         ("{topic}.lost", "loans.lost", "loans.lost.v2"),
         ("lost.{topic}", "lost.loans", "old.lost.loans"),

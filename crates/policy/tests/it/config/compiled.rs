@@ -1,4 +1,4 @@
-//! What limits come to once they are compiled into a policy.
+//! Tests the effective limits of a compiled policy.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ fn policy(text: &str) -> Policy {
 }
 
 #[test]
-fn the_smaller_of_a_configured_and_a_learned_limit_counts_and_none_leaves_both_out() {
+fn the_smaller_of_the_configured_and_learned_limits_applies_and_none_disables_both() {
     let learned = Some(LearnedBatchLimit::own((1_000, LimitSource::Topic)));
     for (batch_bytes, expected) in [
         ("999", Some((999, LimitSource::Rule))),
@@ -31,7 +31,7 @@ fn the_smaller_of_a_configured_and_a_learned_limit_counts_and_none_leaves_both_o
 }
 
 #[test]
-fn a_topic_that_nobody_can_name_is_governed_by_any_limit_beyond_its_own() {
+fn a_policy_is_governed_if_it_sets_any_limit_other_than_the_topics_own() {
     for (text, is_governed) in [
         ("", false),
         ("limits: {batch_bytes: inherit}", false),

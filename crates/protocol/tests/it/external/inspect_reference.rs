@@ -1,5 +1,5 @@
-//! The same bytes before Kafka's own reader and before ours: what a broker accepts we read, and of what both read
-//! every size is the same. The batches are sound, cut, flipped, spliced and lying, their checksums made right.
+//! Compares batch inspection with Kafka's own reader: sizegate must decode every batch that a broker accepts, and the
+//! sizes must match. The corpus has valid, truncated, corrupted, spliced and misdeclared batches, all with valid CRCs.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 
@@ -441,7 +441,7 @@ fn corpus() -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn what_a_broker_accepts_we_read_and_every_size_is_the_same() {
+fn every_batch_that_kafka_accepts_is_decoded_with_the_same_sizes() {
     let corpus = corpus();
     for version in sizegate_test_support::KAFKA_VERSIONS {
         let lines = read_by_kafka(version, &corpus);

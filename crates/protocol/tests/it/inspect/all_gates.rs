@@ -1,4 +1,4 @@
-//! Several gates and several records at once: which is named where more than one is over.
+//! Tests which violations are reported when several records or gates exceed their limits.
 
 use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::inspect::{
@@ -24,7 +24,7 @@ pub fn told(over: &SizeViolation) -> (Gate, Size, Option<u32>) {
 }
 
 #[test]
-fn of_each_gate_the_first_record_that_is_over_is_noted_with_its_whole_size() {
+fn each_gate_reports_its_first_oversized_record_with_the_exact_size() {
     // The large values leave a decoder in many pieces. Sizes at their limits are not over.
     let content = [
         keyed(10, 1_000),
@@ -64,7 +64,7 @@ fn of_each_gate_the_first_record_that_is_over_is_noted_with_its_whole_size() {
 }
 
 #[test]
-fn a_verdict_names_the_first_record_that_is_over_and_not_a_larger_one_behind_it() {
+fn a_verdict_names_the_first_oversized_record_rather_than_the_largest() {
     let content = [keyed(0, 10), keyed(0, 1_001), keyed(0, 700_000)];
     for &codec in Codec::ALL {
         let found = judge(&batch(codec, &content), &limit(Gate::Value, 1_000));
@@ -76,7 +76,7 @@ fn a_verdict_names_the_first_record_that_is_over_and_not_a_larger_one_behind_it(
 }
 
 #[test]
-fn of_a_batch_that_is_not_read_to_its_end_the_largest_record_that_began_is_seen() {
+fn a_partially_decoded_batch_reports_the_largest_record_seen_so_far() {
     for (first_bytes, second_bytes, index) in [(100, 900_000, 1), (250_000, 240_000, 0)] {
         let content = [keyed(0, first_bytes), keyed(0, second_bytes)];
         let found = judge(
@@ -90,7 +90,7 @@ fn of_a_batch_that_is_not_read_to_its_end_the_largest_record_that_began_is_seen(
 }
 
 #[test]
-fn two_records_near_one_gate_are_near_it() {
+fn two_records_near_the_same_limit_report_the_gate_once() {
     let content = [keyed(0, 900), keyed(0, 950)];
     for codec in COMPRESSED {
         let effort = InspectOptions::VERDICT.with_near_share(0.5);

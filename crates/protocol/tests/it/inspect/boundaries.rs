@@ -78,7 +78,7 @@ pub fn limit(gate: Gate, bytes: u64) -> ContentLimits {
 }
 
 #[test]
-fn a_record_passes_each_gate_at_its_size_and_not_one_byte_below() {
+fn each_record_gate_passes_at_the_limit_and_refuses_one_byte_more() {
     for &codec in Codec::ALL {
         let batch = batch(codec, &content());
         for (gate, size) in sizes() {
@@ -110,7 +110,7 @@ fn a_record_passes_each_gate_at_its_size_and_not_one_byte_below() {
 }
 
 #[test]
-fn a_batch_passes_the_uncompressed_gate_at_its_size_and_not_one_byte_below() {
+fn the_uncompressed_gate_passes_at_the_limit_and_refuses_one_byte_more() {
     let uncompressed = 61 + records(&content()).len() as u64;
     for &codec in Codec::ALL {
         let batch = batch(codec, &content());
@@ -135,7 +135,7 @@ fn a_batch_passes_the_uncompressed_gate_at_its_size_and_not_one_byte_below() {
 }
 
 #[test]
-fn a_decode_that_stops_at_the_limit_says_at_least_and_never_an_exact_size() {
+fn a_decode_that_stops_at_the_limit_reports_a_lower_bound() {
     for codec in COMPRESSED {
         let batch = batch(codec, &[value(text(1, 3_000_000))]);
         let found = judge(&batch, &limit(Gate::Uncompressed, 1_000_000));
@@ -157,7 +157,7 @@ fn a_decode_that_stops_at_the_limit_says_at_least_and_never_an_exact_size() {
 }
 
 #[test]
-fn a_record_far_over_its_limit_is_said_to_be_at_least_as_large_as_was_seen() {
+fn a_record_far_over_its_limit_is_reported_with_a_lower_bound() {
     for codec in COMPRESSED {
         let whole = 20_000_000;
         let batch = batch(codec, &[value("small"), value(vec![b'A'; whole])]);
@@ -220,7 +220,7 @@ fn the_ratio_gate_looks_at_batches_above_one_mebibyte_only() {
 }
 
 #[test]
-fn of_two_limits_on_the_whole_batch_the_smaller_names_the_gate() {
+fn the_stricter_of_the_uncompressed_and_ratio_limits_is_reported() {
     let batch = batch(Codec::Zstd, &[value(vec![b'A'; 3_000_000])]);
     let both = |uncompressed, ratio| {
         let limits = ContentLimits {
@@ -270,7 +270,7 @@ fn all_overs(batch: &[u8], limits: &ContentLimits) -> Vec<(Gate, Size)> {
 }
 
 #[test]
-fn of_all_gates_each_is_named_that_is_exceeded_also_far_behind_the_batchs_limit() {
+fn checking_all_gates_finds_violations_far_beyond_the_uncompressed_limit() {
     let last = Record {
         key: Some(noise(1, 200)),
         ..value("last")
@@ -295,7 +295,7 @@ fn of_all_gates_each_is_named_that_is_exceeded_also_far_behind_the_batchs_limit(
 }
 
 #[test]
-fn a_header_alone_lets_a_plain_batch_pass_up_to_its_size_and_no_compressed_one() {
+fn only_an_uncompressed_batch_within_the_limit_passes_on_its_header_alone() {
     let by_header = |batch: &[u8], bytes| {
         let header = BatchHeader::read(batch).unwrap();
         within_by_header(

@@ -1,4 +1,4 @@
-//! The bytes of real clients (tests/data/batches; who wrote each stands in its index.json) measure as recorded.
+//! Checks the measured sizes of real clients' batches against `tests/data/batches/index.json`.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -126,7 +126,7 @@ impl DecodeSink for Pieces {
 }
 
 #[test]
-fn every_record_of_every_client_is_found_whatever_the_pieces() {
+fn every_clients_records_are_measured_correctly_at_any_chunk_size() {
     let mut decoders = Decoders::new();
     each_batch(|expected, batch, header| {
         let recorded: Vec<[u64; 4]> = (0..expected.records as usize)
@@ -232,7 +232,7 @@ fn every_clients_batches_are_bounded_exactly_and_only_gzip_needs_a_decode() {
 }
 
 #[test]
-fn a_wrong_checksum_is_never_refused_and_never_changes_what_passes() {
+fn a_wrong_crc_replaces_a_size_violation_and_is_ignored_within_the_limits() {
     each_batch(|expected, batch, _| {
         let mut wrong = batch.to_vec();
         wrong[17] ^= 1;

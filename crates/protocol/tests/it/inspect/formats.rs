@@ -1,4 +1,4 @@
-//! The corners of each codec's format, read as Kafka reads them.
+//! Tests that edge cases of each compression format are decoded as Kafka decodes them.
 
 use std::io::Write;
 
@@ -45,7 +45,7 @@ fn fails(codec: Codec, payload: &[u8], why: DecodeError) {
 }
 
 #[test]
-fn gzip_members_one_behind_the_other_are_one_payload() {
+fn concatenated_gzip_members_are_decoded_as_one_payload() {
     let (content, _) = content();
     let (a, rest) = content.split_at(10_001);
     let (b, c) = rest.split_at(3);
@@ -56,7 +56,7 @@ fn gzip_members_one_behind_the_other_are_one_payload() {
 }
 
 #[test]
-fn bytes_behind_a_gzip_member_that_are_no_header_are_ignored() {
+fn trailing_garbage_after_a_gzip_member_is_ignored() {
     let (content, _) = content();
     for garbage in [vec![0], vec![0x1f], noise(1, 100), vec![0; 5_000]] {
         reads(Codec::Gzip, &[gzip(&content), garbage].concat());
@@ -118,7 +118,7 @@ fn snappy_is_read_raw_and_in_xerial_chunks_with_repeated_headers() {
 }
 
 #[test]
-fn up_to_three_bytes_behind_the_last_xerial_chunk_are_ignored() {
+fn up_to_three_bytes_after_the_last_xerial_chunk_are_ignored() {
     let (content, _) = content();
     for garbage in 1..=3 {
         reads(
@@ -134,7 +134,7 @@ fn up_to_three_bytes_behind_the_last_xerial_chunk_are_ignored() {
 }
 
 #[test]
-fn a_later_xerial_header_must_be_a_version_that_java_takes() {
+fn a_repeated_xerial_header_must_have_a_version_that_java_accepts() {
     let (content, _) = content();
     let (a, b) = content.split_at(50_000);
     let mut second = xerial(b);
@@ -151,7 +151,7 @@ fn a_later_xerial_header_must_be_a_version_that_java_takes() {
 }
 
 #[test]
-fn a_copy_may_reach_back_to_the_first_byte_of_a_block() {
+fn a_snappy_copy_may_reach_back_to_the_start_of_its_block() {
     // Noise, then a copy of its first 64 bytes: an offset of four bytes that Google's encoder never writes. The largest
     // block needs the sliding window.
     for filler in [100_000usize, 3 * 1024 * 1024, 9 * 1024 * 1024] {
@@ -194,7 +194,7 @@ fn literal(block: &mut Vec<u8>, bytes: &[u8]) {
 }
 
 #[test]
-fn every_snappy_copy_of_every_offset_and_length_is_what_a_bare_decoder_makes() {
+fn snappy_copies_of_every_offset_and_length_match_the_reference_decoder() {
     for offset in 1..=80usize {
         for length in 1..=64usize {
             let seed = noise(offset as u64, 80);
@@ -257,7 +257,7 @@ fn lz4_blocks_that_are_linked_are_refused_as_kafka_refuses_them() {
 }
 
 #[test]
-fn lz4_content_checksums_and_sizes_are_not_compared_with_anything() {
+fn lz4_content_checksums_and_sizes_are_not_verified() {
     let (content, _) = content();
     let info = FrameInfo::new()
         .block_size(BlockSize::Max64KB)
@@ -276,7 +276,7 @@ fn lz4_content_checksums_and_sizes_are_not_compared_with_anything() {
 }
 
 #[test]
-fn lz4_block_and_header_checksums_are_compared() {
+fn lz4_block_and_header_checksums_are_verified() {
     let (content, _) = content();
     let info = FrameInfo::new()
         .block_size(BlockSize::Max64KB)
@@ -318,7 +318,7 @@ fn zstd_frames_with_and_without_content_size_and_several_of_them_are_read() {
 }
 
 #[test]
-fn zstd_windows_up_to_what_kafka_takes_are_read_and_larger_ones_are_not() {
+fn zstd_windows_are_accepted_only_up_to_kafkas_maximum() {
     let (content, _) = content();
     for window_log in [10, 17, 23, 24, 27, 28, 31] {
         let mut encoder = zstd::stream::write::Encoder::new(Vec::new(), 3).unwrap();
@@ -334,7 +334,7 @@ fn zstd_windows_up_to_what_kafka_takes_are_read_and_larger_ones_are_not() {
 }
 
 #[test]
-fn bytes_behind_a_zstd_frame_and_cut_frames_do_not_decode() {
+fn zstd_frames_that_are_truncated_or_followed_by_garbage_do_not_decode() {
     let (content, _) = content();
     let frame = zstd(&content);
     fails(
@@ -351,9 +351,9 @@ fn bytes_behind_a_zstd_frame_and_cut_frames_do_not_decode() {
     }
 }
 
-/// Every kind of deflate block, and codes longer than a table shows: the symbols say as many bytes as come out.
+/// Covers every deflate block type, and Huffman codes that are too long for the lookup table.
 #[test]
-fn the_symbols_of_every_kind_of_gzip_member_say_what_comes_out() {
+fn scanning_gzip_symbols_gives_the_exact_size_for_every_block_type() {
     use flate2::Compression;
     let skewed: Vec<u8> = (0..200_000u32)
         .map(|n| (n.wrapping_mul(2_654_435_761).leading_zeros() * 7) as u8)
@@ -406,7 +406,7 @@ fn the_symbols_of_every_kind_of_gzip_member_say_what_comes_out() {
 }
 
 #[test]
-fn a_gzip_member_that_hides_behind_another_or_before_rubbish_is_found_by_its_symbols() {
+fn scanning_finds_a_gzip_bomb_next_to_another_member_or_trailing_garbage() {
     let bomb = gzip(&vec![0; 5_000_000]);
     for payload in [
         [gzip(b""), bomb.clone()].concat(),

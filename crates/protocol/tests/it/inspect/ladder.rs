@@ -1,4 +1,4 @@
-//! Which rung decides, and that nothing below it is climbed.
+//! Tests that inspection uses the cheapest sufficient proof and skips the more expensive ones.
 
 use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::inspect::{
@@ -62,7 +62,7 @@ fn ordinary_batches_in_the_default_profile_are_decided_without_a_decode_except_f
 }
 
 #[test]
-fn a_gzip_batch_is_decoded_where_1032_times_its_size_is_too_much() {
+fn a_gzip_batch_is_decoded_only_if_its_maximum_expansion_could_exceed_the_limit() {
     let small = batch(Codec::Gzip, &[value(text(1, 12_000))]);
     assert!(small.len() < 4_000, "{}", small.len());
     let found = judge(&small, &UNCOMPRESSED_4_MIB);
@@ -104,7 +104,7 @@ fn a_gzip_batch_is_decoded_where_1032_times_its_size_is_too_much() {
 }
 
 #[test]
-fn lz4_blocks_of_4_mib_are_scanned_where_their_headers_say_too_little() {
+fn lz4_blocks_of_4_mib_are_scanned_when_the_header_bound_is_too_loose() {
     let info = lz4_flex::frame::FrameInfo::new().block_size(lz4_flex::frame::BlockSize::Max4MB);
     let content: Vec<_> = (0..200).map(|i| value(text(i, 1_000))).collect();
     let payload = sizegate_test_support::inspect::make::lz4_with(&records(&content), info);
@@ -140,7 +140,7 @@ fn declared_sizes_are_exact_where_decoders_enforce_them() {
 }
 
 #[test]
-fn measures_change_no_verdict_and_no_proof() {
+fn measuring_sizes_changes_neither_the_verdict_nor_the_proof() {
     for codec in COMPRESSED {
         let batch = batch(codec, &[value(text(1, 3_000)), value("")]);
         let verdict = judge(&batch, &UNCOMPRESSED_4_MIB);
@@ -170,7 +170,7 @@ fn measures_change_no_verdict_and_no_proof() {
 }
 
 #[test]
-fn a_decode_that_may_not_take_long_ends_unfinished_and_can_be_repeated() {
+fn a_decode_that_exhausts_its_budget_is_unfinished_and_can_be_retried() {
     let limits = ContentLimits {
         record_bytes: Some(MEBIBYTE),
         ..ContentLimits::NONE

@@ -1,4 +1,4 @@
-//! Batches that say one thing and hold another: each is measured by what it holds, or is undecodable; none passes.
+//! Tests batches whose declared sizes or counts are wrong: each is measured by its actual content or is undecodable.
 
 use sizegate_protocol::batch::RecordError;
 use sizegate_protocol::codec::DecodeError;
@@ -24,7 +24,7 @@ fn reason(batch: &[u8]) -> Undecodable {
 }
 
 #[test]
-fn a_count_larger_or_smaller_than_the_records_there_are_is_undecodable() {
+fn a_batch_with_a_wrong_record_count_is_undecodable() {
     let content = [value(text(1, 100)), value(text(2, 100))];
     let bytes = records(&content);
     for &codec in Codec::ALL {
@@ -72,7 +72,7 @@ fn records_of_negative_length_and_negative_header_counts_are_undecodable() {
 }
 
 #[test]
-fn a_record_that_claims_more_than_there_is_is_not_refused_for_its_claim() {
+fn a_truncated_record_is_undecodable_rather_than_over_its_limit() {
     // 2 GiB of value claimed, five bytes there.
     let mut claim = vec![0, 0, 0];
     claim.extend(varint(-1));
@@ -90,7 +90,7 @@ fn a_record_that_claims_more_than_there_is_is_not_refused_for_its_claim() {
 }
 
 #[test]
-fn a_batch_shorter_than_its_length_is_undecodable() {
+fn a_truncated_batch_fails_the_crc_check() {
     let mut batch = batch(Codec::Zstd, &[value(text(1, 100))]);
     batch.pop();
     assert!(matches!(
@@ -100,7 +100,7 @@ fn a_batch_shorter_than_its_length_is_undecodable() {
 }
 
 #[test]
-fn codec_ids_of_nobody_are_undecodable_where_a_limit_needs_the_decode() {
+fn an_unknown_codec_is_undecodable_only_if_a_limit_requires_decoding() {
     for id in 5..=7u8 {
         let mut batch = batch(Codec::None, &[value("x")]);
         batch[22] = id;
@@ -169,7 +169,7 @@ fn a_zstd_frame_that_declares_less_or_more_than_it_holds_is_undecodable() {
 }
 
 #[test]
-fn gzip_cannot_hide_its_size_behind_the_trailer_it_ends_with() {
+fn a_fake_gzip_trailer_does_not_hide_the_uncompressed_size() {
     // Ten megabytes, and behind them bytes that look like a trailer of ten.
     let mut payload = compress(Codec::Gzip, &encode(&value(vec![b'A'; 10_000_000]), 0));
     payload.extend([1, 2, 3, 4, 10, 0, 0, 0]);
@@ -197,7 +197,7 @@ fn empty_payloads_hold_no_records_in_any_codec() {
 }
 
 #[test]
-fn bytes_behind_the_batchs_own_end_are_not_looked_at() {
+fn bytes_after_the_end_of_a_batch_are_ignored() {
     for &codec in Codec::ALL {
         let mut batch = batch(codec, &[value(text(1, 1_000))]);
         let before = measure(&batch);
@@ -240,7 +240,7 @@ fn the_largest_of_a_hundred_thousand_tiny_records_is_found() {
 /// zstd compares a frame's declared size with what came out when it decodes the last block, if that is not empty. Kafka
 /// accepts the first of these; of the second it decodes everything before it refuses it.
 #[test]
-fn a_zstd_frame_that_holds_more_than_it_declares_passes_no_limit() {
+fn a_zstd_frame_cannot_evade_a_limit_by_understating_its_size() {
     let long = records(&[value(vec![0; 30_000_000])]);
     let (head, zeros) = long.split_at(16);
     let block = |size_and_kind: usize, bytes: &[u8]| {

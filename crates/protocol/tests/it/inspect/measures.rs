@@ -1,4 +1,4 @@
-//! What is concluded from a batch's largest sizes is what inspecting the batch finds.
+//! Checks that a verdict derived from a batch's measured sizes matches a full inspection.
 
 use std::ops::ControlFlow;
 
@@ -58,7 +58,7 @@ fn some_limit(about: std::ops::Range<u64>) -> impl Strategy<Value = Option<u64>>
 
 proptest! {
     #[test]
-    fn measures_say_what_inspecting_finds(
+    fn a_verdict_from_measured_sizes_matches_a_full_inspection(
         content in proptest::collection::vec(some_record(), 1..6),
         codec in proptest::sample::select(Codec::ALL),
         (record, estimate, value) in (some_limit(1..6_000), some_limit(60..6_100), some_limit(1..6_000)),
@@ -78,7 +78,7 @@ proptest! {
 }
 
 #[test]
-fn a_ratio_is_compared_by_the_bytes_on_the_wire() {
+fn the_ratio_from_measured_sizes_is_based_on_wire_bytes() {
     let content = [value(text(1, 3_000_000))];
     for codec in [Codec::Lz4, Codec::Zstd] {
         let wire_bytes = batch(codec, &content).len() as f64;
@@ -94,7 +94,7 @@ fn a_ratio_is_compared_by_the_bytes_on_the_wire() {
 }
 
 #[test]
-fn of_a_batch_that_the_broker_writes_again_nothing_is_concluded() {
+fn measured_sizes_give_no_verdict_for_a_batch_that_the_broker_rewrites() {
     let content = [value(text(1, 100))];
     let batch = batch(Codec::Lz4, &content);
     let header = BatchHeader::read(&batch).unwrap();

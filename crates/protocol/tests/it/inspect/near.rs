@@ -47,7 +47,7 @@ fn a_record_is_near_each_gate_above_its_share_of_the_limit() {
 }
 
 #[test]
-fn a_batch_of_one_record_is_near_too_whatever_proves_it_within() {
+fn a_single_record_batch_is_reported_near_the_limit_with_any_proof() {
     for value_bytes in [100u64, 5_000] {
         // Length (2), attributes, two deltas, key length, value length (2), value, header count.
         let record = 2 + 1 + 1 + 1 + 1 + 2 + value_bytes + 1;
@@ -104,7 +104,7 @@ fn a_batch_is_near_the_ratio_gate_above_its_share_of_what_the_ratio_allows() {
 }
 
 #[test]
-fn every_gate_that_is_near_is_told_of_at_once() {
+fn all_gates_near_their_limit_are_reported_together() {
     let uncompressed = 61 + records(&content()).len() as u64;
     let [
         (_, record),
@@ -140,9 +140,9 @@ fn every_gate_that_is_near_is_told_of_at_once() {
     }
 }
 
-/// What is only wanted for `near` and cannot be had changes no verdict.
+/// A decode that only serves `near` is optional, so a verdict that the headers prove still stands.
 #[test]
-fn what_cannot_be_decoded_stays_within_a_limit_that_its_headers_prove() {
+fn exhausting_the_budget_in_a_near_limit_check_does_not_change_the_verdict() {
     for &codec in Codec::ALL {
         let batch = batch(codec, &[value(text(1, 200_000))]);
         let limits = limit(Gate::Record, 220_000);
@@ -165,7 +165,7 @@ fn what_cannot_be_decoded_stays_within_a_limit_that_its_headers_prove() {
 }
 
 #[test]
-fn what_its_headers_prove_near_stays_near_when_measuring_is_cut() {
+fn a_near_limit_result_from_headers_is_kept_when_the_decode_budget_runs_out() {
     let batch = batch(Codec::Snappy, &[value(text(1, 200_000))]);
     let effort = InspectOptions::MEASURES
         .with_near_share(HALF)

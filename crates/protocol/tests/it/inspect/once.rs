@@ -123,7 +123,7 @@ fn an_lz4_block_that_breaks_at_its_end_counts_as_decoded() {
 }
 
 #[test]
-fn a_gzip_member_behind_one_with_the_same_size_is_read() {
+fn a_later_gzip_member_with_the_same_size_as_the_first_is_decoded() {
     let mut values = vec![value(text(1, 100)); 800];
     values.push(value(text(2, 70_000)));
     let content = records(&values);

@@ -1,4 +1,4 @@
-//! Laws that hold for any content and any bytes.
+//! Property tests of record parsing and inspection on arbitrary content and bytes.
 
 use std::ops::ControlFlow;
 
@@ -80,7 +80,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
 
     #[test]
-    fn both_walks_find_what_was_written(
+    fn the_slice_and_streaming_record_parsers_report_the_encoded_sizes(
         content in proptest::collection::vec(record(), 1..12),
         piece_bytes in 1usize..300,
     ) {
@@ -109,7 +109,7 @@ proptest! {
     }
 
     #[test]
-    fn compressing_changes_no_measure(content in proptest::collection::vec(record(), 1..20)) {
+    fn compression_does_not_change_the_measured_sizes(content in proptest::collection::vec(record(), 1..20)) {
         let plain = measure(&batch(Codec::None, &content));
         for codec in COMPRESSED {
             let packed = measure(&batch(codec, &content));
@@ -121,7 +121,7 @@ proptest! {
     }
 
     #[test]
-    fn a_bound_is_never_below_what_comes_out(bytes in proptest::collection::vec(0u8..4, 0..20_000)) {
+    fn an_upper_bound_is_never_below_the_decoded_size(bytes in proptest::collection::vec(0u8..4, 0..20_000)) {
         let packed = |codec| compress(codec, &bytes);
         for (codec, payload) in [
             (Codec::Gzip, packed(Codec::Gzip)),
@@ -148,7 +148,7 @@ proptest! {
     }
 
     #[test]
-    fn the_cheapest_proof_says_what_a_whole_decode_says(
+    fn the_cheapest_proof_agrees_with_a_full_decode(
         content in proptest::collection::vec(record(), 1..20),
         record_limit in 1u64..900,
         uncompressed_limit in 61u64..9_000,
@@ -174,7 +174,7 @@ proptest! {
     }
 
     #[test]
-    fn arbitrary_payloads_never_panic_and_are_never_called_over_for_more_than_came_out(
+    fn arbitrary_payloads_never_panic_and_reported_violations_exceed_the_limit(
         payload in proptest::collection::vec(any::<u8>(), 0..3_000),
         count in any::<i32>(),
         limit in 1u64..100_000,
@@ -196,7 +196,7 @@ proptest! {
     }
 
     #[test]
-    fn flipped_and_cut_batches_never_panic(
+    fn corrupted_and_truncated_batches_never_panic(
         content in proptest::collection::vec(record(), 1..6),
         flips in proptest::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..4),
         cut in any::<prop::sample::Index>(),
@@ -217,7 +217,7 @@ proptest! {
 }
 
 #[test]
-fn a_record_longer_than_its_declared_length_ends_where_its_fields_end_when_compressed() {
+fn a_wrong_record_length_is_tolerated_only_in_a_compressed_batch() {
     // The broker walks a compressed batch by fields and accepts this (`DefaultRecord.readPartiallyFrom`).
     let body = body(&sizegate_test_support::inspect::make::value("five!"), 0);
     for declared in [0, body.len() as i64 - 1, body.len() as i64 + 1, 1 << 30] {

@@ -1,5 +1,5 @@
-//! What is sent to break a Produce that passes before it is whole: it is paid for, counted and answered in its turn like
-//! every other, and what was left of it reaches nobody.
+//! Tests streamed Produce requests under adverse input: they are charged to the budget, counted and answered in order,
+//! and abandoned bytes never reach another connection.
 
 use std::time::Duration;
 
@@ -23,9 +23,9 @@ fn send_in_pieces(connection: &mut Connection, mut bytes: &[u8], random: &mut Ra
     }
 }
 
-/// Its heads alone were waited for, and then too little is left to be passed on: it is held like every other.
+/// Once the headers have arrived, too few bytes remain to be worth streaming.
 #[test]
-fn what_is_nearly_whole_once_its_heads_are_here_is_paid_for() {
+fn a_nearly_complete_request_is_buffered_and_charged_to_the_memory_budget() {
     let broker = broker();
     let proxy = Inside::start(&broker, &[], "");
     let frame = large(&broker, 9, 1, 66_000);
@@ -225,9 +225,9 @@ fn assert_counted(proxy: &Inside, cases: &[Case]) {
     proxy.wait_for_metric("proxy_seconds_count", &of_produce, produced);
 }
 
-/// What is not in the requests of every kind above: by what they were known to be within a limit, and their codec.
+/// Covers the metrics that the mixed-request test above does not check.
 #[test]
-fn what_is_known_of_requests_that_pass_is_counted() {
+fn streamed_requests_are_counted_by_proof_and_codec() {
     let broker = broker();
     let rules = "rules: [{name: r, topics: [orders], limits: {record_bytes: 3MB}}]";
     let proxy = Inside::start(&broker, &[], rules);
@@ -260,9 +260,9 @@ fn closing(go_on: &CancellationToken) -> Broker {
     })
 }
 
-/// While the broker reads nothing, what comes waits in sockets and pipes; and then one side goes away.
+/// The broker stops reading, so bytes accumulate in sockets and pipes. It then closes the connection.
 #[test]
-fn what_producers_left_in_the_middle_reaches_nobody() {
+fn an_abandoned_produce_request_does_not_leak_into_other_connections() {
     let go_on = CancellationToken::new();
     let broker = closing(&go_on);
     let proxy = Inside::start(&broker, &[], "");

@@ -19,7 +19,7 @@ fn promtool() -> PathBuf {
 }
 
 #[test]
-fn promtool_finds_nothing_to_say_about_any_family() {
+fn promtool_accepts_every_metric_family() {
     let (metrics, _cluster) = everything();
     let mut check = Command::new(promtool())
         .args(["check", "metrics"])
