@@ -927,9 +927,11 @@ async fn a_bind_failure_names_the_address_and_the_config_key() {
 async fn shutdown_completes_in_flight_requests_and_refuses_new_connections() {
     let mut state = state(Readiness::default());
     let (started, mut begun) = tokio::sync::mpsc::channel(1);
+    let (release, released) = std::sync::mpsc::channel::<()>();
+    let released = std::sync::Mutex::new(released);
     state.topics = Arc::new(move || {
         started.blocking_send(()).unwrap();
-        std::thread::sleep(Duration::from_millis(300));
+        released.lock().unwrap().recv_timeout(PATIENCE).unwrap();
         vec![view("orders")]
     });
     // Bound without listening: the port stays ours when the server has let go of it.
@@ -945,6 +947,14 @@ async fn shutdown_completes_in_flight_requests_and_refuses_new_connections() {
         .unwrap();
     begun.recv().await.unwrap();
     server.shutdown.cancel();
+    // The request stays in flight until the shutdown has closed the listener.
+    let closed = tokio::task::spawn_blocking(move || {
+        sizegate_test_support::eventually(PATIENCE, "the listener is closed", || {
+            std::net::TcpStream::connect(address).is_err().then_some(())
+        });
+    });
+    closed.await.unwrap();
+    release.send(()).unwrap();
     let response = Response::read(&mut stream).await.unwrap();
     assert_eq!(response.status, 200);
     assert!(response.body.contains("orders"));

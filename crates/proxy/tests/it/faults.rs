@@ -15,7 +15,7 @@ use sizegate_test_support::scripted::{Broker, Request, Step};
 use sizegate_test_support::{Connection, ErrorKind, Part, batch_of_bytes, scripted};
 use tokio_util::sync::CancellationToken;
 
-use crate::inside::Inside;
+use crate::inside::{Inside, wait_for_first_byte};
 
 const LIMIT: u64 = 1000;
 /// A guard against hanging.
@@ -61,6 +61,14 @@ fn assert_others_work(proxy: &Inside, broker: &Broker) {
         let (_, responses) = connection.receive_produce(9).ok()?;
         assert_eq!(responses[0].code, 0, "{responses:?}");
         Some(())
+    });
+}
+
+/// Waits until the learned limit of `orders` must be confirmed before it refuses. A limit read within 5 ms is trusted.
+fn wait_until_limit_needs_confirming(proxy: &Inside) {
+    sizegate_test_support::eventually(PATIENCE, "the limit is no longer new", || {
+        let age = proxy.shared.cluster.topic("orders")?.limits_age()?;
+        (age > Duration::from_millis(10)).then_some(())
     });
 }
 
@@ -369,10 +377,15 @@ fn a_half_closed_client_gets_responses_that_wait_for_the_control_plane_or_the_br
     });
     let proxy = Inside::start(&broker, &[], "");
     let held = broker.hold_control_plane();
-    // A learned limit is confirmed before it refuses.
+    wait_until_limit_needs_confirming(&proxy);
     let mut judged = proxy.connect();
     let judged_id = judged.send_produce(9, -1, &[part(&broker, "orders", 0, 2000)]);
     judged.half_close();
+    sizegate_test_support::eventually(PATIENCE, "the request is being evaluated", || {
+        // On a stalled machine the proxy may already have given up on the control plane.
+        let is_refused = proxy.metric("produce_batches_total", &[("verdict", "refused")]) > 0.0;
+        (proxy.shared.budget.held_bytes() > 0 || is_refused).then_some(())
+    });
     // Nothing is known of such a topic: three refusals made here behind a sound batch.
     let mut behind = proxy.connect();
     let ids: Vec<i32> = [300, 0, 0, 0]
@@ -383,13 +396,16 @@ fn a_half_closed_client_gets_responses_that_wait_for_the_control_plane_or_the_br
         })
         .to_vec();
     behind.half_close();
-    std::thread::sleep(Duration::from_millis(300));
+    sizegate_test_support::eventually(PATIENCE, "the broker has the valid batch", || {
+        (!broker.received_of(ApiKey::Produce).is_empty()).then_some(())
+    });
+    proxy.wait_for_workers();
     held.cancel();
-    std::thread::sleep(Duration::from_millis(300));
-    go_on.cancel();
     let (id, responses) = judged.receive_produce(9).unwrap();
     assert_eq!((id, responses[0].code), (judged_id, 10));
     assert_closed(&mut judged);
+    proxy.wait_for_workers();
+    go_on.cancel();
     let answered: Vec<(i32, i16)> = ids
         .iter()
         .map(|_| behind.receive_produce(9).unwrap())
@@ -432,7 +448,8 @@ fn a_client_that_half_closes_before_its_broker_is_connected_to_gets_its_response
     let mut connection = Connection::open(node);
     let id = connection.send_produce(9, -1, &[part(&broker, "orders", 0, 300)]);
     connection.half_close();
-    std::thread::sleep(Duration::from_millis(300));
+    proxy.wait_for_metric("connections_total", &[], 1.0);
+    proxy.wait_for_workers();
     // Now it takes everybody, and is a broker: of those in its queue nothing comes.
     let to = broker.cluster.address;
     std::thread::spawn(move || {
@@ -503,11 +520,7 @@ fn a_reload_does_not_affect_a_request_that_is_being_evaluated() {
     let broker = Broker::sound(&topics());
     let proxy = Inside::start(&broker, &[], "");
     let held = broker.hold_control_plane();
-    // What was read within 5 ms is not confirmed.
-    sizegate_test_support::eventually(PATIENCE, "the limit is no longer new", || {
-        let age = proxy.shared.cluster.topic("orders")?.limits_age()?;
-        (age > Duration::from_millis(10)).then_some(())
-    });
+    wait_until_limit_needs_confirming(&proxy);
     let mut connection = proxy.connect();
     // Over a learned limit, which is confirmed first.
     connection.send_produce(9, -1, &[part(&broker, "orders", 0, 2000)]);
@@ -692,6 +705,8 @@ fn a_fetch_response_of_many_mebibytes_streams_through_to_a_slow_reader_in_bounde
     let proxy = Inside::start(&broker, &["frame_bytes: 8MiB"], "memory: {budget: 8MiB}");
     let mut connection = proxy.connect();
     connection.send(&FetchRequest::default(), 17);
+    wait_for_first_byte(&connection);
+    // The client is slow: it reads nothing while the broker keeps sending.
     std::thread::sleep(Duration::from_millis(500));
     let held = proxy.shared.budget.held_bytes();
     assert!(held <= 1 << 20, "{held} bytes held for one slow reader");

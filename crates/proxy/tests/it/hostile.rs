@@ -11,7 +11,7 @@ use sizegate_test_support::client::{frame, produce_request, text};
 use sizegate_test_support::scripted::{Broker, Step};
 use sizegate_test_support::{Connection, ErrorKind, Part, batch_of_bytes, eventually, scripted};
 
-use crate::inside::Inside;
+use crate::inside::{Inside, wait_for_first_byte};
 
 const LIMIT: u64 = 1000;
 /// A guard against hanging.
@@ -788,7 +788,9 @@ fn responses_before_a_malformed_request_still_arrive() {
         let id = connection.send_produce(9, -1, &[part(&broker, "orders", 0, 300)]);
         // Rubbish, and much behind it that nobody will read.
         connection.send_bytes(&[&[0xff; 8][..], &[1; 100_000]].concat());
-        std::thread::sleep(Duration::from_millis(250));
+        // Read only after the proxy has ended the session, so that a reset could overtake the response.
+        wait_for_first_byte(&connection);
+        proxy.wait_for_workers();
         assert_eq!(connection.receive_produce(9).map(|(id, _)| id), Ok(id));
         assert_closed(&mut connection);
     }
@@ -867,7 +869,9 @@ fn clients_that_drip_large_requests_starve_nobody() {
             connection
         })
         .collect();
-    std::thread::sleep(Duration::from_millis(300));
+    eventually(PATIENCE, "one has memory and the other waits", || {
+        (proxy.metric("memory_waits_total", &[]) >= 1.0).then_some(())
+    });
     let mut waiting = proxy.connect();
     let id = waiting.send_produce(9, -1, &[part(&broker, "wide", 2, 900_000)]);
     // A byte each half second, for as long as three minutes.

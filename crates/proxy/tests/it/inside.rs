@@ -89,6 +89,22 @@ impl Inside {
         self.server.workers()
     }
 
+    /// Waits until every worker has polled its sockets and run the sessions that were ready.
+    ///
+    /// Use it after an event that has no visible effect on a correct proxy, such as a half-close or a drain.
+    pub fn wait_for_workers(&self) {
+        // A task that yields resumes after its runtime has polled for I/O. Handling one event may take several polls.
+        const POLLS: usize = 16;
+        for worker in self.workers() {
+            let polled = worker.spawn(async {
+                for _ in 0..POLLS {
+                    tokio::task::yield_now().await;
+                }
+            });
+            worker.block_on(polled).unwrap();
+        }
+    }
+
     /// A connection to it.
     pub fn connect(&self) -> Connection {
         Connection::open(self.address)
@@ -139,6 +155,13 @@ impl Inside {
                 .cloned()
         })
     }
+}
+
+/// Waits until the first byte of a response has arrived, and leaves it unread.
+pub fn wait_for_first_byte(connection: &Connection) {
+    let stream = connection.stream();
+    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    assert_eq!(stream.peek(&mut [0]).expect("a response"), 1);
 }
 
 fn config(addresses: &str, yaml: &str) -> Config {

@@ -309,7 +309,9 @@ fn a_client_that_half_closes_mid_request_gets_its_earlier_responses() {
         (broker.received_of(ApiKey::Produce).len() == 1).then_some(())
     });
     connection.half_close();
+    // The broker is slow to answer. The half-close follows unread bytes, so no event marks its arrival.
     std::thread::sleep(A_WHILE);
+    proxy.wait_for_workers();
     go_on.cancel();
     assert_stored(&mut connection, 9, 1);
     let end = connection.read_frame_within(PATIENCE).err();
@@ -326,7 +328,10 @@ fn a_client_that_half_closes_after_the_last_byte_gets_its_response() {
     let mut connection = proxy.connect();
     connection.send_bytes(&large(&broker, 9, 1, MIB));
     connection.half_close();
-    std::thread::sleep(A_WHILE);
+    eventually(PATIENCE, "the broker has the whole request", || {
+        (broker.received_of(ApiKey::Produce).len() == 1).then_some(())
+    });
+    proxy.wait_for_workers();
     go_on.cancel();
     assert_stored(&mut connection, 9, 1);
     let end = connection.read_frame_within(PATIENCE).err();
@@ -341,7 +346,7 @@ fn a_drain_waits_for_a_streaming_request_and_its_response() {
     let frame = large(&broker, 13, 5, MIB);
     let last = all_arrives_but(frame.len() / 2, &frame, &mut connection, &broker);
     proxy.drain();
-    std::thread::sleep(A_WHILE);
+    proxy.wait_for_workers();
     connection.send_bytes(last);
     assert_stored(&mut connection, 13, 5);
     let end = connection.read_frame_within(PATIENCE).err();

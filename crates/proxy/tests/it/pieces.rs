@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use sizegate_test_support::fixtures::pieces::{
-    A_WHILE, InPieces, Waiting, assert_all_get_everything, request,
+    InPieces, Waiting, assert_all_get_everything, request,
 };
 
 use crate::inside::Inside;
@@ -84,7 +84,7 @@ fn a_client_that_half_closes_between_two_pieces_gets_every_byte() {
     let mut clients = clients(&in_pieces, &proxy);
     in_pieces.wait_for_first_pieces(clients.len());
     clients.iter_mut().for_each(Waiting::half_close);
-    std::thread::sleep(A_WHILE);
+    proxy.wait_for_workers();
     in_pieces.go_on.cancel();
     assert_all_get_everything(clients, true);
     proxy.wait_until_nothing_is_held();
@@ -97,7 +97,7 @@ fn a_drain_between_two_pieces_waits_for_every_byte() {
     let clients = clients(&in_pieces, &proxy);
     in_pieces.wait_for_first_pieces(clients.len());
     proxy.drain();
-    std::thread::sleep(A_WHILE);
+    proxy.wait_for_workers();
     in_pieces.go_on.cancel();
     assert_all_get_everything(clients, true);
     proxy.wait_until_nothing_is_held();
