@@ -204,10 +204,7 @@ fn with_cluster<T>(
     })
 }
 
-/// Opens the object store of a claim check.
-fn open_store(claim_check: &ClaimCheck) -> Result<Store, StoreError> {
-    Store::open(&claim_check.store, &claim_check.store_option_pairs())
-}
+
 
 /// Writes to standard output. On failure, exits with [`FAILED`] whatever the command found, because the result is lost.
 /// A closed pipe (`| head`) is not an error.

@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn gzip_is_for_those_who_ask_for_it() {
+    fn gzip_is_used_only_if_accept_encoding_allows_it() {
         for (accepted, accepts) in [
             ("gzip", true),
             ("deflate, GZIP;q=0.5", true),
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn open_metrics_is_for_those_who_like_it_at_least_as_well() {
+    fn open_metrics_is_chosen_if_its_accept_quality_is_at_least_that_of_plain_text() {
         let prometheus = "application/openmetrics-text;version=1.0.0;q=0.8,application/openmetrics-text;version=0.0.1;\
                           q=0.75,text/plain;version=0.0.4;q=0.5,*/*;q=0.1";
         for (accepted, format) in [

@@ -161,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_the_page_is_told_is_shown_and_never_run() {
+    fn readiness_reasons_are_html_escaped() {
         let why = "<script>alert('x')</script>\"&amp;".to_owned();
         let page = index(&Readiness { why_not: vec![why] });
         assert!(
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn the_page_says_whether_clients_are_served() {
+    fn the_page_shows_the_readiness_state() {
         assert!(index(&Readiness::default()).contains("Ready: clients are served."));
         let page = index(&Readiness {
             why_not: vec!["no broker was reached".into()],
@@ -183,12 +183,12 @@ mod tests {
     }
 
     #[test]
-    fn every_place_in_the_frame_is_filled() {
+    fn every_template_placeholder_is_replaced() {
         assert!(!index(&Readiness::default()).contains("{{"));
     }
 
     #[test]
-    fn no_file_makes_markup_of_text_or_asks_anyone_else() {
+    fn static_files_contain_no_html_injection_sinks_or_external_urls() {
         for (name, _, content) in FILES {
             for word in [
                 "innerHTML",

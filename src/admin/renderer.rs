@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_cancelled_request_keeps_the_turn_until_its_work_ends() {
+    async fn a_cancelled_request_holds_the_build_slot_until_its_work_ends() {
         let renderer = Renderer::new(None);
         let (started, has_started) = tokio::sync::oneshot::channel();
         let (finish, may_finish) = mpsc::channel::<()>();

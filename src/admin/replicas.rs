@@ -12,9 +12,10 @@ mod shapes;
 use std::collections::{BTreeSet, HashMap};
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc};
 use std::time::{Duration, Instant};
 
+use parking_lot::{Mutex, MutexGuard};
 use axum::Extension;
 use axum::body::to_bytes;
 use axum::extract::{Request, State};
@@ -179,7 +180,6 @@ impl Replicas {
     fn timed_out(&self) -> MutexGuard<'_, HashMap<SocketAddr, Instant>> {
         self.timed_out
             .lock()
-            .unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -350,7 +350,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_asks_for_all_is_not_asked_of_others() {
+    fn the_peers_parameter_is_removed_from_queries_forwarded_to_replicas() {
         for (query, rest) in [
             ("peers=1", Some("")),
             ("topic=a%26peers=1", None),

@@ -42,7 +42,7 @@ fn try_store(claim_check: &ClaimCheck) -> Result<(), String> {
         .take_while(|folder| matches!(folder.try_exists(), Ok(false)))
         .map(Path::to_owned)
         .collect();
-    let opened = super::open_store(claim_check);
+    let opened = claim_check.open_store();
     for folder in created {
         // Fails if another process has put something there in the meantime, and then the folder must stay.
         let _ = std::fs::remove_dir(folder);

@@ -14,7 +14,7 @@ pub fn load(path: Option<&Path>, overrides: &Overrides, env: &Env) -> Result<Con
     sizegate_config::load(path, overrides, env, sizegate_store::has_option)
 }
 
-/// Provides `ClaimCheck::open_store`.
+/// The trait through which release 0.2.0 provides [`ClaimCheck::open_store`].
 pub trait ClaimCheckExt {
     /// Opens the configured store without sending a request.
     ///
@@ -25,11 +25,11 @@ pub trait ClaimCheckExt {
 
 impl ClaimCheckExt for ClaimCheck {
     fn open_store(&self) -> Result<Store, StoreError> {
-        Store::open(&self.store, &self.store_option_pairs())
+        Self::open_store(self)
     }
 }
 
-/// Provides `StoreUri::has_option`.
+/// The trait through which release 0.2.0 provides [`StoreUri::has_option`].
 pub trait StoreUriExt {
     /// Returns whether `key` is an option of this kind of store.
     fn has_option(&self, key: &str) -> bool;
@@ -37,6 +37,6 @@ pub trait StoreUriExt {
 
 impl StoreUriExt for StoreUri {
     fn has_option(&self, key: &str) -> bool {
-        sizegate_store::has_option(self, key)
+        Self::has_option(self, key)
     }
 }

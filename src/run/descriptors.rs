@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn connections_and_pipes_leave_the_reserve_free() {
+    fn connections_and_pipes_leave_the_reserved_file_descriptors_free() {
         for limit in [512, 1024, 4096, 65_536, 1 << 30] {
             let Allowance { connections, pipes } = Allowance::within(limit, 11, 2);
             let used = 2 * connections + 2 * pipes + 11 + 8;

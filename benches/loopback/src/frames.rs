@@ -592,7 +592,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_batch_has_the_bytes_it_was_asked_for() {
+    fn a_generated_batch_has_the_requested_size() {
         for wanted in [1024, 16 << 10, 64 << 10, 1 << 20] {
             for content in [Content::Random, Content::Json] {
                 let batch = batch(wanted, content, 7);
@@ -604,7 +604,7 @@ mod tests {
     }
 
     #[test]
-    fn a_decoder_of_others_reads_the_records_of_a_batch_in_every_codec() {
+    fn kafka_protocol_decodes_generated_batches_in_every_codec() {
         use kafka_protocol::records::RecordBatchDecoder;
         for codec in Codec::ALL {
             let bytes = compressed_batch(64 << 10, codec, Content::Json, 3);
@@ -618,7 +618,7 @@ mod tests {
     }
 
     #[test]
-    fn a_decoder_of_others_reads_large_values_that_all_differ() {
+    fn kafka_protocol_decodes_large_requests_and_their_values_are_distinct() {
         use kafka_protocol::messages::{ProduceRequest, RequestHeader};
         use kafka_protocol::protocol::Decodable;
         use kafka_protocol::records::RecordBatchDecoder;
@@ -645,7 +645,7 @@ mod tests {
     }
 
     #[test]
-    fn a_decoder_of_others_reads_both_versions_of_the_request() {
+    fn kafka_protocol_decodes_generated_produce_requests_v9_and_v13() {
         use kafka_protocol::messages::{ProduceRequest, RequestHeader};
         use kafka_protocol::protocol::Decodable;
         let batch = batch(1024, Content::Random, 1);

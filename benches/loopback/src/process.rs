@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn spent_time_is_seen() {
+    fn process_cpu_time_increases_during_a_busy_loop() {
         let before = cpu(std::process::id()).unwrap();
         let start = std::time::Instant::now();
         while start.elapsed() < Duration::from_millis(200) {

@@ -5,8 +5,8 @@
 //! control plane never logs in at them.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex};
 use sizegate_config::HostPort;
 
 use crate::ranking::Ranking;
@@ -29,30 +29,25 @@ impl ClientListener {
     }
 
     pub(crate) fn address(&self, node_id: i32) -> Option<HostPort> {
-        self.lock().get(&node_id).cloned()
+        self.addresses.lock().get(&node_id).cloned()
     }
 
     /// Lists where a broker may be found, best first.
     pub(crate) fn candidates(&self) -> Vec<HostPort> {
-        let known: Vec<HostPort> = self.lock().values().cloned().collect();
+        let known: Vec<HostPort> = self.addresses.lock().values().cloned().collect();
         self.ranking.order(&self.bootstrap_servers, &known)
     }
 
     /// Records a broker's address. Returns whether it is new or changed.
     pub(crate) fn learn_node(&self, node_id: i32, address: &HostPort) -> bool {
-        self.lock().insert(node_id, address.clone()).as_ref() != Some(address)
+        self.addresses.lock().insert(node_id, address.clone()).as_ref() != Some(address)
     }
 
     /// Replaces all addresses. Returns whether anything changed.
     pub(crate) fn learn_nodes(&self, all: Vec<(i32, HostPort)>) -> bool {
-        let mut addresses = self.lock();
+        let mut addresses = self.addresses.lock();
         let before = std::mem::replace(&mut *addresses, all.into_iter().collect());
         before != *addresses
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<i32, HostPort>> {
-        self.addresses
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-    }
 }

@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_loses_its_synonyms_flag() {
+    fn downgrading_a_request_to_v0_removes_include_synonyms() {
         let mut frame = BytesMut::from(&b"\0\0\0\0\0\x20\0\x01\0\0\0\x07\xff\xff\0\0\0\0\x01"[..]);
         downgrade_request(&mut frame);
         assert_eq!(&frame[..], b"\0\0\0\0\0\x20\0\0\0\0\0\x07\xff\xff\0\0\0\0");

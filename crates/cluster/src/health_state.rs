@@ -1,8 +1,8 @@
 //! The result of the broker health checks, and the signal that requests an early check.
 
 use std::sync::atomic::AtomicBool;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use crate::atomic_instant::AtomicInstant;
@@ -47,6 +47,6 @@ pub enum HealthError {
 impl Health {
     /// Locks the result of the last check.
     pub(crate) fn lock(&self) -> MutexGuard<'_, Option<Result<(), HealthError>>> {
-        self.last.lock().unwrap_or_else(PoisonError::into_inner)
+        self.last.lock()
     }
 }

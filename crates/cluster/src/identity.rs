@@ -2,9 +2,10 @@
 //!
 //! Invariant: when the id changes, every topic and broker setting that was learned before is dropped.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc};
 use std::time::{Duration, Instant};
 
+use parking_lot::{Mutex};
 use arc_swap::ArcSwapOption;
 use sizegate_protocol::text::printable;
 
@@ -41,7 +42,7 @@ impl ClusterIdentity {
 
     /// Describes the last change of the id, if there was one.
     pub(crate) fn describe_change(&self) -> Option<String> {
-        let previous = self.previous.lock().unwrap_or_else(PoisonError::into_inner);
+        let previous = self.previous.lock();
         Some(format!(
             "the cluster id changed from {} to {}: clients now reach a different Kafka cluster",
             printable(previous.as_ref()?.as_bytes()),
@@ -50,7 +51,7 @@ impl ClusterIdentity {
     }
 
     fn replace(&self, id: &str, on_change: impl FnOnce()) {
-        let mut previous = self.previous.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut previous = self.previous.lock();
         let old = self.current();
         // Check again: another thread may have seen the same change.
         if old.as_deref() == Some(id) {

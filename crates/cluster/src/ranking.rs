@@ -1,8 +1,8 @@
 //! Ranks the addresses at which a broker may be found by the results of earlier connections.
 
 use std::collections::HashSet;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex};
 use sizegate_config::HostPort;
 
 /// The order in which addresses are tried.
@@ -22,7 +22,7 @@ struct History {
 impl Ranking {
     /// Returns the last good address, then `bootstrap` and `known`, without duplicates. Demoted addresses come last.
     pub(crate) fn order(&self, bootstrap: &[HostPort], known: &[HostPort]) -> Vec<HostPort> {
-        let mut history = self.lock();
+        let mut history = self.0.lock();
         let mut seen = HashSet::new();
         let mut all: Vec<HostPort> = (history.last_good.iter().chain(bootstrap).chain(known))
             .filter(|to| seen.insert(*to))
@@ -40,7 +40,7 @@ impl Ranking {
 
     /// Makes an address that has answered only ApiVersions the first candidate, unless it is demoted.
     pub(crate) fn prefer(&self, address: &HostPort) {
-        let mut history = self.lock();
+        let mut history = self.0.lock();
         if history.last_good.as_ref() != Some(address) && !history.demoted.contains(address) {
             history.last_good = Some(address.clone());
             history.is_confirmed = false;
@@ -53,7 +53,7 @@ impl Ranking {
     }
 
     fn put_first(&self, address: &HostPort, is_confirmed: bool) {
-        let mut history = self.lock();
+        let mut history = self.0.lock();
         history.demoted.retain(|to| to != address);
         history.last_good = Some(address.clone());
         history.is_confirmed = is_confirmed;
@@ -61,7 +61,7 @@ impl Ranking {
 
     /// Makes an address the last candidate.
     pub(crate) fn demote(&self, address: &HostPort) {
-        let mut history = self.lock();
+        let mut history = self.0.lock();
         history.last_good.take_if(|to| to == address);
         history.demoted.retain(|to| to != address);
         history.demoted.push(address.clone());
@@ -69,11 +69,8 @@ impl Ranking {
 
     /// Returns whether this is the last good address and has answered Metadata.
     pub(crate) fn is_confirmed(&self, address: &HostPort) -> bool {
-        let history = self.lock();
+        let history = self.0.lock();
         history.is_confirmed && history.last_good.as_ref() == Some(address)
     }
 
-    fn lock(&self) -> MutexGuard<'_, History> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }

@@ -8,9 +8,10 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{Arc};
 use std::time::{Duration, Instant};
 
+use parking_lot::{Mutex, RwLock};
 use sizegate_config::HostPort;
 use tokio::sync::Notify;
 use uuid::Uuid;
@@ -143,7 +144,7 @@ pub(crate) struct TopicMetadata<'a> {
 
 impl Registry {
     pub(crate) fn topic(&self, name: &str) -> Option<Arc<Topic>> {
-        let topics = self.read_topics();
+        let topics = self.topics.read();
         topics
             .by_name
             .get(name)
@@ -151,23 +152,23 @@ impl Registry {
     }
 
     pub(crate) fn topic_by_id(&self, id: Uuid) -> Option<Arc<Topic>> {
-        let topics = self.read_topics();
+        let topics = self.topics.read();
         topics.by_id.get(&id).map(|ById(topic)| Arc::clone(topic))
     }
 
     pub(crate) fn topics_count(&self) -> usize {
-        self.read_topics().by_name.len()
+        self.topics.read().by_name.len()
     }
 
     pub(crate) fn topics(&self) -> Vec<Arc<Topic>> {
-        let topics = self.read_topics();
+        let topics = self.topics.read();
         let all = topics.by_name.iter();
         all.map(|ByName(topic)| Arc::clone(topic)).collect()
     }
 
     /// Reserves capacity for `topics` topics, so that the first refresh grows the indexes only once.
     pub(crate) fn reserve(&self, topics: usize) {
-        let mut maps = self.write_topics();
+        let mut maps = self.topics.write();
         let more = topics.saturating_sub(maps.by_name.len());
         maps.by_name.reserve(more);
         maps.by_id.reserve(more);
@@ -212,7 +213,7 @@ impl Registry {
     }
 
     fn insert(&self, topic: &Arc<Topic>) {
-        let mut maps = self.write_topics();
+        let mut maps = self.topics.write();
         if let Some(ByName(before)) = maps.by_name.replace(ByName(Arc::clone(topic))) {
             before.retire();
             maps.by_id.remove(&before.id);
@@ -236,7 +237,7 @@ impl Registry {
 
     /// Returns the cached topics that were missing from the full list requested at `at`.
     pub(crate) fn unlisted(&self, at: Instant) -> Vec<Arc<Topic>> {
-        let topics = self.read_topics();
+        let topics = self.topics.read();
         let all = topics.by_name.iter();
         all.filter(|ByName(topic)| is_expired(topic, at))
             .map(|ByName(topic)| Arc::clone(topic))
@@ -246,7 +247,7 @@ impl Registry {
     /// Removes the topics that [`Registry::unlisted`] returned, except those that have been seen since.
     pub(crate) fn remove_unlisted(&self, unlisted: &[Arc<Topic>], at: Instant) {
         for topic in unlisted {
-            let mut maps = self.write_topics();
+            let mut maps = self.topics.write();
             let is_current = maps
                 .by_name
                 .get(&*topic.name)
@@ -270,25 +271,25 @@ impl Registry {
     /// Retires every topic and broker, because they belong to another cluster. Addresses stay until Metadata names
     /// the new brokers: a response to a client may just have named them.
     pub(crate) fn forget_cluster(&self) {
-        let topics = std::mem::take(&mut *self.write_topics());
+        let topics = std::mem::take(&mut *self.topics.write());
         for ByName(topic) in &topics.by_name {
             topic.retire();
         }
-        for node in self.write_nodes().values_mut() {
+        for node in self.nodes.write().values_mut() {
             node.retire();
             *node = Arc::new(Node::at(node.address.clone()));
         }
-        self.lock_answers().clear();
+        self.answers.lock().clear();
         self.update_min_frame_limit();
         self.topics_changed.notify_one();
     }
 
     pub(crate) fn node(&self, node_id: i32) -> Option<Arc<Node>> {
-        self.read_nodes().get(&node_id).cloned()
+        self.nodes.read().get(&node_id).cloned()
     }
 
     pub(crate) fn node_at(&self, address: &HostPort) -> Option<Arc<Node>> {
-        let nodes = self.read_nodes();
+        let nodes = self.nodes.read();
         nodes
             .values()
             .find(|node| node.address == *address)
@@ -296,12 +297,12 @@ impl Registry {
     }
 
     pub(crate) fn addresses(&self) -> Vec<HostPort> {
-        let nodes = self.read_nodes();
+        let nodes = self.nodes.read();
         nodes.values().map(|node| node.address.clone()).collect()
     }
 
     pub(crate) fn node_ids(&self) -> Vec<i32> {
-        let mut ids: Vec<i32> = self.read_nodes().keys().copied().collect();
+        let mut ids: Vec<i32> = self.nodes.read().keys().copied().collect();
         ids.sort_unstable();
         ids
     }
@@ -314,7 +315,7 @@ impl Registry {
 
     /// Recomputes that limit. Call it after a broker's limit or the set of brokers has changed.
     pub(crate) fn update_min_frame_limit(&self) {
-        let nodes = self.read_nodes();
+        let nodes = self.nodes.read();
         let least = nodes.values().filter_map(|node| node.frame.get()).min();
         let word = least.map_or(0, |bytes| bytes.saturating_add(1));
         self.min_frame_limit.store(word, Relaxed);
@@ -326,8 +327,7 @@ impl Registry {
         if known.is_some_and(|node| node.address == address) {
             return false;
         }
-        let before = self
-            .write_nodes()
+        let before = self.nodes.write()
             .insert(node_id, Arc::new(Node::at(address)));
         if let Some(before) = before {
             before.retire();
@@ -338,14 +338,14 @@ impl Registry {
     /// Replaces the set of brokers. Returns whether anything changed.
     pub(crate) fn learn_nodes(&self, all: Vec<(i32, HostPort)>) -> bool {
         let before = self.node_ids();
-        self.write_nodes().retain(|id, node| {
+        self.nodes.write().retain(|id, node| {
             let is_listed = all.iter().any(|(known, _)| known == id);
             if !is_listed {
                 node.retire();
             }
             is_listed
         });
-        let mut has_changed = before.len() != self.read_nodes().len();
+        let mut has_changed = before.len() != self.nodes.read().len();
         for (node_id, address) in all {
             has_changed |= self.learn_node(node_id, address);
         }
@@ -376,7 +376,7 @@ impl Registry {
 
     /// Returns the topic defaults of the broker that was read last.
     pub(crate) fn inherited(&self) -> Option<TopicConfigs> {
-        let nodes = self.read_nodes();
+        let nodes = self.nodes.read();
         let latest = nodes
             .values()
             .filter_map(|node| Some((node.read_at.get()?, node)))
@@ -386,9 +386,9 @@ impl Registry {
 
     pub(crate) fn is_known(&self, key: &LookupKey) -> bool {
         match key {
-            LookupKey::Name(name) => self.read_topics().by_name.contains(&**name),
-            LookupKey::Id(id) => self.read_topics().by_id.contains(id),
-            LookupKey::Node(node_id) => self.read_nodes().contains_key(node_id),
+            LookupKey::Name(name) => self.topics.read().by_name.contains(&**name),
+            LookupKey::Id(id) => self.topics.read().by_id.contains(id),
+            LookupKey::Node(node_id) => self.nodes.read().contains_key(node_id),
         }
     }
 
@@ -410,7 +410,7 @@ impl Registry {
         key: &LookupKey,
         since: Option<Instant>,
     ) -> Option<LookupStatus> {
-        let answers = self.lock_answers();
+        let answers = self.answers.lock();
         let (requested_at, word) = answers.get(&(node_id, key.clone()))?;
         since
             .is_none_or(|since| *requested_at >= since)
@@ -425,7 +425,7 @@ impl Registry {
         requested_at: Instant,
         word: LookupStatus,
     ) {
-        let mut answers = self.lock_answers();
+        let mut answers = self.answers.lock();
         if answers.len() >= MAX_CACHED_ANSWERS {
             let now = Instant::now();
             answers.retain(|_, (requested_at, _)| {
@@ -437,25 +437,10 @@ impl Registry {
         }
     }
 
-    fn read_topics(&self) -> RwLockReadGuard<'_, Topics> {
-        self.topics.read().unwrap_or_else(PoisonError::into_inner)
-    }
 
-    fn write_topics(&self) -> RwLockWriteGuard<'_, Topics> {
-        self.topics.write().unwrap_or_else(PoisonError::into_inner)
-    }
 
-    fn read_nodes(&self) -> RwLockReadGuard<'_, HashMap<i32, Arc<Node>>> {
-        self.nodes.read().unwrap_or_else(PoisonError::into_inner)
-    }
 
-    fn write_nodes(&self) -> RwLockWriteGuard<'_, HashMap<i32, Arc<Node>>> {
-        self.nodes.write().unwrap_or_else(PoisonError::into_inner)
-    }
 
-    fn lock_answers(&self) -> MutexGuard<'_, Answers> {
-        self.answers.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 /// Returns whether no response has named the topic since `at`. A topic that was learned only from responses to clients

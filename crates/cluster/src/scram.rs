@@ -170,7 +170,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_exchange_of_rfc_7677_comes_out_as_printed() {
+    fn the_scram_exchange_matches_the_rfc_7677_example() {
         let client = ClientFirst::with_nonce(
             Hash::Sha256,
             "user",
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_does_not_continue_our_nonce_is_refused() {
+    fn a_server_nonce_that_does_not_extend_the_client_nonce_is_refused() {
         for nonce in ["xyz123", "ab", "abc"] {
             let result = prove(&format!("r={nonce},s=c2FsdA==,i=4096"));
             assert_eq!(result.unwrap_err(), ScramError::Nonce, "{nonce}");

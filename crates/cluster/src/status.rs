@@ -6,9 +6,9 @@ use std::collections::HashSet;
 use std::fmt;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::{Mutex};
 use kafka_protocol::messages::ApiKey;
 use sizegate_config::{Advertise, Config, HostPort};
 use sizegate_policy::findings::{AclResource, Commands};
@@ -173,21 +173,21 @@ impl StatusTracker {
 
     /// Returns the error of the last refresh if it degraded the proxy.
     pub(crate) fn degrading_error(&self) -> Option<String> {
-        let logged = self.lock();
+        let logged = self.logged.lock();
         let error = logged.cause.and(logged.error.as_ref());
         error.map(|(_, text)| text.clone())
     }
 
     pub(crate) fn degradation(&self) -> Option<Degradation> {
         Some(Degradation::new(
-            self.lock().cause?,
+            self.logged.lock().cause?,
             &self.dependent_features,
         ))
     }
 
     /// Returns whether the last refresh succeeded.
     pub(crate) fn is_up(&self) -> bool {
-        self.lock().was_up
+        self.logged.lock().was_up
     }
 
     /// Returns whether the last successful refresh is older than `age`.
@@ -210,7 +210,7 @@ impl StatusTracker {
     pub(crate) fn refreshed(&self) -> bool {
         let is_first = self.refreshed_at.get().is_none();
         self.refreshed_at.set(Instant::now());
-        let mut logged = self.lock();
+        let mut logged = self.logged.lock();
         let was_down = logged.error.take().is_some();
         if was_down || !logged.was_up {
             tracing::info!(target: "sizegate::cluster::status", "control plane is up: topics and limits are read from Kafka");
@@ -228,7 +228,7 @@ impl StatusTracker {
         self.is_reached.store(reached_a_broker(error), Relaxed);
         self.failed_at.set(Instant::now());
         let text = error.to_string();
-        let mut logged = self.lock();
+        let mut logged = self.logged.lock();
         let has_changed = logged
             .error
             .as_ref()
@@ -278,7 +278,7 @@ impl StatusTracker {
                 self.commands.allow(&["DescribeConfigs"], AclResource::Topic("*"))
             )
         });
-        let mut logged = self.lock();
+        let mut logged = self.logged.lock();
         match (&text, &logged.forbidden) {
             (Some(text), None) => tracing::warn!(target: "sizegate::cluster::status", "{text}"),
             (None, Some(_)) => {
@@ -301,7 +301,7 @@ impl StatusTracker {
             self.commands
                 .allow(&["Describe", "DescribeConfigs"], AclResource::Topic("*"))
         );
-        let mut logged = self.lock();
+        let mut logged = self.logged.lock();
         if !logged.was_hidden {
             tracing::warn!(target: "sizegate::cluster::status", "{text}");
         }
@@ -323,7 +323,7 @@ impl StatusTracker {
             .copied()
             .filter(|id| !node_ids.contains(id))
             .collect();
-        let mut logged = self.lock();
+        let mut logged = self.logged.lock();
         if !outside.is_empty() && outside != logged.nodes_outside {
             tracing::error!(
                 target: "sizegate::cluster::status",
@@ -340,7 +340,7 @@ impl StatusTracker {
 
     /// Records the brokers that advertise one of this proxy's addresses.
     pub(crate) fn own_nodes(&self, own: Vec<OwnNode>) {
-        let mut logged = self.lock();
+        let mut logged = self.logged.lock();
         for node in own.iter().filter(|node| !logged.own_nodes.contains(node)) {
             tracing::error!(target: "sizegate::cluster::status", "{node}");
         }
@@ -351,7 +351,7 @@ impl StatusTracker {
     }
 
     pub(crate) fn status(&self, nodes: usize, topics: usize, loops: Vec<HostPort>) -> Status {
-        let logged = self.lock();
+        let logged = self.logged.lock();
         Status {
             is_reached: self.is_reached(),
             is_up: logged.was_up,
@@ -369,9 +369,6 @@ impl StatusTracker {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, LastLogged> {
-        self.logged.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 /// Returns whether the error shows that a broker was reached. ApiVersions is answered before authentication, so any

@@ -1,6 +1,6 @@
 //! Runs the control plane's background tasks.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::{Arc};
 
 use tokio_util::sync::CancellationToken;
 
@@ -17,7 +17,6 @@ impl Cluster {
             .0
             .queues
             .lock()
-            .unwrap_or_else(PoisonError::into_inner)
             .take();
         let Some(queues) = queues else {
             tracing::error!(target: "sizegate::cluster", "the control plane is already running");

@@ -103,7 +103,7 @@ async fn a_refresh_learns_topics_limits_and_nodes() {
 }
 
 #[tokio::test]
-async fn fifty_readers_of_a_stale_limit_cost_one_request() {
+async fn concurrent_reads_of_a_stale_limit_share_one_request() {
     let broker = FakeBroker::start().await;
     broker.put("orders", 1, None);
     let running = run(&broker.config());
@@ -127,7 +127,7 @@ async fn fifty_readers_of_a_stale_limit_cost_one_request() {
 }
 
 #[tokio::test]
-async fn a_limit_read_a_moment_ago_is_not_read_again() {
+async fn a_fresh_limit_is_served_from_the_cache() {
     let broker = FakeBroker::start().await;
     broker.put("orders", 1, None);
     let running = run(&broker.config());
@@ -143,7 +143,7 @@ async fn a_limit_read_a_moment_ago_is_not_read_again() {
 }
 
 #[tokio::test]
-async fn brokers_with_different_defaults_are_told_apart() {
+async fn default_limits_are_cached_per_broker() {
     let one = FakeBroker::start().await;
     let two = FakeBroker::start().await;
     for broker in [&one, &two] {
@@ -175,7 +175,7 @@ async fn brokers_with_different_defaults_are_told_apart() {
 }
 
 #[tokio::test]
-async fn an_unknown_topic_is_looked_up_once_by_all_who_ask_and_its_limits_come_with_it() {
+async fn concurrent_lookups_of_an_unknown_topic_share_one_request_and_return_its_limits() {
     let broker = FakeBroker::start().await;
     let running = run(&broker.config());
     running.until_up().await;
@@ -196,7 +196,7 @@ async fn an_unknown_topic_is_looked_up_once_by_all_who_ask_and_its_limits_come_w
 }
 
 #[tokio::test]
-async fn an_absence_is_believed_for_a_second() {
+async fn a_failed_topic_or_node_lookup_is_cached_until_the_negative_ttl_expires() {
     let broker = FakeBroker::start().await;
     let running = run(&broker.config());
     running.until_up().await;
@@ -224,7 +224,7 @@ async fn an_absence_is_believed_for_a_second() {
 }
 
 #[tokio::test]
-async fn names_that_no_topic_can_bear_are_not_asked_for() {
+async fn invalid_topic_names_and_nil_ids_cause_no_metadata_request() {
     let broker = FakeBroker::start().await;
     let running = run(&broker.config());
     running.until_up().await;
@@ -239,7 +239,7 @@ async fn names_that_no_topic_can_bear_are_not_asked_for() {
 }
 
 #[tokio::test]
-async fn a_deleted_topic_leaves_and_one_created_again_is_another() {
+async fn a_deleted_topic_is_retired_and_a_recreated_topic_gets_a_new_entry() {
     let broker = FakeBroker::start().await;
     broker.put("orders", 1, None);
     broker.put("gone", 2, None);
@@ -273,7 +273,7 @@ async fn a_deleted_topic_leaves_and_one_created_again_is_another() {
 }
 
 #[tokio::test]
-async fn without_the_right_to_describe_it_keeps_working_and_names_the_acl() {
+async fn a_refresh_without_describe_configs_permission_succeeds_and_reports_the_missing_acl() {
     let broker = FakeBroker::start().await;
     broker.put("orders", 1, None);
     broker.state.lock().unwrap().is_forbidden = true;
@@ -304,7 +304,7 @@ async fn a_broker_outside_the_node_ports_is_reported() {
 }
 
 #[tokio::test]
-async fn what_sessions_saw_is_known_too() {
+async fn nodes_and_topics_learned_from_client_sessions_can_be_looked_up() {
     let config = fake_broker::config(&[unreachable_address()]);
     let cluster = Cluster::new(&config, Connector::new(&config.cluster).unwrap());
     let address = HostPort {
@@ -354,7 +354,7 @@ async fn a_connection_that_the_broker_closed_meanwhile_is_replaced() {
 }
 
 #[tokio::test]
-async fn kafka_down_is_said_and_kafka_back_is_seen() {
+async fn the_status_reports_a_broker_outage_and_the_recovery() {
     // The socket is bound but not listening, so no other process can take the port while the broker is down.
     let kept = tokio::net::TcpSocket::new_v4().unwrap();
     kept.set_reuseaddr(true).unwrap();
@@ -390,7 +390,7 @@ async fn kafka_down_is_said_and_kafka_back_is_seen() {
 }
 
 #[tokio::test]
-async fn silence_ends_at_the_deadline() {
+async fn reading_limits_from_an_unresponsive_broker_times_out() {
     let broker = FakeBroker::with_script(when(ApiKey::DescribeConfigs, || Reply::Silence)).await;
     broker.put("orders", 1, None);
     let running = run(&broker.config());
@@ -436,7 +436,7 @@ async fn a_broker_that_fails_a_refresh_is_tried_last() {
 }
 
 #[tokio::test]
-async fn a_loop_is_over_when_a_broker_answers_and_not_when_a_connection_breaks() {
+async fn the_loop_flag_is_cleared_by_a_broker_response_but_not_by_a_closed_connection() {
     let closing = FakeBroker::with_script(|_| Some(Reply::Close)).await;
     let answering = FakeBroker::start().await;
     let connector = Connector::new(&answering.config().cluster).unwrap();
@@ -449,7 +449,7 @@ async fn a_loop_is_over_when_a_broker_answers_and_not_when_a_connection_breaks()
 }
 
 #[tokio::test]
-async fn a_cluster_that_gives_us_no_credentials_counts_as_reached() {
+async fn a_broker_that_closes_the_connection_at_metadata_counts_as_reached_but_not_up() {
     let broker = FakeBroker::with_script(when(ApiKey::Metadata, || Reply::Close)).await;
     let running = run(&broker.config());
     running
@@ -460,7 +460,7 @@ async fn a_cluster_that_gives_us_no_credentials_counts_as_reached() {
 }
 
 #[tokio::test]
-async fn a_session_is_authenticated_again_before_it_ends() {
+async fn an_expired_sasl_session_is_reauthenticated_on_the_same_connection() {
     let mut attempts = 0..ATTEMPTS;
     while !authenticates_again().await {
         attempts.next().expect("a machine that is fast enough");
@@ -497,13 +497,13 @@ async fn authenticates_again() -> bool {
 }
 
 #[test]
-fn a_topic_takes_no_more_than_112_bytes_beside_its_name() {
+fn a_topic_uses_at_most_112_bytes_excluding_its_name() {
     let counters = 2 * size_of::<usize>();
     assert!(size_of::<crate::Topic>() + counters <= 112);
 }
 
 #[test]
-fn its_futures_may_cross_threads() {
+fn cluster_futures_are_send() {
     fn crosses(_: impl Send) {}
     let config = fake_broker::config(&[unreachable_address()]);
     let cluster = Cluster::new(&config, Connector::new(&config.cluster).unwrap());

@@ -53,7 +53,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_pattern_says_why() {
+    fn an_invalid_name_pattern_is_refused_with_the_reason() {
         for (pattern, why) in [
             ("/(/", "unclosed group"),
             ("//", "the expression is empty"),

@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn variables_are_replaced_and_a_doubled_dollar_is_not_one() {
+    fn variables_are_expanded_and_a_double_dollar_escapes_them() {
         let env = Env::from([
             ("A".to_owned(), "1".to_owned()),
             ("B".to_owned(), "${A}".to_owned()),

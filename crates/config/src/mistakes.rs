@@ -294,7 +294,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_known_to_be_wrong_silences_contradictions_that_involve_it() {
+    fn an_invalid_key_suppresses_contradiction_errors_that_involve_it() {
         let mut report = Report::default();
         report.add("listener.tls.key_file", "is missing");
         report.contradiction(&["listener.sni", "listener.tls"], "needs TLS");

@@ -1,10 +1,11 @@
 //! Declares every configuration key once, as serde types. [`crate::validate`] turns them into a
 //! [`Config`](crate::Config).
 //!
-//! Invariant: a key exists if and only if it is a field here.
+//! Invariant: a key exists if and only if it is a field here or in `limits`.
 
 mod field;
 mod key_table;
+mod limits;
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -18,15 +19,16 @@ use sizegate_ticket::{KeyLayout, StoreUri};
 
 pub(crate) use self::field::{Field, Key, List, Text};
 pub use self::key_table::{AcceptedValue, KnownKey, key_table, known_keys};
+pub(crate) use self::limits::RawLimits;
 use crate::claim::{Lifetime, StoreFailureAction, UnredeemedAction};
 use crate::scalars::{
     AlignmentSetting, AwsRegion, BootstrapServer, CommaList, CopyName, Count, HostName, HttpUrl,
-    Interval, KeyId, NodeIds, NodeName, OneLine, OrNone, Ratio, RefusalTopicName, RuleName, Scalar,
+    Interval, KeyId, NodeIds, NodeName, OneLine, OrNone, RefusalTopicName, RuleName, Scalar,
     Share, Size, TopicTemplate,
 };
 use crate::topics::MemberPattern;
 use crate::{
-    BatchLimit, Compression, Decode, Histograms, HostPort, LogFormat, LogLevel, MemoryLimit, Mode,
+    Compression, Decode, Histograms, HostPort, LogFormat, LogLevel, MemoryLimit, Mode,
     NamePattern, RecordKey, SaslMechanism, Secret, TopicPattern,
 };
 
@@ -143,16 +145,6 @@ section! {
         cert_file: Key<PathBuf>,
         key_file: Key<PathBuf>,
         client_ca_file: Key<PathBuf>,
-    }
-    RawLimits {
-        batch_bytes: Key<BatchLimit>,
-        uncompressed_bytes: Key<OrNone<Size<68>>>,
-        record_bytes: Key<OrNone<Size<7>>>,
-        estimate_bytes: Key<OrNone<Size<68>>>,
-        key_bytes: Key<OrNone<Size<1>>>,
-        value_bytes: Key<OrNone<Size<1>>>,
-        headers_bytes: Key<OrNone<Size<1>>>,
-        ratio: Key<OrNone<Ratio>>,
     }
     RawRule {
         name: Key<RuleName>,

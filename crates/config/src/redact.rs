@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_are_told_from_secrets() {
+    fn file_paths_are_distinguished_from_secrets() {
         for path in ["/etc/Sizegate/x", "/nowhere/token", "./Token", "Server.key"] {
             assert!(!may_be_secret(Path::new(path)), "{path}");
         }
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn urls_lose_their_credentials_and_nothing_else() {
+    fn url_redaction_hides_only_the_credentials_and_the_query() {
         for (text, expected) in [
             ("s3://id:a/b@c@bucket/x", "s3://(hidden)@bucket/x"),
             ("user:pw@kafka:9092", "(hidden)@kafka:9092"),

@@ -8,6 +8,7 @@ mod claim;
 mod network;
 
 use serde_json::{Map, Value, json};
+use sizegate_protocol::vocabulary::Gate;
 
 use crate::scalars::size_text;
 use crate::{
@@ -50,7 +51,7 @@ impl Config {
 }
 
 /// Builds a section from the entries that have a value.
-fn section<const N: usize>(entries: [(&str, Option<Value>); N]) -> Value {
+fn section<'a>(entries: impl IntoIterator<Item = (&'a str, Option<Value>)>) -> Value {
     Value::Object(
         entries
             .into_iter()
@@ -95,24 +96,14 @@ pub fn format_ranges(ids: &[i32]) -> String {
 }
 
 fn limits(limits: &Limits) -> Value {
-    let size = |limit: Option<ConfiguredLimit>| limit.map(|limit| json!(limit.text()));
-    let ratio = |limit| match limit {
+    let ratio = limits.ratio.map(|limit| match limit {
         ConfiguredLimit::At(ratio) => json!(ratio),
         ConfiguredLimit::None => json!(NONE),
-    };
-    section([
-        (
-            "batch_bytes",
-            limits.batch_bytes.map(|limit| json!(limit.text())),
-        ),
-        ("uncompressed_bytes", size(limits.uncompressed_bytes)),
-        ("record_bytes", size(limits.record_bytes)),
-        ("estimate_bytes", size(limits.estimate_bytes)),
-        ("key_bytes", size(limits.key_bytes)),
-        ("value_bytes", size(limits.value_bytes)),
-        ("headers_bytes", size(limits.headers_bytes)),
-        ("ratio", limits.ratio.map(ratio)),
-    ])
+    });
+    let batch = limits.batch_bytes.map(|limit| json!(limit.text()));
+    let sizes = limits.sizes().map(|(gate, limit)| (gate, Some(json!(limit.text()))));
+    let all = [(Gate::Batch, batch)].into_iter().chain(sizes).chain([(Gate::Ratio, ratio)]);
+    section(all.map(|(gate, limit)| (gate.limit_key(), limit)))
 }
 
 impl Limits {

@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_misspelt_word_finds_its_nearest_and_a_strange_one_finds_none() {
+    fn the_nearest_key_is_suggested_for_a_typo_but_not_for_an_unrelated_word() {
         let known = ["bind", "advertised_host", "frame_bytes", "tls", "sni"];
         for (word, expected) in [
             ("bnd", Some("bind")),

@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn a_members_pattern_takes_the_main_topics_name_literally() {
+    fn a_member_pattern_matches_the_main_topic_name_literally() {
         for (pattern, member, expected) in [
             ("{main}-dlt", "orders.v1-dlt", true),
             ("{main}-dlt", "ordersXv1-dlt", false),
@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_topic_says_why() {
+    fn an_invalid_topic_pattern_is_refused_with_the_reason() {
         for (pattern, why) in [
             ("orders eu", "a topic name cannot contain ` `"),
             ("orders{1}", "a topic name cannot contain `{`"),

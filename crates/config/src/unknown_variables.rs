@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn a_variable_that_sets_nothing_is_told_of_with_the_one_that_was_meant() {
+    fn an_unknown_variable_causes_a_warning_that_suggests_the_nearest_name() {
         for (name, suggestion) in [
             ("SIZEGATE_MODE", "SIZEGATE__MODE"),
             ("SIZEGATE_LISTENER_BIND", "SIZEGATE__LISTENER__BIND"),
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn what_sets_a_key_and_what_others_set_is_not_told_of() {
+    fn valid_unrelated_and_kubernetes_service_variables_cause_no_warning() {
         for (name, value) in [
             ("SIZEGATE__MODE", "observe"),
             ("SIZEGATE_CONFIG", "/etc/sizegate.yaml"),

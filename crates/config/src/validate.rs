@@ -14,14 +14,14 @@ use sizegate_protocol::vocabulary::{Action, DEFAULT_MAX_REQUEST_SIZE, FindingRul
 
 use crate::mistakes::{Report, child_path};
 use crate::raw::{
-    Field, List, RawClients, RawCluster, RawConfig, RawDivert, RawFamily, RawIgnore, RawLimits,
+    Field, List, RawClients, RawCluster, RawConfig, RawDivert, RawFamily, RawIgnore,
     RawRule, Text,
 };
-use crate::scalars::{AlignmentSetting, Count, Interval, OrNone, Share, Size, TopicTemplate};
+use crate::scalars::{AlignmentSetting, Count, Interval, Share, Size, TopicTemplate};
 use crate::topics::MemberPattern;
 use crate::{
     BatchLimit, Clients, Cluster, Config, ConfigOrigin, ConfiguredLimit, ControlPlaneTls,
-    FamiliesConfig, FamilyConfig, HostPort, Ignore, Limits, NamePattern, RefusalsConfig, Rule,
+    FamiliesConfig, FamilyConfig, HostPort, Ignore, NamePattern, RefusalsConfig, Rule,
     Telemetry, TlsOverrides, TopicPattern, defaults, restrictions,
 };
 
@@ -37,7 +37,7 @@ pub(crate) fn config(
     let refusals = raw.refusals.section();
     let memory = raw.memory.section();
     // This section has no base whose limits it could lift, so `none` is the same as unset.
-    let mut limits = limits(raw.limits.section()).without_none();
+    let mut limits = raw.limits.section().into_limits().without_none();
     limits.batch_bytes = limits.batch_bytes.or(Some(BatchLimit::Inherit));
     let (cluster, control_plane) = cluster(raw.cluster.section(), report);
     let admin_metrics_require_token = admin
@@ -134,23 +134,6 @@ fn cluster(raw: RawCluster, report: &mut Report) -> (Cluster, ControlPlane) {
     (cluster, control_plane)
 }
 
-fn limits(raw: RawLimits) -> Limits {
-    Limits {
-        batch_bytes: raw.batch_bytes.value(),
-        uncompressed_bytes: raw.uncompressed_bytes.value().map(bytes),
-        record_bytes: raw.record_bytes.value().map(bytes),
-        estimate_bytes: raw.estimate_bytes.value().map(bytes),
-        key_bytes: raw.key_bytes.value().map(bytes),
-        value_bytes: raw.value_bytes.value().map(bytes),
-        headers_bytes: raw.headers_bytes.value().map(bytes),
-        ratio: raw.ratio.value().map(|limit| limit.limit(|ratio| ratio.0)),
-    }
-}
-
-fn bytes<const MIN: u64>(limit: OrNone<Size<MIN>>) -> ConfiguredLimit {
-    limit.limit(|size| size.0)
-}
-
 fn rule(raw: RawRule, path: &str, report: &mut Report) -> Rule {
     for (key, absent, hint) in [
         (
@@ -187,7 +170,7 @@ fn rule(raw: RawRule, path: &str, report: &mut Report) -> Rule {
             .clients
             .valid()
             .map(|raw| clients(raw, &child_path(path, "clients"), report)),
-        limits: limits(raw.limits.section()),
+        limits: raw.limits.section().into_limits(),
         topic_config: raw
             .topic_config
             .valid()
@@ -311,7 +294,7 @@ fn family(raw: RawFamily, path: &str, report: &mut Report) -> FamilyConfig {
         writer_max_request_size: raw
             .writer_max_request_size
             .value()
-            .map_or(ConfiguredLimit::At(DEFAULT_MAX_REQUEST_SIZE), bytes),
+            .map_or(ConfiguredLimit::At(DEFAULT_MAX_REQUEST_SIZE), |limit| limit.limit(|size| size.0)),
         trusts_tickets: raw.trust_tickets.or(defaults::TRUST_TICKETS),
     }
 }

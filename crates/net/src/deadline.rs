@@ -31,7 +31,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_left_is_shared_evenly_and_the_last_gets_all() {
+    fn the_remaining_time_is_divided_evenly_among_the_remaining_attempts() {
         let remaining = Duration::from_secs(9);
         assert_eq!(time_per_attempt(remaining, 3), Duration::from_secs(3));
         assert_eq!(time_per_attempt(remaining, 1), remaining);
@@ -39,7 +39,7 @@ mod tests {
     }
 
     #[test]
-    fn no_patience_is_too_long_for_the_clock() {
+    fn the_maximum_timeout_does_not_overflow_the_deadline() {
         assert!(deadline_in(Duration::MAX) > Instant::now());
     }
 }

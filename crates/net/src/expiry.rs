@@ -39,7 +39,7 @@ mod tests {
     }
 
     #[test]
-    fn moments_are_those_of_date() {
+    fn asn1_times_are_parsed_to_unix_seconds() {
         // date -u -d "2049-12-31 23:59:59" +%s
         for (tag, text, seconds) in [
             (UTC_TIME, "700101000000Z", 0),
@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_tells_its_end_and_no_cut_of_it_panics() {
+    fn certificate_expiry_is_parsed_and_truncated_certificates_never_panic() {
         let mut params = rcgen::CertificateParams::new(vec!["a.test".to_owned()]).unwrap();
         params.not_after = rcgen::date_time_ymd(2031, 5, 17);
         let key = rcgen::KeyPair::generate().unwrap();

@@ -348,7 +348,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_response_has_a_status_and_a_body_or_is_none() {
+    async fn an_http_response_is_parsed_and_other_protocols_are_refused() {
         let response = receive(b"HTTP/1.0 503 Not Ready\r\na: b\r\n\r\nwhy\r\n\r\nnot")
             .await
             .unwrap();

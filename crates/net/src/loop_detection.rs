@@ -11,8 +11,9 @@ use std::collections::{HashMap, HashSet};
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc};
 
+use parking_lot::{Mutex};
 use sizegate_config::{HostPort, OwnAddresses};
 use sizegate_protocol::count::Count as _;
 
@@ -62,7 +63,7 @@ impl SelfConnectionGuard {
     /// Registers a connection to a broker until the returned guard is dropped.
     pub fn opened(self: &Arc<Self>, from: SocketAddr, to: SocketAddr) -> OwnConnection {
         let endpoints = Endpoints::new(from, to);
-        lock(&self.upstreams)
+        self.upstreams.lock()
             .entry(endpoints)
             .or_default()
             .increment();
@@ -78,7 +79,7 @@ impl SelfConnectionGuard {
     /// host may connect from a port that the proxy also uses for a broker. A connection whose addresses are translated
     /// on the way does not match; [`SelfConnectionGuard::has_looped_back`] detects it.
     pub fn is_upstream(&self, client: SocketAddr, to: SocketAddr) -> bool {
-        lock(&self.upstreams).contains_key(&Endpoints::new(client, to))
+        self.upstreams.lock().contains_key(&Endpoints::new(client, to))
     }
 
     /// Returns an id for the next control plane connection, by which it is recognized if it loops back.
@@ -100,19 +101,19 @@ impl SelfConnectionGuard {
         let Some(probe) = probe else { return false };
         // Only ids that were issued are recorded, and `came_back` removes them again.
         probe < self.next_probe_id.load(Relaxed) && {
-            lock(&self.came_back).insert(probe);
+            self.came_back.lock().insert(probe);
             true
         }
     }
 
     /// Returns whether the connection looped back to this proxy. Call it once for every id.
     pub fn has_looped_back(&self, probe: LoopProbe) -> bool {
-        lock(&self.came_back).remove(&probe.0)
+        self.came_back.lock().remove(&probe.0)
     }
 
     /// Records whether connections to `to` loop back to this proxy.
     pub fn set_loop(&self, to: &HostPort, is_loop: bool) {
-        let mut loops = lock(&self.loops);
+        let mut loops = self.loops.lock();
         if !is_loop {
             loops.remove(to);
         } else if loops.insert(to.clone()) {
@@ -126,12 +127,12 @@ impl SelfConnectionGuard {
 
     /// Returns whether connections to `to` are known to loop back to this proxy.
     pub fn is_loop(&self, to: &HostPort) -> bool {
-        lock(&self.loops).contains(to)
+        self.loops.lock().contains(to)
     }
 
     /// Lists the addresses that loop back to this proxy, sorted.
     pub fn loops(&self) -> Vec<HostPort> {
-        let mut loops: Vec<_> = lock(&self.loops).iter().cloned().collect();
+        let mut loops: Vec<_> = self.loops.lock().iter().cloned().collect();
         loops.sort_by(|a, b| (&a.host, a.port).cmp(&(&b.host, b.port)));
         loops
     }
@@ -166,7 +167,7 @@ impl Endpoints {
 
 impl Drop for OwnConnection {
     fn drop(&mut self) {
-        let mut upstreams = lock(&self.own.upstreams);
+        let mut upstreams = self.own.upstreams.lock();
         if let Some(count) = upstreams.get_mut(&self.endpoints) {
             *count = count.saturating_sub(1);
             if *count == 0 {
@@ -180,6 +181,3 @@ fn canonical(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(address.ip().to_canonical(), address.port())
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}

@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn exactly_the_header_is_consumed_however_it_arrives() {
+    async fn only_the_proxy_header_is_consumed_for_any_chunk_size() {
         let version_1 = b"PROXY TCP4 192.0.2.1 192.0.2.2 7 8\r\n".to_vec();
         for (header, source, pieces) in [
             (Vec::new(), "", [1, 500]),

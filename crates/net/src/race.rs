@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_first_candidate_that_works_wins_although_an_earlier_one_never_answers() {
+    async fn the_first_successful_candidate_wins_even_if_an_earlier_one_hangs() {
         let candidates = vec!["refused", "silent", "good", "also good"];
         assert_eq!(race(candidates, attempt).await, Ok("good"));
     }

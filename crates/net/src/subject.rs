@@ -103,7 +103,7 @@ mod tests {
 
     /// Each pair is `getEncoded()` and `getName()` of an `X500Principal` in Java 25.
     #[test]
-    fn names_equal_those_of_java() {
+    fn distinguished_names_match_javas_x500_principal() {
         for (hex, expected) in [
             (
                 "3066310b3009060355040613024445310b3009060355040813024245310f300d060355040713064265726c696e3114301206\
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_subject_is_whole_and_printable_or_absent() {
+    fn an_empty_oversized_or_unprintable_subject_is_omitted() {
         let key = rcgen::KeyPair::generate().unwrap();
         let of = |common_name: Option<&str>| {
             let mut params = rcgen::CertificateParams::default();

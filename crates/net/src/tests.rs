@@ -117,7 +117,7 @@ async fn exchange_both_ways(mut client: Stream, mut server: Stream) {
 }
 
 #[tokio::test]
-async fn plain_and_tls_streams_behave_alike_also_when_a_peer_ends_without_close_notify() {
+async fn plain_and_tls_streams_behave_alike_even_without_close_notify() {
     let plain = (
         Acceptor::new(None).unwrap(),
         Connector::new(&cluster(None)).unwrap(),
@@ -131,7 +131,7 @@ async fn plain_and_tls_streams_behave_alike_also_when_a_peer_ends_without_close_
 }
 
 #[tokio::test]
-async fn the_name_of_a_clients_hello_is_known() {
+async fn the_server_sees_the_sni_name_of_the_client_hello() {
     let certs = Certs::make();
     let connector = certs.connector(None, Some("b1.kafka.test"));
     let (client, server) = pair(&certs.acceptor(false), &connector).await;
@@ -140,7 +140,7 @@ async fn the_name_of_a_clients_hello_is_known() {
 }
 
 #[tokio::test]
-async fn a_client_without_the_certificate_asked_for_is_turned_away() {
+async fn a_client_without_the_required_certificate_is_refused() {
     let certs = Certs::make();
     let acceptor = certs.acceptor(true);
     let (_client, server) = pair(&acceptor, &certs.connector(None, None)).await;

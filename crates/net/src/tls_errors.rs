@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_at_fault_and_which_key_to_look_at_is_said() {
+    fn a_tls_error_names_the_peer_at_fault_and_the_relevant_setting() {
         for (error, peer, expected) in [
             (
                 Error::NoCertificatesPresented,
@@ -270,13 +270,13 @@ mod tests {
     }
 
     #[test]
-    fn an_error_of_the_network_is_none_of_tls() {
+    fn a_network_error_is_not_reported_as_a_tls_error() {
         let error = io::Error::from(io::ErrorKind::ConnectionReset);
         assert_eq!(tls_reason(&error, TlsPeer::Client), None);
     }
 
     #[test]
-    fn spans_are_said_in_a_unit_that_fits() {
+    fn durations_are_formatted_in_a_suitable_unit() {
         for (seconds, text) in [
             (5, "5 s"),
             (600, "10 minutes"),

@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn the_rules_for_some_clients_of_a_topic_are_named_once_and_in_their_order() {
+    fn client_specific_rules_of_a_topic_are_listed_once_in_configuration_order() {
         let policy = policy(
             "- {name: regex, topics: ['/t[0-9]/'], clients: {client_ids: [a]}}\n\
              - {name: twice, topics: [t1, 't*', '*1'], clients: {principals: ['*']}}\n\
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_rule_that_is_for_the_topic_and_the_client_wins() {
+    fn the_first_rule_that_matches_both_topic_and_client_wins() {
         let policy = policy(
             "- {name: both, topics: [t], clients: {client_ids: ['a*'], principals: [p, q]}}\n\
              - {name: java, topics: ['t*'], clients: {software: ['apache-kafka-java/*']}}\n\
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn where_no_rule_names_clients_nobody_needs_to_know_them() {
+    fn a_policy_without_client_rules_needs_no_client_identity() {
         let policy = policy("- {name: all, topics: ['*']}\n");
         assert!(!policy.has_client_rules());
         let rules = policy.client_rules(Client::default());

@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_above_in_another_codec_is_a_violation() {
+    fn a_batch_above_the_threshold_must_use_an_allowed_codec() {
         let rule = rule();
         for (size, over) in [
             (Size::Exact(999), false),
@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn the_text_names_size_codec_rule_what_is_taken_and_the_setting() {
+    fn the_refusal_text_names_the_size_codec_rule_allowed_codecs_and_remedy() {
         let rule = rule();
         let facts = BatchFacts {
             wire_bytes: 70_112,
@@ -353,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn the_setting_is_the_clients_own() {
+    fn the_suggested_codec_setting_uses_the_syntax_of_the_client_library() {
         for (software, setting) in [
             ("apache-kafka-java/4.3.0", "compression.type=lz4"),
             ("librdkafka/2.16.1", "compression.type=lz4"),

@@ -159,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_framework_is_known_by_the_client_ids_that_it_gives() {
+    fn a_framework_is_recognized_by_its_client_id() {
         for (client_id, framework) in [
             ("connector-producer-orders-sink-0", Some(Framework::Connect)),
             (
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn the_settings_that_a_text_names_are_placed_and_others_are_not() {
+    fn the_settings_hint_covers_only_the_settings_mentioned_in_the_text() {
         let text = "Lower the producer's max.request.size or batch.size.";
         assert_eq!(
             Framework::Connect.settings_hint(text).unwrap(),

@@ -181,7 +181,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_library_is_known_by_its_software_else_by_its_usual_client_id() {
+    fn a_library_is_recognized_by_its_software_name_or_default_client_id() {
         for (software, client_id, library) in [
             (
                 Some(("apache-kafka-java", "4.3.0")),

@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_is_held_up_where_tickets_would_outlive_objects_and_did_not_before() {
+    fn a_retention_change_is_refused_if_it_creates_or_increases_a_shortfall() {
         use RetentionKey::{CleanupPolicy, RetentionMs, SegmentMs};
         let retention = |days: i64| set(RetentionMs, days * DAY_MS);
         let segment = |days: i64| set(SegmentMs, days * DAY_MS);
@@ -322,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn words_that_are_appended_or_taken_away_matter_where_records_then_stay() {
+    fn appending_or_subtracting_cleanup_policies_matters_only_if_it_extends_retention() {
         let with = |words| RetentionSettings::with_cleanup(words);
         let without = |words| RetentionSettings::without_cleanup(words);
         assert_eq!(with("compact").as_deref(), Some("compact,delete"));
@@ -334,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_topic_is_judged_by_what_its_request_says() {
+    fn a_new_topic_is_validated_against_the_retention_settings_in_its_request() {
         for (ops, is_refused) in [
             (vec![set(RetentionKey::RetentionMs, 15 * DAY_MS)], false),
             (vec![set(RetentionKey::RetentionMs, 16 * DAY_MS)], true),
@@ -355,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn replacing_all_settings_takes_back_those_that_are_not_named() {
+    fn replacing_all_settings_removes_the_overrides_that_are_omitted() {
         let overrides = RetentionOverrides {
             segment_ms: true,
             ..RetentionOverrides::default()
@@ -370,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn replacing_all_settings_leaves_those_that_are_inherited() {
+    fn replacing_all_settings_keeps_inherited_values() {
         let after = life(7, 7).after(
             ConfigRequestKind::Replace,
             RetentionOverrides::default(),

@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn the_third_identical_refusal_is_a_loop_and_the_second_for_an_old_java() {
+    fn a_loop_is_detected_at_the_third_identical_refusal_or_the_second_for_old_java_clients() {
         let now = Instant::now();
         let mut loops = LoopDetector::default();
         assert!(!loops.is_loop(key(1), now, false));
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_a_minute_apart_are_no_loop() {
+    fn refusals_a_minute_apart_are_not_a_loop() {
         let now = Instant::now();
         let mut loops = LoopDetector::default();
         for step in 0..5 {
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn only_java_before_4_2_is_old() {
+    fn only_java_clients_before_4_2_count_as_old() {
         for (name, version, old) in [
             ("apache-kafka-java", "3.9.1", true),
             ("apache-kafka-java", "4.1.2", true),

@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_scratch_topic_with_a_model_goes_by_another_name() {
+    fn only_a_scratch_topic_with_a_like_suffix_uses_another_topics_policy() {
         let like = scratch_topic(0x1f, Some("orders.eu")).unwrap();
         assert_eq!(like, "sizegate-probe-0000001f-like-orders.eu");
         assert_eq!(policy_name(&like), "orders.eu");

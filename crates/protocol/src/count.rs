@@ -72,7 +72,7 @@ mod tests {
     #[test]
     #[should_panic(expected = "2 less than 1")]
     #[cfg(debug_assertions)]
-    fn counting_below_nothing_is_found_by_tests() {
+    fn counter_underflow_panics_in_debug_builds() {
         let mut count = 1usize;
         count.decrease_by(2);
     }

@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn constants_bear_their_own_names() {
+    fn error_constants_map_to_their_own_names() {
         for (code, name) in [
             (UNKNOWN_TOPIC_OR_PARTITION, "UNKNOWN_TOPIC_OR_PARTITION"),
             (LEADER_NOT_AVAILABLE, "LEADER_NOT_AVAILABLE"),
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_kafka_does_not_have_share_one_label() {
+    fn unknown_error_codes_share_one_label() {
         for number in [i16::MIN, -2, 137, i16::MAX] {
             assert_eq!(error_name(number), "other");
         }

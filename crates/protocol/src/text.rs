@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_counted_is_one_or_many() {
+    fn a_counted_noun_is_pluralized_unless_the_count_is_one() {
         for (n, singular, text) in [
             (0, "record", "0 records"),
             (1, "record", "1 record"),

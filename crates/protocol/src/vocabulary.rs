@@ -45,6 +45,7 @@ pub use labelled;
 mod buckets;
 mod compression;
 mod finding_rule;
+pub(crate) mod gate;
 mod kafka_configs;
 mod limit;
 mod log;
@@ -52,82 +53,13 @@ mod log;
 pub use buckets::{FEW_BYTES, FEW_SECONDS, SIZE_BOUNDS_BYTES, TIME_BOUNDS_NANOS, size_bucket};
 pub use compression::{Codec, CompressionType};
 pub use finding_rule::FindingRule;
+pub use gate::Gate;
 pub use kafka_configs::{
     CLEANUP_POLICY, COMPRESSION_TYPE, MAX_DECOMPRESSED_MESSAGE_BYTES, MAX_MESSAGE_BYTES,
     MESSAGE_MAX_BYTES, RETENTION_MS, SEGMENT_BYTES, SEGMENT_MS, SOCKET_REQUEST_MAX_BYTES,
 };
 pub use limit::{LIMITS, Limit, MemberLimit, Size};
 pub use log::{Histograms, LogFormat, LogLevel, RecordKey};
-
-labelled! {
-    /// A check that compares one property of a request with a limit.
-    Gate {
-        /// The wire size of one partition's record batch, including its 61-byte header.
-        Batch = "batch",
-        /// The size of the 61-byte header plus the decompressed records.
-        Uncompressed = "uncompressed",
-        /// The encoded size of one record, including its length varint.
-        Record = "record",
-        /// The size that the Java producer compares with `max.request.size`.
-        Estimate = "estimate",
-        /// The size of one record's key.
-        Key = "key",
-        /// The size of one record's value.
-        Value = "value",
-        /// The total size of one record's header names and values.
-        Headers = "headers",
-        /// The uncompressed size divided by the wire size, for batches above 1 MiB uncompressed.
-        Ratio = "ratio",
-        /// The size of a whole request.
-        Frame = "frame",
-        /// The codec of a batch above a configured uncompressed size.
-        Codec = "codec",
-        /// The topic or broker configs that a request sets.
-        Config = "config",
-    }
-}
-
-impl Gate {
-    /// Returns the configuration key of this gate's limit.
-    pub const fn limit_key(self) -> &'static str {
-        match self {
-            Self::Batch => "batch_bytes",
-            Self::Uncompressed => "uncompressed_bytes",
-            Self::Record => "record_bytes",
-            Self::Estimate => "estimate_bytes",
-            Self::Key => "key_bytes",
-            Self::Value => "value_bytes",
-            Self::Headers => "headers_bytes",
-            Self::Ratio => "ratio",
-            Self::Frame => "frame_bytes",
-            Self::Codec => "codecs",
-            Self::Config => "topic_config",
-        }
-    }
-
-    /// Returns whether replacing a value with a ticket reduces this size.
-    pub const fn is_reduced_by_offloading(self) -> bool {
-        match self {
-            Self::Batch | Self::Uncompressed | Self::Record | Self::Estimate | Self::Value => true,
-            Self::Key | Self::Headers | Self::Ratio | Self::Frame | Self::Codec | Self::Config => {
-                false
-            }
-        }
-    }
-
-    /// Returns whether this size grows in retry and dead-letter topics. Records gain headers there, while their keys
-    /// and values stay the same.
-    pub const fn grows(self) -> bool {
-        match self {
-            Self::Batch | Self::Uncompressed | Self::Record | Self::Estimate | Self::Headers => {
-                true
-            }
-            Self::Key | Self::Value | Self::Ratio | Self::Frame | Self::Codec | Self::Config => {
-                false
-            }
-        }
-    }
-}
 
 /// The Java producer's default `max.request.size`, which it compares with its estimate of each record.
 pub const DEFAULT_MAX_REQUEST_SIZE: u64 = 1_048_576;

@@ -12,9 +12,10 @@ mod ticket_free;
 mod topic;
 mod verify;
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc};
 use std::time::Instant;
 
+use parking_lot::{Mutex};
 use sizegate_cluster::Cluster;
 use sizegate_config::ClaimCheck;
 
@@ -127,8 +128,7 @@ impl Claims {
     pub fn namespace(&self, cluster: &Cluster) -> Option<Arc<Namespace>> {
         let mut cached = self
             .namespace
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+            .lock();
         let id = cluster.cluster_id()?;
         if cached
             .as_ref()
@@ -225,7 +225,6 @@ impl Claims {
         let service = self
             .service
             .lock()
-            .unwrap_or_else(PoisonError::into_inner)
             .take();
         if let Some(service) = service {
             service.finish();

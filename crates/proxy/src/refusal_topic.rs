@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_is_shown_as_the_configuration_asks() {
+    fn a_record_key_is_omitted_hashed_shortened_or_shown_as_configured() {
         let key = b"customer-4711";
         assert_eq!(format_key(RecordKey::None, key), None);
         // printf %s customer-4711 | sha256sum

@@ -506,7 +506,7 @@ mod tests {
     }
 
     #[test]
-    fn of_more_topics_than_are_remembered_most_are_still_remembered_in_the_next_round() {
+    fn cycling_through_more_topics_than_the_cache_holds_keeps_most_of_them_cached() {
         let shared = shared();
         let mut cache = TopicCache::default();
         let names: Vec<String> = (0..MAX_TOPICS + 400).map(|n| format!("t{n:05}")).collect();
@@ -531,7 +531,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_remembered_is_accounted_for_whatever_is_forgotten() {
+    fn cache_byte_accounting_stays_correct_through_eviction_replacement_and_clearing() {
         let shared = shared();
         let mut cache = TopicCache::default();
         let sum = |cache: &TopicCache| -> usize {

@@ -7,8 +7,8 @@ use std::error::Error;
 use std::sync::Arc;
 
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum};
-use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
-use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
+use object_store::azure::MicrosoftAzureBuilder;
+use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::{BackoffConfig, ObjectStore, RetryConfig};
@@ -20,13 +20,7 @@ use crate::transport::ObservingConnector;
 
 /// Returns whether `key` is an option of this kind of store. A local directory has no options.
 pub fn has_option(uri: &StoreUri, key: &str) -> bool {
-    let key = key.to_ascii_lowercase();
-    match uri.scheme() {
-        Scheme::File => false,
-        Scheme::S3 => key.parse::<AmazonS3ConfigKey>().is_ok(),
-        Scheme::Google => key.parse::<GoogleConfigKey>().is_ok(),
-        Scheme::Azure => key.parse::<AzureConfigKey>().is_ok(),
-    }
+    uri.has_option(key)
 }
 
 /// Defaults that `store_options` override. [`Patience`](crate::Patience) ends a transfer that stalls, so the total timeout must not end
@@ -232,7 +226,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_store_is_written_as_it_is_read() {
+    fn a_store_uri_round_trips_through_parse_and_display() {
         for text in [
             "file:///var/lib/sizegate/claims",
             "s3://bucket",
@@ -248,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn an_endpoint_is_a_url_or_refused() {
+    fn an_endpoint_must_be_a_valid_url() {
         for (endpoint, is_valid) in [
             ("http://127.0.0.1:9000", true),
             ("http://127.0.0.1:10000/devstoreaccount1", true),
@@ -278,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_store_is_refused() {
+    fn an_invalid_store_uri_is_refused() {
         for text in [
             "",
             "/var/lib",

@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_digest_is_taken_for_known_of_the_very_bytes_and_of_no_others() {
+    async fn a_known_digest_is_reused_only_for_the_same_buffer() {
         let object = Bytes::from(vec![7; 1000]);
         let equal = object.to_vec();
         // A wrong digest shows whether the known one was reused.
@@ -158,7 +158,7 @@ mod tests {
 
     /// RFC 4231, test case 2.
     #[test]
-    fn the_hmac_is_the_one_of_the_standard() {
+    fn the_hmac_matches_the_rfc_4231_test_vector() {
         let mut context = DigestProvider
             .hmac(DigestAlgorithm::Sha256, b"Jefe")
             .unwrap();

@@ -18,11 +18,20 @@ use crate::transport::{Attempt, ErrorResponse};
 pub struct Failure {
     /// The kind of failure, which decides how it is handled.
     pub class: FailureClass,
-    /// The store's error code or, if it sent none, a short name for the cause. Branch on [`StoreCode`], not on this
-    /// text.
+    /// The store's error code or, if it sent none, a short name for the cause. Branch on [`Failure::store_code`], not
+    /// on this text.
     pub code: String,
     /// The details, for the log. They never contain a secret.
     pub text: String,
+    cause: Cause,
+}
+
+/// The cause of a failure, where it affects the handling.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Cause {
+    Store(StoreCode),
+    Erased,
+    Other,
 }
 
 impl fmt::Display for Failure {
@@ -36,22 +45,24 @@ impl std::error::Error for Failure {}
 /// The maximum length of [`Failure::text`]. A response body may be a whole HTML page.
 const MAX_TEXT_CHARS: usize = 400;
 
-/// The code of [`Failure::erased`]. A store cannot produce it, because only `StoreCode::ObjectNotFound` has that class.
-const ERASED_CODE: &str = "Erased";
-
 impl Failure {
     /// Returns the failure for a value that `claim erase` has removed.
     pub fn erased() -> Self {
-        Self::new(
-            FailureClass::Missing,
-            ERASED_CODE,
-            "the value was erased with `sizegate claim erase`",
-        )
+        let text = "the value was erased with `sizegate claim erase`";
+ Self { cause: Cause::Erased, ..Self::new(FailureClass::Missing, "Erased", text) }
     }
 
     /// Returns whether the value is missing because it was erased.
     pub fn is_erased(&self) -> bool {
-        self.class == FailureClass::Missing && self.code == ERASED_CODE
+        self.cause == Cause::Erased
+    }
+
+    /// Returns the store's error code, if it is one that affects how the failure is handled.
+    pub const fn store_code(&self) -> Option<StoreCode> {
+        match self.cause {
+            Cause::Store(code) => Some(code),
+            Cause::Erased | Cause::Other => None,
+        }
     }
 
     /// Returns the name used in metric labels, log fields and `x-claim-error`: `erased`, or that of the class.
@@ -73,6 +84,7 @@ impl Failure {
             class,
             code: code.to_owned(),
             text: one_line(&text.to_string()),
+cause: StoreCode::parse(code).map_or(Cause::Other, Cause::Store),
         }
     }
 
@@ -96,11 +108,7 @@ impl Failure {
         // After its message, an S3 error document repeats parts of the request, such as the session token.
         let text = error.to_string();
         let text = text.split_inclusive("</Message>").next();
-        Self {
-            class: class(error, &details),
-            code: details.code_name(error),
-            text: one_line(text.unwrap_or_default()),
-        }
+        Self::new(class(error, &details), &details.code_name(error), text.unwrap_or_default())
     }
 
     /// Returns whether the store reports that the object already exists. S3's 409 does not count: it only means that

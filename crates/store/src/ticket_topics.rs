@@ -12,9 +12,10 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc};
 use std::time::{Duration, Instant, SystemTime};
 
+use parking_lot::{Mutex};
 use sizegate_ticket::{FailureClass, Namespace, ObjectKey, SigningKey, StoreKind, prefix_of};
 
 use crate::code::StoreCode;
@@ -137,14 +138,14 @@ impl TicketTopics {
     /// Returns whether a topic is known to hold tickets.
     pub fn contains(&self, namespace: &Namespace, topic: &str) -> bool {
         let prefix = namespace.prefix(topic);
-        let state = locked(&self.state);
+        let state = self.state.lock();
         let topic = state.topics.get(&prefix);
         topic.is_some_and(|topic| topic.holds_tickets.load(Ordering::Relaxed))
     }
 
     /// Switches to another cluster, of which nothing has been listed yet.
     pub fn follow(&self, namespace: &Namespace) {
-        let mut state = locked(&self.state);
+        let mut state = self.state.lock();
         state.namespace = Some(namespace.clone());
         self.current_until_ms.store(0, Ordering::Release);
         self.generation.fetch_add(1, Ordering::Release);
@@ -164,17 +165,17 @@ impl TicketTopics {
         let folders = self.store.folders(&root).await;
         let is_reachable = folders.as_ref().err().is_none_or(|failure| {
             matches!(
-                StoreCode::parse(&failure.code),
+                failure.store_code(),
                 Some(StoreCode::AccessDenied | StoreCode::PermissionDenied)
             )
         });
         self.is_reachable.store(is_reachable, Ordering::Relaxed);
         let folders = folders?;
-        let mut state = locked(&self.state);
+        let mut state = self.state.lock();
         for (prefix, topic) in &state.topics {
             let folder = prefix.strip_prefix(&root).and_then(|f| f.strip_suffix('/'));
             if folder.is_some_and(|folder| !folders.contains(folder)) {
-                locked(&topic.visible_since).take_if(|since| *since < requested);
+                topic.visible_since.lock().take_if(|since| *since < requested);
             }
         }
         for folder in folders.iter().filter(|name| !Namespace::is_reserved(name)) {
@@ -200,7 +201,7 @@ impl TicketTopics {
     /// Records that a topic's prefix is in the store, and returns since when that is known.
     fn record_visible(&self, topic: &Topic) -> Instant {
         self.record(topic);
-        *locked(&topic.visible_since).get_or_insert_with(Instant::now)
+        *topic.visible_since.lock().get_or_insert_with(Instant::now)
     }
 
     fn record(&self, topic: &Topic) {
@@ -215,7 +216,7 @@ impl TicketTopics {
     }
 
     fn topic(&self, prefix: &str) -> Arc<Topic> {
-        let mut state = locked(&self.state);
+        let mut state = self.state.lock();
         Arc::clone(state.topics.entry(prefix.to_owned()).or_default())
     }
 
@@ -256,7 +257,7 @@ impl TicketTopics {
         let mut marked = topic.marked.lock().await;
         if let Some((at, result)) = &*marked {
             let is_reusable = match result {
-                Ok(()) => at.elapsed() < TOPIC_RENEWAL && locked(&topic.visible_since).is_some(),
+                Ok(()) => at.elapsed() < TOPIC_RENEWAL && topic.visible_since.lock().is_some(),
                 // Callers that were waiting for the failed attempt share its result.
                 Err(failure) if failure.class == FailureClass::Transient => *at > requested_at,
                 Err(_) => at.elapsed() < DENIED_BACKOFF,
@@ -297,7 +298,7 @@ impl TicketTopics {
             .write_topic_marker(&marker, content, was_read)
             .await?;
         if put == PutOutcome::Created && content.since > 0 {
-            *locked(&topic.visible_since) = None;
+            *topic.visible_since.lock() = None;
         }
         topic.had_marker.store(true, Ordering::Relaxed);
         self.record_visible(topic);
@@ -335,7 +336,7 @@ impl TicketTopics {
     pub(crate) async fn mark_key(&self, namespace: &Namespace, key: &SigningKey) {
         let marker = namespace.key_marker(key.id(), key.fingerprint_text());
         {
-            let keys = &mut locked(&self.state).keys;
+            let keys = &mut self.state.lock().keys;
             let marked_at = keys.get(&marker);
             if marked_at.is_some_and(|at| at.elapsed() < KEY_RENEWAL) {
                 return;
@@ -361,7 +362,7 @@ impl TicketTopics {
         if history.is_some_and(|marker| marker.since <= ticket_at_ms.unwrap_or(0)) {
             return Ok(());
         }
-        let mut state = locked(&self.state);
+        let mut state = self.state.lock();
         state.suspected_at = Some(Instant::now());
         let marker = ObjectKey::topic_marker(prefix);
         let uri = state.namespace.as_ref().map(|of| of.uri(&marker));
@@ -378,9 +379,6 @@ impl TicketTopics {
     }
 }
 
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 #[cfg(test)]
 mod tests {

@@ -7,9 +7,10 @@ mod error_response;
 mod resolver;
 mod upload;
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc};
 use std::time::Duration;
 
+use parking_lot::{Mutex};
 use async_trait::async_trait;
 use futures_util::StreamExt;
 use object_store::client::{
@@ -75,28 +76,25 @@ impl Attempt {
     }
 
     fn deadline(&self, stall_timeout: Duration) -> Option<Instant> {
-        locked(&self.progress_at).and_then(|at| at.checked_add(stall_timeout))
+        self.progress_at.lock().and_then(|at| at.checked_add(stall_timeout))
     }
 
     /// Restarts the stall timeout.
     pub(crate) fn record_progress(&self) {
-        *locked(&self.progress_at) = Some(Instant::now());
+        *self.progress_at.lock() = Some(Instant::now());
     }
 
     /// Stops the stall timeout.
     pub(crate) fn finish_transfer(&self) {
-        *locked(&self.progress_at) = None;
+        *self.progress_at.lock() = None;
     }
 
     /// Returns the response to the latest request, if it was an error.
     pub(crate) fn error_response(&self) -> Option<ErrorResponse> {
-        locked(&self.error_response).clone()
+        self.error_response.lock().clone()
     }
 }
 
-fn locked<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 fn is_on(options: &ClientOptions, key: ClientConfigKey) -> bool {
     let words = ["1", "true", "on", "yes", "y"];
@@ -131,7 +129,7 @@ struct ObservingClient {
 impl HttpService for ObservingClient {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let attempt = Attempt::current();
-        *locked(&attempt.error_response) = None;
+        *attempt.error_response.lock() = None;
         // S3 reports a failed DeleteObjects in a successful response.
         let is_delete = request
             .uri()
@@ -155,7 +153,7 @@ impl HttpService for ObservingClient {
             body.extend_from_slice(&chunk?);
         }
         let error = ErrorResponse::parse(head.status, &head.headers, &body);
-        *locked(&attempt.error_response) =
+        *attempt.error_response.lock() =
             Some(error).filter(|error| error.code.is_some() || !head.status.is_success());
         Ok(HttpResponse::from_parts(head, body.into()))
     }

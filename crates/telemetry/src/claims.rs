@@ -7,9 +7,10 @@ mod view;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc};
 use std::time::{Duration, Instant};
 
+use parking_lot::{Mutex};
 use sizegate_protocol::count::Count;
 pub use view::{ClaimTopicView, ClaimsView, HeldView, MissingFallbackView, StoreView};
 
@@ -136,7 +137,7 @@ pub struct ClaimCounts {
 impl ClaimCounts {
     /// Counts a record that was written to the fallback topic.
     pub fn count_fallback(&self, class: &str) {
-        *locked(&self.last_fallback) = Some(Instant::now());
+        *self.last_fallback.lock() = Some(Instant::now());
         increment_by_label(&CLASSES, &self.fallback_records, class);
     }
 
@@ -232,7 +233,7 @@ impl ClaimMetrics {
 
     /// Records that a consumer is waiting for a record. Returns true if this starts a new hold.
     pub fn hold(&self, position: RecordPosition) -> bool {
-        let mut held = locked(&self.held);
+        let mut held = self.held.lock();
         if held.len() >= MAX_HOLDS {
             held.retain(|_, held| !held.is_expired());
         }
@@ -254,17 +255,17 @@ impl ClaimMetrics {
 
     /// Returns whether any hold is recorded.
     pub fn is_any_held(&self) -> bool {
-        !locked(&self.held).is_empty()
+        !self.held.lock().is_empty()
     }
 
     /// Ends the hold on a record. Returns true if there was one.
     pub fn release_hold(&self, position: &RecordPosition) -> bool {
-        locked(&self.held).remove(position).is_some()
+        self.held.lock().remove(position).is_some()
     }
 
     fn held_partitions(&self) -> MetricFamily {
         let mut partitions: Vec<(Arc<str>, i32)> = {
-            let mut held = locked(&self.held);
+            let mut held = self.held.lock();
             held.retain(|_, held| !held.is_expired());
             let partitions = held.keys();
             partitions
@@ -286,7 +287,7 @@ impl ClaimMetrics {
 
     /// Returns a topic's counters. Topics beyond the label limit share those of [`OTHER`].
     pub fn topic(&self, name: &str) -> Arc<ClaimCounts> {
-        let mut topics = locked(&self.topics);
+        let mut topics = self.topics.lock();
         if let Some(counts) = topics.get(name) {
             return Arc::clone(counts);
         }
@@ -308,7 +309,7 @@ impl ClaimMetrics {
         {
             increment_by_label(&OUTCOMES, outcomes, outcome);
             seconds.observe(duration);
-            let mut failing = locked(failing);
+            let mut failing = failing.lock();
             // A missing or corrupt object is a valid response, not a failure of the store.
             let class = ["transient", "config"]
                 .into_iter()
@@ -324,13 +325,13 @@ impl ClaimMetrics {
 
     /// Sets each topic's retention margin: the seconds by which objects outlive the tickets in the topic.
     pub fn set_margins(&self, seconds: BTreeMap<String, f64>) {
-        *locked(&self.margins) = seconds;
+        *self.margins.lock() = seconds;
     }
 
     /// Appends every metric that has a sample, in the Prometheus text format.
     pub fn write(&self, text: &mut String) {
         let topics: Vec<_> = {
-            let topics = locked(&self.topics);
+            let topics = self.topics.lock();
             let mut topics: Vec<_> = topics
                 .iter()
                 .map(|(name, counts)| (Arc::clone(name), Arc::clone(counts)))
@@ -355,7 +356,7 @@ impl ClaimMetrics {
             family
         };
         let mut margins = MetricFamily::gauges(RETENTION_MARGIN);
-        for (topic, seconds) in &*locked(&self.margins) {
+        for (topic, seconds) in &*self.margins.lock() {
             margins.gauge(&[topic], *seconds);
         }
         let families = [
@@ -414,9 +415,6 @@ impl ClaimMetrics {
     }
 }
 
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 fn increment_by_label<const N: usize>(labels: &[&str; N], counters: &[Counter; N], label: &str) {
     if let Some((_, counter)) = labels
@@ -433,7 +431,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_counted_is_shown_and_nothing_else() {
+    fn claim_metrics_are_exported_only_after_they_are_recorded() {
         let metrics = ClaimMetrics::new(1);
         let mut text = String::new();
         metrics.write(&mut text);

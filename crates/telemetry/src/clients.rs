@@ -4,8 +4,9 @@
 //! they become labels.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc};
 
+use parking_lot::{Mutex};
 use prometheus::{IntCounter, IntCounterVec};
 use serde::Serialize;
 use sizegate_protocol::count::Count as _;
@@ -85,8 +86,7 @@ impl ConnectedClients {
     ) -> ClientConnection {
         let mut by_software = self
             .by_software
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+            .lock();
         let mut label = software_label(name, version);
         if by_software.len() >= MAX_SOFTWARE_LABELS && !by_software.contains_key(&label) {
             label = OTHER.into();
@@ -116,8 +116,7 @@ impl ConnectedClients {
     pub fn view(&self) -> Vec<ClientView> {
         let by_software = self
             .by_software
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+            .lock();
         let mut views: Vec<_> = by_software.iter().map(view).collect();
         views.sort_by(|a, b| {
             b.connections
@@ -166,8 +165,7 @@ impl Drop for ClientConnection {
         let mut by_software = self
             .clients
             .by_software
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+            .lock();
         if let Some(software) = by_software.get_mut(&self.label) {
             software.connections = software.connections.saturating_sub(1);
         }
@@ -214,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn a_software_is_labelled_by_name_and_major_minor() {
+    fn the_software_label_is_the_name_and_major_minor_version() {
         for (name, version, label) in [
             ("apache-kafka-java", "4.3.0", "apache-kafka-java/4.3"),
             ("librdkafka", "2.16.0-RC1", "librdkafka/2.16"),
@@ -234,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn ten_thousand_softwares_make_a_hundred_and_one_labels() {
+    fn software_names_beyond_the_first_hundred_share_the_other_label() {
         let clients = clients();
         let open: Vec<_> = (0..10_000)
             .map(|n| clients.connected(&format!("software-{n}"), "1.0", "app"))
@@ -266,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn one_client_id_is_listed_once() {
+    fn a_client_id_with_several_connections_is_listed_once() {
         let clients = clients();
         let _a = clients.connected("kgo", "1.22.0", "app");
         let _b = clients.connected("kgo", "1.22.1", "app");

@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn one_mebibyte_and_the_brokers_default_limit_are_told_apart() {
+    fn one_mebibyte_and_the_brokers_default_limit_have_separate_buckets() {
         assert_eq!(bucket_of(1_048_575), 1_048_576.0);
         assert_eq!(bucket_of(1_048_576), 1_048_576.0);
         assert_eq!(bucket_of(1_048_577), 1_048_588.0);
@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_beyond_every_bound_are_counted() {
+    fn sizes_above_the_largest_bound_are_counted_in_the_infinity_bucket() {
         assert_eq!(bucket_of(0), 256.0);
         assert_eq!(bucket_of(256), 256.0);
         assert_eq!(bucket_of(257), 512.0);
@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn durations_come_out_in_seconds() {
+    fn durations_are_reported_in_seconds() {
         let histogram = TimeHistogram::default();
         histogram.observe(Duration::from_micros(10));
         histogram.observe(Duration::from_millis(1500));
@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_size_is_known_only_after_the_first() {
+    fn the_last_and_largest_sizes_are_none_until_the_first_observation() {
         let histogram = SizeHistogram::default();
         assert_eq!(histogram.last(), None);
         assert_eq!(histogram.largest(), None);
@@ -331,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn a_distribution_has_every_size_in_one_bucket() {
+    fn a_distribution_counts_each_size_in_exactly_one_bucket() {
         let histogram = SizeHistogram::default();
         for bytes in [1, 256, 257, 1_048_577, u64::MAX >> 1] {
             histogram.observe(bytes);

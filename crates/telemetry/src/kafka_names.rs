@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_kafka_does_not_have_share_one_label() {
+    fn unknown_api_keys_share_one_label() {
         for number in [i16::MIN, -1, 95, i16::MAX] {
             assert_eq!(api_name(number), "other");
         }

@@ -5,8 +5,9 @@
 //! label are never exported again, whoever still holds them.
 
 use std::collections::HashMap;
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{Arc};
 
+use parking_lot::{RwLock};
 use sizegate_protocol::count::Count as _;
 
 use crate::topic::{OTHER, TopicMetrics};
@@ -44,10 +45,10 @@ impl TopicLabels {
         if name == OTHER {
             return at_epoch(&self.other);
         }
-        if let Some(known) = self.read().named.get(name) {
+        if let Some(known) = self.labels.read().named.get(name) {
             return at_epoch(known);
         }
-        let mut labels = self.write();
+        let mut labels = self.labels.write();
         // Check again: another thread may have added the topic between the two locks.
         if let Some(known) = labels.named.get(name) {
             return at_epoch(known);
@@ -67,10 +68,10 @@ impl TopicLabels {
     /// Returns the counters for a refusal on this topic, and protects its label from eviction. Falls back to [`OTHER`]
     /// only when every label belongs to a topic with refusals.
     pub(crate) fn pin(&self, name: &str) -> Arc<TopicMetrics> {
-        if let Some(topic) = self.pin_if_unchanged(&self.read(), name) {
+        if let Some(topic) = self.pin_if_unchanged(&self.labels.read(), name) {
             return topic;
         }
-        let mut labels = self.write();
+        let mut labels = self.labels.write();
         if let Some(topic) = self.pin_if_unchanged(&labels, name) {
             return topic;
         }
@@ -119,11 +120,11 @@ impl TopicLabels {
 
     /// Returns the topic's counters if it has a label of its own.
     pub(crate) fn find(&self, name: &str) -> Option<Arc<TopicMetrics>> {
-        self.read().named.get(name).cloned()
+        self.labels.read().named.get(name).cloned()
     }
 
     pub(crate) fn forget(&self, name: &str) {
-        let mut labels = self.write();
+        let mut labels = self.labels.write();
         if let Some(topic) = labels.named.remove(name) {
             labels.pinned.decrease_by(usize::from(topic.is_pinned()));
             topic.advance_epoch();
@@ -132,7 +133,7 @@ impl TopicLabels {
 
     /// Returns the labelled topics, and `_other` once it has been used.
     pub(crate) fn exported(&self) -> Vec<Arc<TopicMetrics>> {
-        let mut topics: Vec<_> = self.read().named.values().cloned().collect();
+        let mut topics: Vec<_> = self.labels.read().named.values().cloned().collect();
         if self.other_is_used() {
             topics.push(Arc::clone(&self.other));
         }
@@ -152,13 +153,7 @@ impl TopicLabels {
             || other.fetch_batch_bytes.last().is_some()
     }
 
-    fn read(&self) -> RwLockReadGuard<'_, LabelTable> {
-        self.labels.read().unwrap_or_else(PoisonError::into_inner)
-    }
 
-    fn write(&self) -> RwLockWriteGuard<'_, LabelTable> {
-        self.labels.write().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 #[cfg(test)]
@@ -178,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn topics_beyond_the_bound_share_one_label_and_forgetting_makes_room() {
+    fn topics_over_the_label_limit_share_one_label_until_a_label_is_freed() {
         let topics = TopicLabels::new(2);
         assert_eq!(topics.resolve("a").label(), "a");
         assert_eq!(topics.resolve("b").label(), "b");
@@ -189,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_called_like_the_rest_is_counted_with_the_rest() {
+    fn a_topic_named_like_the_other_label_is_counted_under_that_label() {
         let topics = TopicLabels::new(2);
         assert!(Arc::ptr_eq(&topics.resolve(OTHER), &topics.other));
         topics.forget(OTHER);
@@ -233,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn without_labels_refusals_are_counted_with_the_rest() {
+    fn refusals_use_the_other_label_when_no_topic_label_is_available() {
         assert_eq!(TopicLabels::new(0).pin("orders").label(), OTHER);
         assert_eq!(TopicLabels::new(1).pin(OTHER).label(), OTHER);
     }

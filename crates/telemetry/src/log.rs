@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bare_level_is_ours_and_libraries_only_warn() {
+    fn a_bare_level_applies_to_sizegate_while_libraries_stay_at_warn() {
         let lines = logged(LogFormat::Text, "debug", |_| {
             debug!("ours");
             info!(target: "hyper::proto", "theirs");
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_can_have_levels_of_their_own() {
+    fn log_levels_can_be_set_per_target() {
         let lines = logged(LogFormat::Text, "warn,sizegate::wire=debug", |_| {
             info!("quiet");
             debug!(target: "sizegate::wire", "loud");
@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_level_is_refused_with_what_is_allowed() {
+    fn an_unknown_level_is_refused_with_the_list_of_valid_levels() {
         for level in ["loud", "info,x=loud", "loud,x=info", "7"] {
             let error = targets(level).unwrap_err().to_string();
             assert!(error.contains("error, warn, info, debug"), "{error}");

@@ -7,9 +7,9 @@
 use std::collections::HashMap;
 use std::hash::Hash;
 use std::mem;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::SystemTime;
 
+use parking_lot::{Mutex};
 use serde::Serialize;
 use sizegate_protocol::count::Count as _;
 use sizegate_protocol::text::{as_rfc3339, first_bytes};
@@ -101,7 +101,7 @@ impl<S: Observation> Default for Observations<S> {
 impl<S: Observation> Observations<S> {
     /// Stores an observation, and logs it unless it was logged recently.
     pub fn record(&self, observation: S) {
-        let logged = self.lock().add(observation, SystemTime::now());
+        let logged = self.table.lock().add(observation, SystemTime::now());
         if let Some(observation) = logged {
             observation.log(0);
         }
@@ -112,7 +112,7 @@ impl<S: Observation> Observations<S> {
     pub fn summarise(&self) {
         let mut lines = Vec::new();
         let overflow = {
-            let mut table = self.lock();
+            let mut table = self.table.lock();
             for entry in table.entries.values_mut() {
                 if entry.more > 0 {
                     lines.push((entry.seen.observation.clone(), mem::take(&mut entry.more)));
@@ -133,7 +133,7 @@ impl<S: Observation> Observations<S> {
 
     /// Returns all stored observations, most recent first.
     pub fn view(&self) -> Vec<ObservationEntry<S>> {
-        let table = self.lock();
+        let table = self.table.lock();
         let mut entries: Vec<_> = table.entries.values().collect();
         entries.sort_by_key(|entry| std::cmp::Reverse(entry.sequence));
         entries
@@ -142,9 +142,6 @@ impl<S: Observation> Observations<S> {
             .collect()
     }
 
-    fn lock(&self) -> MutexGuard<'_, ObservationTable<S>> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl<S: Observation> ObservationTable<S> {
@@ -246,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_is_logged_at_once_and_the_rest_as_counts() {
+    fn the_first_observation_is_logged_immediately_and_repeats_are_summarised() {
         let observations = Observations::default();
         for n in 0..100 {
             see(&observations, 1, n);
@@ -264,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_seen_last_comes_first_and_says_how_often() {
+    fn the_view_lists_the_most_recent_observation_first_with_its_count() {
         let observations = Observations::default();
         for (what, largest) in [(1, 5), (2, 5), (1, 9), (1, 3)] {
             see(&observations, what, largest);
@@ -279,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn the_number_kept_is_bounded_and_none_goes_uncounted() {
+    fn stored_observations_are_bounded_and_the_overflow_is_still_counted() {
         let observations = Observations::default();
         see(&observations, 0, 1);
         see(&observations, 0, 1);
@@ -293,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn words_are_cut_at_a_character() {
+    fn long_text_is_truncated_at_a_character_boundary() {
         assert_eq!(truncated(&"é".repeat(100)), "é".repeat(64));
     }
 }

@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn each_kind_says_who_where_how_much_and_what_helps() {
+    fn each_kind_of_finding_logs_the_client_topic_measurement_and_advice() {
         let lines = lines(|observed| {
             let lingered = Duration::from_millis(1_003);
             observed
@@ -376,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn the_largest_is_kept_and_the_rest_is_as_last_seen() {
+    fn a_repeated_finding_keeps_the_largest_size_and_the_latest_other_fields() {
         let observed = ObserverFindings::default();
         for (ms, bytes) in [(1_000, 5_000_000), (1_010, 1_000_000)] {
             let lingered = Duration::from_millis(ms);

@@ -183,7 +183,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn counts_are_written_as_they_are() {
+    fn counts_are_formatted_as_exact_decimal_integers() {
         for count in [0, 1, 9, 10, 99, 100, 1_048_588, u64::MAX - 1, u64::MAX] {
             let mut text = String::new();
             put_count(&mut text, count);
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_family_without_samples_is_not_there() {
+    fn a_metric_family_without_samples_is_omitted() {
         let mut text = String::new();
         MetricFamily::counters(("x_total", "help", &["topic"])).write(&mut text);
         assert_eq!(text, "");

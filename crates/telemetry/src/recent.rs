@@ -5,9 +5,9 @@
 //! evicted first. Counting a refusal costs one short lock and one lookup, like storing it.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use parking_lot::{Mutex};
 use serde::Serialize;
 use sizegate_protocol::count::Count;
 use sizegate_protocol::text::{as_rfc3339, first_chars};
@@ -135,7 +135,7 @@ impl Recent {
     pub(crate) fn add(&self, refused: &RefusalEntry, collateral_records: u64) {
         let (key, at, id, software) = Key::of(refused);
         let minute = minute_of(at);
-        let mut groups = self.lock();
+        let mut groups = self.0.lock();
         if !groups.contains_key(&key) && groups.len() >= MAX_GROUPS {
             let quietest = groups.iter().min_by_key(|(_, group)| group.last_at);
             if let Some(key) = quietest.map(|(key, _)| key.clone()) {
@@ -159,7 +159,7 @@ impl Recent {
     /// Returns the groups active in the hour before `now`, busiest in the last ten minutes first.
     pub(crate) fn groups(&self, now: SystemTime) -> Vec<RecentGroup> {
         let minute = minute_of(now);
-        let mut groups = self.lock();
+        let mut groups = self.0.lock();
         groups.retain(|_, group| {
             minute.saturating_sub(minute_of(group.last_at)) < HISTORY_MINUTES as u64
         });
@@ -178,9 +178,6 @@ impl Recent {
         views
     }
 
-    fn lock(&self) -> MutexGuard<'_, HashMap<Key, Group>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Group {
@@ -267,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_counts_by_minute_and_forgets_after_an_hour() {
+    fn a_refusal_group_counts_per_minute_and_expires_after_an_hour() {
         let recent = Recent::default();
         for minute in 0..90 {
             for _ in 0..=minute % 3 {
@@ -294,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_are_told_apart_the_busiest_first_and_their_number_is_bounded() {
+    fn refusal_groups_are_per_client_sorted_busiest_first_and_bounded_in_number() {
         let recent = Recent::default();
         for _ in 0..3 {
             add(&recent, "busy", 60);

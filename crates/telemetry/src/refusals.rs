@@ -4,9 +4,10 @@
 //! Invariant: at most 1,000 records of bounded size are stored, whatever names clients use.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc};
 use std::time::SystemTime;
 
+use parking_lot::{Mutex};
 use serde::{Serialize, Serializer};
 use sizegate_protocol::text::{as_rfc3339, first_bytes};
 use sizegate_protocol::vocabulary::{Action, Codec, Gate, LimitSource};
@@ -279,7 +280,7 @@ impl Refusals {
 
     fn store(&self, refused: RefusalEntry, collateral_records: u64) {
         self.recent.add(&refused, collateral_records);
-        let mut ring = self.lock();
+        let mut ring = self.ring.lock();
         if ring.len() >= MAX_REFUSALS {
             ring.pop_front();
         }
@@ -288,7 +289,7 @@ impl Refusals {
 
     /// Returns the matching refusals, newest first.
     pub fn query(&self, query: &RefusalQuery) -> Vec<RefusalEntry> {
-        self.lock()
+        self.ring.lock()
             .iter()
             .rev()
             .filter(|refused| {
@@ -302,9 +303,6 @@ impl Refusals {
             .collect()
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, VecDeque<RefusalEntry>> {
-        self.ring.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 #[cfg(test)]
@@ -390,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_broker_refused_is_among_them_and_says_so() {
+    fn broker_refusals_are_listed_with_proxy_refusals_and_marked_by_refused_by() {
         let refusals = Refusals::default();
         refusals.record(Arc::new(example()));
         refusals.record_broker(by_broker(Some(Gate::Batch), "x"));
@@ -414,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_thousand_are_kept_and_come_newest_first() {
+    fn the_last_thousand_refusals_are_kept_and_returned_newest_first() {
         let refusals = Refusals::default();
         for n in 0..2_500 {
             refusals.record(Arc::new(with_id(n)));
@@ -425,7 +423,7 @@ mod tests {
     }
 
     #[test]
-    fn a_query_narrows_by_topic_gate_and_number() {
+    fn a_query_filters_by_topic_and_gate_and_limits_the_result_count() {
         let refusals = Refusals::default();
         for n in 0..12 {
             refusals.record(Arc::new(with_id(n)));
@@ -467,7 +465,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_kept_of_one_refusal_is_bounded() {
+    fn long_fields_of_a_stored_refusal_are_truncated() {
         let refusals = Refusals::default();
         let long = "é".repeat(16_000);
         refusals.record(Arc::new(RefusalRecord {
@@ -490,7 +488,7 @@ mod tests {
     }
 
     #[test]
-    fn the_sentence_is_the_text_without_its_tail() {
+    fn sentence_strips_the_structured_suffix_from_the_refusal_text() {
         let mut refusal = example();
         assert!(refusal.sentence().ends_with("Smaller notes, please."));
         refusal.text = "no tail".into();
@@ -498,7 +496,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_is_serialised_with_the_words_of_the_tail() {
+    fn a_refusal_serialises_its_gate_source_and_codec_by_name() {
         let json = serde_json::to_value(example()).unwrap();
         assert_eq!(json["at"], "1970-01-01T00:00:00.000Z");
         assert_eq!(

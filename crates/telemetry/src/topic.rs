@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::{Mutex};
 use serde::Serialize;
 use sizegate_protocol::count::Count as _;
 use sizegate_protocol::error_code::error_name;
@@ -394,7 +394,7 @@ impl TopicMetrics {
     }
 
     fn with_errors<T>(&self, act: impl FnOnce(&mut ErrorCounts) -> T) -> T {
-        act(&mut self.errors.lock().unwrap_or_else(PoisonError::into_inner))
+        act(&mut self.errors.lock())
     }
 }
 
@@ -403,7 +403,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_broker_cannot_make_labels_with_invented_codes() {
+    fn unknown_broker_error_codes_do_not_create_new_labels() {
         let topic = TopicMetrics::new("orders");
         for code in i16::MIN..=i16::MAX {
             topic.broker_refusal(code);

@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn the_worked_example_comes_out_as_published() {
+    fn the_capacity_estimate_matches_the_published_example() {
         let account = example().estimate(&Prices::default());
         // 6.45 TB without the claim check.
         assert_eq!(account.kafka_without_bytes, 307_206 * 1_000_000 * 3 * 7);
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn every_price_counts_and_nothing_else() {
+    fn costs_are_computed_from_the_storage_request_and_replication_prices() {
         let prices = Prices {
             kafka_gb_month: 0.1,
             store_gb_month: 0.02,

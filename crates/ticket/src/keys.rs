@@ -359,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn the_mark_is_the_hmac_of_what_the_ticket_promises() {
+    fn the_signature_is_a_truncated_hmac_of_the_length_prefixed_fields() {
         let signature = keys(&["k1"]).sign("cl", "t", &ticket());
         // Compute the same MAC by hand, with each field length-prefixed.
         let mut message = Vec::new();
@@ -386,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn any_change_of_what_is_promised_is_found() {
+    fn changing_any_signed_field_fails_verification() {
         let keys = keys(&["k1"]);
         let signature = keys.sign("cl", "t", &ticket());
         let verify = |cluster: &str, topic: &str, ticket: &Ticket| {
@@ -415,7 +415,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_rotated_by_putting_a_new_one_in_front() {
+    fn the_first_key_signs_and_older_keys_still_verify_after_rotation() {
         let old = keys(&["k1"]).sign("cl", "t", &ticket());
         let both = keys(&["key2", "k1"]);
         let new = both.sign("cl", "t", &ticket());
@@ -440,7 +440,7 @@ mod tests {
     }
 
     #[test]
-    fn every_spelling_of_a_secret_is_the_same_key() {
+    fn a_bom_or_trailing_newline_in_a_secret_does_not_change_the_key() {
         let secret = "s".repeat(32);
         let spellings = ["{}", "{}\n", "{}\r\n", "\u{feff}{}", "\u{feff}{}\r\n"];
         let spellings = spellings.map(|spelling| spelling.replace("{}", &secret));
@@ -464,7 +464,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mark_of_another_form_is_malformed() {
+    fn a_signature_in_an_invalid_format_is_malformed() {
         let keys = keys(&["k1"]);
         let signature = keys.sign("cl", "t", &ticket());
         let mac = &signature[5..];
@@ -488,7 +488,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_that_cannot_be_are_refused() {
+    fn invalid_ids_short_secrets_and_empty_or_duplicate_key_lists_are_refused() {
         for id in ["", "a;b", "a b", "ä", &"a".repeat(33)] {
             assert_eq!(
                 SigningKey::new(id, &[1; 32]).unwrap_err(),

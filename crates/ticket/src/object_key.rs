@@ -388,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn a_place_has_the_cluster_the_topic_and_a_name_by_the_layout() {
+    fn an_object_key_consists_of_the_cluster_the_topic_and_a_layout_specific_name() {
         let namespace = namespace();
         let digest = Digest::of(b"hello");
         let sha = "2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c1fa7425e73043362938b9824";
@@ -423,7 +423,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_placed_is_found_under_its_own_topic_only() {
+    fn an_object_uri_resolves_only_for_its_own_store_cluster_and_topic() {
         let namespace = namespace();
         let digest = Digest::of(b"hello");
         let forms = |layout| ObjectForm::ALL.map(|form| (layout, form));
@@ -442,7 +442,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_read_as_it_was_written_and_no_other_is_ours() {
+    fn object_keys_round_trip_and_foreign_keys_are_not_recognized() {
         let namespace = namespace();
         let digest = Digest::of(b"hello");
         let forms = |layout| ObjectForm::ALL.map(|form| (layout, form));
@@ -478,7 +478,7 @@ mod tests {
     }
 
     #[test]
-    fn no_uri_leads_out_of_the_prefix() {
+    fn a_uri_cannot_escape_the_topic_prefix() {
         let namespace = namespace();
         let digest = Digest::of(b"hello");
         let prefix = "s3://bucket/claims/4L6g3nShT-eMCtK--X86sw/a/";
@@ -503,7 +503,7 @@ mod tests {
     }
 
     #[test]
-    fn names_that_mean_something_to_a_file_system_do_not_reach_it() {
+    fn names_are_escaped_to_safe_path_segments() {
         for (name, expected) in [
             ("orders", "orders"),
             ("a.b_c-D", "a.b_c-D"),
@@ -528,7 +528,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_two_names_share_a_prefix(names in prop::collection::vec("\\PC{0,12}|[./=]{0,4}", 2..20)) {
+        fn distinct_names_encode_to_distinct_safe_path_segments(names in prop::collection::vec("\\PC{0,12}|[./=]{0,4}", 2..20)) {
             let mut seen: HashMap<String, String> = HashMap::new();
             for name in names {
                 let key = encoded(&name);

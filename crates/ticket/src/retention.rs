@@ -72,7 +72,7 @@ mod tests {
     const DAY: Duration = Duration::from_secs(86_400);
 
     #[test]
-    fn an_object_is_kept_for_retention_segment_lag_and_a_day() {
+    fn object_retention_must_cover_record_lifetime_plus_lag_with_a_day_of_margin() {
         for (record_lifetime, lag, kept, cover, margin_days) in [
             // Kafka's defaults (7 days each) and sizegate's default (16 days).
             (Some(14), 0, 16, RetentionCoverage::Enough, Some(1)),

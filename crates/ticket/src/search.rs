@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_name_is_found_wherever_the_pieces_end() {
+    fn the_header_name_is_found_across_chunk_boundaries() {
         for (text, expected) in [
             ("some bytes before x-claim-check and some after it", true),
             ("some bytes before x-claim-chec, and some after it", false),

@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn the_four_fields_stand_first_and_the_example_has_233_bytes() {
+    fn a_minimal_ticket_serialises_its_four_fields_in_order_in_233_bytes() {
         let json = ticket().to_json();
         // sha256sum of `hello`.
         let sha = "2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c1fa7425e73043362938b9824";
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn what_sizegate_adds_stands_behind_them() {
+    fn extension_fields_are_serialised_after_the_four_base_fields() {
         let mut ticket = ticket();
         ticket.at_ms = Some(1_793_232_000_000);
         ticket.form = ObjectForm::Zstd;
@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_ticket_is_told_from_one() {
+    fn invalid_ticket_json_is_refused_and_unknown_fields_are_ignored() {
         let valid = String::from_utf8(ticket().to_json()).unwrap();
         let with = |from: &str, to: &str| valid.replacen(from, to, 1);
         for (json, expected) in [
@@ -353,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn a_content_type_is_the_records_own_or_unknown() {
+    fn the_content_type_comes_from_a_valid_header_or_defaults_to_octet_stream() {
         let unknown = "application/octet-stream";
         let long = [b'a'; 128];
         for (header, expected) in [

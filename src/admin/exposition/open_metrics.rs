@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn counters_bounds_and_the_end_are_as_open_metrics_has_them() {
+    fn conversion_to_open_metrics_adapts_counters_and_bucket_bounds_and_appends_eof() {
         let text = "# HELP x_total Times \"x\".\n# TYPE x_total counter\nx_total{topic=\"a,le=\\\"5\\\"\"} 3\n\
                     # HELP y Now.\n# TYPE y gauge\ny 1\n# HELP y_total Ever.\n# TYPE y_total counter\ny_total 9\n\
                     # TYPE z histogram\nz_bucket{topic=\"t\",le=\"256\"} 1\nz_bucket{le=\"0.5\"} 1\nz_bucket{le=\"+Inf\"} 2\n";

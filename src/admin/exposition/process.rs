@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_process_is_described_by_what_the_system_says() {
+    fn process_metrics_report_start_time_memory_file_descriptors_and_cpu() {
         let mut text = String::new();
         write_process(&mut text, UNIX_EPOCH + std::time::Duration::from_secs(7));
         assert!(text.contains("\nprocess_start_time_seconds 7\n"), "{text}");

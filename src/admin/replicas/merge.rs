@@ -382,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn groups_of_one_topic_gate_and_client_are_added_up_and_the_newest_gives_the_id() {
+    fn groups_with_the_same_topic_gate_and_client_are_summed_and_keep_the_newest_id() {
         let own = json!({"groups": [group("app", [1, 2, 3], "2026-01-01T00:02:00Z", "old")]});
         let other = json!({"groups": [
             group("app", [10, 0, 5], "2026-01-01T00:03:00Z", "new"),
@@ -415,7 +415,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_have_the_expected_shape_is_left_out() {
+    fn malformed_groups_and_unknown_fields_from_a_replica_are_dropped() {
         let own = json!({"groups": []});
         let mut wrong = group("app", [1, 1, 1], "x", "y");
         wrong["topic"] = json!({"toLowerCase": 1});
@@ -438,7 +438,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_stay_each_their_own_the_newest_first() {
+    fn refusals_from_all_replicas_are_listed_individually_newest_first() {
         let refusal = |id: &str, at: &str| {
             json!({"id": id, "at": at, "text": "", "topic": "t", "partition": 0, "gate": "batch", "size_bytes": 1,
                 "limit_bytes": null, "error_code": 10, "client_id": "", "software": "", "address": "", "refused_by": "broker"})
@@ -456,7 +456,7 @@ mod tests {
     }
 
     #[test]
-    fn a_state_stays_each_replicas_own() {
+    fn status_is_reported_per_replica_and_not_summed() {
         let state = |name: &str, connections: u64| {
             json!({"instance": name, "version": "1", "mode": "enforce", "why_not_ready": [], "connections": connections,
                 "held_bytes": 1, "memory_budget_bytes": 2, "memory_waits": 0, "reload": null,

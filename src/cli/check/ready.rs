@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_interface_is_asked_over_loopback() {
+    fn a_wildcard_bind_address_is_probed_over_loopback() {
         for (bind, expected) in [
             ("0.0.0.0:9644", "127.0.0.1:9644"),
             ("[::]:9644", "[::1]:9644"),
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_that_says_nothing_is_given_up() {
+    fn the_readiness_check_times_out_on_an_unresponsive_port() {
         let silent = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let error = get_readiness(silent.local_addr().unwrap()).unwrap_err();
         assert_eq!(

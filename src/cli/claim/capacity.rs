@@ -182,7 +182,7 @@ mod tests {
     use super::decimal;
 
     #[test]
-    fn sizes_are_said_in_three_digits() {
+    fn sizes_are_formatted_with_three_significant_digits() {
         for (bytes, text) in [
             (0, "0 B"),
             (999, "999 B"),

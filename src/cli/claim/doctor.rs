@@ -181,7 +181,7 @@ async fn mirrors(context: &ClaimContext<'_>, cluster_id: &str, checks: &mut Chec
 /// Suggests a remedy for a store failure. `permission` is the permission that the operation needs.
 fn remedy(failure: &Failure, permission: &str, store: StoreKind) -> String {
     let key = store.config_key();
-    match (failure.class, StoreCode::parse(&failure.code)) {
+    match (failure.class, failure.store_code()) {
         (_, Some(StoreCode::NoSuchBucket)) => format!("Create the bucket, or correct its name in {key}"),
         (
             _,

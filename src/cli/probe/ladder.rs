@@ -286,7 +286,7 @@ mod tests {
 
     /// The sizes are measured with the proxy's own inspection.
     #[test]
-    fn a_rung_has_exactly_its_size_at_its_gate() {
+    fn each_probe_step_has_exactly_its_target_size_at_its_gate() {
         let mut scratch = Scratch::new();
         let limits: Vec<Limit> = GATES
             .into_iter()

@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn no_more_is_read_than_there_is_room_for() {
+    fn the_pool_applies_backpressure_at_the_read_ahead_limit() {
         let (mut pool, mut waiting) = Pool::without_workers();
         let chunks = AHEAD_BYTES / CHUNK_BYTES;
         assert!((0..chunks).all(|_| accepts(&mut pool, CHUNK_BYTES)));
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_larger_than_the_room_is_alone_in_it() {
+    fn a_batch_larger_than_the_read_ahead_limit_is_admitted_alone() {
         let (mut pool, mut waiting) = Pool::without_workers();
         assert!(accepts(&mut pool, CHUNK_BYTES));
         assert!(!accepts(&mut pool, 3 * AHEAD_BYTES));
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn small_batches_of_a_partition_are_handed_over_together_and_none_is_left() {
+    fn small_batches_are_grouped_into_chunks_and_flushed_at_the_end_of_a_partition() {
         let (mut pool, mut waiting) = Pool::without_workers();
         assert!((0..100).all(|_| accepts(&mut pool, CHUNK_BYTES / 40)));
         pool.end_partition(0).now_or_never().unwrap();

@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_size_is_in_a_bucket_that_is_at_most_a_sixty_fourth_too_large() {
+    fn a_bucket_bound_exceeds_its_sizes_by_at_most_one_sixty_fourth() {
         let mut last = 0;
         for bytes in (0..5_000).chain((13..40).flat_map(|bits| {
             let power = 1u64 << bits;
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn two_sketches_make_the_one_of_all_sizes() {
+    fn merging_two_sketches_equals_one_sketch_of_all_sizes() {
         let (mut all, mut odd, mut even) = <(Sketch, Sketch, Sketch)>::default();
         for n in 0..3_000u64 {
             let bytes = n * n * 7;
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn quantiles_are_those_of_the_sorted_sizes() {
+    fn quantiles_are_within_one_sixty_fourth_of_the_exact_values() {
         let mut sketch = Sketch::default();
         let sizes: Vec<u64> = (1..=10_000).map(|n| n * 37 % 10_007).collect();
         sizes.iter().for_each(|bytes| sketch.add(*bytes));

@@ -19,16 +19,13 @@ use crate::cli::suggest::{Histogram, MeasuredTopic, Unmeasured};
 /// The maximum number of uncompressed bytes measured per batch.
 const MAX_DECODED_BYTES: u64 = 1 << 30;
 
-/// The gates whose sizes are reported, in display order. [`RecordMeter`] relies on this order.
-pub(super) const MEASURED: [Gate; 7] = [
-    Gate::Batch,
-    Gate::Uncompressed,
-    Gate::Record,
-    Gate::Estimate,
-    Gate::Key,
-    Gate::Value,
-    Gate::Headers,
-];
+/// The gates on whole batches whose sizes are reported, before those of [`Gate::PER_RECORD`].
+const BATCH_GATES: [Gate; 2] = [Gate::Batch, Gate::Uncompressed];
+
+/// Returns the gates whose sizes are reported, in display order.
+fn measured() -> impl Iterator<Item = Gate> {
+    BATCH_GATES.into_iter().chain(Gate::PER_RECORD)
+}
 
 /// A kind of finding: a limit that batches exceed or come near.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -97,8 +94,8 @@ pub(super) struct TopicTally {
     pub(super) verdicts: BTreeMap<&'static str, u64>,
     pub(super) offloaded_records: u64,
     pub(super) offloaded_bytes: u64,
-    /// The sketches, in the order of [`MEASURED`].
-    sizes: [Sketch; MEASURED.len()],
+    /// The sketches, in the order of [`measured`].
+    sizes: [Sketch; BATCH_GATES.len() + Gate::PER_RECORD.len()],
     pub(super) found: BTreeMap<ScanFinding, Occurrences>,
     /// The sampling interval: the records of one batch in this many are measured.
     pub(super) sample: u64,
@@ -173,7 +170,7 @@ impl TopicTally {
     }
 
     fn sketch(&mut self, gate: Gate, bytes: u64) {
-        let at = MEASURED.iter().position(|measured| *measured == gate);
+        let at = measured().position(|measured| measured == gate);
         if let Some(sketch) = at.and_then(|at| self.sizes.get_mut(at)) {
             sketch.add(bytes);
         }
@@ -181,7 +178,7 @@ impl TopicTally {
 
     /// Returns the sketches that are not empty, with their gates.
     pub(super) fn sizes(&self) -> impl Iterator<Item = (Gate, &Sketch)> {
-        let sizes = MEASURED.into_iter().zip(&self.sizes);
+        let sizes = measured().zip(&self.sizes);
         sizes.filter(|(_, sketch)| sketch.count() > 0)
     }
 
@@ -420,15 +417,13 @@ struct RecordMeter<'a> {
 impl DecodeSink for RecordMeter<'_> {
     fn piece(&mut self, bytes: &[u8]) -> ControlFlow<()> {
         self.decoded.increase_by(bytes.len() as u64);
-        let [_, _, record, estimate, key, value, headers] = &mut self.tally.sizes;
+        let [_, _, sketches @ ..] = &mut self.tally.sizes;
         let measures = &mut self.measures;
         let fed = self.stream.feed(bytes, |sizes: &RecordSizes| {
             measures.record(sizes);
-            record.add(sizes.record_bytes);
-            estimate.add(sizes.estimate_bytes);
-            key.add(sizes.key_bytes);
-            value.add(sizes.value_bytes);
-            headers.add(sizes.headers_bytes);
+            for (sketch, size) in sketches.iter_mut().zip(sizes.by_gate()) {
+                sketch.add(size);
+            }
             ControlFlow::Continue(())
         });
         if fed.is_err() {
@@ -467,7 +462,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_places_are_named_whoever_found_them() {
+    fn merging_tallies_keeps_the_earliest_examples() {
         let mut first = found(0, &[3, 9, 11], 20);
         first.merge(found(0, &[1, 4], 50), 3);
         first.merge(found(1, &[0], 40), 3);

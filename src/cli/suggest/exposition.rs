@@ -284,7 +284,7 @@ sizegate_records_total{topic="t",codec="lz4"} 106"#;
     }
 
     #[test]
-    fn what_is_no_sample_is_named_with_its_line() {
+    fn a_malformed_sample_is_reported_with_its_line_number() {
         for line in [
             r#"sizegate_record_bytes_bucket{topic="orders",le="256"}"#,
             r#"sizegate_record_bytes_bucket{topic="orders",le="256" 3"#,

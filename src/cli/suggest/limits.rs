@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn what_refuses_nothing_is_suggested_and_what_the_tighter_one_would_refuse_is_said() {
+    fn the_suggested_limit_refuses_nothing_and_a_tighter_alternative_reports_its_refusals() {
         // p99.9 is 1,023, in the bucket from 512 to 1,024. With a margin of 25% it is 1,279.
         let found = record(&[(900, 99_990), (60_000, 10)], &TARGET);
         assert_eq!(
@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn every_suggestion_refuses_exactly_what_it_says() {
+    fn every_suggestion_reports_its_exact_refusal_count() {
         let sizes = [
             (100, 5_000),
             (3_000, 400),
@@ -375,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn the_brokers_default_is_a_number_for_batches_only() {
+    fn the_brokers_default_limit_is_a_candidate_only_for_batches() {
         let sizes = [(1_048_580, 1_000)];
         assert_eq!(
             batch(&sizes, &TARGET),
@@ -393,7 +393,7 @@ mod tests {
 
     /// No measured size is near the suggested limit (`near_limit: 0.8`), and no limit is too small to be useful.
     #[test]
-    fn a_suggestion_leaves_room_and_has_a_floor() {
+    fn a_suggested_limit_has_headroom_and_a_minimum() {
         for (largest, expected) in [
             (200, 16_384),
             (3_000, 16_384),
@@ -454,7 +454,7 @@ mod tests {
     }
 
     #[test]
-    fn too_little_or_too_large_suggests_nothing() {
+    fn too_few_samples_or_very_large_records_yield_no_suggestion() {
         assert_eq!(
             record(&[(900, 99)], &TARGET),
             Proposal::TooFew { measured: 99.0 }

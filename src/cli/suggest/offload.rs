@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_gains_where_few_large_records_are_most_of_it() {
+    fn offloading_is_suggested_when_a_few_large_records_make_up_most_of_the_bytes() {
         // 900 records of 1 KiB at most, 100 between 256 KiB and 512 KiB.
         let found = gain(
             &records(
@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_small_or_hardly_measured_gains_nothing() {
+    fn offloading_is_not_suggested_for_small_records_or_too_few_samples() {
         let small = [(1 << 10, 500.0), (64 << 10, 1_000.0)];
         assert_eq!(gain(&records(&small, 1_000.0), 100.0), None);
         let one = [(64 << 10, 1_000_000.0), (128 << 10, 1_000_001.0)];

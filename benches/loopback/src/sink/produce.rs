@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn every_version_is_answered_soundly_however_it_is_cut() {
+    fn every_produce_version_gets_a_valid_response_for_any_chunk_size() {
         for version in 3..=13 {
             for piece in [1, 7, 64, 1 << 20] {
                 let mut inbound = Inbound::new();

@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_batch_is_read_by_another_decoder_as_it_was_meant() {
+    fn an_encoded_batch_round_trips_through_an_independent_decoder() {
         let records = [
             NewRecord {
                 topic: "t".into(),
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn the_sequence_begins_again_behind_the_largest() {
+    fn the_sequence_number_wraps_to_zero_after_i32_max() {
         let mut identity = ProducerIdentity {
             producer_id: 7,
             producer_epoch: 0,

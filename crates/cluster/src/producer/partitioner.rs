@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hashes_are_those_of_kafkas_own_test() {
+    fn murmur2_matches_kafkas_test_vectors() {
         // `UtilsTest.testMurmur2`, kafka-clients 4.4.0.
         for (key, hash) in [
             ("21", -973_932_308),
@@ -56,7 +56,7 @@ mod tests {
     }
 
     #[test]
-    fn a_negative_hash_has_a_partition_too() {
+    fn a_negative_hash_maps_to_a_valid_partition() {
         // -973,932,308 & 0x7fffffff = 1,173,551,340.
         assert_eq!(of_key(b"21", 7), 1_173_551_340 % 7);
         assert_eq!(of_key(b"21", 1), 0);

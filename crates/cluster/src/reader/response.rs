@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn batches_are_given_whole_from_the_one_that_holds_the_offset() {
+    fn complete_batches_are_returned_starting_with_the_one_that_contains_the_offset() {
         let mut records = [batch(5, 2, 70), batch(8, 0, 61), batch(20, 9, 100)].concat();
         assert_eq!(
             offsets(&fetched(records.clone()), 7),
@@ -134,7 +134,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn arbitrary_bytes_are_no_surprise(bytes in prop::collection::vec(any::<u8>(), 0..300), version in FETCH_VERSIONS) {
+        fn parsing_arbitrary_bytes_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..300), version in FETCH_VERSIONS) {
             let body = Bytes::from(bytes);
             if let Ok(fetched) = FetchedPartition::read(&body, version) {
                 let _ = fetched.batches(0);

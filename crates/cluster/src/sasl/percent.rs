@@ -1,15 +1,12 @@
 //! Percent-encodes the values of forms and queries.
 
-/// Encodes everything except the unreserved characters of RFC 3986, as AWS Signature Version 4 requires.
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+
+/// Everything except the unreserved characters of RFC 3986, as AWS Signature Version 4 requires.
+const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+
 pub(super) fn encode(value: &str) -> String {
-    let encode_byte = |byte: u8| {
-        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-            char::from(byte).to_string()
-        } else {
-            format!("%{byte:02X}")
-        }
-    };
-    value.bytes().map(encode_byte).collect()
+    utf8_percent_encode(value, RESERVED).to_string()
 }
 
 /// Joins the pairs into `name=value&…`, in order.

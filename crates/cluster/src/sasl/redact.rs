@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn the_result_is_one_short_line() {
+    fn redacted_text_is_a_single_line_of_bounded_length() {
         assert_eq!(redact("a\r\nb\x1b[2J", &[]), "a b [2J");
         assert_eq!(redact(&"x".repeat(MAX_WORD_BYTES + 1), &[]), "<hidden>");
         assert!(redact(&"word ".repeat(100_000), &[]).len() < 2 * MAX_TEXT_BYTES);

@@ -5,9 +5,10 @@
 //!   cancel a request.
 //! * A failure never discards a token that is still valid.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc};
 use std::time::Duration;
 
+use parking_lot::{Mutex};
 use arc_swap::ArcSwap;
 use sizegate_config::TokenSource;
 use sizegate_net::deadline_in;
@@ -63,7 +64,7 @@ impl State {
 impl TokenCache {
     /// Returns the process's cache for `source`.
     pub(super) fn of(source: &TokenSource) -> Arc<Self> {
-        let mut caches = CACHES.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut caches = CACHES.lock();
         if let Some(cache) = caches.iter().find(|cache| cache.serves(source)) {
             return Arc::clone(cache);
         }

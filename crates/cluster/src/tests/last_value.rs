@@ -14,7 +14,7 @@ use crate::fake_broker::{FakeBroker, Reply};
 type Script = fn() -> Reply;
 
 #[tokio::test]
-async fn limits_keep_their_last_value_and_grow_old_whatever_the_broker_does() {
+async fn cached_limits_keep_their_last_value_while_refreshes_fail() {
     // Only 4 bytes of a 100-byte frame arrive before the connection closes.
     let half: Script = || Reply::Last(vec![0, 0, 0, 100, 0, 0, 0, 1]);
     let script: [(&str, ApiKey, Script); 6] = [

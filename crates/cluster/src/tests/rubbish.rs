@@ -23,7 +23,7 @@ async fn first_error(
 }
 
 #[tokio::test]
-async fn impossible_counts_are_refused_before_anything_is_made_of_them() {
+async fn impossible_array_counts_are_refused_before_decoding() {
     let huge_varint: &[u8] = &[0xff, 0xff, 0xff, 0xff, 0x0f];
     for (api, body) in [
         // Error code, then a compact array of 4 G API keys.
@@ -44,7 +44,7 @@ async fn impossible_counts_are_refused_before_anything_is_made_of_them() {
 }
 
 #[test]
-fn every_cut_of_a_sound_response_is_refused() {
+fn every_truncation_of_a_valid_response_is_refused() {
     for version in 1..=4 {
         let response = fake_broker::describe_configs_response(version);
         let check = |body: &[u8]| check_shape(ApiKey::DescribeConfigs, version, body);
@@ -65,7 +65,7 @@ fn every_cut_of_a_sound_response_is_refused() {
 }
 
 #[tokio::test]
-async fn half_a_frame_is_a_closed_connection() {
+async fn a_partial_frame_is_reported_as_a_closed_connection() {
     for half in [vec![0, 0], vec![0, 0, 3, 232, 1, 2, 3]] {
         let error = first_error(when(ApiKey::Metadata, move || Reply::Last(half.clone()))).await;
         assert!(error.contains("closed the connection"), "{error}");
@@ -73,7 +73,7 @@ async fn half_a_frame_is_a_closed_connection() {
 }
 
 #[tokio::test]
-async fn a_response_to_another_request_is_refused() {
+async fn a_response_with_the_wrong_correlation_id_is_refused() {
     let error = first_error(|received| {
         (received.api == ApiKey::Metadata).then(|| {
             let mut frame = vec![0, 0, 0, 5];
@@ -87,7 +87,7 @@ async fn a_response_to_another_request_is_refused() {
 }
 
 #[tokio::test]
-async fn a_frame_longer_than_is_taken_is_refused_at_its_length() {
+async fn an_oversized_length_prefix_is_refused_with_a_hint_for_tls_and_http() {
     for (prefix, hint) in [
         (vec![0x7f, 0xff, 0xff, 0xff], "too_long"),
         (vec![0xff, 0xff, 0xff, 0xff], "too_long"),
@@ -104,7 +104,7 @@ async fn a_frame_longer_than_is_taken_is_refused_at_its_length() {
 }
 
 #[tokio::test]
-async fn a_close_instead_of_a_response_comes_with_its_usual_reason() {
+async fn a_connection_closed_before_the_response_is_reported_with_the_likely_cause() {
     let error = first_error(when(ApiKey::Metadata, || Reply::Close)).await;
     assert!(error.contains("cluster.admin.sasl missing"), "{error}");
     let error = first_error(when(ApiKey::ApiVersions, || Reply::Close)).await;

@@ -159,7 +159,7 @@ mod tests {
     /// Tests the boundary: the first limit of each pair can be exceeded on its own, and the second, one byte higher,
     /// cannot.
     #[test]
-    fn a_limit_that_never_refuses_is_advised_on_and_one_that_does_is_not() {
+    fn a_limit_is_reported_as_redundant_only_if_it_can_never_refuse() {
         for (gate, needed, redundant_from, other) in [
             // A record of 939 bytes makes a batch of 1,000.
             ("record_bytes", 938, 939, "uncompressed_bytes: 1000"),
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn what_ratio_and_batch_allow_bounds_the_uncompressed_limit() {
+    fn an_uncompressed_limit_of_at_least_ratio_times_batch_bytes_is_redundant() {
         let advice_at = |bytes: u64| {
             redundant(&format!(
                 "{{batch_bytes: 200000, ratio: 10, uncompressed_bytes: {bytes}}}"
@@ -194,7 +194,7 @@ mod tests {
     /// A record above 65,536 bytes has an estimate of at least 65,598, and one with an estimate above 65,613 is larger
     /// than 65,536.
     #[test]
-    fn limits_that_go_together_are_not_advised_on() {
+    fn independently_reachable_limits_are_not_reported_as_redundant() {
         assert_eq!(
             redundant(
                 "{record_bytes: 64KiB, value_bytes: 60KiB, key_bytes: 1KiB, headers_bytes: 8KiB, uncompressed_bytes: 4MiB, estimate_bytes: 65600}"

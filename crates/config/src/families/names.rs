@@ -201,7 +201,7 @@ mod tests {
     ];
 
     #[test]
-    fn every_usual_name_leads_to_its_main_topic() {
+    fn the_main_topic_is_inferred_from_every_conventional_member_name() {
         for (name, main, kind) in NAMES {
             let expected = ImpliedFamily {
                 main: main.to_owned(),
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_chain_leads_to_its_beginning() {
+    fn chained_suffixes_resolve_to_the_root_main_topic() {
         let exists =
             |topic: &str| matches!(topic, "orders" | "orders-retry-0" | "a.retry" | "b-error");
         for (name, main) in [
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn groups_and_dots_inside_are_tried_from_the_longest() {
+    fn the_longest_existing_main_topic_wins_when_a_name_is_ambiguous() {
         let exists = |topic: &str| matches!(topic, "eu.orders" | "eu" | "a__b" | "a");
         for (name, main) in [
             ("error.eu.orders.billing", "eu.orders"),
@@ -264,7 +264,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn what_is_called_a_relative_is_what_the_pattern_matches(
+        fn parent_candidates_agrees_with_the_member_name_regex(
             parts in proptest::collection::vec(
                 proptest::sample::select(vec![
                     "orders", "DLT", "dlq", "dead", "letter", "dead-letter-topic-", "error", "retry", "0", "42", "x",

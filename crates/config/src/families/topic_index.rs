@@ -152,7 +152,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pattern_is_tried_on_few_topics() {
+    fn a_literal_prefix_or_suffix_narrows_the_candidate_topics() {
         let topics: Vec<Arc<str>> = (0..1_000).map(|n| format!("t{n}-dlt.{n}").into()).collect();
         let sorted = TopicIndex::new(&topics);
         assert_eq!(sorted.candidates("t77-", "").len(), 1);
@@ -175,7 +175,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn the_indexes_find_what_trying_every_topic_finds(
+        fn indexed_matching_agrees_with_a_linear_scan(
             topics in vec("[ab.]{1,4}", 0..30),
             parts in vec(select(vec!["a", "b", ".", "*", "?", "|", "(?i)A", "(a|b)", "{main}"]), 1..5),
         ) {

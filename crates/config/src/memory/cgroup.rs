@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn version_2_is_read_in_a_container_and_in_a_service() {
+    fn the_cgroup_v2_limit_is_read_in_a_container_and_in_a_systemd_service() {
         assert_eq!(
             limit("0::/\n", &[("memory.max", "67108864")]),
             Some(64 << 20)
@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn version_1_is_read_at_the_root_if_the_hosts_path_is_not_mounted() {
+    fn the_cgroup_v1_limit_is_read_at_the_root_if_the_host_path_is_not_mounted() {
         let memberships = "5:cpu,cpuacct:/docker/1\n4:memory:/docker/1\n0::/\n";
         let file = "memory/memory.limit_in_bytes";
         assert_eq!(limit(memberships, &[(file, "4294967296")]), Some(4 << 30));
@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn an_enclosing_limit_counts_only_if_it_is_low() {
+    fn a_parent_cgroup_limit_applies_only_if_it_is_low() {
         let within = |bytes| {
             limit(
                 "0::/a/b",

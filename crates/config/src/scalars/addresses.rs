@@ -241,7 +241,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hosts_and_ports_are_read_as_kafka_writes_them() {
+    fn host_and_port_are_parsed_in_kafkas_address_format() {
         for (text, expected) in [
             ("localhost:9092", Ok(("localhost", 9092))),
             ("10.0.0.1:9092", Ok(("10.0.0.1", 9092))),

@@ -319,7 +319,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_are_read_exactly_and_written_back_the_same() {
+    fn sizes_are_parsed_exactly_and_round_trip() {
         for (text, expected) in [
             ("0", Some(0)),
             ("65536", Some(65_536)),
@@ -379,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn times_need_their_unit_and_are_written_back_the_same() {
+    fn durations_require_a_unit_and_round_trip() {
         for (text, expected) in [
             ("500ms", Some(500)),
             ("30s", Some(30_000)),
@@ -416,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_written_grouped() {
+    fn numbers_are_formatted_with_thousands_separators() {
         for (number, text) in [
             (0, "0"),
             (999, "999"),

@@ -54,52 +54,58 @@ pub struct Limits {
 }
 
 impl Limits {
+    /// Returns the field of a gate whose limit is a size, other than `batch`.
+    pub fn size_mut(&mut self, gate: Gate) -> Option<&mut Option<ConfiguredLimit>> {
+        Some(match gate {
+            Gate::Uncompressed => &mut self.uncompressed_bytes,
+            Gate::Record => &mut self.record_bytes,
+            Gate::Estimate => &mut self.estimate_bytes,
+            Gate::Key => &mut self.key_bytes,
+            Gate::Value => &mut self.value_bytes,
+            Gate::Headers => &mut self.headers_bytes,
+            Gate::Batch | Gate::Ratio | Gate::Frame | Gate::Codec | Gate::Config => return None,
+        })
+    }
+
+    /// Iterates over the size limits other than `batch` that are set, in gate order.
+    pub(crate) fn sizes(&self) -> impl Iterator<Item = (Gate, ConfiguredLimit)> + use<> {
+        let mut limits = self.clone();
+        let gates = Gate::ALL.iter();
+        gates.filter_map(move |&gate| Some((gate, (*limits.size_mut(gate)?)?)))
+    }
+
     /// Returns these limits with the unset ones taken from `base`.
     pub fn with_base(&self, base: &Self) -> Self {
-        Self {
+        let mut limits = Self {
             batch_bytes: self.batch_bytes.or(base.batch_bytes),
-            uncompressed_bytes: self.uncompressed_bytes.or(base.uncompressed_bytes),
-            record_bytes: self.record_bytes.or(base.record_bytes),
-            estimate_bytes: self.estimate_bytes.or(base.estimate_bytes),
-            key_bytes: self.key_bytes.or(base.key_bytes),
-            value_bytes: self.value_bytes.or(base.value_bytes),
-            headers_bytes: self.headers_bytes.or(base.headers_bytes),
             ratio: self.ratio.or(base.ratio),
+            ..self.clone()
+        };
+        for (gate, inherited) in base.sizes() {
+            if let Some(limit) = limits.size_mut(gate) {
+                limit.get_or_insert(inherited);
+            }
         }
+        limits
     }
 
     /// Iterates over the limits other than `batch` that are set, in gate order. The ratio is rounded down.
     pub fn inside(&self) -> impl Iterator<Item = (Gate, ConfiguredLimit)> {
         let ratio = self.ratio.map(|limit| match limit {
-            ConfiguredLimit::At(ratio) => ConfiguredLimit::At(ratio as u64),
-            ConfiguredLimit::None => ConfiguredLimit::None,
+            ConfiguredLimit::At(ratio) => (Gate::Ratio, ConfiguredLimit::At(ratio as u64)),
+            ConfiguredLimit::None => (Gate::Ratio, ConfiguredLimit::None),
         });
-        let all = [
-            (Gate::Uncompressed, self.uncompressed_bytes),
-            (Gate::Record, self.record_bytes),
-            (Gate::Estimate, self.estimate_bytes),
-            (Gate::Key, self.key_bytes),
-            (Gate::Value, self.value_bytes),
-            (Gate::Headers, self.headers_bytes),
-            (Gate::Ratio, ratio),
-        ];
-        all.into_iter()
-            .filter_map(|(gate, limit)| Some((gate, limit?)))
+        self.sizes().chain(ratio)
     }
 
     /// Treats `none` as unset. The `limits` section has no base whose limits it could lift.
-    pub(crate) fn without_none(self) -> Self {
-        let at =
-            |limit: Option<ConfiguredLimit>| limit.filter(|limit| *limit != ConfiguredLimit::None);
-        Self {
-            batch_bytes: self.batch_bytes,
-            uncompressed_bytes: at(self.uncompressed_bytes),
-            record_bytes: at(self.record_bytes),
-            estimate_bytes: at(self.estimate_bytes),
-            key_bytes: at(self.key_bytes),
-            value_bytes: at(self.value_bytes),
-            headers_bytes: at(self.headers_bytes),
-            ratio: self.ratio.filter(|limit| *limit != ConfiguredLimit::None),
+    pub(crate) fn without_none(mut self) -> Self {
+        for &gate in Gate::ALL {
+            if let Some(limit) = self.size_mut(gate) {
+                limit.take_if(|limit| *limit == ConfiguredLimit::None);
+            }
         }
+        self.ratio.take_if(|limit| *limit == ConfiguredLimit::None);
+        self
     }
 }

@@ -315,38 +315,14 @@ fn check_gate(
     } else {
         batch_spread
     };
-    let (size, uncertainty_bytes, note) = match gate.gate {
-        Gate::Batch => (
-            record.batch_bytes,
-            wire_spread,
-            "the batch on the wire, including its header",
-        ),
-        Gate::Frame => (
-            record.request_bytes,
-            wire_spread,
-            "a request with only this batch; batches for other partitions add to it",
-        ),
-        Gate::Uncompressed => (
-            record.uncompressed_bytes,
-            batch_spread,
-            "the uncompressed batch",
-        ),
-        Gate::Record => (
-            record.record_bytes,
-            record.spread_bytes,
-            "one encoded record, uncompressed",
-        ),
-        Gate::Estimate => (
-            record.estimate_bytes,
-            record.spread_bytes,
-            "the Java producer's estimate",
-        ),
-        Gate::Key => (record.key_bytes.unwrap_or(0), 0, ""),
-        Gate::Value => (record.value_bytes.unwrap_or(0), 0, ""),
-        Gate::Headers => (record.headers_bytes, 0, ""),
-        Gate::Ratio if !record.is_compressed => return None,
-        Gate::Ratio => (record.uncompressed_bytes, batch_spread, ""),
+    let (size, uncertainty_bytes) = match gate.gate {
         Gate::Codec | Gate::Config => return None,
+        Gate::Ratio if !record.is_compressed => return None,
+        Gate::Batch => (record.batch_bytes, wire_spread),
+        Gate::Frame => (record.request_bytes, wire_spread),
+        Gate::Uncompressed | Gate::Ratio => (record.uncompressed_bytes, batch_spread),
+        Gate::Record | Gate::Estimate => (record.size_at(gate.gate), record.spread_bytes),
+        part => (record.size_at(part), 0),
     };
     let limit = match (gate.gate, policy.inside.ratio) {
         (Gate::Ratio, Some(ratio)) => Some(ratio_bytes(ratio, record.batch_bytes)),
@@ -358,7 +334,7 @@ fn check_gate(
             grouped(record.batch_bytes),
             grouped(RATIO_THRESHOLD_BYTES)
         ),
-        _ => note.to_owned(),
+        _ => gate.gate.measures().to_owned(),
     };
     let outcome = match limit {
         Some(limit) => {

@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_are_those_that_kafka_itself_has() {
+    fn computed_sizes_match_those_measured_with_kafka() {
         // Key, value, estimate and batch sizes, measured with a real producer and broker.
         for (key, value, estimate, batch) in [
             (Some(7), 65_536, 65_630, 65_615),
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_of_many_is_the_sum_of_its_records() {
+    fn batch_size_is_the_header_plus_the_sum_of_the_record_sizes() {
         for records in [1, 2, 63, 64, 65, 100, 8_192, 8_193, 20_000] {
             let sum: u64 = (0..records)
                 .map(|delta| {
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn a_null_value_and_an_empty_one_take_the_same_room() {
+    fn null_and_empty_values_have_the_same_record_size() {
         assert_eq!(
             of(None, Some(3), 1).record_bytes,
             of(Some(0), Some(3), 1).record_bytes

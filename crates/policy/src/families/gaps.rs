@@ -126,7 +126,7 @@ mod tests {
 
     /// The expected values use Kafka's arithmetic for a record with a null key and no headers.
     #[test]
-    fn a_records_largest_estimate_follows_from_its_size() {
+    fn the_maximum_estimate_is_derived_from_the_record_size() {
         // The largest value under the broker's default limit has a batch of 1,048,588 bytes and an estimate of
         // 1,048,603.
         assert_eq!(estimate_of(1_048_588 - 61), 1_048_603);

@@ -42,7 +42,7 @@ fn rendered(text: &str, names: &str) -> Vec<String> {
 }
 
 #[test]
-fn members_are_topics_that_exist_by_name_glob_capture_and_expression() {
+fn members_are_matched_among_existing_topics_by_name_glob_placeholder_and_regex() {
     let exact = "families: {detect: false, members: [{main: orders, retry: [orders-again], dead_letter: [parking]}]}";
     assert_eq!(
         rendered(exact, "orders parking orders-again orders-dlt"),
@@ -64,7 +64,7 @@ fn members_are_topics_that_exist_by_name_glob_capture_and_expression() {
 }
 
 #[test]
-fn a_main_that_is_a_pattern_takes_no_member_for_a_main() {
+fn a_main_topic_pattern_does_not_treat_members_as_main_topics() {
     let every = "families: {detect: false, members: [{main: '*', retry: ['{main}-retry-*'], dead_letter: ['{main}-dlt']}]}";
     assert_eq!(
         rendered(
@@ -84,7 +84,7 @@ fn a_main_that_is_a_pattern_takes_no_member_for_a_main() {
 }
 
 #[test]
-fn the_first_entry_that_names_a_main_topic_speaks_for_it() {
+fn the_first_entry_that_matches_a_main_topic_wins() {
     let two = "families: {detect: false, members: [{main: orders, dead_letter: [a]}, {main: 'o*', dead_letter: [b]}]}";
     assert_eq!(
         rendered(two, "orders others a b"),
@@ -93,7 +93,7 @@ fn the_first_entry_that_names_a_main_topic_speaks_for_it() {
 }
 
 #[test]
-fn families_are_proposed_by_name_around_what_is_configured() {
+fn families_detected_by_name_extend_the_configured_ones() {
     let text = "families: {members: [{main: orders, retry: [orders-again]}, {main: bills-retry, dead_letter: [lost]}]}";
     assert_eq!(
         rendered(
@@ -114,7 +114,7 @@ fn families_are_proposed_by_name_around_what_is_configured() {
 }
 
 #[test]
-fn members_that_are_named_and_do_not_exist_are_known() {
+fn configured_members_that_do_not_exist_are_listed_as_absent() {
     let policy = policy(
         "families: {members: [{main: orders, retry: ['orders-retry-*'], dead_letter: ['{main}-dlt', lost]}]}",
         "orders lost",
@@ -145,7 +145,7 @@ rules:
 ";
 
 #[test]
-fn a_member_without_a_rule_has_its_mains_limits_with_headroom() {
+fn a_member_without_a_rule_inherits_the_main_topics_limits_plus_headroom() {
     let enforced = policy(
         &format!("{ALL_GATES}families: {{members: [{{main: orders, dead_letter: [orders-dlt]}}]}}"),
         "orders orders-dlt",
@@ -190,7 +190,7 @@ fn a_member_without_a_rule_has_its_mains_limits_with_headroom() {
 }
 
 #[test]
-fn a_member_of_several_mains_takes_at_each_gate_what_any_of_them_takes() {
+fn a_member_of_several_main_topics_inherits_the_most_permissive_limit_per_gate() {
     let policy = policy(
         "rules:
   - {name: a, topics: [a], limits: {key_bytes: 100, value_bytes: 2000, record_bytes: 9000}}
@@ -206,7 +206,7 @@ families: {members: [{main: a, dead_letter: [dlt]}, {main: b, dead_letter: [dlt]
 }
 
 #[test]
-fn a_rule_that_names_main_and_member_is_not_the_members_own() {
+fn a_rule_that_matches_both_main_and_member_still_gives_the_member_headroom() {
     let policy = policy(
         "rules: [{name: all, topics: ['*'], limits: {record_bytes: 64KiB}}]
 families: {members: [{main: orders, dead_letter: [orders-dlt]}]}",
@@ -226,7 +226,7 @@ families: {members: [{main: orders, dead_letter: [orders-dlt]}]}",
 }
 
 #[test]
-fn a_main_topic_allows_for_each_member_gate_by_gate() {
+fn a_main_topic_is_capped_at_each_gate_by_its_members_limits_minus_headroom() {
     let text = |action: &str| {
         format!(
             "{ALL_GATES}
@@ -275,7 +275,7 @@ families: {{members: [{{main: orders, retry: [orders-again], dead_letter: [lost]
 }
 
 #[test]
-fn learned_limits_of_members_count_with_their_headroom() {
+fn learned_member_limits_minus_headroom_cap_the_main_topic() {
     let policy = policy(
         "rules: [{name: free, topics: [orders], limits: {batch_bytes: none}}]
 families: {headroom: 1000, members: [{main: orders, retry: [a], dead_letter: [b]}, {main: other, retry: [a]}]}",
@@ -310,7 +310,7 @@ families: {headroom: 1000, members: [{main: orders, retry: [a], dead_letter: [b]
 }
 
 #[test]
-fn a_member_with_a_family_of_its_own_leaves_what_that_leaves() {
+fn limits_propagate_through_nested_families_with_cumulative_headroom() {
     let policy = policy(
         "limits: {record_bytes: 500}
 rules: [{name: c, topics: [c], limits: {record_bytes: 350}}]
@@ -334,7 +334,7 @@ families: {headroom: 100, members: [{main: a, retry: [b]}, {main: b, dead_letter
 }
 
 #[test]
-fn families_in_a_circle_end() {
+fn cyclic_families_terminate_and_the_cycle_is_reported_once() {
     let policy = policy(
         "limits: {record_bytes: 500}
 families: {headroom: 100, members: [{main: 'a*', retry: ['b*']}, {main: 'b*', retry: ['a*']}]}",
@@ -348,7 +348,7 @@ families: {headroom: 100, members: [{main: 'a*', retry: ['b*']}, {main: 'b*', re
 }
 
 #[test]
-fn a_gap_is_what_a_members_own_limit_lacks() {
+fn gaps_report_the_shortfall_of_a_members_limit_at_each_gate() {
     let text = |alignment: &str| {
         format!(
             "limits: {{key_bytes: 100}}
@@ -409,7 +409,7 @@ families: {{members: [{{main: orders, dead_letter: [orders-dlt], alignment: {ali
 
 /// The producer of dead letters rejects records above its own `max.request.size`.
 #[test]
-fn the_writer_of_a_member_bounds_its_main_topic_until_it_is_known_to_take_more() {
+fn writer_max_request_size_minus_headroom_caps_the_main_topics_estimate() {
     let with = |more: &str| {
         policy(
             &format!("families: {{members: [{{main: orders, dead_letter: [orders-dlt]{more}}}]}}"),
@@ -484,7 +484,7 @@ families: {members: [{main: orders, dead_letter: [orders-dlt]}]}",
 proptest::proptest! {
     /// Detection strips suffixes from names, so it cannot create a cycle that the configuration does not have.
     #[test]
-    fn what_is_detected_closes_no_circle(
+    fn family_detection_never_creates_a_cycle(
         main in "(a|b)(-dlt|-retry)?(-dlt|-retry-1)?",
         member in "(a|b)(-dlt|-retry)?(-dlt|-retry-1)?",
         names in proptest::collection::vec("(a|b)(-dlt|-retry)?(-dlt|-retry-1)?", 0..8),
@@ -497,7 +497,7 @@ proptest::proptest! {
 }
 
 #[test]
-fn a_writer_is_compared_with_the_largest_estimate_that_any_gate_of_the_main_topic_leaves() {
+fn the_writer_gap_uses_the_maximum_estimate_that_the_main_topics_limits_allow() {
     // A 10,000-byte value has a record size of 10,011, a batch size of 10,072 and an estimate of 10,087.
     for limits in [
         "estimate_bytes: 10087",
@@ -527,7 +527,7 @@ families: {{headroom: 4KiB, members: [{{main: orders, dead_letter: [dlt]}}]}}"
 }
 
 #[test]
-fn a_member_is_written_originals_only_where_they_are_redeemed_and_not_offloaded_again() {
+fn a_member_receives_originals_only_if_they_are_redeemed_and_not_offloaded_again() {
     let written = |rule, redeem| offloading(rule, redeem, "lost").member_records("orders", "dlt");
     assert_eq!(written("topics: [other]", true), MemberRecords::AsStored);
     assert_eq!(written("topics: [orders]", true), MemberRecords::Originals);
@@ -553,7 +553,7 @@ fn a_member_is_written_originals_only_where_they_are_redeemed_and_not_offloaded_
 }
 
 #[test]
-fn a_member_holds_tickets_where_its_writer_may_be_given_some() {
+fn a_member_holds_tickets_if_its_main_topic_is_offloaded_without_redeeming() {
     for redeem in [true, false] {
         let policy = offloading("topics: [orders]", redeem, "{topic}.lost");
         let holds = ["orders", "orders.lost", "dlt", "other"]
@@ -564,7 +564,7 @@ fn a_member_holds_tickets_where_its_writer_may_be_given_some() {
 }
 
 #[test]
-fn sorting_topics_into_families_takes_time_in_proportion() {
+fn grouping_topics_into_families_takes_less_than_quadratic_time() {
     let took = |mains: usize| {
         let names: Vec<Arc<str>> = (0..mains)
             .flat_map(|n| {

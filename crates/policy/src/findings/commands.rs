@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn words_are_quoted_where_a_shell_would_read_more_than_the_word() {
+    fn shell_arguments_are_quoted_only_when_necessary() {
         for (word, expected) in [
             ("sizegate.yaml", "sizegate.yaml"),
             ("/etc/size gate/a.yaml", "'/etc/size gate/a.yaml'"),

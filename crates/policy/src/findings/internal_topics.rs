@@ -283,7 +283,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn topics_that_others_keep_for_themselves_are_known_by_their_names() {
+    fn the_owner_of_an_internal_topic_is_recognized_by_the_topic_name() {
         for (name, internal, owner) in [
             ("__consumer_offsets", true, Some(InternalTopicOwner::Kafka)),
             ("__consumer_offsets", false, Some(InternalTopicOwner::Kafka)),

@@ -87,7 +87,7 @@ impl Connection {
 }
 
 #[test]
-fn a_lone_large_record_a_second_older_than_full_batches_lingered_a_second_whatever_the_skew() {
+fn a_lingering_large_record_is_detected_regardless_of_clock_skew() {
     for skew_ms in [-300_000, -1_000, 0, 1_000, 300_000] {
         let mut connection = Connection::with_baseline(skew_ms);
         connection.sends(1_000, 2_003, 1, LARGE);
@@ -104,7 +104,7 @@ fn a_lone_large_record_a_second_older_than_full_batches_lingered_a_second_whatev
 }
 
 #[test]
-fn without_a_reference_nothing_is_suspected() {
+fn linger_is_not_reported_without_a_baseline() {
     let mut connection = Connection::new(0);
     for n in 1..50 {
         connection.sends(n * 2_000, n * 2_000 + 1_000, 1, LARGE);
@@ -121,7 +121,7 @@ fn without_a_reference_nothing_is_suspected() {
 }
 
 #[test]
-fn large_records_that_a_second_one_pushed_out_are_the_reference_for_those_that_waited() {
+fn large_records_flushed_by_the_next_record_form_the_baseline() {
     let mut connection = Connection::new(60_000);
     for n in 0..4 {
         let start = n * 3_000;
@@ -136,7 +136,7 @@ fn large_records_that_a_second_one_pushed_out_are_the_reference_for_those_that_w
 }
 
 #[test]
-fn what_may_still_be_joined_is_not_suspected() {
+fn a_batch_that_may_be_within_batch_size_is_not_reported() {
     let mut connection = Connection::with_baseline(0);
     connection.sends(1_000, 2_000, 1, 16_384);
     connection.sends(3_000, 4_000, 2, LARGE);
@@ -148,7 +148,7 @@ fn what_may_still_be_joined_is_not_suspected() {
 }
 
 #[test]
-fn a_short_wait_is_believed_the_second_time_and_a_very_short_one_never() {
+fn a_short_wait_is_reported_only_when_repeated_and_a_very_short_wait_is_ignored() {
     let mut connection = Connection::with_baseline(0);
     connection.sends(1_000, 1_203, 1, LARGE);
     assert!(connection.found.is_empty());
@@ -163,7 +163,7 @@ fn a_short_wait_is_believed_the_second_time_and_a_very_short_one_never() {
 }
 
 #[test]
-fn a_queue_in_the_producer_is_no_linger() {
+fn a_producer_backlog_is_not_reported_as_linger() {
     let mut connection = Connection::with_baseline(0);
     // Every batch is late, and the delay keeps growing.
     for n in 0..500 {
@@ -194,7 +194,7 @@ fn a_queue_in_the_producer_is_no_linger() {
 }
 
 #[test]
-fn a_pause_of_the_client_is_no_linger() {
+fn a_client_pause_is_not_reported_as_linger() {
     let mut connection = Connection::with_baseline(0);
     connection.arrives(1_000, 2_000, 1, LARGE);
     connection.arrives(1_005, 2_001, 12, 16_000);
@@ -204,7 +204,7 @@ fn a_pause_of_the_client_is_no_linger() {
 }
 
 #[test]
-fn slow_responses_throttling_full_pipelines_and_slow_lines_explain_a_wait() {
+fn waits_caused_by_slow_responses_throttling_in_flight_limits_or_slow_links_are_ignored() {
     let mut connection = Connection::with_baseline(0);
     connection.arrives(100, 100, 12, 16_000);
     connection.responds(100, 1_990, 0);
@@ -237,7 +237,7 @@ fn slow_responses_throttling_full_pipelines_and_slow_lines_explain_a_wait() {
 }
 
 #[test]
-fn a_batch_sent_again_is_not_suspected() {
+fn a_retried_batch_is_not_reported_as_linger() {
     let mut connection = Connection::with_baseline(0);
     connection.sends(1_000, 1_000, 1, LARGE);
     connection.crc -= 1;
@@ -246,7 +246,7 @@ fn a_batch_sent_again_is_not_suspected() {
 }
 
 #[test]
-fn times_of_events_are_no_linger() {
+fn explicit_or_missing_timestamps_are_not_reported_as_linger() {
     // Explicit timestamps are spread over ten minutes, for large and small batches alike.
     let mut connection = Connection::new(0);
     let mut noise = 0x9e37_79b9_u64;
@@ -271,7 +271,7 @@ fn times_of_events_are_no_linger() {
 }
 
 #[test]
-fn a_record_that_younger_ones_overtook_was_stamped_before_it_was_sent() {
+fn a_record_overtaken_by_newer_ones_suspends_linger_detection_temporarily() {
     // The record is stamped two seconds before it is sent, between small batches that are sent immediately.
     let mut connection = Connection::with_baseline(0);
     connection.sends(1_000, 1_000, 12, 16_000);
@@ -292,7 +292,7 @@ fn a_record_that_younger_ones_overtook_was_stamped_before_it_was_sent() {
 }
 
 #[test]
-fn one_request_may_leave_before_a_record_that_did_not_fit_into_it() {
+fn a_record_overtaken_by_only_one_request_is_still_reported() {
     let mut connection = Connection::with_baseline(0);
     connection.sends(1_900, 1_900, 12, 16_000);
     connection.sends(1_000, 2_003, 1, LARGE);
@@ -300,7 +300,7 @@ fn one_request_may_leave_before_a_record_that_did_not_fit_into_it() {
 }
 
 #[test]
-fn an_old_reference_is_forgotten() {
+fn the_baseline_expires() {
     let mut connection = Connection::with_baseline(0);
     connection.sends(1_000_000, 1_001_000, 1, LARGE);
     assert!(connection.found.is_empty(), "clocks may have drifted since");
@@ -310,7 +310,7 @@ fn an_old_reference_is_forgotten() {
 }
 
 #[test]
-fn without_a_response_the_next_batch_in_time_makes_it_certain() {
+fn a_punctual_next_batch_confirms_linger_without_a_response() {
     let mut connection = Connection::with_baseline(0);
     connection.arrives(1_000, 2_000, 1, LARGE);
     assert!(connection.found.is_empty());

@@ -45,7 +45,8 @@ pub fn describe_other_limits(
             rest.into_iter()
                 .fold(record.record_bytes, u64::saturating_sub)
         }),
-        Gate::Ratio | Gate::Frame | Gate::Codec | Gate::Config => None,
+        // The summary of a record has no other sizes.
+ _ => None,
     };
     let learned: Vec<Limit> = learned
         .into_iter()

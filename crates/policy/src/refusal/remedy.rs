@@ -32,18 +32,10 @@ pub(super) fn default_remedy(
             Some(facts) => batch_remedy(violation, facts, library),
             None => format!("{}.", less()),
         },
-        Gate::Ratio => {
-            "Send data that is less compressible, or ask an administrator to raise ratio."
-                .to_owned()
-        }
-        Gate::Key => "Send a shorter key.".to_owned(),
-        Gate::Headers => "Send fewer or shorter headers.".to_owned(),
-        Gate::Record | Gate::Estimate | Gate::Value => format!(
-            "{}, or store the content elsewhere and send a reference.",
-            less()
+        gate => gate.remedy().map_or_else(
+            || format!("{}, or store the content elsewhere and send a reference.", less()),
+            str::to_owned,
         ),
-        // These gates build their own remedies.
-        Gate::Codec | Gate::Config => String::new(),
     }
 }
 

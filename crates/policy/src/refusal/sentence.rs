@@ -47,41 +47,13 @@ pub(super) fn sentence(
     }
     let size = format_size(violation.size);
     let is_alone = violation.record.is_some() && facts.is_some_and(|facts| facts.records > 1);
-    let subject = match is_alone {
-        true => format!(
-            "{}, as a batch of its own,",
-            record_phrase(violation, facts)
-        ),
-        false => batch_phrase(facts),
+    let subject = match limit.gate {
+        Gate::Frame => "the whole request".to_owned(),
+        gate if gate.is_per_record() => record_phrase(violation, facts),
+        _ if is_alone => format!("{}, as a batch of its own,", record_phrase(violation, facts)),
+        _ => batch_phrase(facts),
     };
-    let _ = match limit.gate {
-        Gate::Frame => write!(text, "the whole request is {size} bytes"),
-        Gate::Batch => write!(text, "{subject} is {size} bytes on the wire"),
-        Gate::Uncompressed | Gate::Ratio => write!(text, "{subject} is {size} bytes uncompressed"),
-        Gate::Record => write!(text, "{} is {size} bytes", record_phrase(violation, facts)),
-        Gate::Estimate => write!(
-            text,
-            "{} is {size} bytes by the Java producer's estimate",
-            record_phrase(violation, facts)
-        ),
-        Gate::Key => write!(
-            text,
-            "the key of {} is {size} bytes",
-            record_phrase(violation, facts)
-        ),
-        Gate::Value => write!(
-            text,
-            "the value of {} is {size} bytes",
-            record_phrase(violation, facts)
-        ),
-        Gate::Headers => write!(
-            text,
-            "the headers of {} are {size} bytes",
-            record_phrase(violation, facts)
-        ),
-        // These gates build their own messages in `codecs` and `topic_config`.
-        Gate::Codec | Gate::Config => write!(text, "the request is {size} bytes"),
-    };
+    text.push_str(&limit.gate.describe(&subject, &size));
     let over = match violation.size {
         Size::Exact(bytes) => Size::Exact(bytes.saturating_sub(limit.value)),
         Size::AtLeast(bytes) => Size::AtLeast(bytes.saturating_sub(limit.value)),
@@ -170,13 +142,13 @@ fn describe_headers(record: Option<RecordSummary>, violation: &Violation) -> Str
         return String::new();
     };
     let is_large = record.headers_bytes.saturating_mul(50) > record.record_bytes;
-    match violation.limit.gate {
-        Gate::Key | Gate::Value | Gate::Headers | Gate::Ratio | Gate::Frame => String::new(),
-        _ if is_large || fits_without_headers(record, violation) => format!(
-            " The record's headers account for {} bytes.",
-            grouped(record.headers_bytes)
-        ),
-        _ => String::new(),
+    let includes_headers = matches!(
+        violation.limit.gate,
+        Gate::Batch | Gate::Uncompressed | Gate::Record | Gate::Estimate
+    );
+    match includes_headers && (is_large || fits_without_headers(record, violation)) {
+        true => format!(" The record's headers account for {} bytes.", grouped(record.headers_bytes)),
+        false => String::new(),
     }
 }
 

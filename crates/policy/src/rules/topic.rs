@@ -417,19 +417,8 @@ impl TopicPolicy {
 
 /// Extracts the numbers of the content limits, except for the ratio.
 pub(super) fn to_deep_limits(inside_limits: &[Limit]) -> ContentLimits {
-    let of = |gate| {
-        inside_limits
-            .iter()
-            .find(|limit| limit.gate == gate)
-            .map(|limit| limit.value)
-    };
-    ContentLimits {
-        uncompressed_bytes: of(Gate::Uncompressed),
-        record_bytes: of(Gate::Record),
-        estimate_bytes: of(Gate::Estimate),
-        key_bytes: of(Gate::Key),
-        value_bytes: of(Gate::Value),
-        headers_bytes: of(Gate::Headers),
-        ..ContentLimits::NONE
-    }
+    ContentLimits::from_fn(|gate| {
+        let limit = inside_limits.iter().find(|limit| limit.gate == gate);
+        limit.map(|limit| limit.value)
+    })
 }

@@ -4,8 +4,9 @@
 //! considers only one small bucket, and removes expired entries first, then the least visited, then the oldest. A
 //! consumer that is about to be detected therefore survives any amount of churn.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::{ConsumerPartition, GroupId, Visit, WINDOW};
 
@@ -123,14 +124,14 @@ impl ClosedHistories {
     #[cfg(test)]
     pub(super) fn len(&self) -> usize {
         let shards = self.shards.iter();
-        let in_shard = |shard: &Mutex<Shard>| lock(shard).iter().map(Vec::len).sum::<usize>();
+        let in_shard = |shard: &Mutex<Shard>| shard.lock().iter().map(Vec::len).sum::<usize>();
         shards.map(in_shard).sum()
     }
 
     /// Takes every lock.
     #[cfg(test)]
     pub(super) fn lock_all(&self) -> Vec<MutexGuard<'_, Shard>> {
-        self.shards.iter().map(lock).collect()
+        self.shards.iter().map(Mutex::lock).collect()
     }
 
     /// Returns the maximum number of entries for these dimensions.
@@ -151,13 +152,10 @@ impl ClosedHistories {
     ) -> Option<T> {
         let hash = usize::try_from(key.0 >> 32).unwrap_or(0);
         let shards = self.shards.len();
-        let mut shard = lock(self.shards.get(hash.checked_rem(shards)?)?);
+        let mut shard = self.shards.get(hash.checked_rem(shards)?)?.lock();
         let in_shard = hash.checked_div(shards)?.checked_rem(shard.len())?;
         let bucket = shard.get_mut(in_shard)?;
         Some(act(bucket))
     }
 }
 
-fn lock(shard: &Mutex<Shard>) -> MutexGuard<'_, Shard> {
-    shard.lock().unwrap_or_else(PoisonError::into_inner)
-}

@@ -96,7 +96,7 @@ fn watch() -> (StuckConsumerTracker, Instant) {
 }
 
 #[test]
-fn a_handler_that_seeks_back_is_found_at_the_third_time_whatever_was_fetched_ahead() {
+fn a_consumer_that_seeks_back_is_detected_at_the_third_read_regardless_of_prefetch() {
     // The client prefetches nothing, one batch, or as much as librdkafka's queue holds.
     for ahead in [0, 1, 3, 64, 1_000] {
         let (watch, now) = watch();
@@ -124,7 +124,7 @@ fn a_handler_that_seeks_back_is_found_at_the_third_time_whatever_was_fetched_ahe
 }
 
 #[test]
-fn a_process_that_ends_and_begins_at_what_is_committed_is_found_at_its_third_start() {
+fn a_consumer_that_restarts_at_the_same_offset_is_detected_at_the_third_start() {
     for ahead in [0, 1, 64] {
         let (watch, now) = watch();
         let starts = (0..4).map(|_| {
@@ -142,7 +142,7 @@ fn a_process_that_ends_and_begins_at_what_is_committed_is_found_at_its_third_sta
 }
 
 #[test]
-fn a_start_more_than_ten_minutes_after_the_last_is_a_first_one() {
+fn the_restart_count_resets_after_more_than_ten_minutes() {
     for (pause_seconds, expected) in [(600, vec![3]), (601, vec![])] {
         let (watch, now) = watch();
         let start = |nth: u64| {
@@ -155,7 +155,7 @@ fn a_start_more_than_ten_minutes_after_the_last_is_a_first_one() {
 }
 
 #[test]
-fn what_is_committed_may_be_a_small_batch_before_the_large_one() {
+fn a_consumer_that_returns_to_a_small_batch_before_the_large_one_is_detected() {
     let (watch, now) = watch();
     let found: Vec<_> = (0..3)
         .map(|_| {
@@ -181,7 +181,7 @@ fn what_is_committed_may_be_a_small_batch_before_the_large_one() {
 }
 
 #[test]
-fn handlers_that_fail_a_little_further_each_time_are_getting_on() {
+fn a_consumer_that_advances_between_retries_is_not_stuck() {
     let (watch, now) = watch();
     let mut connection = Connection::open(&watch, now);
     for offset in 0..1_000 {
@@ -195,7 +195,7 @@ fn handlers_that_fail_a_little_further_each_time_are_getting_on() {
 }
 
 #[test]
-fn groups_that_start_together_are_many_consumers() {
+fn groups_that_start_concurrently_are_not_mistaken_for_one_stuck_consumer() {
     let (watch, now) = watch();
     for _round in 0..2 {
         let mut groups: Vec<_> = (0..20).map(|_| Connection::open(&watch, now)).collect();
@@ -212,7 +212,7 @@ fn groups_that_start_together_are_many_consumers() {
 }
 
 #[test]
-fn a_tool_that_reads_from_the_beginning_again_and_again_is_no_loop_and_a_group_that_does_is() {
+fn rereading_from_the_beginning_counts_as_stuck_only_in_the_same_group_or_without_progress() {
     let (watch, now) = watch();
     for n in 0..5 {
         let name = format!("console-consumer-{n}");
@@ -239,7 +239,7 @@ fn a_tool_that_reads_from_the_beginning_again_and_again_is_no_loop_and_a_group_t
 }
 
 #[test]
-fn seek_to_beginning_is_no_return() {
+fn seek_to_beginning_does_not_count_as_stuck() {
     let (watch, now) = watch();
     let mut connection = Connection::open(&watch, now);
     for _ in 0..9 {
@@ -250,7 +250,7 @@ fn seek_to_beginning_is_no_return() {
 }
 
 #[test]
-fn a_rebalance_is_no_return_and_being_thrown_out_is() {
+fn rereads_after_a_rebalance_are_ignored_but_rereads_after_an_eviction_count() {
     let (watch, now) = watch();
     let mut connection = Connection::open(&watch, now);
     // A new member joins twice.
@@ -299,7 +299,7 @@ fn a_rebalance_is_no_return_and_being_thrown_out_is() {
 }
 
 #[test]
-fn another_group_of_the_same_client_id_is_another_consumer() {
+fn groups_that_share_a_client_id_are_tracked_separately() {
     let (watch, now) = watch();
     for n in 0..9 {
         let mut connection = Connection::open(&watch, now).in_group(&format!("group-{n}"));
@@ -309,7 +309,7 @@ fn another_group_of_the_same_client_id_is_another_consumer() {
 }
 
 #[test]
-fn once_an_hour_is_no_loop() {
+fn rereading_once_an_hour_does_not_count_as_stuck() {
     let (watch, mut now) = watch();
     let mut stays = Connection::of(&watch, "stays", now);
     for _ in 0..9 {
@@ -323,7 +323,7 @@ fn once_an_hour_is_no_loop() {
 }
 
 #[test]
-fn a_hundred_thousand_consumer_partitions_are_told_apart_in_bounded_memory() {
+fn a_hundred_thousand_consumers_are_tracked_separately_in_bounded_memory() {
     const CONSUMERS: usize = 100_000;
     let (watch, now) = watch();
     let one = |n: usize| {
@@ -341,7 +341,7 @@ fn a_hundred_thousand_consumer_partitions_are_told_apart_in_bounded_memory() {
 }
 
 #[test]
-fn however_many_come_and_go_the_number_kept_is_bounded_and_who_returns_is_found() {
+fn closed_histories_stay_bounded_under_churn_and_retain_a_stuck_consumer() {
     let (mut watch, now) = watch();
     let (shards, buckets) = (4, 8);
     watch.left = ClosedHistories::with_dimensions(shards, buckets);
@@ -360,7 +360,7 @@ fn however_many_come_and_go_the_number_kept_is_bounded_and_who_returns_is_found(
 }
 
 #[test]
-fn what_a_connection_is_served_takes_no_lock_once_it_has_begun() {
+fn tracking_a_partition_takes_no_lock_after_its_first_large_batch() {
     let (watch, now) = watch();
     let mut connection = Connection::open(&watch, now);
     connection.reads(0);

@@ -67,7 +67,7 @@ fn defaults(max: u64, segment: u64, word: &str) -> KnownConfigs {
 }
 
 #[test]
-fn numbers_are_held_to_their_bounds_as_the_broker_reads_them() {
+fn numeric_values_are_parsed_like_the_broker_does_and_checked_against_their_bounds() {
     for (text, fault) in [
         ("65535", Some(BreachKind::Below(65_536))),
         ("65536", None),
@@ -100,7 +100,7 @@ fn numbers_are_held_to_their_bounds_as_the_broker_reads_them() {
 }
 
 #[test]
-fn words_are_one_of_those_allowed_letter_by_letter() {
+fn a_string_value_must_match_an_allowed_value_exactly() {
     for (word, is_allowed) in [
         ("zstd", true),
         ("producer", true),
@@ -117,7 +117,7 @@ fn words_are_one_of_those_allowed_letter_by_letter() {
 }
 
 #[test]
-fn a_deleted_override_is_judged_by_what_then_is_inherited() {
+fn deleting_an_override_validates_the_inherited_value() {
     let change = change(
         ConfigRequestKind::Change,
         &[(MaxMessageBytes, None), (SegmentBytes, None)],
@@ -144,7 +144,7 @@ fn a_deleted_override_is_judged_by_what_then_is_inherited() {
 }
 
 #[test]
-fn brokers_that_differ_each_count() {
+fn the_inherited_value_of_every_broker_is_validated() {
     let mut known = defaults(1_048_588, 1 << 30, "producer");
     known.held[0].inherited.push(ConfigValue::Bytes(20_000_000));
     let change = change(ConfigRequestKind::Change, &[(MaxMessageBytes, None)]);
@@ -155,7 +155,7 @@ fn brokers_that_differ_each_count() {
 }
 
 #[test]
-fn a_created_topic_is_judged_by_what_it_inherits_and_a_changed_one_is_not() {
+fn inherited_values_are_validated_when_a_topic_is_created_but_not_when_it_is_altered() {
     let known = defaults(1000, 1 << 30, "gzip");
     let wrong = [
         (MaxMessageBytes, BreachKind::Below(65_536)),
@@ -188,7 +188,7 @@ fn a_created_topic_is_judged_by_what_it_inherits_and_a_changed_one_is_not() {
 }
 
 #[test]
-fn what_replaces_all_overrides_drops_those_that_it_does_not_name() {
+fn replacing_all_overrides_validates_the_inherited_values_of_omitted_ones() {
     let mut known = defaults(1000, 1 << 30, "producer");
     let change = change(
         ConfigRequestKind::Replace,
@@ -209,7 +209,7 @@ fn what_replaces_all_overrides_drops_those_that_it_does_not_name() {
 }
 
 #[test]
-fn of_a_config_named_twice_the_last_counts() {
+fn the_last_value_of_a_duplicated_config_key_wins() {
     let twice = [
         (MaxMessageBytes, Some("1")),
         (MaxMessageBytes, Some("65536")),

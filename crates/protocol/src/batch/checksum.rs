@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pieces_have_the_checksum_of_the_whole() {
+    fn the_incremental_checksum_is_the_same_for_every_split() {
         // RFC 3720, appendix B.4: 32 bytes, 0 to 31.
         let bytes: Vec<u8> = (0..32).collect();
         for cut in 0..=bytes.len() {

@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use super::record::{RecordError, RecordSizes};
+use super::{RecordError, RecordSizes};
 use super::varint::zig_zag_decode;
 use super::walk::{read_fields, skip_nullable, varint};
 
@@ -219,7 +219,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn parts_are_what_was_written(contents in prop::collection::vec(content(), 1..6)) {
+        fn the_cursor_returns_the_ranges_of_the_encoded_record_fields(contents in prop::collection::vec(content(), 1..6)) {
             let head = [0, 0x80, 0x01, 5];
             let encoded: Vec<Vec<u8>> =
                 contents.iter().map(|content| encode(content, &head)).collect();
@@ -261,7 +261,7 @@ mod tests {
         }
 
         #[test]
-        fn arbitrary_bytes_end_in_an_error_or_in_all_records(
+        fn arbitrary_bytes_yield_an_error_or_exactly_the_declared_record_count(
             records in prop::collection::vec(any::<u8>(), 0..300),
             count in 0u32..20,
         ) {

@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_read_is_written_byte_for_byte() {
+    fn a_header_round_trips_and_a_truncated_header_is_refused() {
         let header = BatchHeader::read(&bytes()).unwrap();
         assert_eq!(header.write(), bytes());
         for cut in 0..BATCH_HEADER_BYTES {
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_of_places_is_that_of_the_fields() {
+    fn the_field_offset_constants_match_the_parsed_header() {
         let bytes = bytes();
         let header = BatchHeader::read(&bytes).unwrap();
         let int64 = |at: usize| i64::from_be_bytes(*bytes[at..].first_chunk().unwrap());

@@ -161,8 +161,7 @@ impl MessageHead {
             key_bytes,
             // The whole remainder counts, even if the value declares a shorter length.
             value_bytes: body_bytes.saturating_sub(key_bytes).saturating_sub(4),
-            headers_bytes: 0,
-            timestamp_delta: self.timestamp_ms,
+            timestamp_delta: self.timestamp_ms, ..RecordSizes::ZERO
         }
     }
 }
@@ -323,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn the_largest_message_counts_with_its_offset_and_size() {
+    fn the_largest_message_size_includes_its_offset_and_size_fields() {
         let set = [message(0, 0, 20), message(1, 1, 100), message(1, 0, 30)].concat();
         let (largest, count) = largest_message(&set).unwrap();
         assert_eq!(
@@ -334,14 +333,14 @@ mod tests {
     }
 
     #[test]
-    fn nothing_follows_a_message_that_cannot_be() {
+    fn iteration_stops_after_an_invalid_message() {
         let set = [message(0, 0, 20), message(9, 0, 20), message(1, 0, 20)].concat();
         let all: Vec<bool> = messages(&set).map(|message| message.is_ok()).collect();
         assert_eq!(all, [true, false]);
     }
 
     #[test]
-    fn key_and_value_of_either_magic_are_measured() {
+    fn key_and_value_sizes_are_measured_for_magic_0_and_1() {
         for (magic, head) in [(0, 22), (1, 30)] {
             let mut bytes = message(magic, 0, head - 18 + 7 + 4 + 50);
             bytes[head - 4..head].copy_from_slice(&7i32.to_be_bytes());
@@ -358,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_inside_one_are_the_same_in_pieces_of_any_size() {
+    fn inner_messages_are_measured_the_same_for_any_chunk_size() {
         let inner = [message(1, 0, 40), message(1, 0, 400), message(1, 0, 17)].concat();
         for piece in [1, 2, 7, 30, 31, 100, 1000] {
             let mut stream = MessageStream::new(1);
@@ -380,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn what_kafka_refuses_inside_a_message_is_refused() {
+    fn nested_compression_a_wrong_magic_or_an_invalid_size_in_an_inner_message_is_refused() {
         let feed = |magic, bytes: &[u8]| {
             MessageStream::new(magic).feed(bytes, |_| ControlFlow::Continue(()))
         };
@@ -408,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_cut_off_at_the_end_is_none() {
+    fn a_truncated_trailing_message_is_ignored() {
         let whole = message(0, 0, 100);
         let mut next = message(1, 0, 500);
         next.truncate(517);
@@ -420,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_message_set_is_left_to_the_broker() {
+    fn an_empty_or_malformed_message_set_is_an_error() {
         for set in [
             vec![],
             message(3, 0, 20),

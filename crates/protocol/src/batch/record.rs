@@ -1,23 +1,8 @@
-//! The sizes of a record and the errors of parsing one. Record content is never kept or copied.
+//! The errors of parsing a record.
 
 use std::fmt;
 
-/// The sizes of one record.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct RecordSizes {
-    /// The encoded size, including the length varint.
-    pub record_bytes: u64,
-    /// The size that the Java producer compares with `max.request.size` (`DefaultRecord.recordSizeUpperBound` + 61).
-    pub estimate_bytes: u64,
-    /// The size of the key; 0 if it is null.
-    pub key_bytes: u64,
-    /// The size of the value; 0 if it is null.
-    pub value_bytes: u64,
-    /// The total size of the header names and values, excluding their length varints.
-    pub headers_bytes: u64,
-    /// The timestamp relative to the batch's base timestamp. For a magic 0 or 1 message, the absolute timestamp.
-    pub timestamp_delta: i64,
-}
+
 
 /// The reason why a record cannot be parsed. The set is fixed because it is used as a metric label.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -5,7 +5,7 @@
 //! sizes.
 
 use super::estimate::ESTIMATE_OVERHEAD_BYTES;
-use super::record::RecordSizes;
+use super::RecordSizes;
 use super::varint::{varint_bytes, varlong_bytes};
 
 /// A size calculator for a batch as Kafka writes it (`DefaultRecord.writeTo`, `MemoryRecordsBuilder`): timestamps are
@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rewritten_records_have_the_first_ones_timestamp_as_base_and_counted_offsets() {
+    fn rewritten_record_sizes_use_the_first_timestamp_as_base_and_sequential_offsets() {
         // No key, an empty value: 1 + 1 + 1 bytes of fields, 1 of attributes, 1 of length.
         let at = |timestamp_delta| RecordSizes {
             estimate_bytes: ESTIMATE_OVERHEAD_BYTES + 3,

@@ -7,7 +7,7 @@
 use std::ops::ControlFlow;
 
 use super::estimate::{ESTIMATE_OVERHEAD_BYTES, nullable_bytes};
-use super::record::{RecordError, RecordSizes};
+use super::{RecordError, RecordSizes};
 use super::varint::{varint_bytes, zig_zag_decode, zig_zag_decode_long};
 use super::walk::{read_fields, varint};
 
@@ -320,10 +320,5 @@ impl RecordStream {
 
 /// The sizes of a record of which nothing has been read.
 const EMPTY_RECORD: RecordSizes = RecordSizes {
-    record_bytes: 0,
-    estimate_bytes: ESTIMATE_OVERHEAD_BYTES,
-    key_bytes: 0,
-    value_bytes: 0,
-    headers_bytes: 0,
-    timestamp_delta: 0,
+    estimate_bytes: ESTIMATE_OVERHEAD_BYTES, ..RecordSizes::ZERO
 };

@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn a_varint_that_is_written_takes_those_bytes_and_is_read_back() {
+    fn varints_round_trip_and_have_the_predicted_length() {
         for n in [
             0,
             -1,

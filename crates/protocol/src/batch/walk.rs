@@ -6,7 +6,7 @@
 use std::ops::ControlFlow;
 
 use super::estimate::{estimate, nullable_bytes};
-use super::record::{RecordError, RecordSizes};
+use super::{RecordError, RecordSizes};
 use super::varint::{varint_bytes, zig_zag_decode, zig_zag_decode_long};
 
 /// Parses `count` records and passes the sizes of each to `visit`, in order, until `visit` breaks.

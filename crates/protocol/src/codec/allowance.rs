@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_part_of_a_window_that_is_filled_counts() {
+    fn only_the_used_part_of_a_window_counts_against_the_allowance() {
         for (codec, payload) in [
             (Codec::Zstd, zstd_with_window(27, MIB)),
             (Codec::Lz4, lz4_with_largest_blocks(MIB)),

@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_in_pieces_is_read_back_and_has_the_encoding_that_was_asked_for() {
+    fn chunked_input_round_trips_in_the_requested_encoding() {
         for encoding in ALL {
             for (len, piece) in [(1, 1), (5_000, 7), (32_768, 32_768), (200_001, 65_537)] {
                 let plain = plain(len);
@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn no_records_are_written_as_no_records() {
+    fn empty_input_round_trips_in_every_encoding() {
         for encoding in ALL {
             let payload = Encoder::new(encoding).unwrap().finish().unwrap();
             if encoding != Encoding::SnappyRaw || !payload.is_empty() {

@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn noise_gains_nothing_and_text_does_with_every_codec() {
+    fn every_codec_shows_a_gain_for_text_and_none_for_random_bytes() {
         let text: Vec<u8> = (0..20_000u32)
             .flat_map(|n| format!("{{\"order\":{n},\"state\":\"open\"}}\n").into_bytes())
             .collect();
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sample_is_taken_from_all_over_an_uncompressed_payload() {
+    fn samples_are_spread_across_an_uncompressed_payload() {
         // The first quarter is text and the rest is noise. A sample of the start alone would shrink to almost nothing.
         let mut payload = vec![b' '; 100_000];
         payload.extend(noise(300_000));
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_compressed_is_judged_by_what_is_in_it() {
+    fn the_gain_of_a_compressed_payload_is_measured_on_its_decompressed_content() {
         let packed = |plain: &[u8]| {
             let mut encoder =
                 flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());

@@ -239,7 +239,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_zeroed_byte_of_a_block_gives_the_result_of_lz4_flex() {
+    fn decoding_agrees_with_lz4_flex_when_any_byte_of_a_block_is_zeroed() {
         let lines = (0..200).map(|n| format!("{{\"id\":{},\"kind\":\"order\"}}", n * n));
         let text = lines.collect::<String>().into_bytes();
         let (mut space, mut expected) = (vec![0xff; 16 * 1024], vec![0; 16 * 1024]);

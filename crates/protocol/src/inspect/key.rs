@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn each_records_key_is_found_in_every_codec_however_pieces_fall() {
+    fn every_record_key_is_found_in_every_codec_across_chunk_boundaries() {
         let keys: Vec<Option<Vec<u8>>> = (0..40)
             .map(|n: usize| (n % 5 != 4).then(|| format!("key-{n}").repeat(n * 20).into_bytes()))
             .collect();
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_is_long_cut_or_not_there_is_none() {
+    fn an_oversized_or_truncated_key_is_not_returned() {
         let mut scratch = Scratch::new();
         let long = vec![b'k'; 65_537];
         let (header, bytes) = batch(Codec::None, &[record(0, Some(&long), 5)]);

@@ -3,6 +3,7 @@
 use super::near::{NearGates, far_bytes, is_near};
 use super::{InspectOptions, RecordSummary, SizeViolation};
 use crate::batch::{BATCH_HEADER_BYTES, ESTIMATE_SURPLUS_BYTES, RecordSizes, RewrittenBatch};
+pub use crate::vocabulary::gate::ContentLimits;
 use crate::vocabulary::{Gate, Size};
 
 /// The `ratio` gate applies only to batches above this uncompressed size.
@@ -12,55 +13,11 @@ pub const RATIO_THRESHOLD_BYTES: u64 = 1024 * 1024;
 /// of a decompression bomb.
 const MAX_OVERSHOOT_BYTES: u64 = 64 * 1024 * 1024;
 
-/// The limits of the gates that depend on a batch's content. A size equal to its limit passes.
-#[derive(Debug, Clone, Copy, PartialEq, Default)]
-pub struct ContentLimits {
-    /// The limit of the `uncompressed` gate.
-    pub uncompressed_bytes: Option<u64>,
-    /// The limit of the `record` gate.
-    pub record_bytes: Option<u64>,
-    /// The limit of the `estimate` gate.
-    pub estimate_bytes: Option<u64>,
-    /// The limit of the `key` gate.
-    pub key_bytes: Option<u64>,
-    /// The limit of the `value` gate.
-    pub value_bytes: Option<u64>,
-    /// The limit of the `headers` gate.
-    pub headers_bytes: Option<u64>,
-    /// The limit of the `ratio` gate: the uncompressed size divided by the wire size.
-    pub ratio: Option<f64>,
-    /// Whether the broker rewrites the records before storing them ([`RewrittenBatch`]). If so, the larger of the received
-    /// and rewritten sizes counts.
-    pub is_rewritten: bool,
-}
-
 impl ContentLimits {
-    /// No limits.
-    pub const NONE: Self = Self {
-        uncompressed_bytes: None,
-        record_bytes: None,
-        estimate_bytes: None,
-        key_bytes: None,
-        value_bytes: None,
-        headers_bytes: None,
-        ratio: None,
-        is_rewritten: false,
-    };
-
     /// Returns whether no limit is set.
     #[inline]
     pub const fn is_none(&self) -> bool {
         self.uncompressed_bytes.is_none() && self.ratio.is_none() && !self.limits_records()
-    }
-
-    /// Returns whether any per-record limit is set.
-    #[inline]
-    pub const fn limits_records(&self) -> bool {
-        self.record_bytes.is_some()
-            || self.estimate_bytes.is_some()
-            || self.key_bytes.is_some()
-            || self.value_bytes.is_some()
-            || self.headers_bytes.is_some()
     }
 
     /// Returns the first per-record limit that the record at `index` exceeds.
@@ -79,11 +36,8 @@ impl ContentLimits {
 /// The limits in bytes for one batch of known wire size. `u64::MAX` means no limit.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ResolvedLimits {
-    record: u64,
-    estimate: u64,
-    key: u64,
-    value: u64,
-    headers: u64,
+    /// The per-record limits, in the order of [`Gate::PER_RECORD`].
+ records: [u64; Gate::PER_RECORD.len()],
     /// The largest record size that cannot exceed any per-record limit.
     pub(super) safe_record_bytes: u64,
     pub(super) limits_records: bool,
@@ -105,43 +59,19 @@ pub(super) struct ResolvedLimits {
 
 impl ResolvedLimits {
     pub(super) fn new(limits: &ContentLimits, wire_bytes: u64, near_share: Option<f64>) -> Self {
-        let [record, estimate, key, value, headers, uncompressed] = [
-            limits.record_bytes,
-            limits.estimate_bytes,
-            limits.key_bytes,
-            limits.value_bytes,
-            limits.headers_bytes,
-            limits.uncompressed_bytes,
-        ]
-        .map(|limit| limit.unwrap_or(u64::MAX));
+        let records = limits.by_gate();
+        let uncompressed = limits.uncompressed_bytes.unwrap_or(u64::MAX);
         let by_ratio = limits
             .ratio
             .map_or(u64::MAX, |ratio| ratio_bytes(ratio, wire_bytes));
         let far = |limit| far_bytes(limit, near_share);
         Self {
-            record,
-            estimate,
-            key,
-            value,
-            headers,
+            records,
             batch_limits: [(Gate::Uncompressed, uncompressed), (Gate::Ratio, by_ratio)],
             near_share,
-            far_record_bytes: far(record)
-                .min(match far(estimate) {
-                    u64::MAX => u64::MAX,
-                    bytes => bytes.saturating_sub(ESTIMATE_SURPLUS_BYTES),
-                })
-                .min(far(key))
-                .min(far(value))
-                .min(far(headers)),
+            far_record_bytes: largest_record_within(records.map(far)),
             far_uncompressed_bytes: far(uncompressed.min(by_ratio)),
-            safe_record_bytes: record
-                .min(limits.estimate_bytes.map_or(u64::MAX, |bytes| {
-                    bytes.saturating_sub(ESTIMATE_SURPLUS_BYTES)
-                }))
-                .min(key)
-                .min(value)
-                .min(headers),
+            safe_record_bytes: largest_record_within(records),
             limits_records: limits.limits_records(),
             uncompressed: uncompressed.min(by_ratio),
             uncompressed_gate: if by_ratio < uncompressed {
@@ -225,7 +155,7 @@ impl ResolvedLimits {
         self.near(self.record_checks(sizes))
     }
 
-    fn near<const N: usize>(&self, sizes: [(Gate, u64, u64); N]) -> NearGates {
+    fn near(&self, sizes: impl IntoIterator<Item = (Gate, u64, u64)>) -> NearGates {
         sizes
             .into_iter()
             .filter(|(_, size, limit)| {
@@ -290,8 +220,7 @@ impl ResolvedLimits {
         &self,
         sizes: &RecordSizes,
     ) -> impl Iterator<Item = (Gate, u64, u64)> {
-        let sizes = self.record_checks(sizes).into_iter();
-        sizes.filter(|(_, size, limit)| size > limit)
+        self.record_checks(sizes).filter(|(_, size, limit)| size > limit)
     }
 
     /// Returns the first violation of one record, as (gate, size, limit).
@@ -300,21 +229,27 @@ impl ResolvedLimits {
         if sizes.record_bytes <= self.safe_record_bytes {
             return None;
         }
-        self.record_checks(sizes)
-            .into_iter()
-            .find(|(_, size, limit)| size > limit)
+        self.record_violations(sizes).next()
     }
 
     /// Returns the comparisons for one record, as (gate, size, limit).
-    const fn record_checks(&self, sizes: &RecordSizes) -> [(Gate, u64, u64); 5] {
-        [
-            (Gate::Record, sizes.record_bytes, self.record),
-            (Gate::Estimate, sizes.estimate_bytes, self.estimate),
-            (Gate::Key, sizes.key_bytes, self.key),
-            (Gate::Value, sizes.value_bytes, self.value),
-            (Gate::Headers, sizes.headers_bytes, self.headers),
-        ]
+    fn record_checks(&self, sizes: &RecordSizes) -> impl Iterator<Item = (Gate, u64, u64)> + use<> {
+        let measured = Gate::PER_RECORD.into_iter().zip(sizes.by_gate());
+        measured.zip(self.records).map(|((gate, size), limit)| (gate, size, limit))
     }
+}
+
+/// Returns the largest encoded size at which no record can exceed any of these per-record limits.
+#[inline]
+fn largest_record_within(limits: [u64; Gate::PER_RECORD.len()]) -> u64 {
+    let mut largest = u64::MAX;
+    for (gate, limit) in Gate::PER_RECORD.iter().zip(&limits) {
+        largest = largest.min(match (gate, *limit) {
+            (Gate::Estimate, ..u64::MAX) => limit.saturating_sub(ESTIMATE_SURPLUS_BYTES),
+            (_, limit) => limit,
+        });
+    }
+    largest
 }
 
 /// Returns the maximum uncompressed size that `ratio` allows for a batch of `wire_bytes`.

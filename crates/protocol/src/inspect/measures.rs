@@ -22,12 +22,7 @@ impl BatchMaxima {
     /// Adds a record.
     #[inline]
     pub fn record(&mut self, sizes: &RecordSizes) {
-        let largest = &mut self.largest;
-        largest.record_bytes = largest.record_bytes.max(sizes.record_bytes);
-        largest.estimate_bytes = largest.estimate_bytes.max(sizes.estimate_bytes);
-        largest.key_bytes = largest.key_bytes.max(sizes.key_bytes);
-        largest.value_bytes = largest.value_bytes.max(sizes.value_bytes);
-        largest.headers_bytes = largest.headers_bytes.max(sizes.headers_bytes);
+        self.largest.raise_to(sizes);
     }
 
     /// Returns the inspection if the batch is within `limits`. Returns `None` if it is not, or if the broker rewrites

@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_next_byte_after_what_is_far_is_near_up_to_the_limit() {
+    fn sizes_above_far_bytes_and_up_to_the_limit_are_near_the_limit() {
         for limit in [1, 5, 999, 1_000, 65_536, 1_048_588, (1 << 40) + 7] {
             for share in [0.0, 0.1, 0.5, 0.8, 0.999] {
                 let far = far_bytes(limit, Some(share));

@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_size_falls_under_the_smallest_bound_that_it_does_not_exceed() {
+    fn a_size_is_counted_in_the_smallest_bucket_that_fits_it() {
         for (bytes, bound) in [
             (0, Some(256)),
             (256, Some(256)),

@@ -26,7 +26,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_turns_or_hides_text_is_replaced() {
+    fn control_bidi_and_zero_width_characters_are_replaced() {
         assert_eq!(
             printable("a\u{202e}b\u{2066}c\nd\u{200b}é".as_bytes()),
             "a\u{fffd}b\u{fffd}c\u{fffd}d\u{fffd}é"

@@ -46,7 +46,7 @@ mod tests {
     }
 
     #[test]
-    fn moments_are_written_as_date_does() {
+    fn timestamps_match_the_output_of_the_date_command() {
         // `date -u -d @N +%FT%T`
         assert_eq!(text(0), "1970-01-01T00:00:00.000Z");
         assert_eq!(text(951_782_400_000), "2000-02-29T00:00:00.000Z");
@@ -57,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn days_follow_one_another_for_a_thousand_years() {
+    fn every_date_is_formatted_correctly_for_a_thousand_years() {
         let mut expected = (1970, 1, 1);
         for day in 0..365_243 {
             let (year, month, day_of_month) = expected;
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn a_moment_before_1970_does_not_panic() {
+    fn a_time_before_1970_is_clamped_to_the_epoch() {
         assert_eq!(
             rfc3339(UNIX_EPOCH - Duration::from_secs(5)),
             "1970-01-01T00:00:00.000Z"

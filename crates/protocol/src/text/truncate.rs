@@ -16,7 +16,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_character_is_split() {
+    fn truncation_never_splits_a_character() {
         let text = "añ€😀";
         let cut: Vec<&str> = (0..=11).map(|max| first_bytes(text, max)).collect();
         let expected = [

@@ -98,14 +98,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_bound_is_above_the_one_before() {
+    fn bucket_bounds_are_strictly_increasing() {
         for bounds in [SIZE_BOUNDS_BYTES.as_slice(), TIME_BOUNDS_NANOS] {
             assert!(bounds.is_sorted_by(|a, b| a < b));
         }
     }
 
     #[test]
-    fn the_few_that_are_shown_are_buckets() {
+    fn the_reduced_bucket_bounds_are_a_subset_of_the_full_bounds() {
         let is_bound = |few: &f64| SIZE_BOUNDS_BYTES.iter().any(|bound| *bound as f64 == *few);
         assert!(FEW_BYTES.iter().all(is_bound));
         let is_bound = |few: &f64| {

@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn of_a_newer_broker_no_version_is_offered_that_could_not_be_judged() {
+    fn advertised_versions_are_clamped_to_the_highest_supported_version() {
         for (request_version, response_version, code) in
             [(0, 0, 0), (2, 2, 0), (3, 3, 0), (4, 0, UNSUPPORTED_VERSION)]
         {

@@ -375,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn what_an_encoder_wrote_is_read_and_lowered_in_place_and_nothing_else_changes() {
+    fn a_fetch_request_is_parsed_and_lowering_its_limits_changes_no_other_bytes() {
         for version in 4..=18 {
             let written = request(version, -1);
             let original = frame(&written, version);
@@ -427,7 +427,7 @@ mod tests {
     }
 
     #[test]
-    fn a_follower_is_told_from_a_consumer() {
+    fn the_replica_id_of_a_follower_is_read_in_every_version() {
         for version in 4..=18 {
             let frame = frame(&request(version, 2), version);
             assert_eq!(
@@ -440,7 +440,7 @@ mod tests {
     }
 
     #[test]
-    fn no_prefix_and_no_flipped_byte_panics() {
+    fn truncated_or_corrupted_requests_never_panic() {
         for version in [0, 4, 7, 12, 13, 18] {
             let mut written = request(version.max(4), -1);
             if version < 4 {
@@ -461,7 +461,7 @@ mod tests {
     }
 
     #[test]
-    fn a_count_that_lies_is_refused_without_memory_for_it() {
+    fn an_impossible_topic_count_is_refused_before_allocation() {
         let mut frame = frame(&request(4, -1), 4);
         // The topic count follows the header, four INT32 fields and the isolation level.
         let at = 12 + 2 + 8 + 4 * 4 + 1;

@@ -372,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_get_other_records_and_everything_else_stays() {
+    fn splicing_replaces_partition_records_and_preserves_the_rest_of_the_response() {
         for version in 4..=18 {
             let written = response(version);
             let original = frame(&written, version);
@@ -415,7 +415,7 @@ mod tests {
     }
 
     #[test]
-    fn no_prefix_and_no_flipped_byte_panics() {
+    fn truncated_or_corrupted_responses_never_panic() {
         for version in [4, 7, 12, 13, 18] {
             let frame = frame(&response(version), version);
             for end in 0..frame.len() {
@@ -438,7 +438,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_is_read_as_one_by_whoever_asked() {
+    fn an_error_response_decodes_with_its_error_code_in_every_version() {
         for version in 7..=18 {
             let frame: Bytes = error_response(version, 9, 70).into();
             let response = decoded(&frame, version);

@@ -368,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_with_other_records_keeps_its_index_its_tags_and_its_neighbours() {
+    fn replacing_a_partitions_records_preserves_its_index_tags_and_other_partitions() {
         for version in [3, 8, 9, 12, 13] {
             let frame = frame(version);
             let mut layout = ProduceLayout::default();

@@ -373,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn topics_are_read_and_refused_so_that_a_decoder_reads_it() {
+    fn request_topics_are_parsed_and_their_refusal_response_is_decodable() {
         let topics = topics(&frame(), 1).unwrap();
         let expected = [1, 2].map(|n| ShareTopic {
             id: [n; 16],
@@ -443,7 +443,7 @@ mod tests {
     }
 
     #[test]
-    fn no_prefix_and_no_flipped_byte_of_a_response_panics() {
+    fn truncated_or_corrupted_responses_never_panic() {
         let topics = topics(&frame(), 1).unwrap();
         let refusal = ShareRefusal {
             error_code: 29,
@@ -460,7 +460,7 @@ mod tests {
     }
 
     #[test]
-    fn no_prefix_and_no_flipped_byte_panics() {
+    fn truncated_or_corrupted_requests_never_panic() {
         let frame = frame();
         for version in [1, 2] {
             for end in 0..frame.len() {

@@ -3,8 +3,9 @@
 //! Invariant: a conflict is logged when it begins, changes or ends, and not repeatedly while it lasts.
 
 use std::num::NonZeroU16;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc};
 
+use parking_lot::{Mutex};
 use sizegate_cluster::Cluster;
 use sizegate_policy::BrokerPorts;
 
@@ -25,7 +26,7 @@ impl DerivedPorts {
 
     /// Returns the assignment for the brokers that are live in `cluster`.
     pub(super) fn current(&self, cluster: &Cluster) -> Arc<BrokerPorts> {
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last.lock();
         let (node_ids, ports) = &mut *last;
         // Read the ids under the lock, so that an older set cannot replace a newer one.
         let live = cluster.node_ids();

@@ -55,7 +55,7 @@ fn new_frames_cannot_starve_a_large_window() {
 }
 
 #[test]
-fn a_large_frame_waits_for_another_and_a_small_one_passes_both() {
+fn a_small_frame_is_admitted_while_a_large_frame_waits() {
     let budget = budget();
     let first = budget.try_admit(LIMIT * 3 / 4).unwrap();
     assert!(budget.try_admit(LIMIT / 2).is_none());
@@ -76,7 +76,7 @@ fn a_large_frame_waits_for_another_and_a_small_one_passes_both() {
 }
 
 #[test]
-fn a_frame_of_the_whole_budget_is_let_in_alone_and_a_second_one_is_not() {
+fn only_one_frame_as_large_as_the_budget_is_admitted_at_a_time() {
     let budget = budget();
     let backlog = budget.charge(LIMIT);
     let first = budget
@@ -88,7 +88,7 @@ fn a_frame_of_the_whole_budget_is_let_in_alone_and_a_second_one_is_not() {
 }
 
 #[test]
-fn a_waiter_that_gives_up_lets_the_next_one_in() {
+fn a_cancelled_waiter_unblocks_the_next_waiter() {
     let budget = budget();
     let _held = budget.try_admit(LIMIT / 2).unwrap();
     let given_up = budget.admit(LIMIT);
@@ -100,7 +100,7 @@ fn a_waiter_that_gives_up_lets_the_next_one_in() {
 }
 
 #[test]
-fn an_admission_that_nobody_collects_gives_its_bytes_back() {
+fn dropping_a_granted_admission_releases_its_bytes() {
     let budget = budget();
     let held = budget.try_admit(LIMIT).unwrap();
     let admission = budget.admit(LIMIT);
@@ -112,7 +112,7 @@ fn an_admission_that_nobody_collects_gives_its_bytes_back() {
 
 /// A quadratic algorithm would take minutes here.
 #[test]
-fn a_hundred_thousand_waiters_leave_one_by_one() {
+fn a_hundred_thousand_waiters_are_cancelled_or_served_in_less_than_quadratic_time() {
     const WAITERS: usize = 100_000;
     let (done, ended) = std::sync::mpsc::channel();
     std::thread::spawn(move || {
@@ -142,7 +142,7 @@ fn a_hundred_thousand_waiters_leave_one_by_one() {
 }
 
 #[test]
-fn what_a_session_remembers_is_charged_in_steps_and_given_back() {
+fn session_memory_is_charged_in_steps_and_released_on_drop() {
     let budget = budget();
     let mut account = Account::default();
     for (bytes, held) in [
@@ -191,7 +191,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 
 proptest! {
     #[test]
-    fn the_budget_is_kept_and_everything_comes_back(steps in steps()) {
+    fn random_operations_respect_the_budget_and_release_every_byte(steps in steps()) {
         let budget = budget();
         let (mut leases, mut waiting) = (Vec::new(), Vec::new());
         let mut charged = 0;
@@ -239,7 +239,7 @@ proptest! {
 }
 
 #[test]
-fn threads_never_hold_more_than_one_frame_of_each_kind_over_the_budget_and_all_are_served() {
+fn concurrent_threads_exceed_the_budget_by_at_most_one_frame_per_lane_and_never_hang() {
     const THREADS: usize = 8;
     let budget = budget();
     let (peak, served) = (AtomicUsize::new(0), AtomicUsize::new(0));

@@ -1,9 +1,10 @@
 //! Tracks which topics are compacted. A topic is looked up while it is in use, and its previous answer applies meanwhile.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc};
 use std::time::Duration;
 
+use parking_lot::{Mutex};
 use sizegate_cluster::Cluster;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -52,7 +53,7 @@ impl CompactionCache {
     /// Returns the latest answer for a topic without waiting, and starts a lookup if one is due.
     pub(crate) fn get(self: &Arc<Self>, cluster: &Cluster, key: TopicKey) -> Compaction {
         let now = Instant::now();
-        let mut entries = self.entries();
+        let mut entries = self.entries.lock();
         if !entries.contains_key(&key) {
             let is_recent = |at: Instant| now.saturating_duration_since(at) < IDLE_TIMEOUT;
             entries.retain(|_, entry| entry.refresh_at.is_none_or(is_recent));
@@ -73,7 +74,7 @@ impl CompactionCache {
         self.get(cluster, key.clone());
         loop {
             let refreshed = self.refreshed.notified();
-            match self.entries().get(&key) {
+            match self.entries.lock().get(&key) {
                 Some(Entry {
                     refresh_at: None, ..
                 }) => {}
@@ -86,7 +87,7 @@ impl CompactionCache {
     async fn refresh(self: Arc<Self>, cluster: Cluster, key: TopicKey) {
         let _lookup = self.lookup.lock().await;
         let answer = cluster.is_compacted(&key.0).await;
-        let mut entries = self.entries();
+        let mut entries = self.entries.lock();
         self.refreshed.notify_waiters();
         let Some(entry) = entries.get_mut(&key) else {
             return;
@@ -111,7 +112,4 @@ impl CompactionCache {
         }
     }
 
-    fn entries(&self) -> MutexGuard<'_, HashMap<TopicKey, Entry>> {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }

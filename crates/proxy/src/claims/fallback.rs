@@ -14,9 +14,10 @@
 mod copies;
 
 use std::collections::{HashMap, HashSet, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use parking_lot::{Mutex};
 use sizegate_cluster::{Cluster, NewRecord, Producer, ReadError};
 use sizegate_protocol::backoff::Backoff;
 use sizegate_store::{Failure, StoreHandle, WantedValue};
@@ -104,15 +105,13 @@ impl WriteTask {
     fn touch(&self) {
         *self
             .last_awaited
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = Instant::now();
+            .lock() = Instant::now();
     }
 
     fn is_abandoned(&self) -> bool {
         let last_awaited = *self
             .last_awaited
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+            .lock();
         last_awaited.elapsed() >= ABANDON_AFTER
     }
 }
@@ -201,7 +200,7 @@ impl FallbackWriter {
         &self,
         id: &RecordId,
     ) -> Option<impl Future<Output = Result<(), Failure>> + Send + use<>> {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         let task = state.records.get(id)?;
         let is_started = matches!(*task.progress.borrow(), WriteState::Started);
         (is_started && task.awaited_until.get().is_none()).then(|| {
@@ -212,7 +211,7 @@ impl FallbackWriter {
 
     /// Returns the error of a record's latest attempt, if its write is being retried.
     pub fn last_error(&self, id: &RecordId) -> Option<String> {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         match &*state.records.get(id)?.progress.borrow() {
             WriteState::Retrying(error) => Some(error.clone()),
             WriteState::Started | WriteState::Acknowledged | WriteState::Held(_) => None,
@@ -221,20 +220,20 @@ impl FallbackWriter {
 
     /// Returns whether a record is in the fallback topic.
     pub fn is_written(&self, id: &RecordId) -> bool {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         let task = state.records.get(id);
         task.is_some_and(|task| task.written_at.get().is_some())
     }
 
     /// Returns whether a record was written so recently that its value need not be looked up again.
     pub fn is_lost(&self, id: &RecordId) -> bool {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         let written_at = state.records.get(id).and_then(|task| task.written_at.get());
         written_at.is_some_and(|at| at.elapsed() < LOSS_TTL)
     }
 
     fn begin(self: &Arc<Self>, write: FallbackWrite) -> Arc<WriteTask> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let is_current = |task: &&Arc<WriteTask>| {
             task.written_at
                 .get()
@@ -271,7 +270,7 @@ impl FallbackWriter {
     async fn run_write(&self, write: FallbackWrite, task: &WriteTask) {
         let FallbackWrite { id, failure, .. } = &write;
         if let Some(held) = self.hold_reason(&write).await {
-            lock(&self.state).records.remove(id);
+            self.state.lock().records.remove(id);
             task.progress.send_replace(WriteState::Held(held));
             return;
         }
@@ -285,7 +284,7 @@ impl FallbackWriter {
                 .retry(&write.record, counted, on_error, || task.is_abandoned())
                 .await
         {
-            lock(&self.state).records.remove(id);
+            self.state.lock().records.remove(id);
             return;
         }
         let position = (&*id.topic, id.partition, id.offset);
@@ -294,7 +293,7 @@ impl FallbackWriter {
             false => self.log.log_fallback(position, failure.log_fields()),
         }
         let _ = task.written_at.set(Instant::now());
-        lock(&self.state).remember(write.id);
+        self.state.lock().remember(write.id);
         task.progress.send_replace(WriteState::Acknowledged);
     }
 
@@ -365,7 +364,7 @@ impl FallbackWriter {
     /// harm than a missing record.
     async fn was_written(&self, write: &FallbackWrite) -> bool {
         let topic = &write.record.topic;
-        let existing = lock(&self.state).existing(topic);
+        let existing = self.state.lock().existing(topic);
         let read = existing.get_or_init(|| async {
             let error = match tokio::time::timeout(READ_TIMEOUT, self.read_written(topic)).await {
                 Ok(Ok(found)) => return found,
@@ -441,9 +440,6 @@ impl State {
     }
 }
 
-fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
-    state.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 #[cfg(test)]
 mod tests {

@@ -210,7 +210,7 @@ mod tests {
     use crate::testing;
 
     #[tokio::test]
-    async fn a_session_that_panics_is_no_longer_open_and_has_its_own_reason() {
+    async fn a_panicking_session_is_counted_as_closed_with_reason_internal_error() {
         let shared = testing::shared("");
         let address = SocketAddr::from(([127, 0, 0, 1], 9));
         let open = OpenConnection::new(&shared, address);

@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_broker_is_given_longer_than_an_idle_client_and_our_own_work_has_no_end_here() {
+    async fn idle_and_broker_timeouts_apply_separately_and_proxy_work_never_times_out() {
         let second = Duration::from_secs(1);
         for (waiting_on, timeout) in [
             (WaitingOn::Nothing, IDLE),

@@ -5,9 +5,10 @@
 
 use std::cell::{Cell, RefCell};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc};
 use std::task::{Context, Poll, ready};
 
+use parking_lot::{Mutex};
 use sizegate_protocol::codec::DecodeAllowance;
 use sizegate_protocol::inspect::Scratch;
 
@@ -39,7 +40,7 @@ pub(crate) fn use_scratch(scratch: SharedScratch) {
 /// Runs `work` with this thread's decoders. A decode that needs more than [`INLINE_MEMORY_BYTES`] is given up.
 pub(crate) fn with_scratch<T>(work: impl FnOnce(&mut Scratch) -> T) -> T {
     SCRATCH.with_borrow(|scratch| {
-        let mut scratch = scratch.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut scratch = scratch.lock();
         (scratch.decoders()).allow(DecodeAllowance::new(INLINE_MEMORY_BYTES, u64::MAX));
         let before = scratch.decoders().produced_bytes();
         let result = work(&mut scratch);

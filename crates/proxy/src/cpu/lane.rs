@@ -5,9 +5,10 @@
 //! the lane's clock.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc};
 use std::time::{Duration, Instant};
 
+use parking_lot::{Mutex};
 use sizegate_protocol::inspect::Scratch;
 use tokio::sync::oneshot;
 
@@ -63,7 +64,7 @@ impl Lane {
         let _entry = usage.entry.lock().await;
         let (sender, granted) = oneshot::channel();
         let expected = {
-            let (mut state, mut times) = (lock(&self.0), lock(&usage.times));
+            let (mut state, mut times) = (self.0.lock(), usage.times.lock());
             let start = times.end.max(state.clock);
             times.end = start.saturating_add(times.latest);
             state.arrivals = state.arrivals.wrapping_add(1);
@@ -79,7 +80,7 @@ impl Lane {
 
     /// Gives a free thread to the first job that still waits.
     fn dispatch(self: &Arc<Self>) {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         while !state.free.is_empty()
             && let Some((_, (start, sender))) = state.waiting.pop_first()
         {
@@ -109,15 +110,12 @@ impl Slot {
 impl Drop for Slot {
     fn drop(&mut self) {
         if let Some((times, expected, started)) = self.user.take() {
-            let mut times = lock(&times);
+            let mut times = times.lock();
             times.latest = started.elapsed();
             times.end = (times.end.saturating_add(times.latest)).saturating_sub(expected);
         }
-        (lock(&self.lane.0).free).push(std::mem::take(&mut self.scratch));
+        (self.lane.0.lock().free).push(std::mem::take(&mut self.scratch));
         self.lane.dispatch();
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}

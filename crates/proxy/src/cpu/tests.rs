@@ -66,7 +66,7 @@ async fn long_work_for_a_producer_delays_neither_short_work_nor_consumers() {
 }
 
 #[tokio::test]
-async fn a_new_connection_goes_before_those_that_have_used_time() {
+async fn a_new_connection_is_scheduled_before_those_that_have_used_cpu_time() {
     let cpu = cpu();
     let (busy, new) = ([(); 3].map(|()| CpuShare::new(&cpu)), CpuShare::new(&cpu));
     for share in &busy {
@@ -143,7 +143,7 @@ async fn an_abandoned_decode_stops_at_its_next_block() {
 
 #[cfg(target_os = "linux")]
 #[tokio::test]
-async fn only_the_threads_of_the_lanes_have_a_lower_priority() {
+async fn only_lane_threads_run_at_a_lower_priority() {
     let nice = || rustix::process::getpriority_process(None).unwrap();
     let (before, share) = (nice(), CpuShare::new(&cpu()));
     let in_lane = share.run_once(Role::Producer, 1, nice).await;

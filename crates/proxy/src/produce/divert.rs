@@ -48,7 +48,7 @@ pub(crate) async fn divert(
         Some((diversions, frame)) => {
             if let Some(frame) = frame {
                 pending.frame = frame;
-                pending.inputs.forget_inspected();
+                pending.progress.forget_inspected();
                 adopt_frame(shared, pending);
             }
             diversions
@@ -62,7 +62,7 @@ pub(crate) async fn divert(
                 .collect()
         }
     };
-    pending.inputs.diversions = Some(Box::new(diversions));
+    pending.progress.diversions = Some(Box::new(diversions));
 }
 
 /// Returns the result for each batch, and the new frame if it has changed. Returns `None` if the work was not finished.
@@ -76,7 +76,7 @@ async fn divert_all(
 ) -> Option<(Diversions, Option<Bytes>)> {
     let destinations =
         batches.iter().map(
-            async |batch| match pending.inputs.access(&batch.topic.name) {
+            async |batch| match pending.progress.access(&batch.topic.name) {
                 Some(Access::Unknown) => Err(DivertError::Transient(ACCESS_UNKNOWN.to_owned())),
                 _ => destination(shared, batch).await,
             },

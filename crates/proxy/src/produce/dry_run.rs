@@ -5,8 +5,9 @@
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc};
 
+use parking_lot::{Mutex};
 use bytes::Bytes;
 use sizegate_policy::Violation;
 
@@ -22,8 +23,8 @@ use super::lookups::confirm;
 use super::offload::plan_batch;
 use super::rewrite::replace_records;
 use super::state::{
-    Access, ClusterQuery, Confirmation, EvaluationInputs, OffloadState, Outcome, RequestOffload,
-    Step, ToDivert, ToOffload, Work,
+    Access, Confirmation, FrameLimit, Progress, OffloadState, Outcome, RequestOffload,
+    Phase, Resolution, ToDivert, ToOffload,
 };
 use crate::claims::Claims;
 use crate::client::ClientInfo;
@@ -90,13 +91,13 @@ pub struct ConfirmationCache(Arc<Mutex<BTreeMap<Arc<str>, Confirmation>>>);
 
 impl ConfirmationCache {
     fn get(&self, topic: &str) -> Option<Confirmation> {
-        let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = self.0.lock();
         known.get(topic).copied()
     }
 
     /// Stores an answer and returns the one in force: the first one wins.
     fn keep(&self, topic: &Arc<str>, confirmed: Confirmation) -> Confirmation {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.lock();
         *known.entry(Arc::clone(topic)).or_insert(confirmed)
     }
 }
@@ -141,28 +142,25 @@ impl DryRun {
     ) -> DryRunResult {
         self.evaluator.measures = measured;
         let mut frame = frame(topic, partition, stored);
-        let mut inputs = EvaluationInputs::default();
-        (
-            inputs.has_resolved_ids,
-            inputs.has_resolved_names,
-            inputs.has_read_frame_limit,
-        ) = (true, true, true);
+        let mut progress = Progress::default();
+        progress.resolution = Resolution::Complete;
+        progress.frame_limit = FrameLimit::Unknown;
         for _ in 0..MAX_STEPS {
             let policy = self.ctx.shared.policy.load_full();
             let evaluated = self.evaluator.evaluate(
                 &frame,
                 PRODUCE_VERSION,
                 &policy,
-                &mut inputs,
+                &mut progress,
                 &mut self.ctx,
             );
             match evaluated {
-                Ok(Step::Run(Work::Decode(deferred))) => inputs.add_inspected(inspect_deferred(
+                Ok(Phase::Decoding(deferred)) => progress.add_inspected(inspect_deferred(
                     &frame,
                     &deferred,
                     (&self.ctx.shared.cpu, &mut self.scratch),
                 )),
-                Ok(Step::Query(ClusterQuery::Topics(to_confirm))) => {
+                Ok(Phase::Confirming(to_confirm)) => {
                     for wanted in to_confirm {
                         let confirmed = match self.confirmed.get(&wanted.topic) {
                             Some(known) => known,
@@ -171,27 +169,27 @@ impl DryRun {
                                 self.confirmed.keep(&wanted.topic, answer)
                             }
                         };
-                        inputs.confirm(wanted.topic, confirmed);
+                        progress.confirm(wanted.topic, confirmed);
                     }
-                    inputs.has_confirmed = true;
+                    
                 }
-                Ok(Step::Authorize(topics)) => {
+                Ok(Phase::Authorizing(topics)) => {
                     for topic in topics {
-                        inputs.set_access(topic, Access::Granted);
+                        progress.set_access(topic, Access::Granted);
                     }
                 }
-                Ok(Step::Run(Work::Divert(batches))) => {
-                    return self.divert(&frame, &batches, &inputs).await;
+                Ok(Phase::Diverting(batches)) => {
+                    return self.divert(&frame, &batches, &progress).await;
                 }
                 // Stored records were verified when they were produced.
-                Ok(Step::Run(Work::Verify(_))) => inputs.verified = Some(Box::default()),
-                Ok(Step::Run(Work::Plan(to_offload))) => {
-                    frame = self.plan(&frame, to_offload, &mut inputs);
+                Ok(Phase::Verifying(_)) => progress.verified = Some(Box::default()),
+                Ok(Phase::Planning(to_offload)) => {
+                    frame = self.plan(&frame, to_offload, &mut progress);
                 }
                 // The batch is within all limits once it has placeholders for its tickets.
-                Ok(Step::Run(Work::Upload(_)) | Step::Done) => return self.tried(&inputs),
+                Ok(Phase::Uploading(_) | Phase::Ready) => return self.tried(&progress),
                 // A single batch of a topic that is identified by name needs no other lookup.
-                Ok(Step::Query(_)) | Err(_) => break,
+                Ok(Phase::ResolvingIds(_) | Phase::ResolvingNames(_) | Phase::ReadingFrameLimit) | Err(_) => break,
             }
         }
         DryRunResult::of(PredictedVerdict::LeftToBroker)
@@ -202,9 +200,9 @@ impl DryRun {
         &mut self,
         frame: &Bytes,
         batches: &[ToDivert],
-        inputs: &EvaluationInputs,
+        progress: &Progress,
     ) -> DryRunResult {
-        let mut tried = self.tried(inputs);
+        let mut tried = self.tried(progress);
         if let Some(batch) = batches.first()
             && let Ok(to) = destination(&self.ctx.shared, batch).await
             && split(
@@ -227,7 +225,7 @@ impl DryRun {
         &mut self,
         frame: &Bytes,
         wanted: Vec<ToOffload>,
-        inputs: &mut EvaluationInputs,
+        progress: &mut Progress,
     ) -> Bytes {
         let mut offload = RequestOffload::default();
         let mut replacements = BTreeMap::new();
@@ -251,8 +249,8 @@ impl DryRun {
         let rewritten = (!replacements.is_empty())
             .then(|| replace_records(frame, PRODUCE_VERSION, &replacements))
             .flatten();
-        inputs.offload = Some(Box::new(offload));
-        inputs.forget_inspected();
+        progress.offload = Some(Box::new(offload));
+        progress.forget_inspected();
         if rewritten.is_some() {
             // The measurements describe the original records.
             self.evaluator.measures = None;
@@ -260,13 +258,13 @@ impl DryRun {
         rewritten.unwrap_or_else(|| frame.clone())
     }
 
-    fn tried(&self, inputs: &EvaluationInputs) -> DryRunResult {
+    fn tried(&self, progress: &Progress) -> DryRunResult {
         let Some(evaluated) = self.evaluator.evaluated.first() else {
             return DryRunResult::of(PredictedVerdict::LeftToBroker);
         };
         match &evaluated.outcome {
             Outcome::Within(measured) => {
-                let states = inputs.offload.as_ref().map(|offload| &offload.states);
+                let states = progress.offload.as_ref().map(|offload| &offload.states);
                 let state = states.and_then(|states| states.get(&evaluated.partition_entry));
                 let mut tried = DryRunResult::of(PredictedVerdict::Forwarded);
                 if let Some(OffloadState::Planned(planned)) = state {

@@ -1,7 +1,7 @@
 //! Stage 2: compares each batch of a buffered request with its limits.
 //!
 //! Evaluation counts and logs nothing, so it can be repeated. If it needs a lookup, a long decode or an offload, it
-//! returns that as a step, and runs again once the step is done.
+//! returns that as the request's phase, and runs again once the work is done. Start reading at `phases`.
 
 mod access;
 mod alone;
@@ -12,8 +12,10 @@ mod divert;
 mod frame;
 mod inspector;
 mod offload;
+mod phases;
 mod request;
 mod ticket_header;
 
 pub(crate) use self::batch::{FIRST_BATCH_VERSION, is_checked_for_size};
 pub(crate) use self::divert::divert_obstacle;
+pub(crate) use self::frame::apply_frame_limit;

@@ -16,7 +16,10 @@ use crate::topics::TopicHandle;
 /// The number of partitions for which a connection keeps its buffers between requests.
 const MAX_RETAINED_PARTITIONS: usize = 256;
 
-/// Evaluates the Produce requests of one connection. Each stage of the pipeline adds its own methods.
+/// A topic whose tickets are verified, with its partition entries.
+pub(super) type TicketTopic = (Arc<TopicHandle>, Range<usize>);
+
+/// Evaluates and commits the Produce requests of one connection.
 pub(crate) struct Evaluator {
     pub(super) shared: Arc<Shared>,
     /// The broker whose limits apply; `None` if the connection is not to a specific broker.
@@ -30,8 +33,8 @@ pub(crate) struct Evaluator {
     pub(super) layout: ProduceLayout,
     pub(super) evaluated: Vec<Evaluated>,
     pub(super) duplicates: Duplicates,
-    /// The topics of the current request whose tickets are verified, each with its partition entries.
-    pub(super) ticket_topics: Vec<(Arc<TopicHandle>, Range<usize>)>,
+    /// The topics of the current request whose tickets are verified.
+    pub(super) ticket_topics: Vec<TicketTopic>,
     /// The batches that got a retriable error from sizegate and have not been sent again.
     pub(super) failed: FailedBatches,
     /// The sizes of the request's only batch, if the caller has measured it. Only a dry run sets this.

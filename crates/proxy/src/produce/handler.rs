@@ -22,7 +22,7 @@ use super::oversized::{OversizedFrame, refuse_oversized};
 use super::permissions::{Permissions, confirm_stored};
 use super::queue::Queue;
 use super::response::{Explainer, ForwardedProduce, RefusedPartition, by_topic};
-use super::state::{EvaluationInputs, PendingProduce, Step};
+use super::state::{PendingProduce, Phase, Progress};
 use super::steps::start_step;
 use crate::pipeline::{Close, Context, Denials, Flow, Orphans, Outbox, READ_BUFFER_BYTES, Request};
 
@@ -139,16 +139,16 @@ impl ProduceHandler {
             arrival: self.arrival(request.started, ctx, out),
             lease: request.lease,
             policy: None,
-            inputs: EvaluationInputs::default(),
+            progress: Progress::default(),
             original: None,
         };
         match self.evaluate(&mut pending, ctx, out.in_flight()) {
             Err(malformed) => Flow::Stop(Close::MalformedRequest(malformed)),
-            Ok(Step::Done) if self.queue.is_empty() => self.commit(pending, ctx, out),
-            Ok(step) => {
+            Ok(Phase::Ready) if self.queue.is_empty() => self.commit(pending, ctx, out),
+            Ok(phase) => {
                 charge_while_queued(&mut pending, ctx);
                 self.release(ctx);
-                self.enqueue(self.queue.len(), step, pending, ctx, out);
+                self.enqueue(self.queue.len(), phase, pending, ctx, out);
                 Flow::Continue
             }
         }
@@ -197,10 +197,10 @@ impl ProduceHandler {
                     self.queue.truncate(index);
                     Flow::Stop(Close::MalformedRequest(malformed))
                 }
-                Ok(Step::Done) if index == 0 && can_send => self.commit(pending, ctx, out),
-                Ok(step) => {
+                Ok(Phase::Ready) if index == 0 && can_send => self.commit(pending, ctx, out),
+                Ok(phase) => {
                     // The next iteration polls the new step, which registers its waker.
-                    self.enqueue(index, step, pending, ctx, out);
+                    self.enqueue(index, phase, pending, ctx, out);
                     Flow::Continue
                 }
             });
@@ -224,57 +224,57 @@ impl ProduceHandler {
         }
     }
 
-    /// Returns a request's next step. A request that has to wait keeps the rules of its first evaluation.
+    /// Returns a request's phase. A request that has to wait keeps the rules of its first evaluation.
     fn evaluate(
         &mut self,
         pending: &mut PendingProduce,
         ctx: &mut Context,
         in_flight: usize,
-    ) -> Result<Step, Malformed> {
+    ) -> Result<Phase, Malformed> {
         let current = ctx.shared.policy.load();
         let policy = pending.policy.as_ref().unwrap_or(&current);
         let (frame, version) = (&pending.frame, pending.head.api_version);
-        let step = loop {
-            let inputs = &mut pending.inputs;
+        let phase = loop {
+            let progress = &mut pending.progress;
             match self
                 .evaluator
-                .evaluate(frame, version, policy, inputs, ctx)?
+                .evaluate(frame, version, policy, progress, ctx)?
             {
-                Step::Authorize(mut topics) => {
+                Phase::Authorizing(mut topics) => {
                     self.permissions
-                        .grant_unchecked(&mut topics, inputs, ctx.login, in_flight);
+                        .grant_unchecked(&mut topics, progress, ctx.login, in_flight);
                     if !topics.is_empty() {
-                        break Step::Authorize(topics);
+                        break Phase::Authorizing(topics);
                     }
                 }
-                step => break step,
+                phase => break phase,
             }
         };
-        let waits = !matches!(step, Step::Done) || !self.queue.is_empty();
+        let waits = !matches!(phase, Phase::Ready) || !self.queue.is_empty();
         if waits && pending.policy.is_none() {
             pending.policy = Some(Arc::clone(policy));
         }
-        Ok(step)
+        Ok(phase)
     }
 
     fn enqueue(
         &mut self,
         index: usize,
-        step: Step,
+        phase: Phase,
         pending: PendingProduce,
         ctx: &Context,
         out: &mut impl Outbox<ForwardedProduce>,
     ) {
-        match step {
-            Step::Done => self.queue.insert_ready(index, pending),
-            Step::Authorize(_) | Step::Query(_) | Step::Run(_) => {
-                let running = start_step(&mut self.permissions, step, pending, ctx, out);
+        match phase {
+            Phase::Ready => self.queue.insert_ready(index, pending),
+            phase => {
+                let running = start_step(&mut self.permissions, phase, pending, ctx, out);
                 self.queue.insert_running(index, running);
             }
         }
     }
 
-    /// Commits the request that was evaluated last. It must have no step left and no request ahead of it.
+    /// Commits the request that was evaluated last. It must be ready and have no request ahead of it.
     fn commit(
         &mut self,
         pending: PendingProduce,
@@ -287,11 +287,11 @@ impl ProduceHandler {
             arrival,
             lease,
             policy,
-            inputs,
+            progress,
             ..
         } = pending;
         ctx.count_unnamed_software();
-        let verdict = self.evaluator.commit(&frame, &inputs, ctx, &arrival);
+        let verdict = self.evaluator.commit(&frame, &progress, ctx, &arrival);
         let mut close = self.apply(&head, frame, arrival.ended, verdict, ctx, out);
         out.hold(lease);
         if self.evaluator.failed.has_overflowed() {

@@ -1,57 +1,44 @@
 //! Stage 3: asks the cluster what a verdict depends on: topic names, partitions and current limits.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use sizegate_cluster::{Lookup, TopicName};
 use sizegate_policy::LearnedBatchLimit;
+use uuid::Uuid;
 
-use super::state::{ClusterQuery, Confirmation, EvaluationInputs, MAX_LIMIT_AGE, ToConfirm};
+use super::state::{ Confirmation, Progress, MAX_LIMIT_AGE, ToConfirm};
 use crate::shared::Shared;
 
 /// The timeout for a lookup. It allows for one request to the cluster and part of a second.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// Runs a query at the broker `node_id`, and adds its results to `inputs`.
-pub(super) async fn ask(
+/// Resolves topic ids at the broker `node_id`.
+pub(super) async fn resolve_ids(shared: &Shared, node_id: Option<i32>, ids: Vec<Uuid>) {
+    let find = |id| shared.cluster.find_topic_at(TopicName::Id(id), node_id);
+    let _ = tokio::time::timeout(LOOKUP_TIMEOUT, join_all(ids.into_iter().map(find))).await;
+}
+
+/// Looks up topics and their limits at the broker `node_id`.
+pub(super) async fn resolve_names(shared: &Shared, node_id: Option<i32>, names: &[Arc<str>]) {
+    let lookups = names.iter().map(|name| look_up_topic(shared, name, node_id));
+    let _ = tokio::time::timeout(LOOKUP_TIMEOUT, join_all(lookups)).await;
+}
+
+/// Confirms topics at the broker `node_id`, and adds the answers to `progress`.
+pub(super) async fn confirm_all(
     shared: &Shared,
     node_id: Option<i32>,
-    query: ClusterQuery,
-    inputs: &mut EvaluationInputs,
+    topics: Vec<ToConfirm>,
+    progress: &mut Progress,
 ) {
-    match query {
-        ClusterQuery::Ids(ids) => {
-            inputs.has_resolved_ids = true;
-            let lookups = ids
-                .into_iter()
-                .map(|id| shared.cluster.find_topic_at(TopicName::Id(id), node_id));
-            let _ = tokio::time::timeout(LOOKUP_TIMEOUT, join_all(lookups)).await;
-        }
-        ClusterQuery::Names(names) => {
-            inputs.has_resolved_names = true;
-            let lookups = names
-                .iter()
-                .map(|name| look_up_topic(shared, name, node_id));
-            let _ = tokio::time::timeout(LOOKUP_TIMEOUT, join_all(lookups)).await;
-        }
-        ClusterQuery::Topics(to_confirm) => {
-            inputs.has_confirmed = true;
-            let confirming = join_all(
-                to_confirm
-                    .iter()
-                    .map(|topic_to_confirm| confirm(shared, topic_to_confirm, node_id)),
-            );
-            let confirmed = tokio::time::timeout(LOOKUP_TIMEOUT, confirming)
-                .await
-                .unwrap_or_else(|_| vec![Confirmation::Unavailable; to_confirm.len()]);
-            for (topic_to_confirm, confirmed) in to_confirm.into_iter().zip(confirmed) {
-                inputs.confirm(topic_to_confirm.topic, confirmed);
-            }
-        }
-        ClusterQuery::FrameLimit => {
-            inputs.has_read_frame_limit = true;
-            inputs.frame_limit = shared.cluster.read_frame_limit(node_id).await;
-        }
+    let confirming = join_all(topics.iter().map(|topic| confirm(shared, topic, node_id)));
+    let answers = tokio::time::timeout(LOOKUP_TIMEOUT, confirming)
+        .await
+        .unwrap_or_else(|_| vec![Confirmation::Unavailable; topics.len()]);
+    for (topic, answer) in topics.into_iter().zip(answers) {
+        progress.confirm(topic.topic, answer);
     }
 }
 

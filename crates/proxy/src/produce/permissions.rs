@@ -22,7 +22,7 @@ use tokio::sync::oneshot;
 
 use crate::pipeline::{Context, Denials, Login, Orphans, Outbox, Probe};
 use crate::produce::response::{ForwardedProduce, SentBatch};
-use crate::produce::state::{Access, EvaluationInputs, OffloadState, PendingProduce};
+use crate::produce::state::{Access, Progress, OffloadState, PendingProduce};
 use crate::produce::steps::RunningStep;
 
 /// The number of requests per topic that one check covers.
@@ -124,19 +124,19 @@ impl Permissions {
     pub(crate) fn grant_unchecked(
         &mut self,
         topics: &mut Vec<Arc<str>>,
-        inputs: &mut EvaluationInputs,
+        progress: &mut Progress,
         login: Login,
         in_flight: usize,
     ) {
         let trusts_unknown = login == Login::NotRequired && in_flight < REQUESTS_PER_CHECK;
         for topic in topics.extract_if(.., |topic| !self.needs_check(topic, trusts_unknown)) {
-            inputs.set_access(topic, Access::Granted);
+            progress.set_access(topic, Access::Granted);
         }
     }
 
     /// Removes the batches whose topic has been denied since they were planned.
     pub(crate) fn withhold_denied(&self, entries: &mut Vec<usize>, pending: &mut PendingProduce) {
-        let Some(offload) = &mut pending.inputs.offload else {
+        let Some(offload) = &mut pending.progress.offload else {
             return;
         };
         entries.retain(|entry| {
@@ -173,7 +173,7 @@ pub(crate) fn authorize(
                     .map_or(Access::Granted, |code| Access::Denied(*code)),
                 Ok(Err(_)) | Err(_) => Access::Unknown,
             };
-            pending.inputs.set_access(topic, access);
+            pending.progress.set_access(topic, access);
         }
         pending
     })

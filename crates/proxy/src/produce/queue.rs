@@ -53,7 +53,7 @@ impl Queue {
         // A request that only waits for its turn must not hold memory that others need for offloading.
         pending.original = None;
 
-        if let Some(offload) = &mut pending.inputs.offload {
+        if let Some(offload) = &mut pending.progress.offload {
             offload.end();
         }
         self.requests
@@ -85,7 +85,7 @@ impl Queue {
             Waiter::Ready(_) => match self.requests.pop_front()? {
                 Waiter::Ready(mut pending) => {
                     // The limits were confirmed while the request was behind others, possibly long ago.
-                    pending.inputs.expire_confirmations();
+                    pending.progress.expire_confirmations();
                     Some(Poll::Ready(*pending))
                 }
                 Waiter::Running(_) => None,
@@ -96,7 +96,7 @@ impl Queue {
     /// Lists the new objects of the requests that have their tickets and wait for their turn.
     pub(super) fn new_objects(&self) -> Orphans {
         let ready = self.requests.iter().filter_map(|waiter| match waiter {
-            Waiter::Ready(pending) => pending.inputs.offload.as_ref(),
+            Waiter::Ready(pending) => pending.progress.offload.as_ref(),
             Waiter::Running(_) => None,
         });
         ready.flat_map(|offload| offload.new_objects()).collect()

@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_held_to_be_measured_takes_its_share_of_time_and_no_more() {
+    fn buffering_requests_for_sampling_is_limited_by_the_sampling_time_budget() {
         let mut sampler = Sampler::new();
         let now = sampler.since;
         let held = |sampler: &mut Sampler, bytes, at| {

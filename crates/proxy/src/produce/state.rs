@@ -3,19 +3,19 @@
 mod diversion;
 mod duplicates;
 mod failed_batches;
-mod inputs;
 mod offload;
 mod outcome;
 mod pending;
-mod step;
+mod phase;
+mod progress;
 
 pub(crate) use self::diversion::{Diversion, Diversions, DivertError, Diverted};
 pub(crate) use self::duplicates::Duplicates;
 pub(crate) use self::failed_batches::{FailedBatches, Key};
-pub(crate) use self::inputs::{
-    Access, Confirmation, EvaluationInputs, MAX_LIMIT_AGE, Verifications,
+pub(crate) use self::progress::{
+    Access, Confirmation, FrameLimit, MAX_LIMIT_AGE, Progress, Resolution, Verifications,
 };
 pub(crate) use self::offload::{OffloadError, OffloadState, PlannedBatch, RequestOffload};
 pub(crate) use self::outcome::{Evaluated, Measured, Outcome};
 pub(crate) use self::pending::{FrameMemory, Original, PendingProduce};
-pub(crate) use self::step::{ClusterQuery, Step, ToConfirm, ToDivert, ToOffload, ToVerify, Work};
+pub(crate) use self::phase::{Phase, ToConfirm, ToDivert, ToOffload, ToVerify};

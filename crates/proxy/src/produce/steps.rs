@@ -1,4 +1,4 @@
-//! Runs a queued request's next step in the background of its connection.
+//! Runs the work of a queued request's phase, called a step, in the background of its connection.
 //!
 //! Invariant: a step owns its request while it runs, and returns it with the results. No step waits for another
 //! request, or for memory that requests could hold forever.
@@ -9,11 +9,11 @@ use std::sync::Arc;
 
 use super::divert::divert;
 use super::inspect::{DeferredDecode, inspect_deferred};
-use super::lookups::ask;
+use super::lookups::{confirm_all, resolve_ids, resolve_names};
 use super::offload::{plan, upload, verify};
 use super::permissions::{Permissions, authorize};
 use super::response::ForwardedProduce;
-use super::state::{ClusterQuery, PendingProduce, Step, Work};
+use super::state::{FrameLimit, PendingProduce, Phase, Resolution};
 use crate::cpu::{CpuShare, Role};
 use crate::handshake::topic_lookup;
 use crate::pipeline::{Context, Outbox};
@@ -22,64 +22,58 @@ use crate::shared::Shared;
 /// A running step, which yields its request when it is done.
 pub(crate) type RunningStep = Pin<Box<dyn Future<Output = PendingProduce> + Send>>;
 
-/// Starts a request's next step, without the uploads that the client has no permission for.
+/// Starts the work of a phase, without the uploads that the client has no permission for.
 pub(crate) fn start_step(
     permissions: &mut Permissions,
-    mut step: Step,
+    mut phase: Phase,
     mut pending: PendingProduce,
     ctx: &Context,
     out: &mut impl Outbox<ForwardedProduce>,
 ) -> RunningStep {
-    if let Step::Run(Work::Upload(entries)) = &mut step {
+    if let Phase::Uploading(entries) = &mut phase {
         permissions.withhold_denied(entries, &mut pending);
     }
-    let lookup = match step {
-        Step::Authorize(topics) => return authorize(topics, pending, ctx, out),
-        Step::Query(ClusterQuery::Ids(ref ids)) => topic_lookup::by_id(ids, ctx, out),
-        Step::Query(ClusterQuery::Names(ref names)) => topic_lookup::by_name(names, ctx, out),
+    let lookup = match phase {
+        Phase::Authorizing(topics) => return authorize(topics, pending, ctx, out),
+        Phase::ResolvingIds(ref ids) => topic_lookup::by_id(ids, ctx, out),
+        Phase::ResolvingNames(ref names) => topic_lookup::by_name(names, ctx, out),
         _ => None,
     };
-    topic_lookup::after(lookup, run_step(ctx, step, pending))
+    topic_lookup::after(lookup, run_step(ctx, phase, pending))
 }
 
-/// Starts a step that needs nothing from the connection.
-fn run_step(ctx: &Context, step: Step, mut pending: PendingProduce) -> RunningStep {
+/// Starts the work that needs nothing from the connection.
+fn run_step(ctx: &Context, phase: Phase, mut request: PendingProduce) -> RunningStep {
     let (shared, cpu, node_id) = (Arc::clone(&ctx.shared), ctx.cpu.clone(), ctx.node_id);
-    let client_id =
-        matches!(step, Step::Run(Work::Divert(_))).then(|| ctx.client.client_id_text().to_owned());
+    let client_id = match phase {
+        Phase::Diverting(_) => ctx.client.client_id_text().to_owned(),
+        _ => String::new(),
+    };
     Box::pin(async move {
-        match step {
-            Step::Query(query) => ask(&shared, node_id, query, &mut pending.inputs).await,
-            Step::Run(work) => run_work(&shared, &cpu, work, client_id, &mut pending).await,
-            Step::Authorize(_) | Step::Done => {}
+        let (shared, cpu, pending) = (&*shared, &cpu, &mut request);
+        match phase {
+            Phase::ResolvingIds(ids) => {
+                resolve_ids(shared, node_id, ids).await;
+                pending.progress.resolution = Resolution::Ids;
+            }
+            Phase::ResolvingNames(names) => {
+                resolve_names(shared, node_id, &names).await;
+                pending.progress.resolution = Resolution::Complete;
+            }
+            Phase::Decoding(decodes) => decode(shared, cpu, pending, decodes).await,
+            Phase::Confirming(topics) => confirm_all(shared, node_id, topics, &mut pending.progress).await,
+            Phase::Verifying(batches) => verify(shared, cpu, pending, batches).await,
+            Phase::Diverting(batches) => divert(shared, cpu, pending, batches, client_id).await,
+            Phase::Planning(batches) => plan(shared, cpu, pending, batches).await,
+            Phase::Uploading(entries) => upload(shared, cpu, pending, entries).await,
+            Phase::ReadingFrameLimit => {
+                let limit = shared.cluster.read_frame_limit(node_id).await;
+                pending.progress.frame_limit = limit.map_or(FrameLimit::Unknown, FrameLimit::Bytes);
+            }
+            Phase::Authorizing(_) | Phase::Ready => {}
         }
-        pending
+        request
     })
-}
-
-async fn run_work(
-    shared: &Shared,
-    cpu: &CpuShare,
-    work: Work,
-    client_id: Option<String>,
-    pending: &mut PendingProduce,
-) {
-    match work {
-        Work::Decode(decodes) => decode(shared, cpu, pending, decodes).await,
-        Work::Verify(to_verify) => verify(shared, cpu, pending, to_verify).await,
-        Work::Divert(to_divert) => {
-            divert(
-                shared,
-                cpu,
-                pending,
-                to_divert,
-                client_id.unwrap_or_default(),
-            )
-            .await
-        }
-        Work::Plan(to_offload) => plan(shared, cpu, pending, to_offload).await,
-        Work::Upload(entries) => upload(shared, cpu, pending, entries).await,
-    }
 }
 
 /// Decodes on another thread, which keeps the frame's memory until it has stopped.
@@ -106,7 +100,7 @@ async fn decode(
     });
     let failed = |error| decodes.iter().map(|decode| decode.failed(error)).collect();
     pending
-        .inputs
+        .progress
         .add_inspected(decoding.await.unwrap_or_else(failed));
     pending.lease = Arc::into_inner(lease).unwrap_or_default();
 }

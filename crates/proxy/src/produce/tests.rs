@@ -24,7 +24,7 @@ use super::inspect::{Contents, Decoded, inspect_deferred};
 use super::offload::plan_batch;
 
 use super::state::{
-    ClusterQuery, Confirmation, EvaluationInputs, OffloadState, Outcome, RequestOffload, Step, Work,
+    FrameLimit, Confirmation, Progress, OffloadState, Outcome, RequestOffload, Phase,
 };
 
 use crate::client::ClientInfo;
@@ -85,22 +85,22 @@ fn produce_through(shared: &Arc<Shared>, batches: &[Vec<u8>]) -> Cost {
     };
     let mut ctx = Context::new(Arc::clone(shared), client, None);
     let mut evaluator = Evaluator::new(Arc::clone(shared), None);
-    let (policy, mut inputs) = (shared.policy.load_full(), EvaluationInputs::default());
+    let (policy, mut progress) = (shared.policy.load_full(), Progress::default());
     let (before, mut cost, mut done) = (decoded_bytes(), Cost::default(), 0);
     while done < 2 {
-        let step = evaluator.evaluate(&frame, VERSION, &policy, &mut inputs, &mut ctx);
+        let step = evaluator.evaluate(&frame, VERSION, &policy, &mut progress, &mut ctx);
         match step.unwrap() {
-            Step::Done => done += 1,
-            Step::Run(Work::Decode(decodes)) => {
+            Phase::Ready => done += 1,
+            Phase::Decoding(decodes) => {
                 let scratch = &mut Scratch::new();
-                inputs.add_inspected(inspect_deferred(&frame, &decodes, (&shared.cpu, scratch)));
+                progress.add_inspected(inspect_deferred(&frame, &decodes, (&shared.cpu, scratch)));
                 cost.deferred_bytes += scratch.decoders().produced_bytes();
             }
-            Step::Run(Work::Verify(batches)) => {
+            Phase::Verifying(batches) => {
                 cost.verified += batches.len();
-                inputs.verified = Some(Box::default());
+                progress.verified = Some(Box::default());
             }
-            Step::Run(Work::Plan(batches)) => {
+            Phase::Planning(batches) => {
                 let (mut decoders, namespace) =
                     (Decoders::new(), Arc::new(Namespace::new("", "c")));
                 for batch in batches {
@@ -113,12 +113,12 @@ fn produce_through(shared: &Arc<Shared>, batches: &[Vec<u8>]) -> Cost {
                 cost.inline_bytes = decoded_bytes() - before;
                 return cost;
             }
-            Step::Query(ClusterQuery::Topics(_)) => {
-                inputs.confirm("orders".into(), Confirmation::Unavailable);
-                inputs.has_confirmed = true;
+            Phase::Confirming(_) => {
+                progress.confirm("orders".into(), Confirmation::Unavailable);
+                
             }
-            Step::Authorize(_) => inputs.set_access("orders".into(), super::state::Access::Granted),
-            Step::Query(ClusterQuery::FrameLimit) => inputs.has_read_frame_limit = true,
+            Phase::Authorizing(_) => progress.set_access("orders".into(), super::state::Access::Granted),
+            Phase::ReadingFrameLimit => progress.frame_limit = FrameLimit::Unknown,
             step => panic!("unexpected step: {step:?}"),
         }
     }
@@ -131,7 +131,7 @@ fn produce_through(shared: &Arc<Shared>, batches: &[Vec<u8>]) -> Cost {
         ended: ctx.now,
         in_flight: 0,
     };
-    evaluator.commit(&frame, &inputs, &mut ctx, &arrival);
+    evaluator.commit(&frame, &progress, &mut ctx, &arrival);
     cost.inline_bytes = decoded_bytes() - before;
     let metrics = shared.metrics.render().unwrap();
     let metrics = sizegate_test_support::sizegate::Metrics::parse(&metrics);
@@ -236,8 +236,8 @@ fn an_offload_keeps_only_the_decodes_of_unchanged_batches_that_passed() {
             contents,
         }
     };
-    let mut inputs = EvaluationInputs::default();
-    inputs.remember(vec![
+    let mut progress = Progress::default();
+    progress.remember(vec![
         decoded(0, record_limits, 1_000),
         decoded(1, record_limits, 1_000),
         decoded(2, record_limits, 70_000),
@@ -245,9 +245,9 @@ fn an_offload_keeps_only_the_decodes_of_unchanged_batches_that_passed() {
     ]);
     let mut offload = RequestOffload::default();
     offload.states.insert(1, OffloadState::Abandoned);
-    inputs.offload = Some(Box::new(offload));
-    inputs.forget_inspected();
-    let kept = [0, 1, 2, 4].map(|key| inputs.decoded(key).is_some());
+    progress.offload = Some(Box::new(offload));
+    progress.forget_inspected();
+    let kept = [0, 1, 2, 4].map(|key| progress.decoded(key).is_some());
     assert_eq!(kept, [true, false, false, false]);
 }
 

@@ -82,7 +82,7 @@ mod tests {
     use crate::testing;
 
     #[tokio::test]
-    async fn a_control_plane_that_panics_makes_the_replica_unready_and_says_so() {
+    async fn a_control_plane_panic_makes_the_replica_unready_with_a_reason() {
         let (shared, threads) = (testing::shared(""), Threads::default());
         let is_reported = || {
             let why_not = shared.readiness().why_not;
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_control_plane_that_ends_at_shutdown_is_not_missed() {
+    async fn a_control_plane_that_stops_at_shutdown_is_not_reported_as_lost() {
         let (shared, threads) = (testing::shared(""), Threads::default());
         start_guarded(&shared, &threads, threads.stop_token().cancelled_owned()).unwrap();
         threads.stop();

@@ -4,9 +4,10 @@
 use std::collections::HashMap;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use parking_lot::{Mutex};
 use sizegate_protocol::wire::share_fetch::SharePartition;
 
 use tokio::time::Instant;
@@ -44,7 +45,7 @@ pub(crate) struct KeptRecords(Arc<AtomicUsize>, usize);
 impl SharePauses {
     /// Starts a pause, or joins the one that is in force.
     pub(crate) fn pause(&self, key: &PauseKey, topic: &Arc<ClaimTopic>) -> Arc<Pause> {
-        let mut pauses = lock(&self.pauses);
+        let mut pauses = self.pauses.lock();
         if let Some(pause) = pauses.get(key).and_then(Weak::upgrade) {
             return pause;
         }
@@ -65,12 +66,12 @@ impl SharePauses {
         topic: &Arc<ClaimTopic>,
         is_opening: bool,
     ) -> bool {
-        let mut pauses = lock(&self.pauses);
+        let mut pauses = self.pauses.lock();
         let Some(pause) = pauses.get(key).and_then(Weak::upgrade) else {
             return false;
         };
         let (_, requested_at) = std::mem::replace(
-            &mut *lock(&pause.latest),
+            &mut *pause.latest.lock(),
             (Arc::clone(topic), Instant::now()),
         );
         if is_opening && requested_at.elapsed() >= RESET_TIME {
@@ -95,12 +96,12 @@ impl SharePauses {
 impl Pause {
     /// Returns the topic with its latest rules.
     pub(crate) fn topic(&self) -> Arc<ClaimTopic> {
-        Arc::clone(&lock(&self.latest).0)
+        Arc::clone(&self.latest.lock().0)
     }
 
     /// Returns whether the group has left.
     pub(crate) fn is_over(&self) -> bool {
-        self.is_ended.load(Relaxed) || lock(&self.latest).1.elapsed() >= IDLE_TIMEOUT
+        self.is_ended.load(Relaxed) || self.latest.lock().1.elapsed() >= IDLE_TIMEOUT
     }
 }
 
@@ -110,9 +111,6 @@ impl Drop for KeptRecords {
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 #[cfg(test)]
 mod tests {

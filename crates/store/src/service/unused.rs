@@ -4,9 +4,9 @@
 //! the ticket of the first attempt.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
+use parking_lot::{Mutex, MutexGuard};
 use sizegate_ticket::ObjectKey;
 
 /// The time for which an upload is reused: the longest default delivery timeout of any client (librdkafka's).
@@ -42,7 +42,7 @@ impl UnusedUploads {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<ObjectKey, SystemTime>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 
@@ -65,7 +65,7 @@ impl<'a> Finished<'a> {
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, Vec<(ObjectKey, SystemTime)>> {
-        self.uploads.lock().unwrap_or_else(PoisonError::into_inner)
+        self.uploads.lock()
     }
 }
 

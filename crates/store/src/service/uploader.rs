@@ -7,9 +7,10 @@
 use std::any::Any;
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc};
 use std::time::{Duration, Instant, SystemTime};
 
+use parking_lot::{Mutex, MutexGuard};
 use bytes::Bytes;
 use sizegate_protocol::codec::{Encoder, Encoding};
 use sizegate_telemetry::{ClaimCounts, ClaimMetrics};
@@ -334,7 +335,7 @@ impl Uploader {
     }
 
     fn lock_writing(&self) -> MutexGuard<'_, HashMap<ObjectKey, (Instant, Waiters)>> {
-        self.writing.lock().unwrap_or_else(PoisonError::into_inner)
+        self.writing.lock()
     }
 
     /// Checks that an object was not erased during a slow upload, and otherwise deletes it again.

@@ -8,9 +8,9 @@
 //! [`MAX_BACKOFF`] and closes by itself once the store works.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::{Mutex};
 use sizegate_protocol::backoff::{Backoff, Jitter};
 use sizegate_ticket::{FailureClass, ObjectKey, prefix_of};
 use tokio::sync::Notify;
@@ -42,7 +42,7 @@ fn failure_scope(failure: &Failure) -> Scope {
     if failure.class != FailureClass::Config {
         return Scope::Object;
     }
-    match StoreCode::parse(&failure.code) {
+    match failure.store_code() {
         Some(
             StoreCode::NoSuchBucket
             | StoreCode::ContainerNotFound
@@ -88,7 +88,7 @@ impl CircuitBreaker {
     /// Returns the failure that blocks a read, or `None` if the read may be made `now`. In that case the caller must
     /// [record](CircuitBreaker::record) its result.
     pub(super) fn check(&self, key: &ObjectKey, now: Instant) -> Option<Failure> {
-        let mut circuits = self.lock();
+        let mut circuits = self.circuits.lock();
         let scopes = [STORE, prefix(key)];
         // Check both scopes before taking either probe slot: a slot is released only by a request that is made.
         let mut open = scopes
@@ -112,7 +112,7 @@ impl CircuitBreaker {
     pub(super) async fn changed(&self, key: &ObjectKey) {
         let changed = self.changed.notified();
         let until = {
-            let circuits = self.lock();
+            let circuits = self.circuits.lock();
             let open = [STORE, prefix(key)]
                 .into_iter()
                 .filter_map(|scope| circuits.get(scope)?.open.as_ref());
@@ -133,7 +133,7 @@ impl CircuitBreaker {
     /// Records the result of a read.
     pub(super) fn record(&self, key: &ObjectKey, failure: Option<&Failure>, now: Instant) {
         let affected = failure.map_or(Scope::Object, failure_scope);
-        let mut circuits = self.lock();
+        let mut circuits = self.circuits.lock();
         if circuits.len() > MAX_PREFIXES {
             circuits.retain(|_, circuit| circuit.open.is_some());
         }
@@ -174,9 +174,6 @@ impl CircuitBreaker {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, HashMap<String, Circuit>> {
-        self.circuits.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Circuit {
@@ -255,7 +252,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn without_its_bucket_one_request_at_a_time_tries_it() {
+    async fn a_missing_bucket_opens_the_circuit_and_allows_one_probe_at_a_time() {
         let (breaker, now) = (CircuitBreaker::default(), Instant::now());
         assert_eq!(breaker.check(&key("a", 1), now), None);
         breaker.record(&key("a", 1), Some(&failure("NoSuchBucket")), now);
@@ -297,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lone_object_that_is_denied_holds_off_no_other() {
+    fn a_single_denied_object_does_not_open_the_prefix_circuit() {
         let (breaker, now) = (CircuitBreaker::default(), Instant::now());
         let denied = failure("AccessDenied");
         for _ in 0..10 {
@@ -316,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn what_says_nothing_of_others_closes_nothing_and_a_slow_store_opens_nothing() {
+    fn per_object_errors_do_not_open_the_circuit_and_transient_errors_do_not_close_it() {
         let (breaker, now) = (CircuitBreaker::default(), Instant::now());
         for code in ["InvalidObjectState", "KMS.DisabledException"] {
             breaker.record(&key("a", 1), Some(&failure(code)), now);

@@ -2,9 +2,10 @@
 
 use std::num::NonZeroU64;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use parking_lot::{Mutex};
 use bytes::Bytes;
 use sizegate_ticket::Ticket;
 use tokio::sync::watch;
@@ -161,15 +162,13 @@ impl ReadState {
     fn touch(&self) {
         *self
             .requested_at
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = Instant::now();
+            .lock() = Instant::now();
     }
 
     pub(super) fn is_abandoned(&self) -> bool {
         let requested_at = *self
             .requested_at
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+            .lock();
         requested_at.elapsed() >= ABANDON_AFTER
     }
 

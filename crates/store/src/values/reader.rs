@@ -1,8 +1,9 @@
 //! Runs the read of one value: reserves its memory, retries with backoff, and decides when the value is lost.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc};
 use std::time::{Duration, Instant};
 
+use parking_lot::{Mutex, MutexGuard};
 use bytes::Bytes;
 use sizegate_protocol::backoff::{Backoff, Jitter};
 use sizegate_telemetry::ClaimMetrics;
@@ -73,7 +74,7 @@ impl Reader {
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, Cache> {
-        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
+        self.cache.lock()
     }
 
     fn units(&self, bytes: u64) -> u32 {

@@ -227,7 +227,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_waits_and_what_the_store_does_not_do_is_told_until_it_is_over() {
+    fn the_view_shows_held_partitions_and_store_failures_until_they_clear() {
         let metrics = ClaimMetrics::new(10);
         let request = |outcome| metrics.store_request("get", outcome, Duration::from_millis(3));
         let position = ("loans".into(), 2, 7);

@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_that_is_turned_away_again_and_again_is_one_line_and_a_count() {
+    fn repeated_closes_of_one_client_are_logged_once_and_then_summarised() {
         let lines = lines(|log| {
             for port in 1..=5_000 {
                 closed(log, [10, 0, 0, 7], port, "expired");
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn invented_names_do_not_fill_the_log_or_the_memory() {
+    fn many_distinct_close_details_keep_log_output_and_memory_bounded() {
         let lines = lines(|log| {
             for n in 0..20_000 {
                 let name = format!("{n}{} does not match any name", "x".repeat(5_000));

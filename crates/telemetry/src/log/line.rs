@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn text_is_one_line_of_key_value() {
+    fn the_text_format_is_one_line_of_key_value_pairs() {
         let lines = logged(LogFormat::Text, "info", |_| {
             warn!(target: "sizegate::x", topic = "orders", n = 3, share = 0.5, ok = true, missing = None::<&str>, empty = "", "two words");
         });
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn hostile_words_stay_within_their_value() {
+    fn the_text_format_quotes_and_escapes_untrusted_values() {
         let text = logged(LogFormat::Text, "info", |_| {
             info!(client_id = HOSTILE, shown = %HOSTILE, debug = ?HOSTILE, "{HOSTILE}");
         });
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn hostile_words_survive_json_unchanged_but_on_one_line() {
+    fn the_json_format_round_trips_untrusted_values_on_one_line() {
         let line = logged(LogFormat::Json, "info", |_| {
             info!(client_id = HOSTILE, shown = %HOSTILE, n = -3, share = f64::NAN, "{HOSTILE}");
         });
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_is_cut_at_a_character() {
+    fn a_long_value_is_truncated_at_a_character_boundary() {
         let long = "é".repeat(40_000);
         for format in [LogFormat::Text, LogFormat::Json] {
             let line = logged(format, "info", |_| info!(client_id = long, "m"));
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn the_fields_of_the_spans_around_follow() {
+    fn fields_of_enclosing_spans_are_appended_to_the_line() {
         let act = |_: &_| {
             let span = info_span!(
                 "session",

@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_has_the_words_of_its_log_line() {
+    fn a_refusal_record_has_the_same_fields_as_its_log_line() {
         let mut record = records().refusal(&example()).unwrap();
         assert_eq!(record.topic.as_deref(), Some("orders"));
         let fields = record.json.as_object_mut().unwrap();
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn a_storm_is_sixty_records_and_a_count_a_minute() {
+    fn a_burst_of_refusals_yields_sixty_records_and_then_one_summary_per_minute() {
         let records = records();
         let is_reported = |n: u64| {
             let refusal = RefusalRecord {

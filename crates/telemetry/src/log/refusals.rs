@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_is_one_line_with_the_fields_of_its_tail_and_who_sent_it() {
+    fn a_refusal_is_logged_as_one_line_with_its_structured_fields_and_client() {
         let mut lines = lines(|log| log.log_refusal(&example()));
         assert_eq!(lines.len(), 1);
         let line = lines[0].as_object_mut().unwrap();
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lower_bound_is_not_called_a_size() {
+    fn a_lower_bound_is_logged_as_at_least_bytes_instead_of_size_bytes() {
         let refusal = RefusalRecord {
             at_least: true,
             action: Action::Observe,
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn repetitions_are_counted_and_come_once_a_minute() {
+    fn repeated_refusals_are_logged_once_and_then_summarised() {
         let lines = lines(|log| {
             for n in 0..5_000 {
                 log.log_refusal(&from("looping", 70_000 + n));
@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_broker_refuses_again_and_again_is_a_line_and_a_count() {
+    fn repeated_broker_refusals_are_logged_once_and_then_summarised() {
         let lines = lines(|log| {
             let client = SocketAddr::from(([10, 0, 0, 7], 1));
             for n in 0..100 {
@@ -323,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn after_a_quiet_minute_the_next_is_a_first_again() {
+    fn a_refusal_is_logged_in_full_again_after_a_quiet_minute() {
         let lines = lines(|log| {
             log.log_refusal(&from("a", 1));
             log.log_refusal(&from("a", 2));
@@ -350,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn topics_gates_clients_and_loops_are_told_apart() {
+    fn refusals_that_differ_in_topic_gate_client_or_loop_flag_are_logged_separately() {
         let lines = lines(|log| {
             log.log_refusal(&example());
             log.log_refusal(&RefusalRecord {
@@ -379,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn invented_client_ids_do_not_fill_the_log_or_the_memory() {
+    fn many_distinct_client_ids_keep_log_output_and_memory_bounded() {
         let lines = lines(|log| {
             for n in 0..20_000 {
                 log.log_refusal(&from(&format!("{n}-{}", "x".repeat(5_000)), 1));

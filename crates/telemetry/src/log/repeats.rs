@@ -7,8 +7,8 @@
 use std::collections::HashMap;
 use std::hash::Hash;
 use std::mem;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex};
 use sizegate_protocol::count::Count as _;
 
 /// The maximum length of a peer's string in a key. Strings that differ only beyond it share a key.
@@ -80,7 +80,7 @@ impl<K: Eq + Hash + Clone, R: Default> RepeatCounter<K, R> {
     /// Returns true if the event should be reported now, because it is among the first of its key since a quiet minute.
     /// Otherwise counts it and, if its key is tracked, calls `on_repeat` to update the details.
     pub(super) fn is_first(&self, key: K, on_repeat: impl FnOnce(&mut R)) -> bool {
-        let mut table = self.lock();
+        let mut table = self.table.lock();
         if let Some(counts) = table.by_key.get_mut(&key) {
             if counts.reported < self.burst {
                 counts.reported.increment();
@@ -101,7 +101,7 @@ impl<K: Eq + Hash + Clone, R: Default> RepeatCounter<K, R> {
     /// Takes the repeats counted since the last call. Keys without repeats are dropped, so their next event is reported
     /// immediately.
     pub(super) fn summary(&self) -> Summary<K, R> {
-        let mut table = self.lock();
+        let mut table = self.table.lock();
         let repeats: Vec<(K, u64, R)> = mem::take(&mut table.by_key)
             .into_iter()
             .filter(|(_, counts)| counts.repeated > 0)
@@ -117,12 +117,9 @@ impl<K: Eq + Hash + Clone, R: Default> RepeatCounter<K, R> {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, RepeatTable<K, R>> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 
     #[cfg(test)]
     pub(super) fn keys(&self) -> Vec<K> {
-        self.lock().by_key.keys().cloned().collect()
+        self.table.lock().by_key.keys().cloned().collect()
     }
 }

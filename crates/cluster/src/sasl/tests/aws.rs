@@ -31,7 +31,7 @@ fn file(content: &str) -> tempfile::NamedTempFile {
 }
 
 #[tokio::test]
-async fn variables_come_before_a_profile_and_must_be_complete() {
+async fn environment_credentials_override_a_profile_and_must_be_complete() {
     let keys = [
         ("AWS_ACCESS_KEY_ID", "id"),
         ("AWS_SECRET_ACCESS_KEY", "key\n"),
@@ -73,7 +73,7 @@ async fn a_profile_comes_from_the_shared_files() {
 }
 
 #[tokio::test]
-async fn a_web_identity_is_exchanged_at_sts_and_a_refusal_ends_the_search() {
+async fn a_web_identity_is_exchanged_at_sts_and_a_failure_does_not_fall_back_to_imds() {
     let sts = Server::start(|request, number| match number {
         0 => (200, XML_CREDENTIALS.to_owned()),
         1 => (403, format!("<Code>AccessDenied</Code>{request}")),

@@ -101,7 +101,7 @@ async fn an_opaque_token_has_the_lifetime_that_the_response_states() {
 }
 
 #[tokio::test]
-async fn a_failure_names_its_cause_and_no_secret() {
+async fn a_token_request_error_states_its_cause_without_leaking_secrets() {
     let echo =
         r#"{"error": "invalid_client", "error_description": "got s3cret+/ as s3cret%2B%2F"}"#;
     let oversized = "x".repeat(2 << 20);
@@ -181,7 +181,7 @@ async fn a_token_is_renewed_without_a_login() {
 }
 
 #[tokio::test]
-async fn a_valid_token_outlasts_a_wrong_secret_and_a_corrected_one_is_used_at_once() {
+async fn a_cached_token_survives_reloading_a_wrong_secret_and_a_corrected_secret_renews_it() {
     let server = Server::start(|_, number| match number {
         1 => (401, String::new()),
         _ => issued(number, 3600),

@@ -358,17 +358,11 @@ impl<'a> Draft<'a> {
         else {
             return false;
         };
-        let at = Some(ConfiguredLimit::At(value));
-        match gate {
-            Gate::Batch => limits.batch_bytes = Some(BatchLimit::Bytes(value)),
-            Gate::Uncompressed => limits.uncompressed_bytes = at,
-            Gate::Record => limits.record_bytes = at,
-            Gate::Estimate => limits.estimate_bytes = at,
-            Gate::Key => limits.key_bytes = at,
-            Gate::Value => limits.value_bytes = at,
-            Gate::Headers => limits.headers_bytes = at,
-            Gate::Ratio => limits.ratio = Some(ConfiguredLimit::At(value as f64)),
-            Gate::Frame | Gate::Codec | Gate::Config => return false,
+        match (gate, limits.size_mut(gate)) {
+            (_, Some(limit)) => *limit = Some(ConfiguredLimit::At(value)),
+            (Gate::Batch, _) => limits.batch_bytes = Some(BatchLimit::Bytes(value)),
+            (Gate::Ratio, _) => limits.ratio = Some(ConfiguredLimit::At(value as f64)),
+            _ => return false,
         }
         if gate == Gate::Batch {
             self.raise_bound(Some(&name), MAX_MESSAGE_BYTES, value);

@@ -76,7 +76,7 @@ fn names(members: &[&str]) -> Vec<String> {
 }
 
 #[test]
-fn a_member_may_go_down_to_what_its_main_topic_needs_and_not_a_byte_below() {
+fn a_member_limit_cannot_be_lowered_below_the_main_limit_plus_headroom() {
     for (bytes, is_refused) in [(NEEDED + 1, false), (NEEDED, false), (NEEDED - 1, true)] {
         let step = changed("orders-dlt", with_limit(2 * NEEDED), with_limit(bytes));
         let [refused, warned] = judged("enforce", &[step]);
@@ -86,7 +86,7 @@ fn a_member_may_go_down_to_what_its_main_topic_needs_and_not_a_byte_below() {
 }
 
 #[test]
-fn a_main_topic_may_go_up_to_what_all_members_leave_and_each_that_does_not_is_named() {
+fn raising_a_main_limit_too_far_is_refused_and_names_every_member_that_is_too_small() {
     let step = |bytes| changed("orders", with_limit(10_000), with_limit(bytes));
     assert_eq!(judged("enforce", &[step(MAIN)]), [vec![], vec![]]);
     let both = names(&["orders-dlt", "orders-retry"]);
@@ -97,7 +97,7 @@ fn a_main_topic_may_go_up_to_what_all_members_leave_and_each_that_does_not_is_na
 }
 
 #[test]
-fn where_both_change_the_member_is_blamed_only_if_it_takes_less_than_before() {
+fn when_main_and_member_both_change_the_member_is_blamed_only_if_its_limit_decreases() {
     let main = || changed("orders", with_limit(10_000), with_limit(MAIN));
     for (before, blamed) in [(NEEDED, 2), (NEEDED - 1, 1), (NEEDED - 2, 1)] {
         let other = changed("other", with_limit(1), with_limit(2));
@@ -108,14 +108,14 @@ fn where_both_change_the_member_is_blamed_only_if_it_takes_less_than_before() {
 }
 
 #[test]
-fn a_family_that_warns_refuses_nothing() {
+fn a_family_with_warn_alignment_warns_instead_of_refusing() {
     let step = changed("orders-dlt", with_limit(NEEDED), with_limit(1));
     let found = vec![(0, names(&["orders-dlt"]))];
     assert_eq!(judged("warn", &[step]), [vec![], found]);
 }
 
 #[test]
-fn a_gap_that_is_there_may_stay_or_shrink_and_may_not_grow() {
+fn an_existing_gap_may_stay_or_shrink_but_not_grow() {
     for (before, after, is_refused) in [
         (NEEDED - 100, NEEDED - 100, false),
         (NEEDED - 100, NEEDED - 1, false),
@@ -145,7 +145,7 @@ fn creating_a_topic_is_never_refused_or_reported() {
 }
 
 #[test]
-fn what_one_step_opens_another_of_the_same_request_closes() {
+fn changes_to_a_main_topic_and_its_members_in_one_request_are_evaluated_together() {
     let up = |topic: &str, from: u64, to: u64| changed(topic, with_limit(from), with_limit(to));
     let all = [
         up("orders", MAIN, 2 * MAIN),
@@ -159,7 +159,7 @@ fn what_one_step_opens_another_of_the_same_request_closes() {
 }
 
 #[test]
-fn a_step_that_rested_on_a_refused_one_is_judged_again_without_it() {
+fn lowering_a_main_limit_passes_when_a_member_change_in_the_same_request_is_refused() {
     // The member's limit is too small even for the lowered main topic, so only the member's step is refused.
     let steps = [
         changed("orders-dlt", with_limit(NEEDED), with_limit(10)),
@@ -170,7 +170,7 @@ fn a_step_that_rested_on_a_refused_one_is_judged_again_without_it() {
 }
 
 #[test]
-fn a_member_keeps_its_main_topics_codec_and_a_main_topic_goes_first() {
+fn a_codec_mismatch_is_refused_on_a_member_but_only_warned_about_on_a_main_topic() {
     let member = changed("orders-dlt", with_codec("producer"), with_codec("gzip"));
     let [refused, warned] = judged("enforce", &[member]);
     assert_eq!((refused.len(), warned.len()), (1, 0));
@@ -188,7 +188,7 @@ fn a_member_keeps_its_main_topics_codec_and_a_main_topic_goes_first() {
 }
 
 #[test]
-fn nothing_is_said_of_what_is_not_known_or_of_no_family() {
+fn unknown_limits_and_topics_outside_a_family_cause_no_refusal_or_warning() {
     let unknown = changed("orders-dlt", with_limit(NEEDED), BatchSettings::default());
     assert_eq!(judged("enforce", &[unknown]), [vec![], vec![]]);
     let unrelated = changed("payments-dlt", with_limit(NEEDED), with_limit(1));
@@ -210,7 +210,7 @@ fn refusal_text(step: &TopicChange, manner: ConfigRequestKind) -> Option<String>
 }
 
 #[test]
-fn the_text_has_every_number_and_the_order_that_works() {
+fn the_refusal_text_states_the_limits_and_the_order_in_which_to_change_them() {
     let step = changed("orders", with_limit(MAIN), with_limit(2 * MAIN));
     let text = refusal_text(&step, ConfigRequestKind::Change).unwrap();
     for part in [
@@ -242,7 +242,7 @@ fn the_text_has_every_number_and_the_order_that_works() {
 }
 
 #[test]
-fn a_limit_that_segments_set_is_named_by_their_key() {
+fn the_refusal_names_segment_bytes_when_that_setting_determines_the_limit() {
     let short = BatchSettings {
         by_segment: true,
         ..with_limit(NEEDED - 1)

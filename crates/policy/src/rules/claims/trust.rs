@@ -4,8 +4,8 @@
 //! its main topic is deleted, and are recognised before the control plane has seen a new topic.
 
 use std::collections::{HashMap, HashSet};
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::{Mutex};
 use regex::{Regex, RegexSet};
 use sizegate_config::{FamilyConfig, MAIN, TopicPattern, TrustedOrigin};
 use sizegate_ticket::{Origin, OriginTrust};
@@ -137,7 +137,7 @@ impl FamilyTrust {
                 false
             }
             TopicPattern::Glob(_) | TopicPattern::Regex(_) => {
-                let mut compiled = self.compiled.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut compiled = self.compiled.lock();
                 if compiled.len() >= MAX_CACHED_PATTERNS {
                     compiled.clear();
                 }

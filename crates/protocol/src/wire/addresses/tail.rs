@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tail_keeps_its_length_whatever_the_number_of_its_fields_and_the_length_of_its_addresses() {
+    fn an_in_place_rewrite_preserves_the_tail_length_for_any_field_count_and_host_length() {
         for others in [0, 1, 125, 126, 127, 128, 129, 300] {
             for host_bytes in 0..40 {
                 let tail = tail(others);
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn a_share_consumer_reads_our_address_or_none_and_never_the_brokers() {
+    fn a_share_fetch_response_has_the_proxy_address_or_none_but_never_the_broker_address() {
         let encoded = |endpoints| {
             let mut bytes = Vec::new();
             let response = ShareFetchResponse::default().with_node_endpoints(endpoints);

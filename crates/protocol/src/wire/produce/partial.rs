@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_known_ahead_is_what_the_whole_request_says() {
+    fn read_ahead_of_a_partial_request_agrees_with_the_full_parse() {
         for version in [3, 8, 9, 12, 13] {
             for sizes in [[&[70, 300][..], &[61, 200, 500]], [&[100], &[61]]] {
                 let frame = frame(version, sizes);
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_that_ends_in_another_way_is_never_known_ahead() {
+    fn read_ahead_gives_up_on_an_unexpected_frame_length_or_a_short_last_batch() {
         for version in [8, 13] {
             let valid = frame(version, [&[100], &[200]]);
             let mut layout = ProduceLayout::default();
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn no_other_bytes_than_empty_tags_fit_behind_the_last_records() {
+    fn only_empty_tagged_fields_are_valid_in_the_three_bytes_after_the_last_records() {
         let valid = frame(13, [&[100], &[200]]);
         for at in valid.len() - 3..valid.len() {
             for byte in 1..=u8::MAX {

@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_correlation_id_the_partition_and_the_records_may_differ() {
+    fn requests_of_the_same_shape_differ_only_in_correlation_id_partition_and_records() {
         for version in 3..=13 {
             let layout = kept(&frame(version, &[0], b"first"), version);
             let next = frame(version, &[7], &[b'x'; 300]);
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn a_shape_is_of_one_partition_and_ends_with_the_next_layout() {
+    fn a_shape_covers_only_one_partition_and_is_invalidated_by_the_next_parse() {
         let (one, two) = (frame(9, &[0], b"x"), frame(9, &[0, 1], b"x"));
         assert_eq!(kept(&two, 9).read_same_shape(&two), None);
         let mut layout = kept(&one, 9);

@@ -71,7 +71,7 @@ fn the_mechanism_is_read_from_the_handshake() {
 }
 
 #[test]
-fn names_are_read_whole_or_not_at_all() {
+fn the_user_name_is_extracted_only_from_a_valid_plain_or_scram_message() {
     use Mechanism::{Other, Plain, Scram};
     let long = format!("\0{}\0secret", "x".repeat(257));
     for (mechanism, message, name) in [
@@ -114,7 +114,7 @@ fn names_are_read_whole_or_not_at_all() {
 }
 
 #[test]
-fn only_the_brokers_last_word_proves_a_name() {
+fn only_a_successful_final_broker_response_authenticates_the_client() {
     use Mechanism::{Plain, Scram};
     for (mechanism, error_code, message, proves) in [
         (Plain, 0, "", true),

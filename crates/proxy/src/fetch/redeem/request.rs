@@ -3,9 +3,10 @@
 //! Every topic of the fetch session counts, because a topic can receive its first ticket while a Fetch is waiting at
 //! the broker. The decision is therefore made again when the response arrives.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc};
 use std::time::Instant;
 
+use parking_lot::{Mutex, MutexGuard};
 use sizegate_protocol::count::total;
 use sizegate_protocol::wire::fetch_request::FetchRequestLayout;
 use sizegate_protocol::wire::{Malformed, MalformedReason};
@@ -113,7 +114,7 @@ impl TrackedFetch {
 
     /// Returns the connection's queue of partitions with tickets.
     pub(super) fn queue(&self) -> MutexGuard<'_, PartitionQueue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queue.lock()
     }
 
     /// Returns the limit for a response that will be inspected. It grows for a consumer that is reading a backlog, as far as

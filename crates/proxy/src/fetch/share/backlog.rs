@@ -1,9 +1,10 @@
 //! Keeps the records that a connection has acquired and not delivered yet, and sizes its next acquisition.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use sizegate_protocol::wire::share_fetch::SharePartition;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -26,9 +27,9 @@ pub(super) struct SharedBacklog(Arc<Mutex<Backlog>>);
 
 impl SharedBacklog {
     /// Locks the backlog, and removes the records that were abandoned meanwhile.
-    pub(super) fn lock(&self) -> MutexGuard<'_, Backlog> {
-        let mut backlog = lock(&self.0);
-        (backlog.partitions).retain(|_, entry| lock(&entry.withheld).is_some());
+    pub(super) fn self.lock() -> MutexGuard<'_, Backlog> {
+        let mut backlog = self.0.lock();
+        (backlog.partitions).retain(|_, entry| entry.withheld.lock().is_some());
         backlog
     }
 }
@@ -81,7 +82,7 @@ impl Backlog {
     pub(super) fn is_draining(&self) -> bool {
         let is_unblocked = |withheld: &Withheld| withheld.pause.is_none();
         let mut entries = self.partitions.values();
-        entries.any(|entry| lock(&entry.withheld).as_ref().is_some_and(is_unblocked))
+        entries.any(|entry| entry.withheld.lock().as_ref().is_some_and(is_unblocked))
     }
 
     /// Returns the withheld records, oldest first.
@@ -89,7 +90,7 @@ impl Backlog {
         let mut entries: Vec<_> = self.partitions.iter().collect();
         entries.sort_by_key(|(_, entry)| entry.acquired_at);
         let records = entries.into_iter().filter_map(|(partition, entry)| {
-            Some((*partition, lock(&entry.withheld).as_ref()?.acquired.clone()))
+            Some((*partition, entry.withheld.lock().as_ref()?.acquired.clone()))
         });
         records.collect()
     }
@@ -105,7 +106,7 @@ impl Backlog {
     pub(super) fn bytes(&self) -> usize {
         let bytes = |withheld: &Withheld| withheld.acquired.records.len();
         let entries = self.partitions.values();
-        (entries.map(|entry| lock(&entry.withheld).as_ref().map_or(0, bytes))).sum()
+        (entries.map(|entry| entry.withheld.lock().as_ref().map_or(0, bytes))).sum()
     }
 
     /// Abandons the records of the partitions that `keep` rejects.
@@ -138,7 +139,7 @@ impl Backlog {
         let token = (shared.claims.as_ref()).map(|claims| claims.fallbacks().protecting.token());
         tokio::spawn(async move {
             let _ = tokio::time::timeout(timeout, dropped).await;
-            let (Some(withheld), Some(topic)) = (lock(&withheld).take(), topic) else {
+            let (Some(withheld), Some(topic)) = (withheld.lock().take(), topic) else {
                 return;
             };
             let pause = withheld.pause;
@@ -163,7 +164,7 @@ impl Backlog {
         }
         let topic = entry.topic.as_ref().filter(|_| is_blocked);
         let pause = topic.map(|topic| shared.share_pauses.pause(&entry.key, topic));
-        let mut withheld = lock(&entry.withheld);
+        let mut withheld = entry.withheld.lock();
         if withheld.is_some() {
             *withheld = remaining.map(|acquired| Withheld { acquired, pause });
         }
@@ -193,6 +194,3 @@ impl Backlog {
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}

@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_token_of_a_message_names_the_client() {
+    fn the_subject_is_read_from_the_last_bearer_token_in_a_message() {
         let (ann, bob) = (jwt(r#"{"exp":1,"sub":"ann"}"#), jwt(r#"{"sub":"bob"}"#));
         for (message, expected) in [
             (format!("n,,|auth=Bearer {ann}||"), Some("ann")),
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn every_other_token_is_a_rival() {
+    fn rival_keys_finds_every_auth_key_except_the_one_in_use() {
         let rivals =
             |message: &str| rival_keys(message.replace('|', "\x01").as_bytes()).collect::<Vec<_>>();
         assert!(rivals("n,,|auth=a|x=auth=b||").is_empty());
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_subject_is_one_printable_string() {
+    fn a_subject_must_be_a_printable_string_of_1_to_256_bytes() {
         let of = |claims: &str| {
             subject(format!("n,,\x01auth=Bearer {}\x01\x01", jwt(claims)).as_bytes())
         };

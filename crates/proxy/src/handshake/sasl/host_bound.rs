@@ -5,8 +5,9 @@
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc};
 
+use parking_lot::{Mutex};
 use sizegate_protocol::error_code::error_name;
 use sizegate_protocol::wire::sasl::AuthenticateResponse;
 
@@ -108,7 +109,7 @@ impl HostBoundLogin {
     }
 
     fn advance(&self, next: Progress) {
-        *self.progress.lock().unwrap_or_else(PoisonError::into_inner) = next;
+        *self.progress.lock() = next;
     }
 }
 
@@ -124,7 +125,7 @@ impl fmt::Debug for HostBoundLogin {
 impl Drop for HostBoundLogin {
     fn drop(&mut self) {
         let progress = self.progress.get_mut();
-        let outcome = match *progress.unwrap_or_else(PoisonError::into_inner) {
+        let outcome = match *progress {
             Progress::Requested | Progress::Complete => return,
             Progress::Started if self.shared.is_draining.load(Ordering::Relaxed) => return,
             Progress::Started => "the connection ended after the handshake".to_owned(),

@@ -9,7 +9,7 @@ use sizegate_protocol::vocabulary::Gate;
 use crate::client::ClientInfo;
 use crate::produce::evaluator::Evaluator;
 use crate::produce::sampling::sample;
-use crate::produce::state::{EvaluationInputs, Measured, OffloadState};
+use crate::produce::state::{Progress, Measured, OffloadState};
 use crate::topics::TopicHandle;
 
 impl Evaluator {
@@ -98,8 +98,8 @@ impl Evaluator {
     }
 
     /// Counts the objects of a batch that is refused although its values were uploaded.
-    pub(super) fn count_orphans(&self, inputs: &EvaluationInputs, partition_entry: usize) {
-        let state = inputs
+    pub(super) fn count_orphans(&self, progress: &Progress, partition_entry: usize) {
+        let state = progress
             .offload
             .as_ref()
             .and_then(|offload| offload.states.get(&partition_entry));

@@ -12,10 +12,10 @@ use super::counting::may_linger;
 use super::refuse::measure_for_message;
 
 use crate::pipeline::Context;
-use crate::produce::evaluate::FIRST_BATCH_VERSION;
+use crate::produce::evaluate::{FIRST_BATCH_VERSION, apply_frame_limit};
 use crate::produce::evaluator::{Evaluator, request_bytes};
 use crate::produce::response::{ForwardedTally, RefusedPartition, SentBatches};
-use crate::produce::state::{Evaluated, EvaluationInputs, OffloadState, Outcome};
+use crate::produce::state::{Evaluated, FrameLimit, Progress, OffloadState, Outcome};
 
 /// The final decision on a Produce request.
 #[derive(Debug, Default)]
@@ -45,13 +45,14 @@ impl Evaluator {
     pub(crate) fn commit(
         &mut self,
         frame: &[u8],
-        inputs: &EvaluationInputs,
+        progress: &Progress,
         ctx: &mut Context,
         arrival: &RequestArrival,
     ) -> Verdict {
         let (client, topics) = (&ctx.client, &mut ctx.topics);
-        if let Some(limit_bytes) = inputs.frame_limit {
-            self.apply_frame_limit(request_bytes(frame), limit_bytes);
+        if let FrameLimit::Bytes(limit_bytes) = progress.frame_limit {
+ let reason = apply_frame_limit(&self.layout, &mut self.evaluated, request_bytes(frame), limit_bytes);
+ if let Some(reason) = reason { self.shared.metrics.frames_refused(reason); }
         }
         if !self.failed.is_empty() {
             self.hold_back_later_batches(frame, topics);
@@ -92,7 +93,7 @@ impl Evaluator {
             if let Some(measured) = outcome.measured().filter(|_| may_linger) {
                 self.watch_linger(measured, client);
             }
-            let diversion = inputs.diversion(partition_entry);
+            let diversion = progress.diversion(partition_entry);
             if let Some(Ok(diverted)) = diversion {
                 let topic = match &outcome {
                     Outcome::Diverted(topic) => Some(topic),
@@ -112,7 +113,7 @@ impl Evaluator {
                     self.count(&mut measured, batch, now);
                     self.count_near(&measured, request_bytes(frame));
                     let mut created = 0;
-                    match &inputs.offload {
+                    match &progress.offload {
                         _ if matches!(diversion, Some(Ok(_))) => {}
                         None => forwarded.add(&measured.topic),
                         Some(offload) => {
@@ -171,7 +172,7 @@ impl Evaluator {
             };
             match result {
                 Some(mut result) => {
-                    self.count_orphans(inputs, partition_entry);
+                    self.count_orphans(progress, partition_entry);
                     self.record_failure(
                         frame,
                         topics,

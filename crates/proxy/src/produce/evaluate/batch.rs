@@ -25,7 +25,7 @@ use super::inspector::{Decodes, Inspector};
 use crate::cpu::{CpuError, MAX_INLINE_BYTES, expected_batch_bytes};
 use crate::produce::inspect::{Contents, DeferredDecode, InspectScope};
 use crate::produce::sampling::wants_sample;
-use crate::produce::state::{EvaluationInputs, Measured, Outcome};
+use crate::produce::state::{Progress, Measured, Outcome};
 use crate::topics::{Learned, TopicHandle};
 
 /// Before this version, the broker checks the codec before it checks sizes.
@@ -64,12 +64,12 @@ impl<'a> BatchEvaluator<'a> {
         frame: &'a [u8],
         layout: &'a ProduceLayout,
         decode: Decode,
-        inputs: &'a EvaluationInputs,
+        progress: &'a Progress,
     ) -> Self {
         Self {
             frame,
             layout,
-            inspector: Inspector::new(decode, inputs),
+            inspector: Inspector::new(decode, progress),
             learned: None,
             by_rules_only: false,
             measures: None,
@@ -209,7 +209,7 @@ impl<'a> BatchEvaluator<'a> {
         match &self.learned {
             Some((cached, learned)) if Arc::ptr_eq(cached, topic) => *learned,
             _ => {
-                let learned = self.inspector.inputs.learned(topic);
+                let learned = self.inspector.progress.learned(topic);
                 self.learned = Some((Arc::clone(topic), learned));
                 learned
             }
@@ -402,7 +402,7 @@ impl<'a> BatchEvaluator<'a> {
 
     /// Returns the limits inside a batch. Until the offload is planned, the offload threshold counts as a limit.
     fn limits_inside(&self, topic: &TopicHandle) -> ContentLimits {
-        if self.inspector.inputs.is_offload_decided() {
+        if self.inspector.progress.is_offload_decided() {
             topic.policy.inside
         } else {
             topic.policy.inside_before_offload()
@@ -428,7 +428,7 @@ impl<'a> BatchEvaluator<'a> {
             return (contents.clone(), true);
         }
         let policy = &measured.topic.policy;
-        if self.inspector.inputs.is_offload_decided() {
+        if self.inspector.progress.is_offload_decided() {
             // A batch that passed the stricter limits before the offload also passes these.
             let stricter = ContentLimits {
                 is_rewritten: limits.is_rewritten,

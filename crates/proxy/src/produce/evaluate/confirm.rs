@@ -22,7 +22,7 @@ use sizegate_protocol::wire::produce::FIRST_TOPIC_ID_VERSION;
 use super::batch::BatchEvaluator;
 use crate::produce::evaluator::{Evaluator, records_of};
 use crate::produce::state::{
-    ClusterQuery, Evaluated, EvaluationInputs, MAX_LIMIT_AGE, Outcome, Step, ToConfirm, Work,
+    Evaluated, MAX_LIMIT_AGE, Outcome, Phase, Progress, ToConfirm,
 };
 use crate::topics::TopicHandle;
 
@@ -45,30 +45,30 @@ enum ViolationStatus {
 }
 
 impl Evaluator {
-    /// Returns the step that must come before a refusal: confirming that the topic and partition exist, so that the
+    /// Returns the phase that must come before a refusal: confirming that the topic and partition exist, so that the
     /// broker would check the batch's size at all, and that a learned limit is still in force.
-    pub(super) fn confirmation_step(
+    pub(super) fn confirmation(
         &mut self,
         frame: &[u8],
-        inputs: &mut EvaluationInputs,
-    ) -> Step {
+        progress: &mut Progress,
+    ) -> Option<Phase> {
         let mut outcomes = self.evaluated.iter().map(|evaluated| &evaluated.outcome);
         if outcomes.all(|outcome| outcome.to_confirm().is_none()) {
-            return Step::Done;
+            return None;
         }
-        let (to_confirm, inapplicable) = self.check_violations(inputs);
+        let (to_confirm, inapplicable) = self.check_violations(progress);
         if !to_confirm.is_empty() {
-            return Step::Query(ClusterQuery::Topics(to_confirm));
+            return Some(Phase::Confirming(to_confirm));
         }
         if inapplicable.is_empty() {
-            return Step::Done;
+            return None;
         }
-        if let Some(work) = self.evaluate_by_rules(frame, &inapplicable, inputs) {
-            return Step::Run(work);
+        if let Some(decoding) = self.evaluate_by_rules(frame, &inapplicable, progress) {
+            return Some(decoding);
         }
         // Only configured limits remain, and everything they need has been looked up.
-        self.check_violations(inputs);
-        Step::Done
+        self.check_violations(progress);
+        None
     }
 
     /// Returns the indexes in `evaluated` of the batches that exceed a learned limit.
@@ -91,9 +91,9 @@ impl Evaluator {
         &mut self,
         frame: &[u8],
         indexes: &[usize],
-        inputs: &mut EvaluationInputs,
-    ) -> Option<Work> {
-        let mut batches = BatchEvaluator::new(frame, &self.layout, self.decode, inputs)
+        progress: &mut Progress,
+    ) -> Option<Phase> {
+        let mut batches = BatchEvaluator::new(frame, &self.layout, self.decode, progress)
             .with_measures(self.measures.as_ref());
         batches.use_rules_only();
         for index in indexes {
@@ -105,19 +105,19 @@ impl Evaluator {
             if let (Some((measured, _)), Some(records)) = (evaluated.outcome.violation(), records) {
                 let topic = Arc::clone(&measured.topic);
                 let outcome = batches.evaluate(&topic, entry, records);
-                evaluated.outcome = match &inputs.offload {
+                evaluated.outcome = match &progress.offload {
                     Some(offload) => offload.adjust(entry, &topic, outcome),
                     None => outcome,
                 };
             }
         }
-        batches.into_decodes()?.settle(inputs)
+        batches.into_decodes()?.settle(progress)
     }
 
     /// Returns the topics to confirm, and the indexes in `evaluated` whose learned limit does not apply. A rule is
     /// never waived for an unknown partition: another broker, or this one a moment later, may know it and store the
     /// batch.
-    fn check_violations(&mut self, inputs: &EvaluationInputs) -> (Vec<ToConfirm>, Vec<usize>) {
+    fn check_violations(&mut self, progress: &Progress) -> (Vec<ToConfirm>, Vec<usize>) {
         let mut topics: BTreeMap<Arc<str>, ToConfirm> = BTreeMap::new();
         let (mut needs_confirmation, mut inapplicable) = (false, Vec::new());
         let is_by_id = self.layout.version >= FIRST_TOPIC_ID_VERSION;
@@ -142,7 +142,7 @@ impl Evaluator {
                     });
                 }
             }
-            match self.violation_status(&topic, learned, partition, inputs) {
+            match self.violation_status(&topic, learned, partition, progress) {
                 ViolationStatus::Valid => {}
                 ViolationStatus::StaleLimit => needs_confirmation = true,
                 ViolationStatus::UnknownPartition => {
@@ -160,7 +160,7 @@ impl Evaluator {
                     inapplicable.push(index)
                 }
                 ViolationStatus::NoSuchPartition => {
-                    let is_gone = is_by_id && inputs.is_absent(&topic.name);
+                    let is_gone = is_by_id && progress.is_absent(&topic.name);
                     evaluated.outcome.replace_with_error(if is_gone {
                         UNKNOWN_TOPIC_ID
                     } else {
@@ -182,12 +182,12 @@ impl Evaluator {
         topic: &TopicHandle,
         learned: Option<&Limit>,
         partition: i32,
-        inputs: &EvaluationInputs,
+        progress: &Progress,
     ) -> ViolationStatus {
         match topic.known.as_ref().and_then(|known| known.partitions()) {
             // After a confirmation, evaluation uses only the confirmed limits.
             Some(count) if (0..count).contains(&partition) => {
-                if inputs.has_confirmed || learned.is_none_or(|limit| self.is_current(topic, limit))
+                if progress.is_confirmed() || learned.is_none_or(|limit| self.is_current(topic, limit))
                 {
                     ViolationStatus::Valid
                 } else {
@@ -196,9 +196,9 @@ impl Evaluator {
             }
             // No broker has such a partition.
             _ if partition < 0 => ViolationStatus::NoSuchPartition,
-            _ if !inputs.has_confirmed => ViolationStatus::UnknownPartition,
+            _ if !progress.is_confirmed() => ViolationStatus::UnknownPartition,
             // A topic that sizegate may not see can still exist, so a configured limit applies.
-            _ if learned.is_none() && inputs.is_unavailable(&topic.name) => ViolationStatus::Valid,
+            _ if learned.is_none() && progress.is_unavailable(&topic.name) => ViolationStatus::Valid,
             _ => ViolationStatus::NoSuchPartition,
         }
     }

@@ -3,9 +3,11 @@
 use std::sync::Arc;
 
 use sizegate_protocol::vocabulary::{Action, Gate};
+use sizegate_protocol::wire::produce::ProduceLayout;
 
-use crate::produce::evaluator::Evaluator;
-use crate::produce::state::{DivertError, Evaluated, EvaluationInputs, Measured, ToDivert};
+use super::offload::is_rewritable;
+
+use crate::produce::state::{DivertError, Evaluated, Progress, Measured, ToDivert};
 
 /// Returns the reason why none of a batch's records can be diverted, as far as its header shows.
 pub(crate) const fn divert_obstacle(measured: &Measured) -> Option<DivertError> {
@@ -20,33 +22,31 @@ pub(crate) const fn divert_obstacle(measured: &Measured) -> Option<DivertError> 
     }
 }
 
-impl Evaluator {
-    /// Returns the batches of the request last evaluated that diverting may fix. Call it after all lookups.
-    pub(super) fn to_divert(&self, inputs: &EvaluationInputs) -> Vec<ToDivert> {
-        let is_violation = |evaluated: &Evaluated| evaluated.outcome.violation().is_some();
-        if inputs.diversions.is_some()
-            || !self.evaluated.iter().any(is_violation)
-            || !self.is_rewritable()
-        {
-            return Vec::new();
-        }
-        let candidate = |evaluated: &Evaluated| {
-            let (measured, violation) = evaluated.outcome.violation()?;
-            let is_candidate = measured.topic.policy.action == Action::Divert
-                && violation.unreadable.is_none()
-                && violation.limit.gate != Gate::Codec
-                && divert_obstacle(measured).is_none();
-            let entry = self.layout.partitions.get(evaluated.partition_entry);
-            let entry = entry.filter(|_| is_candidate)?;
-            Some(ToDivert {
-                partition_entry: evaluated.partition_entry,
-                partition: entry.index,
-                records: entry.records.clone()?,
-                topic: Arc::clone(&measured.topic),
-                facts: measured.facts,
-                learned: inputs.learned(&measured.topic),
-            })
-        };
-        self.evaluated.iter().filter_map(candidate).collect()
+/// Returns the batches that diverting may fix.
+pub(super) fn to_divert(layout: &ProduceLayout, outcomes: &[Evaluated], progress: &Progress) -> Vec<ToDivert> {
+    let is_violation = |evaluated: &Evaluated| evaluated.outcome.violation().is_some();
+    if progress.diversions.is_some()
+        || !outcomes.iter().any(is_violation)
+        || !is_rewritable(layout, outcomes)
+    {
+        return Vec::new();
     }
+    let candidate = |evaluated: &Evaluated| {
+        let (measured, violation) = evaluated.outcome.violation()?;
+        let is_candidate = measured.topic.policy.action == Action::Divert
+            && violation.unreadable.is_none()
+            && violation.limit.gate != Gate::Codec
+            && divert_obstacle(measured).is_none();
+        let entry = layout.partitions.get(evaluated.partition_entry);
+        let entry = entry.filter(|_| is_candidate)?;
+        Some(ToDivert {
+            partition_entry: evaluated.partition_entry,
+            partition: entry.index,
+            records: entry.records.clone()?,
+            topic: Arc::clone(&measured.topic),
+            facts: measured.facts,
+            learned: progress.learned(&measured.topic),
+        })
+    };
+    outcomes.iter().filter_map(candidate).collect()
 }

@@ -6,49 +6,40 @@
 
 use sizegate_policy::{Limit, Size, Violation};
 use sizegate_protocol::vocabulary::{Gate, LimitSource};
+use sizegate_protocol::wire::produce::ProduceLayout;
 
-use crate::produce::evaluator::{Evaluator, request_bytes};
-use crate::produce::state::Outcome;
+use crate::produce::state::{Evaluated, Outcome};
 
-impl Evaluator {
-    /// Returns whether any broker would close the connection on a request of this size.
-    pub(super) fn may_be_too_large(&self, frame: &[u8]) -> bool {
-        request_bytes(frame) > self.shared.cluster.min_frame_limit()
+/// Refuses the batches that the other gates let through, if the request is still too large for the broker. Returns
+/// the label under which the request is counted.
+pub(crate) fn apply_frame_limit(layout: &ProduceLayout, outcomes: &mut [Evaluated], request_bytes: u64, limit_bytes: u64) -> Option<&'static str> {
+    let refused = outcomes
+        .iter()
+        .filter(|evaluated| evaluated.outcome.is_refused());
+    let refused_bytes: u64 = refused
+        .filter_map(|evaluated| layout.partitions.get(evaluated.partition_entry))
+        .map(|partition| partition.records.as_ref().map_or(0, ExactSizeIterator::len) as u64)
+        .sum();
+    let remaining_bytes = request_bytes.saturating_sub(refused_bytes);
+    if remaining_bytes <= limit_bytes {
+        return None;
     }
-
-    /// Refuses the batches that the other gates let through, if the request is still too large for the broker.
-    pub(crate) fn apply_frame_limit(&mut self, request_bytes: u64, limit_bytes: u64) {
-        let refused = self
-            .evaluated
-            .iter()
-            .filter(|evaluated| evaluated.outcome.is_refused());
-        let refused_bytes: u64 = refused
-            .filter_map(|evaluated| self.layout.partitions.get(evaluated.partition_entry))
-            .map(|partition| partition.records.as_ref().map_or(0, ExactSizeIterator::len) as u64)
-            .sum();
-        let remaining_bytes = request_bytes.saturating_sub(refused_bytes);
-        if remaining_bytes <= limit_bytes {
-            return;
+    let mut reason = None;
+    for evaluated in outcomes {
+        let outcome = std::mem::replace(&mut evaluated.outcome, Outcome::Pass);
+        let Outcome::Within(measured) = outcome else {
+            evaluated.outcome = outcome;
+            continue;
+        };
+        let over = Outcome::Over(measured, violation(remaining_bytes, limit_bytes));
+        if over.is_refused() {
+            reason = Some("answered");
+        } else {
+            reason = reason.or(Some("observed"));
         }
-        let mut reason = None;
-        for evaluated in &mut self.evaluated {
-            let outcome = std::mem::replace(&mut evaluated.outcome, Outcome::Pass);
-            let Outcome::Within(measured) = outcome else {
-                evaluated.outcome = outcome;
-                continue;
-            };
-            let over = Outcome::Over(measured, violation(remaining_bytes, limit_bytes));
-            if over.is_refused() {
-                reason = Some("answered");
-            } else {
-                reason = reason.or(Some("observed"));
-            }
-            evaluated.outcome = over;
-        }
-        if let Some(reason) = reason {
-            self.shared.metrics.frames_refused(reason);
-        }
+        evaluated.outcome = over;
     }
+    reason
 }
 
 fn violation(request_bytes: u64, limit_bytes: u64) -> Violation {

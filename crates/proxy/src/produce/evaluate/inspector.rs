@@ -11,7 +11,7 @@ use crate::cpu::{MAX_INLINE_BYTES, count_inline_work, with_scratch};
 use crate::produce::inspect::{
     Contents, Decoded, DeferredDecode, InspectScope, inspect_batch, parsing_bytes,
 };
-use crate::produce::state::{EvaluationInputs, Work};
+use crate::produce::state::{Phase, Progress};
 
 /// The maximum number of background decodes for one request. It takes one for the first evaluation, one for the batches
 /// whose learned limit turns out not to apply, and two more after each of these for the `codec` gate and the family.
@@ -25,18 +25,18 @@ pub(super) struct Decodes {
 }
 
 impl Decodes {
-    /// Adds the finished decodes to `inputs`, and returns the work for the others.
-    pub(super) fn settle(self, inputs: &mut EvaluationInputs) -> Option<Work> {
+    /// Adds the finished decodes to `progress`, and returns the phase that decodes the others.
+    pub(super) fn settle(self, progress: &mut Progress) -> Option<Phase> {
         if !self.finished.is_empty() {
-            inputs.remember(self.finished);
+            progress.remember(self.finished);
         }
-        (!self.deferred.is_empty()).then_some(Work::Decode(self.deferred))
+        (!self.deferred.is_empty()).then_some(Phase::Decoding(self.deferred))
     }
 }
 
 /// The decode budget of one evaluation.
 pub(super) struct Inspector<'a> {
-    pub inputs: &'a EvaluationInputs,
+    pub progress: &'a Progress,
     pub decode: Decode,
 
     /// The bytes that may still be decompressed on the connection's thread.
@@ -46,9 +46,9 @@ pub(super) struct Inspector<'a> {
 }
 
 impl<'a> Inspector<'a> {
-    pub(super) const fn new(decode: Decode, inputs: &'a EvaluationInputs) -> Self {
+    pub(super) const fn new(decode: Decode, progress: &'a Progress) -> Self {
         Self {
-            inputs,
+            progress,
             decode,
             decode_left: MAX_INLINE_BYTES,
             decodes: None,
@@ -66,13 +66,13 @@ impl<'a> Inspector<'a> {
         key: usize,
         limits: &ContentLimits,
     ) -> Option<&'a Contents> {
-        let decoded = self.inputs.decoded(key)?;
+        let decoded = self.progress.decoded(key)?;
         (decoded.limits == *limits).then_some(&decoded.contents)
     }
 
     /// Returns whether the request has used up its background decodes.
     pub(super) const fn is_decode_exhausted(&self) -> bool {
-        self.inputs.decodes >= MAX_DEFERRED_DECODES
+        self.progress.decodes >= MAX_DEFERRED_DECODES
     }
 
     /// Schedules a background decode.

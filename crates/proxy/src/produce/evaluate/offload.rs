@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use sizegate_protocol::inspect::safe_alone_bytes;
 use sizegate_protocol::vocabulary::Action;
+use sizegate_protocol::wire::produce::ProduceLayout;
 use sizegate_ticket::OffloadLimits;
 
 use super::access::UNAUTHORIZED;
 use super::batch::FIRST_BATCH_VERSION;
-use crate::produce::evaluator::Evaluator;
 use crate::produce::state::{
-    EvaluationInputs, OffloadError, OffloadState, Outcome, RequestOffload, ToOffload,
+    Evaluated, Progress, OffloadError, OffloadState, Outcome, RequestOffload, ToOffload,
 };
 use crate::topics::TopicHandle;
 
@@ -56,69 +56,66 @@ impl RequestOffload {
     }
 }
 
-impl Evaluator {
-    /// Returns whether the batches of the request last evaluated may be rewritten.
-    pub(super) fn is_rewritable(&self) -> bool {
-        let mut outcomes = self.evaluated.iter().map(|evaluated| &evaluated.outcome);
-        !outcomes.any(Outcome::invalidates_request)
-            && !self.layout.has_many_tags
-            && self.layout.version >= FIRST_BATCH_VERSION
-    }
+/// Returns whether the batches may be rewritten.
+pub(super) fn is_rewritable(layout: &ProduceLayout, outcomes: &[Evaluated]) -> bool {
+ !outcomes.iter().any(|evaluated| evaluated.outcome.invalidates_request())
+        && !layout.has_many_tags
+        && layout.version >= FIRST_BATCH_VERSION
+}
 
-    /// Returns the batches of the request last evaluated that offloading may fix. Call it after all lookups.
-    pub(super) fn to_offload(&self, inputs: &EvaluationInputs) -> Vec<ToOffload> {
-        if inputs.is_offload_decided() || !self.is_rewritable() {
-            return Vec::new();
+/// Returns the batches that offloading may fix.
+pub(super) fn to_offload(layout: &ProduceLayout, outcomes: &[Evaluated], progress: &Progress) -> Vec<ToOffload> {
+    if progress.is_offload_decided() || !is_rewritable(layout, outcomes) {
+        return Vec::new();
+    }
+    let to_offload = outcomes.iter().filter_map(|evaluated| {
+        let (measured, violation) = evaluated.outcome.violation()?;
+        let topic = &measured.topic;
+        let store = topic.policy.offload.as_ref()?.store;
+        if topic.policy.action == Action::Observe {
+            return None;
         }
-        let to_offload = self.evaluated.iter().filter_map(|evaluated| {
-            let (measured, violation) = evaluated.outcome.violation()?;
-            let topic = &measured.topic;
-            let store = topic.policy.offload.as_ref()?.store;
-            if topic.policy.action == Action::Observe {
-                return None;
-            }
-            if violation.unreadable.is_some() || !violation.limit.gate.is_reduced_by_offloading() {
-                return None;
-            }
-            let (policy, learned) = (&topic.policy, inputs.learned(topic));
-            let inside = &policy.inside;
-            let batch_bytes = learned.wire_bytes(policy, measured.facts.records);
-            // A family's limit is met once every record is certain to fit on its own.
-            let alone_bytes = (learned.alone_bytes(policy))
-                .filter(|bytes| Some(*bytes) != batch_bytes && measured.facts.wire_bytes > *bytes)
-                .zip(measured.facts.codec)
-                .map(|(bytes, codec)| safe_alone_bytes(bytes, codec));
-            let entry = self.layout.partitions.get(evaluated.partition_entry)?;
-            Some(ToOffload {
-                partition_entry: evaluated.partition_entry,
-                records: entry.records.clone()?,
-                partition: entry.index,
-                store,
-                topic: Arc::clone(topic),
-                fit: OffloadLimits {
-                    value_bytes: inside.value_bytes,
-                    record_bytes: inside.record_bytes.into_iter().chain(alone_bytes).min(),
-                    estimate_bytes: inside.estimate_bytes,
-                    uncompressed_bytes: inside.uncompressed_bytes,
-                    batch_bytes,
-                },
-            })
-        });
-        to_offload.collect()
-    }
+        if violation.unreadable.is_some() || !violation.limit.gate.is_reduced_by_offloading() {
+            return None;
+        }
+        let (policy, learned) = (&topic.policy, progress.learned(topic));
+        let inside = &policy.inside;
+        let batch_bytes = learned.wire_bytes(policy, measured.facts.records);
+        // A family's limit is met once every record is certain to fit on its own.
+        let alone_bytes = (learned.alone_bytes(policy))
+            .filter(|bytes| Some(*bytes) != batch_bytes && measured.facts.wire_bytes > *bytes)
+            .zip(measured.facts.codec)
+            .map(|(bytes, codec)| safe_alone_bytes(bytes, codec));
+        let entry = layout.partitions.get(evaluated.partition_entry)?;
+        Some(ToOffload {
+            partition_entry: evaluated.partition_entry,
+            records: entry.records.clone()?,
+            partition: entry.index,
+            store,
+            topic: Arc::clone(topic),
+            fit: OffloadLimits {
+                value_bytes: inside.value_bytes,
+                record_bytes: inside.record_bytes.into_iter().chain(alone_bytes).min(),
+                estimate_bytes: inside.estimate_bytes,
+                uncompressed_bytes: inside.uncompressed_bytes,
+                batch_bytes,
+            },
+        })
+    });
+    to_offload.collect()
+}
 
-    /// Returns the entries whose values must be uploaded: those that pass with placeholders.
-    pub(super) fn to_upload(&self, inputs: &EvaluationInputs) -> Vec<usize> {
-        let Some(offload) = inputs.offload.as_ref().filter(|offload| !offload.is_over) else {
-            return Vec::new();
-        };
-        let is_planned =
-            |entry: &usize| matches!(offload.states.get(entry), Some(OffloadState::Planned(_)));
-        self.evaluated
-            .iter()
-            .filter(|evaluated| !evaluated.outcome.is_refused())
-            .map(|evaluated| evaluated.partition_entry)
-            .filter(is_planned)
-            .collect()
-    }
+/// Returns the entries whose values must be uploaded: those that pass with placeholders.
+pub(super) fn to_upload(outcomes: &[Evaluated], progress: &Progress) -> Vec<usize> {
+    let Some(offload) = progress.offload.as_ref().filter(|offload| !offload.is_over) else {
+        return Vec::new();
+    };
+    let is_planned =
+        |entry: &usize| matches!(offload.states.get(entry), Some(OffloadState::Planned(_)));
+    outcomes
+        .iter()
+        .filter(|evaluated| !evaluated.outcome.is_refused())
+        .map(|evaluated| evaluated.partition_entry)
+        .filter(is_planned)
+        .collect()
 }

@@ -1,4 +1,4 @@
-//! Evaluates all partitions of a buffered request, and chooses its next step.
+//! Compares every partition of a buffered request with its limits.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,10 +10,11 @@ use uuid::Uuid;
 
 use super::batch::BatchEvaluator;
 use super::confirm::NO_RECORDS;
+use super::ticket_header::apply_verifications;
 use crate::pipeline::Context;
 use crate::produce::evaluator::{Evaluator, records_of};
 use crate::produce::state::{
-    ClusterQuery, Diversion, Diverted, Evaluated, EvaluationInputs, Outcome, Step, Work,
+    Diversion, Diverted, Evaluated, Outcome, Phase, Progress, Resolution,
 };
 use crate::topics::Resolved;
 
@@ -21,15 +22,17 @@ use crate::topics::Resolved;
 const MAX_LOOKUPS: usize = 1000;
 
 impl Evaluator {
-    /// Evaluates every partition of a complete frame, and returns the step that must come before [`Evaluator::commit`].
-    pub(crate) fn evaluate(
+    /// Determines the outcome of every partition of a complete frame. Returns the phase that must come first if an outcome
+    /// depends on an unknown topic or on a long decode.
+    #[inline]
+    pub(super) fn measure(
         &mut self,
         frame: &[u8],
         version: i16,
         policy: &Arc<Policy>,
-        inputs: &mut EvaluationInputs,
+        progress: &mut Progress,
         ctx: &mut Context,
-    ) -> Result<Step, Malformed> {
+    ) -> Result<Option<Phase>, Malformed> {
         self.layout.read(frame, version)?;
         self.begin(frame, policy, ctx);
         let mut evaluated = std::mem::take(&mut self.evaluated);
@@ -38,8 +41,8 @@ impl Evaluator {
         // `None` costs nothing to drop in the usual case, where every topic is known.
         let mut unknown_ids: Option<BTreeSet<Uuid>> = None;
         let mut unknown_names: Option<BTreeSet<Arc<str>>> = None;
-        let may_look_up = !inputs.has_resolved_names && self.shared.cluster.is_reached();
-        let mut batches = BatchEvaluator::new(frame, &self.layout, policy.decode(), inputs)
+        let may_look_up = progress.resolution != Resolution::Complete && self.shared.cluster.is_reached();
+        let mut batches = BatchEvaluator::new(frame, &self.layout, policy.decode(), progress)
             .with_measures(self.measures.as_ref());
         if self.layout.has_many_tags {
             batches.use_rules_only();
@@ -77,11 +80,11 @@ impl Evaluator {
                         &resolved,
                         partition_entry,
                         policy,
-                        inputs,
+                        progress,
                     ),
                 });
                 if let (Some(offload), Resolved::Topic(topic), Some(last)) =
-                    (&inputs.offload, &resolved, evaluated.last_mut())
+                    (&progress.offload, &resolved, evaluated.last_mut())
                 {
                     let outcome = std::mem::replace(&mut last.outcome, Outcome::Pass);
                     last.outcome = offload.adjust(partition_entry, topic, outcome);
@@ -89,70 +92,29 @@ impl Evaluator {
             }
         }
         let decodes = batches.into_decodes();
-        let deferred = decodes.and_then(|decodes| decodes.settle(inputs));
+        let deferred = decodes.and_then(|decodes| decodes.settle(progress));
         self.evaluated = evaluated;
-        if let Some(verifications) = &inputs.verified {
-            self.apply_verifications(verifications);
+        if let Some(verifications) = &progress.verified {
+            apply_verifications(&mut self.evaluated, &self.ticket_topics, verifications);
         }
         self.check_tagged_fields()?;
-        if let Some(ids) = unknown_ids.filter(|_| !inputs.has_resolved_ids) {
-            let ids = ids.into_iter().collect();
-            return Ok(Step::Query(ClusterQuery::Ids(ids)));
+        if let Some(ids) = unknown_ids.filter(|_| progress.resolution == Resolution::Cached) {
+            return Ok(Some(Phase::ResolvingIds(Vec::from_iter(ids))));
         }
         // Look each topic up once, so that a limit set at its creation applies from the first batch.
         if let Some(names) = unknown_names {
-            let names = names.into_iter().collect();
-            return Ok(Step::Query(ClusterQuery::Names(names)));
+            return Ok(Some(Phase::ResolvingNames(Vec::from_iter(names))));
         }
-        if let Some(work) = deferred {
-            return Ok(Step::Run(work));
+        if deferred.is_some() {
+            return Ok(deferred);
         }
         let mut outcomes = self.evaluated.iter().map(|evaluated| &evaluated.outcome);
         if outcomes.any(Outcome::invalidates_request) {
             // The broker's error will be the response, but a batch that a rule forbids must not reach it anyway.
             let learned = self.over_learned();
-            if let Some(work) = self.evaluate_by_rules(frame, &learned, inputs) {
-                return Ok(Step::Run(work));
-            }
+            return Ok(self.evaluate_by_rules(frame, &learned, progress));
         }
-        self.duplicates.find(frame, &self.layout)?;
-        if self.layout.partitions.len() > 1 {
-            self.duplicates.keep_last(&self.layout, &mut self.evaluated);
-        }
-        if let Some(step) = self.authorization_step(inputs) {
-            return Ok(step);
-        }
-        Ok(match self.confirmation_step(frame, inputs) {
-            Step::Done => self.last_step(frame, inputs),
-            step => step,
-        })
-    }
-
-    /// Returns the next step once everything is confirmed: verifying tickets, diverting, planning the offload, uploading, and
-    /// checking that the request fits into the broker's socket limit.
-    fn last_step(&self, frame: &[u8], inputs: &mut EvaluationInputs) -> Step {
-        if !self.ticket_topics.is_empty() {
-            let to_verify = self.to_verify(frame, inputs);
-            if !to_verify.is_empty() {
-                return Step::Run(Work::Verify(to_verify));
-            }
-        }
-        let to_divert = self.to_divert(inputs);
-        if !to_divert.is_empty() {
-            return Step::Run(Work::Divert(to_divert));
-        }
-        let to_offload = self.to_offload(inputs);
-        if !to_offload.is_empty() {
-            return Step::Run(Work::Plan(to_offload));
-        }
-        let to_upload = self.to_upload(inputs);
-        if !to_upload.is_empty() {
-            return Step::Run(Work::Upload(to_upload));
-        }
-        if !inputs.has_read_frame_limit && self.may_be_too_large(frame) {
-            return Step::Query(ClusterQuery::FrameLimit);
-        }
-        Step::Done
+        Ok(None)
     }
 
     /// Handles a request with more than 10,000 tagged fields, on which Kafka 4.4 closes the connection and other
@@ -180,13 +142,13 @@ impl Evaluator {
         resolved: &Resolved,
         partition_entry: usize,
         policy: &Policy,
-        inputs: &EvaluationInputs,
+        progress: &Progress,
     ) -> Outcome {
         let records = records_of(&self.layout, partition_entry);
         let Some(records) = records else {
-            return self.null_records(resolved, inputs);
+            return self.null_records(resolved, progress);
         };
-        let diversion = inputs.diversion(partition_entry);
+        let diversion = progress.diversion(partition_entry);
         match resolved {
             Resolved::Topic(handle) if diversion.is_some_and(is_whole) => {
                 Outcome::Diverted(Arc::clone(handle))
@@ -195,7 +157,7 @@ impl Evaluator {
             _ if !matches!(self.layout.acks, -1..=1) => batches.leave_to_broker(records),
             Resolved::Topic(handle) => batches.evaluate(handle, partition_entry, records),
             // This error is retriable, and the broker returns the same for an id that it does not know.
-            Resolved::UnknownId(_) if inputs.has_resolved_ids && policy.is_governed() => {
+            Resolved::UnknownId(_) if progress.resolution != Resolution::Cached && policy.is_governed() => {
                 Outcome::Error(
                     UNKNOWN_TOPIC_ID,
                     "sizegate: the topic's name is not known yet, so its limits cannot be determined",
@@ -207,12 +169,12 @@ impl Evaluator {
 
     /// Returns the outcome for a partition whose records are null. Such a partition is never forwarded: a broker that
     /// leads another partition of the request stores that one, and then neither answers nor closes the connection.
-    fn null_records(&self, resolved: &Resolved, inputs: &EvaluationInputs) -> Outcome {
+    fn null_records(&self, resolved: &Resolved, progress: &Progress) -> Outcome {
         match resolved {
             // Kafka 4 closes the connection on these versions.
             _ if self.layout.version < 3 => Outcome::Pass,
             Resolved::Topic(handle) => Outcome::NoRecords(Arc::clone(handle)),
-            Resolved::UnknownId(_) if !inputs.has_resolved_ids => Outcome::Pass,
+            Resolved::UnknownId(_) if progress.resolution == Resolution::Cached => Outcome::Pass,
             Resolved::UnknownId(_) => Outcome::Error(UNKNOWN_TOPIC_ID, NO_RECORDS),
             Resolved::Impossible => Outcome::Error(UNKNOWN_TOPIC_OR_PARTITION, NO_RECORDS),
         }
@@ -224,8 +186,8 @@ const fn is_whole(diversion: &Diversion) -> bool {
 }
 
 /// Returns whether one more topic may be looked up.
-fn has_lookup_capacity<T>(inputs: &Option<BTreeSet<T>>) -> bool {
-    inputs
+fn has_lookup_capacity<T>(unknown: &Option<BTreeSet<T>>) -> bool {
+    unknown
         .as_ref()
-        .is_none_or(|inputs| inputs.len() < MAX_LOOKUPS)
+        .is_none_or(|unknown| unknown.len() < MAX_LOOKUPS)
 }

@@ -62,7 +62,7 @@ pub(crate) async fn plan(
     let plans = match claims_and_namespace(shared) {
         _ if candidates
             .iter()
-            .any(|batch| pending.inputs.access(&batch.topic.name) == Some(Access::Unknown)) =>
+            .any(|batch| pending.progress.access(&batch.topic.name) == Some(Access::Unknown)) =>
         {
             Err(Failure::new(
                 FailureClass::Transient,
@@ -106,8 +106,8 @@ pub(crate) async fn plan(
             }
         }
     }
-    pending.inputs.offload = Some(Box::new(offload_state));
-    pending.inputs.forget_inspected();
+    pending.progress.offload = Some(Box::new(offload_state));
+    pending.progress.forget_inspected();
 }
 
 /// Chooses the reference store for compacted topics, whatever their rule says, because their tickets never expire.

@@ -24,7 +24,7 @@ pub(crate) async fn upload(
     pending: &mut PendingProduce,
     entries: Vec<usize>,
 ) {
-    let Some(offload_state) = pending.inputs.offload.as_mut() else {
+    let Some(offload_state) = pending.progress.offload.as_mut() else {
         return;
     };
     // From here on no placeholder is forwarded, whatever goes wrong.
@@ -76,7 +76,7 @@ pub(crate) async fn upload(
     if let Some((states, Some(frame))) = cpu.run_once(Role::Producer, bytes, work).await {
         offload_state.states.extend(states);
         pending.frame = frame;
-        pending.inputs.forget_inspected();
+        pending.progress.forget_inspected();
         adopt_frame(shared, pending);
     }
     // Otherwise the frame still contains placeholders, and their batches are refused.

@@ -26,5 +26,5 @@ pub(crate) async fn verify(
         let verifying = shared.verify_tickets(cpu, records, verifier, &mut budget_bytes, deadline);
         verifications.insert(batch.partition_entry, verifying.await);
     }
-    pending.inputs.verified = Some(Box::new(verifications));
+    pending.progress.verified = Some(Box::new(verifications));
 }

@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn of_batches_for_one_partition_the_last_is_kept_and_those_that_always_count() {
+    fn deduplication_keeps_the_last_batch_per_partition_and_all_invalid_partition_entries() {
         let mut state = 7_u64;
         let mut random = |below: u64| {
             state = state

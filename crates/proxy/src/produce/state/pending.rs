@@ -8,7 +8,7 @@ use sizegate_policy::{Policy, RequestArrival};
 use sizegate_protocol::wire::api::FrameHead;
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::inputs::EvaluationInputs;
+use super::progress::Progress;
 use crate::budget::Lease;
 
 /// A buffered request that has not been committed.
@@ -21,8 +21,8 @@ pub(crate) struct PendingProduce {
     /// The rules of the first evaluation, which apply to the request even after a reload. It is `None` until the request
     /// has to wait.
     pub policy: Option<Arc<Policy>>,
-    /// The results of the steps taken so far.
-    pub inputs: EvaluationInputs,
+    /// The results of the completed phases.
+    pub progress: Progress,
     /// The request as the client sent it, while `frame` holds a rewritten version.
     pub original: Option<Original>,
 }

@@ -1,4 +1,4 @@
-//! The results of a request's steps, which its next evaluation uses.
+//! The results of the phases that a request has completed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,32 +21,51 @@ pub(crate) const MAX_LIMIT_AGE: Duration = Duration::from_millis(5);
 /// The results of verification, by partition entry.
 pub(crate) type Verifications = BTreeMap<usize, Result<Verified, VerifyError>>;
 
-/// The results of a request's steps so far, which ensure that no step is repeated. One is created and dropped for every
-/// request, so it is small and allocates nothing until a step has run.
+/// The result of each completed [`Phase`](super::Phase), in their order. One is created and dropped for every request, so
+/// it is small and allocates nothing until a phase has had work.
 #[derive(Debug, Default)]
-pub(crate) struct EvaluationInputs {
-    /// Unknown topic ids have been looked up.
-    pub has_resolved_ids: bool,
-    /// Unknown topic names have been looked up.
-    pub has_resolved_names: bool,
-    /// Topics and learned limits have been confirmed.
-    pub has_confirmed: bool,
-    confirmations: Option<Box<Confirmations>>,
-    /// The broker's request size limit has been looked up.
-    pub has_read_frame_limit: bool,
-    /// The broker's request size limit, if it could be read.
-    pub frame_limit: Option<u64>,
-    /// The number of background decodes so far.
+pub(crate) struct Progress {
+    /// `ResolvingIds` and `ResolvingNames`.
+    pub resolution: Resolution,
+    /// `Decoding`: the number of background decodes so far.
     pub decodes: u8,
+    /// `Decoding`: the results.
     findings: Option<Box<Findings>>,
-    /// The result of verifying the records with the ticket header, once that is done.
-    pub verified: Option<Box<Verifications>>,
+    /// `Authorizing`.
     #[expect(clippy::box_collection, reason = "the box keeps this struct small")]
     access: Option<Box<BTreeMap<Arc<str>, Access>>>,
-    /// The result of diverting, once that is done.
+    /// `Confirming`.
+    confirmations: Option<Box<Confirmations>>,
+    /// `Verifying`.
+    pub verified: Option<Box<Verifications>>,
+    /// `Diverting`.
     pub diversions: Option<Box<Diversions>>,
-    /// The state of the offload, once it has been planned.
+    /// `Planning` and `Uploading`.
     pub offload: Option<Box<RequestOffload>>,
+    /// `ReadingFrameLimit`.
+    pub frame_limit: FrameLimit,
+}
+
+/// The lookups that have been made for a request's unknown topics.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Resolution {
+    /// Only the control plane's cache has been used.
+    #[default]
+    Cached,
+    /// Unknown ids have been looked up.
+    Ids,
+    /// Unknown ids and names have been looked up.
+    Complete,
+}
+
+/// The request size limit of the connection's broker.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum FrameLimit {
+    #[default]
+    Unread,
+    /// The limit could not be read, or does not apply.
+    Unknown,
+    Bytes(u64),
 }
 
 /// The results of decoding the request's batches.
@@ -91,10 +110,10 @@ pub(crate) enum Confirmation {
     Exists(Option<LearnedBatchLimit>),
 }
 
-impl EvaluationInputs {
+impl Progress {
     /// Discards confirmations that have become too old to justify a refusal. They are repeated if they still matter.
     pub(crate) fn expire_confirmations(&mut self) {
-        self.has_confirmed = false;
+        
         self.confirmations = None;
     }
 
@@ -130,6 +149,11 @@ impl EvaluationInputs {
     pub(crate) fn is_absent(&self, topic: &str) -> bool {
         let confirmations = self.confirmations.as_ref();
         confirmations.is_some_and(|confirmations| confirmations.absent.contains(topic))
+    }
+
+    /// Returns whether the broker has been asked about the request's topics and limits.
+    pub(crate) const fn is_confirmed(&self) -> bool {
+        self.confirmations.is_some()
     }
 
     /// Records the broker's answer about a topic.
@@ -180,13 +204,10 @@ impl EvaluationInputs {
 
     /// Returns the learned limits to apply: the confirmed ones after a confirmation, and the cached ones before.
     pub(crate) fn learned(&self, topic: &TopicHandle) -> Learned {
-        if !self.has_confirmed {
+        let Some(confirmations) = &self.confirmations else {
             return topic.learned();
-        }
-        let confirmations = self.confirmations.as_ref();
-        let confirmed = |name: &str| {
-            confirmations.and_then(|confirmations| confirmations.confirmed.get(name).copied())
         };
+        let confirmed = |name: &str| confirmations.confirmed.get(name).copied();
         let policy = &topic.policy;
         Learned {
             own: confirmed(&topic.name),

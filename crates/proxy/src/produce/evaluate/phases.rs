@@ -1,0 +1,70 @@
+//! Selects a request's [`Phase`]: the first one that has work for it.
+
+use std::sync::Arc;
+
+use sizegate_policy::Policy;
+use sizegate_protocol::wire::Malformed;
+
+use super::access::to_authorize;
+use super::divert::to_divert;
+use super::offload::{to_offload, to_upload};
+use super::ticket_header::to_verify;
+use crate::pipeline::Context;
+use crate::produce::evaluator::{Evaluator, request_bytes};
+use crate::produce::state::{FrameLimit, Phase, Progress};
+
+impl Evaluator {
+    /// Evaluates a complete frame with the results in `progress`, and returns its phase. Each phase relies on the
+    /// outcomes that those before it have settled.
+    pub(crate) fn evaluate(
+        &mut self,
+        frame: &[u8],
+        version: i16,
+        policy: &Arc<Policy>,
+        progress: &mut Progress,
+        ctx: &mut Context,
+    ) -> Result<Phase, Malformed> {
+        if let Some(resolving_or_decoding) = self.measure(frame, version, policy, progress, ctx)? {
+            return Ok(resolving_or_decoding);
+        }
+        self.duplicates.find(frame, &self.layout)?;
+        if self.layout.partitions.len() > 1 {
+            self.duplicates.keep_last(&self.layout, &mut self.evaluated);
+        }
+
+        let topics = to_authorize(&mut self.evaluated, progress);
+        if !topics.is_empty() {
+            return Ok(Phase::Authorizing(topics));
+        }
+        if let Some(confirming_or_decoding) = self.confirmation(frame, progress) {
+            return Ok(confirming_or_decoding);
+        }
+
+        let (layout, outcomes) = (&self.layout, &self.evaluated);
+        if !self.ticket_topics.is_empty() {
+            let batches = to_verify(layout, &self.ticket_topics, frame, progress);
+            if !batches.is_empty() {
+                return Ok(Phase::Verifying(batches));
+            }
+        }
+        let batches = to_divert(layout, outcomes, progress);
+        if !batches.is_empty() {
+            return Ok(Phase::Diverting(batches));
+        }
+        let batches = to_offload(layout, outcomes, progress);
+        if !batches.is_empty() {
+            return Ok(Phase::Planning(batches));
+        }
+        let entries = to_upload(outcomes, progress);
+        if !entries.is_empty() {
+            return Ok(Phase::Uploading(entries));
+        }
+
+        if progress.frame_limit == FrameLimit::Unread
+            && request_bytes(frame) > self.shared.cluster.min_frame_limit()
+        {
+            return Ok(Phase::ReadingFrameLimit);
+        }
+        Ok(Phase::Ready)
+    }
+}
