@@ -12,7 +12,7 @@ WORKDIR /src
 # The commit that `sizegate --version` reports. The build context has no .git directory.
 ARG COMMIT=unknown
 COPY Cargo.toml Cargo.lock build.rs README.md LICENSE ./
-COPY scripts/notices.sh scripts/
+COPY scripts/release/notices.sh scripts/
 COPY src src
 COPY crates crates
 # Cargo requires every workspace member and declared target to exist. These are not compiled.
@@ -26,7 +26,7 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry \
         cargo rustc --profile dist --locked --bin sizegate --target "$target" -- -C link-arg=-Wl,-z,pack-relative-relocs && \
     install -D -s "target/$target/dist/sizegate" /root-fs/sizegate && \
     install -D -m 644 -t /root-fs/licenses LICENSE && \
-    scripts/notices.sh /root-fs/licenses/THIRD-PARTY-NOTICES && gzip -9n /root-fs/licenses/THIRD-PARTY-NOTICES
+    scripts/release/notices.sh /root-fs/licenses/THIRD-PARTY-NOTICES && gzip -9n /root-fs/licenses/THIRD-PARTY-NOTICES
 # Add the CA certificates, a user and a mount point for the configuration.
 RUN mkdir -p /root-fs/etc/ssl/certs /root-fs/etc/sizegate && \
     cat /usr/share/ca-certificates/mozilla/*.crt >/root-fs/etc/ssl/certs/ca-certificates.crt && \

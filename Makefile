@@ -30,7 +30,7 @@ update-reference: ## Regenerate docs/reference and the JSON Schemas from the cod
 	@SIZEGATE_UPDATE_REFERENCE=1 cargo test --locked --workspace --test it -- reference:: --skip external::
 
 stress: ## Run the long randomised tests of rules, memory and the claim check
-	@scripts/setup-tests.sh
+	@scripts/install/setup-tests.sh
 	cargo test --locked --workspace --no-run
 	SIZEGATE_STRESS_SECONDS=$${SIZEGATE_STRESS_SECONDS:-120} cargo test --locked --workspace --test e2e -- --nocapture invariants::stress::
 	for workers in 0 64; do SIZEGATE_STRESS_WORKERS=$$workers SIZEGATE_STRESS_SEED=$${SIZEGATE_STRESS_SEED:-$$(date +%s)} \
@@ -40,11 +40,11 @@ stress: ## Run the long randomised tests of rules, memory and the claim check
 	  cargo test --locked --workspace --test e2e -- --nocapture claim::delivery::lifecycle::
 
 soak: ## Run clients for an hour while brokers and proxies fail and limits change
-	@scripts/soak.sh
+	@scripts/test/soak.sh
 
 compatibility: ## Test many client versions and update the table in docs/compatibility.md
-	@scripts/compatibility.sh
-	@for kafka in 2.8.2 3.9.1; do scripts/compatibility.sh --zookeeper $$kafka kafka-clients librdkafka franz-go || exit; done
+	@scripts/test/compatibility.sh
+	@for kafka in 2.8.2 3.9.1; do scripts/test/compatibility.sh --zookeeper $$kafka kafka-clients librdkafka franz-go || exit; done
 
 compat: ## Type-check the main.rs, tests and benches of earlier releases against the library
 	@scripts/compat.sh
@@ -54,37 +54,37 @@ lint: ## Check the Rust code with rustfmt and Clippy
 	cargo clippy --locked --workspace --all-targets -- -D warnings
 
 lint-scripts: ## Lint the scripts and test programs, and type-check the page
-	@scripts/lint-scripts.sh
+	@scripts/lint/lint-scripts.sh
 
 lint-shell: ## Lint only the shell scripts
-	@scripts/lint-scripts.sh shell
+	@scripts/lint/lint-scripts.sh shell
 
 dependencies: ## Check the dependencies' licences and sources, and find unused ones
-	@scripts/dependencies.sh
+	@scripts/lint/dependencies.sh
 
 speed-gate: ## Fail if a request takes over 3% more instructions than the baseline
 	@BENCH_PROFILE=dev scripts/bench.sh count --runs 4 --baseline benches/instructions-dev.json
 
 dist: ## Build the tarball, Debian package, container image and Helm chart into dist/
-	@scripts/dist.sh
+	@scripts/release/dist.sh
 
 check-install: ## Install from dist/ and with `cargo install`, and test each against a broker
-	@scripts/check-install.sh
+	@scripts/release/check-install.sh
 
 check-deploy: ## Check deploy/ with Helm, a Kubernetes API server and systemd-analyze
-	@scripts/check-deploy.sh
+	@scripts/release/check-deploy.sh
 
 check-containers: ## Run the image, the sidecar, the chart and the package from dist/ with Podman (needs root)
-	@scripts/check-containers.sh
+	@scripts/release/check-containers.sh
 
 image: ## Build and test the container image without Docker (needs root)
-	@scripts/image.sh
+	@scripts/release/image.sh
 
 bench: ## Compare sizegate with a direct connection and HAProxy
 	@scripts/bench.sh
 
 screenshots: ## Regenerate the screenshots in docs/images
-	@scripts/screenshots.sh
+	@scripts/test/screenshots.sh
 
 fmt: ## Format the Rust code
 	cargo fmt --all

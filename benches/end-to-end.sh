@@ -15,7 +15,7 @@ need haproxy haproxy
 need openssl openssl
 
 version=4.4.0
-jars=$(scripts/kafka-libs.sh $version client)
+jars=$(scripts/install/kafka-libs.sh $version client)
 dir=$(mktemp -d)
 pids=()
 clean_up() {
@@ -34,7 +34,7 @@ openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -days 
     -keyout "$dir/tls.key" -out "$dir/tls.crt" 2>/dev/null
 cat "$dir/tls.key" "$dir/tls.crt" >"$dir/tls.pem"
 
-scripts/kafka-properties.sh "$dir" "$first"
+scripts/kafka/kafka-properties.sh "$dir" "$first"
 sed -i -e "/^listeners=/s|\$|,DIRECT://127.0.0.1:$direct,HAPROXY://127.0.0.1:$behind_haproxy|" \
     -e "/^advertised.listeners=/s|\$|,DIRECT://127.0.0.1:$direct,HAPROXY://127.0.0.1:$haproxy_port|" \
     -e '/^listener.security.protocol.map=/s|$|,DIRECT:SSL,HAPROXY:SSL|' "$dir/server.properties"
@@ -45,7 +45,7 @@ ssl.cipher.suites=TLS_AES_128_GCM_SHA256
 PROPERTIES
 # The tests' JVM options disable the optimising compiler, without which TLS is very slow.
 KAFKA_HEAP=1g KAFKA_JAVA_OPTS="-XX:TieredStopAtLevel=4 -XX:ReservedCodeCacheSize=240m" \
-    scripts/kafka-node.sh $version "$dir" >"$dir/kafka.log" 2>&1 </dev/null &
+    scripts/kafka/kafka-node.sh $version "$dir" >"$dir/kafka.log" 2>&1 </dev/null &
 kafka=$!
 pids=("$kafka")
 wait_for_line "$dir/kafka.log" "Kafka Server started" "$kafka"

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # seeds.sh   makes fuzz/corpus/TARGET from the batches of real clients in tests/data/batches
 #
-# Then: cargo +nightly fuzz run TARGET, or scripts/fuzz.sh for all (record_walk, codec_gzip, codec_snappy, codec_lz4,
+# Then: cargo +nightly fuzz run TARGET, or scripts/test/fuzz.sh for all (record_walk, codec_gzip, codec_snappy, codec_lz4,
 # codec_zstd, inspect, fetch and config_request have seeds; the others find their way without)
 set -euo pipefail
 cd "$(dirname "$0")"

@@ -58,7 +58,7 @@ fi
 arguments=(--sizegate "$SIZEGATE_BIN" --directory target/bench)
 case $command in
     count | inside) ;;
-    claims) arguments+=(--s3s-fs "$(S3S_FS_OPT_LEVEL=1 scripts/object-stores.sh s3s-fs)") ;;
+    claims) arguments+=(--s3s-fs "$(S3S_FS_OPT_LEVEL=1 scripts/install/object-stores.sh s3s-fs)") ;;
     *) arguments+=(--haproxy haproxy) ;;
 esac
 if [[ $command == run ]]; then

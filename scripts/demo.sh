@@ -32,9 +32,9 @@ prepare() {
   [ -n "${SIZEGATE_BIN:-}" ] || need_rust
   say "Fetching Kafka $version (first run only)"
   {
-    scripts/kafka-libs.sh "$version" broker
-    scripts/kafka-libs.sh "$version" client
-    scripts/java-classes.sh
+    scripts/install/kafka-libs.sh "$version" broker
+    scripts/install/kafka-libs.sh "$version" client
+    scripts/install/java-classes.sh
   } >/dev/null &
   local fetch=$!
   if [ -z "${SIZEGATE_BIN:-}" ]; then
@@ -94,8 +94,8 @@ is_ready() (
 start() {
   local dir=$1
   say "Starting Kafka $version on 127.0.0.1:$kafka_port"
-  scripts/kafka-properties.sh "$dir/kafka" "$kafka_port"
-  KAFKA_HEAP=1g setsid scripts/kafka-node.sh "$version" "$dir/kafka" >"$dir/kafka.log" 2>&1 </dev/null &
+  scripts/kafka/kafka-properties.sh "$dir/kafka" "$kafka_port"
+  KAFKA_HEAP=1g setsid scripts/kafka/kafka-node.sh "$version" "$dir/kafka" >"$dir/kafka.log" 2>&1 </dev/null &
   kafka_pid=$!
   wait_for_line "$dir/kafka.log" "Kafka Server started" "$kafka_pid"
 
@@ -123,7 +123,7 @@ start_sizegate() {
 # ladder   needs listener_port and admin_port
 ladder() {
   java @scripts/kafka/jvm.options -Dorg.slf4j.simpleLogger.defaultLogLevel=off \
-    -cp "$(scripts/java-classes.sh):$(scripts/kafka-libs.sh "$version" client)/*" SizeLadder \
+    -cp "$(scripts/install/java-classes.sh):$(scripts/install/kafka-libs.sh "$version" client)/*" SizeLadder \
     "bootstrap=localhost:$listener_port" "metrics=http://127.0.0.1:$admin_port/metrics" "columns=$(columns)" </dev/null
 }
 
@@ -143,7 +143,7 @@ TEXT
 # originals [from=OFFSET …]   what a consumer gets of that topic, a JSON line a record, and where it ends
 originals() {
   java @scripts/kafka/jvm.options -Dorg.slf4j.simpleLogger.defaultLogLevel=off \
-    -cp "$(scripts/java-classes.sh):$(scripts/kafka-libs.sh "$version" client)/*" Originals \
+    -cp "$(scripts/install/java-classes.sh):$(scripts/install/kafka-libs.sh "$version" client)/*" Originals \
     "bootstrap=localhost:$listener_port" topic=ladder.claims records=1 "$@" </dev/null
 }
 

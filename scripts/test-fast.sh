@@ -6,8 +6,8 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 # shellcheck source=scripts/lib.sh
 . scripts/lib.sh
-# shellcheck source=scripts/test-lib.sh
-. scripts/test-lib.sh
+# shellcheck source=scripts/test/test-lib.sh
+. scripts/test/test-lib.sh
 need_rust
 
 settings=(--config scripts/test-fast.toml)

@@ -9,9 +9,11 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 # shellcheck source=scripts/lib.sh
 . scripts/lib.sh
-# shellcheck source=scripts/test-lib.sh
-. scripts/test-lib.sh
+# shellcheck source=scripts/test/test-lib.sh
+. scripts/test/test-lib.sh
 need_rust
+# The tests never change the system. A missing toolchain is reported instead of installed.
+export SIZEGATE_NO_INSTALL=1
 
 if [ -e .cache/node ] && [ -e target/debug/sizegate ]; then
   echo "On two cores this takes about ten minutes; .cache and target are filled and may grow a little." >&2
@@ -20,7 +22,7 @@ else
   echo ".cache, 3 GB of build in target. After that about ten minutes." >&2
 fi
 
-scripts/setup-tests.sh &
+scripts/install/setup-tests.sh &
 setup=$!
 trap 'kill $setup 2>/dev/null || true' EXIT
 # shellcheck disable=SC2119 # The arguments select what runs; everything is built.

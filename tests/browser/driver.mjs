@@ -3,6 +3,7 @@
 
 import assert from "node:assert/strict";
 import { existsSync } from "node:fs";
+import { fileURLToPath } from "node:url";
 import { createRequire } from "node:module";
 
 const require = createRequire(`${process.env.NODE_PATH}/`);
@@ -19,10 +20,11 @@ const FLAGS = ["--headless", "--no-sandbox", "--disable-gpu", "--disable-quic", 
 /** A guard against hanging, no measure. */
 const PATIENCE_MS = 60_000;
 
-/** The browser that scripts/browser-env.sh has seen to. */
+/** The browser that scripts/install/browser-env.sh has seen to. */
 export function launch() {
   const onPath = (name) => process.env.PATH.split(":").map((folder) => `${folder}/${name}`);
-  const executablePath = ["chromium-headless-shell", "chromium"].flatMap(onPath).find(existsSync);
+  const unpacked = fileURLToPath(new URL("../../.cache/debian/chromium/bin/chromium", import.meta.url));
+  const executablePath = [...["chromium-headless-shell", "chromium"].flatMap(onPath), unpacked].find(existsSync);
   return chromium.launch({ executablePath, args: FLAGS, timeout: 3 * PATIENCE_MS });
 }
 

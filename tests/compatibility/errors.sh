@@ -1,4 +1,4 @@
-# shellcheck shell=bash disable=SC2154 # scripts/compatibility.sh defines the variables.
+# shellcheck shell=bash disable=SC2154 # scripts/test/compatibility.sh defines the variables.
 # Provokes size errors in real clients and a real broker, and saves them as tests/data/errors/CLIENT.CAUSE.txt.
 errors_dir=tests/data/errors
 

@@ -4,4 +4,5 @@
 
 mod declared;
 mod logs;
+mod rust;
 pub mod snapshot;

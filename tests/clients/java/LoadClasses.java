@@ -12,7 +12,7 @@ import org.apache.kafka.common.serialization.ByteArraySerializer;
 
 /**
  * Has a producer, a consumer and an admin client try to reach nobody, so that their classes are loaded: a JVM that
- * archives them at its end lets later ones start in half the time (scripts/java-classes.sh).
+ * archives them at its end lets later ones start in half the time (scripts/install/java-classes.sh).
  */
 public final class LoadClasses {
     public static void main(String[] args) throws InterruptedException {

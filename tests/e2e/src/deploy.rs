@@ -1,4 +1,4 @@
-//! systemd notifications, the Dockerfile and the files in `deploy/`. `scripts/check-deploy.sh` has the checks that need
+//! systemd notifications, the Dockerfile and the files in `deploy/`. `scripts/release/check-deploy.sh` has the checks that need
 //! Helm or container tools.
 
 use std::fs;

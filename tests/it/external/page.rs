@@ -312,7 +312,7 @@ impl Drop for Waiting {
     }
 }
 
-/// `scripts/screenshots.sh` takes the manual's screenshots from this run.
+/// `scripts/test/screenshots.sh` takes the manual's screenshots from this run.
 #[test]
 fn a_healthy_system_shows_only_its_few_refusals() {
     // The page lists every topic, so the cluster cannot be shared.

@@ -50,8 +50,8 @@ fn started_as_shown(kafka: &Kafka, first_port: u16) -> (Supervised, std::net::So
 
 /// Runs a line of the guide with Kafka's tools and the test clients, and returns its stdout and stderr.
 fn what_it_prints(line: &str) -> String {
-    let python = programs::script("python-env.sh", &[]);
-    let kcat = programs::script("kcat.sh", &[]);
+    let python = programs::script("install/python-env.sh", &[]);
+    let kcat = programs::script("install/debian.sh", &["kcat"]);
     let folders = [python, kcat].map(|program| folder_of(&program));
     // The console producer retries after 1.5 s without a response, and would then be refused twice.
     let script = format!(

@@ -198,7 +198,7 @@ impl Kafka {
             is_shared: false,
         };
         // The jars first, so that the nodes do not wait for each other's download.
-        programs::script("kafka-libs.sh", &[version, "broker"]);
+        programs::script("install/kafka-libs.sh", &[version, "broker"]);
         kafka.nodes.iter().for_each(|node| kafka.launch(node));
         kafka
             .nodes
@@ -407,10 +407,10 @@ impl Kafka {
     fn launch(&self, node: &Node) {
         fs::write(node.dir.join("server.properties"), self.properties(node)).unwrap();
         let life = if self.options.apart.contains(&node.id) {
-            let command = self.script("kafka-node.sh", node);
+            let command = self.script("kafka/kafka-node.sh", node);
             Life::Apart(Supervised::spawn(&command, &node.dir))
         } else {
-            let formatted = self.script("kafka-format.sh", node).output().unwrap();
+            let formatted = self.script("kafka/kafka-format.sh", node).output().unwrap();
             assert!(formatted.status.success(), "{formatted:?}");
             Life::Hosted(Guest::launch(&self.version, &node.dir))
         };

@@ -202,7 +202,7 @@ fn server() -> SocketAddr {
     SERVER.get_or_init(|| {
         let mut command = Command::new("node");
         command
-            .env("NODE_PATH", script("oauth-tools.sh", &["server"]))
+            .env("NODE_PATH", script("install/oauth-tools.sh", &["server"]))
             .arg(repo().join("tests/oauth/server/server.js"))
             .arg(address.port().to_string());
         let process = Supervised::spawn(&command, &new_dir("oauth"));

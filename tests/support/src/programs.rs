@@ -104,7 +104,7 @@ pub struct Running {
 impl Program {
     /// A script of `tests/clients/python`.
     pub fn python(file: &str) -> Self {
-        let python = script("python-env.sh", &[]);
+        let python = script("install/python-env.sh", &[]);
         let mut program = Self::new(file, &python.display().to_string());
         program
             .command
@@ -115,7 +115,7 @@ impl Program {
 
     /// A script of `tests/stores`, with the Python that has boto3.
     pub fn stores(file: &str) -> Self {
-        let python = script("object-stores.sh", &["moto"]);
+        let python = script("install/object-stores.sh", &["moto"]);
         let mut program = Self::new(file, &python.display().to_string());
         program
             .command
@@ -126,7 +126,7 @@ impl Program {
 
     /// A script of `tests/clients/node`.
     pub fn node(file: &str) -> Self {
-        let modules = script("node-env.sh", &[]);
+        let modules = script("install/node-env.sh", &[]);
         let mut program = Self::new(file, "node");
         program
             .command
@@ -140,7 +140,7 @@ impl Program {
 
     /// A script of `tests/browser`, which drives a real Chromium.
     pub fn browser(file: &str) -> Self {
-        let modules = script("browser-env.sh", &[]);
+        let modules = script("install/browser-env.sh", &[]);
         let mut program = Self::new(file, "node");
         program.command.env("NODE_PATH", modules);
         program.command.arg(repo().join("tests/browser").join(file));
@@ -158,7 +158,7 @@ impl Program {
     }
 
     fn go_of(folder: &str, name: &str) -> Self {
-        let binaries = script("go-clients.sh", &[folder]);
+        let binaries = script("install/go-clients.sh", &[folder]);
         Self::new(name, &binaries.join(name).display().to_string())
     }
 

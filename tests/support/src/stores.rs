@@ -52,7 +52,7 @@ pub struct Azurite {
 
 impl Azurite {
     pub fn start() -> Self {
-        let modules = programs::script("object-stores.sh", &["azurite"]);
+        let modules = programs::script("install/object-stores.sh", &["azurite"]);
         let (dir, port) = (new_dir("azurite"), ports::free_ports(1));
         let mut command = Command::new("node");
         command.arg(modules.join("azurite/dist/src/blob/main.js"));
@@ -149,13 +149,13 @@ fn port_of(server: Server) -> u16 {
     let port_text = port.to_string();
     let mut command = match server {
         Server::Moto => {
-            let python = programs::script("object-stores.sh", &["moto"]);
+            let python = programs::script("install/object-stores.sh", &["moto"]);
             let mut command = Command::new(python.with_file_name("moto_server"));
             command.args(["-H", "127.0.0.1", "-p", &port_text]);
             command
         }
         Server::S3sFs => {
-            let mut command = Command::new(programs::script("object-stores.sh", &["s3s-fs"]));
+            let mut command = Command::new(programs::script("install/object-stores.sh", &["s3s-fs"]));
             let folder = dir.join("buckets");
             std::fs::create_dir_all(&folder).unwrap();
             command.args(["--host", "127.0.0.1", "--port", &port_text]);
@@ -286,7 +286,7 @@ struct S3Client {
 
 impl S3Client {
     fn start() -> Self {
-        let mut process = Command::new(programs::script("object-stores.sh", &["moto"]))
+        let mut process = Command::new(programs::script("install/object-stores.sh", &["moto"]))
             .arg(programs::repo().join("tests/stores/s3.py"))
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())

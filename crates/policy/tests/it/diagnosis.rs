@@ -1,4 +1,4 @@
-//! `explain --error` on the errors that `scripts/compatibility.sh --errors` provoked in real clients.
+//! `explain --error` on the errors that `scripts/test/compatibility.sh --errors` provoked in real clients.
 
 use sizegate_policy::explain::{Diagnosis, Question, diagnose};
 use sizegate_test_support::programs::repo;

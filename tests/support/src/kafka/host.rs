@@ -55,7 +55,7 @@ pub(crate) fn oauth_server_address() -> SocketAddr {
 
 fn start(version: &str) -> (u16, Supervised) {
     let dir = new_dir("brokers");
-    let mut command = Command::new(repo().join("scripts/kafka-java.sh"));
+    let mut command = Command::new(repo().join("scripts/kafka/kafka-java.sh"));
     let allowed_urls = format!(
         "-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls=http://{}/jwks",
         oauth_server_address()
@@ -67,7 +67,7 @@ fn start(version: &str) -> (u16, Supervised) {
         &allowed_urls,
         "Host",
     ]);
-    command.env("KAFKA_CLASSES", script("java-classes.sh", &["host"]));
+    command.env("KAFKA_CLASSES", script("install/java-classes.sh", &["host"]));
     let process = Supervised::spawn(&command, &dir);
     let port = eventually(START_LIMIT, "the brokers' JVM listens", || {
         assert!(process.is_running(), "{}", process.last_words());

@@ -84,11 +84,11 @@ fn arguments(version: &str, set: &str) -> Vec<String> {
     };
     // The reference allocates and clears whatever a lying batch claims. No batch holds that much: it fails either way.
     let heap = if set == "reference" { "128m" } else { "1g" };
-    let programs = script("java-classes.sh", &["client", version]);
-    let client = script("kafka-libs.sh", &[version, "client"]);
+    let programs = script("install/java-classes.sh", &["client", version]);
+    let client = script("install/kafka-libs.sh", &[version, "client"]);
     let mut path = vec![programs.clone(), client.join("*")];
-    path.extend(classes.map(|set| script("java-classes.sh", &[set])));
-    for file in fs::read_dir(script("kafka-libs.sh", &[version, jars])).unwrap() {
+    path.extend(classes.map(|set| script("install/java-classes.sh", &[set])));
+    for file in fs::read_dir(script("install/kafka-libs.sh", &[version, jars])).unwrap() {
         let file = file.unwrap();
         if !client.join(file.file_name()).exists() {
             path.push(file.path());

@@ -5,17 +5,10 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use sizegate_test_support::fixtures::metrics::everything;
-use sizegate_test_support::programs::repo;
+use sizegate_test_support::programs::script;
 
 fn promtool() -> PathBuf {
-    let cached = repo().join(".cache/prometheus/usr/bin/promtool");
-    let on_path = std::env::var_os("PATH").into_iter().flat_map(|path| {
-        let dirs: Vec<_> = std::env::split_paths(&path).collect();
-        dirs.into_iter().map(|dir| dir.join("promtool"))
-    });
-    let mut places = on_path.chain([cached]);
-    let found = places.find(|path| path.is_file());
-    found.expect("promtool is missing: run scripts/prometheus.sh (`make test` does) and try again")
+    script("install/debian.sh", &["promtool"])
 }
 
 #[test]

@@ -23,7 +23,7 @@ const SIGNING_KEY: &str = "the-signing-key-of-the-example-tests";
 
 /// Runs a program of the repository with the examples' libraries. S3 requests go to `endpoint`.
 fn python(program: &str, arguments: &[&str], endpoint: Option<&str>) -> Ran {
-    let mut command = Command::new(script("python-env.sh", &["examples"]));
+    let mut command = Command::new(script("install/python-env.sh", &["examples"]));
     command.arg("-B").arg(repo().join(program)).args(arguments);
     command
         .env("PYTHONPATH", repo().join("examples"))

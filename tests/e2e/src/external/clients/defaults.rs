@@ -83,7 +83,7 @@ fn send(client: &str, bootstrap: &str, topic: &str) -> u64 {
                 format!("{}\n", "x".repeat(VALUE_BYTES)).repeat(RECORDS as usize),
             )
             .unwrap();
-            let mut kcat = Command::new(programs::script("kcat.sh", &[]));
+            let mut kcat = Command::new(programs::script("install/debian.sh", &["kcat"]));
             let output = kcat
                 .args(["-P", "-b", bootstrap, "-t", topic, "-l"])
                 .arg(file)

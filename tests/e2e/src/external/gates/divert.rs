@@ -40,7 +40,7 @@ fn mixed() -> sizegate_test_support::batch::Batch {
 
 /// Reads a topic with kcat, directly from the broker.
 fn stored(kafka: &Kafka, topic: &Topic) -> Vec<Value> {
-    let mut kcat = std::process::Command::new(programs::script("kcat.sh", &[]));
+    let mut kcat = std::process::Command::new(programs::script("install/debian.sh", &["kcat"]));
     kcat.args([
         "-C",
         "-e",

@@ -25,7 +25,7 @@ const RATE_INTERVAL: &str = "10s";
 const RANGE: &str = "60s";
 
 fn promtool() -> PathBuf {
-    script("prometheus.sh", &[])
+    script("install/debian.sh", &["promtool"])
 }
 
 #[test]
@@ -289,7 +289,7 @@ fn rules_that_do_not_show_it(prometheus: &Prometheus) -> Vec<String> {
     lacking
 }
 
-/// `scripts/screenshots.sh` asks for pictures of what this run looks like.
+/// `scripts/test/screenshots.sh` asks for pictures of what this run looks like.
 fn take_pictures(prometheus: &Prometheus, topic: &str, folder: &Path) {
     let output = Program::browser("panels.mjs")
         .arg("prometheus", format!("http://{}", prometheus.address))

@@ -180,7 +180,7 @@ fn a_broker_that_has_moved_is_found_again_without_a_control_plane_login() {
 
 #[test]
 fn kfake_serves_producers_and_consumers_and_rules_refuse() {
-    let mut command = Command::new(script("go-clients.sh", &["tests/brokers/go"]).join("kfake"));
+    let mut command = Command::new(script("install/go-clients.sh", &["tests/brokers/go"]).join("kfake"));
     let kfake = Supervised::spawn(command.arg("topic=orders"), &new_dir("kfake"));
     let started: Value = eventually(PATIENCE, "kfake listens", || {
         serde_json::from_str(&kfake.stdout()).ok()

@@ -70,7 +70,7 @@ pub fn rsyslog_with_lines(
         topic.name,
     );
     std::fs::write(dir.join("rsyslog.conf"), config).unwrap();
-    let mut command = Command::new(programs::script("rsyslog.sh", &[]));
+    let mut command = Command::new(programs::script("install/debian.sh", &["rsyslogd"]));
     command
         .args(["-n", "-i", "NONE", "-f"])
         .arg(dir.join("rsyslog.conf"));

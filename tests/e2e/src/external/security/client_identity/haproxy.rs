@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use sizegate_test_support::process::{Supervised, new_dir};
-use sizegate_test_support::{eventually, toolchain};
+use sizegate_test_support::{eventually, programs, toolchain};
 
 /// A running HAProxy, which ends when it is dropped.
 pub struct Haproxy {
@@ -31,9 +31,8 @@ impl Haproxy {
         let dir = new_dir("haproxy");
         let file = dir.join("haproxy.cfg");
         std::fs::write(&file, config).unwrap();
-        let mut command = Command::new("haproxy");
-        let path = format!("{}:/usr/sbin", std::env::var("PATH").unwrap());
-        command.env("PATH", path).arg("-db").arg("-f").arg(file);
+        let mut command = Command::new(programs::script("install/debian.sh", &["haproxy"]));
+        command.arg("-db").arg("-f").arg(file);
         let process = Supervised::spawn(&command, &dir);
         for (port, _) in routes {
             eventually(Duration::from_secs(60), "HAProxy listens", || {

@@ -47,7 +47,7 @@ fn the_token_equals_that_of_the_aws_signer_for_the_same_credentials_and_time() {
         let token = token.strip_suffix("\x01\x01").unwrap();
         let own = decode(token);
 
-        let signer = Command::new(script("oauth-tools.sh", &["msk-signer"]))
+        let signer = Command::new(script("install/oauth-tools.sh", &["msk-signer"]))
             .arg(repo().join("tests/oauth/msk/sign.py"))
             .args([REGION, &own.1["X-Amz-Date"]])
             .env_clear()

@@ -1,0 +1,467 @@
+#!/usr/bin/env bash
+# check-deploy.sh   checks the files in deploy/ with the tools that consume them. It is not part of `make test`.
+#
+#   * The chart is linted, installed and upgraded on a real Kubernetes API server, once for each file in
+#     deploy/helm/sizegate/ci. `sizegate check` validates the configuration that it renders.
+#   * The examples in deploy/kubernetes are applied to the same server. It has no kubelet, so no pod runs.
+#   * The systemd units must pass `systemd-analyze verify`, and the services have an exposure level of at most 1.5.
+#   * All other YAML files must parse.
+#
+# etcd, kube-apiserver and kubectl come from conda-forge if micromamba is installed, and otherwise from the PATH.
+# SIZEGATE_BIN names the binary to use (default: target/debug/sizegate). HELM_VERSION selects conda-forge's Helm.
+set -euo pipefail
+cd "$(dirname "$0")/../.."
+. scripts/lib.sh
+. scripts/tools.sh
+
+kubernetes_version=1.34.3 etcd_version=3.4.16
+operator=github.com/prometheus-operator/prometheus-operator@v0.85.0
+sizegate=${SIZEGATE_BIN:-target/debug/sizegate}
+work=$(mktemp -d)
+servers=()
+clean_up() {
+  # Their data is temporary, and the API server takes long to stop gracefully.
+  if [ ${#servers[@]} -gt 0 ]; then { kill -9 "${servers[@]}" && wait "${servers[@]}"; } 2>/dev/null || true; fi
+  rm -rf "$work"
+}
+trap clean_up EXIT
+trap 'exit 130' INT TERM
+fail() { echo "check-deploy: $*" >&2 && exit 1; }
+
+# Helm and kubectl must only ever see the temporary server, never the user's own clusters.
+unset "${!HELM_KUBE@}" HELM_NAMESPACE HELM_DRIVER KUBERNETES_SERVICE_HOST KUBERNETES_MASTER
+export KUBECONFIG=$work/kubeconfig KUBECACHEDIR=$work/cache
+
+module() { go mod download -json "$1" | sed -n 's/^\t"Dir": "\(.*\)",$/\1/p'; }
+
+install_tools() {
+  need go golang
+  need python3 python3
+  need openssl openssl
+  python3 -c 'import yaml' 2>/dev/null || install_packages python3-yaml
+  need_helm
+  use_conda etcd "$etcd_version" || true
+  use_conda kubernetes-server "$kubernetes_version" || true
+  use_conda kubernetes-client "$kubernetes_version" || true
+  local tool
+  for tool in etcd kube-apiserver kubectl; do
+    command -v "$tool" >/dev/null || fail "install micromamba, or put $tool on the PATH"
+  done
+}
+
+start_api_server() {
+  local port token etcd peer crds deadline=$((SECONDS + 180))
+  port=$(free_ports 3) token=$(openssl rand -hex 16)
+  etcd=http://127.0.0.1:$((port + 1)) peer=http://127.0.0.1:$((port + 2))
+  openssl genrsa -out "$work/sa.key" 2048 2>/dev/null
+  echo "$token,admin,1,system:masters" >"$work/tokens.csv"
+  etcd --data-dir "$work/etcd" --listen-client-urls "$etcd" --advertise-client-urls "$etcd" --listen-peer-urls "$peer" \
+    --initial-advertise-peer-urls "$peer" --initial-cluster "default=$peer" >"$work/etcd.log" 2>&1 </dev/null &
+  servers+=($!)
+  kube-apiserver --etcd-servers "$etcd" --bind-address 127.0.0.1 --advertise-address 127.0.0.1 --secure-port "$port" \
+    --endpoint-reconciler-type none --cert-dir "$work/certs" --token-auth-file "$work/tokens.csv" \
+    --authorization-mode RBAC --service-account-key-file "$work/sa.key" --service-account-signing-key-file "$work/sa.key" \
+    --service-account-issuer "https://127.0.0.1:$port" --service-cluster-ip-range 10.0.0.0/24 \
+    >"$work/apiserver.log" 2>&1 </dev/null &
+  servers+=($!)
+  (umask 077 && cat >"$KUBECONFIG") <<YAML
+apiVersion: v1
+kind: Config
+clusters: [{name: test, cluster: {server: "https://127.0.0.1:$port", certificate-authority: "$work/certs/apiserver.crt"}}]
+users: [{name: test, user: {token: "$token"}}]
+contexts: [{name: test, context: {cluster: test, user: test, namespace: sizegate}}]
+current-context: test
+YAML
+  until kubectl get --raw /readyz >/dev/null 2>&1; do
+    if ! kill -0 "${servers[1]}" 2>/dev/null || [ $SECONDS -ge $deadline ]; then
+      fail "the API server did not start: $(tail -n 20 "$work/etcd.log" "$work/apiserver.log")"
+    fi
+    sleep 1
+  done
+  crds=$(module "$operator")/example/prometheus-operator-crd/monitoring.coreos.com
+  {
+    kubectl create -f "${crds}_servicemonitors.yaml" -f "${crds}_prometheusrules.yaml" -f "${crds}_podmonitors.yaml"
+    kubectl wait --for condition=established --timeout 60s crd --all
+    kubectl create namespace sizegate
+    kubectl label namespace sizegate pod-security.kubernetes.io/{enforce,warn}=restricted
+    # Without a controller manager, nothing else creates the account that the test pod uses.
+    kubectl create serviceaccount default
+  } >/dev/null
+}
+
+# apply ARGUMENTS   fails on unknown fields, deprecated APIs and violations of the restricted Pod Security Standard.
+apply() { kubectl apply --validate=strict --warnings-as-errors "$@"; }
+
+# Helm prints a notice for each of the chart's rules, which are symbolic links to deploy/prometheus.
+quiet() { grep -v 'found symbolic link' || true; }
+
+check_chart() {
+  local values name
+  for values in deploy/helm/sizegate/ci/*-values.yaml; do
+    name=$(basename "$values" -values.yaml)
+    helm lint --strict --quiet --kube-version "$kubernetes_version" deploy/helm/sizegate -f "$values" 2>&1 | quiet
+    helm template "$name" deploy/helm/sizegate --kube-version "$kubernetes_version" -f "$values" --no-hooks \
+      2>&1 >"$work/$name.yaml" | quiet
+    apply --dry-run=server -f "$work/$name.yaml" >/dev/null
+    helm install "$name" deploy/helm/sizegate --no-hooks -f "$values" 2>&1 >/dev/null | quiet
+    # The test pod may need the release's service account.
+    helm get hooks "$name" | apply --dry-run=server -f - >/dev/null
+    check_config "$work/$name.yaml"
+    echo "The chart installs with $name-values.yaml, and its configuration is valid."
+  done
+}
+
+# Each case: whether an upgrade must restart the pods, and the settings that it adds.
+check_upgrades() {
+  local expected setting before actual
+  pod_template() { kubectl get deployment minimal-sizegate -o 'jsonpath={.spec.template}'; }
+  while read -r expected setting; do
+    before=$(pod_template)
+    helm upgrade minimal deploy/helm/sizegate --no-hooks --reuse-values --set "$setting" 2>&1 >/dev/null </dev/null | quiet
+    actual=restart
+    if [ "$(pod_template)" = "$before" ]; then actual=reload; fi
+    [ "$actual" = "$expected" ] || fail "an upgrade with $setting: expected a $expected, got a $actual"
+  done <<'CASES'
+restart bootstrapServers={other:9092}
+restart listener.advertisedHost=kafka.example.com
+reload config.mode=enforce,config.rules[0].name=a,config.rules[0].topics={a},config.rules[0].limits.record_bytes=64KiB
+reload config.telemetry.log_level=debug
+restart config.claim_check.store=s3://a
+reload config.claim_check.grace=5m
+restart config.claim_check.store=s3://b
+restart config.claim_check.reference_store=s3://r
+reload config.claim_check.reference_store_options.region=eu-west-1,config.claim_check.earlier_reference_stores={s3://q}
+reload config.claim_check.earlier_stores={s3://a},config.claim_check.trusted_origins[0].topics={a}
+reload config.claim_check.mirrors[0].cluster_id=west,config.claim_check.mirrors[0].config_file=/west.yaml,gc.enabled=true
+restart config.cluster.admin.bootstrap_servers={other:9098}
+restart config.cluster.admin.sasl.mechanism=OAUTHBEARER,config.cluster.admin.sasl.token_file=/token
+restart config.listener.proxy_protocol.trusted_networks={10.0.0.0/8}
+restart listener.nodePortCount=20
+restart listener.advertisedFirstNodePort=31093
+CASES
+  echo "Upgrades restart the pods only for keys that cannot be reloaded."
+}
+
+# Stands in for the kubelet: runs the command of the validation hook once, and reports the result to the API server.
+run_hook() {
+  local phase=Succeeded
+  kubectl wait --for create pod/valid-sizegate-check >/dev/null
+  kubectl get configmap valid-sizegate-check -o 'jsonpath={.data.sizegate\.yaml}' >"$work/hook.yaml"
+  SIZEGATE_CONFIG=$work/hook.yaml "$sizegate" "$(kubectl get pod valid-sizegate-check -o 'jsonpath={..args[0]}')" \
+    >"$work/hook.log" 2>&1 || phase=Failed
+  kubectl patch pod valid-sizegate-check --subresource status --type merge -p "{\"status\": {\"phase\": \"$phase\"}}" >/dev/null
+}
+
+# Each case: an invalid setting, and a part of sizegate's message.
+check_validation() {
+  local setting wanted before
+  release() { kubectl get configmap/valid-sizegate deployment/valid-sizegate -o 'jsonpath={.items[*].metadata.resourceVersion}'; }
+  run_hook &
+  helm install valid deploy/helm/sizegate --set 'bootstrapServers={kafka:9092}' 2>&1 >/dev/null | quiet
+  wait $!
+  before=$(release)
+  while read -r setting wanted; do
+    run_hook &
+    if helm upgrade valid deploy/helm/sizegate --timeout 60s --set 'bootstrapServers={kafka:9092}' --set "$setting" \
+      >/dev/null 2>&1 </dev/null; then fail "the upgrade with $setting succeeded"; fi
+    wait $!
+    grep -qF "$wanted" "$work/hook.log" || fail "$setting: expected \"$wanted\" in $(cat "$work/hook.log")"
+    [ "$(release)" = "$before" ] || fail "the failed upgrade with $setting changed the release"
+    kubectl delete pod valid-sizegate-check >/dev/null
+  done <<'CASES'
+config.limits.record_bytes=64XB limits.record_bytes
+config.rules[0].name=a,config.rules[0].topics={/(/} rules[0].topics
+config.rules[0].name=a,config.rules[0].topics={a},config.rules[0].action=offload claim_check
+config.memory.budget=64MiB memory.budget
+CASES
+  echo "An invalid configuration fails the upgrade and leaves the release unchanged."
+}
+
+# Each case: settings, and a part of the warning in the notes.
+check_notes() {
+  local setting wanted
+  while read -r setting wanted; do
+    [[ $(helm install notes deploy/helm/sizegate --dry-run=client --set 'bootstrapServers={kafka:9092}' --set "$setting" \
+      2>/dev/null) == *"WARNING: $wanted"* ]] || fail "$setting: expected the warning \"$wanted\""
+  done <<'CASES'
+service.type=LoadBalancer listener.advertisedHost
+service.type=NodePort,listener.advertisedHost=n listener.advertisedFirstNodePort
+config.cluster.admin.sasl.password=p these secrets are stored in a ConfigMap: config.cluster.admin.sasl.password
+config.claim_check.keys[0].secret=s these secrets are stored in a ConfigMap: config.claim_check.keys.0.secret
+CASES
+  echo "The notes warn about unreachable brokers and exposed secrets."
+}
+
+# expect OBJECT JSONPATH TEXT   compares a part of an installed object.
+expect() {
+  local actual
+  actual=$(kubectl get "$1" -o "jsonpath=$2")
+  [ "$actual" = "$3" ] || fail "$1 $2: expected $3, got $actual"
+}
+
+check_installed_ports() {
+  local first='.spec.ports[?(@.name=="broker-0")]' last='.spec.ports[?(@.name=="broker-19")]'
+  expect service/node-port-sizegate "{$first.port} {$first.nodePort} {$last.port} {$last.nodePort}" '30001 30001 30020 30020'
+  expect service/node-port-sizegate '{.spec.ports[?(@.name=="kafka")].nodePort}' 30000
+  expect deployment/node-port-sizegate '{..ports[?(@.name=="broker-19")].containerPort}' 9112
+  expect service/gc-sizegate "{$first.port} {$first.targetPort}" '19093 broker-0'
+  [[ $(helm get notes node-port) == *nodes.example.com:30000*30001-30020* ]] || fail "the notes lack the node ports"
+  echo "The Service exposes the advertised ports."
+}
+
+# The CronJob's pod has everything that a replica has, and only its own network policy selects it.
+check_gc() {
+  local args
+  read -ra args <<<"$(kubectl get cronjob gc-sizegate-gc -o 'jsonpath={..containers[0].args[*]}')"
+  [ "${args[*]}" = 'claim gc --apply --gone-topics --trash-for 3d' ] || fail "the CronJob's arguments are ${args[*]}"
+  "$sizegate" "${args[@]}" --help >/dev/null
+  kubectl get cronjob,deployment,service,poddisruptionbudget,networkpolicy -l app.kubernetes.io/instance=gc -o json >"$work/gc.json"
+  python3 - "$work/gc.json" <<'P'
+import json, sys
+objects = {(o["kind"], o["metadata"]["name"]): o["spec"] for o in json.load(open(sys.argv[1]))["items"]}
+template = objects.pop(("CronJob", "gc-sizegate-gc"))["jobTemplate"]["spec"]["template"]
+selecting = []
+for key, spec in objects.items():
+    selector = spec.get("selector") or spec["podSelector"]
+    if selector.get("matchLabels", selector).items() <= template["metadata"]["labels"].items():
+        selecting.append(key)
+assert len(objects) == 6 and selecting == [("NetworkPolicy", "gc-sizegate-gc")], (list(objects), selecting)
+ports = {port["port"] for rule in objects[selecting[0]]["egress"] for port in rule["ports"]}
+assert ports == {53, 9092, 9094}, ports
+job, replica = template["spec"], objects["Deployment", "gc-sizegate"]["template"]["spec"]
+job, replica = job | {"container": job["containers"][0]}, replica | {"container": replica["containers"][0]}
+for key in "serviceAccountName", "securityContext", "automountServiceAccountToken":
+    assert job[key] == replica[key], key
+for key in "image", "securityContext", "resources":
+    assert job["container"][key] == replica["container"][key], key
+# gc-values.yaml adds one entry to each list.
+assert job["volumes"][:-1] == replica["volumes"]
+for key in "env", "volumeMounts":
+    assert job["container"][key][:-1] == replica["container"][key], key
+P
+  echo "The CronJob runs like a replica, and no selector of the replicas matches it."
+}
+
+# Each case: settings that the chart must reject, and a part of its message.
+check_rejections() {
+  local setting wanted message
+  while read -r setting wanted; do
+    if message=$(helm template case deploy/helm/sizegate --kube-version "$kubernetes_version" \
+      --set 'bootstrapServers={kafka:9092}' --set "$setting" 2>&1 >/dev/null); then fail "$setting was accepted"; fi
+    [[ $message == *"$wanted"* ]] || fail "$setting: expected \"$wanted\" in $message"
+  done <<'CASES'
+listener.nodePortCount=552 9093-9644 include the admin port
+listener.nodePortCount=10,listener.firstNodePort=9083 9083-9092 include listener.port
+listener.advertisedFirstNodePort=65527 65527-65536 exceed 65535
+listener.advertisedFirstNodePort=9092 change listener.advertisedFirstNodePort
+listener.nodePortCount=5,listener.sni.bootstrap=k,listener.tls.secret=t listener.sni serves all brokers on one port
+listener.nodePortCount=5,config.listener.node_ports.node_ids=1 does not follow config.listener.node_ports
+config.listener.node_ports.count=${COUNT} must be a positive number
+service.type=NodePort,listener.advertisedFirstNodePort=30093 requires listener.advertisedHost
+service.type=NodePort,listener.advertisedFirstNodePort=30093,listener.advertisedHost=n,service.bootstrapNodePort=30102 include service.bootstrapNodePort
+service.bootstrapNodePort=30092 requires service.type NodePort or LoadBalancer
+adminSasl.mechanism=PLAIN,adminSasl.secret=s,config.cluster.admin.sasl.token_file=/t remove one of them
+config.admin.bind=127.0.0.1:9644 the probes cannot reach
+config.listener.bind=0.0.0.0:7000 set listener.port to 7000
+gc.enabled=true requires config.claim_check
+gc.enabled=true,config.claim_check.store=s3://b,config.claim_check.mirrors[0].cluster_id=west can read the mirror west
+gc.enabled=true,config.claim_check.store=s3://b,config.claim_check.reference_store=file:///r cannot reach config.claim_check.reference_store
+gc.enabled=true,config.claim_check.store=file:///c,extraVolumes[0].name=c,extraVolumes[0].emptyDir.medium=Memory,extraVolumeMounts[0].name=c,extraVolumeMounts[0].mountPath=/c cannot reach config.claim_check.store
+CASES
+  echo "The chart explains contradictory values."
+}
+
+check_examples() {
+  apply -f deploy/kubernetes/sidecar.yaml -f deploy/kubernetes/sidecar-monitor.yaml >/dev/null
+  # Strimzi's CRDs are not installed, so only the example's built-in kinds are applied.
+  python3 -c '
+import sys, yaml
+yaml.safe_dump_all([d for d in yaml.safe_load_all(sys.stdin) if d and d["apiVersion"] != "kafka.strimzi.io/v1"], sys.stdout)
+' <deploy/kubernetes/strimzi.yaml | apply -f - >/dev/null
+  echo "The API server accepts the sidecar example and the Strimzi example's NetworkPolicy."
+}
+
+# memory BUDGET LIMIT   the memory of the rendered pod (LIMIT may be empty), or nothing where the chart refuses
+memory() {
+  helm template memory deploy/helm/sizegate --show-only templates/deployment.yaml --kube-version "$kubernetes_version" \
+    --set 'bootstrapServers={kafka:9092}' --set-string "config.memory.budget=$1" --set-string "resources.limits.memory=$2" \
+    2>/dev/null | sed -n '/limits:/,/requests:/s/ *memory: *//p'
+}
+
+check_memory() {
+  local budget limit wanted
+  while read -r budget limit wanted; do
+    [ "$limit" = - ] && limit=''
+    [ "$(memory "$budget" "$limit")" = "${wanted:-}" ] ||
+      { echo "budget $budget, limit ${limit:-none}: not ${wanted:-refused}, but $(memory "$budget" "$limit")" && exit 1; }
+  done <<'CASES'
+512MiB - 768Mi
+256mib - 512Mi
+1.5GiB - 1792Mi
+${BUDGET} - 768Mi
+${BUDGET} 300Mi 300Mi
+lots -
+1GiB - 1280Mi
+1GB - 1210Mi
+1536 - 257Mi
+512MiB 640Mi 640Mi
+512MiB 639Mi
+512MiB 1G 1G
+4GiB 768Mi
+CASES
+  echo "The pod's memory follows the budget."
+}
+
+# render TEMPLATE SETTING   one template of the chart as a line of JSON, or nothing where the chart refuses
+render() {
+  helm template case deploy/helm/sizegate --show-only "templates/$1.yaml" --kube-version "$kubernetes_version" \
+    --set 'bootstrapServers={kafka:9092},networkPolicy.enabled=true,serviceMonitor.enabled=true' --set "$2" 2>/dev/null |
+    python3 -c 'import json, sys, yaml; print(json.dumps(yaml.safe_load(sys.stdin), sort_keys=True, separators=(",", ":")))' || true
+}
+
+# Each case: a template, settings, and text that the result contains or, after a `!`, does not contain.
+check_values() {
+  local template setting wanted result
+  while read -r template setting wanted; do
+    result=$(render "$template" "$setting")
+    case $wanted in
+      !*) [ "$result" != null ] && [[ $result != *"${wanted:1}"* ]] ;;
+      *) [[ $result == *"$wanted"* ]] ;;
+    esac || { echo "$template with $setting: expected $wanted in $result" && exit 1; }
+  done <<'CASES'
+deployment config.claim_check.store=s3://b "resources":{"limits":{"memory":"1280Mi"},"requests":{"cpu":"250m","memory":"1280Mi"}}
+deployment config.claim_check.store=s3://b,config.memory.budget=1GiB "limits":{"memory":"2304Mi"}
+deployment config.claim_check.store=s3://b,resources.limits.memory=768Mi "limits":{"memory":"768Mi"}
+deployment resources.limits.memory=64Mi "resources":{"limits":{"memory":"64Mi"},"requests":{"cpu":"250m","memory":"64Mi"}}
+deployment config.memory.limit=256MiB "limits":{"memory":"256Mi"}
+deployment resources.limits=null "resources":{"requests":{"cpu":"250m","memory":"768Mi"}}
+deployment resources.limits.cpu=2,resources.limits.memory=null "limits":{"cpu":2}
+deployment resources.requests=null "resources":{"limits":{"memory":"768Mi"}}
+deployment resources=null "resources":{}
+deployment resources.limits.memory=1Ti "limits":{"memory":"1Ti"}
+networkpolicy config.mode=enforce !"port":443
+networkpolicy config.claim_check.store=file:///claims !"port":443
+networkpolicy config.claim_check.store=gs://b "port":443
+networkpolicy config.claim_check.store=s3://b,config.claim_check.store_options.endpoint=http://minio:9000/ "port":9000
+networkpolicy config.claim_check.store=s3://b,config.claim_check.store_options.endpoint=http://minio "port":80,
+networkpolicy config.claim_check.store=s3://b,env[0].name=AWS_ENDPOINT_URL,env[0].value=https://ceph:7480 "port":7480
+networkpolicy config.claim_check.store=s3://b,networkPolicy.storePorts={8443} {"ports":[{"port":8443,"protocol":"TCP"}]}
+networkpolicy config.claim_check.store=file:///a,config.claim_check.reference_store=file:///r !"port":443
+networkpolicy config.claim_check.store=file:///a,config.claim_check.reference_store=s3://r "port":443
+networkpolicy config.claim_check.store=s3://b,config.claim_check.reference_store=s3://r,config.claim_check.reference_store_options.endpoint=http://minio:9000 "port":9000
+networkpolicy config.cluster.admin.bootstrap_servers={a:9098,b:9098} {"ports":[{"port":9092,"protocol":"TCP"},{"port":9098,"protocol":"TCP"}]}
+networkpolicy config.cluster.admin.bootstrap_servers=a:9098 "port":9098
+networkpolicy config.cluster.admin.sasl.oauth.token_endpoint=https://idp:8443/token "port":8443
+networkpolicy config.cluster.admin.sasl.oauth.token_endpoint=https://idp/token "port":443
+networkpolicy config.cluster.admin.sasl.aws_msk_iam.region=eu-west-1 "port":443
+networkpolicy config.cluster.admin.sasl.aws_msk_iam.region=eu-west-1,networkPolicy.loginPorts={80} {"ports":[{"port":80,"protocol":"TCP"}]}
+networkpolicy listener.nodePortCount=551 "port":"broker-550"
+configmap listener.nodePortCount=20 !node_ids
+configmap listener.nodeIds=1-3,listener.advertisedFirstNodePort=30093 advertised_first: 30093
+deployment config.listener.node_ports.count=20 {"containerPort":9112,"name":"broker-19"
+deployment config.admin.bind=0.0.0.0:8080 {"containerPort":8080,"name":"admin"
+deployment podSecurityContext.runAsUser=null,podSecurityContext.runAsGroup=null,podSecurityContext.fsGroup=null !65532
+deployment securityContext.runAsUser=1000 "runAsUser":1000
+deployment image.digest=sha256:0000000000000000000000000000000000000000000000000000000000000000 "image":"sizegate@sha256:0
+deployment envFrom[0].secretRef.name=s "envFrom":[{"secretRef":{"name":"s"}}]
+deployment extraArgs={--workers=2} "25s","--workers=2"]
+deployment gc=null "kind":"Deployment"
+gc config.claim_check.store=s3://b null
+tests/cluster config.cluster.admin.sasl.aws_msk_iam.region=eu-west-1 "serviceAccountName":"case-sizegate"
+monitoring config.mode=enforce !authorization
+monitoring adminToken.secret=t "authorization":{"credentials":{"key":"token","name":"t"},"type":"Bearer"}
+monitoring config.admin.metrics_require_token=true null
+configmap adminToken.secret=t token_file: /etc/sizegate-admin-token/token
+deployment adminToken.secret=t {"mountPath":"/etc/sizegate-admin-token","name":"admin-token","readOnly":true}
+deployment adminToken.secret=t {"name":"admin-token","secret":{"defaultMode":288,"secretName":"t"}}
+tests/cluster adminToken.secret=t {"mountPath":"/etc/sizegate-admin-token","name":"admin-token","readOnly":true}
+tests/cluster adminToken.secret=t {"name":"admin-token","secret":{"defaultMode":288,"secretName":"t"}}
+CASES
+  echo "The resources, ports, network policy and admin token follow the values."
+}
+
+# The chart's schema must reject an invalid `config` before anything is installed.
+check_schema() {
+  local fine setting helm_says
+  while read -r fine setting; do
+    helm_says=refused
+    helm template schema deploy/helm/sizegate --kube-version "$kubernetes_version" --set 'bootstrapServers={kafka:9092}' \
+      --set "$setting" >/dev/null 2>&1 && helm_says=fine
+    [ "$helm_says" = "$fine" ] || { echo "config, $setting: not $fine, but $helm_says" && exit 1; }
+  done <<'CASES'
+fine config.mode=enforce
+fine config.mode=${MODE}
+fine config.near_limit=0.9
+fine config.rules[0].name=a,config.rules[0].topics={a\,b},config.rules[0].limits.record_bytes=64KiB
+fine config.rules[0].name=a,config.rules[0].topics=a,config.rules[0].offload.redeem=false
+fine config.claim_check.store_options.region=eu-west-1
+refused config.mood=enforce
+refused config.mode=enforced
+refused config.limits.record_byte=64KiB
+refused config.rules[0].limits.record_bytes.max=64KiB
+refused config.telemetry.histograms=some
+refused config.listener=9092
+CASES
+  echo "The schema accepts valid keys and rejects invalid ones."
+}
+
+# The config in a rendered ConfigMap. Files it names are mounted in the pod only: certificates stand in for them.
+check_config() {
+  if [ ! -f "$work/ca.crt" ]; then
+    openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -subj /CN=stands-in -days 1 \
+      -keyout "$work/tls.key" -out "$work/tls.crt" 2>/dev/null
+    cp "$work/tls.crt" "$work/ca.crt"
+  fi
+  python3 - "$1" "$work" <<'P'
+import pathlib, sys, yaml
+work = pathlib.Path(sys.argv[2])
+documents = yaml.safe_load_all(open(sys.argv[1]))
+config = next(d["data"]["sizegate.yaml"] for d in documents if d and d["kind"] == "ConfigMap")
+for folder in ("sizegate-tls", "sizegate-cluster-tls", "sizegate-sasl", "sizegate-admin-token", "sizegate-claim-keys"):
+    (work / folder).mkdir(exist_ok=True)
+    for file in ("password", "token", "k1"):
+        (work / folder / file).write_text("a-stand-in-of-more-than-thirty-two-bytes\n")
+    for file in ("tls.crt", "tls.key", "ca.crt"):
+        (work / folder / file).write_bytes((work / file).read_bytes())
+    config = config.replace(f"/etc/{folder}/", f"{work}/{folder}/")
+(work / "sizegate.yaml").write_text(config)
+P
+  "$sizegate" check --config "$work/sizegate.yaml" >/dev/null
+}
+
+check_units() {
+  need systemd-analyze systemd
+  local unit figure
+  # `verify` looks for the program.
+  for unit in sizegate.service sizegate-gc.service sizegate-gc.timer; do
+    sed "s|/usr/local/bin/sizegate|$(realpath "$sizegate")|" "deploy/systemd/$unit" >"$work/$unit"
+  done
+  systemd-analyze verify --man=no "$work"/sizegate{.service,-gc.service,-gc.timer}
+  for unit in sizegate.service sizegate-gc.service; do
+    figure=$(systemd-analyze security --offline=yes --threshold=15 "$work/$unit" | sed -n 's/.*exposure level.*: \([0-9.]*\).*/\1/p')
+    echo "$unit is valid and has an exposure level of $figure."
+  done
+  sandbox() { sed -n '/^DynamicUser=/,/^\[/{/^[A-Z]/p}' "deploy/systemd/$1"; }
+  diff <(sandbox sizegate.service) <(sandbox sizegate-gc.service) || fail "the services' sandboxes or state directories differ"
+}
+
+[ -x "$sizegate" ] || cargo build --locked
+install_tools
+start_api_server
+check_chart
+check_installed_ports
+check_gc
+check_upgrades
+check_validation
+check_notes
+check_rejections
+check_examples
+check_memory
+check_values
+check_schema
+check_units
+find deploy -name '*.yaml' -not -path '*/helm/*' -print0 | xargs -0 python3 -c '
+import sys, yaml
+for path in sys.argv[1:]: list(yaml.safe_load_all(open(path)))
+print(len(sys.argv) - 1, "YAML files parse.")'
+echo "All checks of deploy/ passed."
