@@ -9,8 +9,7 @@
 use std::collections::VecDeque;
 use std::task::{Context, Poll};
 
-use super::state::PendingProduce;
-use super::steps::RunningStep;
+use super::state::{RunningStep, PendingProduce};
 use crate::pipeline::Orphans;
 
 /// The maximum number of queued requests. Kafka's clients keep five in flight by default. Some keep any number, and a longer

@@ -17,5 +17,5 @@ pub(crate) use self::progress::{
 };
 pub(crate) use self::offload::{OffloadError, OffloadState, PlannedBatch, RequestOffload};
 pub(crate) use self::outcome::{Evaluated, Measured, Outcome};
-pub(crate) use self::pending::{FrameMemory, Original, PendingProduce};
+pub(crate) use self::pending::{FrameMemory, Original, PendingProduce, RunningStep};
 pub(crate) use self::phase::{Phase, ToConfirm, ToDivert, ToOffload, ToVerify};

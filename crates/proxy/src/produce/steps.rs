@@ -3,8 +3,7 @@
 //! Invariant: a step owns its request while it runs, and returns it with the results. No step waits for another
 //! request, or for memory that requests could hold forever.
 
-use std::future::Future;
-use std::pin::Pin;
+
 use std::sync::Arc;
 
 use super::divert::divert;
@@ -13,14 +12,13 @@ use super::lookups::{confirm_all, resolve_ids, resolve_names};
 use super::offload::{plan, upload, verify};
 use super::permissions::{Permissions, authorize};
 use super::response::ForwardedProduce;
-use super::state::{FrameLimit, PendingProduce, Phase, Resolution};
+use super::state::{FrameLimit, PendingProduce, Phase, Resolution, RunningStep};
 use crate::cpu::{CpuShare, Role};
 use crate::handshake::topic_lookup;
 use crate::pipeline::{Context, Outbox};
 use crate::shared::Shared;
 
-/// A running step, which yields its request when it is done.
-pub(crate) type RunningStep = Pin<Box<dyn Future<Output = PendingProduce> + Send>>;
+
 
 /// Starts the work of a phase, without the uploads that the client has no permission for.
 pub(crate) fn start_step(

@@ -1,5 +1,6 @@
 //! A Produce request between its arrival and its verdict.
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -26,6 +27,9 @@ pub(crate) struct PendingProduce {
     /// The request as the client sent it, while `frame` holds a rewritten version.
     pub original: Option<Original>,
 }
+
+/// A running step, which yields its request when it is done.
+pub(crate) type RunningStep = Pin<Box<dyn Future<Output = PendingProduce> + Send>>;
 
 /// A request as the client sent it.
 pub(crate) struct Original {
