@@ -1,9 +1,9 @@
 # Sourced by the other scripts, never run. Bash.
 
 # install_packages PACKAGE...   from the system's packages, when that is possible without asking (root and apt-get).
-# SIZEGATE_NO_INSTALL forbids it.
+# NO_SYSTEM_PACKAGES forbids it.
 install_packages() {
-  [ -z "${SIZEGATE_NO_INSTALL:-}" ] && [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null 2>&1 || return 1
+  [ -z "${NO_SYSTEM_PACKAGES:-}" ] && [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null 2>&1 || return 1
   echo "installing $* from the system's packages" >&2
   {
     DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends "$@" ||

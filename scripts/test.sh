@@ -13,7 +13,7 @@ cd "$(dirname "$0")/.."
 . scripts/test/test-lib.sh
 need_rust
 # The tests never change the system. A missing toolchain is reported instead of installed.
-export SIZEGATE_NO_INSTALL=1
+export NO_SYSTEM_PACKAGES=1
 
 if [ -e .cache/node ] && [ -e target/debug/sizegate ]; then
   echo "On two cores this takes about ten minutes; .cache and target are filled and may grow a little." >&2

@@ -10,11 +10,9 @@ use std::time::Duration;
 use clap::builder::Resettable;
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use sizegate_cluster::Cluster;
-use sizegate_config::{ClaimCheck, Config, ConfigErrors, Overrides, OwnAddresses};
+use sizegate_config::{Config, ConfigErrors, Overrides, OwnAddresses};
 use sizegate_net::{Connector, SelfConnectionGuard};
 use sizegate_policy::findings::Commands;
-use sizegate_store::Store;
-use sizegate_ticket::StoreError;
 
 use crate::version;
 
@@ -203,8 +201,6 @@ fn with_cluster<T>(
         response.await
     })
 }
-
-
 
 /// Writes to standard output. On failure, exits with [`FAILED`] whatever the command found, because the result is lost.
 /// A closed pipe (`| head`) is not an error.

@@ -12,10 +12,9 @@ mod shapes;
 use std::collections::{BTreeSet, HashMap};
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use parking_lot::{Mutex, MutexGuard};
 use axum::Extension;
 use axum::body::to_bytes;
 use axum::extract::{Request, State};
@@ -23,6 +22,7 @@ use axum::http::{HeaderName, HeaderValue, Method, StatusCode, Uri};
 use axum::middleware::Next;
 use axum::response::Response;
 use futures_util::future::join_all;
+use parking_lot::{Mutex, MutexGuard};
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 use sizegate_config::{HostPort, Secret};
@@ -178,8 +178,7 @@ impl Replicas {
     }
 
     fn timed_out(&self) -> MutexGuard<'_, HashMap<SocketAddr, Instant>> {
-        self.timed_out
-            .lock()
+        self.timed_out.lock()
     }
 }
 

@@ -211,7 +211,9 @@ fn store_error(store: StoreKind) -> impl Fn(Failure) -> String {
 
 /// Opens the configured stores. An error names the store's key.
 fn open_stores(claim: &ClaimCheck) -> Result<Stores, String> {
-    let age = claim.open_store().map_err(|error| format!("claim_check.store: {error}"))?;
+    let age = claim
+        .open_store()
+        .map_err(|error| format!("claim_check.store: {error}"))?;
     let reference = claim.reference_store.as_ref().map(|reference| {
         Store::open(&reference.uri, &reference.option_pairs())
             .map_err(|error| format!("claim_check.reference_store: {error}"))

@@ -4,14 +4,15 @@ mod files;
 mod set;
 mod source;
 
+use std::ffi::OsStr;
 use std::io::Read as _;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use clap::Args;
-use clap::builder::PossibleValuesParser;
+use clap::builder::{PossibleValue, PossibleValuesParser, StringValueParser, TypedValueParser};
+use clap::{Arg, Args, Command};
 use serde_json::{Value, json};
-use sizegate_policy::explain::{BadQuestion, NOT_RECOGNISED, Question, diagnose};
+use sizegate_policy::explain::{BadQuestion, NOT_RECOGNISED, Question, client_names, diagnose};
 use sizegate_protocol::vocabulary::Codec;
 
 use self::files::Content;
@@ -26,7 +27,7 @@ const MAX_ERROR_BYTES: u64 = 16 << 20;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  sizegate explain --error 'The message is 2000088 bytes when serialized which is larger than 1048576'
+  sizegate explain --error MESSAGE_TOO_LARGE
   sizegate explain --error - --proxy http://localhost:9644 < producer.log
   sizegate explain orders -c sizegate.yaml
   sizegate explain orders --proxy http://localhost:9644 --value-bytes 2MiB
@@ -97,7 +98,7 @@ pub struct ExplainArgs {
     #[arg(long, value_name = "SIZE", value_parser = sizegate_config::parse_size_or_zero)]
     pub buffer_memory: Option<u64>,
     /// Client library or framework, or a software name from sizegate's log; defaults to java
-    #[arg(long, value_name = "NAME", long_help = client_help())]
+    #[arg(long, value_name = "NAME", value_parser = ClientParser)]
     pub client: Option<String>,
     /// The producer's client.id, which counts towards the request size; defaults to the client's default
     #[arg(long, value_name = "ID")]
@@ -114,11 +115,25 @@ pub struct ExplainArgs {
     pub output: Format,
 }
 
-fn client_help() -> String {
-    format!(
-        "Client library or framework: {}. A software name from sizegate's log works too; defaults to java",
-        sizegate_policy::explain::client_names().join(", ")
-    )
+/// Lists the known clients in the help, and also accepts software names, which the question resolves.
+#[derive(Clone)]
+struct ClientParser;
+
+impl TypedValueParser for ClientParser {
+    type Value = String;
+
+    fn parse_ref(
+        &self,
+        command: &Command,
+        arg: Option<&Arg>,
+        value: &OsStr,
+    ) -> Result<String, clap::Error> {
+        StringValueParser::new().parse_ref(command, arg, value)
+    }
+
+    fn possible_values(&self) -> Option<Box<dyn Iterator<Item = PossibleValue> + '_>> {
+        Some(Box::new(client_names().into_iter().map(PossibleValue::new)))
+    }
 }
 
 /// Prints the explanation.

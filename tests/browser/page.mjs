@@ -77,9 +77,10 @@ await run({
     assert.match(await attention.locator("pre").innerText(), new RegExp(mistake));
   },
 
-  "what was refused comes first, with a bar, a share and a source for every gate": async (open) => {
+  "blocked and refused topics come first, with a bar, a share and a source for every gate": async (open) => {
     const page = await open();
-    const first = page.getByRole("row").nth(1);
+    assert.equal(await page.getByRole("row").nth(1).getByRole("link").innerText(), deposits);
+    const first = page.getByRole("row").nth(2);
     assert.equal(await first.getByRole("link").innerText(), topic);
     const gates = first.locator(".gates li");
     const words = await gates.allInnerTexts();

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use parking_lot::{Mutex};
+use parking_lot::Mutex;
 use sizegate_config::HostPort;
 
 use crate::ranking::Ranking;
@@ -40,7 +40,11 @@ impl ClientListener {
 
     /// Records a broker's address. Returns whether it is new or changed.
     pub(crate) fn learn_node(&self, node_id: i32, address: &HostPort) -> bool {
-        self.addresses.lock().insert(node_id, address.clone()).as_ref() != Some(address)
+        self.addresses
+            .lock()
+            .insert(node_id, address.clone())
+            .as_ref()
+            != Some(address)
     }
 
     /// Replaces all addresses. Returns whether anything changed.
@@ -49,5 +53,4 @@ impl ClientListener {
         let before = std::mem::replace(&mut *addresses, all.into_iter().collect());
         before != *addresses
     }
-
 }

@@ -2,9 +2,10 @@
 //! brokers.
 
 use std::fmt;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Instant;
 
+use parking_lot::Mutex;
 use sizegate_config::Config;
 use sizegate_net::Connector;
 use tokio::sync::mpsc;

@@ -2,11 +2,11 @@
 //!
 //! Invariant: when the id changes, every topic and broker setting that was learned before is dropped.
 
-use std::sync::{Arc};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use parking_lot::{Mutex};
 use arc_swap::ArcSwapOption;
+use parking_lot::Mutex;
 use sizegate_protocol::text::printable;
 
 use crate::atomic_instant::AtomicInstant;

@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use parking_lot::{Mutex};
+use parking_lot::Mutex;
 use sizegate_config::HostPort;
 
 /// The order in which addresses are tried.
@@ -72,5 +72,4 @@ impl Ranking {
         let history = self.0.lock();
         history.is_confirmed && history.last_good.as_ref() == Some(address)
     }
-
 }

@@ -6,9 +6,9 @@ use std::borrow::Borrow;
 use std::collections::{HashMap, HashSet};
 use std::fmt;
 use std::hash::{Hash, Hasher};
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
@@ -327,7 +327,9 @@ impl Registry {
         if known.is_some_and(|node| node.address == address) {
             return false;
         }
-        let before = self.nodes.write()
+        let before = self
+            .nodes
+            .write()
             .insert(node_id, Arc::new(Node::at(address)));
         if let Some(before) = before {
             before.retire();
@@ -436,11 +438,6 @@ impl Registry {
             answers.insert((node_id, key), (requested_at, word));
         }
     }
-
-
-
-
-
 }
 
 /// Returns whether no response has named the topic since `at`. A topic that was learned only from responses to clients

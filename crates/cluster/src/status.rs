@@ -8,8 +8,8 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use parking_lot::{Mutex};
 use kafka_protocol::messages::ApiKey;
+use parking_lot::Mutex;
 use sizegate_config::{Advertise, Config, HostPort};
 use sizegate_policy::findings::{AclResource, Commands};
 
@@ -368,7 +368,6 @@ impl StatusTracker {
             topics,
         }
     }
-
 }
 
 /// Returns whether the error shows that a broker was reached. ApiVersions is answered before authentication, so any

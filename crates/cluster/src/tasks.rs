@@ -1,6 +1,6 @@
 //! Runs the control plane's background tasks.
 
-use std::sync::{Arc};
+use std::sync::Arc;
 
 use tokio_util::sync::CancellationToken;
 
@@ -13,11 +13,7 @@ impl Cluster {
     /// If Kafka is down, the failure is logged once and retried with backoff (0.2 to 5 s, with jitter). Decoding a
     /// large cluster's responses blocks for tens of milliseconds, so run this on a thread that serves no clients.
     pub async fn run(&self, shutdown: CancellationToken) {
-        let queues = self
-            .0
-            .queues
-            .lock()
-            .take();
+        let queues = self.0.queues.lock().take();
         let Some(queues) = queues else {
             tracing::error!(target: "sizegate::cluster", "the control plane is already running");
             return;

@@ -23,13 +23,13 @@ pub(crate) use self::limits::RawLimits;
 use crate::claim::{Lifetime, StoreFailureAction, UnredeemedAction};
 use crate::scalars::{
     AlignmentSetting, AwsRegion, BootstrapServer, CommaList, CopyName, Count, HostName, HttpUrl,
-    Interval, KeyId, NodeIds, NodeName, OneLine, OrNone, RefusalTopicName, RuleName, Scalar,
-    Share, Size, TopicTemplate,
+    Interval, KeyId, NodeIds, NodeName, OneLine, OrNone, RefusalTopicName, RuleName, Scalar, Share,
+    Size, TopicTemplate,
 };
 use crate::topics::MemberPattern;
 use crate::{
-    Compression, Decode, Histograms, HostPort, LogFormat, LogLevel, MemoryLimit, Mode,
-    NamePattern, RecordKey, SaslMechanism, Secret, TopicPattern,
+    Compression, Decode, Histograms, HostPort, LogFormat, LogLevel, MemoryLimit, Mode, NamePattern,
+    RecordKey, SaslMechanism, Secret, TopicPattern,
 };
 
 /// Declares sections: structs in which every field is optional.

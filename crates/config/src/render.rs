@@ -101,8 +101,13 @@ fn limits(limits: &Limits) -> Value {
         ConfiguredLimit::None => json!(NONE),
     });
     let batch = limits.batch_bytes.map(|limit| json!(limit.text()));
-    let sizes = limits.sizes().map(|(gate, limit)| (gate, Some(json!(limit.text()))));
-    let all = [(Gate::Batch, batch)].into_iter().chain(sizes).chain([(Gate::Ratio, ratio)]);
+    let sizes = limits
+        .sizes()
+        .map(|(gate, limit)| (gate, Some(json!(limit.text()))));
+    let all = [(Gate::Batch, batch)]
+        .into_iter()
+        .chain(sizes)
+        .chain([(Gate::Ratio, ratio)]);
     section(all.map(|(gate, limit)| (gate.limit_key(), limit)))
 }
 

@@ -14,15 +14,14 @@ use sizegate_protocol::vocabulary::{Action, DEFAULT_MAX_REQUEST_SIZE, FindingRul
 
 use crate::mistakes::{Report, child_path};
 use crate::raw::{
-    Field, List, RawClients, RawCluster, RawConfig, RawDivert, RawFamily, RawIgnore,
-    RawRule, Text,
+    Field, List, RawClients, RawCluster, RawConfig, RawDivert, RawFamily, RawIgnore, RawRule, Text,
 };
-use crate::scalars::{AlignmentSetting, Count, Interval, Share, Size, TopicTemplate};
+use crate::scalars::{AlignmentSetting, Count, Interval, OrNone, Share, Size, TopicTemplate};
 use crate::topics::MemberPattern;
 use crate::{
     BatchLimit, Clients, Cluster, Config, ConfigOrigin, ConfiguredLimit, ControlPlaneTls,
-    FamiliesConfig, FamilyConfig, HostPort, Ignore, NamePattern, RefusalsConfig, Rule,
-    Telemetry, TlsOverrides, TopicPattern, defaults, restrictions,
+    FamiliesConfig, FamilyConfig, HostPort, Ignore, NamePattern, RefusalsConfig, Rule, Telemetry,
+    TlsOverrides, TopicPattern, defaults, restrictions,
 };
 
 /// Builds the configuration. The result is usable only if `report` is empty afterwards.
@@ -294,7 +293,9 @@ fn family(raw: RawFamily, path: &str, report: &mut Report) -> FamilyConfig {
         writer_max_request_size: raw
             .writer_max_request_size
             .value()
-            .map_or(ConfiguredLimit::At(DEFAULT_MAX_REQUEST_SIZE), |limit| limit.limit(|size| size.0)),
+            .map_or(ConfiguredLimit::At(DEFAULT_MAX_REQUEST_SIZE), |limit| {
+                limit.limit(|size| size.0)
+            }),
         trusts_tickets: raw.trust_tickets.or(defaults::TRUST_TICKETS),
     }
 }

@@ -14,6 +14,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use hyper::ext::ReasonPhrase;
+use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use reqwest::header::{CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, HOST, HeaderMap};
 use reqwest::{Client, ClientBuilder, Method, Response, Url, redirect, retry};
 use rustls::{ClientConfig, RootCertStore};
@@ -209,7 +210,7 @@ fn client(
         .with_no_client_auth();
     Ok(Client::builder()
         .tls_backend_preconfigured(tls)
-        .dns_resolver(crate::resolve::HttpResolver)
+        .dns_resolver(Resolver)
         .http1_only()
         .no_proxy()
         .redirect(redirect::Policy::none())
@@ -293,6 +294,17 @@ fn to_io_error(error: reqwest::Error) -> io::Error {
             io::Error::other("the server does not speak HTTP")
         }
         None => io::Error::other(cause.to_string()),
+    }
+}
+
+/// Resolves names as every other connection of sizegate does.
+struct Resolver;
+
+impl Resolve for Resolver {
+    fn resolve(&self, name: Name) -> Resolving {
+        Box::pin(async move {
+            Ok(Box::new(crate::lookup_host(name.as_str(), 0).await?.into_iter()) as Addrs)
+        })
     }
 }
 

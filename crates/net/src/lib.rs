@@ -31,7 +31,6 @@ mod pipe;
 mod proxy_protocol;
 mod race;
 mod read_ahead;
-mod resolve;
 mod stream;
 mod subject;
 #[cfg(test)]
@@ -47,7 +46,7 @@ pub use loop_detection::SelfConnectionGuard;
 pub use pipe::{Pipe, lend as lend_pipe, limit_pipes};
 pub use proxy_protocol::ProxyHeaderError;
 pub use race::race;
-pub use resolve::lookup_host;
+pub use sizegate_dns::lookup_host;
 pub use stream::Stream;
 pub use tls::TlsConfigError;
 pub use tls_errors::{TlsPeer, explain_tls_error, explain_tls_error_with_key, tls_reason};

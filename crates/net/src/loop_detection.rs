@@ -9,11 +9,11 @@
 
 use std::collections::{HashMap, HashSet};
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc};
 
-use parking_lot::{Mutex};
+use parking_lot::Mutex;
 use sizegate_config::{HostPort, OwnAddresses};
 use sizegate_protocol::count::Count as _;
 
@@ -63,7 +63,8 @@ impl SelfConnectionGuard {
     /// Registers a connection to a broker until the returned guard is dropped.
     pub fn opened(self: &Arc<Self>, from: SocketAddr, to: SocketAddr) -> OwnConnection {
         let endpoints = Endpoints::new(from, to);
-        self.upstreams.lock()
+        self.upstreams
+            .lock()
             .entry(endpoints)
             .or_default()
             .increment();
@@ -79,7 +80,9 @@ impl SelfConnectionGuard {
     /// host may connect from a port that the proxy also uses for a broker. A connection whose addresses are translated
     /// on the way does not match; [`SelfConnectionGuard::has_looped_back`] detects it.
     pub fn is_upstream(&self, client: SocketAddr, to: SocketAddr) -> bool {
-        self.upstreams.lock().contains_key(&Endpoints::new(client, to))
+        self.upstreams
+            .lock()
+            .contains_key(&Endpoints::new(client, to))
     }
 
     /// Returns an id for the next control plane connection, by which it is recognized if it loops back.
@@ -180,4 +183,3 @@ impl Drop for OwnConnection {
 fn canonical(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(address.ip().to_canonical(), address.port())
 }
-

@@ -19,6 +19,7 @@ mod stream;
 mod varint;
 mod walk;
 
+pub use crate::vocabulary::gate::RecordSizes;
 pub use checksum::{Checksum, is_crc_valid};
 pub use cursor::{HeaderParts, Headers, RecordCursor, RecordParts};
 pub use estimate::{ESTIMATE_OVERHEAD_BYTES, ESTIMATE_SURPLUS_BYTES, estimate};
@@ -26,7 +27,6 @@ pub use header::BatchHeader;
 pub use message_set::{Message, MessageStream, as_one_batch, largest_message, messages};
 pub use prefix::{BatchPrefix, prefix};
 pub use record::RecordError;
-pub use crate::vocabulary::gate::RecordSizes;
 pub use rewritten::RewrittenBatch;
 pub use stream::RecordStream;
 pub use varint::{put_varint, varint_bytes};

@@ -15,8 +15,8 @@
 //! and the excess does not count against frames: consumers that never read cannot make producers wait.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc};
 
 use parking_lot::{Mutex, MutexGuard};
 use prometheus::IntCounter;

@@ -12,10 +12,10 @@ mod ticket_free;
 mod topic;
 mod verify;
 
-use std::sync::{Arc};
+use std::sync::Arc;
 use std::time::Instant;
 
-use parking_lot::{Mutex};
+use parking_lot::Mutex;
 use sizegate_cluster::Cluster;
 use sizegate_config::ClaimCheck;
 
@@ -126,9 +126,7 @@ impl Claims {
     /// Returns where the current cluster's objects are in `claim_check.store`, or `None` until a broker has reported the
     /// cluster id.
     pub fn namespace(&self, cluster: &Cluster) -> Option<Arc<Namespace>> {
-        let mut cached = self
-            .namespace
-            .lock();
+        let mut cached = self.namespace.lock();
         let id = cluster.cluster_id()?;
         if cached
             .as_ref()
@@ -222,10 +220,7 @@ impl Claims {
 
     /// Stops accepting work and waits for the running store operations.
     pub fn finish(&self) {
-        let service = self
-            .service
-            .lock()
-            .take();
+        let service = self.service.lock().take();
         if let Some(service) = service {
             service.finish();
         }

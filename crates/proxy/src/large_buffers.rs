@@ -7,8 +7,8 @@ use std::ops::{Deref, DerefMut};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use parking_lot::{Mutex, MutexGuard};
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use sizegate_protocol::codec::Decoders;
 use sizegate_protocol::inspect::CompressedRecords;
 

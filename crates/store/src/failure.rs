@@ -49,7 +49,10 @@ impl Failure {
     /// Returns the failure for a value that `claim erase` has removed.
     pub fn erased() -> Self {
         let text = "the value was erased with `sizegate claim erase`";
- Self { cause: Cause::Erased, ..Self::new(FailureClass::Missing, "Erased", text) }
+        Self {
+            cause: Cause::Erased,
+            ..Self::new(FailureClass::Missing, "Erased", text)
+        }
     }
 
     /// Returns whether the value is missing because it was erased.
@@ -84,7 +87,7 @@ impl Failure {
             class,
             code: code.to_owned(),
             text: one_line(&text.to_string()),
-cause: StoreCode::parse(code).map_or(Cause::Other, Cause::Store),
+            cause: StoreCode::parse(code).map_or(Cause::Other, Cause::Store),
         }
     }
 
@@ -108,7 +111,11 @@ cause: StoreCode::parse(code).map_or(Cause::Other, Cause::Store),
         // After its message, an S3 error document repeats parts of the request, such as the session token.
         let text = error.to_string();
         let text = text.split_inclusive("</Message>").next();
-        Self::new(class(error, &details), &details.code_name(error), text.unwrap_or_default())
+        Self::new(
+            class(error, &details),
+            &details.code_name(error),
+            text.unwrap_or_default(),
+        )
     }
 
     /// Returns whether the store reports that the object already exists. S3's 409 does not count: it only means that

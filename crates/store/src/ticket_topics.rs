@@ -11,11 +11,11 @@
 //! A running process never forgets a topic, even if the topic's prefix disappears from the store.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc};
 use std::time::{Duration, Instant, SystemTime};
 
-use parking_lot::{Mutex};
+use parking_lot::Mutex;
 use sizegate_ticket::{FailureClass, Namespace, ObjectKey, SigningKey, StoreKind, prefix_of};
 
 use crate::code::StoreCode;
@@ -175,7 +175,10 @@ impl TicketTopics {
         for (prefix, topic) in &state.topics {
             let folder = prefix.strip_prefix(&root).and_then(|f| f.strip_suffix('/'));
             if folder.is_some_and(|folder| !folders.contains(folder)) {
-                topic.visible_since.lock().take_if(|since| *since < requested);
+                topic
+                    .visible_since
+                    .lock()
+                    .take_if(|since| *since < requested);
             }
         }
         for folder in folders.iter().filter(|name| !Namespace::is_reserved(name)) {
@@ -378,7 +381,6 @@ impl TicketTopics {
         ))
     }
 }
-
 
 #[cfg(test)]
 mod tests {

@@ -7,16 +7,16 @@ mod error_response;
 mod resolver;
 mod upload;
 
-use std::sync::{Arc};
+use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::{Mutex};
 use async_trait::async_trait;
 use futures_util::StreamExt;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpRequest, HttpResponse, HttpService, ReqwestConnector,
 };
 use object_store::{ClientConfigKey, ClientOptions};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 pub(crate) use self::error_response::ErrorResponse;
@@ -76,7 +76,9 @@ impl Attempt {
     }
 
     fn deadline(&self, stall_timeout: Duration) -> Option<Instant> {
-        self.progress_at.lock().and_then(|at| at.checked_add(stall_timeout))
+        self.progress_at
+            .lock()
+            .and_then(|at| at.checked_add(stall_timeout))
     }
 
     /// Restarts the stall timeout.
@@ -94,7 +96,6 @@ impl Attempt {
         self.error_response.lock().clone()
     }
 }
-
 
 fn is_on(options: &ClientOptions, key: ClientConfigKey) -> bool {
     let words = ["1", "true", "on", "yes", "y"];

@@ -6,11 +6,11 @@
 mod view;
 
 use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc};
 use std::time::{Duration, Instant};
 
-use parking_lot::{Mutex};
+use parking_lot::Mutex;
 use sizegate_protocol::count::Count;
 pub use view::{ClaimTopicView, ClaimsView, HeldView, MissingFallbackView, StoreView};
 
@@ -414,7 +414,6 @@ impl ClaimMetrics {
         family
     }
 }
-
 
 fn increment_by_label<const N: usize>(labels: &[&str; N], counters: &[Counter; N], label: &str) {
     if let Some((_, counter)) = labels

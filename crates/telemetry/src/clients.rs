@@ -4,9 +4,9 @@
 //! they become labels.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc};
+use std::sync::Arc;
 
-use parking_lot::{Mutex};
+use parking_lot::Mutex;
 use prometheus::{IntCounter, IntCounterVec};
 use serde::Serialize;
 use sizegate_protocol::count::Count as _;
@@ -84,9 +84,7 @@ impl ConnectedClients {
         version: &str,
         client_id: &str,
     ) -> ClientConnection {
-        let mut by_software = self
-            .by_software
-            .lock();
+        let mut by_software = self.by_software.lock();
         let mut label = software_label(name, version);
         if by_software.len() >= MAX_SOFTWARE_LABELS && !by_software.contains_key(&label) {
             label = OTHER.into();
@@ -114,9 +112,7 @@ impl ConnectedClients {
 
     /// Returns all software seen since the start, ordered by open connections, most first.
     pub fn view(&self) -> Vec<ClientView> {
-        let by_software = self
-            .by_software
-            .lock();
+        let by_software = self.by_software.lock();
         let mut views: Vec<_> = by_software.iter().map(view).collect();
         views.sort_by(|a, b| {
             b.connections
@@ -162,10 +158,7 @@ impl ClientConnection {
 
 impl Drop for ClientConnection {
     fn drop(&mut self) {
-        let mut by_software = self
-            .clients
-            .by_software
-            .lock();
+        let mut by_software = self.clients.by_software.lock();
         if let Some(software) = by_software.get_mut(&self.label) {
             software.connections = software.connections.saturating_sub(1);
         }

@@ -5,9 +5,9 @@
 //! label are never exported again, whoever still holds them.
 
 use std::collections::HashMap;
-use std::sync::{Arc};
+use std::sync::Arc;
 
-use parking_lot::{RwLock};
+use parking_lot::RwLock;
 use sizegate_protocol::count::Count as _;
 
 use crate::topic::{OTHER, TopicMetrics};
@@ -152,8 +152,6 @@ impl TopicLabels {
             || other.wire_bytes.last().is_some()
             || other.fetch_batch_bytes.last().is_some()
     }
-
-
 }
 
 #[cfg(test)]

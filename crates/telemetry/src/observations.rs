@@ -9,7 +9,7 @@ use std::hash::Hash;
 use std::mem;
 use std::time::SystemTime;
 
-use parking_lot::{Mutex};
+use parking_lot::Mutex;
 use serde::Serialize;
 use sizegate_protocol::count::Count as _;
 use sizegate_protocol::text::{as_rfc3339, first_bytes};
@@ -141,7 +141,6 @@ impl<S: Observation> Observations<S> {
             .map(|entry| entry.seen.clone())
             .collect()
     }
-
 }
 
 impl<S: Observation> ObservationTable<S> {

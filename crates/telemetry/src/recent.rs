@@ -7,7 +7,7 @@
 use std::collections::HashMap;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use parking_lot::{Mutex};
+use parking_lot::Mutex;
 use serde::Serialize;
 use sizegate_protocol::count::Count;
 use sizegate_protocol::text::{as_rfc3339, first_chars};
@@ -177,7 +177,6 @@ impl Recent {
         });
         views
     }
-
 }
 
 impl Group {

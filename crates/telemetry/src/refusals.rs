@@ -4,10 +4,10 @@
 //! Invariant: at most 1,000 records of bounded size are stored, whatever names clients use.
 
 use std::collections::VecDeque;
-use std::sync::{Arc};
+use std::sync::Arc;
 use std::time::SystemTime;
 
-use parking_lot::{Mutex};
+use parking_lot::Mutex;
 use serde::{Serialize, Serializer};
 use sizegate_protocol::text::{as_rfc3339, first_bytes};
 use sizegate_protocol::vocabulary::{Action, Codec, Gate, LimitSource};
@@ -289,7 +289,8 @@ impl Refusals {
 
     /// Returns the matching refusals, newest first.
     pub fn query(&self, query: &RefusalQuery) -> Vec<RefusalEntry> {
-        self.ring.lock()
+        self.ring
+            .lock()
             .iter()
             .rev()
             .filter(|refused| {
@@ -302,7 +303,6 @@ impl Refusals {
             .cloned()
             .collect()
     }
-
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 
-use parking_lot::{Mutex};
+use parking_lot::Mutex;
 use serde::Serialize;
 use sizegate_protocol::count::Count as _;
 use sizegate_protocol::error_code::error_name;

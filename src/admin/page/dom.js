@@ -4,7 +4,7 @@
 const SVG = "http://www.w3.org/2000/svg";
 const SVG_TAGS = new Set(["svg", "g", "rect", "line", "text", "path"]);
 /** What may be set: nothing that runs (`on…`), nothing that restyles, and links only by `link` below. */
-const ATTRIBUTES = /^(aria-[a-z]+|class|colspan|data-[a-z]+|datetime|dy?|for|height|id|lang|max|min|name|open|placeholder|preserveaspectratio|role|rx|scope|tabindex|text-anchor|title|type|value|viewbox|width|x[12]?|y[12]?|autocomplete|spellcheck|inputmode|list|required|selected|hidden|maxlength)$/i;
+const ATTRIBUTES = /^(aria-[a-z]+|class|colspan|data-[a-z]+|datetime|dy?|for|height|id|lang|max|min|name|open|placeholder|preserveaspectratio|role|rows|rx|scope|tabindex|text-anchor|title|type|value|viewbox|width|x[12]?|y[12]?|autocomplete|spellcheck|inputmode|list|required|selected|hidden|maxlength)$/i;
 
 /** An element. `attributes` with a null or false value are left out; children may be nested arrays, nodes, words. */
 export function el(tag, attributes, ...children) {

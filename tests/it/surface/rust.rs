@@ -12,7 +12,8 @@ use regex::Regex;
 use sizegate_test_support::programs::repo;
 
 static ITEM: LazyLock<Regex> = LazyLock::new(|| {
-    Regex::new(r"(?m)^\s*pub (?:const |async )*(fn|struct|enum|trait|type|const|static|mod) (\w+)").unwrap()
+    Regex::new(r"(?m)^\s*pub (?:const |async )*(fn|struct|enum|trait|type|const|static|mod) (\w+)")
+        .unwrap()
 });
 
 fn count_items(package: &str, directory: &Path, items: &mut BTreeMap<String, usize>) {
@@ -22,7 +23,9 @@ fn count_items(package: &str, directory: &Path, items: &mut BTreeMap<String, usi
             count_items(package, &path, items);
         } else if path.extension().is_some_and(|extension| extension == "rs") {
             for item in ITEM.captures_iter(&fs::read_to_string(path).unwrap()) {
-                *items.entry(format!("{package} {} {}", &item[1], &item[2])).or_default() += 1;
+                *items
+                    .entry(format!("{package} {} {}", &item[1], &item[2]))
+                    .or_default() += 1;
             }
         }
     }
@@ -34,7 +37,11 @@ fn public_items_match_their_snapshot() {
     count_items("sizegate", &repo().join("src"), &mut items);
     for package in fs::read_dir(repo().join("crates")).unwrap() {
         let package = package.unwrap();
-        count_items(package.file_name().to_str().unwrap(), &package.path().join("src"), &mut items);
+        count_items(
+            package.file_name().to_str().unwrap(),
+            &package.path().join("src"),
+            &mut items,
+        );
     }
     let line = |(item, count): (String, usize)| match count {
         1 => format!("{item}\n"),
@@ -75,5 +82,8 @@ fn the_store_methods_work_with_and_without_their_traits() {
 
     assert!(sizegate::config::ClaimCheckExt::open_store(&claim_check).is_ok());
     assert!(sizegate::claim::StoreUriExt::has_option(&s3, "region"));
-    assert!(!sizegate::claim::StoreUriExt::has_option(&claim_check.store, "region"));
+    assert!(!sizegate::claim::StoreUriExt::has_option(
+        &claim_check.store,
+        "region"
+    ));
 }

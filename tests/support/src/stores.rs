@@ -155,7 +155,8 @@ fn port_of(server: Server) -> u16 {
             command
         }
         Server::S3sFs => {
-            let mut command = Command::new(programs::script("install/object-stores.sh", &["s3s-fs"]));
+            let mut command =
+                Command::new(programs::script("install/object-stores.sh", &["s3s-fs"]));
             let folder = dir.join("buckets");
             std::fs::create_dir_all(&folder).unwrap();
             command.args(["--host", "127.0.0.1", "--port", &port_text]);

@@ -5,11 +5,11 @@
 //!   cancel a request.
 //! * A failure never discards a token that is still valid.
 
-use std::sync::{Arc};
+use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::{Mutex};
 use arc_swap::ArcSwap;
+use parking_lot::Mutex;
 use sizegate_config::TokenSource;
 use sizegate_net::deadline_in;
 use sizegate_protocol::backoff::{Backoff, Jitter};

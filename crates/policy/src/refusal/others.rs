@@ -46,7 +46,7 @@ pub fn describe_other_limits(
                 .fold(record.record_bytes, u64::saturating_sub)
         }),
         // The summary of a record has no other sizes.
- _ => None,
+        _ => None,
     };
     let learned: Vec<Limit> = learned
         .into_iter()

@@ -33,7 +33,12 @@ pub(super) fn default_remedy(
             None => format!("{}.", less()),
         },
         gate => gate.remedy().map_or_else(
-            || format!("{}, or store the content elsewhere and send a reference.", less()),
+            || {
+                format!(
+                    "{}, or store the content elsewhere and send a reference.",
+                    less()
+                )
+            },
             str::to_owned,
         ),
     }

@@ -50,7 +50,10 @@ pub(super) fn sentence(
     let subject = match limit.gate {
         Gate::Frame => "the whole request".to_owned(),
         gate if gate.is_per_record() => record_phrase(violation, facts),
-        _ if is_alone => format!("{}, as a batch of its own,", record_phrase(violation, facts)),
+        _ if is_alone => format!(
+            "{}, as a batch of its own,",
+            record_phrase(violation, facts)
+        ),
         _ => batch_phrase(facts),
     };
     text.push_str(&limit.gate.describe(&subject, &size));
@@ -147,7 +150,10 @@ fn describe_headers(record: Option<RecordSummary>, violation: &Violation) -> Str
         Gate::Batch | Gate::Uncompressed | Gate::Record | Gate::Estimate
     );
     match includes_headers && (is_large || fits_without_headers(record, violation)) {
-        true => format!(" The record's headers account for {} bytes.", grouped(record.headers_bytes)),
+        true => format!(
+            " The record's headers account for {} bytes.",
+            grouped(record.headers_bytes)
+        ),
         false => String::new(),
     }
 }

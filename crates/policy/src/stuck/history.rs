@@ -6,7 +6,7 @@
 
 use std::time::Instant;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use super::{ConsumerPartition, GroupId, Visit, WINDOW};
 
@@ -130,7 +130,7 @@ impl ClosedHistories {
 
     /// Takes every lock.
     #[cfg(test)]
-    pub(super) fn lock_all(&self) -> Vec<MutexGuard<'_, Shard>> {
+    pub(super) fn lock_all(&self) -> Vec<parking_lot::MutexGuard<'_, Shard>> {
         self.shards.iter().map(Mutex::lock).collect()
     }
 
@@ -158,4 +158,3 @@ impl ClosedHistories {
         Some(act(bucket))
     }
 }
-

@@ -145,7 +145,7 @@ fn cases() -> Vec<Case> {
             triage: [Change, Fine, Fine, Fine, Look],
             words: &[
                 "The message is 2097243 bytes when serialized which is larger than 1048576",
-                "max.request.size=2097243",
+                "max.request.size=2359296",
             ],
         },
         Case {
@@ -190,7 +190,7 @@ fn cases() -> Vec<Case> {
             ],
             triage: [Fine, Change, Fine, Look, Look],
             words: &[
-                "--entity-name orders --add-config max.message.bytes=2151751",
+                "--entity-name orders --add-config max.message.bytes=2621440",
                 "at a ratio of 1.0:1 or better",
             ],
         },
@@ -246,7 +246,7 @@ fn cases() -> Vec<Case> {
                 "No later check would refuse it",
             ],
             triage: [Change, Fine, Fine, Fine, Look],
-            words: &["max.request.size=1048587"],
+            words: &["max.request.size=1179648"],
         },
         Case {
             report: "franz-go 1129: 120 MB that zstd makes 7 MB: refused before compression",

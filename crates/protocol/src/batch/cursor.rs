@@ -5,9 +5,9 @@
 
 use std::ops::Range;
 
-use super::{RecordError, RecordSizes};
 use super::varint::zig_zag_decode;
 use super::walk::{read_fields, skip_nullable, varint};
+use super::{RecordError, RecordSizes};
 
 /// The parts of one record, as byte ranges of its batch's records.
 #[derive(Debug, Clone, PartialEq, Eq)]

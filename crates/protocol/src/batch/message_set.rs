@@ -161,7 +161,8 @@ impl MessageHead {
             key_bytes,
             // The whole remainder counts, even if the value declares a shorter length.
             value_bytes: body_bytes.saturating_sub(key_bytes).saturating_sub(4),
-            timestamp_delta: self.timestamp_ms, ..RecordSizes::ZERO
+            timestamp_delta: self.timestamp_ms,
+            ..RecordSizes::ZERO
         }
     }
 }

@@ -2,8 +2,6 @@
 
 use std::fmt;
 
-
-
 /// The reason why a record cannot be parsed. The set is fixed because it is used as a metric label.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RecordError {

@@ -4,8 +4,8 @@
 //! batch. Records are measured as the broker stores them: limits apply to the larger of the received and rewritten
 //! sizes.
 
-use super::estimate::ESTIMATE_OVERHEAD_BYTES;
 use super::RecordSizes;
+use super::estimate::ESTIMATE_OVERHEAD_BYTES;
 use super::varint::{varint_bytes, varlong_bytes};
 
 /// A size calculator for a batch as Kafka writes it (`DefaultRecord.writeTo`, `MemoryRecordsBuilder`): timestamps are

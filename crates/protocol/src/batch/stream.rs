@@ -7,9 +7,9 @@
 use std::ops::ControlFlow;
 
 use super::estimate::{ESTIMATE_OVERHEAD_BYTES, nullable_bytes};
-use super::{RecordError, RecordSizes};
 use super::varint::{varint_bytes, zig_zag_decode, zig_zag_decode_long};
 use super::walk::{read_fields, varint};
+use super::{RecordError, RecordSizes};
 
 /// The next field of the current record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -320,5 +320,6 @@ impl RecordStream {
 
 /// The sizes of a record of which nothing has been read.
 const EMPTY_RECORD: RecordSizes = RecordSizes {
-    estimate_bytes: ESTIMATE_OVERHEAD_BYTES, ..RecordSizes::ZERO
+    estimate_bytes: ESTIMATE_OVERHEAD_BYTES,
+    ..RecordSizes::ZERO
 };

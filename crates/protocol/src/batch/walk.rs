@@ -6,8 +6,8 @@
 use std::ops::ControlFlow;
 
 use super::estimate::{estimate, nullable_bytes};
-use super::{RecordError, RecordSizes};
 use super::varint::{varint_bytes, zig_zag_decode, zig_zag_decode_long};
+use super::{RecordError, RecordSizes};
 
 /// Parses `count` records and passes the sizes of each to `visit`, in order, until `visit` breaks.
 ///

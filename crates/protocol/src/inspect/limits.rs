@@ -37,7 +37,7 @@ impl ContentLimits {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ResolvedLimits {
     /// The per-record limits, in the order of [`Gate::PER_RECORD`].
- records: [u64; Gate::PER_RECORD.len()],
+    records: [u64; Gate::PER_RECORD.len()],
     /// The largest record size that cannot exceed any per-record limit.
     pub(super) safe_record_bytes: u64,
     pub(super) limits_records: bool,
@@ -220,7 +220,8 @@ impl ResolvedLimits {
         &self,
         sizes: &RecordSizes,
     ) -> impl Iterator<Item = (Gate, u64, u64)> {
-        self.record_checks(sizes).filter(|(_, size, limit)| size > limit)
+        self.record_checks(sizes)
+            .filter(|(_, size, limit)| size > limit)
     }
 
     /// Returns the first violation of one record, as (gate, size, limit).
@@ -235,7 +236,9 @@ impl ResolvedLimits {
     /// Returns the comparisons for one record, as (gate, size, limit).
     fn record_checks(&self, sizes: &RecordSizes) -> impl Iterator<Item = (Gate, u64, u64)> + use<> {
         let measured = Gate::PER_RECORD.into_iter().zip(sizes.by_gate());
-        measured.zip(self.records).map(|((gate, size), limit)| (gate, size, limit))
+        measured
+            .zip(self.records)
+            .map(|((gate, size), limit)| (gate, size, limit))
     }
 }
 
@@ -244,9 +247,9 @@ impl ResolvedLimits {
 fn largest_record_within(limits: [u64; Gate::PER_RECORD.len()]) -> u64 {
     let mut largest = u64::MAX;
     for (gate, limit) in Gate::PER_RECORD.iter().zip(&limits) {
-        largest = largest.min(match (gate, *limit) {
-            (Gate::Estimate, ..u64::MAX) => limit.saturating_sub(ESTIMATE_SURPLUS_BYTES),
-            (_, limit) => limit,
+        largest = largest.min(match gate {
+            Gate::Estimate if *limit != u64::MAX => limit.saturating_sub(ESTIMATE_SURPLUS_BYTES),
+            _ => *limit,
         });
     }
     largest

@@ -3,9 +3,9 @@
 //! Invariant: a conflict is logged when it begins, changes or ends, and not repeatedly while it lasts.
 
 use std::num::NonZeroU16;
-use std::sync::{Arc};
+use std::sync::Arc;
 
-use parking_lot::{Mutex};
+use parking_lot::Mutex;
 use sizegate_cluster::Cluster;
 use sizegate_policy::BrokerPorts;
 

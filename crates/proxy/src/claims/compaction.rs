@@ -1,10 +1,10 @@
 //! Tracks which topics are compacted. A topic is looked up while it is in use, and its previous answer applies meanwhile.
 
 use std::collections::HashMap;
-use std::sync::{Arc};
+use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::{Mutex};
+use parking_lot::Mutex;
 use sizegate_cluster::Cluster;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -111,5 +111,4 @@ impl CompactionCache {
             }
         }
     }
-
 }

@@ -17,7 +17,7 @@ use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use parking_lot::{Mutex};
+use parking_lot::Mutex;
 use sizegate_cluster::{Cluster, NewRecord, Producer, ReadError};
 use sizegate_protocol::backoff::Backoff;
 use sizegate_store::{Failure, StoreHandle, WantedValue};
@@ -103,15 +103,11 @@ struct WriteTask {
 
 impl WriteTask {
     fn touch(&self) {
-        *self
-            .last_awaited
-            .lock() = Instant::now();
+        *self.last_awaited.lock() = Instant::now();
     }
 
     fn is_abandoned(&self) -> bool {
-        let last_awaited = *self
-            .last_awaited
-            .lock();
+        let last_awaited = *self.last_awaited.lock();
         last_awaited.elapsed() >= ABANDON_AFTER
     }
 }
@@ -439,7 +435,6 @@ impl State {
         }
     }
 }
-
 
 #[cfg(test)]
 mod tests {

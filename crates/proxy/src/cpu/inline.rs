@@ -5,10 +5,10 @@
 
 use std::cell::{Cell, RefCell};
 use std::pin::Pin;
-use std::sync::{Arc};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use parking_lot::{Mutex};
+use parking_lot::Mutex;
 use sizegate_protocol::codec::DecodeAllowance;
 use sizegate_protocol::inspect::Scratch;
 

@@ -5,10 +5,10 @@
 //! the lane's clock.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use parking_lot::{Mutex};
+use parking_lot::Mutex;
 use sizegate_protocol::inspect::Scratch;
 use tokio::sync::oneshot;
 
@@ -118,4 +118,3 @@ impl Drop for Slot {
         self.lane.dispatch();
     }
 }
-

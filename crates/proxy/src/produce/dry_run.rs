@@ -5,10 +5,10 @@
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::{Arc};
+use std::sync::Arc;
 
-use parking_lot::{Mutex};
 use bytes::Bytes;
+use parking_lot::Mutex;
 use sizegate_policy::Violation;
 
 use sizegate_protocol::inspect::{BatchMaxima, Scratch};
@@ -23,8 +23,8 @@ use super::lookups::confirm;
 use super::offload::plan_batch;
 use super::rewrite::replace_records;
 use super::state::{
-    Access, Confirmation, FrameLimit, Progress, OffloadState, Outcome, RequestOffload,
-    Phase, Resolution, ToDivert, ToOffload,
+    Access, Confirmation, FrameLimit, OffloadState, Outcome, Phase, Progress, RequestOffload,
+    Resolution, ToDivert, ToOffload,
 };
 use crate::claims::Claims;
 use crate::client::ClientInfo;
@@ -171,7 +171,6 @@ impl DryRun {
                         };
                         progress.confirm(wanted.topic, confirmed);
                     }
-                    
                 }
                 Ok(Phase::Authorizing(topics)) => {
                     for topic in topics {
@@ -189,7 +188,10 @@ impl DryRun {
                 // The batch is within all limits once it has placeholders for its tickets.
                 Ok(Phase::Uploading(_) | Phase::Ready) => return self.tried(&progress),
                 // A single batch of a topic that is identified by name needs no other lookup.
-                Ok(Phase::ResolvingIds(_) | Phase::ResolvingNames(_) | Phase::ReadingFrameLimit) | Err(_) => break,
+                Ok(
+                    Phase::ResolvingIds(_) | Phase::ResolvingNames(_) | Phase::ReadingFrameLimit,
+                )
+                | Err(_) => break,
             }
         }
         DryRunResult::of(PredictedVerdict::LeftToBroker)
@@ -221,12 +223,7 @@ impl DryRun {
     }
 
     /// Plans the offload, and returns the frame with placeholders for any tickets.
-    fn plan(
-        &mut self,
-        frame: &Bytes,
-        wanted: Vec<ToOffload>,
-        progress: &mut Progress,
-    ) -> Bytes {
+    fn plan(&mut self, frame: &Bytes, wanted: Vec<ToOffload>, progress: &mut Progress) -> Bytes {
         let mut offload = RequestOffload::default();
         let mut replacements = BTreeMap::new();
         let claims = self.ctx.shared.claims.as_ref();

@@ -8,7 +8,7 @@ use sizegate_cluster::{Lookup, TopicName};
 use sizegate_policy::LearnedBatchLimit;
 use uuid::Uuid;
 
-use super::state::{ Confirmation, Progress, MAX_LIMIT_AGE, ToConfirm};
+use super::state::{Confirmation, MAX_LIMIT_AGE, Progress, ToConfirm};
 use crate::shared::Shared;
 
 /// The timeout for a lookup. It allows for one request to the cluster and part of a second.
@@ -22,7 +22,9 @@ pub(super) async fn resolve_ids(shared: &Shared, node_id: Option<i32>, ids: Vec<
 
 /// Looks up topics and their limits at the broker `node_id`.
 pub(super) async fn resolve_names(shared: &Shared, node_id: Option<i32>, names: &[Arc<str>]) {
-    let lookups = names.iter().map(|name| look_up_topic(shared, name, node_id));
+    let lookups = names
+        .iter()
+        .map(|name| look_up_topic(shared, name, node_id));
     let _ = tokio::time::timeout(LOOKUP_TIMEOUT, join_all(lookups)).await;
 }
 

@@ -22,7 +22,7 @@ use tokio::sync::oneshot;
 
 use crate::pipeline::{Context, Denials, Login, Orphans, Outbox, Probe};
 use crate::produce::response::{ForwardedProduce, SentBatch};
-use crate::produce::state::{RunningStep, Access, Progress, OffloadState, PendingProduce};
+use crate::produce::state::{Access, OffloadState, PendingProduce, Progress, RunningStep};
 
 /// The number of requests per topic that one check covers.
 const REQUESTS_PER_CHECK: usize = 16;

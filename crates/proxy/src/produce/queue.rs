@@ -9,7 +9,7 @@
 use std::collections::VecDeque;
 use std::task::{Context, Poll};
 
-use super::state::{RunningStep, PendingProduce};
+use super::state::{PendingProduce, RunningStep};
 use crate::pipeline::Orphans;
 
 /// The maximum number of queued requests. Kafka's clients keep five in flight by default. Some keep any number, and a longer

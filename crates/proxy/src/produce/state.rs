@@ -12,10 +12,10 @@ mod progress;
 pub(crate) use self::diversion::{Diversion, Diversions, DivertError, Diverted};
 pub(crate) use self::duplicates::Duplicates;
 pub(crate) use self::failed_batches::{FailedBatches, Key};
-pub(crate) use self::progress::{
-    Access, Confirmation, FrameLimit, MAX_LIMIT_AGE, Progress, Resolution, Verifications,
-};
 pub(crate) use self::offload::{OffloadError, OffloadState, PlannedBatch, RequestOffload};
 pub(crate) use self::outcome::{Evaluated, Measured, Outcome};
 pub(crate) use self::pending::{FrameMemory, Original, PendingProduce, RunningStep};
 pub(crate) use self::phase::{Phase, ToConfirm, ToDivert, ToOffload, ToVerify};
+pub(crate) use self::progress::{
+    Access, Confirmation, FrameLimit, MAX_LIMIT_AGE, Progress, Resolution, Verifications,
+};

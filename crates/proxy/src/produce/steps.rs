@@ -3,7 +3,6 @@
 //! Invariant: a step owns its request while it runs, and returns it with the results. No step waits for another
 //! request, or for memory that requests could hold forever.
 
-
 use std::sync::Arc;
 
 use super::divert::divert;
@@ -17,8 +16,6 @@ use crate::cpu::{CpuShare, Role};
 use crate::handshake::topic_lookup;
 use crate::pipeline::{Context, Outbox};
 use crate::shared::Shared;
-
-
 
 /// Starts the work of a phase, without the uploads that the client has no permission for.
 pub(crate) fn start_step(
@@ -59,7 +56,9 @@ fn run_step(ctx: &Context, phase: Phase, mut request: PendingProduce) -> Running
                 pending.progress.resolution = Resolution::Complete;
             }
             Phase::Decoding(decodes) => decode(shared, cpu, pending, decodes).await,
-            Phase::Confirming(topics) => confirm_all(shared, node_id, topics, &mut pending.progress).await,
+            Phase::Confirming(topics) => {
+                confirm_all(shared, node_id, topics, &mut pending.progress).await
+            }
             Phase::Verifying(batches) => verify(shared, cpu, pending, batches).await,
             Phase::Diverting(batches) => divert(shared, cpu, pending, batches, client_id).await,
             Phase::Planning(batches) => plan(shared, cpu, pending, batches).await,

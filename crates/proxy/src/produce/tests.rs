@@ -24,7 +24,7 @@ use super::inspect::{Contents, Decoded, inspect_deferred};
 use super::offload::plan_batch;
 
 use super::state::{
-    FrameLimit, Confirmation, Progress, OffloadState, Outcome, RequestOffload, Phase,
+    Confirmation, FrameLimit, OffloadState, Outcome, Phase, Progress, RequestOffload,
 };
 
 use crate::client::ClientInfo;
@@ -115,9 +115,10 @@ fn produce_through(shared: &Arc<Shared>, batches: &[Vec<u8>]) -> Cost {
             }
             Phase::Confirming(_) => {
                 progress.confirm("orders".into(), Confirmation::Unavailable);
-                
             }
-            Phase::Authorizing(_) => progress.set_access("orders".into(), super::state::Access::Granted),
+            Phase::Authorizing(_) => {
+                progress.set_access("orders".into(), super::state::Access::Granted)
+            }
             Phase::ReadingFrameLimit => progress.frame_limit = FrameLimit::Unknown,
             step => panic!("unexpected step: {step:?}"),
         }

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use parking_lot::{Mutex};
+use parking_lot::Mutex;
 use sizegate_protocol::wire::share_fetch::SharePartition;
 
 use tokio::time::Instant;
@@ -110,7 +110,6 @@ impl Drop for KeptRecords {
         self.0.fetch_sub(self.1, Relaxed);
     }
 }
-
 
 #[cfg(test)]
 mod tests {

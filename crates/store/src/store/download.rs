@@ -142,7 +142,11 @@ async fn read_body(
     while content.len() < expected
         && let Some(chunk) = chunks.next().await
     {
-        let chunk = chunk.map_err(|error| { let mut failure = Failure::of(&error); failure.class = FailureClass::Transient; failure })?;
+        let chunk = chunk.map_err(|error| {
+            let mut failure = Failure::of(&error);
+            failure.class = FailureClass::Transient;
+            failure
+        })?;
         attempt.record_progress();
         let wanted = expected.saturating_sub(content.len());
         content.extend_from_slice(chunk.get(..wanted).unwrap_or(&chunk));

@@ -20,7 +20,7 @@ impl Resolver {
     }
 
     async fn lookup(self, host: &str) -> std::io::Result<Vec<SocketAddr>> {
-        let mut addresses = sizegate_net::lookup_host(host, 0).await?;
+        let mut addresses = sizegate_dns::lookup_host(host, 0).await?;
         if self.shuffles {
             addresses.sort_by_cached_key(|_| uuid::Uuid::new_v4());
         }

@@ -10,7 +10,7 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-use parking_lot::{Mutex};
+use parking_lot::Mutex;
 use sizegate_protocol::backoff::{Backoff, Jitter};
 use sizegate_ticket::{FailureClass, ObjectKey, prefix_of};
 use tokio::sync::Notify;
@@ -173,7 +173,6 @@ impl CircuitBreaker {
             self.changed.notify_waiters();
         }
     }
-
 }
 
 impl Circuit {

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use parking_lot::{Mutex};
 use bytes::Bytes;
+use parking_lot::Mutex;
 use sizegate_ticket::Ticket;
 use tokio::sync::watch;
 
@@ -160,15 +160,11 @@ impl ReadState {
     }
 
     fn touch(&self) {
-        *self
-            .requested_at
-            .lock() = Instant::now();
+        *self.requested_at.lock() = Instant::now();
     }
 
     pub(super) fn is_abandoned(&self) -> bool {
-        let requested_at = *self
-            .requested_at
-            .lock();
+        let requested_at = *self.requested_at.lock();
         requested_at.elapsed() >= ABANDON_AFTER
     }
 

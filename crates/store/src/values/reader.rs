@@ -1,10 +1,10 @@
 //! Runs the read of one value: reserves its memory, retries with backoff, and decides when the value is lost.
 
-use std::sync::{Arc};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use parking_lot::{Mutex, MutexGuard};
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use sizegate_protocol::backoff::{Backoff, Jitter};
 use sizegate_telemetry::ClaimMetrics;
 use sizegate_ticket::{FailureClass, ObjectKey, TicketVerifyError, attach_permit};

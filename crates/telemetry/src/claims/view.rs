@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use serde::Serialize;
 
-use super::{CLASSES, ClaimCounts, ClaimMetrics, Counter, OPERATIONS, OUTCOMES, locked};
+use super::{CLASSES, ClaimCounts, ClaimMetrics, Counter, OPERATIONS, OUTCOMES};
 
 /// The maximum number of held partitions, and of missing fallback topics, that are listed.
 const MAX_LISTED: usize = 100;
@@ -101,7 +101,7 @@ pub struct StoreView {
 
 impl ClaimTopicView {
     fn of(topic: &str, counts: &ClaimCounts) -> Self {
-        let fell_back = *locked(&counts.last_fallback);
+        let fell_back = *counts.last_fallback.lock();
         Self {
             topic: topic.to_owned(),
             offloaded_records: counts.offloaded_records.get(),
@@ -123,7 +123,9 @@ impl ClaimMetrics {
     /// Takes a snapshot of the topics, store operations and holds. `log_bytes` returns a topic's bytes that were
     /// forwarded to the broker.
     pub fn view(&self, log_bytes: impl Fn(&str) -> Option<u64>) -> ClaimsView {
-        let mut topics: Vec<ClaimTopicView> = locked(&self.topics)
+        let mut topics: Vec<ClaimTopicView> = self
+            .topics
+            .lock()
             .iter()
             .map(|(name, counts)| ClaimTopicView {
                 log_bytes: log_bytes(name),
@@ -137,8 +139,10 @@ impl ClaimMetrics {
             store: self.store_views(),
             cache_bytes: self.cache_bytes.get(),
             cache_hits: self.cache_hits.get(),
-            missing_fallback_topics: locked(&self.missing_fallback_topics).clone(),
-            short_retention_topics: locked(&self.margins)
+            missing_fallback_topics: self.missing_fallback_topics.lock().clone(),
+            short_retention_topics: self
+                .margins
+                .lock()
                 .iter()
                 .filter(|(_, seconds)| **seconds < 0.0)
                 .map(|(topic, _)| topic.clone())
@@ -155,11 +159,13 @@ impl ClaimMetrics {
                 topic: topic.clone(),
                 fallback_topic: fallback.clone(),
             });
-        *locked(&self.missing_fallback_topics) = views.take(MAX_LISTED).collect();
+        *self.missing_fallback_topics.lock() = views.take(MAX_LISTED).collect();
     }
 
     fn held_views(&self) -> Vec<HeldView> {
-        let mut held: Vec<HeldView> = locked(&self.held)
+        let mut held: Vec<HeldView> = self
+            .held
+            .lock()
             .iter()
             .filter(|(_, held)| !held.is_expired())
             .map(|((topic, partition, offset), held)| HeldView {
@@ -190,7 +196,7 @@ impl ClaimMetrics {
             .zip(counted)
             .filter_map(|(operation, ((outcomes, seconds), failing))| {
                 let outcomes = non_zero_counts(&OUTCOMES, outcomes);
-                let (snapshot, failing) = (seconds.snapshot(), *locked(failing));
+                let (snapshot, failing) = (seconds.snapshot(), *failing.lock());
                 (!outcomes.is_empty()).then(|| StoreView {
                     operation,
                     outcomes,

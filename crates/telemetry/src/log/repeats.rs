@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::hash::Hash;
 use std::mem;
 
-use parking_lot::{Mutex};
+use parking_lot::Mutex;
 use sizegate_protocol::count::Count as _;
 
 /// The maximum length of a peer's string in a key. Strings that differ only beyond it share a key.
@@ -116,7 +116,6 @@ impl<K: Eq + Hash + Clone, R: Default> RepeatCounter<K, R> {
             more: mem::take(&mut table.more),
         }
     }
-
 
     #[cfg(test)]
     pub(super) fn keys(&self) -> Vec<K> {

@@ -39,7 +39,7 @@ fn every_metric_family_is_exported_once_it_is_used() {
          produce_batches_total violations_total near_limit_total limit_bytes largest_bytes unmeasured_max_bytes batch_wire_bytes \
          batch_uncompressed_bytes record_bytes estimate_bytes batches_by_codec_total records_total wire_bytes_total \
          uncompressed_bytes_total inspection_total inspection_seconds broker_refusals_total frames_refused_total \
-         malformed_total connections connections_total connections_closed_total client_connections_total \
+         malformed_total unnamed_logins_total connections connections_total connections_closed_total client_connections_total \
          request_seconds proxy_seconds held_bytes memory_budget_bytes memory_waits_total control_plane_up control_plane_disabled \
          limits_age_seconds config_reloads_total config_requests_total config_last_reload_success build_info refusal_loops_total \
          linger_suspects_total linger_seconds fetch_batch_bytes fetch_oversized_total fetch_stuck_total family_aligned family_gap_bytes \

@@ -67,7 +67,10 @@ fn start(version: &str) -> (u16, Supervised) {
         &allowed_urls,
         "Host",
     ]);
-    command.env("KAFKA_CLASSES", script("install/java-classes.sh", &["host"]));
+    command.env(
+        "KAFKA_CLASSES",
+        script("install/java-classes.sh", &["host"]),
+    );
     let process = Supervised::spawn(&command, &dir);
     let port = eventually(START_LIMIT, "the brokers' JVM listens", || {
         assert!(process.is_running(), "{}", process.last_words());

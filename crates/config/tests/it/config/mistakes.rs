@@ -50,7 +50,7 @@ fn a_misspelt_key_is_not_also_reported_as_missing() {
         load("cluster: {bootstrap_server: [b:1]}\n").expect_err("misspelt"),
         [
             "F:1: cluster.bootstrap_server: unknown key; did you mean `bootstrap_servers`? Keys allowed in this section: \
-          bootstrap_servers, tls, admin"
+          bootstrap_servers, broker_addresses, tls, admin"
         ]
     );
 }

@@ -5,7 +5,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use parking_lot::{Mutex};
+use parking_lot::Mutex;
 use regex::{Regex, RegexSet};
 use sizegate_config::{FamilyConfig, MAIN, TopicPattern, TrustedOrigin};
 use sizegate_ticket::{Origin, OriginTrust};

@@ -9,7 +9,7 @@ use sizegate_cluster::NewRecord;
 use sizegate_ticket::FailureClass;
 use tokio::time::Instant;
 
-use super::{FallbackWriter, MAX_REMEMBERED_RECORDS, RecordId, lock};
+use super::{FallbackWriter, MAX_REMEMBERED_RECORDS, RecordId};
 use crate::claims::ClaimTopic;
 use crate::shared::SharePauses;
 
@@ -26,7 +26,7 @@ impl FallbackWriter {
         mut records: Vec<(RecordId, NewRecord)>,
         pauses: &SharePauses,
     ) {
-        let copied = &mut lock(&self.state).copied;
+        let copied = &mut self.state.lock().copied;
         if copied.len() > MAX_REMEMBERED_RECORDS {
             copied.clear();
         }
@@ -51,7 +51,7 @@ impl FallbackWriter {
             let counted = (&**topic.counts(), FailureClass::Transient.label());
             let writes = records.iter().map(|(_, record)| writer.retry(record, counted, log, || started.elapsed() >= COPY_TIMEOUT));
             if join_all(writes).await.contains(&false) {
-                lock(&writer.state).copied.clear();
+                writer.state.lock().copied.clear();
                 return;
             }
             tracing::warn!(target: "sizegate::redeem", topic = name, partition, offset, "a share group acquired {count} of the partition's tickets repeatedly without receiving their values, and the broker \

@@ -3,7 +3,7 @@
 //! Every topic of the fetch session counts, because a topic can receive its first ticket while a Fetch is waiting at
 //! the broker. The decision is therefore made again when the response arrives.
 
-use std::sync::{Arc};
+use std::sync::Arc;
 use std::time::Instant;
 
 use parking_lot::{Mutex, MutexGuard};

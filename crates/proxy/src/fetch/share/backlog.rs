@@ -1,7 +1,7 @@
 //! Keeps the records that a connection has acquired and not delivered yet, and sizes its next acquisition.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc};
+use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
@@ -27,7 +27,7 @@ pub(super) struct SharedBacklog(Arc<Mutex<Backlog>>);
 
 impl SharedBacklog {
     /// Locks the backlog, and removes the records that were abandoned meanwhile.
-    pub(super) fn self.lock() -> MutexGuard<'_, Backlog> {
+    pub(super) fn lock(&self) -> MutexGuard<'_, Backlog> {
         let mut backlog = self.0.lock();
         (backlog.partitions).retain(|_, entry| entry.withheld.lock().is_some());
         backlog
@@ -193,4 +193,3 @@ impl Backlog {
         }
     }
 }
-

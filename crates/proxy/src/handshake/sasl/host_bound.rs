@@ -4,10 +4,10 @@
 
 use std::fmt;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc};
 
-use parking_lot::{Mutex};
+use parking_lot::Mutex;
 use sizegate_protocol::error_code::error_name;
 use sizegate_protocol::wire::sasl::AuthenticateResponse;
 

@@ -9,7 +9,7 @@ use sizegate_protocol::vocabulary::Gate;
 use crate::client::ClientInfo;
 use crate::produce::evaluator::Evaluator;
 use crate::produce::sampling::sample;
-use crate::produce::state::{Progress, Measured, OffloadState};
+use crate::produce::state::{Measured, OffloadState, Progress};
 use crate::topics::TopicHandle;
 
 impl Evaluator {

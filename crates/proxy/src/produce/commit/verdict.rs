@@ -15,7 +15,7 @@ use crate::pipeline::Context;
 use crate::produce::evaluate::{FIRST_BATCH_VERSION, apply_frame_limit};
 use crate::produce::evaluator::{Evaluator, request_bytes};
 use crate::produce::response::{ForwardedTally, RefusedPartition, SentBatches};
-use crate::produce::state::{Evaluated, FrameLimit, Progress, OffloadState, Outcome};
+use crate::produce::state::{Evaluated, FrameLimit, OffloadState, Outcome, Progress};
 
 /// The final decision on a Produce request.
 #[derive(Debug, Default)]
@@ -51,8 +51,15 @@ impl Evaluator {
     ) -> Verdict {
         let (client, topics) = (&ctx.client, &mut ctx.topics);
         if let FrameLimit::Bytes(limit_bytes) = progress.frame_limit {
- let reason = apply_frame_limit(&self.layout, &mut self.evaluated, request_bytes(frame), limit_bytes);
- if let Some(reason) = reason { self.shared.metrics.frames_refused(reason); }
+            let reason = apply_frame_limit(
+                &self.layout,
+                &mut self.evaluated,
+                request_bytes(frame),
+                limit_bytes,
+            );
+            if let Some(reason) = reason {
+                self.shared.metrics.frames_refused(reason);
+            }
         }
         if !self.failed.is_empty() {
             self.hold_back_later_batches(frame, topics);

@@ -25,7 +25,7 @@ use super::inspector::{Decodes, Inspector};
 use crate::cpu::{CpuError, MAX_INLINE_BYTES, expected_batch_bytes};
 use crate::produce::inspect::{Contents, DeferredDecode, InspectScope};
 use crate::produce::sampling::wants_sample;
-use crate::produce::state::{Progress, Measured, Outcome};
+use crate::produce::state::{Measured, Outcome, Progress};
 use crate::topics::{Learned, TopicHandle};
 
 /// Before this version, the broker checks the codec before it checks sizes.

@@ -21,9 +21,7 @@ use sizegate_protocol::wire::produce::FIRST_TOPIC_ID_VERSION;
 
 use super::batch::BatchEvaluator;
 use crate::produce::evaluator::{Evaluator, records_of};
-use crate::produce::state::{
-    Evaluated, MAX_LIMIT_AGE, Outcome, Phase, Progress, ToConfirm,
-};
+use crate::produce::state::{Evaluated, MAX_LIMIT_AGE, Outcome, Phase, Progress, ToConfirm};
 use crate::topics::TopicHandle;
 
 /// The error text for a violation on an unknown partition.
@@ -47,11 +45,7 @@ enum ViolationStatus {
 impl Evaluator {
     /// Returns the phase that must come before a refusal: confirming that the topic and partition exist, so that the
     /// broker would check the batch's size at all, and that a learned limit is still in force.
-    pub(super) fn confirmation(
-        &mut self,
-        frame: &[u8],
-        progress: &mut Progress,
-    ) -> Option<Phase> {
+    pub(super) fn confirmation(&mut self, frame: &[u8], progress: &mut Progress) -> Option<Phase> {
         let mut outcomes = self.evaluated.iter().map(|evaluated| &evaluated.outcome);
         if outcomes.all(|outcome| outcome.to_confirm().is_none()) {
             return None;
@@ -187,7 +181,8 @@ impl Evaluator {
         match topic.known.as_ref().and_then(|known| known.partitions()) {
             // After a confirmation, evaluation uses only the confirmed limits.
             Some(count) if (0..count).contains(&partition) => {
-                if progress.is_confirmed() || learned.is_none_or(|limit| self.is_current(topic, limit))
+                if progress.is_confirmed()
+                    || learned.is_none_or(|limit| self.is_current(topic, limit))
                 {
                     ViolationStatus::Valid
                 } else {
@@ -198,7 +193,9 @@ impl Evaluator {
             _ if partition < 0 => ViolationStatus::NoSuchPartition,
             _ if !progress.is_confirmed() => ViolationStatus::UnknownPartition,
             // A topic that sizegate may not see can still exist, so a configured limit applies.
-            _ if learned.is_none() && progress.is_unavailable(&topic.name) => ViolationStatus::Valid,
+            _ if learned.is_none() && progress.is_unavailable(&topic.name) => {
+                ViolationStatus::Valid
+            }
             _ => ViolationStatus::NoSuchPartition,
         }
     }

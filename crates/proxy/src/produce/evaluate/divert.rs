@@ -7,7 +7,7 @@ use sizegate_protocol::wire::produce::ProduceLayout;
 
 use super::offload::is_rewritable;
 
-use crate::produce::state::{DivertError, Evaluated, Progress, Measured, ToDivert};
+use crate::produce::state::{DivertError, Evaluated, Measured, Progress, ToDivert};
 
 /// Returns the reason why none of a batch's records can be diverted, as far as its header shows.
 pub(crate) const fn divert_obstacle(measured: &Measured) -> Option<DivertError> {
@@ -23,7 +23,11 @@ pub(crate) const fn divert_obstacle(measured: &Measured) -> Option<DivertError> 
 }
 
 /// Returns the batches that diverting may fix.
-pub(super) fn to_divert(layout: &ProduceLayout, outcomes: &[Evaluated], progress: &Progress) -> Vec<ToDivert> {
+pub(super) fn to_divert(
+    layout: &ProduceLayout,
+    outcomes: &[Evaluated],
+    progress: &Progress,
+) -> Vec<ToDivert> {
     let is_violation = |evaluated: &Evaluated| evaluated.outcome.violation().is_some();
     if progress.diversions.is_some()
         || !outcomes.iter().any(is_violation)

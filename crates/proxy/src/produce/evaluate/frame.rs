@@ -12,7 +12,12 @@ use crate::produce::state::{Evaluated, Outcome};
 
 /// Refuses the batches that the other gates let through, if the request is still too large for the broker. Returns
 /// the label under which the request is counted.
-pub(crate) fn apply_frame_limit(layout: &ProduceLayout, outcomes: &mut [Evaluated], request_bytes: u64, limit_bytes: u64) -> Option<&'static str> {
+pub(crate) fn apply_frame_limit(
+    layout: &ProduceLayout,
+    outcomes: &mut [Evaluated],
+    request_bytes: u64,
+    limit_bytes: u64,
+) -> Option<&'static str> {
     let refused = outcomes
         .iter()
         .filter(|evaluated| evaluated.outcome.is_refused());

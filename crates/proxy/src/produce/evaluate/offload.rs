@@ -10,7 +10,7 @@ use sizegate_ticket::OffloadLimits;
 use super::access::UNAUTHORIZED;
 use super::batch::FIRST_BATCH_VERSION;
 use crate::produce::state::{
-    Evaluated, Progress, OffloadError, OffloadState, Outcome, RequestOffload, ToOffload,
+    Evaluated, OffloadError, OffloadState, Outcome, Progress, RequestOffload, ToOffload,
 };
 use crate::topics::TopicHandle;
 
@@ -58,13 +58,19 @@ impl RequestOffload {
 
 /// Returns whether the batches may be rewritten.
 pub(super) fn is_rewritable(layout: &ProduceLayout, outcomes: &[Evaluated]) -> bool {
- !outcomes.iter().any(|evaluated| evaluated.outcome.invalidates_request())
+    !outcomes
+        .iter()
+        .any(|evaluated| evaluated.outcome.invalidates_request())
         && !layout.has_many_tags
         && layout.version >= FIRST_BATCH_VERSION
 }
 
 /// Returns the batches that offloading may fix.
-pub(super) fn to_offload(layout: &ProduceLayout, outcomes: &[Evaluated], progress: &Progress) -> Vec<ToOffload> {
+pub(super) fn to_offload(
+    layout: &ProduceLayout,
+    outcomes: &[Evaluated],
+    progress: &Progress,
+) -> Vec<ToOffload> {
     if progress.is_offload_decided() || !is_rewritable(layout, outcomes) {
         return Vec::new();
     }

@@ -13,9 +13,7 @@ use super::confirm::NO_RECORDS;
 use super::ticket_header::apply_verifications;
 use crate::pipeline::Context;
 use crate::produce::evaluator::{Evaluator, records_of};
-use crate::produce::state::{
-    Diversion, Diverted, Evaluated, Outcome, Phase, Progress, Resolution,
-};
+use crate::produce::state::{Diversion, Diverted, Evaluated, Outcome, Phase, Progress, Resolution};
 use crate::topics::Resolved;
 
 /// The maximum number of unknown topics that are looked up for one request. The rest are treated as not found.
@@ -41,7 +39,8 @@ impl Evaluator {
         // `None` costs nothing to drop in the usual case, where every topic is known.
         let mut unknown_ids: Option<BTreeSet<Uuid>> = None;
         let mut unknown_names: Option<BTreeSet<Arc<str>>> = None;
-        let may_look_up = progress.resolution != Resolution::Complete && self.shared.cluster.is_reached();
+        let may_look_up =
+            progress.resolution != Resolution::Complete && self.shared.cluster.is_reached();
         let mut batches = BatchEvaluator::new(frame, &self.layout, policy.decode(), progress)
             .with_measures(self.measures.as_ref());
         if self.layout.has_many_tags {
@@ -157,7 +156,9 @@ impl Evaluator {
             _ if !matches!(self.layout.acks, -1..=1) => batches.leave_to_broker(records),
             Resolved::Topic(handle) => batches.evaluate(handle, partition_entry, records),
             // This error is retriable, and the broker returns the same for an id that it does not know.
-            Resolved::UnknownId(_) if progress.resolution != Resolution::Cached && policy.is_governed() => {
+            Resolved::UnknownId(_)
+                if progress.resolution != Resolution::Cached && policy.is_governed() =>
+            {
                 Outcome::Error(
                     UNKNOWN_TOPIC_ID,
                     "sizegate: the topic's name is not known yet, so its limits cannot be determined",

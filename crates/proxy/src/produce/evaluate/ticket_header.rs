@@ -10,10 +10,15 @@ use sizegate_ticket::{SearchResult, search};
 use crate::claims::{Verified, VerifyError, whole_batches};
 use crate::cpu::{MAX_INLINE_BYTES, expected_batch_bytes, with_scratch};
 use crate::produce::evaluator::{TicketTopic, records_of};
-use crate::produce::state::{Evaluated, Progress, OffloadError, Outcome, ToVerify, Verifications};
+use crate::produce::state::{Evaluated, OffloadError, Outcome, Progress, ToVerify, Verifications};
 
 /// Returns the entries in which a quick search does not rule out the header.
-pub(super) fn to_verify(layout: &ProduceLayout, ticket_topics: &[TicketTopic], frame: &[u8], progress: &mut Progress) -> Vec<ToVerify> {
+pub(super) fn to_verify(
+    layout: &ProduceLayout,
+    ticket_topics: &[TicketTopic],
+    frame: &[u8],
+    progress: &mut Progress,
+) -> Vec<ToVerify> {
     // Offloading starts only after verification.
     if progress.verified.is_some() || progress.is_offload_decided() {
         return Vec::new();
@@ -42,14 +47,17 @@ pub(super) fn to_verify(layout: &ProduceLayout, ticket_topics: &[TicketTopic], f
 }
 
 /// Refuses the entries that failed verification.
-pub(super) fn apply_verifications(outcomes: &mut [Evaluated], ticket_topics: &[TicketTopic], verifications: &Verifications) {
+pub(super) fn apply_verifications(
+    outcomes: &mut [Evaluated],
+    ticket_topics: &[TicketTopic],
+    verifications: &Verifications,
+) {
     for evaluated in outcomes {
         let entry = evaluated.partition_entry;
         let Some(verification) = verifications.get(&entry) else {
             continue;
         };
-        let at = ticket_topics
-            .partition_point(|(_, of)| of.end <= entry);
+        let at = ticket_topics.partition_point(|(_, of)| of.end <= entry);
         evaluated.outcome = match (verification, ticket_topics.get(at)) {
             (
                 Ok(Verified {
@@ -57,9 +65,7 @@ pub(super) fn apply_verifications(outcomes: &mut [Evaluated], ticket_topics: &[T
                     ..
                 }),
                 Some((topic, _)),
-            ) => {
-                Outcome::OffloadError(Arc::clone(topic), OffloadError::Forged(*record, *reason))
-            }
+            ) => Outcome::OffloadError(Arc::clone(topic), OffloadError::Forged(*record, *reason)),
             (Ok(_), _) => continue,
             // A batch that is over a limit is refused with the more useful message about that limit.
             (Err(VerifyError::TooLarge), _) if is_final_refusal(&evaluated.outcome) => continue,

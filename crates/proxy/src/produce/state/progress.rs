@@ -113,7 +113,6 @@ pub(crate) enum Confirmation {
 impl Progress {
     /// Discards confirmations that have become too old to justify a refusal. They are repeated if they still matter.
     pub(crate) fn expire_confirmations(&mut self) {
-        
         self.confirmations = None;
     }
 

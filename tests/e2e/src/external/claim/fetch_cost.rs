@@ -10,8 +10,8 @@ use sizegate_test_support::fixtures::batches::batches;
 use sizegate_test_support::stores::Store;
 use sizegate_test_support::{Connection, Kafka, Part, Program, Record, Topic, batch, eventually};
 
-use crate::external::claim::redeem::{Ask, open, sha256};
 use crate::external::claim::delivery::{Digests, PATIENCE, Replica, decode, offloading};
+use crate::external::claim::redeem::{Ask, open, sha256};
 
 const MIB: usize = 1024 * 1024;
 

@@ -106,6 +106,10 @@ fn verdict(refusal: &Value) -> BTreeMap<String, Value> {
     for text in ["text", "message"] {
         if let Some(Value::String(said)) = fields.get_mut(text) {
             *said = said.replace("sizegate would refuse", "sizegate refused");
+            // Observing reports the other limits as separate entries.
+            if let Some(at) = said.find(" It also exceeds ") {
+                said.replace_range(at..said.rfind(" [gate=").unwrap_or(said.len()), "");
+            }
             if let Some(at) = said.rfind(" id=") {
                 said.truncate(at);
             }

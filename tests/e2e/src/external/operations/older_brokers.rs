@@ -170,7 +170,7 @@ fn a_broker_that_has_moved_is_found_again_without_a_control_plane_login() {
         let mut connection = Connection::open(sizegate.node(leader));
         connection.send(&ApiVersionsRequest::default(), 0);
         connection.try_receive::<ApiVersionsResponse>(0).ok()?;
-        log_in(&mut connection);
+        log_in(&mut connection)?;
         connection.send_produce(7, -1, &record(&topic, b"x"));
         let (_, responses) = connection.receive_produce(7).ok()?;
         assert_eq!((responses[0].code, responses[0].base_offset), (0, 0));
@@ -180,7 +180,8 @@ fn a_broker_that_has_moved_is_found_again_without_a_control_plane_login() {
 
 #[test]
 fn kfake_serves_producers_and_consumers_and_rules_refuse() {
-    let mut command = Command::new(script("install/go-clients.sh", &["tests/brokers/go"]).join("kfake"));
+    let mut command =
+        Command::new(script("install/go-clients.sh", &["tests/brokers/go"]).join("kfake"));
     let kfake = Supervised::spawn(command.arg("topic=orders"), &new_dir("kfake"));
     let started: Value = eventually(PATIENCE, "kfake listens", || {
         serde_json::from_str(&kfake.stdout()).ok()

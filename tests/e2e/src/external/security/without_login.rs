@@ -57,17 +57,23 @@ pub(crate) fn topic_and_leader(stem: &str, configs: &[(&str, &str)]) -> (Topic, 
 
 pub(crate) fn logged_in(address: &str) -> Connection {
     let mut connection = Connection::open(address);
-    log_in(&mut connection);
+    log_in(&mut connection).expect("the login is confirmed");
     connection
 }
 
 /// Logs in with versions that every broker in these tests offers.
-pub(crate) fn log_in(connection: &mut Connection) {
+/// Returns `None` if sizegate closes the connection instead of confirming the login.
+pub(crate) fn log_in(connection: &mut Connection) -> Option<()> {
     let handshake = SaslHandshakeRequest::default().with_mechanism(text("PLAIN"));
     assert_eq!(connection.ask(&handshake, 1).error_code, 0);
     let message = format!("\0{}\0{}", PLAIN_USER.0, PLAIN_USER.1);
     let request = SaslAuthenticateRequest::default().with_auth_bytes(message.into());
-    assert_eq!(connection.ask(&request, 0).error_code, 0);
+    connection.send(&request, 0);
+    let (_, response) = connection
+        .try_receive::<kafka_protocol::messages::SaslAuthenticateResponse>(0)
+        .ok()?;
+    assert_eq!(response.error_code, 0);
+    Some(())
 }
 
 /// Fetches a partition from its start until the response has records, and returns their values.

@@ -96,7 +96,7 @@ fn a_wrong_reference_store_protects_only_its_own_objects() {
     assert_holds(&deployment.store, &[2], &[1]);
     assert_holds(&deployment.reference, &[3, 4], &[]);
 
-    deployment.collect(&yaml, &[]);
+    claim(&yaml, &["gc", "--apply"], 0);
     assert_holds(&deployment.store, &[2], &[1]);
     assert_holds(&deployment.reference, &[4], &[3]);
     claim(&yaml, &["gc", "--restore", "--apply"], 0);

@@ -11,10 +11,10 @@ use sizegate_ticket::{
 };
 
 use super::{StoredTicket, first_from, folder_of, send, wait_for_listings};
-use crate::external::claim::redeem::sha256;
 use crate::external::claim::delivery::{
     Replica, assert_held, claim_check, offloading, produce, read, values,
 };
+use crate::external::claim::redeem::sha256;
 
 const INVALID_RECORD: i16 = 87;
 const EAST_SECRET: &str = "the secret of the cluster in the east";

@@ -432,7 +432,9 @@ fn assert_names_no_broker(ways: &Ways, case: &str, heard: &Heard) {
         .unwrap();
     for frame in &heard.frames {
         let frame = Bytes::copy_from_slice(frame);
-        for port in first..first + 5 {
+        // DescribeQuorum lists the controllers' own endpoints, which sizegate does not proxy.
+        let is_quorum = case.starts_with("DescribeQuorum");
+        for port in first..first + if is_quorum { 1 } else { 5 } {
             let ways_to_say_it = [
                 [b"127.0.0.1", &i32::from(port).to_be_bytes()[..]].concat(),
                 [b"127.0.0.1", &port.to_be_bytes()[..]].concat(),

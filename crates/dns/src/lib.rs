@@ -3,13 +3,26 @@
 //! A statically linked glibc loads the NSS modules of the host, and crashes if they were built for another version. The static
 //! binary therefore has its own resolver. Other builds use the system's.
 
+#![cfg_attr(
+    test,
+    allow(
+        clippy::unwrap_used,
+        clippy::expect_used,
+        clippy::panic,
+        clippy::indexing_slicing,
+        clippy::arithmetic_side_effects,
+        clippy::string_slice,
+        clippy::unreachable,
+        clippy::todo,
+        reason = "tests"
+    )
+)]
+
 #[cfg(any(test, all(target_env = "gnu", target_feature = "crt-static")))]
 mod builtin;
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-
-use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 
 /// Returns the addresses of a host name or an IP address. The result is not cached.
 pub async fn lookup_host(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
@@ -25,15 +38,4 @@ pub async fn lookup_host(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
         return Ok(found.into_iter().map(|ip| (ip, port).into()).collect());
     }
     Ok(tokio::net::lookup_host((host, port)).await?.collect())
-}
-
-/// [`lookup_host`] for an HTTP client.
-pub(crate) struct HttpResolver;
-
-impl Resolve for HttpResolver {
-    fn resolve(&self, name: Name) -> Resolving {
-        Box::pin(
-            async move { Ok(Box::new(lookup_host(name.as_str(), 0).await?.into_iter()) as Addrs) },
-        )
-    }
 }
