@@ -40,7 +40,7 @@ The last four examples assume that SIZEGATE_CONFIG is set.
 
 Exit codes:
   0   The record or change is accepted, or only the limits were requested
-  1   The client, the proxy or the broker would refuse it, or --error recognised the error
+  1   The client, proxy or broker would refuse it, or --error found a size error
   2   The topic's limits could not be read, or --error found no size error
   64  Invalid configuration or usage")]
 pub struct ExplainArgs {

@@ -37,15 +37,10 @@ pub struct RunArgs {
 }
 
 /// Runs the proxy until a signal ends it.
-pub fn run(mut args: RunArgs) -> ExitCode {
-    // The commands that the proxy advises name this file, and are run from other directories.
-    args.config.config = args
-        .config
-        .config
-        .map(|path| std::path::absolute(&path).unwrap_or(path));
+pub fn run(args: RunArgs) -> ExitCode {
     allocator::set_thresholds(&args.config);
     let config_content = args.config.config.as_deref().and_then(content_of);
-    let config = match args.config.load() {
+    let mut config = match args.config.load() {
         Ok(config) => config,
         Err(errors) => {
             print_config_errors(&errors);
@@ -65,11 +60,14 @@ pub fn run(mut args: RunArgs) -> ExitCode {
     {
         tracing::warn!(target: "sizegate::cli::run", "{advice}");
     }
+    // The commands that the proxy advises name this file, and are run from other directories.
+    config.origin.file =
+        (config.origin.file).map(|path| std::path::absolute(&path).unwrap_or(path));
     let options = RunOptions {
         drain_timeout: args.drain_timeout,
         workers: args.workers.map(usize::from),
         overrides: args.config.overrides(),
-        config_path: args.config.config,
+        config_path: config.origin.file.clone(),
         config_content,
         log_level: Some(log_level),
     };

@@ -277,6 +277,8 @@ await run({
     await page.keyboard.press("Enter");
     await page.getByRole("heading", { level: 1, name: "Explain" }).waitFor();
     await page.keyboard.press("Tab");
+    assert.equal(await page.evaluate(() => document.activeElement.id), "error");
+    await page.keyboard.press("Tab");
     assert.equal(await page.evaluate(() => document.activeElement.id), "topic");
     await page.keyboard.type(topic);
     await page.keyboard.press("Escape");

@@ -33,7 +33,7 @@ fn every_help_text_carries_an_example_that_parses() {
     assert!(found.len() >= 6, "{found:?}");
     for line in found {
         let words = line
-            .split(['|', '>'])
+            .split(['|', '>', '<'])
             .next()
             .unwrap_or_default()
             .split_whitespace();

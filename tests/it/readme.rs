@@ -266,7 +266,8 @@ fn every_documented_make_target_exists() {
     let mut count = 0;
     for document in documents() {
         for line in document.command_lines() {
-            if let Some(target) = line.strip_prefix("make ") {
+            let targets = line.strip_prefix("make ").unwrap_or_default();
+            for target in targets.split_whitespace() {
                 count += 1;
                 let rule = format!("\n{target}:");
                 assert!(makefile.contains(&rule), "{}: {line}", document.name());

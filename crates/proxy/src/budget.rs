@@ -196,7 +196,7 @@ impl Budget {
     }
 
     fn charge_for(self: &Arc<Self>, bytes: usize, purpose: Purpose) -> Lease {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let lease = self.grant(&mut state, bytes, purpose);
         self.publish(&state);
         lease
@@ -266,7 +266,7 @@ impl Budget {
     }
 
     fn try_admit_to(self: &Arc<Self>, id: LaneId, bytes: usize) -> Option<Lease> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if !state.lane(id).queue.is_empty() || !self.fits(&mut state, id, bytes) {
             return None;
         }
@@ -278,7 +278,7 @@ impl Budget {
     fn enqueue(self: &Arc<Self>, id: LaneId, bytes: usize) -> Admission {
         self.waits.inc();
         let (admit, lease) = oneshot::channel();
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let sequence = state.next_sequence;
         state.next_sequence = sequence.wrapping_add(1);
         state
@@ -327,7 +327,7 @@ impl Budget {
     }
 
     fn release(self: &Arc<Self>, bytes: usize, purpose: Purpose) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if purpose.is_response() {
             let responses = state.responses.saturating_sub(bytes);
             self.set_responses(&mut state, responses);
@@ -374,10 +374,6 @@ impl Budget {
             || state.decodes.is_starving()
             || state.large_frames.is_starving();
         (self.is_held_up_by_responses).store(is_held_up, Ordering::Relaxed);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
     }
 }
 

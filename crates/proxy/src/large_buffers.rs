@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use sizegate_protocol::codec::Decoders;
 use sizegate_protocol::inspect::CompressedRecords;
 
@@ -76,11 +76,11 @@ impl BufferPool {
     /// Frees the buffers that have been idle for too long.
     pub(crate) fn evict_expired(&self, now: Instant) {
         let is_recent = |used: &Instant| now.saturating_duration_since(*used) < MAX_IDLE_TIME;
-        self.lock().retain(|(_, used)| is_recent(used));
+        self.idle.lock().retain(|(_, used)| is_recent(used));
     }
 
     fn remove_closest(&self, bytes: usize) -> Option<Vec<u8>> {
-        let mut idle = (bytes >= MIN_BYTES).then(|| self.lock())?;
+        let mut idle = (bytes >= MIN_BYTES).then(|| self.idle.lock())?;
         let distances = idle.iter().map(|(idle, _)| idle.capacity().abs_diff(bytes));
         let (_, index) = distances.zip(0..).min()?;
         Some(idle.swap_remove(index).0)
@@ -88,16 +88,12 @@ impl BufferPool {
 
     fn put(&self, mut bytes: Vec<u8>) {
         bytes.clear();
-        let mut idle = self.lock();
+        let mut idle = self.idle.lock();
         let idle_bytes: usize = idle.iter().map(|(idle, _)| idle.capacity()).sum();
         let max_bytes = self.max_idle_bytes.load(Ordering::Relaxed);
         if (MIN_BYTES..=max_bytes.saturating_sub(idle_bytes)).contains(&bytes.capacity()) {
             idle.push((bytes, Instant::now()));
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<(Vec<u8>, Instant)>> {
-        self.idle.lock()
     }
 }
 
@@ -155,7 +151,7 @@ mod tests {
     const MIB: usize = 1024 * 1024;
 
     fn idle_mib(pool: &BufferPool) -> Vec<usize> {
-        let idle = pool.lock();
+        let idle = pool.idle.lock();
         idle.iter()
             .map(|(bytes, _)| bytes.capacity() / MIB)
             .collect()

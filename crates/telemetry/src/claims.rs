@@ -168,11 +168,13 @@ pub struct ClaimMetrics {
 }
 
 /// The period during which consumers have waited for a record.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 struct Hold {
     since: Instant,
     /// The last time that a consumer requested the record.
     last_seen: Instant,
+    /// The error code of the latest reason.
+    code: Box<str>,
 }
 
 impl Hold {
@@ -233,6 +235,11 @@ impl ClaimMetrics {
 
     /// Records that a consumer is waiting for a record. Returns true if this starts a new hold.
     pub fn hold(&self, position: RecordPosition) -> bool {
+        self.hold_because(position, "")
+    }
+
+    /// Like [`ClaimMetrics::hold`], with the error code of the reason. Also returns true if the reason has changed.
+    pub fn hold_because(&self, position: RecordPosition, code: &str) -> bool {
         let mut held = self.held.lock();
         if held.len() >= MAX_HOLDS {
             held.retain(|_, held| !held.is_expired());
@@ -242,12 +249,14 @@ impl ClaimMetrics {
         }
         let now = Instant::now();
         let before = held.get(&position).filter(|held| !held.is_expired());
-        let (since, is_new) = (before.map_or(now, |held| held.since), before.is_none());
+        let since = before.map_or(now, |held| held.since);
+        let is_new = before.is_none_or(|held| *held.code != *code);
         held.insert(
             position,
             Hold {
                 since,
                 last_seen: now,
+                code: code.into(),
             },
         );
         is_new

@@ -11,7 +11,6 @@ use sizegate_protocol::vocabulary::{
 
 use super::clients::{BUFFER_MEMORY, DEFAULT_BUFFER_MEMORY, client_limit};
 use super::limits::GateLimit;
-use super::text::is_too_many_records;
 use super::{EstimatedRecord, ExplainInputs, Question};
 use crate::findings::{Setting, TopicFacts};
 use crate::{Framework, LearnedBatchLimit, Library, TopicPolicy};
@@ -528,4 +527,21 @@ fn check_stored(topic: &TopicFacts, record: &EstimatedRecord, limit: u64) -> Opt
         outcome,
         note: note.to_owned(),
     })
+}
+
+/// Returns whether the check limits the whole batch or request, and a single record would be within that limit.
+pub(super) fn is_too_many_records(record: &EstimatedRecord, check: &Check) -> bool {
+    let compares_batch = [
+        record.batch_bytes,
+        record.uncompressed_bytes,
+        record.request_bytes,
+    ]
+    .contains(&check.size_bytes);
+    let overhead_bytes = record.request_bytes.saturating_sub(record.batch_bytes);
+    record.records > 1
+        && compares_batch
+        && check.by != Party::Client
+        && check
+            .limit_bytes
+            .is_some_and(|limit| record.single_batch_bytes.saturating_add(overhead_bytes) <= limit)
 }

@@ -5,7 +5,7 @@ use std::fmt::Write;
 use sizegate_protocol::text::{counted, grouped, row, table};
 use sizegate_protocol::vocabulary::Gate;
 
-use super::checks::{Check, CheckOutcome, NOT_DIVERTED, Party};
+use super::checks::{Check, CheckOutcome, NOT_DIVERTED, Party, is_too_many_records};
 use super::consumer::is_unreadable;
 use super::triage::MEMBERS_STEP;
 use super::{EstimatedRecord, Explanation, Question};
@@ -164,23 +164,6 @@ fn remark(check: &Check, record: &EstimatedRecord) -> Option<String> {
         ),
         CheckOutcome::Passes | CheckOutcome::Refuses | CheckOutcome::Diverts => return None,
     })
-}
-
-/// Returns whether the check limits the whole batch or request, and a single record would be within that limit.
-pub(super) fn is_too_many_records(record: &EstimatedRecord, check: &Check) -> bool {
-    let compares_batch = [
-        record.batch_bytes,
-        record.uncompressed_bytes,
-        record.request_bytes,
-    ]
-    .contains(&check.size_bytes);
-    let overhead_bytes = record.request_bytes.saturating_sub(record.batch_bytes);
-    record.records > 1
-        && compares_batch
-        && check.by != Party::Client
-        && check
-            .limit_bytes
-            .is_some_and(|limit| record.single_batch_bytes.saturating_add(overhead_bytes) <= limit)
 }
 
 /// Returns the advice for a batch that is too large although none of its records is.

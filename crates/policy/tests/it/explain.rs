@@ -190,7 +190,7 @@ fn cases() -> Vec<Case> {
             ],
             triage: [Fine, Change, Fine, Look, Look],
             words: &[
-                "--entity-name orders --add-config max.message.bytes=2621440",
+                "--entity-name orders --add-config max.message.bytes=2151751",
                 "at a ratio of 1.0:1 or better",
             ],
         },

@@ -82,7 +82,7 @@ impl Drop for Admission {
             return;
         };
         self.lease.close();
-        let mut state = self.budget.lock();
+        let mut state = self.budget.state.lock();
         if state.lane(id).queue.remove(&sequence).is_some() {
             // The next frame may fit although this one did not.
             self.budget.admit_waiters(state);

@@ -21,7 +21,7 @@ pub(super) struct UnusedUploads(Mutex<HashMap<ObjectKey, SystemTime>>);
 
 impl UnusedUploads {
     pub(super) fn remember(&self, uploads: impl IntoIterator<Item = (ObjectKey, SystemTime)>) {
-        let mut known = self.lock();
+        let mut known = self.0.lock();
         if known.len() >= MAX_UPLOADS {
             known.retain(|_, started| is_recent(*started));
         }
@@ -30,19 +30,16 @@ impl UnusedUploads {
     }
 
     pub(super) fn contains(&self, place: &ObjectKey) -> bool {
-        self.lock()
+        self.0
+            .lock()
             .get(place)
             .is_some_and(|started| is_recent(*started))
     }
 
     /// Removes an object, and returns the time of its upload if that can still be used.
     pub(super) fn take(&self, place: &ObjectKey) -> Option<SystemTime> {
-        let started = self.lock().remove(place);
+        let started = self.0.lock().remove(place);
         started.filter(|started| is_recent(*started))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<ObjectKey, SystemTime>> {
-        self.0.lock()
     }
 }
 

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use sizegate_protocol::codec::{Encoder, Encoding};
 use sizegate_telemetry::{ClaimCounts, ClaimMetrics};
 use sizegate_ticket::{
@@ -229,7 +229,7 @@ impl Uploader {
     /// Returns whether a key is known not to be erased. Writing an erased key would make its records readable again.
     async fn is_writable(&self, place: &ObjectKey) -> Result<bool, Failure> {
         // An earlier attempt has checked the key, and this one writes nothing.
-        if self.unused.contains(place) || self.lock_writing().contains_key(place) {
+        if self.unused.contains(place) || self.writing.lock().contains_key(place) {
             return Ok(true);
         }
         let _permit = self.requests.acquire().await;
@@ -258,14 +258,15 @@ impl Uploader {
                 return Ok(((PutOutcome::There, None), earlier));
             }
             let (sender, result) = oneshot::channel();
-            if let Some((since, waiters)) = self.lock_writing().get_mut(&place) {
+            if let Some((since, waiters)) = self.writing.lock().get_mut(&place) {
                 waiters.push(sender);
                 // Retries of a slow upload must not add up in memory.
                 drop((transfer, permits));
                 break (since.elapsed(), result);
             }
             if let Some(permits) = permits {
-                self.lock_writing()
+                self.writing
+                    .lock()
                     .insert(place.clone(), (Instant::now(), vec![sender]));
                 self.tasks.spawn(Arc::clone(self).put(transfer, permits));
                 break (Duration::ZERO, result);
@@ -284,6 +285,7 @@ impl Uploader {
         let written = result.await;
         let written =
             written.unwrap_or_else(|_| Err(Failure::stopped("the upload task stopped")))?;
+        self.unused.take(&place);
         finished.lock().push((place.clone(), started));
         if running_for >= SETTLING_TIME
             || (written.0 != PutOutcome::There
@@ -325,17 +327,14 @@ impl Uploader {
             });
             (put, new_object.map(Arc::new))
         });
-        let upload = (place.clone(), transfer.started);
-        drop((transfer, permits));
-        let waiters = guard.take_waiters().into_iter();
-        let receivers = waiters.filter_map(|waiter| waiter.send(written.clone()).ok());
-        if receivers.count() == 0 && written.is_ok() {
-            self.unused.remember([upload]);
+        // The upload is unused until a waiter has received the result, because a waiter can be cancelled until then.
+        if written.is_ok() {
+            self.unused.remember([(place.clone(), transfer.started)]);
         }
-    }
-
-    fn lock_writing(&self) -> MutexGuard<'_, HashMap<ObjectKey, (Instant, Waiters)>> {
-        self.writing.lock()
+        drop((transfer, permits));
+        for waiter in guard.take_waiters() {
+            let _ = waiter.send(written.clone());
+        }
     }
 
     /// Checks that an object was not erased during a slow upload, and otherwise deletes it again.
@@ -372,7 +371,7 @@ struct WriterGuard<'a> {
 
 impl WriterGuard<'_> {
     fn take_waiters(&self) -> Waiters {
-        let removed = self.uploader.lock_writing().remove(self.place);
+        let removed = self.uploader.writing.lock().remove(self.place);
         removed.map(|(_, waiters)| waiters).unwrap_or_default()
     }
 }

@@ -238,6 +238,8 @@ mod tests {
         let request = |outcome| metrics.store_request("get", outcome, Duration::from_millis(3));
         let position = ("loans".into(), 2, 7);
         assert!(metrics.hold(position.clone()) && !metrics.hold(position.clone()));
+        let hold = |code| metrics.hold_because(position.clone(), code);
+        assert!(hold("NotFound") && !hold("NotFound") && hold("CompactedTopic"));
         request("transient");
         metrics.topic("loans").count_fallback("missing");
         let view = metrics.view(|_| None);

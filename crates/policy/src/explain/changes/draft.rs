@@ -13,9 +13,8 @@ use sizegate_protocol::vocabulary::{
 
 use super::producer::ProducerSettings;
 use super::{Change, with_margin};
-use crate::explain::checks::{Check, CheckOutcome, Party};
+use crate::explain::checks::{Check, CheckOutcome, Party, is_too_many_records};
 use crate::explain::clients::BUFFER_MEMORY;
-use crate::explain::text::is_too_many_records;
 use crate::explain::{
     EstimatedRecord, ExplainInputs, Explanation, Question, explain, limits, offloaded,
 };

@@ -7,9 +7,9 @@ use sizegate_protocol::vocabulary::{
 };
 
 use super::{Advice, AdviceState, Triage, advice};
-use crate::explain::checks::{CheckOutcome, Party};
+use crate::explain::checks::{CheckOutcome, Party, is_too_many_records};
 use crate::explain::limits::CandidateRole;
-use crate::explain::text::{fewer_records, is_too_many_records};
+use crate::explain::text::fewer_records;
 use crate::producer_codec_setting;
 
 impl Triage<'_> {

@@ -39,10 +39,9 @@ pub(super) fn update_holds(
         );
         if let Some(failure) = blocked_by(shared, ticket) {
             is_blocked = true;
-            if metrics.hold(at.clone()) {
-                shared
-                    .redeem_log
-                    .log_held((&at.0, at.1, at.2), failure.log_fields());
+            let fields @ (_, code, _) = failure.log_fields();
+            if metrics.hold_because(at.clone(), code) {
+                shared.redeem_log.log_held((&at.0, at.1, at.2), fields);
             }
         } else if is_any_held && is_delivered(ticket) && metrics.release_hold(&at) {
             shared.redeem_log.log_released((&at.0, at.1, at.2));

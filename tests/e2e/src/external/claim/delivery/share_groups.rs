@@ -262,20 +262,20 @@ fn a_missing_value_without_a_fallback_topic_is_not_archived_and_its_neighbours_a
     delete_object(&store, &sent[1]);
     expected.remove(&1);
     let group = unique("share");
-    let start = || {
-        share_consumer(&proxy, &[&topic])
-            .arg("group", &group)
-            .spawn()
-    };
-    let first = start();
+    let start = |topics: &[&Topic]| share_consumer(&proxy, topics).arg("group", &group).spawn();
+    let first = start(&[&topic]);
     wait_for_record(&first, &topic, "after");
     eventually(PATIENCE, "a failed write to the fallback topic", || {
         (proxy.count("claim_fallback_failures_total", &topic) > 0.0).then_some(())
     });
-    // The pause outlives the connection, and applies to the group's other consumers.
+    // The pause outlives the connection, and applies to the group's other consumers. The second consumer joins before
+    // the first leaves, because a pause ends if the group may have been reset.
+    let other = kafka.topic("claims", 1, &[]);
+    produce(&proxy, &other, 0, &["joined".into()]);
+    let second = start(&[&topic, &other]);
+    wait_for_record(&second, &other, "joined");
     let mut delivered = received(&[&first], &topic);
     drop(first);
-    let second = start();
     expected.extend(produce(&proxy, &topic, 0, &["later".into()]));
     keep_fetching_for_locks(&proxy, LOCKS_UNTIL_ARCHIVED);
     assert!(!received(&[&second], &topic).contains_key(&4));

@@ -7,10 +7,10 @@ use sizegate_test_support::{Connection, Kafka, Topic, admin, eventually};
 use sizegate_ticket::Namespace;
 
 use super::{BY_REFERENCE, as_reference, first_from, folder_of};
-use crate::external::claim::redeem::sha256;
 use crate::external::claim::delivery::{
     PATIENCE, Replica, assert_held, decode, fetch, offloading, produce, read, values,
 };
+use crate::external::claim::redeem::sha256;
 
 fn key_of(store: &Store, value: &[u8]) -> String {
     let mut keys = store.keys().into_iter();

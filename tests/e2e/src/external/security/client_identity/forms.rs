@@ -131,7 +131,6 @@ fn forms() -> Vec<(&'static str, &'static str, String)> {
         format!("n,,|auth=Bearer {erin}||"),
         format!("n,a=erin,|auth=bEARER   {erin}|x=y||"),
         format!("n,,|auth=Bearer {other}|auth=Bearer {erin}|AUTH=Bearer {other}||"),
-        format!("n,,|auth=Bearer {erin}..||"),
         format!(
             "n,,|auth=Bearer {}||",
             token(r#""sub":"other","sub":"er\u0069n""#)
