@@ -265,7 +265,7 @@ fn cases() -> Vec<Case> {
             triage: [Change, Fine, Fine, Fine, Look],
             words: &[
                 "MESSAGE_TOO_LARGE: The request included a message",
-                "ProducerBatchMaxBytes=120000078",
+                "ProducerBatchMaxBytes=134217728",
             ],
         },
         Case {
@@ -306,7 +306,7 @@ fn cases() -> Vec<Case> {
             }),
             refused_by: Some(Us),
             verdict: &["for gate batch, which allows 1,048,588 (broker)"],
-            triage: [Fine, Change, Fine, Look, Look],
+            triage: [Fine, Change, Look, Look, Look],
             words: &[
                 "orders-dlt is a retry or dead-letter topic of orders",
                 "--entity-name orders-dlt --add-config max.message.bytes=1049",
@@ -339,7 +339,7 @@ fn cases() -> Vec<Case> {
             }),
             refused_by: Some(Us),
             verdict: &["1,880,074 bytes for gate batch, which allows 1,048,588"],
-            triage: [Fine, Change, Fine, Look, Look],
+            triage: [Fine, Change, Look, Look, Look],
             words: &[
                 "the setting does not reach this producer",
                 "orders-retry is a retry or dead-letter topic of orders",
