@@ -39,9 +39,10 @@ pub fn read_reply(mut stream: TcpStream) -> Reply {
 
 #[test]
 fn memory_stays_bounded_with_many_fast_slow_and_vanishing_readers() {
-    const TOPICS: usize = 10_000;
-    // The response budget, one response being built, and allocator slack.
-    const MAX_GROWTH_BYTES: u64 = 160 << 20;
+    // An unoptimised build on a busy machine must serve 16 responses within the server's timeout of 30 s.
+    const TOPICS: usize = 3_000;
+    // Sixteen unread responses of 1.1 MB, one response being built, and allocator slack.
+    const MAX_GROWTH_BYTES: u64 = 48 << 20;
     let names: Vec<String> = (0..TOPICS)
         .map(|n| format!("orders-of-department-{n:05}"))
         .collect();
