@@ -35,9 +35,12 @@ async fn cached_limits_keep_their_last_value_while_refreshes_fail() {
     ];
     for (what, api, reply) in script {
         let is_on = Arc::new(AtomicBool::new(false));
-        let on = Arc::clone(&is_on);
+        let has_failed = Arc::new(AtomicBool::new(false));
+        let (on, failed) = (Arc::clone(&is_on), Arc::clone(&has_failed));
         let broker = FakeBroker::with_script(move |received| {
-            (received.api == api && on.load(Relaxed)).then(reply)
+            let fails = received.api == api && on.load(Relaxed);
+            failed.fetch_or(fails, Relaxed);
+            fails.then(reply)
         })
         .await;
         broker.put("orders", 1, Some(5_000));
@@ -52,6 +55,9 @@ async fn cached_limits_keep_their_last_value_while_refreshes_fail() {
             "{what}"
         );
         is_on.store(true, Relaxed);
+        running
+            .until("a refresh fails", |_| has_failed.load(Relaxed))
+            .await;
         // The control plane cannot read this change.
         broker.put("orders", 1, Some(7_000));
         running
