@@ -13,8 +13,8 @@ use sizegate_test_support::{
 };
 
 const PATIENCE: Duration = Duration::from_secs(60);
-/// How soon a change must be in force: after so many batches, which take a second. Not by the clock: a busy machine has
-/// another second than an idle one.
+/// The number of batches after which a change must be in force. They take about a second on an idle machine. The test
+/// counts batches instead of time, so that it also holds on a busy machine.
 const SOON: usize = 100;
 
 /// No two batches alike: the same one again and again would be taken for a loop.
