@@ -4,9 +4,12 @@
 //! reserved at once: reserving it piece by piece could leave every connection with half a frame and no memory for the
 //! rest. The lock is taken only for frames that arrive incomplete, not for every message.
 //!
-//! When the budget is exhausted, connections wait in FIFO order in one of four lanes: for decodes with a large window, for
-//! Fetch responses that are buffered, for small frames and for large frames. A few clients that send large frames slowly
+//! When the budget is exhausted, connections wait in one of four lanes: for decodes with a large window, for Fetch
+//! responses that are buffered, for small frames and for large frames. A few clients that send large frames slowly
 //! therefore do not block everyone.
+//!
+//! Within a lane, smaller requests for memory overtake a larger one for a limited time (see [`MAX_YIELD_MILLIS`]). A frame
+//! that needs a stalled client's memory therefore does not block the frames that fit, and is not starved by them.
 //!
 //! A lane may wait for bytes whose holders wait for that lane. To rule out a deadlock, a lane that holds nothing admits its
 //! first waiter over the budget: always if it is small, and otherwise as far as the memory limit allows.
@@ -17,11 +20,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use prometheus::IntCounter;
+use sizegate_net::deadline_in;
 use sizegate_protocol::count::{Count as _, total};
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 pub(crate) use self::account::Account;
 pub(crate) use self::lease::{Admission, Lease};
@@ -38,6 +44,11 @@ const SMALL_FRAME_DIVISOR: usize = 64;
 
 /// The share of the budget that unread responses may take: a half.
 const RESPONSE_DIVISOR: usize = 2;
+
+/// The longest time for which later waiters overtake one that needs the whole budget. A smaller waiter yields for a
+/// proportionally shorter time. This is above the 10 s after which a stalled client loses its memory, and below the 20 s that
+/// a decode waits.
+const MAX_YIELD_MILLIS: u64 = 15_000;
 
 /// The memory beyond the budget that one decode can always get.
 pub(crate) const DECODE_HEADROOM_BYTES: usize = 5 * 1024 * 1024;
@@ -89,13 +100,16 @@ const LANES: [LaneId; 4] = [
     LaneId::LargeFrames,
 ];
 
+/// A waiter's place in its lane: the time at which it stops yielding, and its sequence number.
+type Position = (Instant, u64);
+
 /// One admission queue.
 #[derive(Debug, Default)]
 struct Lane {
     /// The number of admitted leases that have not been released.
     admitted: usize,
-    /// The waiters by sequence number. A map lets a cancelled waiter leave without a linear search.
-    queue: BTreeMap<u64, Waiter>,
+    /// The waiters in the order of admission. A map lets a cancelled waiter leave without a linear search.
+    queue: BTreeMap<Position, Waiter>,
 }
 
 /// A frame that waits for admission.
@@ -225,7 +239,7 @@ impl Budget {
             .store(bytes >= share, Ordering::Relaxed);
     }
 
-    /// Reserves memory for a frame before it is read, if it fits and no other frame of its lane is waiting.
+    /// Reserves memory for a frame before it is read, if it fits and no frame of its lane is ahead of it.
     pub fn try_admit(self: &Arc<Self>, bytes: usize) -> Option<Lease> {
         self.try_admit_to(self.frame_lane(bytes), bytes)
     }
@@ -267,7 +281,9 @@ impl Budget {
 
     fn try_admit_to(self: &Arc<Self>, id: LaneId, bytes: usize) -> Option<Lease> {
         let mut state = self.state.lock();
-        if !state.lane(id).queue.is_empty() || !self.fits(&mut state, id, bytes) {
+        let first = state.lane(id).queue.first_key_value();
+        let is_behind = first.is_some_and(|((until, _), _)| *until <= self.yields_until(bytes));
+        if is_behind || !self.fits(&mut state, id, bytes) {
             return None;
         }
         let lease = self.grant(&mut state, bytes, Purpose::Admitted(id));
@@ -275,22 +291,29 @@ impl Budget {
         Some(lease)
     }
 
+    /// Returns the time until which a waiter that arrives now may be overtaken.
+    fn yields_until(&self, bytes: usize) -> Instant {
+        let scaled = (bytes.min(self.limit) as u64).saturating_mul(MAX_YIELD_MILLIS);
+        let millis = scaled.checked_div(self.limit as u64).unwrap_or(0);
+        deadline_in(Duration::from_millis(millis))
+    }
+
     fn enqueue(self: &Arc<Self>, id: LaneId, bytes: usize) -> Admission {
         self.waits.inc();
         let (admit, lease) = oneshot::channel();
         let mut state = self.state.lock();
-        let sequence = state.next_sequence;
-        state.next_sequence = sequence.wrapping_add(1);
+        let position = (self.yields_until(bytes), state.next_sequence);
+        state.next_sequence = state.next_sequence.wrapping_add(1);
         state
             .lane(id)
             .queue
-            .insert(sequence, Waiter { bytes, admit });
+            .insert(position, Waiter { bytes, admit });
         // Memory may have been released since the caller's first attempt.
         self.admit_waiters(state);
         Admission {
             budget: Arc::clone(self),
             lease,
-            queued: Some((id, sequence)),
+            queued: Some((id, position)),
         }
     }
 
@@ -344,9 +367,9 @@ impl Budget {
     fn admit_waiters(self: &Arc<Self>, mut state: MutexGuard<'_, State>) {
         let mut admitted = Vec::new();
         for id in LANES {
-            while let Some((sequence, waiter)) = state.lane(id).queue.pop_first() {
+            while let Some((position, waiter)) = state.lane(id).queue.pop_first() {
                 if !self.fits(&mut state, id, waiter.bytes) {
-                    state.lane(id).queue.insert(sequence, waiter);
+                    state.lane(id).queue.insert(position, waiter);
                     break;
                 }
                 let lease = self.grant(&mut state, waiter.bytes, Purpose::Admitted(id));

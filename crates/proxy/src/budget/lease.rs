@@ -6,7 +6,7 @@ use std::task::{Context, Poll};
 
 use tokio::sync::oneshot;
 
-use super::{Budget, LaneId, Purpose};
+use super::{Budget, LaneId, Position, Purpose};
 
 /// Bytes that are charged to the budget until the lease is dropped.
 #[derive(Debug, Default)]
@@ -61,8 +61,8 @@ impl Drop for Part {
 pub struct Admission {
     pub(super) budget: Arc<Budget>,
     pub(super) lease: oneshot::Receiver<Lease>,
-    /// The waiter's lane and sequence number; `None` once it has been admitted.
-    pub(super) queued: Option<(LaneId, u64)>,
+    /// The waiter's lane and position; `None` once it has been admitted.
+    pub(super) queued: Option<(LaneId, Position)>,
 }
 
 impl Future for Admission {
@@ -78,12 +78,12 @@ impl Future for Admission {
 
 impl Drop for Admission {
     fn drop(&mut self) {
-        let Some((id, sequence)) = self.queued else {
+        let Some((id, position)) = self.queued else {
             return;
         };
         self.lease.close();
         let mut state = self.budget.state.lock();
-        if state.lane(id).queue.remove(&sequence).is_some() {
+        if state.lane(id).queue.remove(&position).is_some() {
             // The next frame may fit although this one did not.
             self.budget.admit_waiters(state);
         }

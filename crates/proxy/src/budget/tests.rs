@@ -87,11 +87,47 @@ fn only_one_frame_as_large_as_the_budget_is_admitted_at_a_time() {
     assert_eq!(budget.held_bytes(), 0);
 }
 
-#[test]
-fn a_cancelled_waiter_unblocks_the_next_waiter() {
+#[tokio::test(start_paused = true)]
+async fn frames_that_fit_overtake_a_frame_that_waits_for_a_stalled_client() {
+    let budget = budget();
+    let stalled = budget.try_admit(LIMIT / 8).unwrap();
+    let mut largest = budget.admit(LIMIT * 4 / 5);
+    // A stalled client is disconnected within eleven seconds.
+    for _ in 0..=11 {
+        assert!(budget.try_admit(LIMIT / 20).is_some());
+        assert!(poll(&mut budget.admit(LIMIT / 20)).is_ready());
+        assert!(poll(&mut largest).is_pending());
+        tokio::time::advance(Duration::from_secs(1)).await;
+    }
+    drop(stalled);
+    assert!(poll(&mut largest).is_ready());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stream_of_smaller_frames_cannot_starve_a_larger_one() {
+    let budget = budget();
+    let mut held = budget.try_admit(LIMIT / 32).unwrap();
+    let mut largest = budget.admit(LIMIT);
+    let mut seconds = 0;
+    // Each frame is admitted before the previous one is released, so the lane is never empty.
+    while let Some(next) = budget.try_admit(LIMIT / 32) {
+        held = next;
+        tokio::time::advance(Duration::from_secs(1)).await;
+        seconds += 1;
+        assert!(seconds <= 15 && poll(&mut largest).is_pending());
+    }
+    let mut later = budget.admit(LIMIT / 32);
+    drop(held);
+    let admitted = poll(&mut largest);
+    assert!(admitted.is_ready() && poll(&mut later).is_pending());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cancelled_waiter_unblocks_the_next_waiter() {
     let budget = budget();
     let _held = budget.try_admit(LIMIT / 2).unwrap();
     let given_up = budget.admit(LIMIT);
+    tokio::time::advance(Duration::from_millis(MAX_YIELD_MILLIS)).await;
     let mut next = budget.admit(LIMIT / 4);
     assert!(poll(&mut next).is_pending());
     drop(given_up);
