@@ -7,12 +7,13 @@ use crate::{Config, defaults, size_text};
 const MIB: u64 = 1024 * 1024;
 
 /// The memory that the process needs besides its pools is a fixed part plus a share of the limit, in fortieths. The values
-/// leave a budget of 20 MiB in 64 MiB, and the default budget in the 1,280 MiB that a claim check has by default.
-const OVERHEAD: (u64, u64) = (32 * MIB, 7);
+/// leave a budget of 12 MiB in 64 MiB, and the default budget in the 1,280 MiB that a claim check has by default.
+const OVERHEAD: (u64, u64) = (40 * MIB, 7);
 const CLAIM_CHECK_OVERHEAD: (u64, u64) = (64 * MIB, 6);
 
-/// The part of the overhead for the program, its connections, its metrics and the store's client.
-const PROGRAM_BYTES: u64 = 24 * MIB;
+/// The part of the overhead for the program, its connections, its metrics and the store's client. It also covers
+/// the frame and the decoder window that may be admitted over the budget to rule out a deadlock.
+const PROGRAM_BYTES: u64 = 32 * MIB;
 const CLAIM_CHECK_PROGRAM_BYTES: u64 = 40 * MIB;
 
 /// An explicit budget fits if it leaves this much, however large the limit is.
@@ -167,7 +168,7 @@ mod tests {
         let plan = plan("memory: {limit: 64MiB}", Some(4096));
         assert_eq!(
             plan.summary(),
-            "64MiB (memory.limit), with a budget of 20MiB"
+            "64MiB (memory.limit), with a budget of 12MiB"
         );
     }
 
