@@ -1,11 +1,12 @@
 //! All kinds of load at once: the process stays within its memory limit, and a well-behaved client is served throughout.
 //!
 //! `SIZEGATE_STRESS_SECONDS` sets the duration, `SIZEGATE_STRESS_SEED` the seed and `SIZEGATE_STRESS_WORKERS` the workers.
+//! These tests need the CPU for themselves, so `scripts/test.sh` runs them one at a time after all others.
 
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, TcpStream};
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::thread::{scope, sleep};
 use std::time::{Duration, Instant};
 
@@ -23,11 +24,16 @@ use super::{PATIENCE, fetch, offloading};
 /// The default `request.timeout.ms` of Kafka's clients.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// MESSAGE_TOO_LARGE (10), and INVALID_RECORD (87) for a client that keeps resending a refused batch.
+const REFUSED: [i16; 2] = [10, 87];
+
 /// A running load, which ends by closing its connections.
 struct Load {
     address: String,
     is_over: AtomicBool,
     streams: Mutex<Vec<TcpStream>>,
+    /// The size of the largest request that has been answered.
+    max_answered_bytes: AtomicUsize,
 }
 
 impl Load {
@@ -59,7 +65,10 @@ impl Load {
             let request = request(topic, &batches[random.place(batches.len())]);
             let _ = connection.stream().write_all(&request);
             match connection.receive_produce(9) {
-                Ok((_, responses)) => assert!(codes.contains(&responses[0].code), "{responses:?}"),
+                Ok((_, responses)) => {
+                    assert!(codes.contains(&responses[0].code), "{responses:?}");
+                    self.max_answered_bytes.fetch_max(request.len(), Relaxed);
+                }
                 Err(error) => assert!(!self.runs(), "{error:?}"),
             }
         }
@@ -122,6 +131,7 @@ fn stress(limit_mib: usize, store: Option<S3>) {
         address: proxy.bootstrap(),
         is_over: AtomicBool::new(false),
         streams: Mutex::default(),
+        max_answered_bytes: AtomicUsize::new(0),
     };
     let mut client = load.connect();
     let mut send = |topic, partition, batch: &Bytes| {
@@ -134,7 +144,10 @@ fn stress(limit_mib: usize, store: Option<S3>) {
     );
     let plain = batches::ordinary(Codec::None, 900_000);
     (0..16).for_each(|index| send(&backlog, index % 8, &plain));
-    let large = |seed| batch([Record::of_random(16 * MIB, seed)]).build();
+    // In a sidecar, these requests are the largest that can be buffered.
+    let budget_bytes = proxy.metrics().sum("memory_budget_bytes", &[]) as usize;
+    let large_bytes = (16 * MIB).min(budget_bytes - 1_000);
+    let large = |seed| batch([Record::of_random(large_bytes, seed)]).build();
     let large: Vec<Bytes> = (0..4).map(large).collect();
     if let Some(store) = &store {
         large.iter().for_each(|batch| send(&values, 0, batch));
@@ -163,10 +176,10 @@ fn stress(limit_mib: usize, store: Option<S3>) {
             scope.spawn(move || load.produce(checked, valid, &[0], random(index)));
         }
         for index in 0..16 {
-            scope.spawn(move || load.produce(checked, expensive, &[10, 87], random(100 + index)));
+            scope.spawn(move || load.produce(checked, expensive, &REFUSED, random(100 + index)));
         }
         for index in 0..4 {
-            scope.spawn(move || load.produce(checked, large, &[10], random(200 + index)));
+            scope.spawn(move || load.produce(checked, large, &REFUSED, random(200 + index)));
             scope.spawn(move || {
                 load.connect()
                     .stream()
@@ -194,7 +207,11 @@ fn stress(limit_mib: usize, store: Option<S3>) {
             scope.spawn(move || load.consume(values, index as i64 % 4, Duration::from_millis(10)));
         }
         let (started, mut slowest) = (Instant::now(), Duration::ZERO);
-        while started.elapsed() < duration {
+        while started.elapsed() < duration || load.max_answered_bytes.load(Relaxed) < large_bytes {
+            assert!(
+                started.elapsed() < duration + PATIENCE,
+                "no large request was answered"
+            );
             for batch in [&small, &usual] {
                 let sent = Instant::now();
                 send(checked, 0, batch);
