@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use sizegate_protocol::vocabulary::Codec;
-use sizegate_test_support::client::{frame, produce_request};
+use sizegate_test_support::client::{ErrorKind, frame, produce_request};
 use sizegate_test_support::scripted_s3::{Fault, S3};
 use sizegate_test_support::{
     Connection, Kafka, Part, Random, Record, Sizegate, Topic, batch, number_from,
@@ -68,6 +68,11 @@ impl Load {
                 Ok((_, responses)) => {
                     assert!(codes.contains(&responses[0].code), "{responses:?}");
                     self.max_answered_bytes.fetch_max(request.len(), Relaxed);
+                }
+                // Connections that use the most CPU time are served last, so their requests can time out.
+                Err(ErrorKind::Silent) if codes == REFUSED => {
+                    let _ = connection.stream().shutdown(Shutdown::Both);
+                    connection = self.connect();
                 }
                 Err(error) => assert!(!self.runs(), "{error:?}"),
             }
