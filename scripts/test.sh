@@ -16,10 +16,10 @@ need_rust
 export NO_SYSTEM_PACKAGES=1
 
 if [ -e .cache/node ] && [ -e target/debug/sizegate ]; then
-  echo "On two cores this takes about 13 minutes; .cache and target are filled and may grow a little." >&2
+  echo "On two cores this takes about 14 minutes; .cache and target are filled and may grow a little." >&2
 else
   echo "The first time, on two cores, this takes about 35 minutes and 8 GB of disk: 3 GB of downloads and clients in" >&2
-  echo ".cache, 5 GB of build in target. After that about 13 minutes." >&2
+  echo ".cache, 5 GB of build in target. After that about 14 minutes." >&2
 fi
 
 scripts/install/setup-tests.sh &

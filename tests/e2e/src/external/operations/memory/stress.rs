@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use sizegate_protocol::vocabulary::Codec;
-use sizegate_test_support::client::{ErrorKind, frame, produce_request};
+use sizegate_test_support::client::{frame, produce_request};
 use sizegate_test_support::scripted_s3::{Fault, S3};
 use sizegate_test_support::{
     Connection, Kafka, Part, Random, Record, Sizegate, Topic, batch, number_from,
@@ -24,6 +24,7 @@ use super::{PATIENCE, fetch, offloading};
 /// The default `request.timeout.ms` of Kafka's clients.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
+const ACCEPTED: [i16; 1] = [0];
 /// MESSAGE_TOO_LARGE (10), and INVALID_RECORD (87) for a client that keeps resending a refused batch.
 const REFUSED: [i16; 2] = [10, 87];
 
@@ -69,8 +70,9 @@ impl Load {
                     assert!(codes.contains(&responses[0].code), "{responses:?}");
                     self.max_answered_bytes.fetch_max(request.len(), Relaxed);
                 }
-                // Connections that use the most CPU time are served last, so their requests can time out.
-                Err(ErrorKind::Silent) if codes == REFUSED => {
+                // Valid traffic never fails. Expensive requests are served last and can time out, and a large one that has
+                // waited for memory can be disconnected as stalled while TCP backs off.
+                Err(_) if codes != ACCEPTED => {
                     let _ = connection.stream().shutdown(Shutdown::Both);
                     connection = self.connect();
                 }
@@ -128,7 +130,8 @@ fn stress(limit_mib: usize, store: Option<S3>) {
             .map(|store| offloading(store, &[&values, &backlog], "256KiB")),
     );
     let mut proxy = Sizegate::before(&kafka.bootstrap()).yaml(&yaml);
-    if let workers @ 1.. = number_from("SIZEGATE_STRESS_WORKERS", 0) {
+    let workers = number_from("SIZEGATE_STRESS_WORKERS", 0);
+    if workers > 0 {
         proxy = proxy.arg(&format!("--workers={workers}"));
     }
     let mut proxy = proxy.start();
@@ -178,7 +181,7 @@ fn stress(limit_mib: usize, store: Option<S3>) {
     let slowest = scope(|scope| {
         let _ending = Ending(load);
         for index in 0..24 {
-            scope.spawn(move || load.produce(checked, valid, &[0], random(index)));
+            scope.spawn(move || load.produce(checked, valid, &ACCEPTED, random(index)));
         }
         for index in 0..16 {
             scope.spawn(move || load.produce(checked, expensive, &REFUSED, random(100 + index)));
@@ -227,7 +230,11 @@ fn stress(limit_mib: usize, store: Option<S3>) {
     });
     let peak_mib = proxy.process().peak_rss_bytes() as usize / MIB;
     println!("seed {seed}: peak RSS {peak_mib} of {limit_mib} MiB, slowest request {slowest:?}");
-    assert!(peak_mib < limit_mib, "{peak_mib} MiB");
+    // The manual adds 128 KiB for each worker that is requested explicitly.
+    assert!(
+        peak_mib < limit_mib + workers as usize / 8,
+        "{peak_mib} MiB"
+    );
     assert!(slowest < REQUEST_TIMEOUT, "{slowest:?}");
     assert!(proxy.metrics().sum("memory_waits_total", &[]) > 0.0);
     sizegate_test_support::eventually(PATIENCE, "all memory is released", || {
