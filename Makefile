@@ -63,7 +63,7 @@ dependencies: ## Check the dependencies' licences and sources, and find unused o
 	@scripts/lint/dependencies.sh
 
 speed-gate: ## Fail if a request takes over 3% more instructions than the baseline
-	@BENCH_PROFILE=dev scripts/bench.sh count --runs 4 --baseline benches/instructions-dev.json
+	@BENCH_PROFILE=dev scripts/bench.sh count --runs 8 --baseline benches/instructions-dev.json
 
 dist: ## Build the tarball, Debian package, container image and Helm chart into dist/
 	@scripts/release/dist.sh
