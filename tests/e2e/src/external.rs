@@ -5,6 +5,7 @@ mod claim;
 mod clients;
 mod families;
 mod gates;
+mod limit_changes;
 mod monitoring;
 mod operations;
 mod security;

@@ -1,21 +1,16 @@
 //! Families against real brokers: a record that is too large for a retry or dead-letter topic is refused at the main
 //! topic, also while limits change and topics are created and deleted.
 
-use std::sync::atomic::{AtomicI64, Ordering};
-use std::time::Duration;
-
 use bytes::Bytes;
 use serde_json::{Value, json};
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::{
     Connection, KAFKA_VERSIONS, Kafka, KafkaOptions, Part, Record, Response, Sizegate, Topic,
-    batch, batch_of_bytes, command, eventually, unique,
+    batch, command, eventually, unique,
 };
 
-const PATIENCE: Duration = Duration::from_secs(60);
-/// The number of batches after which a change must be in force. They take about a second on an idle machine. The test
-/// counts batches instead of time, so that it also holds on a busy machine.
-const SOON: usize = 100;
+use crate::external::limit_changes::{PATIENCE, SOON, applies, fresh, time};
+
 const HEADROOM: usize = 65_536;
 
 /// A main topic and its dead-letter topic, with the limit of the latter.
@@ -37,16 +32,6 @@ fn config(main: &str, more: &str) -> String {
     format!(
         "families:\n  members:\n    - {{main: {main}, dead_letter: [\"{{main}}-dlt\"], retry: [\"{{main}}-retry-*\"]{more}}}\n"
     )
-}
-
-/// No two batches alike: the same one again and again would be taken for a loop.
-fn time() -> i64 {
-    static TIME: AtomicI64 = AtomicI64::new(1_700_000_000_000);
-    TIME.fetch_add(1, Ordering::Relaxed)
-}
-
-fn fresh(bytes: usize) -> Bytes {
-    batch_of_bytes(bytes).base_timestamp(time()).build()
 }
 
 fn send(connection: &mut Connection, version: i16, topic: &Topic, batch: Bytes) -> Response {
@@ -86,16 +71,6 @@ fn known(sizegate: &Sizegate, main: &str, member: &str) -> Value {
         let found = members.iter().find(|found| found["topic"] == member)?;
         (!found["aligned"].is_null()).then(|| found.clone())
     })
-}
-
-/// Waits until the broker itself applies a limit: AlterConfigs is answered before.
-fn applies(kafka: &Kafka, topic: &Topic, limit: usize) {
-    let mut connection = Connection::open(kafka.bootstrap());
-    eventually(PATIENCE, &format!("the broker applies {limit}"), || {
-        let [fits, not] =
-            [limit, limit + 1].map(|bytes| produce(&mut connection, 8, topic, bytes).code);
-        ((fits, not) == (0, 10)).then_some(())
-    });
 }
 
 #[test]

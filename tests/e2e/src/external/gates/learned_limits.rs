@@ -2,49 +2,21 @@
 //! refusal.
 
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::{
     Connection, KAFKA_VERSIONS, Kafka, KafkaOptions, Part, Record, Response, Sizegate, Topic,
-    admin, batch, batch_of_bytes, eventually, unique,
+    admin, batch, eventually, unique,
 };
 
-const PATIENCE: Duration = Duration::from_secs(60);
-/// The number of batches after which a change must be in force. They take about a second on an idle machine. The test
-/// counts batches instead of time, so that it also holds on a busy machine.
-const SOON: usize = 100;
-
-/// No two batches alike: the same one again and again would be taken for a loop.
-fn fresh(bytes: usize) -> Bytes {
-    static TIME: AtomicI64 = AtomicI64::new(1_700_000_000_000);
-    batch_of_bytes(bytes)
-        .base_timestamp(TIME.fetch_add(1, Ordering::Relaxed))
-        .build()
-}
+use crate::external::limit_changes::{PATIENCE, SOON, applies, applies_at, fresh};
 
 fn produce(connection: &mut Connection, version: i16, topic: &Topic, bytes: usize) -> Response {
     connection
         .produce(version, -1, &[Part::new(topic, fresh(bytes))])
         .remove(0)
-}
-
-/// Waits until the broker itself applies a limit: AlterConfigs is answered before.
-fn applies(kafka: &Kafka, topic: &Topic, limit: usize) {
-    applies_at(&kafka.bootstrap(), topic, 0, limit);
-}
-
-fn applies_at(broker: &str, topic: &Topic, partition: i32, limit: usize) {
-    let mut connection = Connection::open(broker);
-    eventually(PATIENCE, &format!("the broker applies {limit}"), || {
-        let [fits, not] = [limit, limit + 1].map(|bytes| {
-            let part = Part::at(topic, partition, fresh(bytes));
-            connection.produce(8, -1, &[part]).remove(0).code
-        });
-        ((fits, not) == (0, 10)).then_some(())
-    });
 }
 
 /// The text of a refusal by the proxy itself.

@@ -1,0 +1,40 @@
+//! Helpers for tests that change a topic's limit at the broker.
+
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use sizegate_test_support::{Connection, Kafka, Part, Topic, batch_of_bytes, eventually};
+
+pub const PATIENCE: Duration = Duration::from_secs(60);
+/// The number of batches after which a change must be in force. They take about a second on an idle machine. Tests
+/// count batches instead of time, so that they also hold on a busy machine.
+pub const SOON: usize = 100;
+
+/// Returns a new timestamp, because sizegate treats identical refused batches as a resend loop.
+pub fn time() -> i64 {
+    static TIME: AtomicI64 = AtomicI64::new(1_700_000_000_000);
+    TIME.fetch_add(1, Ordering::Relaxed)
+}
+
+/// Returns a batch of this size that differs from all others.
+pub fn fresh(bytes: usize) -> Bytes {
+    batch_of_bytes(bytes).base_timestamp(time()).build()
+}
+
+/// Waits until the broker enforces a limit, which happens after it has answered AlterConfigs.
+pub fn applies(kafka: &Kafka, topic: &Topic, limit: usize) {
+    applies_at(&kafka.bootstrap(), topic, 0, limit);
+}
+
+/// Like [`applies`], for the broker that leads this partition.
+pub fn applies_at(broker: &str, topic: &Topic, partition: i32, limit: usize) {
+    let mut connection = Connection::open(broker);
+    eventually(PATIENCE, &format!("the broker applies {limit}"), || {
+        let [fits, not] = [limit, limit + 1].map(|bytes| {
+            let part = Part::at(topic, partition, fresh(bytes));
+            connection.produce(8, -1, &[part]).remove(0).code
+        });
+        ((fits, not) == (0, 10)).then_some(())
+    });
+}
