@@ -53,11 +53,10 @@ e2e=$(grep -F "/tests/e2e"$'\t' <<<"$binaries")
 others=$!
 
 status=0
-run_e2e() { (cd tests/e2e && "${e2e#*$'\t'}" "$@" </dev/null); }
 # The memory stress tests saturate the CPU and require responses within a client's timeout, so each runs alone.
 exclusive=memory::stress::
-run_e2e --test-threads "${RUST_TEST_THREADS:-$((cores * 3))}" --skip $exclusive || status=1
+(cd tests/e2e && "${e2e#*$'\t'}" --test-threads "${RUST_TEST_THREADS:-$((cores * 3))}" --skip $exclusive </dev/null) || status=1
 wait $others || status=1
-run_e2e --test-threads 1 --nocapture $exclusive || status=1
+run_tests tests/e2e "${e2e#*$'\t'}" --test-threads 1 --nocapture $exclusive || status=1
 if [ $status -eq 0 ]; then echo "All tests passed."; else echo "Some tests failed; search the output for FAILED." >&2; fi
 exit $status
