@@ -13,7 +13,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use sizegate_config::Secret;
 
-use super::routes::{METRICS, is_health_check, json_error};
+use super::json::json_error;
+use super::paths::{METRICS, is_health_check};
 
 /// The challenges of a 401 response. Browsers skip the first and prompt for the second.
 const CHALLENGES: [&str; 2] = [

@@ -13,9 +13,9 @@ use serde::{Deserialize, Serialize};
 use sizegate_policy::explain::{Answer, BadQuestion, Producer, Question};
 use tokio::sync::Semaphore;
 
+use super::json::{Params, json_error};
 use super::renderer::{RenderError, blocking};
-use super::routes::{Params, json_error};
-use super::{AdminOptions, AdminState};
+use super::state::{AdminOptions, AdminState};
 
 /// The maximum size of a question, which holds a topic name and a few numbers.
 const MAX_QUESTION_BYTES: usize = 4096;

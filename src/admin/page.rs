@@ -8,8 +8,8 @@
 use axum::extract::Path;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use sizegate_proxy::Readiness;
 
-use super::Readiness;
 use crate::version::VERSION;
 
 /// The page's Content Security Policy. It allows only same-origin scripts, styles and images, none of them inline.

@@ -33,7 +33,7 @@ use uuid::Uuid;
 
 use self::merge::{MergeStrategy, merge_responses};
 use self::shapes::merge_strategy;
-use super::Access;
+use super::access::Access;
 use super::renderer::{MIN_BODIES, RenderError, Renderer};
 
 /// The query parameter that requests the data of all replicas.

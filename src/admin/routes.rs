@@ -6,14 +6,12 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use axum::extract::{FromRequestParts, Query, Request, State};
-use axum::http::request::Parts;
+use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, header};
 use axum::middleware::{Next, from_fn, from_fn_with_state, map_response};
 use axum::response::{Html, IntoResponse, Json, Response};
 use axum::routing::get;
 use axum::{Extension, Router};
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -21,9 +19,13 @@ use sizegate_protocol::vocabulary::{Gate, Histograms};
 use sizegate_telemetry::RefusalQuery;
 
 use super::access::authorize;
+use super::json::{Params, json_error};
+use super::paths::{LIVEZ, METRICS, READYZ, is_health_check};
 use super::renderer::{RenderError, Renderer};
 use super::replicas::{INSTANCE, merge_peers};
-use super::{AdminOptions, AdminState, StatusView, explain, exposition, page};
+use super::state::{AdminOptions, AdminState};
+use super::status::StatusView;
+use super::{explain, exposition, page};
 
 /// The Content Security Policy of every response except the page: nothing may be executed, loaded or framed.
 const DEFAULT_CSP: &str =
@@ -40,15 +42,6 @@ const SECURITY_HEADERS: [(HeaderName, &str); 5] = [
     ),
     (header::CACHE_CONTROL, "no-store"),
 ];
-
-pub(super) const METRICS: &str = "/metrics";
-const LIVEZ: &str = "/livez";
-const READYZ: &str = "/readyz";
-
-/// Returns whether a path is a health check, which is answered however busy the server is.
-pub(super) fn is_health_check(path: &str) -> bool {
-    path == LIVEZ || path == READYZ
-}
 
 /// Builds the router. If `is_loopback`, the server is meant for local users only and rejects foreign host names.
 pub(super) fn router(state: AdminState, options: AdminOptions, is_loopback: bool) -> Router {
@@ -221,20 +214,6 @@ async fn metrics(
         .into_response()
 }
 
-/// An extractor of query parameters that reports errors as JSON, like everything under `/api/v1/`.
-pub(super) struct Params<T>(pub T);
-
-impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for Params<T> {
-    type Rejection = Response;
-
-    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Response> {
-        match Query::from_request_parts(parts, state).await {
-            Ok(Query(params)) => Ok(Self(params)),
-            Err(rejection) => Err(json_error(StatusCode::BAD_REQUEST, rejection.body_text())),
-        }
-    }
-}
-
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct TopicsQuery {
@@ -378,8 +357,4 @@ async fn not_found(uri: Uri) -> Response {
         return json_error(StatusCode::NOT_FOUND, NOT_FOUND_TEXT.to_owned());
     }
     (StatusCode::NOT_FOUND, format!("{NOT_FOUND_TEXT}\n")).into_response()
-}
-
-pub(super) fn json_error(status: StatusCode, error: String) -> Response {
-    (status, Json(json!({ "error": error }))).into_response()
 }

@@ -22,8 +22,9 @@ use tokio::task::AbortHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::routes::{is_health_check, router};
-use super::{AdminOptions, AdminState};
+use super::paths::is_health_check;
+use super::routes::router;
+use super::state::{AdminOptions, AdminState};
 
 /// The maximum number of connections. Each holds a socket, and at most [`MAX_HEAD_BYTES`] until its request has arrived.
 const MAX_CONNECTIONS: usize = 64;

@@ -11,8 +11,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use serde::Serialize;
 use sizegate_protocol::count::Count;
-pub use view::{ClaimTopicView, ClaimsView, HeldView, MissingFallbackView, StoreView};
+pub use view::{ClaimTopicView, ClaimsView, HeldView, StoreView};
 
 use crate::counters::{Counter, TimeHistogram};
 use crate::prometheus_text::{MetricFamily, MetricSpec};
@@ -145,6 +146,15 @@ impl ClaimCounts {
     pub fn redeem_failed(&self, class: &str) {
         increment_by_label(&CLASSES, &self.redeem_failures, class);
     }
+}
+
+/// A redeemed topic whose fallback topic does not exist.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct MissingFallbackView {
+    /// The redeemed topic.
+    pub topic: String,
+    /// The topic to create.
+    pub fallback_topic: String,
 }
 
 /// All of the claim check's counters.

@@ -33,6 +33,7 @@ mod observations;
 mod observed;
 mod prometheus_text;
 mod recent;
+mod refusal_entry;
 mod refusals;
 mod topic;
 mod unmeasured;
@@ -50,7 +51,8 @@ pub use observed::{
     StuckConsumer, stuck_note,
 };
 pub use recent::RecentGroup;
-pub use refusals::{BrokerRefusal, RefusalEntry, RefusalQuery, RefusalRecord, Refusals};
+pub use refusal_entry::{BrokerRefusal, RefusalEntry, RefusalRecord};
+pub use refusals::{RefusalQuery, Refusals};
 pub use topic::{
     BatchCounts, CodecMetrics, GateCounts, LargestSizes, LastSizes, OTHER, TopicMetrics,
 };

@@ -13,7 +13,7 @@ use sizegate_protocol::count::Count;
 use sizegate_protocol::text::{as_rfc3339, first_chars};
 use sizegate_protocol::vocabulary::{Action, Gate};
 
-use crate::refusals::RefusalEntry;
+use crate::refusal_entry::RefusalEntry;
 
 /// The maximum number of groups.
 const MAX_GROUPS: usize = 500;
@@ -263,7 +263,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::refusals::{RefusalRecord, example};
+    use crate::refusal_entry::{RefusalRecord, example};
 
     fn at(seconds: u64) -> SystemTime {
         UNIX_EPOCH + Duration::from_secs(1_800_000_000 / 60 * 60 + seconds)
@@ -349,7 +349,7 @@ mod tests {
             ),
             ("Text. [gate=record diverted_records=3 id=3]", (5, true)),
         ] {
-            let mut refusal = crate::refusals::example();
+            let mut refusal = crate::refusal_entry::example();
             refusal.text = text.to_owned();
             recent.add(&RefusalEntry::Sizegate(refusal.into()), 0);
             let group = &recent.groups(UNIX_EPOCH)[0];

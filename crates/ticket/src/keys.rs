@@ -14,7 +14,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 
-use crate::location::Origin;
+use crate::origin::Origin;
 use crate::ticket::Ticket;
 
 /// The name of the ticket header.

@@ -48,6 +48,7 @@ mod keys;
 mod location;
 mod object_key;
 mod open;
+mod origin;
 mod plan;
 mod restamp;
 mod retention;
@@ -64,16 +65,17 @@ pub use deliver::{Delivery, deliver, encoded_header};
 pub use failure_class::FailureClass;
 pub use issue::{Issuer, SignedTicket, ticket_bytes};
 pub use keys::{KeyError, Keys, SigningKey, TICKET_HEADER, TicketVerifyError, UsedKey};
-pub use location::{Location, Origin, StoreKind};
+pub use location::{Location, StoreKind};
 pub use object_key::{ForeignUri, KeyLayout, Namespace, ObjectKey, ParsedKey, prefix_of};
 pub use open::{OpenBatch, OpenBatchError, attach_permit, offset_delta};
+pub use origin::Origin;
 pub use plan::{
-    Claim, OffloadLimits, Plan, PlanOutcome, compression_margin_bytes, plan_offload,
+    Claim, OffloadLimits, Plan, PlanOutcome, compression_margin_bytes, offload, plan_offload,
     plan_offload_with,
 };
 pub use restamp::restamp;
 pub use retention::{RetentionCoverage, RetentionRequirement};
-pub use rewrite::{RewriteError, offload, redeem};
+pub use rewrite::{RewriteError, redeem};
 pub use search::{MAX_SEARCHED_BYTES, SearchResult, Searcher, has_header_name, search};
 pub use store_uri::{Scheme, StoreError, StoreUri};
 pub use subset::Subset;

@@ -1,8 +1,7 @@
 //! Describes where a ticket's object is: in which store, under which key, and for which cluster and topic.
 
-use std::fmt;
-
 use crate::object_key::ObjectKey;
+use crate::origin::Origin;
 
 /// One of the claim check's two stores.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -39,21 +38,6 @@ impl StoreKind {
             Self::Age => "claim_check.earlier_stores",
             Self::Reference => "claim_check.earlier_reference_stores",
         }
-    }
-}
-
-/// The cluster and topic for which a ticket was issued.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct Origin {
-    /// The cluster id.
-    pub cluster: String,
-    /// The topic's name.
-    pub topic: String,
-}
-
-impl fmt::Display for Origin {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "topic {} of cluster {}", self.topic, self.cluster)
     }
 }
 

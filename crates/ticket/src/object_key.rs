@@ -11,7 +11,7 @@ use sizegate_protocol::text::{first_chars, rfc3339};
 use sizegate_protocol::vocabulary::labelled;
 use uuid::Uuid;
 
-use crate::location::Origin;
+use crate::origin::Origin;
 use crate::ticket::{Digest, ObjectForm, Ticket};
 
 /// The maximum length of a name that is not hashed. This is Kafka's limit for topic names, and file systems accept it.

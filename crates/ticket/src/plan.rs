@@ -1,4 +1,4 @@
-//! Chooses which records of a batch to offload.
+//! Chooses which records of a batch to offload, and applies that plan.
 //!
 //! The plan starts with every value above the threshold and every record that violates a per-record gate. It then adds
 //! the largest remaining values until the batch passes the batch gates. Null values, values that a ticket would not
@@ -8,6 +8,7 @@ use std::cmp::Reverse;
 use std::ops::Range;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use sizegate_protocol::batch::{BATCH_HEADER_BYTES, Headers, RecordParts, varint_bytes};
 use sizegate_protocol::codec::Encoding;
 use sizegate_protocol::wire::splice::chain_bytes;
@@ -16,7 +17,7 @@ use crate::issue::{Issuer, SignedTicket, TicketSizer};
 use crate::keys::TicketVerifyError;
 use crate::location::StoreKind;
 use crate::open::OpenBatch;
-use crate::rewrite::offload;
+use crate::rewrite::{Edit, HeaderEdit, RewriteError, rewrite};
 use crate::ticket::{ContentType, ObjectForm};
 use crate::verifier::Verifier;
 
@@ -152,6 +153,26 @@ pub fn plan_offload_with(
             PlanOutcome::Offload(Plan { claims, form })
         }
     }
+}
+
+/// Returns the batch with the planned values replaced by `tickets`, which has one ticket per claim, in the same order.
+///
+/// # Errors
+/// See [`RewriteError`].
+pub fn offload(
+    batch: &OpenBatch,
+    plan: &Plan,
+    tickets: &[SignedTicket],
+) -> Result<Vec<Bytes>, RewriteError> {
+    if plan.claims.len() != tickets.len() {
+        return Err(RewriteError::Mismatch);
+    }
+    let edits = plan.claims.iter().zip(tickets).map(|(claim, ticket)| Edit {
+        record: claim.record,
+        value: ticket.value.clone(),
+        header_edit: HeaderEdit::Added(ticket.header.clone()),
+    });
+    rewrite(batch, edits)
 }
 
 struct Planner<'a> {

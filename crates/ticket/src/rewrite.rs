@@ -18,9 +18,7 @@ use sizegate_protocol::wire::record_batch::{
 };
 
 use crate::chain::Chain;
-use crate::issue::SignedTicket;
 use crate::open::OpenBatch;
-use crate::plan::Plan;
 use crate::verify::TicketHeader;
 
 /// The reason why a batch cannot be rewritten.
@@ -50,26 +48,6 @@ impl From<EncodeError> for RewriteError {
     fn from(_: EncodeError) -> Self {
         Self::Encode
     }
-}
-
-/// Returns the batch with the planned values replaced by `tickets`, which has one ticket per claim, in the same order.
-///
-/// # Errors
-/// See [`RewriteError`].
-pub fn offload(
-    batch: &OpenBatch,
-    plan: &Plan,
-    tickets: &[SignedTicket],
-) -> Result<Vec<Bytes>, RewriteError> {
-    if plan.claims.len() != tickets.len() {
-        return Err(RewriteError::Mismatch);
-    }
-    let edits = plan.claims.iter().zip(tickets).map(|(claim, ticket)| Edit {
-        record: claim.record,
-        value: ticket.value.clone(),
-        header_edit: HeaderEdit::Added(ticket.header.clone()),
-    });
-    rewrite(batch, edits)
 }
 
 /// Returns the batch with tickets replaced by their original values and the ticket headers removed. `originals` must be
@@ -102,7 +80,7 @@ pub(crate) enum HeaderEdit {
 }
 
 /// Applies `edits`, which must be sorted by record index, and restores the batch's compression.
-fn rewrite(
+pub(crate) fn rewrite(
     batch: &OpenBatch,
     edits: impl Iterator<Item = Edit>,
 ) -> Result<Vec<Bytes>, RewriteError> {

@@ -12,9 +12,10 @@ use std::sync::Arc;
 use sizegate_protocol::batch::RecordParts;
 
 use crate::keys::{Keys, TicketVerifyError};
-use crate::location::{Location, Origin, StoreKind};
+use crate::location::{Location, StoreKind};
 use crate::object_key::split_uri;
 use crate::open::OpenBatch;
+use crate::origin::Origin;
 use crate::ticket::Ticket;
 use crate::verify::signed_ticket;
 

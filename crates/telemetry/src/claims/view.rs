@@ -7,7 +7,9 @@ use std::time::Instant;
 
 use serde::Serialize;
 
-use super::{CLASSES, ClaimCounts, ClaimMetrics, Counter, OPERATIONS, OUTCOMES};
+use super::{
+    CLASSES, ClaimCounts, ClaimMetrics, Counter, MissingFallbackView, OPERATIONS, OUTCOMES,
+};
 
 /// The maximum number of held partitions, and of missing fallback topics, that are listed.
 const MAX_LISTED: usize = 100;
@@ -29,15 +31,6 @@ pub struct ClaimsView {
     pub missing_fallback_topics: Vec<MissingFallbackView>,
     /// Topics that can keep tickets for longer than their objects; at most 100.
     pub short_retention_topics: Vec<String>,
-}
-
-/// A redeemed topic whose fallback topic does not exist.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct MissingFallbackView {
-    /// The redeemed topic.
-    pub topic: String,
-    /// The topic to create.
-    pub fallback_topic: String,
 }
 
 /// The claim check's activity on one topic.

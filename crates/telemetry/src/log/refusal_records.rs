@@ -14,7 +14,7 @@ use sizegate_protocol::vocabulary::{Action, Gate};
 use tracing::warn;
 
 use super::repeats::{MAX_KEY_CHARS, RepeatCounter, Summary};
-use crate::{BrokerRefusal, RefusalRecord};
+use crate::refusal_entry::{BrokerRefusal, RefusalRecord};
 
 /// Kafka's maximum length of a topic name.
 const MAX_TOPIC_CHARS: usize = 249;
@@ -240,7 +240,7 @@ fn broker_refusal_json(refusal: &BrokerRefusal) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::refusals::example;
+    use crate::refusal_entry::example;
 
     fn records() -> RefusalRecords {
         RefusalRecords::new("pod-1".to_owned())

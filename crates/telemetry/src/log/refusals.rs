@@ -9,7 +9,7 @@ use sizegate_protocol::vocabulary::{Action, Gate};
 use tracing::{info, warn};
 
 use super::repeats::{MAX_KEY_CHARS, RepeatCounter, Summary};
-use crate::RefusalRecord;
+use crate::refusal_entry::RefusalRecord;
 
 /// The log of refusals. The first for each topic, gate and client is logged immediately, and repeats are counted per
 /// minute.
@@ -216,7 +216,7 @@ mod tests {
     use super::*;
     use crate::log::capture::json_lines;
     use crate::log::repeats::MAX_KEYS;
-    use crate::refusals::example;
+    use crate::refusal_entry::example;
 
     fn lines(act: impl FnOnce(&RefusalLog)) -> Vec<Value> {
         json_lines(|| act(&RefusalLog::default()))

@@ -6,8 +6,9 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use sizegate_protocol::vocabulary::{Codec, FEW_BYTES, FEW_SECONDS, Gate, Histograms};
 
+use super::live_state::LiveState;
 use super::process::{PROOFS, ProcessCounters};
-use super::{LiveState, specs};
+use super::specs;
 use crate::counters::{Counter, Snapshot};
 use crate::kafka_names::api_name;
 use crate::labels::TopicLabels;
