@@ -1,6 +1,6 @@
 //! Suggests the key that a user probably meant when a key is unknown.
 
-use std::{iter, mem};
+use strsim::osa_distance;
 
 use crate::kafka_keys::equivalent;
 
@@ -13,7 +13,7 @@ pub(crate) fn nearest<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) 
     let word = word.to_lowercase().replace('-', "_");
     known
         .into_iter()
-        .map(|candidate| (edit_distance(&word, candidate), candidate))
+        .map(|candidate| (osa_distance(&word, candidate), candidate))
         .filter(|(distance, candidate)| *distance <= candidate.len().min(word.len()).div_ceil(3))
         .min_by_key(|(distance, _)| *distance)
         .map(|(_, candidate)| candidate)
@@ -52,39 +52,6 @@ pub(crate) fn unknown_key_message(
         Some(path) => format!("unknown key; did you mean `{path}`? Keys allowed {allowed}"),
         None => format!("unknown key; keys allowed {allowed}"),
     }
-}
-
-/// Returns the optimal string alignment distance: the number of insertions, deletions, substitutions and swaps of
-/// adjacent letters that turn `a` into `b`.
-fn edit_distance(a: &str, b: &str) -> usize {
-    let b: Vec<char> = b.chars().collect();
-    // The last two rows of the matrix. A row holds the distances from a prefix of `a` to each prefix of `b`.
-    let mut before_last: Vec<usize> = Vec::new();
-    let mut last: Vec<usize> = (0..=b.len()).collect();
-    let mut letter_before = None;
-    for (x, removed) in a.chars().zip(1..) {
-        let mut row = vec![removed];
-        let mut left = removed;
-        let mut swapped =
-            iter::once(None).chain(b.iter().copied().map(Some).zip(before_last).map(Some));
-        for (&y, around) in b.iter().zip(last.windows(2)) {
-            let &[diagonal, above] = around else { continue };
-            let mut distance = diagonal
-                .saturating_add(usize::from(x != y))
-                .min(above.min(left).saturating_add(1));
-            if let Some((before_y, before_swap)) = swapped.next().flatten()
-                && before_y == Some(x)
-                && letter_before == Some(y)
-            {
-                distance = distance.min(before_swap.saturating_add(1));
-            }
-            row.push(distance);
-            left = distance;
-        }
-        before_last = mem::replace(&mut last, row);
-        letter_before = Some(x);
-    }
-    last.last().copied().unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -1,4 +1,6 @@
 //! Reports the process's CPU time, memory and file descriptors, which are read from `/proc`.
+//!
+//! The `prometheus` crate's collector is not used because it truncates CPU time to whole seconds.
 
 use std::fmt::Write as _;
 use std::time::{SystemTime, UNIX_EPOCH};

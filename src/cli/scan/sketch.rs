@@ -1,4 +1,6 @@
 //! Estimates size quantiles in bounded memory, with a relative error of at most 1/64. The maximum is exact.
+//!
+//! `hdrhistogram` would report different quantiles: it offers 16 or 128 buckets per doubling, but not 64.
 
 use sizegate_protocol::vocabulary::{SIZE_BOUNDS_BYTES, size_bucket};
 

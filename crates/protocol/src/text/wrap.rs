@@ -1,5 +1,8 @@
 //! Fits prose, shell commands and tables into the width of a terminal. A word is never split.
 
+use textwrap::core::Word;
+use textwrap::wrap_algorithms::wrap_first_fit;
+
 use super::table;
 
 /// The width of the output.
@@ -84,16 +87,18 @@ fn width(text: &str) -> usize {
 
 /// Joins words into lines of at most `room` characters.
 fn fill<'a>(words: impl Iterator<Item = &'a str>, room: usize) -> Vec<String> {
-    let mut lines: Vec<String> = Vec::new();
-    for word in words {
-        match lines.last_mut() {
-            Some(line) if width(line).saturating_add(width(word)) < room => {
-                line.extend([" ", word])
-            }
-            _ => lines.push(word.to_owned()),
-        }
-    }
-    lines
+    // `textwrap::wrap` would split a quoted argument at its spaces, and would not measure widths as `table` does.
+    let measured = |word| Word {
+        word,
+        whitespace: " ",
+        penalty: "",
+        width: width(word),
+    };
+    let words: Vec<Word<'_>> = words.map(measured).collect();
+    wrap_first_fit(&words, &[room as f64])
+        .iter()
+        .map(|line| Vec::from_iter(line.iter().map(|word| word.word)).join(" "))
+        .collect()
 }
 
 #[cfg(test)]

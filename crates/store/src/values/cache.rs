@@ -3,10 +3,13 @@
 //! Invariant: cached values take at most the configured bytes, except for those that are pinned or that no response has
 //! collected yet. At most [`MAX_LOST`] lost values are remembered.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
+use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
+
+use lru::LruCache;
 
 use super::progress::ReadState;
 use super::wanted::ValueKey;
@@ -22,7 +25,7 @@ const REVALIDATE_AFTER: Duration = Duration::from_secs(15);
 const MAX_PINNED_AGE: Duration = Duration::from_secs(600);
 
 /// The maximum number of lost values that are remembered.
-const MAX_LOST: usize = 10_000;
+const MAX_LOST: NonZeroUsize = NonZeroUsize::new(10_000).unwrap();
 
 /// A value that arrives between two Fetch requests is not evicted for this long. Otherwise a value that takes longer to
 /// read than a response waits could be read again and again without ever being delivered.
@@ -35,74 +38,62 @@ pub(super) enum Pinned {
     Evicted,
 }
 
-/// The state of an entry.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum State {
-    Pending,
-    Cached {
-        bytes: u64,
-        arrived: Instant,
-        /// The time at which the object was last known to exist.
-        confirmed: Instant,
-    },
-    Lost {
-        until: Instant,
-    },
-}
-
+/// A value that has arrived.
 #[derive(Debug)]
-struct Entry {
+struct CachedValue {
     read: Arc<ReadState>,
-    state: State,
-    /// The sequence number of the entry's last use.
-    last_use: u64,
+    bytes: u64,
+    arrived: Instant,
+    /// The time at which the object was last known to exist.
+    confirmed: Instant,
 }
 
-impl Entry {
+impl CachedValue {
     fn is_expired(&self, now: Instant) -> bool {
-        matches!(self.state, State::Cached { confirmed, .. } if now.saturating_duration_since(confirmed) >= MAX_CACHE_AGE)
+        now.saturating_duration_since(self.confirmed) >= MAX_CACHE_AGE
+    }
+
+    fn is_pinned(&self) -> bool {
+        Arc::strong_count(&self.read.pins) > 1
     }
 
     fn needs_revalidation(&self, now: Instant) -> bool {
-        let State::Cached {
-            arrived, confirmed, ..
-        } = self.state
-        else {
-            return false;
-        };
-        Arc::strong_count(&self.read.pins) > 1
-            && now.saturating_duration_since(confirmed) >= REVALIDATE_AFTER
-            && now.saturating_duration_since(arrived) < MAX_PINNED_AGE
+        self.is_pinned()
+            && now.saturating_duration_since(self.confirmed) >= REVALIDATE_AFTER
+            && now.saturating_duration_since(self.arrived) < MAX_PINNED_AGE
     }
 
     fn awaits_collection(&self) -> bool {
-        matches!(self.state, State::Cached { arrived, .. } if arrived.elapsed() < COLLECTION_TIME)
-            && !self.read.is_collected.load(Ordering::Relaxed)
+        self.arrived.elapsed() < COLLECTION_TIME && !self.read.is_collected.load(Ordering::Relaxed)
     }
 }
 
-/// The entries and their LRU order.
+/// A read that has failed permanently.
+#[derive(Debug)]
+struct LostValue {
+    read: Arc<ReadState>,
+    until: Instant,
+}
+
+/// The reads, by state. A key is in at most one of the maps.
 #[derive(Debug)]
 pub(super) struct Cache {
-    entries: HashMap<ValueKey, Entry>,
-    /// The cached values, by last use.
-    cached: BTreeMap<u64, ValueKey>,
-    /// The lost values, by last use.
-    lost: BTreeMap<u64, ValueKey>,
+    pending: HashMap<ValueKey, Arc<ReadState>>,
+    cached: LruCache<ValueKey, CachedValue>,
+    /// The lost values, in the order of their loss.
+    lost: LruCache<ValueKey, LostValue>,
     bytes: u64,
     max_bytes: u64,
-    use_count: u64,
 }
 
 impl Cache {
     pub(super) fn new(max_bytes: u64) -> Self {
         Self {
-            entries: HashMap::new(),
-            cached: BTreeMap::new(),
-            lost: BTreeMap::new(),
+            pending: HashMap::new(),
+            cached: LruCache::unbounded(),
+            lost: LruCache::sparse(MAX_LOST),
             bytes: 0,
             max_bytes,
-            use_count: 0,
         }
     }
 
@@ -111,49 +102,26 @@ impl Cache {
         self.bytes
     }
 
-    fn next_use(&mut self) -> u64 {
-        self.use_count = self.use_count.wrapping_add(1);
-        self.use_count
-    }
-
     /// Looks up a value and marks it as used. An expired value or record of a loss is removed.
     pub(super) fn find(&mut self, key: &ValueKey, now: Instant) -> Option<Arc<ReadState>> {
-        let last_use = self.next_use();
-        let entry = self.entries.get_mut(key)?;
-        if entry.is_expired(now) {
-            let last_use = entry.last_use;
-            self.evict(last_use);
-            return None;
-        }
-        match entry.state {
-            State::Pending => {}
-            State::Cached { .. } => {
-                self.cached.remove(&entry.last_use);
-                self.cached.insert(last_use, key.clone());
+        if let Some(value) = self.cached.get(key) {
+            if !value.is_expired(now) {
+                return Some(Arc::clone(&value.read));
             }
-            State::Lost { until } if until <= now => {
-                self.lost.remove(&entry.last_use);
-                self.entries.remove(key);
-                return None;
+            self.evict(key);
+        } else if let Some(lost) = self.lost.peek(key) {
+            if now < lost.until {
+                return Some(Arc::clone(&lost.read));
             }
-            State::Lost { .. } => return Some(Arc::clone(&entry.read)),
+            self.forget_lost(key);
         }
-        entry.last_use = last_use;
-        Some(Arc::clone(&entry.read))
+        self.pending.get(key).cloned()
     }
 
-    /// Adds a pending read.
+    /// Adds a pending read of a value that is not cached. It replaces the record of an earlier loss.
     pub(super) fn insert_pending(&mut self, key: ValueKey, read: Arc<ReadState>) {
-        let last_use = self.next_use();
-        let state = State::Pending;
-        self.entries.insert(
-            key,
-            Entry {
-                read,
-                state,
-                last_use,
-            },
-        );
+        self.forget_lost(&key);
+        self.pending.insert(key, read);
     }
 
     /// Caches a value that has arrived. Returns the evicted entries, which the caller drops outside the lock.
@@ -164,18 +132,17 @@ impl Cache {
         read: &Arc<ReadState>,
         bytes: u64,
     ) -> Vec<Arc<ReadState>> {
-        let last_use = self.next_use();
-        let Some(entry) = self.entry_of(key, read) else {
+        let Some(read) = self.remove_pending(key, read) else {
             return Vec::new();
         };
         let arrived = Instant::now();
-        entry.state = State::Cached {
+        let value = CachedValue {
+            read,
             bytes,
             arrived,
             confirmed: arrived,
         };
-        entry.last_use = last_use;
-        self.cached.insert(last_use, key.clone());
+        self.cached.put(key.clone(), value);
         self.bytes = self.bytes.saturating_add(bytes);
         self.trim()
     }
@@ -195,91 +162,69 @@ impl Cache {
 
     /// Remembers a value as lost for the given time.
     pub(super) fn mark_lost(&mut self, key: &ValueKey, read: &Arc<ReadState>, duration: Duration) {
-        let last_use = self.next_use();
         let now = Instant::now();
         let until = now.checked_add(duration).unwrap_or(now);
-        let Some(entry) = self.entry_of(key, read) else {
-            return;
-        };
-        entry.state = State::Lost { until };
-        entry.last_use = last_use;
-        self.lost.insert(last_use, key.clone());
-        if self.lost.len() > MAX_LOST
-            && let Some((_, oldest)) = self.lost.pop_first()
-        {
-            self.entries.remove(&oldest);
+        if let Some(read) = self.remove_pending(key, read) {
+            self.lost.put(key.clone(), LostValue { read, until });
         }
     }
 
-    /// Removes the entry if it records a loss.
+    /// Removes the record of a loss, if there is one.
     pub(super) fn forget_lost(&mut self, key: &ValueKey) {
-        let is_lost = |entry: &&Entry| matches!(entry.state, State::Lost { .. });
-        if let Some(entry) = self.entries.get(key).filter(is_lost) {
-            self.lost.remove(&entry.last_use);
-            self.entries.remove(key);
-        }
+        self.lost.pop(key);
     }
 
-    /// Removes an abandoned read.
-    pub(super) fn remove_pending(&mut self, key: &ValueKey, read: &Arc<ReadState>) {
-        if self.entry_of(key, read).is_some() {
-            self.entries.remove(key);
+    /// Removes and returns the key's pending read, if it is this one.
+    pub(super) fn remove_pending(
+        &mut self,
+        key: &ValueKey,
+        read: &Arc<ReadState>,
+    ) -> Option<Arc<ReadState>> {
+        if !Arc::ptr_eq(self.pending.get(key)?, read) {
+            return None;
         }
+        self.pending.remove(key)
     }
 
     /// Evicts the least recently used value. The caller drops the result outside the lock.
     #[must_use]
     pub(super) fn evict_oldest(&mut self, pinned: Pinned) -> Option<Arc<ReadState>> {
-        let mut oldest_first = self.cached.iter();
-        let (&last_use, _) = oldest_first.find(|(_, key)| {
-            let entry = self.entries.get(*key);
-            entry.is_none_or(|entry| {
-                let is_pinned = pinned == Pinned::Kept && Arc::strong_count(&entry.read.pins) > 1;
-                !is_pinned && !entry.awaits_collection()
-            })
+        let mut oldest_first = self.cached.iter().rev();
+        let (key, _) = oldest_first.find(|(_, value)| {
+            let is_kept = pinned == Pinned::Kept && value.is_pinned();
+            !is_kept && !value.awaits_collection()
         })?;
-        self.evict(last_use)
+        let key = key.clone();
+        self.evict(&key)
     }
 
     /// Evicts the values that have reached [`MAX_CACHE_AGE`]. The caller drops the result outside the lock.
     #[must_use]
     pub(super) fn evict_expired(&mut self, now: Instant) -> Vec<Arc<ReadState>> {
-        let expired = self.entries.values().filter(|entry| entry.is_expired(now));
-        let expired: Vec<u64> = expired.map(|entry| entry.last_use).collect();
-        expired
-            .into_iter()
-            .filter_map(|last_use| self.evict(last_use))
-            .collect()
+        let expired = self.cached_keys(|value| value.is_expired(now));
+        expired.iter().filter_map(|key| self.evict(key)).collect()
     }
 
     /// Returns the pinned values that will expire unless their objects are confirmed to exist.
     pub(super) fn due_for_revalidation(&self, now: Instant) -> Vec<ValueKey> {
-        let entries = self.entries.iter();
-        let due = entries.filter(|(_, entry)| entry.needs_revalidation(now));
-        due.map(|(key, _)| key.clone()).collect()
+        self.cached_keys(|value| value.needs_revalidation(now))
     }
 
     /// Records that a cached value's object existed at this time.
     pub(super) fn confirm(&mut self, key: &ValueKey, at: Instant) {
-        if let Some(entry) = self.entries.get_mut(key)
-            && let State::Cached { confirmed, .. } = &mut entry.state
-        {
-            *confirmed = at.max(*confirmed);
+        if let Some(value) = self.cached.peek_mut(key) {
+            value.confirmed = at.max(value.confirmed);
         }
     }
 
-    fn evict(&mut self, last_use: u64) -> Option<Arc<ReadState>> {
-        let key = self.cached.remove(&last_use)?;
-        let entry = self.entries.remove(&key)?;
-        if let State::Cached { bytes, .. } = entry.state {
-            self.bytes = self.bytes.saturating_sub(bytes);
-        }
-        Some(entry.read)
+    fn cached_keys(&self, matches: impl Fn(&CachedValue) -> bool) -> Vec<ValueKey> {
+        let matching = self.cached.iter().filter(|(_, value)| matches(value));
+        matching.map(|(key, _)| key.clone()).collect()
     }
 
-    /// Returns the key's entry if it still belongs to this read.
-    fn entry_of(&mut self, key: &ValueKey, read: &Arc<ReadState>) -> Option<&mut Entry> {
-        let entry = self.entries.get_mut(key)?;
-        Arc::ptr_eq(&entry.read, read).then_some(entry)
+    fn evict(&mut self, key: &ValueKey) -> Option<Arc<ReadState>> {
+        let value = self.cached.pop(key)?;
+        self.bytes = self.bytes.saturating_sub(value.bytes);
+        Some(value.read)
     }
 }
