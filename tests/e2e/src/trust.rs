@@ -1,5 +1,6 @@
 //! sizegate grants no access that the broker would not grant.
 
+mod bounds;
 mod logins;
 pub mod uploads;
 

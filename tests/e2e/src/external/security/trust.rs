@@ -1,5 +1,6 @@
 //! sizegate grants no access that the broker would not grant.
 
+mod bounds;
 mod config_changes;
 mod logins;
 mod refusals;
