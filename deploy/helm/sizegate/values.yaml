@@ -110,7 +110,7 @@ service:
   bootstrapNodePort: 0
 
 # A CronJob that runs `claim gc --apply` with the replicas' configuration, environment, volumes and service account.
-# Objects with `lifetime: reference` do not expire, so they need it. Runs fail until the first value has been offloaded.
+# Objects with `lifetime: reference` do not expire, so they need it.
 gc:
   enabled: false
   schedule: "17 3 * * *"

@@ -200,7 +200,7 @@ fn azurite_stores_the_produced_value_under_the_tickets_key() {
 
 /// What a store does, and what becomes of a batch that would also fit as it is.
 struct Row {
-    /// As the table in the docs names it.
+    /// The description in assertion messages.
     name: &'static str,
     faults: Vec<Fault>,
     /// The code with `refuse`: 0 or 19.
@@ -302,12 +302,17 @@ fn each_store_failure_gives_the_producer_the_documented_response() {
         } else {
             "NOT_ENOUGH_REPLICAS"
         };
+        let class = match outcome {
+            "config" => "Configuration error",
+            "transient" => "Transient, on every attempt",
+            _ => "Transient, and a retry succeeds",
+        };
         let line = docs
             .lines()
-            .find(|line| line.starts_with(&format!("| {name} |")));
+            .find(|line| line.starts_with(&format!("| {class} |")));
         assert!(
             line.is_some_and(|line| line.contains(seen)),
-            "docs/claim-check.md has no row: | {name} | {seen}"
+            "docs/claim-check.md has no row: | {class} | {seen}"
         );
 
         for topic in [&refuse, &inline] {
