@@ -17,6 +17,7 @@ pub mod consumer;
 pub mod fetch;
 pub mod fetch_request;
 pub mod fetch_response;
+pub mod metadata;
 pub mod probe;
 pub mod produce;
 pub mod produce_response;

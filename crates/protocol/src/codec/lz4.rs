@@ -3,7 +3,6 @@
 //! Block checksums are verified. The content size, the content checksum and any bytes after the end mark are ignored.
 //! Linked blocks and dictionaries are rejected.
 
-use std::hash::Hasher;
 use std::sync::LazyLock;
 
 use memchr::memmem::Finder;
@@ -229,9 +228,7 @@ fn read_length(input: &mut Input<'_>, nibble: u8) -> Result<usize, DecodeError> 
 }
 
 fn xxh32(bytes: &[u8]) -> u32 {
-    let mut hasher = twox_hash::XxHash32::with_seed(0);
-    hasher.write(bytes);
-    hasher.finish_32()
+    twox_hash::XxHash32::oneshot(0, bytes)
 }
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
 //! A resumable, schema-driven parser for messages that stream through the proxy.
 //!
 //! The parser reports every field to a [`Visitor`] and does not buffer the message. Examples are Fetch and ShareFetch
-//! responses (for the addresses in their tail), Metadata responses (for their topics) and Produce requests above the
-//! frame limit (for their topics and partitions).
+//! responses (for the addresses in their tail) and Produce requests above the frame limit (for their topics and
+//! partitions).
 //!
 //! Invariant: memory is bounded by the nesting depth plus one string, whatever the peer declares.
 

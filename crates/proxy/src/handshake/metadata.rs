@@ -7,7 +7,7 @@ use std::cell::RefCell;
 
 use sizegate_cluster::Cluster;
 use sizegate_config::HostPort;
-use sizegate_protocol::wire::walk::{METADATA_TOPICS, Visitor, Walker};
+use sizegate_protocol::wire::metadata::{MetadataEntry, MetadataReader};
 use sizegate_protocol::wire::{AddressMap, Malformed, MalformedReason, addresses};
 use uuid::Uuid;
 
@@ -80,27 +80,10 @@ impl AddressMap for BrokerCollector {
 
 /// A reader for the part of a response that follows its broker list.
 pub(crate) struct MetadataTap {
-    walker: Walker,
-    visitor: TopicTap,
-}
-
-/// A visitor that collects each topic's fields and reports them to the control plane.
-struct TopicTap {
+    reader: MetadataReader,
     cluster: Cluster,
     /// Whether the topics are wanted. Without ids, they add nothing to what a working control plane reads.
     reads_topics: bool,
-    has_read_cluster_id: bool,
-    topic: TopicFields,
-}
-
-/// The fields of the current topic.
-#[derive(Default)]
-struct TopicFields {
-    has_failed: bool,
-    name: String,
-    id: Uuid,
-    is_internal: bool,
-    partitions: i32,
 }
 
 impl MetadataTap {
@@ -113,71 +96,38 @@ impl MetadataTap {
         let reads_topics = version >= FIRST_WITH_IDS || cluster.is_degraded();
         (reads_topics || version >= FIRST_WITH_CLUSTER_ID).then(|| {
             Box::new(Self {
-                walker: Walker::new(&METADATA_TOPICS, version, remaining_bytes as u64),
-                visitor: TopicTap {
-                    cluster: cluster.clone(),
-                    reads_topics,
-                    has_read_cluster_id: false,
-                    topic: TopicFields::default(),
-                },
+                reader: MetadataReader::new(version, remaining_bytes),
+                cluster: cluster.clone(),
+                reads_topics,
             })
         })
     }
 
     /// Reads the next bytes. Returns `false` once there is nothing more to learn from the response.
     pub(crate) fn read(&mut self, bytes: &[u8]) -> bool {
-        match self.walker.advance(bytes, &mut self.visitor) {
-            Ok(_) if self.walker.is_at_tail() => {
-                self.visitor.finish_topic();
-                false
+        let (cluster, mut wants_more) = (&self.cluster, true);
+        let read = self.reader.read(bytes, &mut |entry| match entry {
+            MetadataEntry::ClusterId(id) => {
+                cluster.learn_cluster_id(&String::from_utf8_lossy(id));
+                wants_more = self.reads_topics;
             }
-            Ok(_) => self.visitor.reads_topics || !self.visitor.has_read_cluster_id,
-            Err(malformed) => {
-                tracing::debug!(target: "sizegate::proxy::session::metadata_tap", %malformed, "cannot parse the end of a Metadata response");
-                false
+            MetadataEntry::Topic {
+                name,
+                id,
+                is_internal,
+                partitions,
+                ..
+            } if id != [0; 16] || cluster.is_degraded() => {
+                if let (Ok(name), Ok(partitions)) = (str::from_utf8(name), partitions.try_into()) {
+                    cluster.learn_topic(name, Uuid::from_bytes(id), is_internal, partitions);
+                }
             }
-        }
-    }
-}
-
-impl Visitor for TopicTap {
-    fn fixed(&mut self, field: &'static str, bytes: &[u8]) {
-        let topic = &mut self.topic;
-        match field {
-            "topic_error_code" => {
-                self.finish_topic();
-                self.topic.has_failed = bytes != [0, 0];
-            }
-            "topic_id" => topic.id = Uuid::from_slice(bytes).unwrap_or_default(),
-            "is_internal" => topic.is_internal = bytes != [0],
-            "partition_index" => topic.partitions = topic.partitions.saturating_add(1),
-            // This is a topic's last field, in the versions that have it.
-            "topic_authorized_operations" => self.finish_topic(),
             _ => {}
+        });
+        if let Err(malformed) = read {
+            tracing::debug!(target: "sizegate::proxy::session::metadata_tap", %malformed, "cannot parse the end of a Metadata response");
+            return false;
         }
-    }
-
-    fn text(&mut self, field: &'static str, bytes: Option<&[u8]>) {
-        let text = String::from_utf8_lossy(bytes.unwrap_or_default());
-        match field {
-            "cluster_id" => {
-                self.cluster.learn_cluster_id(&text);
-                self.has_read_cluster_id = true;
-            }
-            "name" => self.topic.name = text.into_owned(),
-            _ => {}
-        }
-    }
-}
-
-impl TopicTap {
-    /// Reports the current topic, if there is one.
-    fn finish_topic(&mut self) {
-        let topic = std::mem::take(&mut self.topic);
-        let is_useful = self.reads_topics && (!topic.id.is_nil() || self.cluster.is_degraded());
-        if !topic.has_failed && !topic.name.is_empty() && is_useful {
-            self.cluster
-                .learn_topic(&topic.name, topic.id, topic.is_internal, topic.partitions);
-        }
+        wants_more && !self.reader.is_finished()
     }
 }
