@@ -8,6 +8,7 @@
 #   scripts/bench.sh consume     reading a topic with an offloading rule, compared with one without
 #   scripts/bench.sh java [ROUNDS] [SECONDS]   Java clients and Kafka over TLS: direct, HAProxy and sizegate
 #   scripts/bench.sh contention  a sidecar whose other clients stall, decode, reconnect or stop reading
+#   scripts/bench.sh metadata    forwarding and refreshing the metadata of 20,000 partitions
 #   scripts/bench.sh count       instructions per request, under callgrind
 #   scripts/bench.sh bombs       what others feel while 64 connections send bombs
 #   scripts/bench.sh inside      what a limit inside batches costs, by codec
@@ -27,7 +28,7 @@ if (($# == 0)); then
     exit
 fi
 case $1 in
-    run | count | bombs | inside | claims | decode | consume | contention | java) command=$1 && shift ;;
+    run | count | bombs | inside | claims | decode | consume | contention | metadata | java) command=$1 && shift ;;
     *) command=run ;;
 esac
 

@@ -1,17 +1,17 @@
 //! Instructions that sizegate executes per request, counted by callgrind: parse, verdict, forward, answer, with
 //! everything the process does for them outside the kernel.
 //!
-//! Measuring that depends on the clock is off (`inspection.decode: never`). Two runs that differ only in their number of requests are subtracted, so start and end cancel out. A request that
-//! comes in one read repeats within a per cent; a larger one comes in as many reads as the kernel likes.
+//! Two runs that differ only in their number of requests are subtracted, so start-up and shutdown cancel out. Work that
+//! depends on the clock is turned off (sampling) or not counted ([`TIMER_WHEEL`]). The count is then repeatable for a request
+//! that arrives in one read.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
+use std::num::NonZeroUsize;
 use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
-
-use serde::Serialize;
 
 use crate::frames::{self, Codec, Content, Ring, Version};
 use crate::load::Clients;
@@ -30,16 +30,12 @@ const LARGE_BYTES: usize = 512 << 10;
 /// A request under valgrind takes some 100 µs more.
 const TIME: Duration = Duration::from_secs(120);
 
-/// So much above its figure a count may be.
-const MOST_ABOVE_PERCENT: u64 = 3;
+/// The largest increase over the baseline that passes.
+const MAX_INCREASE_PERCENT: u64 = 3;
 
-/// One count.
-#[derive(Debug, Serialize)]
-pub struct Count {
-    pub batch: &'static str,
-    pub request: String,
-    pub instructions_per_request: Vec<u64>,
-}
+/// The module whose instructions are not counted. Tokio searches its timer wheel before every sleep, and the length of that
+/// search depends on the time.
+const TIMER_WHEEL: &str = "tokio::runtime::time::wheel";
 
 /// Instructions per request, by size and version.
 pub type Figures = BTreeMap<String, u64>;
@@ -157,56 +153,41 @@ pub fn write_figures(file: &Path, figures: &Figures) -> io::Result<()> {
     fs::write(file, serde_json::to_string_pretty(figures)? + "\n")
 }
 
-impl Count {
-    /// The least of all runs: what disturbs a run only adds.
-    pub fn least(&self) -> u64 {
-        self.instructions_per_request
-            .iter()
-            .copied()
-            .min()
-            .unwrap_or(0)
+/// Fails if a case of the baseline was not counted, or has become too slow.
+pub fn check(medians: &Figures, baseline: &Figures) -> io::Result<()> {
+    let failure = |(name, figure): (&String, &u64)| match medians.get(name) {
+        None => Some(format!("{name}: not counted")),
+        Some(median) if median * 100 > figure * (100 + MAX_INCREASE_PERCENT) => Some(format!(
+            "{name}: {median} instructions per request, over {MAX_INCREASE_PERCENT}% more than the baseline of {figure}"
+        )),
+        Some(_) => None,
+    };
+    let failures: Vec<_> = baseline.iter().filter_map(failure).collect();
+    if failures.is_empty() {
+        return Ok(());
     }
-
-    /// Says by how much it is above the figure, where that is more than is let pass.
-    pub fn above(&self, name: &str, figure: u64) -> Option<String> {
-        let least = self.least();
-        is_above(least, figure).then(|| {
-            format!("{name}: {least} instructions per request, {figure} before. If it is worth it, record the new figure")
-        })
-    }
+    Err(io::Error::other(failures.join("; ")))
 }
 
-const fn is_above(count: u64, figure: u64) -> bool {
-    count * 100 > figure * (100 + MOST_ABOVE_PERCENT)
-}
-
-/// Counts `runs` times for one size and request; where there is a `figure`, only until a run is not above it.
+/// Counts the instructions per request `runs` times. Returns the counts in ascending order.
 pub fn count(
     programs: &Programs,
     sink: &Sink,
-    (batch, batch_bytes): (&'static str, usize),
+    batch_bytes: usize,
     (request, rule): (Request, Rule),
-    runs: usize,
-    figure: Option<u64>,
-) -> io::Result<Count> {
+    runs: NonZeroUsize,
+) -> io::Result<Vec<u64>> {
     let ring = Arc::new(request.ring(batch_bytes));
     let share = if batch_bytes > LARGE_BYTES { 10 } else { 1 };
     let (few, more) = (FEW / share, MORE / share);
-    let mut instructions_per_request = Vec::new();
-    for _ in 0..runs {
+    let mut counts = Vec::new();
+    for _ in 0..runs.get() {
         let shorter = instructions(programs, sink, (&ring, rule), few)?;
         let longer = instructions(programs, sink, (&ring, rule), few + more)?;
-        let count = longer.saturating_sub(shorter) / more;
-        instructions_per_request.push(count);
-        if figure.is_some_and(|figure| !is_above(count, figure)) {
-            break;
-        }
+        counts.push(longer.saturating_sub(shorter) / more);
     }
-    Ok(Count {
-        batch,
-        request: request.label() + rule.label(),
-        instructions_per_request,
-    })
+    counts.sort_unstable();
+    Ok(counts)
 }
 
 /// All instructions of a process that serves this many requests, one at a time.
@@ -224,6 +205,7 @@ fn instructions(
         rules,
         sections: &sections,
         limits: rule.limits(),
+        ..More::default()
     };
     let peer = Peer::start_counted(programs, sink.address(), &profile, more)?;
     let mut clients = Clients::connect(peer.address, 1)?;
@@ -236,17 +218,41 @@ fn instructions(
     total(&profile)
 }
 
-/// The `summary:` or `totals:` line of a callgrind profile.
+/// Adds up the instructions in a Callgrind profile, except for those of [`TIMER_WHEEL`].
 fn total(profile: &Path) -> io::Result<u64> {
     let text = fs::read_to_string(profile)?;
-    text.lines()
-        .find_map(|line| {
-            line.strip_prefix("totals: ")
-                .or_else(|| line.strip_prefix("summary: "))
-        })
-        .and_then(|count| count.split_whitespace().next())
-        .and_then(|count| count.parse().ok())
-        .ok_or_else(|| io::Error::other("no totals in callgrind's profile"))
+    let (mut excluded_ids, mut is_excluded) = (HashSet::new(), false);
+    let (mut all, mut counted, mut stated) = (0, 0, None);
+    let mut lines = text.lines();
+    while let Some(line) = lines.next() {
+        let (first, rest) = line.split_once(' ').unwrap_or((line, ""));
+        match first.split_once('=') {
+            // Only the first mention of a function has its name.
+            Some((key @ ("fn" | "cfn"), id)) => {
+                if rest.contains(TIMER_WHEEL) {
+                    excluded_ids.insert(id);
+                }
+                if key == "fn" {
+                    is_excluded = excluded_ids.contains(id);
+                }
+            }
+            // The next line repeats the cost of the called function.
+            Some(("calls", _)) => drop(lines.next()),
+            None if first == "totals:" => stated = rest.parse().ok(),
+            None if !first.ends_with(':') => {
+                let cost: u64 = rest.parse().unwrap_or(0);
+                all += cost;
+                counted += if is_excluded { 0 } else { cost };
+            }
+            _ => {}
+        }
+    }
+    if stated != Some(all) {
+        return Err(io::Error::other(
+            "the costs in Callgrind's profile do not add up to its total",
+        ));
+    }
+    Ok(counted)
 }
 
 /// Whether valgrind is there.

@@ -49,6 +49,9 @@ pub struct DecodeArgs {
     /// The sizegate binary.
     #[arg(long)]
     sizegate: PathBuf,
+    /// Another sizegate binary whose cost is measured in the same run.
+    #[arg(long)]
+    before: Option<PathBuf>,
     /// Measure only the cases whose names contain this text, such as `900 KiB lz4` or `workers`.
     #[arg(long, default_value = "")]
     only: String,
@@ -99,7 +102,7 @@ pub fn run(args: &DecodeArgs, sink: &Sink) -> io::Result<()> {
     let programs = Programs {
         haproxy: args.haproxy.clone(),
         sizegate: Some(args.sizegate.clone()),
-        before: None,
+        before: args.before.clone(),
         threads: thread::available_parallelism()?.get(),
         tls: None,
         directory: args.directory.clone(),
@@ -108,25 +111,28 @@ pub fn run(args: &DecodeArgs, sink: &Sink) -> io::Result<()> {
     scaling(args, &programs, sink)
 }
 
-fn start_sizegate(programs: &Programs, sink: &Sink) -> io::Result<Peer> {
+fn start_sizegate(kind: Kind, programs: &Programs, sink: &Sink) -> io::Result<Peer> {
     let more = More {
         limits: LIMITS,
         ..More::default()
     };
-    Peer::start_with(Kind::Sizegate, programs, sink.address(), more)
+    Peer::start_with(kind, programs, sink.address(), more)
 }
 
 fn cost(args: &DecodeArgs, programs: &Programs, sink: &Sink) -> io::Result<()> {
-    let peers = [
-        start_sizegate(programs, sink)?,
+    let mut peers = vec![
+        start_sizegate(Kind::Sizegate, programs, sink)?,
         Peer::start(Kind::Haproxy, programs, sink.address())?,
     ];
+    if programs.before.is_some() {
+        peers.push(start_sizegate(Kind::Before, programs, sink)?);
+    }
     let time = Duration::from_millis(args.measure_ms);
     println!("CPU seconds per GB on the wire with `{LIMITS}`:\n");
     println!(
-        "| Uncompressed batch | Codec | sizegate | HAProxy | One decode | sizegate / (HAProxy + one decode) | Used by others |"
+        "| Uncompressed batch | Codec | sizegate | HAProxy | One decode | sizegate / (HAProxy + one decode) | The same for `--before` | Used by others |"
     );
-    println!("|---|---|---|---|---|---|---|");
+    println!("|---|---|---|---|---|---|---|---|");
     for (size, batch_bytes) in SIZES {
         let mut libraries = Libraries::new(batch_bytes)?;
         for codec in CODECS {
@@ -137,7 +143,7 @@ fn cost(args: &DecodeArgs, programs: &Programs, sink: &Sink) -> io::Result<()> {
             let mut rounds = Vec::new();
             let mut foreign = Vec::new();
             for round in 0..args.rounds {
-                let mut costs = [0.0; 3];
+                let mut costs = [f64::NAN; 4];
                 for turn in 0..peers.len() {
                     let at = (turn + round) % peers.len();
                     let (others, whole) = (Others::watch()?, CpuClock::start(peers[at].pid())?);
@@ -147,20 +153,21 @@ fn cost(args: &DecodeArgs, programs: &Programs, sink: &Sink) -> io::Result<()> {
                     foreign.push(process::share_of_machine(spent, WARM_UP + outcome.elapsed)?);
                 }
                 let seconds = libraries.seconds_per_batch(codec, &traffic.batches, time / 3)?;
-                costs[2] = seconds * 1e9 / traffic.ring.frame_bytes() as f64;
+                costs[3] = seconds * 1e9 / traffic.ring.frame_bytes() as f64;
                 rounds.push(costs);
             }
             let median = |at: usize| Spread::of(rounds.iter().map(|costs| costs[at])).median;
-            let ratios = rounds
-                .iter()
-                .map(|[own, copy, decode]| own / (copy + decode));
+            let ratio = |at: usize| {
+                Spread::of(rounds.iter().map(|costs| costs[at] / (costs[1] + costs[3])))
+            };
             println!(
-                "| {size} | {} | {:.2} | {:.2} | {:.2} | {} | {:.0}% |",
+                "| {size} | {} | {:.2} | {:.2} | {:.2} | {} | {} | {:.0}% |",
                 codec.label(),
                 median(0),
                 median(1),
-                median(2),
-                Spread::of(ratios).text(2),
+                median(3),
+                ratio(0).text(2),
+                ratio(2).text(2),
                 Spread::of(foreign).median * 100.0,
             );
         }
@@ -188,7 +195,7 @@ fn scaling(args: &DecodeArgs, programs: &Programs, sink: &Sink) -> io::Result<()
                 threads,
                 ..programs.clone()
             };
-            let peer = start_sizegate(&programs, sink)?;
+            let peer = start_sizegate(Kind::Sizegate, &programs, sink)?;
             // Two connections, so that both workers serve one.
             let mut neighbours = Clients::connect(peer.address, 2)?;
             neighbours.run_in_turn(&small, WARM_UP, SMALL_RATE)?;

@@ -231,6 +231,14 @@ pub fn api_versions() -> Vec<u8> {
     framed(&body)
 }
 
+/// Builds a Metadata v12 request for all topics.
+pub fn all_topics() -> Vec<u8> {
+    let mut body = header(3, 12, 0);
+    // A null list of topics, two flags and no tagged fields.
+    body.extend([0; 4]);
+    framed(&body)
+}
+
 /// Produce with one batch for each of these partitions, acks −1.
 pub fn produce(correlation_id: i32, version: Version, batches: &[(i32, Vec<u8>)]) -> Vec<u8> {
     produce_to((TOPIC, TOPIC_ID), correlation_id, version, batches)
@@ -463,6 +471,7 @@ fn record(out: &mut Vec<u8>, offset_delta: i32, value: &[u8]) {
 }
 
 /// A batch of one record whose value is `bytes` zeros, in zstd. About one byte in 32,000 is left.
+#[allow(clippy::disallowed_types, clippy::disallowed_methods)]
 pub fn zstd_bomb(bytes: usize) -> Vec<u8> {
     let mut encoder = zstd::Encoder::new(Vec::new(), 3).expect("a zstd encoder");
     let mut head = Vec::new();
@@ -516,7 +525,8 @@ fn header(api_key: i16, version: i16, correlation_id: i32) -> Vec<u8> {
     body
 }
 
-fn framed(body: &[u8]) -> Vec<u8> {
+/// Prepends the length prefix.
+pub fn framed(body: &[u8]) -> Vec<u8> {
     let mut frame = (body.len() as u32).to_be_bytes().to_vec();
     frame.extend_from_slice(body);
     frame

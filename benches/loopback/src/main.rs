@@ -2,7 +2,7 @@
 //!
 //! [`frames`] makes what clients send, [`load`] sends it, [`sink`] answers it; [`peers`] are what lies between.
 //! [`cases`] lists the loads, [`rounds`] measures, [`idle`] evaluates silent connections, [`report`] writes; [`count`], [`bombs`], [`inside`],
-//! [`decode`], [`consume`], [`contention`] and [`claims`] are separate benchmarks. README.md in `benches` explains the figures.
+//! [`decode`], [`consume`], [`contention`], [`metadata`] and [`claims`] are separate benchmarks. README.md in `benches` explains the figures.
 
 mod bombs;
 mod cases;
@@ -15,6 +15,7 @@ mod frames;
 mod idle;
 mod inside;
 mod load;
+mod metadata;
 mod peers;
 mod process;
 mod reference;
@@ -24,6 +25,7 @@ mod sink;
 mod tls;
 
 use std::net::SocketAddr;
+use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -66,6 +68,8 @@ enum Command {
     Consume(consume::ConsumeArgs),
     /// A sidecar whose other clients stall, decode, reconnect or stop reading.
     Contention(contention::ContentionArgs),
+    /// Forwarding and refreshing the metadata of a large cluster.
+    Metadata(metadata::MetadataArgs),
     /// What it is compared with: the bench starts this itself.
     #[command(hide = true)]
     Plain(claims::plain::PlainArgs),
@@ -137,19 +141,19 @@ struct CountArgs {
     /// sizegate's program.
     #[arg(long)]
     sizegate: PathBuf,
-    /// Each count is made so often.
-    #[arg(long, default_value_t = 2)]
-    runs: usize,
+    /// The number of counts whose median is reported.
+    #[arg(long, default_value = "3")]
+    runs: NonZeroUsize,
     /// Only batches of this size, such as `1 KiB`.
     #[arg(long, default_value = "")]
     size: String,
     /// Where the config, the log and the last profile go.
     #[arg(long)]
     directory: PathBuf,
-    /// Only what this file names is counted, and a count of more than 3 % above its figure fails.
+    /// Count only the cases in this file, and fail if a median is more than 3% above its figure.
     #[arg(long)]
     baseline: Option<PathBuf>,
-    /// Writes the figures of what is counted here, for a later `--baseline`.
+    /// Write the medians to this file as a new baseline, instead of judging them.
     #[arg(long)]
     record: Option<PathBuf>,
 }
@@ -229,6 +233,7 @@ fn start() -> io::Result<()> {
         Command::Decode(args) => decode::run(&args, &start_sink()?),
         Command::Consume(args) => consume::run(&args),
         Command::Contention(args) => contention::run(args, &start_sink()?),
+        Command::Metadata(args) => metadata::run(args),
         Command::Plain(args) => claims::plain::run(&args),
         Command::Sink { bind } => {
             let sink = Sink::start(bind, sink_workers()?)?;
@@ -347,8 +352,7 @@ fn count(args: CountArgs) -> io::Result<()> {
         .map(count::read_figures)
         .transpose()?;
     let mut figures = count::Figures::new();
-    let mut slower = Vec::new();
-    println!("| batch | request | instructions per request |\n|---|---|---|");
+    println!("| Case | Instructions per request | Median | Change |\n|---|---|---|---|");
     for size in cases::SIZES {
         if !args.size.is_empty() && size.0 != args.size {
             continue;
@@ -360,33 +364,22 @@ fn count(args: CountArgs) -> io::Result<()> {
             if figure == Some(None) || is_too_long {
                 continue;
             }
-            let count = count::count(&programs, &sink, size, case, args.runs, figure.flatten())?;
-            let counts: Vec<String> = count
-                .instructions_per_request
-                .iter()
-                .map(u64::to_string)
-                .collect();
+            let counts = count::count(&programs, &sink, size.1, case, args.runs)?;
+            let median = counts[counts.len() / 2];
+            let change = figure
+                .flatten()
+                .map(|figure| format!("{:+.1}%", (median as f64 / figure as f64 - 1.0) * 100.0));
             println!(
-                "| {} | {} | {} |",
-                count.batch,
-                count.request,
-                counts.join(", ")
+                "| {name} | {counts:?} | {median} | {} |",
+                change.unwrap_or_default()
             );
-            slower.extend(
-                figure
-                    .flatten()
-                    .and_then(|figure| count.above(&name, figure)),
-            );
-            figures.insert(name, count.least());
+            figures.insert(name, median);
         }
     }
-    if let Some(file) = &args.record {
-        count::write_figures(file, &figures)?;
+    match &args.record {
+        Some(file) => count::write_figures(file, &figures),
+        None => count::check(&figures, &baseline.unwrap_or_default()),
     }
-    if !slower.is_empty() {
-        return Err(io::Error::other(slower.join("; ")));
-    }
-    Ok(())
 }
 
 fn bombs(args: BombsArgs) -> io::Result<()> {

@@ -354,6 +354,8 @@ pub struct More<'a> {
     pub rule: &'a str,
     /// Rules in front of it.
     pub rules: &'a str,
+    /// Further keys of the `cluster` section.
+    pub cluster: &'a str,
     /// Whole sections.
     pub sections: &'a str,
 }
@@ -367,6 +369,7 @@ fn sizegate(
         limits,
         rule,
         rules,
+        cluster,
         sections,
     }: More<'_>,
 ) -> io::Result<Command> {
@@ -387,6 +390,7 @@ fn sizegate(
         format!(
             "cluster:
   bootstrap_servers: [{sink}]
+  {cluster}
 listener:
   bind: {address}
   advertised_host: 127.0.0.1

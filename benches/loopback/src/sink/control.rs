@@ -117,7 +117,8 @@ fn api_versions() -> ApiVersionsResponse {
     ApiVersionsResponse::default().with_api_keys(keys.to_vec())
 }
 
-fn metadata(request: MetadataRequest, version: i16, port: u16) -> MetadataResponse {
+/// Answers a Metadata request.
+pub fn metadata(request: MetadataRequest, version: i16, port: u16) -> MetadataResponse {
     let broker = MetadataResponseBroker::default()
         .with_node_id(NODE_ID)
         .with_host(StrBytes::from_static_str("127.0.0.1"))
@@ -180,7 +181,7 @@ fn describe_configs(request: DescribeConfigsRequest) -> DescribeConfigsResponse 
         let is_known = !is_topic
             || TOPICS
                 .iter()
-                .any(|(name, _)| *name == resource.resource_name.as_str());
+                .any(|(name, _)| resource.resource_name.starts_with(name));
         let is_asked = |name: &str| match &resource.configuration_keys {
             Some(keys) => keys.iter().any(|key| key.as_str() == name),
             None => true,
