@@ -1,5 +1,7 @@
 //! Tests single rules of the pools. `simulation` tests them together.
 
+mod shares;
+
 use futures_util::FutureExt as _;
 
 use super::*;
