@@ -37,8 +37,6 @@ mod credentials;
 mod degradation;
 mod describe;
 mod describe_configs_v0;
-#[cfg(test)]
-mod fake_broker;
 mod frame_limit;
 mod handle;
 mod health;

@@ -1,7 +1,8 @@
-//! Tests of the control plane against fake brokers: shared requests, negative caching, and brokers that differ or fail.
+//! Tests of the control plane against scripted brokers: shared requests, negative caching, and brokers that differ or fail.
 
 mod last_value;
 mod rubbish;
+mod setup;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,12 +13,16 @@ use kafka_protocol::messages::ApiKey;
 use sizegate_config::{Config, HostPort, Sasl, SaslMechanism};
 use sizegate_net::{Connector, deadline_in};
 use sizegate_protocol::vocabulary::LimitSource;
+use sizegate_test_support::scripted::Step;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use crate::fake_broker::{FakeBroker, ReceivedRequest, Reply};
+use self::setup::{
+    address_of, config_for, config_with, put_topic, start_broker, start_scripted, start_serving,
+    when,
+};
 use crate::link::Link;
-use crate::{Cluster, LimitsError, Lookup, Origin, fake_broker};
+use crate::{Cluster, LimitsError, Lookup, Origin};
 
 const NOW: Duration = Duration::ZERO;
 /// A maximum age that is longer than any test.
@@ -54,7 +59,7 @@ impl Running {
         while !condition(&self.cluster) {
             assert!(
                 began.elapsed() < TEST_TIMEOUT,
-                "waited in vain: {what}; {:?}",
+                "timed out waiting for: {what}; {:?}",
                 self.cluster.status()
             );
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -76,16 +81,12 @@ impl Running {
     }
 }
 
-fn when(api: ApiKey, reply: impl Fn() -> Reply) -> impl Fn(&ReceivedRequest) -> Option<Reply> {
-    move |received| (received.api == api).then(&reply)
-}
-
 #[tokio::test]
 async fn a_refresh_learns_topics_limits_and_nodes() {
-    let broker = FakeBroker::start().await;
-    broker.put("orders", 1, None);
-    broker.put("big", 2, Some(5_000_000));
-    let running = run(&broker.config());
+    let broker = start_broker();
+    put_topic(&broker, "orders", 1, None);
+    put_topic(&broker, "big", 2, Some(5_000_000));
+    let running = run(&config_for(&broker));
     running.until_up().await;
     let cluster = &running.cluster;
     let orders = cluster.topic("orders").unwrap();
@@ -96,7 +97,7 @@ async fn a_refresh_learns_topics_limits_and_nodes() {
     assert_eq!(big.batch_limit(), Some((5_000_000, LimitSource::Topic)));
     let limit = big.learned().unwrap().max_message_bytes.unwrap();
     assert_eq!(limit.origin, Origin::TopicOverride);
-    assert_eq!(cluster.node_address(1), Some(broker.address.clone()));
+    assert_eq!(cluster.node_address(1), Some(address_of(&broker)));
     let status = cluster.status();
     assert!(status.is_reached && status.error.is_none());
     assert_eq!((status.nodes, status.topics), (1, 2));
@@ -104,16 +105,16 @@ async fn a_refresh_learns_topics_limits_and_nodes() {
 
 #[tokio::test]
 async fn concurrent_reads_of_a_stale_limit_share_one_request() {
-    let broker = FakeBroker::start().await;
-    broker.put("orders", 1, None);
-    let running = run(&broker.config());
+    let broker = start_broker();
+    put_topic(&broker, "orders", 1, None);
+    let running = run(&config_for(&broker));
     running.until_quiet().await;
     let cluster = &running.cluster;
     let topic = cluster.topic("orders").unwrap();
     // Let the cached limit exceed the maximum age of one second. All fifty readers then ask within one second.
     tokio::time::sleep(Duration::from_millis(1_100)).await;
-    let before = broker.count(ApiKey::DescribeConfigs);
-    broker.put("orders", 1, Some(100));
+    let before = broker.control_requests(ApiKey::DescribeConfigs);
+    put_topic(&broker, "orders", 1, Some(100));
     let a_second = Duration::from_secs(1);
     let readings = join_all((0..50).map(|_| cluster.read_limits(&topic, Some(1), a_second))).await;
     for reading in readings {
@@ -122,40 +123,40 @@ async fn concurrent_reads_of_a_stale_limit_share_one_request() {
             Some((100, LimitSource::Topic))
         );
     }
-    let received = broker.count(ApiKey::DescribeConfigs) - before;
+    let received = broker.control_requests(ApiKey::DescribeConfigs) - before;
     assert_eq!(received, 1);
 }
 
 #[tokio::test]
 async fn a_fresh_limit_is_served_from_the_cache() {
-    let broker = FakeBroker::start().await;
-    broker.put("orders", 1, None);
-    let running = run(&broker.config());
+    let broker = start_broker();
+    put_topic(&broker, "orders", 1, None);
+    let running = run(&config_for(&broker));
     running.until_quiet().await;
     let topic = running.cluster.topic("orders").unwrap();
-    let before = broker.count(ApiKey::DescribeConfigs);
+    let before = broker.control_requests(ApiKey::DescribeConfigs);
     let reading = running.cluster.read_limits(&topic, Some(1), ANY_AGE);
     assert_eq!(
         reading.await.unwrap().batch_limit(),
         Some((1_048_588, LimitSource::Broker))
     );
-    assert_eq!(broker.count(ApiKey::DescribeConfigs), before);
+    assert_eq!(broker.control_requests(ApiKey::DescribeConfigs), before);
 }
 
 #[tokio::test]
 async fn default_limits_are_cached_per_broker() {
-    let one = FakeBroker::start().await;
-    let two = FakeBroker::start().await;
+    let one = start_broker();
+    let two = start_broker();
     for broker in [&one, &two] {
-        broker.put("orders", 1, None);
-        broker.put("own", 2, Some(777));
-        broker.state.lock().unwrap().nodes =
-            vec![(1, one.address.clone()), (2, two.address.clone())];
+        put_topic(broker, "orders", 1, None);
+        put_topic(broker, "own", 2, Some(777));
+        let nodes = vec![(1, one.cluster.address), (2, two.cluster.address)];
+        broker.update(|cluster| cluster.nodes = nodes);
     }
-    two.state.lock().unwrap().default_bytes = 2_000;
-    let running = run(&one.config());
+    two.update(|cluster| cluster.message_max_bytes = Some(2_000));
+    let running = run(&config_for(&one));
     running.until_quiet().await;
-    let before = two.count(ApiKey::DescribeConfigs);
+    let before = two.control_requests(ApiKey::DescribeConfigs);
     let cluster = &running.cluster;
     let orders = cluster.topic("orders").unwrap();
     for _ in 0..2 {
@@ -165,7 +166,7 @@ async fn default_limits_are_cached_per_broker() {
             assert_eq!(reading.await.unwrap().batch_limit(), expected, "{node_id}");
         }
     }
-    assert_eq!(two.count(ApiKey::DescribeConfigs), before + 1);
+    assert_eq!(two.control_requests(ApiKey::DescribeConfigs), before + 1);
     let own = cluster.topic("own").unwrap();
     let reading = cluster.read_limits(&own, Some(2), ANY_AGE).await;
     assert_eq!(
@@ -176,12 +177,12 @@ async fn default_limits_are_cached_per_broker() {
 
 #[tokio::test]
 async fn concurrent_lookups_of_an_unknown_topic_share_one_request_and_return_its_limits() {
-    let broker = FakeBroker::start().await;
-    let running = run(&broker.config());
+    let broker = start_broker();
+    let running = run(&config_for(&broker));
     running.until_up().await;
     let cluster = &running.cluster;
-    let before = broker.count(ApiKey::Metadata);
-    broker.put("new", 7, Some(9));
+    let before = broker.control_requests(ApiKey::Metadata);
+    put_topic(&broker, "new", 7, Some(9));
     let lookups = join_all((0..20).map(|_| cluster.find_topic_by_id(Uuid::from_u128(7)))).await;
     for lookup in lookups {
         let Lookup::Found(topic) = lookup else {
@@ -190,26 +191,26 @@ async fn concurrent_lookups_of_an_unknown_topic_share_one_request_and_return_its
         assert_eq!(&*topic.name, "new");
         assert_eq!(topic.batch_limit(), Some((9, LimitSource::Topic)));
     }
-    assert_eq!(broker.count(ApiKey::Metadata) - before, 1);
+    assert_eq!(broker.control_requests(ApiKey::Metadata) - before, 1);
     assert!(matches!(cluster.find_topic("new").await, Lookup::Found(_)));
-    assert_eq!(broker.count(ApiKey::Metadata) - before, 1);
+    assert_eq!(broker.control_requests(ApiKey::Metadata) - before, 1);
 }
 
 #[tokio::test]
 async fn a_failed_topic_or_node_lookup_is_cached_until_the_negative_ttl_expires() {
-    let broker = FakeBroker::start().await;
-    let running = run(&broker.config());
+    let broker = start_broker();
+    let running = run(&config_for(&broker));
     running.until_up().await;
     let cluster = &running.cluster;
     let is_cached = async || {
-        let (began, before) = (Instant::now(), broker.count(ApiKey::Metadata));
+        let (began, before) = (Instant::now(), broker.control_requests(ApiKey::Metadata));
         for _ in 0..5 {
             assert!(matches!(cluster.find_topic("late").await, Lookup::Absent));
             let by_id = cluster.find_topic_by_id(Uuid::from_u128(8)).await;
             assert!(matches!(by_id, Lookup::Absent));
             assert_eq!(cluster.find_node(5).await, None);
         }
-        let received = broker.count(ApiKey::Metadata) - before;
+        let received = broker.control_requests(ApiKey::Metadata) - before;
         let was_in_time = began.elapsed() < crate::registry::NEGATIVE_CACHE_TTL;
         assert!(received <= 3 || !was_in_time, "asked {received} times");
         was_in_time && received == 3
@@ -218,32 +219,32 @@ async fn a_failed_topic_or_node_lookup_is_cached_until_the_negative_ttl_expires(
     while !is_cached().await {
         attempts.next().expect("a machine that is fast enough");
     }
-    broker.put("late", 8, None);
+    put_topic(&broker, "late", 8, None);
     tokio::time::sleep(crate::registry::NEGATIVE_CACHE_TTL + Duration::from_millis(50)).await;
     assert!(matches!(cluster.find_topic("late").await, Lookup::Found(_)));
 }
 
 #[tokio::test]
 async fn invalid_topic_names_and_nil_ids_cause_no_metadata_request() {
-    let broker = FakeBroker::start().await;
-    let running = run(&broker.config());
+    let broker = start_broker();
+    let running = run(&config_for(&broker));
     running.until_up().await;
-    let before = broker.count(ApiKey::Metadata);
+    let before = broker.control_requests(ApiKey::Metadata);
     for name in [String::new(), "x".repeat(250)] {
         let found = running.cluster.find_topic(&name).await;
         assert!(matches!(found, Lookup::Absent));
     }
     let nil = running.cluster.find_topic_by_id(Uuid::nil()).await;
     assert!(matches!(nil, Lookup::Absent));
-    assert_eq!(broker.count(ApiKey::Metadata), before);
+    assert_eq!(broker.control_requests(ApiKey::Metadata), before);
 }
 
 #[tokio::test]
 async fn a_deleted_topic_is_retired_and_a_recreated_topic_gets_a_new_entry() {
-    let broker = FakeBroker::start().await;
-    broker.put("orders", 1, None);
-    broker.put("gone", 2, None);
-    let mut config = broker.config();
+    let broker = start_broker();
+    put_topic(&broker, "orders", 1, None);
+    put_topic(&broker, "gone", 2, None);
+    let mut config = config_for(&broker);
     config.cluster.refresh_interval = Duration::from_millis(30);
     let running = run(&config);
     running.until_up().await;
@@ -252,8 +253,8 @@ async fn a_deleted_topic_is_retired_and_a_recreated_topic_gets_a_new_entry() {
         cluster.topic("orders").unwrap(),
         cluster.topic("gone").unwrap(),
     );
-    broker.state.lock().unwrap().topics.remove("gone");
-    broker.put("orders", 11, Some(5));
+    broker.update(|cluster| cluster.topics.retain(|known| known.topic.name != "gone"));
+    put_topic(&broker, "orders", 11, Some(5));
     running
         .until("both changes", |cluster| {
             let again = cluster.topic_by_id(Uuid::from_u128(11));
@@ -274,10 +275,10 @@ async fn a_deleted_topic_is_retired_and_a_recreated_topic_gets_a_new_entry() {
 
 #[tokio::test]
 async fn a_refresh_without_describe_configs_permission_succeeds_and_reports_the_missing_acl() {
-    let broker = FakeBroker::start().await;
-    broker.put("orders", 1, None);
-    broker.state.lock().unwrap().is_forbidden = true;
-    let mut config = broker.config();
+    let broker = start_broker();
+    put_topic(&broker, "orders", 1, None);
+    broker.update(|cluster| cluster.forbids_configs = true);
+    let mut config = config_for(&broker);
     config.cluster.admin_sasl = Some(plain("gate"));
     let running = run(&config);
     running.until_up().await;
@@ -295,17 +296,17 @@ async fn a_refresh_without_describe_configs_permission_succeeds_and_reports_the_
 
 #[tokio::test]
 async fn a_broker_outside_the_node_ports_is_reported() {
-    let broker = FakeBroker::start().await;
-    let far = (12, broker.address.clone());
-    broker.state.lock().unwrap().nodes.push(far);
-    let running = run(&broker.config());
+    let broker = start_broker();
+    let far = (12, broker.cluster.address);
+    broker.update(|cluster| cluster.nodes.push(far));
+    let running = run(&config_for(&broker));
     running.until_up().await;
     assert_eq!(running.cluster.status().nodes_outside, [12]);
 }
 
 #[tokio::test]
 async fn nodes_and_topics_learned_from_client_sessions_can_be_looked_up() {
-    let config = fake_broker::config(&[unreachable_address()]);
+    let config = config_with(&[unreachable_address()]);
     let cluster = Cluster::new(&config, Connector::new(&config.cluster).unwrap());
     let address = HostPort {
         host: "b3".to_owned(),
@@ -327,16 +328,16 @@ async fn nodes_and_topics_learned_from_client_sessions_can_be_looked_up() {
 #[tokio::test]
 async fn a_connection_that_the_broker_closed_meanwhile_is_replaced() {
     let breaks = Arc::new(AtomicBool::new(false));
-    let broker = FakeBroker::with_script({
+    let broker = start_scripted({
         let breaks = Arc::clone(&breaks);
         move |received| {
             let is_next = || breaks.swap(false, Ordering::Relaxed);
-            (received.api == ApiKey::DescribeConfigs && is_next()).then_some(Reply::Close)
+            (received.api_key == ApiKey::DescribeConfigs as i16 && is_next())
+                .then(|| vec![Step::Close])
         }
-    })
-    .await;
-    broker.put("orders", 1, None);
-    let running = run(&broker.config());
+    });
+    put_topic(&broker, "orders", 1, None);
+    let running = run(&config_for(&broker));
     let is_read = |cluster: &Cluster| {
         let topic = cluster.topic("orders");
         topic.is_some_and(|topic| topic.limits_age().is_some())
@@ -347,23 +348,19 @@ async fn a_connection_that_the_broker_closed_meanwhile_is_replaced() {
     let topic = running.cluster.topic("orders").unwrap();
     let read = || running.cluster.read_limits(&topic, Some(1), NOW);
     read().await.unwrap();
-    let before = broker.count(ApiKey::DescribeConfigs);
+    let before = broker.control_requests(ApiKey::DescribeConfigs);
     breaks.store(true, Ordering::Relaxed);
     read().await.unwrap();
-    assert_eq!(broker.count(ApiKey::DescribeConfigs), before + 2);
+    assert_eq!(broker.control_requests(ApiKey::DescribeConfigs), before + 2);
 }
 
 #[tokio::test]
 async fn the_status_reports_a_broker_outage_and_the_recovery() {
-    // The socket is bound but not listening, so no other process can take the port while the broker is down.
-    let kept = tokio::net::TcpSocket::new_v4().unwrap();
-    kept.set_reuseaddr(true).unwrap();
-    kept.bind((std::net::Ipv4Addr::LOCALHOST, 0).into())
-        .unwrap();
-    let port = kept.local_addr().unwrap().port();
-    let broker = FakeBroker::at(port, |_| None).await;
-    broker.put("orders", 1, None);
-    let mut config = broker.config();
+    let broker = start_broker();
+    let initial = broker.cluster.clone();
+    let port = initial.address.port();
+    put_topic(&broker, "orders", 1, None);
+    let mut config = config_for(&broker);
     config.cluster.refresh_interval = Duration::from_millis(50);
     let running = run(&config);
     running.until_up().await;
@@ -383,17 +380,17 @@ async fn the_status_reports_a_broker_outage_and_the_recovery() {
         running.cluster.read_limits(&orders, Some(1), NOW).await,
         Err(LimitsError::Unreachable)
     );
-    let broker = FakeBroker::at(port, |_| None).await;
-    broker.put("orders", 1, None);
+    let broker = start_serving(initial, |_| None);
+    put_topic(&broker, "orders", 1, None);
     running.until_up().await;
     assert!(running.cluster.is_reached());
 }
 
 #[tokio::test]
 async fn reading_limits_from_an_unresponsive_broker_times_out() {
-    let broker = FakeBroker::with_script(when(ApiKey::DescribeConfigs, || Reply::Silence)).await;
-    broker.put("orders", 1, None);
-    let running = run(&broker.config());
+    let broker = start_scripted(when(ApiKey::DescribeConfigs, vec![Step::Deaf]));
+    put_topic(&broker, "orders", 1, None);
+    let running = run(&config_for(&broker));
     running
         .until("the topic", |cluster| cluster.topic("orders").is_some())
         .await;
@@ -411,10 +408,10 @@ async fn reading_limits_from_an_unresponsive_broker_times_out() {
 
 #[tokio::test]
 async fn a_silent_first_bootstrap_server_does_not_hide_the_second() {
-    let silent = FakeBroker::with_script(|_| Some(Reply::Silence)).await;
-    let good = FakeBroker::start().await;
-    good.put("orders", 1, None);
-    let config = fake_broker::config(&[silent.address.clone(), good.address.clone()]);
+    let silent = start_scripted(|_| Some(vec![Step::Deaf]));
+    let good = start_broker();
+    put_topic(&good, "orders", 1, None);
+    let config = config_with(&[address_of(&silent), address_of(&good)]);
     let running = run(&config);
     let found = running.cluster.find_topic("orders").await;
     assert!(matches!(found, Lookup::Found(_)), "{found:?}");
@@ -422,36 +419,34 @@ async fn a_silent_first_bootstrap_server_does_not_hide_the_second() {
 
 #[tokio::test]
 async fn a_broker_that_fails_a_refresh_is_tried_last() {
-    let failing = FakeBroker::with_script(when(ApiKey::DescribeConfigs, || Reply::Close)).await;
-    let good = FakeBroker::start().await;
-    failing.put("orders", 1, None);
-    good.put("orders", 1, None);
-    let running = run(&fake_broker::config(&[
-        failing.address.clone(),
-        good.address.clone(),
-    ]));
+    let failing = start_scripted(when(ApiKey::DescribeConfigs, vec![Step::Close]));
+    let good = start_broker();
+    put_topic(&failing, "orders", 1, None);
+    put_topic(&good, "orders", 1, None);
+    let running = run(&config_with(&[address_of(&failing), address_of(&good)]));
     running.until_up().await;
     let candidates = running.cluster.bootstrap_candidates();
-    assert_eq!(candidates, [good.address.clone(), failing.address.clone()]);
+    assert_eq!(candidates, [address_of(&good), address_of(&failing)]);
 }
 
 #[tokio::test]
 async fn the_loop_flag_is_cleared_by_a_broker_response_but_not_by_a_closed_connection() {
-    let closing = FakeBroker::with_script(|_| Some(Reply::Close)).await;
-    let answering = FakeBroker::start().await;
-    let connector = Connector::new(&answering.config().cluster).unwrap();
+    let closing = start_scripted(|_| Some(vec![Step::Close]));
+    let answering = start_broker();
+    let connector = Connector::new(&config_for(&answering).cluster).unwrap();
     for (broker, stays) in [(closing, true), (answering, false)] {
-        connector.own().set_loop(&broker.address, true);
-        let link = Link::open(&connector, &broker.address, None, deadline_in(TEST_TIMEOUT)).await;
+        let address = address_of(&broker);
+        connector.own().set_loop(&address, true);
+        let link = Link::open(&connector, &address, None, deadline_in(TEST_TIMEOUT)).await;
         assert_eq!(link.is_err(), stays);
-        assert_eq!(connector.own().is_loop(&broker.address), stays);
+        assert_eq!(connector.own().is_loop(&address), stays);
     }
 }
 
 #[tokio::test]
 async fn a_broker_that_closes_the_connection_at_metadata_counts_as_reached_but_not_up() {
-    let broker = FakeBroker::with_script(when(ApiKey::Metadata, || Reply::Close)).await;
-    let running = run(&broker.config());
+    let broker = start_scripted(when(ApiKey::Metadata, vec![Step::Close]));
+    let running = run(&config_for(&broker));
     running
         .until("an error", |cluster| cluster.status().error.is_some())
         .await;
@@ -470,10 +465,10 @@ async fn an_expired_sasl_session_is_reauthenticated_on_the_same_connection() {
 /// Returns `false` if the machine was too slow to send the early requests before the SASL session expired.
 async fn authenticates_again() -> bool {
     const LIFETIME: Duration = Duration::from_millis(400);
-    let broker = FakeBroker::start().await;
-    broker.put("orders", 1, None);
-    broker.state.lock().unwrap().session_lifetime_ms = 400;
-    let mut config = broker.config();
+    let broker = start_broker();
+    put_topic(&broker, "orders", 1, None);
+    broker.update(|cluster| cluster.session_lifetime_ms = Some(400));
+    let mut config = config_for(&broker);
     config.cluster.admin_sasl = Some(plain("gate"));
     let running = run(&config);
     running.until_quiet().await;
@@ -481,18 +476,21 @@ async fn authenticates_again() -> bool {
     let read = || running.cluster.read_limits(&topic, Some(1), NOW);
     let began = Instant::now();
     read().await.unwrap();
-    let before = broker.count(ApiKey::SaslAuthenticate);
+    let before = broker.control_requests(ApiKey::SaslAuthenticate);
     read().await.unwrap();
-    let still = broker.count(ApiKey::SaslAuthenticate);
+    let still = broker.control_requests(ApiKey::SaslAuthenticate);
     if began.elapsed() > LIFETIME / 2 {
         return false;
     }
     assert_eq!(still, before);
     tokio::time::sleep(LIFETIME).await;
     read().await.unwrap();
-    assert_eq!(broker.count(ApiKey::SaslAuthenticate), before + 1);
+    assert_eq!(
+        broker.control_requests(ApiKey::SaslAuthenticate),
+        before + 1
+    );
     // The connection is the same, so there is no new ApiVersions request.
-    assert_eq!(broker.count(ApiKey::ApiVersions), 3);
+    assert_eq!(broker.control_requests(ApiKey::ApiVersions), 3);
     true
 }
 
@@ -505,7 +503,7 @@ fn a_topic_uses_at_most_112_bytes_excluding_its_name() {
 #[test]
 fn cluster_futures_are_send() {
     fn crosses(_: impl Send) {}
-    let config = fake_broker::config(&[unreachable_address()]);
+    let config = config_with(&[unreachable_address()]);
     let cluster = Cluster::new(&config, Connector::new(&config.cluster).unwrap());
     let topic = Arc::new(crate::Topic::new(Arc::from("orders"), Uuid::nil(), false));
     crosses(cluster.run(CancellationToken::new()));

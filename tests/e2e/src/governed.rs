@@ -151,7 +151,7 @@ fn the_config_gate_waits_and_rereads_when_a_broker_reports_a_change_late() {
             let readings = readings.as_mut()?;
             readings.push(Instant::now());
             let mut raised = cluster.clone();
-            raised.topics[1].max_message_bytes = 265_536;
+            raised.topics[1].max_message_bytes = Some(265_536);
             let told = if readings.len() > 1 { &raised } else { cluster };
             Some(vec![Step::Send(scripted::sound(request, told)?)])
         },

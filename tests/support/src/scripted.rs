@@ -1,9 +1,12 @@
 //! A broker that answers as a script says: soundly, twice, out of order, with rubbish, in halves, or never.
 //!
-//! What the proxy's control plane asks (its client id is `sizegate`, or begins with `sizegate-`) is answered soundly and
+//! A request of the control plane (its client id is `sizegate`, or begins with `sizegate-`) is answered soundly and
 //! never shown to the script, so a test says only what its own connection meets. A broker whose metadata is behind has a
 //! script for that ([`Broker::start_behind`]).
 
+mod cluster;
+
+use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -11,38 +14,19 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use kafka_protocol::messages::api_versions_response::ApiVersion;
-use kafka_protocol::messages::describe_configs_response::{
-    DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
-};
-use kafka_protocol::messages::metadata_response::{
-    MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
-};
 use kafka_protocol::messages::produce_response::{PartitionProduceResponse, TopicProduceResponse};
 use kafka_protocol::messages::{
-    ApiKey, ApiVersionsResponse, BrokerId, DescribeConfigsRequest, DescribeConfigsResponse,
-    MetadataRequest, MetadataResponse, ProduceRequest, ProduceResponse, RequestHeader,
-    ResponseHeader, ShareFetchResponse, TopicName, share_fetch_response as share,
+    ApiKey, ProduceRequest, ProduceResponse, RequestHeader, ResponseHeader,
+    SaslAuthenticateResponse, SaslHandshakeResponse, ShareFetchResponse,
+    share_fetch_response as share,
 };
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
-use uuid::Uuid;
 
+pub use self::cluster::{Cluster, ScriptedTopic};
 use super::client::{Topic, text};
-use super::ports;
-
-/// A topic of the scripted cluster.
-#[derive(Debug, Clone)]
-pub struct ScriptedTopic {
-    /// Name and id.
-    pub topic: Topic,
-    /// How many partitions.
-    pub partitions: i32,
-    /// `max.message.bytes`, an override of the topic's own.
-    pub max_message_bytes: u64,
-}
 
 /// One request as it arrived.
 #[derive(Debug, Clone)]
@@ -61,7 +45,7 @@ pub struct Request {
     pub body: Bytes,
 }
 
-/// What the broker does.
+/// One action of the broker.
 #[derive(Debug, Clone)]
 pub enum Step {
     /// Writes these bytes.
@@ -78,22 +62,15 @@ pub enum Step {
     Deaf,
 }
 
-/// What a script answers to one request; `None` is the sound answer.
+/// A function that answers one request; `None` is the sound answer.
 pub type Script = dyn Fn(&Request, &Cluster) -> Option<Vec<Step>> + Send + Sync;
 
-/// What the broker knows of itself.
-#[derive(Debug, Clone)]
-pub struct Cluster {
-    /// Where it listens.
-    pub address: SocketAddr,
-    /// Its topics.
-    pub topics: Vec<ScriptedTopic>,
-}
-
-/// A running scripted broker: node 1, and all of the cluster.
+/// A running scripted broker. By default, it is node 1 and the only node.
 pub struct Broker {
-    /// What it knows of itself.
+    /// The view with which it started. Scripts also see the changes of [`Self::update`].
     pub cluster: Cluster,
+    current: Arc<Mutex<Arc<Cluster>>>,
+    control_counts: Arc<Mutex<HashMap<i16, usize>>>,
     received: Arc<Mutex<Vec<Request>>>,
     open: Arc<AtomicUsize>,
     arriving: Arc<Arriving>,
@@ -119,34 +96,30 @@ impl Broker {
         script: impl Fn(&Request, &Cluster) -> Option<Vec<Step>> + Send + Sync + 'static,
         control: impl Fn(&Request, &Cluster) -> Option<Vec<Step>> + Send + Sync + 'static,
     ) -> Self {
-        let topics = topics
-            .iter()
-            .map(|(name, partitions, max_message_bytes)| ScriptedTopic {
-                topic: Topic {
-                    name: (*name).to_owned(),
-                    id: Uuid::new_v4(),
-                },
-                partitions: *partitions,
-                max_message_bytes: *max_message_bytes,
-            })
-            .collect();
+        Self::serving(Cluster::new(topics), script, control)
+    }
+
+    /// Starts a broker at `cluster.address`, which may be the address of a broker that has stopped.
+    pub fn serving(
+        cluster: Cluster,
+        script: impl Fn(&Request, &Cluster) -> Option<Vec<Step>> + Send + Sync + 'static,
+        control: impl Fn(&Request, &Cluster) -> Option<Vec<Step>> + Send + Sync + 'static,
+    ) -> Self {
         // A child process that is being started can briefly hold the socket with which `free_ports` tested the port.
-        let port = ports::free_ports(1);
         let listener = super::eventually(Duration::from_secs(60), "the port is free", || {
-            std::net::TcpListener::bind(("127.0.0.1", port)).ok()
+            std::net::TcpListener::bind(cluster.address).ok()
         });
         listener.set_nonblocking(true).unwrap();
-        let cluster = Cluster {
-            address: listener.local_addr().unwrap(),
-            topics,
-        };
+        let current = Arc::new(Mutex::new(Arc::new(cluster.clone())));
+        let control_counts = Arc::default();
         let (received, open, stop) = (Arc::default(), Arc::default(), CancellationToken::new());
         let (peers, arriving) = (Arc::default(), Arc::<Arriving>::default());
         let free = CancellationToken::new();
         free.cancel();
         let held = Arc::new(Mutex::new(free));
         let serving = Serving {
-            cluster: cluster.clone(),
+            current: Arc::clone(&current),
+            control_counts: Arc::clone(&control_counts),
             script: Box::new(script),
             control: Box::new(control),
             received: Arc::clone(&received),
@@ -171,6 +144,8 @@ impl Broker {
         });
         Self {
             cluster,
+            current,
+            control_counts,
             received,
             open,
             arriving,
@@ -200,6 +175,17 @@ impl Broker {
             .unwrap()
             .topic
             .clone()
+    }
+
+    /// Changes the cluster for all later requests.
+    pub fn update(&self, change: impl FnOnce(&mut Cluster)) {
+        change(Arc::make_mut(&mut *self.current.lock().unwrap()));
+    }
+
+    /// Returns the number of requests with this key that the control plane has sent.
+    pub fn control_requests(&self, api_key: ApiKey) -> usize {
+        let counts = self.control_counts.lock().unwrap();
+        counts.get(&(api_key as i16)).copied().unwrap_or(0)
     }
 
     /// Answers the control plane no more until the token is cancelled.
@@ -255,7 +241,8 @@ impl Drop for Broker {
 }
 
 struct Serving {
-    cluster: Cluster,
+    current: Arc<Mutex<Arc<Cluster>>>,
+    control_counts: Arc<Mutex<HashMap<i16, usize>>>,
     script: Box<Script>,
     control: Box<Script>,
     received: Arc<Mutex<Vec<Request>>>,
@@ -327,17 +314,24 @@ async fn talk(mut stream: TcpStream, serving: &Serving, connection: usize) -> st
                 .map_or(-1, |b| i32::from_be_bytes(b.try_into().unwrap())),
             body,
         };
+        let cluster = Arc::clone(&serving.current.lock().unwrap());
         let steps = if request.is_of_control_plane() {
+            *serving
+                .control_counts
+                .lock()
+                .unwrap()
+                .entry(request.api_key)
+                .or_default() += 1;
             let held = serving.held.lock().unwrap().clone();
             held.cancelled().await;
-            (serving.control)(&request, &serving.cluster)
+            (serving.control)(&request, &cluster)
         } else {
             serving.received.lock().unwrap().push(request.clone());
-            (serving.script)(&request, &serving.cluster)
+            (serving.script)(&request, &cluster)
         };
         let steps = match steps {
             Some(steps) => steps,
-            None => match sound(&request, &serving.cluster) {
+            None => match sound(&request, &cluster) {
                 Some(bytes) => vec![Step::Send(bytes)],
                 None => vec![],
             },
@@ -365,7 +359,7 @@ impl Request {
         self.client_id().is_some_and(is_named)
     }
 
-    /// Who sent it.
+    /// Returns the client id in the header.
     pub fn client_id(&self) -> Option<&[u8]> {
         let length =
             usize::try_from(i16::from_be_bytes(self.body.get(8..10)?.try_into().ok()?)).ok()?;
@@ -374,13 +368,23 @@ impl Request {
 
     /// A whole response frame to this request.
     pub fn response<R: Encodable + HeaderVersion>(&self, response: &R) -> Vec<u8> {
+        let mut body = BytesMut::new();
+        response.encode(&mut body, self.version).unwrap();
+        self.frame(R::header_version(self.version), &body)
+    }
+
+    /// Returns a response frame with a valid header and any body.
+    pub fn raw_response(&self, body: &[u8]) -> Vec<u8> {
+        let api_key = ApiKey::try_from(self.api_key).unwrap();
+        self.frame(api_key.response_header_version(self.version), body)
+    }
+
+    fn frame(&self, header_version: i16, body: &[u8]) -> Vec<u8> {
         let mut frame = BytesMut::new();
         frame.put_u32(0);
         let header = ResponseHeader::default().with_correlation_id(self.correlation_id);
-        header
-            .encode(&mut frame, R::header_version(self.version))
-            .unwrap();
-        response.encode(&mut frame, self.version).unwrap();
+        header.encode(&mut frame, header_version).unwrap();
+        frame.put_slice(body);
         let length = frame.len() as u32 - 4;
         frame[..4].copy_from_slice(&length.to_be_bytes());
         frame.to_vec()
@@ -408,7 +412,7 @@ pub fn acquired(topic: &Topic, records: Bytes, delivery_count: i16) -> ShareFetc
         .with_responses(vec![topic])
 }
 
-/// What a sound broker answers; `None` is nothing (acks 0).
+/// Returns a normal broker's response, or `None` if it sends none (acks 0).
 pub fn sound(request: &Request, cluster: &Cluster) -> Option<Vec<u8>> {
     match ApiKey::try_from(request.api_key).ok()? {
         ApiKey::ApiVersions if request.version > 4 || request.version < 0 => {
@@ -416,12 +420,21 @@ pub fn sound(request: &Request, cluster: &Cluster) -> Option<Vec<u8>> {
                 version: 0,
                 ..request.clone()
             };
-            Some(refused.response(&api_versions().with_error_code(35)))
+            Some(refused.response(&cluster.api_versions().with_error_code(35)))
         }
-        ApiKey::ApiVersions => Some(request.response(&api_versions())),
-        ApiKey::Metadata => Some(request.response(&metadata(&request.decode(), cluster))),
+        ApiKey::ApiVersions => Some(request.response(&cluster.api_versions())),
+        ApiKey::Metadata => Some(request.response(&cluster.metadata(&request.decode()))),
         ApiKey::DescribeConfigs => {
-            Some(request.response(&describe_configs(&request.decode(), cluster)))
+            Some(request.response(&cluster.describe_configs(&request.decode())))
+        }
+        ApiKey::SaslHandshake if cluster.session_lifetime_ms.is_some() => {
+            let response = SaslHandshakeResponse::default().with_mechanisms(vec![text("PLAIN")]);
+            Some(request.response(&response))
+        }
+        ApiKey::SaslAuthenticate => {
+            let response = SaslAuthenticateResponse::default()
+                .with_session_lifetime_ms(cluster.session_lifetime_ms?);
+            Some(request.response(&response))
         }
         ApiKey::Produce => {
             let asked: ProduceRequest = request.decode();
@@ -429,97 +442,6 @@ pub fn sound(request: &Request, cluster: &Cluster) -> Option<Vec<u8>> {
         }
         _ => None,
     }
-}
-
-fn api_versions() -> ApiVersionsResponse {
-    let keys = [
-        (ApiKey::Produce, 0, 13),
-        (ApiKey::Fetch, 4, 18),
-        (ApiKey::Metadata, 0, 13),
-        (ApiKey::SaslHandshake, 0, 1),
-        (ApiKey::ApiVersions, 0, 4),
-        (ApiKey::CreateTopics, 2, 7),
-        (ApiKey::DeleteTopics, 1, 6),
-        (ApiKey::DescribeConfigs, 1, 4),
-    ];
-    let keys = keys.map(|(key, min, max)| {
-        ApiVersion::default()
-            .with_api_key(key as i16)
-            .with_min_version(min)
-            .with_max_version(max)
-    });
-    ApiVersionsResponse::default().with_api_keys(keys.to_vec())
-}
-
-fn metadata(asked: &MetadataRequest, cluster: &Cluster) -> MetadataResponse {
-    let broker = MetadataResponseBroker::default()
-        .with_node_id(BrokerId(1))
-        .with_host(text(&cluster.address.ip().to_string()))
-        .with_port(cluster.address.port().into());
-    let found = |topic: &ScriptedTopic| {
-        let partitions = (0..topic.partitions).map(|index| {
-            MetadataResponsePartition::default()
-                .with_partition_index(index)
-                .with_leader_id(BrokerId(1))
-                .with_replica_nodes(vec![BrokerId(1)])
-                .with_isr_nodes(vec![BrokerId(1)])
-        });
-        MetadataResponseTopic::default()
-            .with_name(Some(TopicName(text(&topic.topic.name))))
-            .with_topic_id(topic.topic.id)
-            .with_partitions(partitions.collect())
-    };
-    let topics = match &asked.topics {
-        None => cluster.topics.iter().map(found).collect(),
-        Some(topics) => topics
-            .iter()
-            .map(|wanted| {
-                let known = cluster.topics.iter().find(|known| match &wanted.name {
-                    Some(name) => known.topic.name == name.as_str(),
-                    None => known.topic.id == wanted.topic_id,
-                });
-                let missing = || {
-                    MetadataResponseTopic::default()
-                        .with_error_code(if wanted.name.is_some() { 3 } else { 100 })
-                        .with_name(wanted.name.clone())
-                        .with_topic_id(wanted.topic_id)
-                };
-                known.map_or_else(missing, found)
-            })
-            .collect(),
-    };
-    MetadataResponse::default()
-        .with_brokers(vec![broker])
-        .with_cluster_id(Some(text("scripted")))
-        .with_controller_id(BrokerId(1))
-        .with_topics(topics)
-}
-
-fn describe_configs(asked: &DescribeConfigsRequest, cluster: &Cluster) -> DescribeConfigsResponse {
-    let results = asked.resources.iter().map(|resource| {
-        let known = cluster
-            .topics
-            .iter()
-            .find(|known| known.topic.name == resource.resource_name.as_str());
-        let result = DescribeConfigsResult::default()
-            .with_resource_type(resource.resource_type)
-            .with_resource_name(resource.resource_name.clone());
-        let Some(known) = known else {
-            return result.with_error_code(3);
-        };
-        let value = text(&known.max_message_bytes.to_string());
-        let own = DescribeConfigsSynonym::default()
-            .with_name(text("max.message.bytes"))
-            .with_value(Some(value.clone()))
-            .with_source(1);
-        let config = DescribeConfigsResourceResult::default()
-            .with_name(text("max.message.bytes"))
-            .with_value(Some(value))
-            .with_config_source(1)
-            .with_synonyms(vec![own]);
-        result.with_configs(vec![config])
-    });
-    DescribeConfigsResponse::default().with_results(results.collect())
 }
 
 /// Success for every partition asked.

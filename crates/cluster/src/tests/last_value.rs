@@ -6,21 +6,23 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use kafka_protocol::messages::ApiKey;
+use sizegate_test_support::scripted::Request;
 
 use super::*;
-use crate::fake_broker::{FakeBroker, Reply};
 
 /// The reply to one API while the fault is active.
-type Script = fn() -> Reply;
+type Script = fn(&Request) -> Vec<Step>;
 
 #[tokio::test]
 async fn cached_limits_keep_their_last_value_while_refreshes_fail() {
     // Only 4 bytes of a 100-byte frame arrive before the connection closes.
-    let half: Script = || Reply::Last(vec![0, 0, 0, 100, 0, 0, 0, 1]);
+    let half: Script = |_| vec![Step::Send(vec![0, 0, 0, 100, 0, 0, 0, 1]), Step::Close];
     let script: [(&str, ApiKey, Script); 6] = [
-        ("closes at Metadata", ApiKey::Metadata, || Reply::Close),
-        ("closes at the configs", ApiKey::DescribeConfigs, || {
-            Reply::Close
+        ("closes at Metadata", ApiKey::Metadata, |_| {
+            vec![Step::Close]
+        }),
+        ("closes at the configs", ApiKey::DescribeConfigs, |_| {
+            vec![Step::Close]
         }),
         ("is gone in mid-response", ApiKey::Metadata, half),
         (
@@ -28,23 +30,22 @@ async fn cached_limits_keep_their_last_value_while_refreshes_fail() {
             ApiKey::DescribeConfigs,
             half,
         ),
-        ("answers rubbish", ApiKey::DescribeConfigs, || {
-            Reply::Body(bytes::Bytes::from_static(&[0xff; 40]))
+        ("answers rubbish", ApiKey::DescribeConfigs, |request| {
+            vec![Step::Send(request.raw_response(&[0xff; 40]))]
         }),
-        ("is slow", ApiKey::Metadata, || Reply::Silence),
+        ("is slow", ApiKey::Metadata, |_| vec![Step::Deaf]),
     ];
     for (what, api, reply) in script {
         let is_on = Arc::new(AtomicBool::new(false));
         let has_failed = Arc::new(AtomicBool::new(false));
         let (on, failed) = (Arc::clone(&is_on), Arc::clone(&has_failed));
-        let broker = FakeBroker::with_script(move |received| {
-            let fails = received.api == api && on.load(Relaxed);
+        let broker = start_scripted(move |received| {
+            let fails = received.api_key == api as i16 && on.load(Relaxed);
             failed.fetch_or(fails, Relaxed);
-            fails.then(reply)
-        })
-        .await;
-        broker.put("orders", 1, Some(5_000));
-        let mut config = broker.config();
+            fails.then(|| reply(received))
+        });
+        put_topic(&broker, "orders", 1, Some(5_000));
+        let mut config = config_for(&broker);
         config.cluster.refresh_interval = Duration::from_millis(30);
         let running = run(&config);
         running.until_up().await;
@@ -59,7 +60,7 @@ async fn cached_limits_keep_their_last_value_while_refreshes_fail() {
             .until("a refresh fails", |_| has_failed.load(Relaxed))
             .await;
         // The control plane cannot read this change.
-        broker.put("orders", 1, Some(7_000));
+        put_topic(&broker, "orders", 1, Some(7_000));
         running
             .until("the age grows", |cluster| {
                 let age = cluster.status().refresh_age;

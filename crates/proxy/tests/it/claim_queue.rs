@@ -503,7 +503,7 @@ fn a_queued_request_is_not_refused_by_a_stale_broker_limit() {
         |_, _| None,
         move |request, cluster| {
             let mut cluster = cluster.clone();
-            cluster.topics[0].max_message_bytes = theirs.load(Ordering::SeqCst);
+            cluster.topics[0].max_message_bytes = Some(theirs.load(Ordering::SeqCst));
             scripted::sound(request, &cluster).map(|bytes| vec![Step::Send(bytes)])
         },
     );
