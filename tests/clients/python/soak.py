@@ -10,7 +10,10 @@ import time
 
 OPTIONS = dict(arg.split("=", 1) for arg in sys.argv[1:])
 BOOTSTRAP, NAME = OPTIONS["bootstrap"], OPTIONS["name"]
-OUT = open(OPTIONS["out"], "w", buffering=1 << 16, encoding="ascii")
+OUT = open(OPTIONS["out"], "w", buffering=1 << 12, encoding="ascii")
+CONFLUENT_TLS = {"security.protocol": "SSL", "ssl.ca.location": OPTIONS["ca"]}
+KAFKA_PYTHON_TLS = {"security_protocol": "SSL", "ssl_cafile": OPTIONS["ca"]}
+IS_MIXED = OPTIONS.get("mixed") == "true"
 
 
 class Random:
@@ -55,9 +58,10 @@ class Confluent:
         from confluent_kafka import Producer
 
         self.producer = Producer({
-            "bootstrap.servers": BOOTSTRAP, "acks": "all", "message.max.bytes": 10_000_000, "linger.ms": 5,
+            "bootstrap.servers": BOOTSTRAP, "acks": "all", "message.max.bytes": 10_000_000,
+            "linger.ms": 2000 if IS_MIXED else 5, "batch.size": 500_000 if IS_MIXED else 16384,
             "enable.idempotence": OPTIONS["idempotent"] == "true", "compression.type": OPTIONS.get("codec", "none"),
-            "batch.size": 16384, "message.timeout.ms": 120_000, "request.timeout.ms": 30_000,
+            "message.timeout.ms": 120_000, "request.timeout.ms": 30_000, **CONFLUENT_TLS,
         })
         self.is_broken = False
 
@@ -66,7 +70,7 @@ class Confluent:
 
         def delivered(error, message):
             if error is None:
-                sent.done(message.offset(), "ok")
+                sent.done(-1 if message.offset() is None else message.offset(), "ok")
             elif error.code() == KafkaError.MSG_SIZE_TOO_LARGE:
                 sent.done(-1, "size")
             else:
@@ -91,7 +95,7 @@ class KafkaPython:
         self.producer = KafkaProducer(
             bootstrap_servers=BOOTSTRAP.split(","), acks="all", max_request_size=10_000_000, linger_ms=5,
             compression_type=OPTIONS.get("codec"), enable_idempotence=OPTIONS["idempotent"] == "true",
-            max_block_ms=120_000, request_timeout_ms=30_000,
+            max_block_ms=120_000, request_timeout_ms=30_000, **KAFKA_PYTHON_TLS,
         )
         self.is_broken = False
 
@@ -124,11 +128,11 @@ def produce(make):
     while not os.path.exists(OPTIONS["stop"]):
         is_special = random.below(every) == 0
         size = specials[random.below(len(specials))] if is_special else 40 + random.below(1000)
-        if is_special or is_single:
+        if (is_special and not IS_MIXED) or is_single:
             producer.flush()
         value = f"{NAME} {number} ".encode().ljust(size, b"x")
         producer.send(OPTIONS["topic"], value, Sent(number, size, number % partitions))
-        if is_special or is_single:
+        if (is_special and not IS_MIXED) or is_single:
             producer.flush()
         if producer.is_broken:
             # It may be one that can do no more.
@@ -163,6 +167,7 @@ def consume_confluent():
 
     consumer, progress = Consumer({
         "bootstrap.servers": BOOTSTRAP, "group.id": NAME, "auto.offset.reset": "earliest", "auto.commit.interval.ms": 1000,
+        "fetch.min.bytes": 16384, **CONFLUENT_TLS,
     }), Progress()
     consumer.subscribe(OPTIONS["topics"].split(","))
     while not progress.is_at_end():
@@ -178,7 +183,7 @@ def consume_kafka_python():
 
     consumer, progress = patiently(lambda: KafkaConsumer(
         *OPTIONS["topics"].split(","), bootstrap_servers=BOOTSTRAP.split(","), group_id=NAME, auto_offset_reset="earliest",
-        auto_commit_interval_ms=1000,
+        auto_commit_interval_ms=1000, fetch_min_bytes=16384, **KAFKA_PYTHON_TLS,
     )), Progress()
     while not progress.is_at_end():
         try:

@@ -4,5 +4,15 @@
 pub mod clients;
 pub mod oracle;
 
-/// The limits that take turns: bytes of a value.
+/// The topic whose rule refuses oversized records.
+pub const RULED: &str = "ruled";
+/// The topic whose limit the proxies learn from the brokers.
+pub const LEARNED: &str = "learned";
+/// The topic whose rule diverts oversized records.
+pub const DIVERTING: &str = "diverting";
+/// The side topic of [`DIVERTING`].
+pub const SIDE: &str = "diverting.oversized";
+pub const TOPICS: [&str; 4] = [RULED, LEARNED, DIVERTING, SIDE];
+
+/// The two alternating limits on the size of a value, in bytes.
 pub const LIMITS: [usize; 2] = [6_000, 12_000];

@@ -64,13 +64,14 @@ public final class Soak {
         int[] specials = Arrays.stream(cli.get("specials").split(",")).mapToInt(Integer::parseInt).toArray();
         int every = cli.getInt("every", 20);
         boolean isSingle = cli.get("single").equals("true");
+        boolean isMixed = cli.get("mixed").equals("true");
         int partitions = cli.getInt("partitions", 1);
         AtomicBoolean isBroken = new AtomicBoolean();
         KafkaProducer<byte[], byte[]> producer = producer();
         for (int number = 0; !Files.exists(Path.of(cli.get("stop"))); number++) {
             boolean isSpecial = below(every) == 0;
             int bytes = isSpecial ? specials[below(specials.length)] : 40 + below(1000);
-            if (isSpecial || isSingle) {
+            if ((isSpecial && !isMixed) || isSingle) {
                 producer.flush();
             }
             byte[] value = new byte[bytes];
@@ -93,7 +94,7 @@ public final class Soak {
                     + error.toString().replaceAll("\\s", "_"));
                 isBroken.set(true);
             }
-            if (isSpecial || isSingle) {
+            if ((isSpecial && !isMixed) || isSingle) {
                 producer.flush();
             }
             if (isBroken.get()) {

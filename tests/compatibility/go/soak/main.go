@@ -7,6 +7,8 @@ import (
 	"bufio"
 	"bytes"
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"os"
@@ -43,6 +45,14 @@ func number(key string) int {
 func exists(key string) bool {
 	_, err := os.Stat(options[key])
 	return err == nil
+}
+
+func tlsConfig() *tls.Config {
+	pem, err := os.ReadFile(options["ca"])
+	must(err)
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM(pem)
+	return &tls.Config{RootCAs: roots}
 }
 
 func line(words ...any) {
@@ -110,7 +120,7 @@ type franz struct {
 func newFranz() producer {
 	client, err := kgo.NewClient(
 		kgo.SeedBrokers(brokers...), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(5*time.Millisecond),
-		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.RecordDeliveryTimeout(2*time.Minute),
+		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.RecordDeliveryTimeout(2*time.Minute), kgo.DialTLSConfig(tlsConfig()),
 	)
 	must(err)
 	return &franz{client: client}
@@ -137,6 +147,8 @@ func saramaConfig() *sarama.Config {
 	config := sarama.NewConfig()
 	config.Version = sarama.V3_6_0_0
 	config.Metadata.Retry.Max = 20
+	config.Net.TLS.Enable = true
+	config.Net.TLS.Config = tlsConfig()
 	return config
 }
 
@@ -277,7 +289,8 @@ func (p *progress) isAtEnd() bool {
 func consumeFranz(p *progress) {
 	client, err := kgo.NewClient(
 		kgo.SeedBrokers(brokers...), kgo.ConsumerGroup(options["name"]), kgo.ConsumeTopics(strings.Split(options["topics"], ",")...),
-		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.AutoCommitInterval(time.Second),
+		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.AutoCommitInterval(time.Second), kgo.DialTLSConfig(tlsConfig()),
+		kgo.FetchMinBytes(16384),
 	)
 	must(err)
 	defer client.Close()
@@ -311,6 +324,7 @@ func (h handler) ConsumeClaim(session sarama.ConsumerGroupSession, claim sarama.
 func consumeSarama(p *progress) {
 	config := saramaConfig()
 	config.Consumer.Offsets.Initial = sarama.OffsetOldest
+	config.Consumer.Fetch.Min = 16384
 	var group sarama.ConsumerGroup
 	for end := time.Now().Add(2 * time.Minute); ; time.Sleep(time.Second) {
 		var err error

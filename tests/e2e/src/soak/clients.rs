@@ -2,20 +2,23 @@
 
 use sizegate_test_support::Program;
 
-/// Between the limits that take turns, and beside them.
+use super::{DIVERTING, LEARNED, RULED, TOPICS};
+
+/// Value sizes around and between the two limits.
 const SPECIALS: [usize; 7] = [5_999, 6_000, 6_001, 9_000, 11_999, 12_000, 12_001];
-/// Within the limit, whichever is in force.
+/// The last size is large enough to need a reservation from the memory budget.
+const DIVERTIBLE: [usize; 7] = [5_999, 6_000, 6_001, 11_999, 12_000, 12_001, 200_000];
+/// Value sizes within both limits.
 const WITHIN: [usize; 2] = [5_999, 6_000];
 
 /// One producer.
 pub struct Writer {
     pub name: &'static str,
     pub client: Client,
-    /// To the topic whose limit is a rule's, else to that whose limit is learned.
-    pub is_ruled: bool,
-    /// What it is sure of: a record is stored once.
+    pub topic: &'static str,
+    /// Whether it guarantees that a record is stored at most once.
     pub is_once: bool,
-    /// Bytes of the values that one record in a while has.
+    /// The value sizes of its occasional large records.
     pub specials: &'static [usize],
     pub args: &'static [(&'static str, &'static str)],
 }
@@ -30,9 +33,12 @@ pub enum Client {
 }
 
 impl Client {
-    /// kafka-python has no codec but gzip of its own: it reads what comes uncompressed, where the limit is learned.
-    pub fn reads_every_codec(self) -> bool {
-        self != Client::KafkaPython
+    /// Returns the topics that its consumer reads. kafka-python has only gzip built in, so it reads the uncompressed topic.
+    pub fn topics(self) -> &'static [&'static str] {
+        match self {
+            Client::KafkaPython => &[LEARNED],
+            _ => &TOPICS,
+        }
     }
 
     pub fn program(self) -> Program {
@@ -47,13 +53,13 @@ impl Client {
     }
 }
 
-/// librdkafka sends records again under a new epoch after a refusal while connections die (docs/compatibility.md): the one that is
-/// refused promises nothing, and the one that promises is never refused.
-pub const WRITERS: [Writer; 8] = [
+/// After a refusal, librdkafka may resend records under a new epoch if a connection fails. Its idempotent producer therefore
+/// stays within the limits. Diverting needs producers that are not idempotent.
+pub const WRITERS: [Writer; 10] = [
     Writer {
         name: "java",
         client: Client::Java,
-        is_ruled: true,
+        topic: RULED,
         is_once: true,
         specials: &SPECIALS,
         args: &[("p.compression.type", "lz4")],
@@ -61,7 +67,7 @@ pub const WRITERS: [Writer; 8] = [
     Writer {
         name: "java-learned",
         client: Client::Java,
-        is_ruled: false,
+        topic: LEARNED,
         is_once: true,
         specials: &SPECIALS,
         args: &[("single", "true")],
@@ -69,7 +75,7 @@ pub const WRITERS: [Writer; 8] = [
     Writer {
         name: "confluent-within",
         client: Client::Confluent,
-        is_ruled: true,
+        topic: RULED,
         is_once: true,
         specials: &WITHIN,
         args: &[("codec", "zstd"), ("idempotent", "true")],
@@ -77,7 +83,7 @@ pub const WRITERS: [Writer; 8] = [
     Writer {
         name: "confluent-learned",
         client: Client::Confluent,
-        is_ruled: false,
+        topic: LEARNED,
         is_once: false,
         specials: &SPECIALS,
         args: &[("single", "true"), ("idempotent", "false")],
@@ -85,7 +91,7 @@ pub const WRITERS: [Writer; 8] = [
     Writer {
         name: "kafka-python",
         client: Client::KafkaPython,
-        is_ruled: true,
+        topic: RULED,
         is_once: true,
         specials: &SPECIALS,
         args: &[("codec", "gzip"), ("idempotent", "true")],
@@ -93,7 +99,7 @@ pub const WRITERS: [Writer; 8] = [
     Writer {
         name: "franz",
         client: Client::Franz,
-        is_ruled: true,
+        topic: RULED,
         is_once: true,
         specials: &SPECIALS,
         args: &[],
@@ -101,7 +107,7 @@ pub const WRITERS: [Writer; 8] = [
     Writer {
         name: "franz-learned",
         client: Client::Franz,
-        is_ruled: false,
+        topic: LEARNED,
         is_once: true,
         specials: &SPECIALS,
         args: &[("single", "true")],
@@ -109,10 +115,35 @@ pub const WRITERS: [Writer; 8] = [
     Writer {
         name: "sarama",
         client: Client::Sarama,
-        is_ruled: true,
+        topic: RULED,
         is_once: true,
         specials: &SPECIALS,
         args: &[],
+    },
+    Writer {
+        name: "java-diverting",
+        client: Client::Java,
+        topic: DIVERTING,
+        is_once: false,
+        specials: &DIVERTIBLE,
+        args: &[
+            ("mixed", "true"),
+            ("p.enable.idempotence", "false"),
+            ("p.linger.ms", "2000"),
+            ("p.batch.size", "500000"),
+        ],
+    },
+    Writer {
+        name: "confluent-diverting",
+        client: Client::Confluent,
+        topic: DIVERTING,
+        is_once: false,
+        specials: &DIVERTIBLE,
+        args: &[
+            ("mixed", "true"),
+            ("codec", "zstd"),
+            ("idempotent", "false"),
+        ],
     },
 ];
 

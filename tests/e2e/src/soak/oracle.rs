@@ -1,25 +1,27 @@
 //! The invariants of the soak test, checked against the clients' logs and the brokers' data.
 //!
-//! * Every acknowledged record is stored at the offset that the client received.
+//! * Every acknowledged record is stored at the offset that the client received. Offsets are not exact on the diverting
+//!   topic, so there it must be in its partition of either that topic or the side topic.
 //! * A record from a producer that guarantees it is stored exactly once. A record refused for its size is not stored.
 //! * No record above the larger limit is stored, and none within the smaller limit is refused for its size. If one limit
 //!   applied everywhere from before a record was sent until its result arrived, that limit decides the verdict.
+//! * The diverting topic refuses nothing, and its side topic holds only records above the limit.
 //! * Every consumer received every stored record at its offset.
 
-use std::collections::HashMap;
+mod tests;
+
+use std::collections::{BTreeMap, HashMap};
 use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
 
-use super::LIMITS;
-use super::clients::{Client, READERS, WRITERS};
+use super::clients::{Client, READERS, WRITERS, Writer};
+use super::{DIVERTING, LEARNED, LIMITS, SIDE};
 
-/// What is known of a run.
+/// The files and limit changes of a run.
 pub struct Evidence {
-    /// What the clients wrote, by their names, and `stored`.
+    /// The directory with one file per client, and the brokers' records in `stored`.
     pub dir: PathBuf,
-    /// The topic whose limit is a rule's, and the one whose limit is learned.
-    pub topics: [String; 2],
-    /// When which limit was in force everywhere, of each.
+    /// The history of the rules' limit, and of the learned limit.
     pub windows: [Vec<Window>; 2],
 }
 
@@ -29,13 +31,19 @@ impl Evidence {
         BufReader::new(file).lines().map(Result::unwrap)
     }
 
-    /// Whether this client's consumer reads the topic.
-    fn is_read(&self, client: Client, topic: &str) -> bool {
-        topic == self.topics[1] || client.reads_every_codec()
+    /// Returns the limit that decides a record's verdict, or `None` if the limit changed and either verdict is correct.
+    fn limit_for(&self, topic: &str, fate: &Fate) -> Option<usize> {
+        let mut windows = self.windows[usize::from(topic == LEARNED)].iter();
+        match windows.find(|window| window.from <= fate.sent && fate.done <= window.until) {
+            Some(window) => Some(window.limit),
+            None if fate.bytes <= LIMITS[0] => Some(LIMITS[0]),
+            None if fate.bytes > LIMITS[1] => Some(LIMITS[1]),
+            None => None,
+        }
     }
 }
 
-/// One limit was in force everywhere.
+/// A period in which one limit applied everywhere.
 #[derive(Debug, Clone, Copy)]
 pub struct Window {
     pub from: u64,
@@ -44,7 +52,7 @@ pub struct Window {
 }
 
 impl Window {
-    /// Until further notice.
+    /// Creates a window that has not ended yet.
     pub fn from(from: u64, limit: usize) -> Self {
         Self {
             from,
@@ -54,7 +62,7 @@ impl Window {
     }
 }
 
-/// Whose record, which one, and the bytes of its value.
+/// A record's producer, number and value size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Stored {
     writer: u8,
@@ -94,7 +102,7 @@ impl<'a> Fate<'a> {
     }
 }
 
-/// A line of a consumer: where, at which offset, what.
+/// Parses a consumer's line into the partition, the offset and the record.
 fn parse_read(line: &str) -> ((String, i32), usize, Stored) {
     let words: Vec<&str> = line.split(' ').collect();
     let [topic, partition, offset, name, number, bytes] = words[..] else {
@@ -121,109 +129,48 @@ fn log(evidence: &Evidence) -> Log {
     log
 }
 
-/// All that is wrong, in words. Prints how much there was.
+/// One occurrence of a record on the brokers.
+struct Place<'a> {
+    topic: &'a str,
+    partition: i32,
+    offset: i64,
+    bytes: usize,
+}
+
+/// The occurrences of one producer's records, by record number.
+type Places<'a> = HashMap<u32, Vec<Place<'a>>>;
+
+/// Returns every violation of the invariants, and prints each client's totals.
 pub fn verdicts(evidence: &Evidence) -> Vec<String> {
     let log = log(evidence);
     let mut wrong = Vec::new();
-    // How often each record of each writer is stored.
-    let mut times: Vec<HashMap<u32, u32>> = vec![HashMap::new(); WRITERS.len()];
+    let mut places = WRITERS.map(|_| Places::new());
     for ((topic, partition), records) in &log {
-        for (offset, stored) in records.iter().enumerate() {
+        for (offset, stored) in (0..).zip(records) {
             let Some(stored) = stored else {
                 wrong.push(format!("{topic}-{partition}@{offset}: a gap"));
                 continue;
             };
-            *times[stored.writer as usize]
-                .entry(stored.number)
-                .or_default() += 1;
-            if stored.bytes as usize > LIMITS[1] {
+            let bytes = stored.bytes as usize;
+            if bytes > LIMITS[1] && topic != SIDE {
                 wrong.push(format!(
                     "{topic}-{partition}@{offset}: {stored:?} is stored"
                 ));
             }
+            let place = Place {
+                topic,
+                partition: *partition,
+                offset,
+                bytes,
+            };
+            places[stored.writer as usize]
+                .entry(stored.number)
+                .or_default()
+                .push(place);
         }
     }
-    for (n, writer) in WRITERS.iter().enumerate() {
-        let mut counts: HashMap<&str, u64> = HashMap::new();
-        let topic = &evidence.topics[usize::from(!writer.is_ruled)];
-        let windows = &evidence.windows[usize::from(!writer.is_ruled)];
-        let mut others: HashMap<String, u64> = HashMap::new();
-        for line in evidence.lines(writer.name) {
-            let fate = Fate::parse(&line);
-            let kind = match fate.result {
-                "ok" | "size" => fate.result,
-                other => {
-                    *others.entry(other.to_owned()).or_default() += 1;
-                    "other"
-                }
-            };
-            *counts
-                .entry(match kind {
-                    "ok" => "acknowledged",
-                    "size" => "refused",
-                    _ => "in doubt",
-                })
-                .or_default() += 1;
-            let stored = times[n].get(&fate.number).copied().unwrap_or_default();
-            let mut complain = |what: &str| {
-                wrong.push(format!(
-                    "{}: {what}, stored {stored} times: {line}",
-                    writer.name
-                ));
-            };
-            if stored > 1 {
-                *counts.entry("doubled").or_default() += 1;
-                if writer.is_once {
-                    complain("doubled");
-                }
-            }
-            if kind == "ok" {
-                let at = log.get(&(topic.clone(), fate.partition));
-                let there = usize::try_from(fate.offset)
-                    .ok()
-                    .and_then(|offset| at?.get(offset).copied()?);
-                let expected = Stored {
-                    writer: n as u8,
-                    number: fate.number,
-                    bytes: fate.bytes as u32,
-                };
-                // A producer that is told of an older batch hears no offset of it.
-                if stored == 0 || (fate.offset >= 0 && there != Some(expected)) {
-                    complain("acknowledged and not there");
-                }
-            }
-            let window = windows
-                .iter()
-                .find(|window| window.from <= fate.sent && fate.done <= window.until);
-            // Of the smallest and the largest nothing needs to be known.
-            let limit = match window {
-                Some(window) => Some(window.limit),
-                None if fate.bytes <= LIMITS[0] => Some(LIMITS[0]),
-                None if fate.bytes > LIMITS[1] => Some(LIMITS[1]),
-                None => None,
-            };
-            match limit {
-                None => *counts.entry("not judged: the limit changed").or_default() += 1,
-                Some(limit) if fate.bytes <= limit && kind == "size" => {
-                    complain(&format!("refused within {limit}"));
-                }
-                Some(limit) if fate.bytes > limit && (kind == "ok" || stored > 0) => {
-                    complain(&format!("let through above {limit}"));
-                }
-                Some(_) => {}
-            }
-            if kind == "size" && stored > 0 && limit.is_some() {
-                complain("refused and stored");
-            }
-        }
-        println!("{}: {counts:?} {others:?}", writer.name);
-        if counts.get("acknowledged").copied().unwrap_or_default() == 0 {
-            wrong.push(format!("{}: nothing was acknowledged", writer.name));
-        }
-        let is_refused = counts.contains_key("refused");
-        if is_refused == writer.name.ends_with("-within") {
-            wrong.push(format!("{}: refused: {is_refused}", writer.name));
-        }
+    for (writer, places) in WRITERS.iter().zip(&places) {
+        wrong.extend(check_writer(evidence, writer, places));
     }
     for (name, client) in READERS {
         wrong.extend(unread(evidence, &log, name, client));
@@ -231,11 +178,89 @@ pub fn verdicts(evidence: &Evidence) -> Vec<String> {
     wrong
 }
 
-/// What a consumer did not get, or got otherwise.
+/// Compares the results that a producer received with the stored records.
+fn check_writer(evidence: &Evidence, writer: &Writer, places: &Places) -> Vec<String> {
+    let (name, diverts) = (writer.name, writer.topic == DIVERTING);
+    let mut wrong = Vec::new();
+    let mut counts: BTreeMap<String, u64> = BTreeMap::new();
+    for line in evidence.lines(name) {
+        let fate = Fate::parse(&line);
+        let places = places.get(&fate.number).map_or(&[][..], Vec::as_slice);
+        let is_in = |topic: &str| places.iter().any(|place| place.topic == topic);
+        let mut count = |what: &str| *counts.entry(what.to_owned()).or_default() += 1;
+        let mut complain = |what: &str| {
+            wrong.push(format!(
+                "{name}: {what}, stored {} times: {line}",
+                places.len()
+            ));
+        };
+        let (is_acknowledged, is_refused) = (fate.result == "ok", fate.result == "size");
+        count(match fate.result {
+            "ok" => "acknowledged",
+            "size" => "refused",
+            error => error,
+        });
+        if is_acknowledged && is_in(SIDE) {
+            count("diverted");
+            // A batch has an offset only if some of its records were forwarded.
+            if fate.offset >= 0 {
+                count("diverted from a mixed batch");
+            }
+        }
+        if places.len() > 1 {
+            count("doubled");
+            if writer.is_once {
+                complain("doubled");
+            }
+        }
+        // The acknowledgement of a duplicate of an older batch has no offset.
+        let is_expected = |place: &Place| {
+            (place.topic == writer.topic || (diverts && place.topic == SIDE))
+                && (place.partition, place.bytes) == (fate.partition, fate.bytes)
+                && (diverts || fate.offset < 0 || place.offset == fate.offset)
+        };
+        if is_acknowledged && !places.iter().any(is_expected) {
+            complain("acknowledged and not there");
+        }
+        if is_refused && diverts {
+            complain("refused instead of diverted");
+        }
+        let Some(limit) = evidence.limit_for(writer.topic, &fate) else {
+            count("sent during a limit change");
+            continue;
+        };
+        if fate.bytes <= limit && is_refused {
+            complain(&format!("refused within {limit}"));
+        }
+        if fate.bytes <= limit && is_in(SIDE) {
+            complain(&format!("diverted within {limit}"));
+        }
+        if fate.bytes > limit && is_in(writer.topic) {
+            complain(&format!("let through above {limit}"));
+        }
+        if is_refused && !places.is_empty() {
+            complain("refused and stored");
+        }
+    }
+    println!("{name}: {counts:?}");
+    let exceeds = writer.specials.iter().any(|bytes| *bytes > LIMITS[1]);
+    for (what, is_required) in [
+        ("acknowledged", true),
+        ("refused", exceeds && !diverts),
+        ("diverted from a mixed batch", diverts),
+    ] {
+        if is_required && !counts.contains_key(what) {
+            wrong.push(format!("{name}: nothing was {what}"));
+        }
+    }
+    wrong
+}
+
+/// Reports the records that a consumer missed or received differently.
 fn unread(evidence: &Evidence, log: &Log, name: &str, client: Client) -> Vec<String> {
     let mut wrong = Vec::new();
     let mut left = log.clone();
-    left.retain(|(topic, _), _| evidence.is_read(client, topic));
+    left.retain(|(topic, _), _| client.topics().contains(&topic.as_str()));
     let mut again = 0_u64;
     for line in evidence.lines(name) {
         let (at, offset, read) = parse_read(&line);
@@ -243,8 +268,8 @@ fn unread(evidence: &Evidence, log: &Log, name: &str, client: Client) -> Vec<Str
         if stored != Some(read) {
             wrong.push(format!("{name}: got {line}, stored is {stored:?}"));
         }
-        if let Some(records) = left.get_mut(&at) {
-            again += u64::from(records[offset].take().is_none());
+        if let Some(record) = left.get_mut(&at).and_then(|all| all.get_mut(offset)) {
+            again += u64::from(record.take().is_none());
         }
     }
     let missed: usize = left.values().flatten().flatten().count();
@@ -253,130 +278,4 @@ fn unread(evidence: &Evidence, log: &Log, name: &str, client: Client) -> Vec<Str
         wrong.push(format!("{name}: {missed} records were never read"));
     }
     wrong
-}
-
-/// A run in which all is well, and what is changed in it.
-struct Run {
-    dir: tempfile::TempDir,
-}
-
-impl Run {
-    /// Two records of each writer, of which the second is refused (but for the one that never is): 900 and 6,500 bytes under a
-    /// limit of 6,000 from 100 to 200.
-    fn new() -> Self {
-        let run = Self {
-            dir: tempfile::tempdir().unwrap(),
-        };
-        let (mut stored, mut learned) = (String::new(), String::new());
-        let mut offsets = [0, 0];
-        for writer in &WRITERS {
-            let (topic, offset) = match writer.is_ruled {
-                true => ("ruled", &mut offsets[0]),
-                false => ("learned", &mut offsets[1]),
-            };
-            let read = format!("{topic} 0 {offset} {} 0 900\n", writer.name);
-            stored += &read;
-            if !writer.is_ruled {
-                learned += &read;
-            }
-            let mut fates = format!("0 900 0 110 120 {offset} ok\n");
-            if !writer.name.ends_with("-within") {
-                fates += "1 6500 0 130 140 -1 size\n";
-            }
-            run.write(writer.name, &fates);
-            *offset += 1;
-        }
-        for (name, client) in READERS {
-            let read = if client.reads_every_codec() {
-                &stored
-            } else {
-                &learned
-            };
-            run.write(name, read);
-        }
-        run.write("stored", &stored);
-        run
-    }
-
-    fn write(&self, name: &str, text: &str) {
-        std::fs::write(self.dir.path().join(name), text).unwrap();
-    }
-
-    fn change(&self, name: &str, change: impl FnOnce(String) -> String) {
-        let text = std::fs::read_to_string(self.dir.path().join(name)).unwrap();
-        self.write(name, &change(text));
-    }
-
-    /// Everybody reads what is stored.
-    fn store_and_read(&self, line: &str) {
-        for name in READERS.map(|(name, _)| name).iter().chain(&["stored"]) {
-            self.change(name, |text| text + line);
-        }
-    }
-
-    fn verdicts(&self) -> Vec<String> {
-        let window = Window {
-            from: 100,
-            until: 200,
-            limit: LIMITS[0],
-        };
-        verdicts(&Evidence {
-            dir: self.dir.path().to_path_buf(),
-            topics: ["ruled".into(), "learned".into()],
-            windows: [vec![window], vec![window]],
-        })
-    }
-}
-
-#[test]
-fn the_oracle_accepts_a_correct_run_and_detects_each_kind_of_violation() {
-    assert_eq!(Run::new().verdicts(), Vec::<String>::new());
-    type Change = fn(&Run);
-    let cases: [(&str, Change); 9] = [
-        ("acknowledged and not there", |run| {
-            run.change("java", |text| text + "2 100 0 150 160 99 ok\n");
-        }),
-        ("acknowledged and not there", |run| {
-            // Somebody else's is there.
-            run.change("java", |text| text.replace("120 0 ok", "120 1 ok"));
-        }),
-        ("doubled", |run| {
-            run.store_and_read("ruled 0 5 java 0 900\n")
-        }),
-        ("let through above 6000", |run| {
-            run.change("java", |text| text + "2 6001 0 150 160 5 ok\n");
-            run.store_and_read("ruled 0 5 java 2 6001\n");
-        }),
-        ("is stored", |run| {
-            run.store_and_read("ruled 0 5 java 7 12001\n")
-        }),
-        ("refused within 6000", |run| {
-            run.change("java", |text| text + "2 6000 0 150 160 -1 size\n");
-        }),
-        ("refused and stored", |run| {
-            run.store_and_read("ruled 0 5 java 1 6500\n")
-        }),
-        ("never read", |run| {
-            run.change("group-java", |_| String::new())
-        }),
-        ("group-java: got", |run| {
-            run.change("group-java", |text| {
-                text.replace("java 0 900", "java 0 901")
-            });
-        }),
-    ];
-    for (words, change) in cases {
-        let run = Run::new();
-        change(&run);
-        let wrong = run.verdicts();
-        assert!(
-            wrong.iter().any(|line| line.contains(words)),
-            "{words}: {wrong:?}"
-        );
-    }
-    // While the limit changes, either is right.
-    let run = Run::new();
-    run.change("java", |text| text + "2 6001 0 190 210 5 ok\n");
-    run.store_and_read("ruled 0 5 java 2 6001\n");
-    assert_eq!(run.verdicts(), Vec::<String>::new());
 }

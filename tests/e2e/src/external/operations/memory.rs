@@ -1,7 +1,7 @@
 //! The memory limit holds, work that can never fit is refused by name, and everything else is served.
 
 mod batches;
-mod footprint;
+pub(super) mod footprint;
 mod large_requests;
 mod stress;
 
