@@ -18,9 +18,12 @@ use crate::tls::{BrokerTls, TlsConfigError};
 use crate::tls_errors::{TlsPeer, explain_tls_error_with_key};
 use crate::{keepalive, tls};
 
-/// The timeout for name resolution, TCP and TLS together. Kafka clients allow a broker 10 s
+/// The timeout for name resolution and TCP together. The Java client allows a broker 10 s
 /// (`socket.connection.setup.timeout.ms`), and a client must see the proxy's failure before its own timeout.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(8);
+/// The timeout for the TLS handshake of a client's connection, which a broker delays when many clients connect at once.
+/// Without a proxy, librdkafka waits 30 s, and the Java client's setup timeout does not cover the handshake.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A factory for connections to brokers. Clones are cheap, and [`Connector::reload`] applies to all of them.
 #[derive(Clone)]
@@ -98,18 +101,24 @@ impl Connector {
         Ok(())
     }
 
-    /// Connects to a broker and completes the TLS handshake, within 8 s. Errors name the broker and the failed step.
+    /// Connects to a broker within 8 s, and completes the TLS handshake within another 30 s. Errors name the broker and
+    /// the failed step.
     pub async fn connect(&self, to: &HostPort) -> io::Result<Stream> {
         if self.own.is_loop(to) {
             let text = "connections to it loop back to this sizegate through another proxy";
             return Err(with_context(to, "connect", io::Error::other(text)));
         }
-        self.connect_ignoring_loops(to).await
+        self.open(to, Some(HANDSHAKE_TIMEOUT)).await
     }
 
     /// Connects like [`Connector::connect`], even to an address that is known to loop back, in order to test whether it
-    /// still does.
+    /// still does. The 8 s include the handshake, so that the control plane has time to try another broker.
     pub async fn connect_ignoring_loops(&self, to: &HostPort) -> io::Result<Stream> {
+        self.open(to, None).await
+    }
+
+    /// Opens a connection. A handshake without a timeout of its own gets the remainder of [`CONNECT_TIMEOUT`].
+    async fn open(&self, to: &HostPort, handshake_timeout: Option<Duration>) -> io::Result<Stream> {
         let deadline = deadline_in(CONNECT_TIMEOUT);
         let reachable = self.reachable_address(to);
         let tcp =
@@ -131,6 +140,7 @@ impl Connector {
             .load()
             .for_host(&to.host)
             .map_err(|error| with_context(to, "TLS", io::Error::other(error)))?;
+        let deadline = handshake_timeout.map_or(deadline, deadline_in);
         match timeout_at(deadline, connector.connect(name, ReadAhead::new(tcp))).await {
             Ok(Ok(stream)) => Ok(Stream::Tls(Box::new(stream), registration)),
             Ok(Err(error)) => {

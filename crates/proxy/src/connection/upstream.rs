@@ -27,8 +27,9 @@ use crate::advertised::Route;
 use crate::pipeline::{Close, Context};
 use crate::shared::Shared;
 
-/// The time allowed for connecting, across all addresses that are tried.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
+/// The time allowed for connecting, across all addresses that are tried. It exceeds the connector's own timeouts for TCP
+/// and TLS, so that it does not cut a slow handshake short.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(45);
 /// The part of that time for an address that may be obsolete. It leaves time to try a substitute.
 const DOUBTFUL_ADDRESS_TIMEOUT: Duration = Duration::from_secs(5);
 /// The age up to which a broker list is not fetched again after a failed connection.

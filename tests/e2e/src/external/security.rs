@@ -4,6 +4,7 @@ pub(crate) mod client_identity;
 pub(crate) mod client_rules;
 pub(crate) mod permissions;
 pub(crate) mod secrets;
+pub(crate) mod slow_handshake;
 pub(crate) mod tls;
 pub(crate) mod token_login;
 pub(crate) mod trust;
