@@ -244,10 +244,9 @@ async fn a_deleted_topic_is_retired_and_a_recreated_topic_gets_a_new_entry() {
     let broker = start_broker();
     put_topic(&broker, "orders", 1, None);
     put_topic(&broker, "gone", 2, None);
-    let mut config = config_for(&broker);
-    config.cluster.refresh_interval = Duration::from_millis(30);
-    let running = run(&config);
-    running.until_up().await;
+    // A periodic refresh could read the id before the change and the limit after it, so the test starts the refresh.
+    let running = run(&config_for(&broker));
+    running.until_quiet().await;
     let cluster = &running.cluster;
     let (orders, gone) = (
         cluster.topic("orders").unwrap(),
@@ -255,6 +254,7 @@ async fn a_deleted_topic_is_retired_and_a_recreated_topic_gets_a_new_entry() {
     );
     broker.update(|cluster| cluster.topics.retain(|known| known.topic.name != "gone"));
     put_topic(&broker, "orders", 11, Some(5));
+    cluster.0.control_plane.refresh_now.notify_one();
     running
         .until("both changes", |cluster| {
             let again = cluster.topic_by_id(Uuid::from_u128(11));
