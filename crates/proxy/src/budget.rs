@@ -10,7 +10,8 @@
 //!
 //! Invariant: memory is acquired in the order share, ordinary, large, the claim check's pools, [`crate::cpu`], and nothing
 //! waits for a pool while it holds that pool or a later one. A large frame therefore reserves its [`Workspace`] together with
-//! itself. Every wait ends without a timeout, provided that peers make progress; [`StallWatch`] finds the clients that do not.
+//! itself. A wait for these two pools ends without a timeout, provided that peers make progress; [`StallWatch`] finds the
+//! clients that do not.
 //!
 //! Bytes that are already in memory and wait for a slow peer are the backlog. It never delays a reservation. While it is above
 //! its allowance, connections read in small steps.

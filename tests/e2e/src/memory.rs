@@ -47,7 +47,6 @@ fn assert_took_twice_at_most(sizegate: &mut Sizegate, budget: u64) {
 
 #[test]
 fn sixty_four_concurrent_decompression_bombs_use_at_most_twice_the_budget() {
-    // What docs/performance.md gives a sidecar, which is then to do with 256 MiB in all.
     const BUDGET: u64 = 128 << 20;
     let broker = Broker::sound(&topics());
     let mut sizegate = Sizegate::before(&broker.bootstrap())
