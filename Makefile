@@ -1,6 +1,6 @@
 # Run `make help` for the list of targets. The scripts in scripts/ do the work and cache their downloads in .cache/.
 
-.PHONY: help demo up ladder down test test-all test-extended test-fast update-surface update-reference stress soak compatibility compat lint lint-scripts lint-shell dependencies speed-gate dist check-install check-deploy check-containers image bench screenshots fmt clean-cache
+.PHONY: help demo up ladder down test test-all test-extended test-fast update-surface update-reference update-fuzz-lock stress soak fuzz compatibility compat lint lint-fuzz lint-scripts lint-shell dependencies speed-gate dist check-install check-deploy check-containers image bench screenshots fmt clean-cache
 
 help: ## Show this list
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 25
@@ -35,6 +35,10 @@ update-surface: ## Record new flags, keys, fields and metrics in tests/data/surf
 update-reference: ## Regenerate docs/reference and the JSON Schemas from the code
 	@SIZEGATE_UPDATE_REFERENCE=1 cargo test --locked --workspace --test it -- reference:: --skip external::
 
+update-fuzz-lock: ## Give the fuzz targets the versions in Cargo.lock, after a change of dependencies
+	cp Cargo.lock fuzz/Cargo.lock
+	cargo update --quiet --workspace --manifest-path fuzz/Cargo.toml
+
 stress: ## Run the long randomised tests of rules, memory and the claim check
 	@scripts/install/setup-tests.sh
 	cargo test --locked --workspace --no-run
@@ -48,6 +52,9 @@ stress: ## Run the long randomised tests of rules, memory and the claim check
 soak: ## Run clients for an hour while brokers and proxies fail and limits change
 	@scripts/test/soak.sh
 
+fuzz: ## Run each fuzz target for three minutes, or FUZZ_TARGETS for FUZZ_SECONDS (needs a C++ compiler)
+	@scripts/test/fuzz.sh "$(FUZZ_SECONDS)" $(FUZZ_TARGETS)
+
 compatibility: ## Test many client versions and update the table in docs/compatibility.md
 	@scripts/test/compatibility.sh
 	@for kafka in 2.8.2 3.9.1; do scripts/test/compatibility.sh --zookeeper $$kafka kafka-clients librdkafka franz-go || exit; done
@@ -58,6 +65,11 @@ compat: ## Type-check the main.rs, tests and benches of earlier releases against
 lint: ## Check the Rust code with rustfmt and Clippy
 	cargo fmt --all --check
 	cargo clippy --locked --workspace --all-targets -- -D warnings
+
+lint-fuzz: ## Check the fuzz targets with rustfmt and Clippy
+	cargo fmt --manifest-path fuzz/Cargo.toml --check
+	@cargo tree --locked --manifest-path fuzz/Cargo.toml >/dev/null || { echo 'If dependencies changed, run `make update-fuzz-lock`.' >&2; exit 1; }
+	cargo clippy --locked --manifest-path fuzz/Cargo.toml --target-dir target --no-default-features -- -D warnings
 
 lint-scripts: ## Lint the scripts and test programs, and type-check the page
 	@scripts/lint/lint-scripts.sh
@@ -94,6 +106,7 @@ screenshots: ## Regenerate the screenshots in docs/images
 
 fmt: ## Format the Rust code
 	cargo fmt --all
+	cargo fmt --manifest-path fuzz/Cargo.toml
 
 clean-cache: ## Delete the downloads in .cache
 	rm -rf .cache

@@ -1,9 +1,9 @@
-//! One codec's decoder: never more than the cap, never more than the bound, and the same twice.
+//! Checks one decoder. Its output is within the cap and the predicted bounds, and the same when the decoder is reused.
 
 use std::ops::ControlFlow;
 
-use sizegate::codec::{Decoders, End, Output, scanned_bound, upper_bound};
-use sizegate::vocabulary::Codec;
+use sizegate_protocol::codec::{DecodeOutcome, DecodeSink, Decoders, scanned_bound, upper_bound};
+use sizegate_protocol::vocabulary::Codec;
 
 const CAP_BYTES: u64 = 8 * 1024 * 1024;
 
@@ -13,10 +13,12 @@ struct Count {
     hash: u64,
 }
 
-impl Output for Count {
+impl DecodeSink for Count {
     fn piece(&mut self, bytes: &[u8]) -> ControlFlow<()> {
         self.bytes += bytes.len() as u64;
-        self.hash = bytes.iter().step_by(97).fold(self.hash, |hash, byte| hash.wrapping_mul(31) + u64::from(*byte));
+        self.hash = bytes.iter().step_by(97).fold(self.hash, |hash, byte| {
+            hash.wrapping_mul(31) + u64::from(*byte)
+        });
         ControlFlow::Continue(())
     }
 }
@@ -31,12 +33,21 @@ pub fn decode(codec: Codec, payload: &[u8]) {
     let (end, bytes, hash) = run();
     assert_eq!(run(), (end, bytes, hash));
     assert!(bytes <= CAP_BYTES + 1);
-    if end == Ok(End::Complete) {
-        for bound in [upper_bound(codec, payload), scanned_bound(codec, payload, u64::MAX)].into_iter().flatten() {
+    if end == Ok(DecodeOutcome::Complete) {
+        for bound in [
+            upper_bound(codec, payload),
+            scanned_bound(codec, payload, u64::MAX),
+        ]
+        .into_iter()
+        .flatten()
+        {
             assert!(bytes <= bound.at_most, "{bytes} {bound:?}");
-            assert!(!bound.is_exact || bytes == bound.at_most, "{bytes} {bound:?}");
+            assert!(
+                !bound.is_exact || bytes == bound.at_most,
+                "{bytes} {bound:?}"
+            );
         }
-        // RequestVisitor for no more than there is, a scan leaves nothing to guess.
+        // With the real size as its limit, a scan is exact.
         if let Some(bound) = scanned_bound(codec, payload, bytes) {
             assert_eq!(bound.at_most, bytes);
         }

@@ -4,6 +4,6 @@
 mod codec;
 
 use libfuzzer_sys::fuzz_target;
-use sizegate::vocabulary::Codec;
+use sizegate_protocol::vocabulary::Codec;
 
 fuzz_target!(|payload: &[u8]| codec::decode(Codec::Gzip, payload));

@@ -1,25 +1,32 @@
-//! A request that sets configs: laid out, spliced whole, and laid out again, it does the same to the same resources; and
-//! refusals go into whatever a broker answers, or the response is malformed.
+//! Splices a request that sets configs, which must then make the same changes. Also merges a refusal into any response.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use sizegate::wire::config_response::{RefusedResource, merge};
-use sizegate::wire::config_requests::{ConfigApi, ConfigKey, Layout, Operation};
-use sizegate::wire::splice::Piece;
+use sizegate_protocol::wire::config_requests::{
+    ConfigApi, ConfigKey, ConfigRequestLayout, Operation,
+};
+use sizegate_protocol::wire::config_response::{RefusedResource, merge};
+use sizegate_protocol::wire::splice::Piece;
 
-type Told = Vec<(i8, Vec<u8>, Vec<(ConfigKey, Option<Vec<u8>>)>)>;
+type Fields = Vec<(i8, Vec<u8>, Vec<(ConfigKey, Option<Vec<u8>>)>)>;
 
-fn told(layout: &Layout, frame: &[u8]) -> Told {
+fn fields(layout: &ConfigRequestLayout, frame: &[u8]) -> Fields {
     let resources = layout.resources.iter();
-    let told = resources.map(|resource| {
+    let fields = resources.map(|resource| {
         let configs = layout.configs_of(resource).iter();
         let configs = configs.map(|(key, operation)| match operation {
-            Operation::Set(range) | Operation::Append(range) | Operation::Subtract(range) => (*key, Some(frame[range.clone()].to_vec())),
+            Operation::Set(range) | Operation::Append(range) | Operation::Subtract(range) => {
+                (*key, Some(frame[range.clone()].to_vec()))
+            }
             Operation::Delete | Operation::Other => (*key, None),
         });
-        (resource.resource_type, frame[resource.name.clone()].to_vec(), configs.collect())
+        (
+            resource.resource_type,
+            frame[resource.name.clone()].to_vec(),
+            configs.collect(),
+        )
     });
-    told.collect()
+    fields.collect()
 }
 
 fuzz_target!(|input: (u8, u8, &[u8])| {
@@ -36,7 +43,7 @@ fuzz_target!(|input: (u8, u8, &[u8])| {
         message: "no".to_owned(),
     }];
     let _ = merge(frame, kind, version, &refused);
-    let Ok(layout) = Layout::read(frame, kind, version) else {
+    let Ok(layout) = ConfigRequestLayout::read(frame, kind, version) else {
         return;
     };
     let all: Vec<usize> = (0..layout.resources.len()).collect();
@@ -47,6 +54,6 @@ fuzz_target!(|input: (u8, u8, &[u8])| {
             Piece::Made(bytes) => spliced.extend_from_slice(&bytes),
         }
     }
-    let again = Layout::read(&spliced, kind, version).unwrap();
-    assert_eq!(told(&again, &spliced), told(&layout, frame));
+    let again = ConfigRequestLayout::read(&spliced, kind, version).unwrap();
+    assert_eq!(fields(&again, &spliced), fields(&layout, frame));
 });

@@ -1,40 +1,28 @@
-//! Fetch requests and responses: the same is seen in whatever pieces they come, whatever they hold, and sizes are never
-//! more than what was sent.
+//! Parses Fetch messages. Lowering a request's limits keeps its partitions and offsets, and a response yields the same
+//! batches in pieces of any size.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use sizegate::wire::fetch::{PartitionRequest, RequestVisitor, ResponseReader, RequestReader, ResponseVisitor};
-use sizegate::wire::produce::TopicKey;
-use sizegate::wire::walk::{FETCH_RESPONSE, SHARE_FETCH_RESPONSE, Walker};
+use sizegate_protocol::wire::fetch::{ResponseReader, ResponseVisitor};
+use sizegate_protocol::wire::fetch_request::FetchRequestLayout;
+use sizegate_protocol::wire::produce::TopicKey;
+use sizegate_protocol::wire::walk::{FETCH_RESPONSE, SHARE_FETCH_RESPONSE, Walker};
 
 #[derive(Default, PartialEq, Debug)]
-struct Told {
+struct Fields {
     lines: Vec<String>,
     batch_bytes: u64,
 }
 
-impl RequestVisitor for Told {
-    fn client_id(&mut self, client_id: Option<&[u8]>) {
-        self.lines.push(format!("{client_id:?}"));
-    }
-
-    fn begins(&mut self, max_bytes: i32, starts_anew: bool) {
-        self.lines.push(format!("{max_bytes} {starts_anew}"));
-    }
-
-    fn partition(&mut self, topic: TopicKey<'_>, ask: PartitionRequest) {
-        self.lines.push(format!("{topic:?} {ask:?}"));
-    }
-}
-
-impl ResponseVisitor for Told {
+impl ResponseVisitor for Fields {
     fn topic(&mut self, topic: TopicKey<'_>) {
         self.lines.push(format!("{topic:?}"));
     }
 
     fn first(&mut self, topic: TopicKey<'_>, partition: i32, wire_bytes: u64) -> bool {
-        self.lines.push(format!("{topic:?} {partition} {wire_bytes}"));
-        // Both ways: the other batches of a partition are looked at, or pass opaque.
+        self.lines
+            .push(format!("{topic:?} {partition} {wire_bytes}"));
+        // Cover both reading and skipping a partition's other batches.
         partition % 2 == 0
     }
 
@@ -43,20 +31,42 @@ impl ResponseVisitor for Told {
     }
 }
 
-fn request(bytes: &[u8], version: i16, size: usize) -> (Told, bool) {
-    let (mut reader, mut told) = (RequestReader::new(version, bytes.len()), Told::default());
-    let is_sound = bytes.chunks(size).all(|piece| reader.read(piece, &mut told).is_ok());
-    (told, is_sound)
+fn check_request(bytes: &[u8], version: i16, max_bytes: i32) {
+    let Ok(mut expected) = FetchRequestLayout::read(bytes, version) else {
+        return;
+    };
+    let mut frame = bytes.to_vec();
+    expected.lower_max_bytes(&mut frame, max_bytes);
+    for partition in &mut expected.partitions {
+        partition.lower_max_bytes(&mut frame, max_bytes);
+        partition.max_bytes = partition.max_bytes.min(max_bytes);
+    }
+    let lowered = FetchRequestLayout::read(&frame, version).unwrap();
+    assert_eq!(lowered.max_bytes, expected.max_bytes.min(max_bytes));
+    assert_eq!(lowered.partitions, expected.partitions);
+    for topic in &expected.topics {
+        assert_eq!(
+            topic.key(&frame, version).unwrap(),
+            topic.key(bytes, version).unwrap()
+        );
+    }
 }
 
-fn response(bytes: &[u8], version: i16, size: usize, is_shared: bool) -> (Told, bool) {
-    let message = if is_shared { &SHARE_FETCH_RESPONSE } else { &FETCH_RESPONSE };
-    let (mut response, mut told) = (ResponseReader::default(), Told::default());
+fn response(bytes: &[u8], version: i16, size: usize, is_shared: bool) -> (Fields, bool) {
+    let message = if is_shared {
+        &SHARE_FETCH_RESPONSE
+    } else {
+        &FETCH_RESPONSE
+    };
+    let (mut response, mut fields) = (ResponseReader::default(), Fields::default());
     let mut walker = Walker::new(message, version, bytes.len() as u64);
-    let is_sound = bytes
-        .chunks(size)
-        .all(|piece| walker.is_at_tail() || walker.advance(piece, &mut response.seen_by(&mut told)).is_ok());
-    (told, is_sound)
+    let is_valid = bytes.chunks(size).all(|piece| {
+        walker.is_at_tail()
+            || walker
+                .advance(piece, &mut response.seen_by(&mut fields))
+                .is_ok()
+    });
+    (fields, is_valid)
 }
 
 fuzz_target!(|input: (u8, u8, u8, &[u8])| {
@@ -64,7 +74,7 @@ fuzz_target!(|input: (u8, u8, u8, &[u8])| {
     let version = i16::from(version % 15) + 4;
     let (whole, size) = (bytes.len().max(1), usize::from(step).max(1));
     let (in_one, in_pieces) = match which % 3 {
-        0 => (request(bytes, version, whole), request(bytes, version, size)),
+        0 => return check_request(bytes, version, step.into()),
         kind => (
             response(bytes, version, whole, kind == 1),
             response(bytes, version, size, kind == 1),

@@ -1,12 +1,14 @@
-//! An old message set, its messages' checksums made right: what is over is over, and no effort changes that.
+//! Inspects a legacy message set with corrected checksums. An oversized message is found, whatever the decoding budget.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use sizegate::batch::{BatchHeader, largest_message, messages};
-use sizegate::codec::crc32;
-use sizegate::inspect::{DeepLimits, Effort, Judgement, Scratch, inspect_message_set};
+use sizegate_protocol::batch::{BatchHeader, largest_message, messages};
+use sizegate_protocol::codec::crc32;
+use sizegate_protocol::inspect::{
+    ContentLimits, InspectOptions, InspectVerdict, Scratch, inspect_message_set,
+};
 
-const MOST_DECODED: u64 = 1024 * 1024;
+const MAX_DECODED_BYTES: u64 = 1024 * 1024;
 
 fuzz_target!(|input: (u16, &[u8])| {
     let (limit, bytes) = input;
@@ -20,21 +22,36 @@ fuzz_target!(|input: (u16, &[u8])| {
         at += message.bytes.len();
     }
     let limit = Some(u64::from(limit));
-    let limits = DeepLimits { record_bytes: limit, uncompressed_bytes: limit, key_bytes: limit, ..DeepLimits::NONE };
+    let limits = ContentLimits {
+        record_bytes: limit,
+        uncompressed_bytes: limit,
+        key_bytes: limit,
+        ..ContentLimits::NONE
+    };
     let mut scratch = Scratch::new();
-    let judged = inspect_message_set(&set, &limits, Effort::VERDICT, &mut scratch);
+    let judged = inspect_message_set(&set, &limits, InspectOptions::VERDICT, &mut scratch);
     match judged.finding {
-        Judgement::Over(over) => assert!(over.size.bytes() > over.limit_bytes),
-        Judgement::Unfinished => panic!("{judged:?}"),
-        Judgement::BadCrc | Judgement::Within | Judgement::Undecodable(_) => {}
+        InspectVerdict::Over(over) => assert!(over.size.bytes() > over.limit_bytes),
+        InspectVerdict::Unfinished => panic!("{judged:?}"),
+        InspectVerdict::BadCrc | InspectVerdict::Within | InspectVerdict::Undecodable(_) => {}
     }
     // The broker refuses all of a set in which a batch has no whole header.
-    let is_whole = messages(&set).flatten().all(|message| message.magic < 2 || BatchHeader::read(message.bytes).is_ok());
+    let is_whole = messages(&set)
+        .flatten()
+        .all(|message| message.magic < 2 || BatchHeader::read(message.bytes).is_ok());
     if let (true, Ok((largest, _))) = (is_whole, largest_message(&set)) {
         let is_plain = largest.magic < 2 && largest.attributes & 7 == 0;
         let is_over = is_plain && Some(largest.wire_bytes()) > limit;
-        assert!(!is_over || judged.finding != Judgement::Within, "{judged:?}");
+        assert!(
+            !is_over || judged.finding != InspectVerdict::Within,
+            "{judged:?}"
+        );
     }
-    let bounded = inspect_message_set(&set, &limits, Effort::VERDICT.decode_at_most(MOST_DECODED), &mut scratch);
-    assert!(bounded.finding == judged.finding || bounded.finding == Judgement::Unfinished);
+    let bounded = inspect_message_set(
+        &set,
+        &limits,
+        InspectOptions::VERDICT.decode_at_most(MAX_DECODED_BYTES),
+        &mut scratch,
+    );
+    assert!(bounded.finding == judged.finding || bounded.finding == InspectVerdict::Unfinished);
 });

@@ -1,8 +1,8 @@
-//! A broker's response to Produce: read, written and read again, it says the same.
+//! Encodes a parsed Produce response, which must then parse to the same result.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use sizegate::wire::produce_response::{ProduceResponse, plain_throttle_ms};
+use sizegate_protocol::wire::produce_response::{ProduceResponse, plain_throttle_ms};
 
 fuzz_target!(|input: (u8, &[u8])| {
     let (version, frame) = (i16::from(input.0 % 14), input.1);

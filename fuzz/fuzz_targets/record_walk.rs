@@ -1,10 +1,10 @@
-//! Both walks over the same records: what the strict one reads, the streaming one reads the same in any pieces.
+//! Compares the two record parsers. The streaming one reports the same sizes as the strict one, in pieces of any size.
 #![no_main]
 
 use std::ops::ControlFlow;
 
 use libfuzzer_sys::fuzz_target;
-use sizegate::batch::{RecordStream, walk_records};
+use sizegate_protocol::batch::{RecordStream, walk_records};
 
 fuzz_target!(|input: (u8, u16, &[u8])| {
     let (count, piece_bytes, records) = input;
@@ -35,6 +35,9 @@ fuzz_target!(|input: (u8, u16, &[u8])| {
     for sizes in &pieces {
         let parts = sizes.key_bytes + sizes.value_bytes + sizes.headers_bytes;
         assert!(parts + 7 <= sizes.record_bytes);
-        assert!(sizes.estimate_bytes <= sizes.record_bytes + sizegate::batch::ESTIMATE_SURPLUS_BYTES);
+        assert!(
+            sizes.estimate_bytes
+                <= sizes.record_bytes + sizegate_protocol::batch::ESTIMATE_SURPLUS_BYTES
+        );
     }
 });

@@ -1,12 +1,13 @@
-//! SASL exchanges: whatever a client or a broker sends, a name comes out whole and printable or not at all.
+//! Parses SASL exchanges. A user name is either printable and of bounded length, or absent.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use sizegate::wire::sasl::{self, Mechanism};
+use sizegate_protocol::wire::sasl::{self, Mechanism};
 
 fuzz_target!(|input: (u8, u8, &[u8])| {
     let (mechanism, version, bytes) = input;
-    let mechanism = [Mechanism::Plain, Mechanism::Scram, Mechanism::Other][usize::from(mechanism % 3)];
+    let mechanism =
+        [Mechanism::Plain, Mechanism::Scram, Mechanism::Other][usize::from(mechanism % 3)];
     let version = i16::from(version % 4);
     let _ = sasl::mechanism(bytes);
     let _ = sasl::is_authenticated(bytes, version, mechanism);

@@ -1,8 +1,8 @@
-//! The resumable walk sees the same, in whatever pieces a message comes.
+//! Walks a streamed message, which must yield the same fields in pieces of any size.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use sizegate::wire::walk::{self, Visitor, Walker};
+use sizegate_protocol::wire::walk::{self, Visitor, Walker};
 
 #[derive(Default, PartialEq, Debug)]
 struct Seen(Vec<(&'static str, Option<Vec<u8>>)>);
@@ -19,12 +19,18 @@ impl Visitor for Seen {
 
 fuzz_target!(|input: (u8, u8, u8, &[u8])| {
     let (which, version, step, bytes) = input;
-    let message = match which % 3 {
-        0 => &walk::FETCH_RESPONSE,
-        1 => &walk::SHARE_FETCH_RESPONSE,
-        2 => &walk::METADATA_TOPICS,
-        _ => &walk::PRODUCE_REQUEST,
-    };
+    let messages = [
+        &walk::FETCH_RESPONSE,
+        &walk::SHARE_FETCH_RESPONSE,
+        &walk::METADATA_TOPICS,
+        &walk::PRODUCE_REQUEST,
+        &walk::FETCH_REQUEST,
+        &walk::LIST_OFFSETS_REQUEST,
+        &walk::OFFSET_FETCH_REQUEST,
+        &walk::JOIN_GROUP_REQUEST,
+        &walk::CONSUMER_GROUP_HEARTBEAT_REQUEST,
+    ];
+    let message = messages[usize::from(which) % messages.len()];
     let version = i16::from(version % 19);
     let walk = |pieces: &mut dyn Iterator<Item = &[u8]>| {
         let mut seen = Seen::default();

@@ -1,44 +1,39 @@
 #!/usr/bin/env bash
-# fuzz.sh SECONDS [TARGET...]   builds the fuzz targets and runs each for SECONDS, one after the other
+# fuzz.sh [SECONDS [TARGET...]]   runs each fuzz target for SECONDS (default 180), one at a time, and exits with 1 if any fails.
 #
-# Prints executions and findings of each and ends with 1 if there was any. Needs a nightly toolchain and cargo-fuzz
-# (`rustup toolchain install nightly; cargo install cargo-fuzz`). Inputs that broke something are in
-# fuzz/artifacts/TARGET; `cargo +nightly fuzz run TARGET FILE` repeats one. Logs are in fuzz/target/logs.
+# Prints each target's executions and the control-flow edges that it covered in sizegate's crates and in the target itself.
+# Needs stable Rust and a C++ compiler. Debug assertions and overflow checks are on. No sanitizer is used, so a memory error in
+# a codec library is noticed only if it crashes or changes a result.
+#
+# A failing input is saved in fuzz/artifacts/TARGET, and `fuzz/target/release/TARGET FILE` repeats it. Logs are in
+# fuzz/target/logs. A run continues from the inputs that earlier runs left in fuzz/corpus.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
+# shellcheck source=scripts/lib.sh
 . scripts/lib.sh
-
-seconds=${1:?usage: fuzz.sh SECONDS [TARGET...]}
-shift
 need_rust
-if ! cargo +nightly fuzz --version >/dev/null 2>&1; then
-  echo "needs a nightly toolchain and cargo-fuzz: rustup toolchain install nightly; cargo install cargo-fuzz" >&2
-  exit 2
-fi
-if [ $# -gt 0 ]; then targets=("$@"); else mapfile -t targets < <(cargo +nightly fuzz list); fi
+cd fuzz
 
-fuzz/seeds.sh
-# With one argument each target is built alone; without, all at once.
-cargo +nightly fuzz build -O -a </dev/null
-logs=fuzz/target/logs
-mkdir -p "$logs"
-found=0
-printf '%-16s %12s %10s %9s\n' target executions exec/s findings
+seconds=${1:-180}
+[[ $seconds =~ ^[1-9][0-9]*$ ]] || { echo "usage: fuzz.sh [SECONDS [TARGET...]]" >&2 && exit 2; }
+targets=("${@:2}")
+[ ${#targets[@]} -gt 0 ] || mapfile -t targets < <(sed -n '/^\[\[bin/,$s/^name = "\(.*\)"/\1/p' Cargo.toml)
+
+RUSTC_WRAPPER=$PWD/instrument.sh cargo build --locked --release --target-dir target "${targets[@]/#/--bin=}"
+./seeds.sh
+
+status=0
+row() { printf '%-17s %12s %7s  %s\n' "$@"; }
+row target executions edges result
 for target in "${targets[@]}"; do
-  mkdir -p "fuzz/corpus/$target" "fuzz/artifacts/$target"
-  log=$logs/$target.log
-  before=$(find "fuzz/artifacts/$target" -type f | wc -l)
-  status=0
-  # The binary itself: building again would take the lock for nothing.
-  "fuzz/target/x86_64-unknown-linux-gnu/release/$target" "fuzz/corpus/$target" \
-    -artifact_prefix="fuzz/artifacts/$target/" -max_total_time="$seconds" -timeout=20 -rss_limit_mb=2048 \
-    -max_len=65536 -print_final_stats=1 >"$log" 2>&1 </dev/null || status=$?
-  after=$(find "fuzz/artifacts/$target" -type f | wc -l)
+  mkdir -p target/logs "artifacts/$target"
+  log=target/logs/$target.log
+  result=ok
+  "target/release/$target" "corpus/$target" -artifact_prefix="artifacts/$target/" -max_total_time="$seconds" \
+    -timeout=20 -rss_limit_mb=2048 -max_len=65536 -print_final_stats=1 >"$log" 2>&1 </dev/null ||
+    { status=1 && result="FAILED, see fuzz/$log"; }
   executions=$(sed -n 's/^stat::number_of_executed_units: *//p' "$log")
-  rate=$(sed -n 's/^stat::average_exec_per_sec: *//p' "$log")
-  findings=$((after - before))
-  [ $status -eq 0 ] || [ $findings -gt 0 ] || findings="ended with $status"
-  printf '%-16s %12s %10s %9s\n' "$target" "${executions:-?}" "${rate:-?}" "$findings"
-  [ $status -eq 0 ] || { found=1 && grep -m1 -E 'panicked at|ERROR: ' "$log" || tail -3 "$log"; }
+  edges=$(sed -n 's/^#.* cov: \([0-9]*\).*/\1/p' "$log" | tail -1)
+  row "$target" "${executions:-?}" "${edges:-?}" "$result"
 done
-exit $found
+exit $status
