@@ -1,6 +1,6 @@
 # Run `make help` for the list of targets. The scripts in scripts/ do the work and cache their downloads in .cache/.
 
-.PHONY: help demo up ladder down test test-all test-extended test-fast update-surface update-reference update-fuzz-lock stress soak fuzz compatibility compat lint lint-fuzz lint-scripts lint-shell dependencies speed-gate dist check-install check-deploy check-containers image bench screenshots fmt clean-cache
+.PHONY: help demo up ladder down test test-all test-extended test-fast update-surface update-reference update-fuzz-lock stress soak fuzz compatibility compat lint lint-fuzz lint-bench lint-scripts lint-shell dependencies speed-gate dist check-install check-deploy check-containers image bench screenshots fmt clean-cache
 
 help: ## Show this list
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 25
@@ -71,6 +71,10 @@ lint-fuzz: ## Check the fuzz targets with rustfmt and Clippy
 	@cargo tree --locked --manifest-path fuzz/Cargo.toml >/dev/null || { echo 'If dependencies changed, run `make update-fuzz-lock`.' >&2; exit 1; }
 	cargo clippy --locked --manifest-path fuzz/Cargo.toml --target-dir target --no-default-features -- -D warnings
 
+lint-bench: ## Check the benchmarks' load generator with rustfmt and Clippy
+	cargo fmt --manifest-path benches/loopback/Cargo.toml --check
+	cargo clippy --locked --manifest-path benches/loopback/Cargo.toml --target-dir target --all-targets -- -D warnings
+
 lint-scripts: ## Lint the scripts and test programs, and type-check the page
 	@scripts/lint/lint-scripts.sh
 
@@ -81,7 +85,7 @@ dependencies: ## Check the dependencies' licences and sources, and find unused o
 	@scripts/lint/dependencies.sh
 
 speed-gate: ## Fail if a request takes over 3% more instructions than the baseline
-	@BENCH_PROFILE=dev scripts/bench.sh count --runs 8 --baseline benches/instructions-dev.json
+	@BENCH_PROFILE=dev scripts/bench.sh count --baseline benches/instructions-dev.json
 
 dist: ## Build the tarball, Debian package, container image and Helm chart into dist/
 	@scripts/release/dist.sh
@@ -107,6 +111,7 @@ screenshots: ## Regenerate the screenshots in docs/images
 fmt: ## Format the Rust code
 	cargo fmt --all
 	cargo fmt --manifest-path fuzz/Cargo.toml
+	cargo fmt --manifest-path benches/loopback/Cargo.toml
 
 clean-cache: ## Delete the downloads in .cache
 	rm -rf .cache
