@@ -19,6 +19,9 @@ use crate::{Limit, MemberLimit};
 /// The allowance for the rest of a request: a different client id, a transactional id, or batches of other partitions.
 pub(super) const REQUEST_MARGIN_BYTES: u64 = 1024;
 
+/// The largest value of Kafka's size limits, which are INT32s like its length fields.
+pub(super) const MAX_LIMIT_BYTES: u64 = i32::MAX as u64;
+
 /// One change to make.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
@@ -180,5 +183,5 @@ pub fn with_margin(bytes: u64) -> u64 {
         .checked_next_power_of_two()
         .map_or(1, |power| (power / 16).max(1));
     let rounded = least.checked_next_multiple_of(step).unwrap_or(least);
-    rounded.min(i32::MAX.unsigned_abs().into()).max(bytes)
+    rounded.min(MAX_LIMIT_BYTES).max(bytes)
 }

@@ -153,3 +153,38 @@ fn other_text_is_not_recognised_and_absurd_numbers_are_ignored() {
         (Some("client"), true)
     );
 }
+
+#[test]
+fn a_line_may_be_wrapped_inside_an_escaped_colour() {
+    let text = r"The message is \u001b[1m2000088\u001b[0m bytes when serialized which is larger than 1048576,";
+    for column in 0..text.len() {
+        let (first, second) = text.split_at(column);
+        let found = diagnosed(&format!("{first}\n{second}"));
+        assert!(found.verdict.contains("2,000,088"), "{column}: {found:?}");
+    }
+}
+
+#[test]
+fn a_limit_above_kafkas_maximum_is_not_advised() {
+    // The batch header takes 61 bytes, the two large lengths 5 each, and the record's five other fields 1 each.
+    let largest_bytes = i32::MAX as u64 - 76;
+    for value_bytes in [largest_bytes - 1, largest_bytes, largest_bytes + 1] {
+        let given = Question {
+            value_bytes: Some(value_bytes),
+            ..Question::default()
+        };
+        let found = diagnose("RECORD_LIST_TOO_LARGE", &given).unwrap();
+        let change = found.causes[0].change.as_ref().unwrap();
+        if value_bytes <= largest_bytes {
+            assert!(
+                change.paste.contains("segment.bytes=2147483647"),
+                "{change:?}"
+            );
+        } else {
+            assert!(
+                change.text.starts_with("Send less") && change.paste.is_empty(),
+                "{change:?}"
+            );
+        }
+    }
+}

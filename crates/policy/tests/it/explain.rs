@@ -853,3 +853,11 @@ fn a_codec_is_advised_once_in_the_clients_syntax_and_its_effect_is_called_a_gues
         assert_eq!(text.matches(words).count(), 1, "{words}\n{text}");
     }
 }
+
+#[test]
+fn a_record_above_kafkas_maximum_gets_no_setting_to_paste() {
+    let question = ask(i32::MAX as u64);
+    let changes = answered("", vec![topic("orders")], 100 * MIB, &question).changes;
+    assert_eq!(changes.len(), 1, "{changes:?}");
+    assert!(changes[0].text.starts_with("Send less") && changes[0].paste.is_empty());
+}

@@ -58,6 +58,12 @@ pub(in crate::explain) fn solve(
             break;
         }
     }
+    if let Some(change) = draft.plan.send_less() {
+        return Solution {
+            changes: vec![change],
+            ..Solution::default()
+        };
+    }
     draft.inspect(|changed| {
         let last = predict(changed);
         let mut changes = draft

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use sizegate_config::size_text;
 use sizegate_protocol::vocabulary::{Codec, Gate};
 
-use super::{Change, Cure, RuleKey, Step, Target, TopicKey, with_margin};
+use super::{Change, Cure, MAX_LIMIT_BYTES, RuleKey, Step, Target, TopicKey, with_margin};
 use crate::explain::Question;
 use crate::findings::Commands;
 
@@ -38,12 +38,30 @@ impl Plan {
         *known = value.max(*known);
     }
 
+    /// Returns the change that replaces the plan if it needs a limit above Kafka's maximum.
+    pub(super) fn send_less(&self) -> Option<Change> {
+        let is_impossible = self.values.iter().any(|(target, bytes)| match target {
+            Target::Brokers(_)
+            | Target::NewTopic(_)
+            | Target::Topic(..)
+            | Target::Writer(_)
+            | Target::Frame
+            | Target::Producer => *bytes > MAX_LIMIT_BYTES,
+            _ => false,
+        });
+        let text = "Send less: Kafka's size limits cannot be raised to 2 GiB or more.";
+        is_impossible.then(|| Change::new(Step::Client, "producer", None, text, String::new()))
+    }
+
     /// Lists the changes from the brokers to the consumers.
     pub(in crate::explain) fn changes(
         &self,
         question: &Question,
         commands: &Commands,
     ) -> Vec<Change> {
+        if let Some(change) = self.send_less() {
+            return vec![change];
+        }
         let values: Vec<(&Target, u64)> = self
             .values
             .iter()

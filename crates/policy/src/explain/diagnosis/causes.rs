@@ -9,7 +9,7 @@ use sizegate_protocol::wire::api::foreign_protocol;
 use super::reader::{Fact, Found};
 use super::table::{MEMORY, Suspect};
 use super::{By, Cause};
-use crate::explain::changes::{Cure, Plan, Target, TopicKey};
+use crate::explain::changes::{Cure, MAX_LIMIT_BYTES, Plan, Target, TopicKey};
 use crate::explain::clients::{buffer_bytes, client_limit, name_in};
 use crate::explain::{EstimatedRecord, Question};
 use crate::findings::Commands;
@@ -104,7 +104,7 @@ impl Error<'_> {
                 && buffer_bytes(self.question).is_some_and(|default| *bytes > default)
         });
         let advice = match size_bytes {
-            Some(_) if is_proven && buffer.is_none() => "",
+            Some(bytes) if is_proven && buffer.is_none() || bytes > MAX_LIMIT_BYTES => "",
             Some(_) => " Keep any current value that is higher than the one below.",
             None if party == By::Consumer => " Raise it above the largest batch in the topic.",
             None => " Raise it, or send less.",

@@ -174,11 +174,13 @@ fn can_write(client: &str, libraries: &[Library]) -> bool {
 fn normalise(text: &str) -> String {
     static COLOURS: LazyLock<Option<regex::Regex>> =
         LazyLock::new(|| regex::Regex::new(r"(\x1b|\\u001[bB]|\\x1b|\^\[)\[[0-9;]*[mK]").ok());
+    // Whitespace is removed first, because a line may be wrapped inside an escaped colour.
+    let text = &text.replace(char::is_whitespace, "");
     let mut text = COLOURS
         .as_ref()
         .map_or(text.into(), |regex| regex.replace_all(text, ""))
         .into_owned();
-    text.retain(|c| !c.is_whitespace() && !c.is_control() && !matches!(c, '\u{feff}' | '│'));
+    text.retain(|c| !c.is_control() && !matches!(c, '\u{feff}' | '│'));
     let escapes = [
         (r"\n", ""),
         (r"\r", ""),
