@@ -2,8 +2,8 @@
 //! everything the process does for them outside the kernel.
 //!
 //! Two runs that differ only in their number of requests are subtracted, so start-up and shutdown cancel out. Work that
-//! depends on the clock is turned off (sampling) or not counted ([`TIMER_WHEEL`]). The count is then repeatable for a request
-//! that arrives in one read.
+//! depends on the clock is turned off (sampling) or not counted ([`TIMER_WHEEL`]). Single counts can still differ by a few
+//! per cent on a busy machine, so the median is judged.
 
 use std::collections::{BTreeMap, HashSet};
 use std::num::NonZeroUsize;
