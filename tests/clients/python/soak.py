@@ -4,15 +4,23 @@ client=confluent|kafka-python role=produce|consume bootstrap= out=FILE. What eac
 tests/e2e/src/external/operations/soak.rs.
 """
 
+import logging
 import os
+import ssl
 import sys
 import time
+from functools import partial
+
+# kafka-python logs nothing by default, and a failed run prints the end of this log.
+logging.basicConfig(level=logging.WARNING, format="%(asctime)s %(name)s %(message)s")
 
 OPTIONS = dict(arg.split("=", 1) for arg in sys.argv[1:])
 BOOTSTRAP, NAME = OPTIONS["bootstrap"], OPTIONS["name"]
-OUT = open(OPTIONS["out"], "w", buffering=1 << 12, encoding="ascii")
+OUT = open(OPTIONS["out"], "w", buffering=1, encoding="ascii")
 CONFLUENT_TLS = {"security.protocol": "SSL", "ssl.ca.location": OPTIONS["ca"]}
-KAFKA_PYTHON_TLS = {"security_protocol": "SSL", "ssl_cafile": OPTIONS["ca"]}
+# With `ssl_cafile`, kafka-python 3 builds a context between connecting and the handshake. A reset in that interval
+# ends its metadata refresh permanently (docs/compatibility.md).
+KAFKA_PYTHON_TLS = {"security_protocol": "SSL", "ssl_context": ssl.create_default_context(cafile=OPTIONS["ca"])}
 IS_MIXED = OPTIONS.get("mixed") == "true"
 
 
@@ -185,6 +193,9 @@ def consume_kafka_python():
         *OPTIONS["topics"].split(","), bootstrap_servers=BOOTSTRAP.split(","), group_id=NAME, auto_offset_reset="earliest",
         auto_commit_interval_ms=1000, fetch_min_bytes=16384, **KAFKA_PYTHON_TLS,
     )), Progress()
+    # A consumer that joins without metadata must rejoin, and kafka-python 3 drops that assignment if `poll` times out.
+    for topic in OPTIONS["topics"].split(","):
+        patiently(partial(consumer.partitions_for_topic, topic))
     while not progress.is_at_end():
         try:
             polled = consumer.poll(500)

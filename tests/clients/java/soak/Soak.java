@@ -30,7 +30,7 @@ public final class Soak {
 
     private Soak(Cli cli) throws Exception {
         this.cli = cli;
-        this.out = new PrintWriter(Files.newBufferedWriter(Path.of(cli.get("out"))));
+        this.out = new PrintWriter(Files.newBufferedWriter(Path.of(cli.get("out"))), true);
         this.random = cli.getInt("seed", 0);
     }
 

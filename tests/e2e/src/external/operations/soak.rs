@@ -14,6 +14,7 @@
 //! The second proxy is never killed, so its memory and file descriptor use cover the whole run.
 
 mod faults;
+mod progress;
 mod resources;
 mod tls;
 
@@ -28,6 +29,7 @@ use sizegate_test_support::programs::Running;
 use sizegate_test_support::{Kafka, KafkaOptions, Program, Random, Sizegate, lock, number_from};
 
 use self::faults::Counts;
+use self::progress::Progress;
 use self::resources::{MEMORY_LIMIT_BYTES, Usage};
 use crate::soak::clients::{Client, READERS, WRITERS, Writer};
 use crate::soak::oracle::{Evidence, Window, verdicts};
@@ -86,17 +88,21 @@ fn an_hour_of_faults_causes_no_loss_duplicate_wrong_verdict_or_resource_leak() {
         .zip(READERS)
         .map(|(n, (name, client))| world.start_reader(n, name, client))
         .collect();
+    let names = WRITERS
+        .iter()
+        .map(|writer| writer.name)
+        .chain(READERS.map(|(name, _)| name));
+    let mut progress: Vec<Progress<'_>> = names
+        .zip(writers.iter().chain(&readers))
+        .map(|(name, client)| Progress::new(client, world.path(name)))
+        .collect();
     let mut wrong = Vec::new();
     let usage = std::thread::scope(|scope| {
         let faults = scope.spawn(|| world.inject_faults(&mut random));
         let watch = scope.spawn(|| world.watch());
         while !watch.is_finished() && !faults.is_finished() && wrong.is_empty() {
             std::thread::sleep(Duration::from_millis(500));
-            let ended = writers
-                .iter()
-                .chain(&readers)
-                .filter(|client| !client.is_running());
-            wrong.extend(ended.map(|client| format!("a client ended\n{}", client.last_words())));
+            wrong.extend(progress.iter_mut().filter_map(Progress::failure));
         }
         world.is_over.store(true, Ordering::Relaxed);
         if faults.join().is_err() {
@@ -104,7 +110,8 @@ fn an_hour_of_faults_causes_no_loss_duplicate_wrong_verdict_or_resource_leak() {
         }
         watch.join().expect("the proxies can be measured")
     });
-    println!("{:?}", world.counts);
+    // Waiting for a stalled client panics before the final report.
+    println!("{}\n{:?}", wrong.join("\n"), world.counts);
     for (n, (proxy, usage)) in (1..).zip(world.proxies.iter().zip(&usage)) {
         let mut proxy = lock(proxy);
         fs::write(world.path(&format!("proxy-{n}.log")), proxy.log()).unwrap();
