@@ -2,8 +2,7 @@
 //! everything the process does for them outside the kernel.
 //!
 //! Two runs that differ only in their number of requests are subtracted, so start-up and shutdown cancel out. Work that
-//! depends on the clock is turned off (sampling) or not counted ([`TIMER_WHEEL`]). Single counts can still differ by a few
-//! per cent on a busy machine, so the median is judged.
+//! depends on the clock is turned off (sampling) or not counted ([`TIMER_WHEEL`], [`CONTROL_PLANE`]).
 
 use std::collections::{BTreeMap, HashSet};
 use std::num::NonZeroUsize;
@@ -36,6 +35,13 @@ const MAX_INCREASE_PERCENT: u64 = 3;
 /// The module whose instructions are not counted. Tokio searches its timer wheel before every sleep, and the length of that
 /// search depends on the time.
 const TIMER_WHEEL: &str = "tokio::runtime::time::wheel";
+
+/// The module that identifies the control plane's thread and the main thread, which starts it. Neither is counted: the
+/// number of refreshes depends on timing, and one refresh would change a count by 4%.
+const CONTROL_PLANE: &str = "sizegate_proxy::server::control_plane";
+
+/// The module that identifies a worker, which is always counted.
+const SESSION: &str = "sizegate_proxy::connection::session";
 
 /// Instructions per request, by size and version.
 pub type Figures = BTreeMap<String, u64>;
@@ -190,14 +196,20 @@ pub fn count(
     Ok(counts)
 }
 
-/// All instructions of a process that serves this many requests, one at a time.
+/// Counts the instructions of a process that serves this many requests, one at a time.
 fn instructions(
     programs: &Programs,
     sink: &Sink,
     (ring, rule): (&Arc<Ring>, Rule),
     requests: u64,
 ) -> io::Result<u64> {
-    let profile = programs.directory.join("callgrind.out");
+    // Callgrind writes one file per thread.
+    let profiles = programs.directory.join("callgrind");
+    if profiles.exists() {
+        fs::remove_dir_all(&profiles)?;
+    }
+    fs::create_dir(&profiles)?;
+    let profile = profiles.join("thread");
     let (more_of_rule, rules) = rule.rules();
     let sections = rule.sections(&fs::canonicalize(&programs.directory)?.join("count-objects"));
     let more = More {
@@ -215,15 +227,26 @@ fn instructions(
     }
     drop(clients);
     peer.end()?;
-    total(&profile)
+    let mut counted = 0;
+    for file in fs::read_dir(profiles)? {
+        let text = fs::read_to_string(file?.path())?;
+        let is_control_plane = text.contains(CONTROL_PLANE) && !text.contains(SESSION);
+        // The file without a thread number is empty.
+        if !text.is_empty() && !is_control_plane {
+            counted += total(&text)?;
+        }
+    }
+    if counted == 0 {
+        return Err(io::Error::other("Callgrind wrote no profile"));
+    }
+    Ok(counted)
 }
 
 /// Adds up the instructions in a Callgrind profile, except for those of [`TIMER_WHEEL`].
-fn total(profile: &Path) -> io::Result<u64> {
-    let text = fs::read_to_string(profile)?;
+fn total(profile: &str) -> io::Result<u64> {
     let (mut excluded_ids, mut is_excluded) = (HashSet::new(), false);
     let (mut all, mut counted, mut stated) = (0, 0, None);
-    let mut lines = text.lines();
+    let mut lines = profile.lines();
     while let Some(line) = lines.next() {
         let (first, rest) = line.split_once(' ').unwrap_or((line, ""));
         match first.split_once('=') {

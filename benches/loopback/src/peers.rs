@@ -166,7 +166,7 @@ impl Peer {
             .env("MALLOC_MMAP_THRESHOLD_", "2097152")
             .env("MALLOC_TRIM_THRESHOLD_", "8388608");
         command
-            .arg("--tool=callgrind")
+            .args(["--tool=callgrind", "--separate-threads=yes"])
             .arg(format!("--callgrind-out-file={}", profile.display()))
             .arg(counted.get_program())
             .args(counted.get_args());
