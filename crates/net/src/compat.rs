@@ -32,3 +32,13 @@ impl Connector {
         self.connect_ignoring_loops(to).await
     }
 }
+
+#[doc(hidden)]
+impl Stream {
+    #[deprecated(
+        note = "set the size before the handshake, with `listen` or `Connector::with_socket_buffer`"
+    )]
+    pub fn limit_buffers(&self, bytes: u64) {
+        crate::socket_buffers::limit(&self.tcp().into(), bytes);
+    }
+}

@@ -16,7 +16,7 @@ use crate::read_ahead::ReadAhead;
 use crate::stream::Stream;
 use crate::tls::{BrokerTls, TlsConfigError};
 use crate::tls_errors::{TlsPeer, explain_tls_error_with_key};
-use crate::{keepalive, tls};
+use crate::{keepalive, socket_buffers, tls};
 
 /// The timeout for name resolution and TCP together. The Java client allows a broker 10 s
 /// (`socket.connection.setup.timeout.ms`), and a client must see the proxy's failure before its own timeout.
@@ -36,6 +36,8 @@ pub struct Connector {
     certificate_key: &'static str,
     /// Whether `cluster.admin.tls` overrides more than the certificate, for error messages.
     has_overrides: bool,
+    /// The size of each socket's receive buffer. `None` leaves it to the kernel.
+    socket_buffer_bytes: Option<u64>,
 }
 
 impl Connector {
@@ -51,6 +53,7 @@ impl Connector {
             addresses: cluster.broker_addresses.clone().into(),
             certificate_key: TlsPeer::Broker.certificate_key(),
             has_overrides: false,
+            socket_buffer_bytes: None,
         })
     }
 
@@ -76,6 +79,14 @@ impl Connector {
     /// Makes the connector refuse the addresses that lead back to this proxy.
     pub fn with_own(self, own: Arc<SelfConnectionGuard>) -> Self {
         Self { own, ..self }
+    }
+
+    /// Bounds the buffers of the connector's sockets. `None` leaves their size to the kernel.
+    pub fn with_socket_buffer(self, socket_buffer_bytes: Option<u64>) -> Self {
+        Self {
+            socket_buffer_bytes,
+            ..self
+        }
     }
 
     /// Returns the configuration key of the certificate that this connector presents.
@@ -121,17 +132,16 @@ impl Connector {
     async fn open(&self, to: &HostPort, handshake_timeout: Option<Duration>) -> io::Result<Stream> {
         let deadline = deadline_in(CONNECT_TIMEOUT);
         let reachable = self.reachable_address(to);
-        let tcp =
-            connect_tcp(reachable, deadline, &self.own)
-                .await
-                .map_err(|error| match reachable == to {
-                    true => with_context(to, "connect", error),
-                    false => with_context(
-                        to,
-                        &format!("connect {reachable} (cluster.broker_addresses) for"),
-                        error,
-                    ),
-                })?;
+        let tcp = connect_tcp(reachable, deadline, &self.own, self.socket_buffer_bytes)
+            .await
+            .map_err(|error| match reachable == to {
+                true => with_context(to, "connect", error),
+                false => with_context(
+                    to,
+                    &format!("connect {reachable} (cluster.broker_addresses) for"),
+                    error,
+                ),
+            })?;
         let registration = self.own.opened(tcp.local_addr()?, tcp.peer_addr()?);
         let Some(tls) = &self.tls else {
             return Ok(Stream::Plain(tcp, Some(registration)));
@@ -186,6 +196,7 @@ async fn connect_tcp(
     to: &HostPort,
     deadline: Instant,
     own: &SelfConnectionGuard,
+    buffer_bytes: Option<u64>,
 ) -> io::Result<TcpStream> {
     if let Some(key) = own.key_of(to) {
         return Err(own_address_error(key));
@@ -203,7 +214,7 @@ async fn connect_tcp(
             last_error = own_address_error(key);
             continue;
         }
-        match timeout(share, TcpStream::connect(address)).await {
+        match timeout(share, socket_buffers::connect(*address, buffer_bytes)).await {
             Ok(Ok(tcp)) => {
                 tcp.set_nodelay(true)?;
                 keepalive::enable(&tcp);

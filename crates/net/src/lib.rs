@@ -48,6 +48,7 @@ pub use pipe::{Pipe, lend as lend_pipe, limit_pipes};
 pub use proxy_protocol::ProxyHeaderError;
 pub use race::race;
 pub use sizegate_dns::lookup_host;
+pub use socket_buffers::{capped_buffer_bytes, listen};
 pub use stream::Stream;
 pub use tls::TlsConfigError;
 pub use tls_errors::{TlsPeer, explain_tls_error, explain_tls_error_with_key, tls_reason};

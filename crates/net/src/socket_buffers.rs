@@ -1,22 +1,99 @@
-//! Bounds the kernel memory of a socket, which a container's limit includes.
+//! Opens sockets whose kernel memory is bounded, because a container's limit includes that memory.
+//!
+//! The bound is set before the TCP handshake, which fixes the largest window that a connection can offer. An accepted
+//! socket inherits the bound of its listener.
+
+use std::io;
+use std::net::SocketAddr;
 
 use socket2::SockRef;
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
-use crate::Stream;
+/// The smallest limit on unsent data. It exceeds every TCP segment, whose size is a 16-bit number.
+///
+/// After a write with `MSG_MORE`, Linux holds back a partial segment. If that segment alone could reach the limit, the
+/// socket would neither send it nor accept more data until a timer fired 200 ms later.
+#[cfg(target_os = "linux")]
+const MIN_UNSENT_BYTES: u32 = 64 * 1024;
 
-impl Stream {
-    /// Limits the receive buffer to `bytes`, for which Linux holds up to twice as much, and unsent data to a quarter of
-    /// that. A connection works without these limits, so a failure is only logged.
-    pub fn limit_buffers(&self, bytes: u64) {
-        let (socket, bytes) = (
-            SockRef::from(self.tcp()),
-            u32::try_from(bytes).unwrap_or(u32::MAX),
-        );
-        let limited = socket.set_recv_buffer_size(bytes as usize);
-        #[cfg(target_os = "linux")]
-        let limited = limited.and_then(|()| socket.set_tcp_notsent_lowat(bytes / 4));
-        if let Err(error) = limited {
-            tracing::debug!(target: "sizegate::net::socket_buffers", %error, "the socket's buffers could not be limited");
+/// The length of a listener's queue of connections. The kernel reduces it to `net.core.somaxconn`.
+const BACKLOG: u32 = 4096;
+
+/// Binds a listener whose connections have a receive buffer of `buffer_bytes`. `None` leaves the size to the kernel.
+pub fn listen(address: SocketAddr, buffer_bytes: Option<u64>) -> io::Result<TcpListener> {
+    let socket = open(address, buffer_bytes)?;
+    #[cfg(unix)]
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    socket.listen(BACKLOG)
+}
+
+/// Connects with a receive buffer of `buffer_bytes`. `None` leaves the size to the kernel.
+pub(crate) async fn connect(
+    address: SocketAddr,
+    buffer_bytes: Option<u64>,
+) -> io::Result<TcpStream> {
+    open(address, buffer_bytes)?.connect(address).await
+}
+
+/// Returns the size that the kernel grants for a receive buffer of `bytes`, if it is smaller.
+pub fn capped_buffer_bytes(bytes: u64) -> Option<u64> {
+    let socket = open(SocketAddr::from(([127, 0, 0, 1], 0)), Some(bytes)).ok()?;
+    // Linux doubles the size to cover its own bookkeeping, and reports the doubled value.
+    let factor = if cfg!(target_os = "linux") { 2 } else { 1 };
+    let granted_bytes = u64::from(socket.recv_buffer_size().ok()?).checked_div(factor)?;
+    (granted_bytes < bytes).then_some(granted_bytes)
+}
+
+fn open(address: SocketAddr, buffer_bytes: Option<u64>) -> io::Result<TcpSocket> {
+    let socket = match address {
+        SocketAddr::V4(_) => TcpSocket::new_v4()?,
+        SocketAddr::V6(_) => TcpSocket::new_v6()?,
+    };
+    if let Some(bytes) = buffer_bytes {
+        limit(&SockRef::from(&socket), bytes);
+    }
+    Ok(socket)
+}
+
+/// Limits the receive buffer to `bytes`, for which Linux holds up to twice as much, and unsent data to a quarter of `bytes`
+/// or [`MIN_UNSENT_BYTES`]. A connection works without these limits, so a failure is only logged.
+pub(crate) fn limit(socket: &SockRef<'_>, bytes: u64) {
+    let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+    let limited = socket.set_recv_buffer_size(bytes as usize);
+    #[cfg(target_os = "linux")]
+    let limited =
+        limited.and_then(|()| socket.set_tcp_notsent_lowat((bytes / 4).max(MIN_UNSENT_BYTES)));
+    if let Err(error) = limited {
+        tracing::debug!(target: "sizegate::net::socket_buffers", %error, "the socket's buffers could not be limited");
+    }
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn both_ends_are_bounded_when_the_handshake_completes() {
+        for bytes in [64 * 1024, 100_000, 200 * 1024] {
+            let listener = listen(([127, 0, 0, 1], 0).into(), Some(bytes)).unwrap();
+            let connected = connect(listener.local_addr().unwrap(), Some(bytes)).await;
+            let (accepted, _) = listener.accept().await.unwrap();
+            for stream in [connected.unwrap(), accepted] {
+                let socket = SockRef::from(&stream);
+                assert_eq!(socket.recv_buffer_size().unwrap() as u64, 2 * bytes);
+                let unsent_bytes = socket.tcp_notsent_lowat().unwrap();
+                assert!((65_536..=100_000).contains(&unsent_bytes), "{unsent_bytes}");
+            }
         }
+    }
+
+    #[test]
+    fn a_size_above_the_kernels_maximum_is_reported() {
+        let max = std::fs::read_to_string("/proc/sys/net/core/rmem_max").unwrap();
+        let max: u64 = max.trim().parse().unwrap();
+        assert_eq!(capped_buffer_bytes(max - 1), None);
+        assert_eq!(capped_buffer_bytes(max), None);
+        assert_eq!(capped_buffer_bytes(max + 1), Some(max));
     }
 }

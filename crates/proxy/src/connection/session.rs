@@ -79,9 +79,6 @@ impl Session {
         route: Route,
         shutdown: CancellationToken,
     ) -> Self {
-        if let Some(bytes) = shared.memory.socket_buffer_bytes {
-            stream.limit_buffers(bytes);
-        }
         let ctx = Context::new(shared, client, route.node_id());
         Self {
             link: Link {

@@ -155,9 +155,6 @@ impl Upstream {
             && let Poll::Ready(connected) = connecting.as_mut().poll(cx)
         {
             let connected = connected.map_err(Close::Unreachable)?;
-            if let Some(bytes) = ctx.shared.memory.socket_buffer_bytes {
-                connected.stream.limit_buffers(bytes);
-            }
             self.connection = Connection::Open(connected.stream);
             self.address = Some(connected.address);
             self.is_committed = !connected.is_substitute;

@@ -49,8 +49,10 @@ pub enum StartError {
 pub fn build(config: &Config) -> Result<Arc<Shared>, StartError> {
     let config_error = |error: &dyn std::fmt::Display| StartError::Config(error.to_string());
     let own = SelfConnectionGuard::new(Some(OwnAddresses::new(config)));
+    let memory = config.memory_plan();
     let connector = Connector::new(&config.cluster)
         .map_err(|e| config_error(&e))?
+        .with_socket_buffer(memory.socket_buffer_bytes)
         .with_own(own);
     let acceptor = Acceptor::new(config.listener.tls.as_ref())
         .map_err(|e| config_error(&e))?
@@ -61,7 +63,6 @@ pub fn build(config: &Config) -> Result<Arc<Shared>, StartError> {
         .map_err(|e| config_error(&e))?
         .with_own(Arc::clone(connector.own()));
     let cluster = Cluster::new(config, control_plane);
-    let memory = config.memory_plan();
     let resources = Resources::new(&memory, cores());
 
     let budget_bytes = to_usize(memory.budget_bytes);

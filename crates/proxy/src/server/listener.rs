@@ -43,14 +43,18 @@ impl Listeners {
     /// # Errors
     /// Returns an error that names the first address that cannot be bound.
     pub async fn bind(bind: SocketAddr, shared: &Shared) -> io::Result<Self> {
-        let mut sockets = vec![(listen(bind, "listener.bind").await?, Route::Bootstrap)];
+        let buffer_bytes = shared.memory.socket_buffer_bytes;
+        let mut sockets = vec![(
+            listen(bind, buffer_bytes, "listener.bind")?,
+            Route::Bootstrap,
+        )];
         for (port, route) in shared.advertised.routes() {
             let address = SocketAddr::new(bind.ip(), port);
             let key = match route.node_id() {
                 Some(node_id) => format!("listener.node_ports, broker {node_id}"),
                 None => "listener.node_ports".to_owned(),
             };
-            sockets.push((listen(address, &key).await?, route));
+            sockets.push((listen(address, buffer_bytes, &key)?, route));
         }
         Ok(Self { sockets })
     }
@@ -86,8 +90,8 @@ impl Listeners {
 }
 
 /// Binds `address`. The error names the address and its configuration key.
-async fn listen(address: SocketAddr, key: &str) -> io::Result<TcpListener> {
-    TcpListener::bind(address).await.map_err(|error| {
+fn listen(address: SocketAddr, buffer_bytes: Option<u64>, key: &str) -> io::Result<TcpListener> {
+    sizegate_net::listen(address, buffer_bytes).map_err(|error| {
         let text = format!("cannot listen on {address} ({key}): {error}");
         io::Error::new(error.kind(), text)
     })
