@@ -279,8 +279,21 @@ pub(crate) fn advice(config: &Config) -> Vec<String> {
     [
         advice_without_secrets(config),
         sizegate_net::expired_certificates(config),
+        Vec::from_iter(capped_socket_buffer(config)),
     ]
     .concat()
+}
+
+/// Warns if this machine's kernel reduces `memory.socket_buffer`.
+fn capped_socket_buffer(config: &Config) -> Option<String> {
+    let bytes = config.memory_plan().socket_buffer_bytes?;
+    let granted_bytes = sizegate_net::capped_buffer_bytes(bytes)?;
+    Some(format!(
+        "this machine's kernel reduces memory.socket_buffer from {} to {}, which slows distant connections: run \
+         `sysctl -w net.core.rmem_max={bytes}` on the host",
+        sizegate_config::size_text(bytes),
+        sizegate_config::size_text(granted_bytes),
+    ))
 }
 
 /// Returns the part of [`advice`] that reads no certificate.

@@ -30,6 +30,7 @@ impl Config {
         self.advise_on_split_subjects(&mut advice);
         self.advise_on_negations(&mut advice);
         self.advise_on_padded_keys(&mut advice);
+        advice.extend(self.memory_plan().socket_warning());
         advice
     }
 

@@ -174,6 +174,17 @@ impl MemoryPlan {
         })
     }
 
+    /// Returns a warning if a few sockets can fill the limit.
+    pub(crate) fn socket_warning(&self) -> Option<String> {
+        let is_low = self.limit_bytes? < MIN_UNBOUNDED_SOCKETS_BYTES;
+        let limit = (self.limit_text()).filter(|_| is_low && self.socket_buffer_bytes.is_none())?;
+        Some(format!(
+            "memory.socket_buffer is `system`, so each consumer that stops reading can hold over 10 MiB of the memory \
+             limit of {limit}, and the process can be killed: remove the setting, or set a size such as 1MiB for a \
+             distant broker"
+        ))
+    }
+
     /// Returns a warning if the container's limit is no longer the one that the pools were sized for.
     pub fn resize_warning(&self) -> Option<String> {
         self.warning_for(self.is_container_limit.then(cgroup::limit_bytes)?)
@@ -232,6 +243,20 @@ mod tests {
                 "{setting} {limit_mib:?}"
             );
         }
+    }
+
+    #[test]
+    fn unbounded_socket_buffers_cause_a_warning_below_256_mib() {
+        let warning = |setting: &str, limit_mib| {
+            plan(&format!("memory: {{socket_buffer: {setting}}}"), limit_mib).socket_warning()
+        };
+        let text = warning("system", Some(255)).unwrap();
+        assert!(text.contains("255MiB (the container's limit)"), "{text}");
+        assert!(text.contains("such as 1MiB"), "{text}");
+        assert_eq!(warning("1MiB", Some(255)), None);
+        assert_eq!(warning("auto", Some(255)), None);
+        assert_eq!(warning("system", Some(256)), None);
+        assert_eq!(warning("system", None), None);
     }
 
     #[test]

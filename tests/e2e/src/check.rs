@@ -87,3 +87,26 @@ fn a_bootstrap_server_is_a_loop_only_if_its_mapped_address_is_the_proxy() {
         assert_eq!(ran.code, code, "{ran:?}");
     }
 }
+
+#[test]
+fn socket_buffers_that_are_unbounded_or_capped_by_the_kernel_cause_a_warning() {
+    let warnings = |socket_buffer: &str| {
+        let yaml = format!(
+            "cluster: {{bootstrap_servers: ['localhost:9092']}}\nmemory: {{limit: 128MiB, socket_buffer: {socket_buffer}}}"
+        );
+        let ran = sizegate(&["check", "--output", "json"], &yaml);
+        assert_eq!(ran.code, 0, "{ran:?}");
+        ran.json()["advice"].to_string()
+    };
+    let max = std::fs::read_to_string("/proc/sys/net/core/rmem_max").unwrap();
+    let max: u64 = max.trim().parse().unwrap();
+    let capped = warnings(&(max + 1).to_string());
+    assert!(
+        capped.contains(&format!("net.core.rmem_max={}", max + 1)),
+        "{capped}"
+    );
+    assert!(warnings("system").contains("the process can be killed"));
+    for setting in [&max.to_string(), "auto"] {
+        assert_eq!(warnings(setting), "[]");
+    }
+}

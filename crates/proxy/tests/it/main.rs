@@ -28,4 +28,6 @@ mod pieces;
 mod predictions;
 mod same_shape;
 mod share_groups;
+#[cfg(target_os = "linux")]
+mod sockets;
 mod splitting;

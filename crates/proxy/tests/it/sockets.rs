@@ -1,0 +1,109 @@
+//! No transfer waits for a kernel timer, whatever the size of the socket buffers is.
+//!
+//! A relay on each side of the proxy sends small pieces from separate pages, as a broker's `sendfile` does. A segment then
+//! runs out of pages before it is full, and Linux holds it back if the proxy has announced more data.
+
+use std::io::{self, Read as _, Write as _};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use kafka_protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
+use kafka_protocol::messages::{ApiKey, FetchRequest, FetchResponse};
+use rustix::pipe::{SpliceFlags, splice};
+use sizegate_test_support::fixtures::fetch::{ask, asks};
+use sizegate_test_support::scripted::{Broker, Request, Step};
+use sizegate_test_support::{Connection, Part, batch_of_bytes};
+
+use crate::inside::Inside;
+
+/// The transfers of one setting take about a second. With a stall of 200 ms per segment, they take several minutes.
+const DEADLINE: Duration = Duration::from_secs(60);
+const ROUNDS: usize = 12;
+const SIZES: [usize; 6] = [1_000, 70_000, 270_000, 400_000, 1_000_000, 4_000_000];
+const SETTINGS: [&str; 6] = ["auto", "64KiB", "100KiB", "200KiB", "1MiB", "system"];
+const PIECE_BYTES: usize = 3_000;
+
+fn forward_in_pages(mut from: TcpStream, to: TcpStream) -> io::Result<()> {
+    let (reader, mut writer) = io::pipe()?;
+    let mut piece = [0; PIECE_BYTES];
+    to.set_nodelay(true)?;
+    while let mut left @ 1.. = from.read(&mut piece)? {
+        writer.write_all(&piece[..left])?;
+        while left > 0 {
+            left -= splice(&reader, None, &to, None, left, SpliceFlags::empty())?;
+        }
+    }
+    to.shutdown(Shutdown::Write)
+}
+
+fn relay_to(target: SocketAddr) -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    thread::spawn(move || -> io::Result<()> {
+        loop {
+            let (near, far) = (listener.accept()?.0, TcpStream::connect(target)?);
+            for (from, to) in [(near.try_clone()?, far.try_clone()?), (far, near)] {
+                thread::spawn(move || forward_in_pages(from, to));
+            }
+        }
+    });
+    address
+}
+
+/// Answers a Fetch with one batch of the requested size at the requested offset.
+fn fetched(request: &Request) -> Vec<u8> {
+    let asked = request.decode::<FetchRequest>().topics.remove(0);
+    let records = batch_of_bytes(asked.partitions[0].partition_max_bytes as usize)
+        .base_offset(asked.partitions[0].fetch_offset);
+    let partition = PartitionData::default().with_records(Some(records.build()));
+    let topic = FetchableTopicResponse::default()
+        .with_topic(asked.topic)
+        .with_partitions(vec![partition]);
+    request.response(&FetchResponse::default().with_responses(vec![topic]))
+}
+
+/// Runs `transfer` with each size and a growing offset, under each setting.
+fn assert_no_stalls(transfer: impl Fn(&mut Connection, &Broker, usize, i64)) {
+    for setting in SETTINGS {
+        let broker = Broker::start(&[("orders", 1, 10_000_000)], |request, _| {
+            (request.api_key == ApiKey::Fetch as i16).then(|| vec![Step::Send(fetched(request))])
+        });
+        let relay = relay_to(broker.cluster.address);
+        broker.update(|cluster| {
+            for (_, address) in &mut cluster.nodes {
+                *address = relay;
+            }
+        });
+        let yaml = format!("memory: {{limit: 128MiB, socket_buffer: {setting}}}");
+        let proxy = Inside::start_with(&format!("'{relay}'"), &broker, &[], &yaml);
+        let mut connection = Connection::open(relay_to(proxy.address()));
+        let started = Instant::now();
+        for (offset, bytes) in (0..).zip(SIZES.repeat(ROUNDS)) {
+            transfer(&mut connection, &broker, bytes, offset);
+            assert!(
+                started.elapsed() < DEADLINE,
+                "{setting}: only {offset} transfers"
+            );
+        }
+    }
+}
+
+#[test]
+fn responses_do_not_wait_for_a_kernel_timer() {
+    // The offset advances, because the responses of a consumer that repeats itself are copied instead of spliced.
+    assert_no_stalls(|connection, broker, bytes, offset| {
+        let topics = [(broker.topic("orders"), vec![ask(0, offset, bytes as i32)])];
+        let response = connection.ask(&asks(&topics, i32::MAX), 12);
+        let records = response.responses[0].partitions[0].records.as_ref();
+        assert_eq!(records.unwrap().len(), bytes);
+    });
+}
+
+#[test]
+fn requests_do_not_wait_for_a_kernel_timer() {
+    assert_no_stalls(|connection, broker, bytes, _| {
+        let part = Part::new(&broker.topic("orders"), batch_of_bytes(bytes).build());
+        assert_eq!(connection.produce(9, -1, &[part])[0].code, 0);
+    });
+}
