@@ -73,6 +73,8 @@ spec:
             httpGet: {path: /livez, port: 9644}
             periodSeconds: 10
             timeoutSeconds: 5
+            # A frozen sizegate cannot drain, so its restart does not wait for the pod's grace period.
+            terminationGracePeriodSeconds: 5
           terminationMessagePolicy: FallbackToLogsOnError
           resources:
             requests: {cpu: 50m, memory: 64Mi}

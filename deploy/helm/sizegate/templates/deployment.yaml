@@ -63,6 +63,8 @@ spec:
             httpGet: {path: /livez, port: admin}
             periodSeconds: 10
             timeoutSeconds: 3
+            # A frozen sizegate cannot drain, so its restart does not wait for the pod's grace period.
+            terminationGracePeriodSeconds: 5
           readinessProbe:
             httpGet: {path: /readyz, port: admin}
             periodSeconds: 5
