@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
 # The benches. Each says in a table what it found; benches/README.md says how to read it.
 #
-#   scripts/bench.sh             `run`, `decode`, `consume` and `java`: about fifteen minutes
+#   scripts/bench.sh             `clients`, `run`, `decode` and `consume`: about twenty minutes
+#   scripts/bench.sh clients     Java and librdkafka clients with a real broker, compared with HAProxy
 #   scripts/bench.sh run         forwarding, compared with HAProxy and a direct connection
 #   scripts/bench.sh --quick     the same in three short rounds: within two minutes once built
 #   scripts/bench.sh decode      a record limit on compressed batches, compared with HAProxy plus one decode
 #   scripts/bench.sh consume     reading a topic with an offloading rule, compared with one without
-#   scripts/bench.sh java [ROUNDS] [SECONDS]   Java clients and Kafka over TLS: direct, HAProxy and sizegate
 #   scripts/bench.sh contention  a sidecar whose other clients stall, decode, reconnect or stop reading
 #   scripts/bench.sh metadata    forwarding and refreshing the metadata of 20,000 partitions
 #   scripts/bench.sh count       instructions per request, under callgrind
@@ -21,14 +21,14 @@ cd "$(dirname "$0")/.."
 . scripts/lib.sh
 
 if (($# == 0)); then
-    for command in run decode consume java; do
+    for command in clients run decode consume; do
         scripts/bench.sh $command
         echo
     done
     exit
 fi
 case $1 in
-    run | count | bombs | inside | claims | decode | consume | contention | metadata | java) command=$1 && shift ;;
+    run | count | bombs | inside | claims | decode | consume | contention | metadata | clients) command=$1 && shift ;;
     *) command=run ;;
 esac
 
@@ -36,7 +36,7 @@ PATH=$PATH:/usr/sbin
 need_rust
 case $command in
     count) need valgrind valgrind ;;
-    contention) need ss iproute2 ;;
+    contention) need ss iproute2 && need haproxy haproxy ;;
     inside | claims) ;;
     *) need haproxy haproxy ;;
 esac
@@ -52,7 +52,7 @@ if [[ -z ${SIZEGATE_BIN:-} ]]; then
     SIZEGATE_BIN=$built/sizegate
 fi
 [[ -x $SIZEGATE_BIN ]] || { echo "SIZEGATE_BIN: $SIZEGATE_BIN is not a program" >&2 && exit 2; }
-if [[ $command == java ]]; then exec benches/end-to-end.sh "$SIZEGATE_BIN" "$@"; fi
+if [[ $command == clients ]]; then exec benches/clients/start.sh "$SIZEGATE_BIN" "$@"; fi
 if [[ -z ${LOOPBACK_BIN:-} ]]; then
     cargo build --profile "$BENCH_PROFILE" --locked --manifest-path benches/loopback/Cargo.toml --target-dir target
     LOOPBACK_BIN=$built/loopback
@@ -60,7 +60,7 @@ fi
 
 arguments=(--sizegate "$SIZEGATE_BIN" --directory target/bench)
 case $command in
-    count | inside | contention) ;;
+    count | inside) ;;
     claims) arguments+=(--s3s-fs "$(S3S_FS_OPT_LEVEL=1 scripts/install/object-stores.sh s3s-fs)") ;;
     *) arguments+=(--haproxy haproxy) ;;
 esac

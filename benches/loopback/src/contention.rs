@@ -22,6 +22,9 @@ const MEASURE: Duration = Duration::from_secs(4);
 
 #[derive(Args)]
 pub struct ContentionArgs {
+    /// The HAProxy binary.
+    #[arg(long, default_value = "haproxy")]
+    haproxy: PathBuf,
     /// The sizegate binary.
     #[arg(long)]
     sizegate: PathBuf,
@@ -34,7 +37,7 @@ pub struct ContentionArgs {
 pub fn run(args: ContentionArgs, sink: &Sink) -> io::Result<()> {
     fs::create_dir_all(&args.directory)?;
     let programs = Programs {
-        haproxy: PathBuf::new(),
+        haproxy: args.haproxy,
         sizegate: Some(args.sizegate),
         before: None,
         threads: 2,
@@ -50,7 +53,11 @@ pub fn run(args: ContentionArgs, sink: &Sink) -> io::Result<()> {
     println!("| Measure | Alone | With competitors |\n|---|---|---|");
     stalled(&start()?, 200, 12)?;
     stalled(&start()?, 12, 512 << 10)?;
-    decoding(&start()?)?;
+    let haproxy = Peer::start(Kind::Haproxy, &programs, sink.address())?;
+    for codec in [Codec::Gzip, Codec::Zstd] {
+        decoding(&start()?, codec)?;
+        decoding(&haproxy, codec)?;
+    }
     reconnecting(&start()?)?;
     backlogged(&start()?)
 }
@@ -119,18 +126,23 @@ fn stalled(peer: &Peer, count: usize, sent_bytes: usize) -> io::Result<()> {
     Ok(())
 }
 
-fn decoding(peer: &Peer) -> io::Result<()> {
+fn decoding(peer: &Peer, codec: Codec) -> io::Result<()> {
     let (small, mut clients) = (
         requests(1 << 10, Codec::None),
         Clients::connect(peer.address, 2)?,
     );
     let mut p99 = || -> io::Result<f64> {
-        Ok(clients.run_in_turn(&small, MEASURE, 200)?.latency_us(0.99) / 1e3)
+        Ok(clients
+            .run_on_schedule(&small, MEASURE, 500)?
+            .latency_us(0.99)
+            / 1e3)
     };
     let alone = p99()?;
-    let meanwhile = with_competitors(peer, 16, &requests(900 << 10, Codec::Gzip), false, p99)?;
+    let meanwhile = with_competitors(peer, 16, &requests(900 << 10, codec), false, p99)?;
     println!(
-        "| p99 of 1 KiB requests, and 16 producers of 900 KiB gzip batches | {alone:.1} ms | {meanwhile:.1} ms |"
+        "| p99 of 1 KiB requests through {}, and 16 producers of 900 KiB {} batches | {alone:.1} ms | {meanwhile:.1} ms |",
+        peer.kind.label(),
+        codec.label(),
     );
     Ok(())
 }

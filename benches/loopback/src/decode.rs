@@ -111,28 +111,43 @@ pub fn run(args: &DecodeArgs, sink: &Sink) -> io::Result<()> {
     scaling(args, &programs, sink)
 }
 
-fn start_sizegate(kind: Kind, programs: &Programs, sink: &Sink) -> io::Result<Peer> {
+fn start_sizegate(
+    kind: Kind,
+    sections: &str,
+    programs: &Programs,
+    sink: &Sink,
+) -> io::Result<Peer> {
     let more = More {
         limits: LIMITS,
+        sections,
         ..More::default()
     };
     Peer::start_with(kind, programs, sink.address(), more)
 }
 
+/// The positions of one round's costs. The proxies come first, in the order in which they start.
+const HAPROXY: usize = 0;
+const UNLIMITED: usize = 1;
+const SIDECAR: usize = 2;
+const BEFORE: usize = 3;
+const DECODE: usize = 4;
+
 fn cost(args: &DecodeArgs, programs: &Programs, sink: &Sink) -> io::Result<()> {
     let mut peers = vec![
-        start_sizegate(Kind::Sizegate, programs, sink)?,
         Peer::start(Kind::Haproxy, programs, sink.address())?,
+        start_sizegate(Kind::Sizegate, "", programs, sink)?,
+        start_sizegate(Kind::Sizegate, "memory: {limit: 128MiB}", programs, sink)?,
     ];
     if programs.before.is_some() {
-        peers.push(start_sizegate(Kind::Before, programs, sink)?);
+        peers.push(start_sizegate(Kind::Before, "", programs, sink)?);
     }
     let time = Duration::from_millis(args.measure_ms);
     println!("CPU seconds per GB on the wire with `{LIMITS}`:\n");
     println!(
-        "| Uncompressed batch | Codec | sizegate | HAProxy | One decode | sizegate / (HAProxy + one decode) | The same for `--before` | Used by others |"
+        "| Uncompressed batch | Codec | sizegate | HAProxy | One decode | sizegate / (HAProxy + one decode) \
+         | The same for `--before` | Sidecar / no limit | Used by others |"
     );
-    println!("|---|---|---|---|---|---|---|---|");
+    println!("|---|---|---|---|---|---|---|---|---|");
     for (size, batch_bytes) in SIZES {
         let mut libraries = Libraries::new(batch_bytes)?;
         for codec in CODECS {
@@ -143,7 +158,7 @@ fn cost(args: &DecodeArgs, programs: &Programs, sink: &Sink) -> io::Result<()> {
             let mut rounds = Vec::new();
             let mut foreign = Vec::new();
             for round in 0..args.rounds {
-                let mut costs = [f64::NAN; 4];
+                let mut costs = [f64::NAN; DECODE + 1];
                 for turn in 0..peers.len() {
                     let at = (turn + round) % peers.len();
                     let (others, whole) = (Others::watch()?, CpuClock::start(peers[at].pid())?);
@@ -153,21 +168,26 @@ fn cost(args: &DecodeArgs, programs: &Programs, sink: &Sink) -> io::Result<()> {
                     foreign.push(process::share_of_machine(spent, WARM_UP + outcome.elapsed)?);
                 }
                 let seconds = libraries.seconds_per_batch(codec, &traffic.batches, time / 3)?;
-                costs[3] = seconds * 1e9 / traffic.ring.frame_bytes() as f64;
+                costs[DECODE] = seconds * 1e9 / traffic.ring.frame_bytes() as f64;
                 rounds.push(costs);
             }
             let median = |at: usize| Spread::of(rounds.iter().map(|costs| costs[at])).median;
             let ratio = |at: usize| {
-                Spread::of(rounds.iter().map(|costs| costs[at] / (costs[1] + costs[3])))
+                Spread::of(
+                    rounds
+                        .iter()
+                        .map(|costs| costs[at] / (costs[HAPROXY] + costs[DECODE])),
+                )
             };
             println!(
-                "| {size} | {} | {:.2} | {:.2} | {:.2} | {} | {} | {:.0}% |",
+                "| {size} | {} | {:.2} | {:.2} | {:.2} | {} | {} | {} | {:.0}% |",
                 codec.label(),
-                median(0),
-                median(1),
-                median(3),
-                ratio(0).text(2),
-                ratio(2).text(2),
+                median(UNLIMITED),
+                median(HAPROXY),
+                median(DECODE),
+                ratio(UNLIMITED).text(2),
+                ratio(BEFORE).text(2),
+                Spread::of(rounds.iter().map(|costs| costs[SIDECAR] / costs[UNLIMITED])).text(2),
                 Spread::of(foreign).median * 100.0,
             );
         }
@@ -195,7 +215,7 @@ fn scaling(args: &DecodeArgs, programs: &Programs, sink: &Sink) -> io::Result<()
                 threads,
                 ..programs.clone()
             };
-            let peer = start_sizegate(Kind::Sizegate, &programs, sink)?;
+            let peer = start_sizegate(Kind::Sizegate, "", &programs, sink)?;
             // Two connections, so that both workers serve one.
             let mut neighbours = Clients::connect(peer.address, 2)?;
             neighbours.run_in_turn(&small, WARM_UP, SMALL_RATE)?;

@@ -60,6 +60,26 @@ impl Clients {
 
     /// One client after the other, one request each, at `rate` requests a second over all of them.
     pub fn run_in_turn(&mut self, ring: &Ring, time: Duration, rate: u32) -> io::Result<Outcome> {
+        self.run_paced(ring, time, rate, |_| Instant::now())
+    }
+
+    /// Like [`Clients::run_in_turn`], but latency starts when a request is due, so a delay counts for every request behind it.
+    pub fn run_on_schedule(
+        &mut self,
+        ring: &Ring,
+        time: Duration,
+        rate: u32,
+    ) -> io::Result<Outcome> {
+        self.run_paced(ring, time, rate, |due| due)
+    }
+
+    fn run_paced(
+        &mut self,
+        ring: &Ring,
+        time: Duration,
+        rate: u32,
+        latency_start: fn(Instant) -> Instant,
+    ) -> io::Result<Outcome> {
         let start = Instant::now();
         let mut outcome = Outcome::default();
         let count = self.0.len();
@@ -67,7 +87,7 @@ impl Clients {
             let due = Duration::from_secs(1) / rate * outcome.requests as u32;
             thread::sleep(due.saturating_sub(start.elapsed()));
             let client = &mut self.0[outcome.requests as usize % count];
-            let began = Instant::now();
+            let began = latency_start(start + due);
             client.take_turn(ring)?;
             outcome.latencies_ns.push(began.elapsed().as_nanos() as u64);
             outcome.bytes += ring.frame_bytes() as u64;

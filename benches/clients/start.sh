@@ -1,0 +1,102 @@
+#!/usr/bin/env bash
+# start.sh SIZEGATE [ARGUMENTS]   starts Kafka, HAProxy and sizegate, and runs measure.py with the arguments.
+#
+# `scripts/bench.sh clients` builds sizegate and calls this script.
+set -euo pipefail
+sizegate=$(realpath "${1:?usage: start.sh SIZEGATE [ARGUMENTS]}")
+shift
+cd "$(dirname "$0")/../.."
+# shellcheck source=scripts/lib.sh
+. scripts/lib.sh
+PATH=$PATH:/usr/sbin
+need_java
+need haproxy haproxy
+need openssl openssl
+jars=$(scripts/install/kafka-libs.sh $latest_kafka client)
+python=$(scripts/install/python-env.sh)
+
+# The broker's log stays in memory if 4 GB are free there, because writing it to a disk would dominate the variation.
+if [ "$(df --output=avail /dev/shm 2>/dev/null | tail -1)" -gt 4000000 ] 2>/dev/null; then TMPDIR=${TMPDIR:-/dev/shm}; fi
+dir=$(mktemp -d -p "${TMPDIR:-/tmp}")
+pids=()
+clean_up() {
+    for pid in "${pids[@]}"; do end_process "$pid"; done
+    rm -rf "$dir"
+}
+trap clean_up EXIT
+
+# start LOG TEXT COMMAND...   starts a process, and waits until its log contains the text.
+start() {
+    "${@:3}" >"$dir/$1.log" 2>&1 </dev/null &
+    pids=($! "${pids[@]}")
+    wait_for_line "$dir/$1.log" "$2" $!
+}
+
+openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -days 2 -subj /CN=localhost \
+    -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=critical,CA:FALSE \
+    -keyout "$dir/tls.key" -out "$dir/tls.crt" 2>/dev/null
+cat "$dir/tls.key" "$dir/tls.crt" >"$dir/tls.pem"
+
+# HAProxy cannot rewrite addresses, so the broker has two more listeners that advertise HAProxy's ports.
+plain=$(free_ports 19)
+tls=$((plain + 2)) behind_plain=$((plain + 3)) behind_tls=$((plain + 4)) haproxy_plain=$((plain + 5)) haproxy_tls=$((plain + 6))
+at=://127.0.0.1
+scripts/kafka/kafka-properties.sh "$dir" "$plain"
+sed -i -e "/^listeners=/s|\$|,TLS$at:$tls,HAPROXY_PLAIN$at:$behind_plain,HAPROXY_TLS$at:$behind_tls|" \
+    -e "/^advertised.listeners=/s|\$|,TLS$at:$tls,HAPROXY_PLAIN$at:$haproxy_plain,HAPROXY_TLS$at:$haproxy_tls|" \
+    -e '/^listener.security.protocol.map=/s|$|,TLS:SSL,HAPROXY_PLAIN:PLAINTEXT,HAPROXY_TLS:SSL|' "$dir/server.properties"
+cat >>"$dir/server.properties" <<PROPERTIES
+ssl.keystore.type=PEM
+ssl.keystore.location=$dir/tls.pem
+ssl.cipher.suites=TLS_AES_128_GCM_SHA256
+log.initial.task.delay.ms=0
+log.retention.check.interval.ms=1000
+log.segment.delete.delay.ms=0
+PROPERTIES
+# The tests' JVM options disable the optimising compiler, without which TLS is very slow.
+KAFKA_HEAP=1g KAFKA_JAVA_OPTS="-XX:TieredStopAtLevel=4 -XX:ReservedCodeCacheSize=240m -Xms1g -Xmn512m" \
+    start kafka "Kafka Server started" scripts/kafka/kafka-node.sh $latest_kafka "$dir"
+
+cat >"$dir/haproxy.cfg" <<CONFIG
+global
+    nbthread $(nproc)
+    maxconn 200
+defaults
+    mode tcp
+    timeout connect 5s
+    timeout client 1h
+    timeout server 1h
+listen plain
+    bind 127.0.0.1:$haproxy_plain
+    server broker 127.0.0.1:$behind_plain
+listen tls
+    bind 127.0.0.1:$haproxy_tls
+    server broker 127.0.0.1:$behind_tls ssl verify required ca-file $dir/tls.crt
+CONFIG
+haproxy -db -f "$dir/haproxy.cfg" </dev/null &
+pids=($! "${pids[@]}")
+routes=("HAProxy,plaintext,$haproxy_plain" "HAProxy,TLS,$haproxy_tls")
+
+port=$((plain + 7))
+for proxy in sidecar,128MiB "no limit,none"; do
+    for cluster in "plaintext,bootstrap_servers: [127.0.0.1:$plain]" "TLS,bootstrap_servers: [127.0.0.1:$tls], tls: {ca_file: $dir/tls.crt}"; do
+        cat >"$dir/$port.yaml" <<CONFIG
+cluster: {${cluster#*,}}
+listener:
+  bind: 127.0.0.1:$port
+  advertised_host: 127.0.0.1
+  node_ports: {first: $((port + 1)), node_ids: "1"}
+admin: {bind: 127.0.0.1:$((port + 2))}
+memory: {limit: ${proxy#*,}}
+rules:
+  - {name: small, topics: ["small-*"], limits: {record_bytes: 64KiB}}
+  - {name: large, topics: ["large-*"], limits: {record_bytes: 512KiB}}
+CONFIG
+        start $port "127.0.0.1:$port" "$sizegate" run --config "$dir/$port.yaml"
+        routes+=("${proxy%,*},${cluster%%,*},$port")
+        port=$((port + 3))
+    done
+done
+
+timeout 1800 "$python" benches/clients/measure.py --broker "$plain" --jars "$jars" --directory "$dir" \
+    --routes "${routes[@]}" "$@" </dev/null
