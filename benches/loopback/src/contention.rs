@@ -28,6 +28,9 @@ pub struct ContentionArgs {
     /// The sizegate binary.
     #[arg(long)]
     sizegate: PathBuf,
+    /// Measure only the latency of small requests during decodes.
+    #[arg(long)]
+    only_decoding: bool,
     /// The directory for configurations and logs.
     #[arg(long)]
     directory: PathBuf,
@@ -51,13 +54,16 @@ pub fn run(args: ContentionArgs, sink: &Sink) -> io::Result<()> {
     };
     let start = || Peer::start_with(Kind::Sizegate, &programs, sink.address(), more);
     println!("| Measure | Alone | With competitors |\n|---|---|---|");
-    stalled(&start()?, 200, 12)?;
-    stalled(&start()?, 12, 512 << 10)?;
     let haproxy = Peer::start(Kind::Haproxy, &programs, sink.address())?;
     for codec in [Codec::Gzip, Codec::Zstd] {
         decoding(&start()?, codec)?;
         decoding(&haproxy, codec)?;
     }
+    if args.only_decoding {
+        return Ok(());
+    }
+    stalled(&start()?, 200, 12)?;
+    stalled(&start()?, 12, 512 << 10)?;
     reconnecting(&start()?)?;
     backlogged(&start()?)
 }

@@ -3,6 +3,8 @@
 //! Each worker owns a few buffers. A session borrows one to read into, and splits off the bytes that it forwards. Once
 //! all slices are dropped, the memory is reused. A session returns its buffer as soon as it is empty, so an idle
 //! session holds none. A session that keeps one longer is charged its size.
+//!
+//! Reuse matters most under a memory limit, where the allocator maps new pages for every buffer of this size.
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -25,8 +27,8 @@ const LOW_MEMORY_READ_BYTES: usize = 32 * 1024;
 /// The spare capacity behind a large frame, which lets the buffer return to the pool when the frame is split off.
 const SLACK_BYTES: usize = 4 * 1024;
 
-/// The number of buffers that a worker keeps.
-const POOL_SIZE: usize = 8;
+/// The number of buffers that a worker keeps, including those whose slices are still in use.
+const POOL_SIZE: usize = 16;
 /// The largest buffer that returns to the pool after growing for a large frame.
 pub(super) const MAX_POOLED_BYTES: usize = 2 * 1024 * 1024;
 
@@ -60,11 +62,13 @@ pub(super) fn borrow(frame_bytes: usize) -> Borrowed {
     BUFFERS.with_borrow_mut(|pool| {
         let free = (pool.iter_mut())
             .rposition(|(buffer, size)| sizes.contains(size) && buffer.try_reclaim(bytes));
-        free.map_or_else(
-            || (BytesMut::with_capacity(bytes), bytes),
-            |index| pool.remove(index),
-        )
+        free.map_or_else(|| allocate(bytes), |index| pool.remove(index))
     })
+}
+
+/// Returns a new buffer with exactly this capacity.
+pub(super) fn allocate(bytes: usize) -> Borrowed {
+    (BytesMut::with_capacity(bytes), bytes)
 }
 
 /// Returns an empty buffer to the pool, in place of the oldest ones. Slices of it may still be in use.
@@ -76,12 +80,36 @@ pub(super) fn give_back((buffer, size): Borrowed) {
         return;
     }
     BUFFERS.with_borrow_mut(|pool| {
-        pool.push((buffer, size));
-        while pool.len() > POOL_SIZE || pool.iter().map(|(_, size)| size).sum::<usize>() > max_bytes
-        {
+        if pool.len() == POOL_SIZE {
             pool.remove(0);
         }
+        pool.push((buffer, size));
+        free_excess(pool, max_bytes);
     });
+}
+
+/// Applies the limit on idle buffers to those whose slices were dropped after their return. A worker calls this before it
+/// sleeps.
+pub(crate) fn trim_idle_read_buffers() {
+    BUFFERS.with_borrow_mut(|pool| free_excess(pool, MAX_IDLE_BYTES.get()));
+}
+
+/// Frees the oldest idle buffers above `max_bytes`. A buffer whose slices are in use is charged to their holder instead.
+#[inline]
+fn free_excess(pool: &mut Vec<Borrowed>, max_bytes: usize) {
+    if pool.iter().map(|(_, size)| size).sum::<usize>() <= max_bytes {
+        return;
+    }
+    let mut idle_bytes = 0usize;
+    pool.reverse();
+    pool.retain_mut(|(buffer, size)| {
+        if !buffer.try_reclaim(*size) {
+            return true;
+        }
+        idle_bytes = idle_bytes.saturating_add(*size);
+        idle_bytes <= max_bytes
+    });
+    pool.reverse();
 }
 
 /// Appends up to `max_bytes` to `buffer`, and yields 0 at the end of the stream.
@@ -110,4 +138,48 @@ pub(super) fn poll_read_chunk(
     let chunk = buffer.split().freeze();
     give_back((buffer, size));
     read.map_ok(|_| chunk)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FRAME_BYTES: usize = 1_000_000;
+
+    /// Reads a frame into a buffer of the pool, and returns the buffer while the frame is in use.
+    fn frame() -> Bytes {
+        let (mut buffer, size) = borrow(FRAME_BYTES);
+        buffer.resize(FRAME_BYTES, 0);
+        let frame = buffer.split().freeze();
+        give_back((buffer, size));
+        frame
+    }
+
+    fn pooled_buffers() -> usize {
+        BUFFERS.with_borrow(Vec::len)
+    }
+
+    #[test]
+    fn pipelined_frames_reuse_their_buffers_even_if_together_they_exceed_the_idle_limit() {
+        limit_idle_read_bytes(2 * FRAME_BYTES);
+        let mut in_flight = Vec::from_iter((0..5).map(|_| frame()));
+        for _ in 0..20 {
+            let address = in_flight.remove(0).as_ptr();
+            trim_idle_read_buffers();
+            assert_eq!(pooled_buffers(), 5);
+            in_flight.push(frame());
+            assert_eq!(in_flight[4].as_ptr(), address);
+        }
+    }
+
+    #[test]
+    fn the_idle_limit_applies_once_the_frames_are_dropped() {
+        let size = FRAME_BYTES + SLACK_BYTES;
+        for (limit, expected) in [(2 * size + 1, 2), (2 * size, 2), (2 * size - 1, 1)] {
+            limit_idle_read_bytes(limit);
+            drop(Vec::from_iter((0..5).map(|_| frame())));
+            trim_idle_read_buffers();
+            assert_eq!(pooled_buffers(), expected, "{limit}");
+        }
+    }
 }

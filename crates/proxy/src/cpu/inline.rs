@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use sizegate_protocol::codec::DecodeAllowance;
 use sizegate_protocol::inspect::Scratch;
 
-/// The most that is decoded inline for one request or response: about half a millisecond of work. It covers a batch of Kafka's
+/// The most that is decoded inline for one request or response: about half a millisecond of lz4. It covers a batch of Kafka's
 /// default maximum size.
 pub(crate) const MAX_INLINE_BYTES: u64 = 1280 * 1024;
 

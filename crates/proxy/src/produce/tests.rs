@@ -166,11 +166,13 @@ fn bytes_of(content: &[Record]) -> u64 {
 fn a_batch_is_decoded_once_on_one_thread_and_that_decode_fills_the_histogram() {
     for decode in ["when_needed", "always"] {
         let yaml = format!("{}inspection: {{decode: {decode}}}", rule(LIMITS));
-        for (count, is_long) in [(100, false), (900, false), (2000, true)] {
+        for count in [100, 250, 900, 2000] {
             let content = content(count);
             let bytes = bytes_of(&content);
             for codec in COMPRESSED {
                 let cost = produce(&yaml, &[batch(codec, &content)]);
+                let is_slow = matches!(codec, Codec::Gzip | Codec::Zstd);
+                let is_long = count > if is_slow { 250 } else { 900 };
                 let expected = if is_long { (0, bytes) } else { (bytes, 0) };
                 let case = format!("{decode} {codec} {count}: {cost:?}");
                 assert_eq!((cost.inline_bytes, cost.deferred_bytes), expected, "{case}");
@@ -185,13 +187,13 @@ fn a_batch_is_decoded_once_on_one_thread_and_that_decode_fills_the_histogram() {
 
 #[test]
 fn the_batches_of_one_request_are_divided_between_the_threads_and_none_is_repeated() {
-    let content = content(450);
+    let content = content(250);
     let bytes = bytes_of(&content);
     for codec in COMPRESSED {
-        let cost = produce(&rule(LIMITS), &vec![batch(codec, &content); 5]);
+        let cost = produce(&rule(LIMITS), &vec![batch(codec, &content); 8]);
         assert_eq!(
             cost.inline_bytes + cost.deferred_bytes,
-            5 * bytes,
+            8 * bytes,
             "{codec}"
         );
         assert!(

@@ -74,11 +74,7 @@ pub fn build(config: &Config) -> Result<Arc<Shared>, StartError> {
         config.claim_check.is_some(),
         metrics.memory_waits.clone(),
     );
-    let cpu = Cpu::new(
-        cores(),
-        to_usize(memory.pools.decoder_bytes),
-        Arc::clone(&budget),
-    );
+    let cpu = Cpu::new(cores(), resources.decoder_bytes, Arc::clone(&budget));
     LARGE_BUFFERS.limit_idle_bytes(resources.idle_large_bytes);
     let held = Arc::clone(&budget);
     metrics

@@ -7,6 +7,8 @@ use tokio::runtime::{Builder, Handle};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::connection::trim_idle_read_buffers;
+
 /// A group of threads that stop together, at the latest when the group is dropped.
 #[derive(Default)]
 pub(super) struct Threads {
@@ -26,7 +28,12 @@ impl Threads {
         // The thread builds its own runtime: if spawning failed, dropping one here would panic in an async caller.
         std::thread::Builder::new().name(name).spawn(move || {
             let _running = running;
-            match Builder::new_current_thread().enable_all().build() {
+            let mut builder = Builder::new_current_thread();
+            match builder
+                .enable_all()
+                .on_thread_park(trim_idle_read_buffers)
+                .build()
+            {
                 Ok(runtime) => {
                     let _ = sender.send(Ok(runtime.handle().clone()));
                     runtime.block_on(stop.run_until_cancelled(work));

@@ -9,7 +9,7 @@ use sizegate_net::Stream;
 use super::splitting::Splitting;
 use super::state::State;
 use crate::budget::{Budget, Lease};
-use crate::connection::buffers::{self, MAX_POOLED_BYTES, READ_BYTES};
+use crate::connection::buffers::{self, Borrowed, MAX_POOLED_BYTES, READ_BYTES};
 use crate::connection::splice::PEEK_BYTES;
 use crate::pipeline::Close;
 
@@ -47,8 +47,11 @@ impl Input {
 
     /// Removes and returns a complete frame, and remembers its size.
     pub(super) fn take_frame(&mut self, frame_bytes: usize) -> Bytes {
-        let is_large = frame_bytes > READ_BYTES && frame_bytes <= MAX_POOLED_BYTES;
-        self.expected_bytes = if is_large { frame_bytes } else { 0 };
+        self.expected_bytes = if is_pooled(frame_bytes) {
+            frame_bytes
+        } else {
+            0
+        };
         self.take(frame_bytes)
     }
 
@@ -60,7 +63,7 @@ impl Input {
         state: &State,
         is_memory_low: bool,
     ) -> Poll<Result<usize, Close>> {
-        let (bytes, reserved_bytes) = (&mut self.bytes, state.reserved_bytes());
+        let (bytes, reserved_bytes) = (&self.bytes, state.reserved_bytes());
         self.was_peek = self.should_peek && bytes.is_empty() && matches!(state, State::Head { .. });
         let max_bytes = match reserved_bytes {
             // Stop at the end of a large frame: the next one would need as much room again, or could be spliced.
@@ -72,17 +75,15 @@ impl Input {
             _ => buffers::read_bytes(false).max(self.expected_bytes),
         };
         if reserved_bytes.is_none() && bytes.capacity() == bytes.len() {
-            let (mut buffer, size) = if is_memory_low {
+            let buffer = if is_memory_low {
                 // A broker that does not read must not keep the worker's buffer.
-                let size = bytes.len().saturating_add(max_bytes);
-                (BytesMut::with_capacity(size), size)
+                buffers::allocate(bytes.len().saturating_add(max_bytes))
             } else {
                 buffers::borrow(self.expected_bytes)
             };
-            self.allocated_bytes = size;
-            buffer.extend_from_slice(bytes);
-            *bytes = buffer;
+            self.move_to(buffer);
         }
+        let bytes = &mut self.bytes;
         let read = match &mut self.splitting {
             Some(splitting) => ready!(splitting.poll_read(client, cx, bytes, max_bytes))?,
             None => ready!(buffers::poll_read(client, cx, bytes, max_bytes))
@@ -99,14 +100,14 @@ impl Input {
         let bytes = self.bytes.len();
         if bytes == 0 {
             if self.allocated_bytes > 0 {
-                self.replace_buffer(BytesMut::new());
+                self.move_to((BytesMut::new(), 0));
             }
         } else if state.reserved_bytes().is_none() {
             let is_idle = self.is_exhausted || matches!(state, State::AwaitingMemory { .. });
             if self.allocated_bytes > bytes
                 && (is_idle || is_memory_low || bytes <= MAX_COPIED_BYTES)
             {
-                self.move_to_own_buffer(bytes);
+                self.move_to(buffers::allocate(bytes));
             }
             self.lease = match self.allocated_bytes {
                 ..=MAX_COPIED_BYTES => Lease::default(),
@@ -115,26 +116,36 @@ impl Input {
         }
     }
 
-    /// Copies the bytes into a buffer of this capacity, and returns the worker's buffer.
-    fn move_to_own_buffer(&mut self, capacity: usize) {
-        let mut own = BytesMut::with_capacity(capacity);
-        own.extend_from_slice(&self.bytes);
-        self.replace_buffer(own);
-    }
-
     /// Makes room for a whole frame whose memory is reserved. Returns the charge for the rest of a larger buffer.
     pub(super) fn reserve(&mut self, frame_bytes: usize, budget: &Arc<Budget>) -> Lease {
         self.lease = Lease::default();
         // Growing the worker's buffer would double it.
         if self.bytes.capacity() < frame_bytes || budget.is_short() {
-            self.move_to_own_buffer(frame_bytes);
+            self.move_to(if is_pooled(frame_bytes) && !budget.is_short() {
+                buffers::borrow(frame_bytes)
+            } else {
+                buffers::allocate(frame_bytes)
+            });
         }
         budget.charge(self.allocated_bytes.saturating_sub(frame_bytes))
     }
 
-    fn replace_buffer(&mut self, buffer: BytesMut) {
-        self.bytes.clear();
-        let size = std::mem::replace(&mut self.allocated_bytes, buffer.capacity());
-        buffers::give_back((std::mem::replace(&mut self.bytes, buffer), size));
+    /// Copies the bytes into another buffer, and returns the current one to the worker.
+    #[inline]
+    fn move_to(&mut self, (mut buffer, size): Borrowed) {
+        if !self.bytes.is_empty() {
+            buffer.extend_from_slice(&self.bytes);
+            self.bytes.clear();
+        }
+        let old = std::mem::replace(&mut self.bytes, buffer);
+        let old_size = std::mem::replace(&mut self.allocated_bytes, size);
+        if old_size > 0 {
+            buffers::give_back((old, old_size));
+        }
     }
+}
+
+/// Returns whether a frame exceeds one read, and fits a buffer that the worker reuses.
+const fn is_pooled(frame_bytes: usize) -> bool {
+    frame_bytes > READ_BYTES && frame_bytes <= MAX_POOLED_BYTES
 }

@@ -6,6 +6,7 @@
 use sizegate_config::Decode;
 use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::inspect::{ContentLimits, Inspection, within_by_header};
+use sizegate_protocol::vocabulary::Codec;
 
 use crate::cpu::{MAX_INLINE_BYTES, count_inline_work, with_scratch};
 use crate::produce::inspect::{
@@ -16,6 +17,10 @@ use crate::produce::state::{Phase, Progress};
 /// The maximum number of background decodes for one request. It takes one for the first evaluation, one for the batches
 /// whose learned limit turns out not to apply, and two more after each of these for the `codec` gate and the family.
 const MAX_DEFERRED_DECODES: u8 = 7;
+
+/// The factor by which a byte of gzip or zstd output counts against [`MAX_INLINE_BYTES`]. These codecs take three to four
+/// times as long as lz4 and snappy, and the worker's other connections wait meanwhile.
+const SLOW_CODEC_COST: u64 = 4;
 
 /// The decodes of one evaluation.
 #[derive(Default)]
@@ -39,7 +44,7 @@ pub(super) struct Inspector<'a> {
     pub progress: &'a Progress,
     pub decode: Decode,
 
-    /// The bytes that may still be decompressed on the connection's thread.
+    /// The bytes of a fast codec that may still be decompressed on the connection's thread.
     decode_left: u64,
     /// `None` costs nothing to drop in the usual case, where nothing is decoded.
     decodes: Option<Box<Decodes>>,
@@ -104,20 +109,21 @@ impl<'a> Inspector<'a> {
             let by_header = within_by_header(header, limits, scope.effort());
             return Contents::of(by_header.unwrap_or(Inspection::DECLINED));
         }
-        let left_before = self.decode_left;
+        let is_slow = scope.can_defer && matches!(header.codec(), Some(Codec::Gzip | Codec::Zstd));
+        let cost = if is_slow { SLOW_CODEC_COST } else { 1 };
+        let allowed_bytes = self.decode_left.checked_div(cost).unwrap_or(0);
+        let mut left_bytes = allowed_bytes;
         let contents = with_scratch(|scratch| {
-            inspect_batch(
-                header,
-                bytes,
-                limits,
-                scope,
-                (&mut self.decode_left, scratch),
-            )
+            inspect_batch(header, bytes, limits, scope, (&mut left_bytes, scratch))
         });
+        let spent_bytes = allowed_bytes.saturating_sub(left_bytes);
+        self.decode_left = self
+            .decode_left
+            .saturating_sub(spent_bytes.saturating_mul(cost));
         if contents.inspection.seen.is_some() {
             count_inline_work(parsing_bytes);
         }
-        if self.decode_left < left_before && !contents.is_cut() {
+        if spent_bytes > 0 && !contents.is_cut() {
             let finished = &mut self.decodes.get_or_insert_default().finished;
             finished.push(Decoded {
                 key,
