@@ -29,8 +29,9 @@ const MIN_BUDGET_BYTES: u64 = 8 * MIB;
 
 /// Socket buffers are bounded by default if the limit is below this.
 const MIN_UNBOUNDED_SOCKETS_BYTES: u64 = 256 * MIB;
-/// The default bound. A broker's own is 100 KiB, and at 64 KiB forwarding takes twice the CPU time.
-const SOCKET_BUFFER_BYTES: u64 = 128 * 1024;
+/// The default bound, which is the most that Linux grants by default (`net.core.rmem_max`). With 128 KiB, a connection with a
+/// round trip of 2 ms stays below 40 MB/s on Linux 6.1.
+const SOCKET_BUFFER_BYTES: u64 = 208 * 1024;
 
 /// The container's limit when the process started. The pools are not resized, so this is the one in effect.
 static CONTAINER_BYTES: LazyLock<Option<u64>> = LazyLock::new(cgroup::limit_bytes);
@@ -231,7 +232,7 @@ mod tests {
     #[test]
     fn socket_buffers_are_bounded_below_256_mib_unless_the_setting_overrides_that() {
         for (setting, limit_mib, expected) in [
-            ("auto", Some(255), Some(131_072)),
+            ("auto", Some(255), Some(212_992)),
             ("auto", Some(256), None),
             ("auto", None, None),
             ("system", Some(64), None),
