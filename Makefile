@@ -102,7 +102,7 @@ check-containers: ## Run the Dockerfile, the Compose file and the files in dist/
 image: ## Build and test the container image without Docker (needs root)
 	@scripts/release/image.sh
 
-bench: ## Compare sizegate with a direct connection and HAProxy
+bench: ## Compare sizegate with HAProxy, first with real clients and then by CPU time
 	@scripts/bench.sh
 
 screenshots: ## Regenerate the screenshots in docs/images

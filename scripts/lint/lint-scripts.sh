@@ -7,6 +7,7 @@
 #   javascript   ESLint
 #   types        TypeScript's strict check of the page's JavaScript, with types from JSDoc comments
 #   go           go vet
+#   java         javac's warnings for the benchmarks; the tests compile their own Java programs
 #
 # All checks run by default. A tool is installed only if there is a file for it to check.
 set -euo pipefail
@@ -76,6 +77,12 @@ lint_go() {
   return $status
 }
 
+lint_java() {
+  need_java
+  mkdir -p .cache/lint/java
+  javac -Xlint:all,-path,-classfile -Werror -d .cache/lint/java -cp "$(scripts/install/kafka-libs.sh "$latest_kafka" client)/*" "$@"
+}
+
 case $#:${1:-} in
   1:shell) pattern='\.(sh|bash|preinst|postinst|prerm|postrm)$|^\.ci/[^.]+$' lint=lint_shell ;;
   1:python) pattern='\.py$' lint=lint_python ;;
@@ -83,12 +90,13 @@ case $#:${1:-} in
   1:javascript) pattern='\.[cm]?js$' lint=lint_javascript ;;
   1:types) pattern="^$page/.*\.m?js$" lint=lint_types ;;
   1:go) pattern='\.go$' lint=lint_go ;;
+  1:java) pattern='^benches/.*\.java$' lint=lint_java ;;
   0:)
     status=0
-    for check in shell python mypy javascript types go; do scripts/lint/lint-scripts.sh "$check" || status=1; done
+    for check in shell python mypy javascript types go java; do scripts/lint/lint-scripts.sh "$check" || status=1; done
     exit $status
     ;;
-  *) echo "usage: lint-scripts.sh [shell|python|mypy|javascript|types|go]" >&2 && exit 64 ;;
+  *) echo "usage: lint-scripts.sh [shell|python|mypy|javascript|types|go|java]" >&2 && exit 64 ;;
 esac
 
 mapfile -t files < <(sources "$pattern")
