@@ -4,11 +4,12 @@
 //! Invariant: if the control plane has a listener of its own, no address of that listener is returned here, and no
 //! address that is learned here reaches the control plane.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use sizegate_config::HostPort;
 use tokio::sync::watch;
 
+use crate::clock;
 use crate::handle::Cluster;
 
 impl Cluster {
@@ -47,13 +48,13 @@ impl Cluster {
     /// Returns whether a response on a client's connection has named a broker within `max_age`.
     pub fn has_seen_brokers_within(&self, max_age: Duration) -> bool {
         let named_at = self.0.control_plane.health.broker_named_at.get();
-        named_at.is_some_and(|at| at.elapsed() <= max_age)
+        named_at.is_some_and(|at| clock::since(at) <= max_age)
     }
 
     /// Records a broker that a response on a client's connection named.
     pub fn learn_node(&self, node_id: i32, address: HostPort) {
         let control_plane = &self.0.control_plane;
-        control_plane.health.broker_named_at.set(Instant::now());
+        control_plane.health.broker_named_at.set(clock::now());
         let has_moved = match &control_plane.client_listener {
             Some(listener) => listener.learn_node(node_id, &address),
             None => control_plane.registry.learn_node(node_id, address),
@@ -70,7 +71,7 @@ impl Cluster {
         }
         let control_plane = &self.0.control_plane;
         let registry = &control_plane.registry;
-        control_plane.health.broker_named_at.set(Instant::now());
+        control_plane.health.broker_named_at.set(clock::now());
         let ids = all.iter().map(|(node_id, _)| *node_id).collect();
         let has_moved = match &control_plane.client_listener {
             Some(listener) => listener.learn_nodes(all),

@@ -56,7 +56,7 @@ pub(crate) async fn describe(
     topics: &[Arc<Topic>],
     deadline: Instant,
 ) -> Result<Vec<DescribeOutcome>, CallError> {
-    let sent_at = std::time::Instant::now();
+    let sent_at = crate::clock::now();
     let request = DescribeConfigsRequest::default()
         .with_include_synonyms(true)
         .with_resources(topics.iter().map(|topic| resource(topic)).collect());

@@ -6,12 +6,13 @@
 //! load.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use sizegate_net::deadline_in;
 use sizegate_policy::findings::{BrokerFacts, Setting, SettingSource};
 use tokio::time::sleep;
 
+use crate::clock;
 use crate::control_plane::ControlPlane;
 use crate::handle::Cluster;
 use crate::survey;
@@ -49,7 +50,7 @@ async fn read(control_plane: &ControlPlane, node_id: i32) -> Option<u64> {
         return None;
     }
     let node = control_plane.registry.node(node_id)?;
-    let started = Instant::now();
+    let started = clock::now();
     let deadline = deadline_in(LOOKUP_TIMEOUT);
     let request = async {
         let mut link = control_plane.open(&node.address, deadline).await?;

@@ -4,7 +4,6 @@
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Instant;
 
 use parking_lot::Mutex;
 use sizegate_config::Config;
@@ -13,6 +12,7 @@ use tokio::sync::mpsc;
 use uuid::Uuid;
 
 use crate::atomic_instant::start_clock;
+use crate::clock;
 use crate::control_plane::ControlPlane;
 use crate::degradation::Degradation;
 use crate::lookup_queue::{QUEUE_CAPACITY, Query};
@@ -145,7 +145,7 @@ impl Cluster {
             partitions: Some(partitions),
         };
         let registry = &self.0.control_plane.registry;
-        registry.record_from_client(&topic, Instant::now(), self.is_degraded());
+        registry.record_from_client(&topic, clock::now(), self.is_degraded());
     }
 
     /// Returns a cached topic.

@@ -4,7 +4,7 @@
 //! proxy for clients. No login is needed.
 
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use kafka_protocol::messages::ApiKey;
 use sizegate_config::HostPort;
@@ -12,6 +12,7 @@ use sizegate_net::{Connector, deadline_in, race};
 use tokio::time::{sleep, timeout};
 
 use crate::call_error::CallError;
+use crate::clock;
 use crate::control_plane::ControlPlane;
 use crate::handle::Cluster;
 use crate::health_state::HealthError;
@@ -198,7 +199,7 @@ impl ControlPlane {
     /// Returns the addresses of the brokers that clients can be sent to, or `None` if no current list is known.
     fn addressable_brokers(&self) -> Result<Option<Vec<HostPort>>, HealthError> {
         let named_at = self.health.broker_named_at.get();
-        let was_named = named_at.is_some_and(|at| at.elapsed() < BROKER_LIST_TTL);
+        let was_named = named_at.is_some_and(|at| clock::since(at) < BROKER_LIST_TTL);
         let node_ids = self.live_brokers.ids();
         if !(was_named || self.status.is_up()) || node_ids.is_empty() {
             return Ok(None);
@@ -217,7 +218,7 @@ impl ControlPlane {
 
     fn record_health(&self, result: Result<(), HealthError>) {
         if result.is_ok() && matches!(*self.health.lock(), Some(Err(_))) {
-            self.health.recovered_at.set(Instant::now());
+            self.health.recovered_at.set(clock::now());
         }
         let before = self.health.lock().replace(result.clone());
         match (before, result) {

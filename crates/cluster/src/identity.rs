@@ -3,13 +3,14 @@
 //! Invariant: when the id changes, every topic and broker setting that was learned before is dropped.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use parking_lot::Mutex;
 use sizegate_protocol::text::printable;
 
 use crate::atomic_instant::AtomicInstant;
+use crate::clock;
 
 /// The cluster id that brokers last reported.
 #[derive(Debug, Default)]
@@ -29,7 +30,7 @@ impl ClusterIdentity {
     pub(crate) fn is_older_than(&self, max_age: Duration) -> bool {
         self.confirmed_at
             .get()
-            .is_none_or(|at| at.elapsed() > max_age)
+            .is_none_or(|at| clock::since(at) > max_age)
     }
 
     /// Records the id that a broker reported. If it replaces another, `on_change` runs before the new id is visible.
@@ -37,7 +38,7 @@ impl ClusterIdentity {
         if self.current().as_deref() != Some(id) {
             self.replace(id, on_change);
         }
-        self.confirmed_at.set(Instant::now());
+        self.confirmed_at.set(clock::now());
     }
 
     /// Describes the last change of the id, if there was one.

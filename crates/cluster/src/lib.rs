@@ -30,6 +30,7 @@ mod atomic_instant;
 mod brokers;
 mod call_error;
 mod client_listener;
+mod clock;
 mod compat;
 mod connection;
 mod control_plane;

@@ -9,6 +9,8 @@ use std::time::{Duration, Instant};
 
 use sizegate_protocol::vocabulary::{Codec, CompressionType, LimitSource};
 
+use crate::clock;
+
 /// The origin of a config value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Origin {
@@ -53,7 +55,7 @@ impl TopicLimit {
 
     /// Returns the age of the snapshot.
     pub fn age(&self) -> Duration {
-        self.read_at.elapsed()
+        clock::since(self.read_at)
     }
 }
 

@@ -9,6 +9,7 @@ use sizegate_config::HostPort;
 use tokio::sync::{mpsc, oneshot};
 use uuid::Uuid;
 
+use crate::clock;
 use crate::handle::{Cluster, OutdatedTopic};
 use crate::limits::TopicLimit;
 use crate::lookup_queue::{LookupError, Query, Reply};
@@ -290,6 +291,6 @@ impl Cluster {
 
 /// Returns the earliest time that is no older than `max_age`.
 fn since(max_age: Duration) -> Instant {
-    let now = Instant::now();
+    let now = clock::now();
     now.checked_sub(max_age).unwrap_or(now)
 }

@@ -20,6 +20,7 @@ use tokio::time::timeout;
 use uuid::Uuid;
 
 use crate::call_error::CallError;
+use crate::clock;
 use crate::control_plane::ControlPlane;
 use crate::describe;
 use crate::describe::DescribeOutcome;
@@ -312,7 +313,7 @@ impl LookupQueue {
         deadline: tokio::time::Instant,
     ) -> Result<Link, CallError> {
         if let Some((at, text)) = &self.failed
-            && at.elapsed() < RECONNECT_DELAY
+            && clock::since(*at) < RECONNECT_DELAY
         {
             return Err(CallError::Connect(io::Error::other(text.clone())));
         }
@@ -322,7 +323,7 @@ impl LookupQueue {
         };
         self.failed = match &opened {
             Ok(_) => None,
-            Err(error) => Some((Instant::now(), error.to_string())),
+            Err(error) => Some((clock::now(), error.to_string())),
         };
         opened
     }
@@ -383,7 +384,7 @@ impl LookupQueue {
     ) -> Result<Vec<Arc<Topic>>, CallError> {
         let by_id = matches!(keys.first(), Some(LookupKey::Id(_)));
         let registry = &self.control_plane.registry;
-        let sent_at = Instant::now();
+        let sent_at = clock::now();
         let mut answers: HashMap<LookupKey, LookupStatus> = HashMap::new();
         let mut topics = Vec::new();
         // A broker that cannot look up topics by id has no clients that produce by id.

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use sizegate_config::HostPort;
 
 use crate::atomic_instant::AtomicInstant;
+use crate::clock;
 use crate::topic_configs::{TopicConfigs, TopicConfigsCell};
 
 /// The age at which a request size limit is read again, because the broker may have restarted.
@@ -94,6 +95,6 @@ impl FrameLimit {
     }
 
     pub(crate) fn is_older_than(&self, age: Duration) -> bool {
-        self.read_at.get().is_none_or(|at| at.elapsed() > age)
+        self.read_at.get().is_none_or(|at| clock::since(at) > age)
     }
 }

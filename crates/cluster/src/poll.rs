@@ -3,7 +3,7 @@
 //! Invariant: a failed refresh removes nothing that an earlier one has read. Cached values stay and grow older.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{ApiKey, MetadataRequest};
@@ -14,6 +14,7 @@ use sizegate_protocol::error_code::TOPIC_AUTHORIZATION_FAILED;
 use tokio::time::{sleep, timeout};
 
 use crate::call_error::CallError;
+use crate::clock;
 use crate::control_plane::ControlPlane;
 use crate::describe;
 use crate::describe::DescribeOutcome;
@@ -36,7 +37,7 @@ pub(crate) async fn run(control_plane: Arc<ControlPlane>) {
     let mut backoff = Backoff::new(INITIAL_BACKOFF.min(max_backoff), max_backoff);
     let mut pace = Pace::Immediate;
     loop {
-        let started = Instant::now();
+        let started = clock::now();
         let delay = match refresh_with_reconnect(&control_plane, &mut link, pace).await {
             Ok(()) => {
                 if control_plane.status.refreshed() {
@@ -45,9 +46,7 @@ pub(crate) async fn run(control_plane: Arc<ControlPlane>) {
                 }
                 backoff.reset();
                 pace = Pace::Spread;
-                JITTER
-                    .apply(control_plane.refresh_interval)
-                    .saturating_sub(started.elapsed())
+                with_jitter(control_plane.refresh_interval).saturating_sub(clock::since(started))
             }
             Err(error) => {
                 let cause = control_plane.degradation_cause(&error);
@@ -59,7 +58,7 @@ pub(crate) async fn run(control_plane: Arc<ControlPlane>) {
                     control_plane.ranking.demote(failed.peer());
                 }
                 control_plane.health.check_now.notify_one();
-                backoff.next_jittered(JITTER)
+                with_jitter(backoff.next_delay())
             }
         };
         if timeout(delay, control_plane.refresh_now.notified())
@@ -68,9 +67,18 @@ pub(crate) async fn run(control_plane: Arc<ControlPlane>) {
         {
             (link, pace) = (None, Pace::Immediate);
             // Limits the rate of early refreshes.
-            sleep(INITIAL_BACKOFF.saturating_sub(started.elapsed())).await;
+            sleep(INITIAL_BACKOFF.saturating_sub(clock::since(started))).await;
         }
     }
+}
+
+/// Shortens a delay by a random amount, except in a simulation, which must be reproducible.
+fn with_jitter(delay: Duration) -> Duration {
+    #[cfg(feature = "simulation")]
+    if sizegate_net::simulation::is_active() {
+        return delay;
+    }
+    JITTER.apply(delay)
 }
 
 /// The pacing of the DescribeConfigs pages of a refresh.
@@ -106,7 +114,7 @@ async fn refresh(
     pace: Pace,
     is_new: bool,
 ) -> Result<(), CallError> {
-    let sent_at = Instant::now();
+    let sent_at = clock::now();
     let request = MetadataRequest::default()
         .with_topics(None)
         .with_allow_auto_topic_creation(false);
@@ -172,7 +180,7 @@ async fn keep_hidden_topics(
     let candidates = |topic: &&Arc<Topic>| !topic.is_from_clients() && !topic.id.is_nil();
     let candidates: Vec<&Arc<Topic>> = unlisted.iter().filter(candidates).collect();
     for page in candidates.chunks(describe::TOPICS_PER_REQUEST) {
-        let sent_at = Instant::now();
+        let sent_at = clock::now();
         let ids = page.iter().map(|topic| {
             MetadataRequestTopic::default()
                 .with_name(None)

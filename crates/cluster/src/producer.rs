@@ -194,11 +194,12 @@ pub(crate) async fn run(
     let mut tasks = JoinSet::new();
     loop {
         let queued = tokio::select! {
-            queued = queue.recv() => queued,
+            biased;
             Some(_) = tasks.join_next() => {
                 senders.retain(|_, sender| !sender.is_closed());
                 continue;
             }
+            queued = queue.recv() => queued,
         };
         let Some(queued) = queued else { return };
         let topic = Arc::clone(&queued.record.topic);

@@ -3,7 +3,7 @@
 //! Invariants: a lock is held for one lookup or one change, never across an await. Each name is stored once.
 
 use std::borrow::Borrow;
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
@@ -16,6 +16,7 @@ use sizegate_config::HostPort;
 use tokio::sync::Notify;
 use uuid::Uuid;
 
+use crate::clock;
 use crate::limits::TopicLimit;
 use crate::node::Node;
 use crate::topic::Topic;
@@ -67,7 +68,7 @@ type Answers = HashMap<(Option<i32>, LookupKey), (Instant, LookupStatus)>;
 #[derive(Debug, Default)]
 pub(crate) struct Registry {
     topics: RwLock<Topics>,
-    nodes: RwLock<HashMap<i32, Arc<Node>>>,
+    nodes: RwLock<BTreeMap<i32, Arc<Node>>>,
     /// Recent answers and the times of their requests, by broker (`None` for any) and subject. A broker may lag behind
     /// the others, so an answer applies only to the broker that gave it.
     answers: Mutex<Answers>,
@@ -302,9 +303,7 @@ impl Registry {
     }
 
     pub(crate) fn node_ids(&self) -> Vec<i32> {
-        let mut ids: Vec<i32> = self.nodes.read().keys().copied().collect();
-        ids.sort_unstable();
-        ids
+        self.nodes.read().keys().copied().collect()
     }
 
     /// Returns the number of known brokers.
@@ -405,7 +404,7 @@ impl Registry {
         node_id: Option<i32>,
         key: &LookupKey,
     ) -> Option<LookupStatus> {
-        let oldest = Instant::now().checked_sub(NEGATIVE_CACHE_TTL);
+        let oldest = clock::now().checked_sub(NEGATIVE_CACHE_TTL);
         let word = self.word(node_id, key, oldest)?;
         (word != LookupStatus::Present).then_some(word)
     }
@@ -434,7 +433,7 @@ impl Registry {
     ) {
         let mut answers = self.answers.lock();
         if answers.len() >= MAX_CACHED_ANSWERS {
-            let now = Instant::now();
+            let now = clock::now();
             answers.retain(|_, (requested_at, _)| {
                 now.saturating_duration_since(*requested_at) < NEGATIVE_CACHE_TTL
             });

@@ -15,6 +15,7 @@ use sizegate_policy::findings::{AclResource, Commands};
 
 use crate::atomic_instant::AtomicInstant;
 use crate::call_error::CallError;
+use crate::clock;
 use crate::degradation::{
     DIVERTING, Degradation, DegradationCause, DisabledFeature, dependent_features,
 };
@@ -213,7 +214,9 @@ impl StatusTracker {
 
     /// Returns whether the last successful refresh is older than `age`.
     pub(crate) fn is_older_than(&self, age: Duration) -> bool {
-        self.refreshed_at.get().is_some_and(|at| at.elapsed() > age)
+        self.refreshed_at
+            .get()
+            .is_some_and(|at| clock::since(at) > age)
     }
 
     /// Returns whether clients can be sent to this broker.
@@ -230,7 +233,7 @@ impl StatusTracker {
     /// Records a successful refresh. Returns whether it was the first.
     pub(crate) fn refreshed(&self) -> bool {
         let is_first = self.refreshed_at.get().is_none();
-        self.refreshed_at.set(Instant::now());
+        self.refreshed_at.set(clock::now());
         let mut logged = self.logged.lock();
         let was_down = logged.error.take().is_some();
         if was_down || !logged.was_up {
@@ -247,7 +250,7 @@ impl StatusTracker {
     pub(crate) fn failed(&self, error: &CallError, cause: Option<DegradationCause>) {
         self.is_degraded.store(cause.is_some(), Relaxed);
         self.is_reached.store(reached_a_broker(error), Relaxed);
-        self.failed_at.set(Instant::now());
+        self.failed_at.set(clock::now());
         let text = error.to_string();
         let mut logged = self.logged.lock();
         let has_changed = logged
@@ -308,8 +311,9 @@ impl StatusTracker {
             _ => {}
         }
         logged.forbidden = text;
-        let is_resolved =
-            |hidden: &HiddenTopic| hidden.at.elapsed() > HIDDEN_TOPIC_TTL || is_seen(&hidden.topic);
+        let is_resolved = |hidden: &HiddenTopic| {
+            clock::since(hidden.at) > HIDDEN_TOPIC_TTL || is_seen(&hidden.topic)
+        };
         if logged.hidden.as_ref().is_some_and(is_resolved) {
             logged.hidden = None;
         }
@@ -330,7 +334,7 @@ impl StatusTracker {
         logged.hidden = Some(HiddenTopic {
             topic: topic.clone(),
             text,
-            at: Instant::now(),
+            at: clock::now(),
         });
     }
 
@@ -381,7 +385,7 @@ impl StatusTracker {
                 Some(hidden) => Some(hidden.text.clone()),
                 None => logged.forbidden.clone(),
             },
-            refresh_age: self.refreshed_at.get().map(|at| at.elapsed()),
+            refresh_age: self.refreshed_at.get().map(clock::since),
             nodes_outside: logged.nodes_outside.clone(),
             own_nodes: logged.own_nodes.clone(),
             loops,

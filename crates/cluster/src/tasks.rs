@@ -29,6 +29,7 @@ impl Cluster {
             )
         };
         tokio::select! {
+            biased;
             () = shutdown.cancelled() => {}
             _ = work => {}
         }

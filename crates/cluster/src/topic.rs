@@ -12,6 +12,7 @@ use sizegate_protocol::vocabulary::{CompressionType, LimitSource};
 use uuid::Uuid;
 
 use crate::atomic_instant::AtomicInstant;
+use crate::clock;
 use crate::limits::{BatchLimitCell, Origin, TopicLimit};
 use crate::node::Node;
 use crate::topic_configs::{TopicConfigs, TopicConfigsCell};
@@ -96,7 +97,7 @@ impl Topic {
 
     /// Returns the time since the limits were last read, or `None` before the first response.
     pub fn limits_age(&self) -> Option<Duration> {
-        self.read_at.get().map(|at| at.elapsed())
+        self.read_at.get().map(clock::since)
     }
 
     /// Returns whether the topic was deleted or re-created, and must be looked up again.

@@ -9,7 +9,6 @@ use arc_swap::ArcSwap;
 use rustls::ServerConfig;
 use sizegate_config::{ProxyProtocol, ServerTls};
 use sizegate_protocol::wire::api;
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 
@@ -17,6 +16,7 @@ use crate::deadline::timed_out;
 use crate::proxy_protocol::{self, ProxyHeaderError};
 use crate::read_ahead::ReadAhead;
 use crate::stream::Stream;
+use crate::tcp::TcpStream;
 use crate::tls::TlsConfigError;
 use crate::tls_errors::{TlsPeer, tls_reason};
 use crate::{keepalive, tls};

@@ -39,6 +39,8 @@ impl Stream {
         note = "set the size before the handshake, with `listen` or `Connector::with_socket_buffer`"
     )]
     pub fn limit_buffers(&self, bytes: u64) {
-        crate::socket_buffers::limit(&self.tcp().into(), bytes);
+        if let Some(tcp) = crate::tcp::kernel(self.tcp()) {
+            crate::socket_buffers::limit(&tcp.into(), bytes);
+        }
     }
 }

@@ -7,13 +7,13 @@ use std::{fmt, io};
 
 use arc_swap::ArcSwap;
 use sizegate_config::{Cluster, Config, HostPort, TlsOverrides};
-use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::deadline::{deadline_in, time_per_attempt, timed_out};
 use crate::loop_detection::SelfConnectionGuard;
 use crate::read_ahead::ReadAhead;
 use crate::stream::Stream;
+use crate::tcp::TcpStream;
 use crate::tls::{BrokerTls, TlsConfigError};
 use crate::tls_errors::{TlsPeer, explain_tls_error_with_key};
 use crate::{keepalive, socket_buffers, tls};

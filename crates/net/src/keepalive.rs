@@ -1,6 +1,6 @@
 //! Turns on TCP keepalive, so that load balancers and NAT gateways keep idle connections and dead peers are noticed.
 
-use tokio::net::TcpStream;
+use crate::tcp::TcpStream;
 
 /// Enables keepalive. A connection works without it, so a failure is only logged.
 #[cfg(target_os = "linux")]
@@ -14,6 +14,9 @@ pub(crate) fn enable(tcp: &TcpStream) {
     /// With the system's default of nine probes, a dead peer is noticed after about three minutes.
     const INTERVAL: Duration = Duration::from_secs(15);
 
+    let Some(tcp) = crate::tcp::kernel(tcp) else {
+        return;
+    };
     let enabled = sockopt::set_tcp_keepidle(tcp, IDLE)
         .and_then(|()| sockopt::set_tcp_keepintvl(tcp, INTERVAL))
         .and_then(|()| sockopt::set_socket_keepalive(tcp, true));

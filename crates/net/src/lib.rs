@@ -31,9 +31,13 @@ mod pipe;
 mod proxy_protocol;
 mod race;
 mod read_ahead;
+#[cfg(feature = "simulation")]
+#[doc(hidden)]
+pub mod simulation;
 mod socket_buffers;
 mod stream;
 mod subject;
+mod tcp;
 #[cfg(test)]
 mod tests;
 mod tls;
@@ -50,5 +54,7 @@ pub use race::race;
 pub use sizegate_dns::lookup_host;
 pub use socket_buffers::{capped_buffer_bytes, listen};
 pub use stream::Stream;
+#[doc(hidden)]
+pub use tcp::{TcpListener, TcpStream};
 pub use tls::TlsConfigError;
 pub use tls_errors::{TlsPeer, explain_tls_error, explain_tls_error_with_key, tls_reason};

@@ -11,8 +11,9 @@ use sizegate_protocol::wire::proxy_header::{
     self, MAX_V1_BYTES, MAX_V2_ADDRESS_BYTES, V2_HEAD_BYTES, V2Head, Version,
 };
 use tokio::io::AsyncReadExt as _;
-use tokio::net::TcpStream;
 use tokio::time::timeout;
+
+use crate::tcp::TcpStream;
 
 /// The reason why a PROXY protocol header could not be read.
 #[derive(Debug, thiserror::Error)]
@@ -91,7 +92,6 @@ async fn read_v2(tcp: &mut TcpStream) -> Result<Option<SocketAddr>, ProxyHeaderE
 #[cfg(test)]
 mod tests {
     use tokio::io::AsyncWriteExt as _;
-    use tokio::net::TcpListener;
 
     use super::*;
 
@@ -99,8 +99,8 @@ mod tests {
     const SHORT: Duration = Duration::from_millis(1);
 
     async fn pair() -> (TcpStream, TcpStream) {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let peer = TcpStream::connect(listener.local_addr().unwrap()).await;
+        let listener = crate::listen(([127, 0, 0, 1], 0).into(), None).unwrap();
+        let peer = crate::socket_buffers::connect(listener.local_addr().unwrap(), None).await;
         (peer.unwrap(), listener.accept().await.unwrap().0)
     }
 

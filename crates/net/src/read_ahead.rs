@@ -11,7 +11,8 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
+
+use crate::tcp::TcpStream;
 
 /// The size of one read: two TLS records (16 KiB each, RFC 8446, section 5.1) and their overhead. It is no larger
 /// because a connection holds this much while its client sends and its session does not read.

@@ -7,13 +7,17 @@ use std::io;
 use std::net::SocketAddr;
 
 use socket2::SockRef;
-use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::net::TcpSocket;
+
+#[cfg(feature = "simulation")]
+use crate::simulation;
+use crate::tcp::{TcpListener, TcpStream};
 
 /// The smallest limit on unsent data. It exceeds every TCP segment, whose size is a 16-bit number.
 ///
 /// After a write with `MSG_MORE`, Linux holds back a partial segment. If that segment alone could reach the limit, the
 /// socket would neither send it nor accept more data until a timer fired 200 ms later.
-#[cfg(target_os = "linux")]
+#[cfg(any(target_os = "linux", feature = "simulation"))]
 const MIN_UNSENT_BYTES: u32 = 64 * 1024;
 
 /// The length of a listener's queue of connections. The kernel reduces it to `net.core.somaxconn`.
@@ -21,11 +25,16 @@ const BACKLOG: u32 = 4096;
 
 /// Binds a listener whose connections have a receive buffer of `buffer_bytes`. `None` leaves the size to the kernel.
 pub fn listen(address: SocketAddr, buffer_bytes: Option<u64>) -> io::Result<TcpListener> {
+    #[cfg(feature = "simulation")]
+    if let Some(network) = simulation::network() {
+        let listener = network.listen(address, buffer_bytes.map(simulated_limits));
+        return listener.map(TcpListener::Simulated);
+    }
     let socket = open(address, buffer_bytes)?;
     #[cfg(unix)]
     socket.set_reuseaddr(true)?;
     socket.bind(address)?;
-    socket.listen(BACKLOG)
+    socket.listen(BACKLOG).map(TcpListener::from)
 }
 
 /// Connects with a receive buffer of `buffer_bytes`. `None` leaves the size to the kernel.
@@ -33,7 +42,13 @@ pub(crate) async fn connect(
     address: SocketAddr,
     buffer_bytes: Option<u64>,
 ) -> io::Result<TcpStream> {
-    open(address, buffer_bytes)?.connect(address).await
+    #[cfg(feature = "simulation")]
+    if let Some(network) = simulation::network() {
+        let connecting = network.connect(address, buffer_bytes.map(simulated_limits));
+        return connecting.await.map(TcpStream::Simulated);
+    }
+    let connecting = open(address, buffer_bytes)?.connect(address);
+    connecting.await.map(TcpStream::from)
 }
 
 /// Returns the size that the kernel grants for a receive buffer of `bytes`, if it is smaller.
@@ -62,10 +77,22 @@ pub(crate) fn limit(socket: &SockRef<'_>, bytes: u64) {
     let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
     let limited = socket.set_recv_buffer_size(bytes as usize);
     #[cfg(target_os = "linux")]
-    let limited =
-        limited.and_then(|()| socket.set_tcp_notsent_lowat((bytes / 4).max(MIN_UNSENT_BYTES)));
+    let limited = limited.and_then(|()| socket.set_tcp_notsent_lowat(max_unsent_bytes(bytes)));
     if let Err(error) = limited {
         tracing::debug!(target: "sizegate::net::socket_buffers", %error, "the socket's buffers could not be limited");
+    }
+}
+
+#[cfg(any(target_os = "linux", feature = "simulation"))]
+fn max_unsent_bytes(buffer_bytes: u32) -> u32 {
+    (buffer_bytes / 4).max(MIN_UNSENT_BYTES)
+}
+
+#[cfg(feature = "simulation")]
+fn simulated_limits(bytes: u64) -> simulation::BufferLimits {
+    simulation::BufferLimits {
+        receive_bytes: bytes,
+        unsent_bytes: max_unsent_bytes(u32::try_from(bytes).unwrap_or(u32::MAX)).into(),
     }
 }
 
@@ -80,7 +107,7 @@ mod tests {
             let connected = connect(listener.local_addr().unwrap(), Some(bytes)).await;
             let (accepted, _) = listener.accept().await.unwrap();
             for stream in [connected.unwrap(), accepted] {
-                let socket = SockRef::from(&stream);
+                let socket = SockRef::from(crate::tcp::kernel(&stream).unwrap());
                 assert_eq!(socket.recv_buffer_size().unwrap() as u64, 2 * bytes);
                 let unsent_bytes = socket.tcp_notsent_lowat().unwrap();
                 assert!((65_536..=100_000).contains(&unsent_bytes), "{unsent_bytes}");

@@ -5,7 +5,6 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
 use tokio_rustls::{client, server};
 
 use crate::loop_detection::OwnConnection;
@@ -13,6 +12,7 @@ use crate::loop_detection::OwnConnection;
 use crate::pipe;
 use crate::read_ahead::ReadAhead;
 use crate::subject::subject;
+use crate::tcp::{self, TcpStream};
 
 /// A connection over plain TCP or TLS.
 ///
@@ -43,9 +43,9 @@ impl Stream {
 
     /// Returns the socket if the stream is plain TCP, so that its bytes can be moved directly.
     #[inline]
-    pub const fn plain(&self) -> Option<&TcpStream> {
+    pub const fn plain(&self) -> Option<&tokio::net::TcpStream> {
         match self {
-            Self::Plain(tcp, _) => Some(tcp),
+            Self::Plain(tcp, _) => tcp::kernel(tcp),
             Self::Tls(..) | Self::TlsServer(_) => None,
         }
     }
@@ -64,7 +64,7 @@ impl Stream {
     #[inline]
     pub fn poll_write_more(&mut self, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         #[cfg(target_os = "linux")]
-        if let Self::Plain(tcp, _) = self {
+        if let Some(tcp) = self.plain() {
             return pipe::poll_send_more(tcp, cx, buf);
         }
         Pin::new(self).poll_write(cx, buf)

@@ -9,7 +9,6 @@ use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use sizegate_config::{ClientTls, Cluster, HostPort, Identity, ServerTls};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpListener;
 
 use crate::{AcceptError, Acceptor, Connector, Stream, TlsConfigError};
 
@@ -84,7 +83,7 @@ async fn pair(
     acceptor: &Acceptor,
     connector: &Connector,
 ) -> (std::io::Result<Stream>, Result<Stream, AcceptError>) {
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+    let listener = crate::listen((Ipv4Addr::LOCALHOST, 0).into(), None).unwrap();
     let to = HostPort {
         host: "localhost".to_owned(),
         port: listener.local_addr().unwrap().port(),
@@ -97,7 +96,9 @@ async fn pair(
 }
 
 async fn exchange_both_ways(mut client: Stream, mut server: Stream) {
-    assert!(client.tcp().nodelay().unwrap() && server.tcp().nodelay().unwrap());
+    for stream in [&client, &server] {
+        assert!(crate::tcp::kernel(stream.tcp()).unwrap().nodelay().unwrap());
+    }
     let sent = vec![7; 300_000];
     let mut received = Vec::new();
     let send = async {

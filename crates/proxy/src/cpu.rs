@@ -232,7 +232,7 @@ impl CpuShare {
             };
             let allowance =
                 DecodeAllowance::new(memory_bytes, output_bytes).until(Arc::clone(&cancellation.0));
-            let running = threads.spawn_blocking(move || {
+            let running = crate::blocking::run(threads.handle(), bytes, move || {
                 grant.scratch.decoders().allow(allowance);
                 let result = work(&mut grant.scratch);
                 let shortage = grant.scratch.decoders().shortage();

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use sizegate_protocol::codec::Decoders;
 use sizegate_protocol::inspect::CompressedRecords;
 
+use crate::clock;
 use crate::resources::MAX_IDLE_LARGE_BYTES;
 
 /// The smallest buffer that is reused. The allocator keeps smaller blocks itself (`MALLOC_MMAP_THRESHOLD_`).
@@ -92,7 +93,7 @@ impl BufferPool {
         let idle_bytes: usize = idle.iter().map(|(idle, _)| idle.capacity()).sum();
         let max_bytes = self.max_idle_bytes.load(Ordering::Relaxed);
         if (MIN_BYTES..=max_bytes.saturating_sub(idle_bytes)).contains(&bytes.capacity()) {
-            idle.push((bytes, Instant::now()));
+            idle.push((bytes, clock::now()));
         }
     }
 }
@@ -188,11 +189,11 @@ mod tests {
         static POOL: BufferPool = BufferPool::new();
         drop(POOL.take(2 * MIB - 1, usize::MAX));
         assert!(idle_mib(&POOL).is_empty());
-        let before = Instant::now();
+        let before = clock::now();
         drop([60, 5, 4, 2].map(|mib| POOL.take(mib * MIB, usize::MAX)));
         POOL.evict_expired(before);
         assert_eq!(idle_mib(&POOL), [60, 4]);
-        POOL.evict_expired(Instant::now() + MAX_IDLE_TIME);
+        POOL.evict_expired(clock::now() + MAX_IDLE_TIME);
         assert!(idle_mib(&POOL).is_empty());
     }
 }

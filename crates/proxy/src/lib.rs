@@ -28,9 +28,11 @@
 )]
 
 mod advertised;
+mod blocking;
 mod budget;
 mod claims;
 mod client;
+mod clock;
 mod compat;
 mod configs;
 mod connection;
@@ -50,6 +52,8 @@ mod shared;
 mod side_topics;
 mod side_writer;
 #[cfg(test)]
+mod simulation;
+#[cfg(test)]
 mod testing;
 mod topics;
 
@@ -68,5 +72,9 @@ pub use shared::Shared;
 
 /// Returns the number of cores that this process may use.
 fn cores() -> usize {
+    #[cfg(test)]
+    if simulation::seam::is_active() {
+        return simulation::seam::CORES;
+    }
     std::thread::available_parallelism().map_or(1, usize::from)
 }

@@ -8,6 +8,8 @@ use futures_util::future::{BoxFuture, FutureExt as _, Shared};
 use parking_lot::Mutex;
 use sizegate_cluster::Cluster;
 
+use crate::clock;
+
 /// The lifetime of an entry. Each lookup opens connections of its own.
 const MAX_AGE: Duration = Duration::from_secs(10);
 
@@ -32,11 +34,11 @@ impl SideTopics {
     pub(crate) async fn facts(&self, cluster: &Cluster, topic: &Arc<str>) -> SideTopicFacts {
         let facts = {
             let mut entries = self.0.lock();
-            entries.retain(|_, entry| entry.started.elapsed() < MAX_AGE);
+            entries.retain(|_, entry| clock::since(entry.started) < MAX_AGE);
             let entry = entries.entry(Arc::clone(topic)).or_insert_with(|| {
                 let lookup = tokio::spawn(look_up(cluster.clone(), Arc::clone(topic)));
                 Entry {
-                    started: Instant::now(),
+                    started: clock::now(),
                     facts: lookup.map(Result::unwrap_or_default).boxed().shared(),
                 }
             });

@@ -19,6 +19,10 @@ static ITEM: LazyLock<Regex> = LazyLock::new(|| {
 fn count_items(package: &str, directory: &Path, items: &mut BTreeMap<String, usize>) {
     for entry in fs::read_dir(directory).unwrap() {
         let path = entry.unwrap().path();
+        // No release compiles these modules.
+        if path.file_stem().is_some_and(|stem| stem == "simulation") {
+            continue;
+        }
         if path.is_dir() {
             count_items(package, &path, items);
         } else if path.extension().is_some_and(|extension| extension == "rs") {

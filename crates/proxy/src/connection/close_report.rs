@@ -61,6 +61,8 @@ impl Drop for OpenConnection {
 
 /// Counts and logs the end of a connection.
 fn report(info: &ClientInfo, close: &Close, shared: &Shared) {
+    #[cfg(test)]
+    crate::simulation::seam::on_close(info.address, close.label());
     count(close, shared);
     let Some(detail) = detail(close) else {
         // The close is either normal or not actionable.

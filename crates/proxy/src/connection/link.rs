@@ -1,7 +1,6 @@
 //! The parts of a session that both directions use: the two sockets, their queues, the handlers and the timers.
 
 use std::task::{self, Poll};
-use std::time::Instant;
 
 use sizegate_net::Stream;
 
@@ -10,6 +9,7 @@ use super::outbound::Outbound;
 use super::timers::Timers;
 use super::upstream::Upstream;
 use super::write_queue::WriteQueue;
+use crate::clock;
 use crate::pipeline::{Close, Context};
 
 /// A client connection paired with its broker connection.
@@ -26,7 +26,7 @@ pub(super) struct Link {
 impl Link {
     /// Records that bytes have arrived on either socket.
     pub(super) fn on_read(&mut self) {
-        self.ctx.now = Instant::now();
+        self.ctx.now = clock::now();
     }
 
     /// Returns the id of the broker, if it is known.

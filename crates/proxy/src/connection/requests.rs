@@ -29,6 +29,7 @@ use super::link::Link;
 use super::splice::{self, MIN_REQUEST_SPLICE_BYTES};
 use super::timers::{CHECK_INTERVAL, HEAD_TIMEOUT};
 use crate::budget::{Account, Lease};
+use crate::clock;
 use crate::cpu::Turns;
 
 use crate::pipeline::{Close, Flow, Login, LoginCheck, Request};
@@ -558,7 +559,7 @@ impl Requests {
 
     /// Returns whether a frame's head is overdue, and only the client is to blame.
     pub(super) fn is_head_late(&self, link: &Link, is_draining: bool) -> bool {
-        matches!(self.state, State::Head { since: Some(since) } if since.elapsed() >= HEAD_TIMEOUT)
+        matches!(self.state, State::Head { since: Some(since) } if clock::since(since) >= HEAD_TIMEOUT)
             && link.out.to_broker.is_empty()
             && self.can_read(link, is_draining)
     }

@@ -24,6 +24,7 @@ use super::write_queue::WriteQueue;
 use crate::advertised::{PortWatch, Route};
 use crate::budget::{Account, Purpose, STALL_CHECK_INTERVAL};
 use crate::client::ClientInfo;
+use crate::clock;
 use crate::handshake::login;
 use crate::pipeline::{Close, Context};
 use crate::shared::Shared;
@@ -226,9 +227,9 @@ impl Session {
     fn has_stopped_reading(&mut self, holds_unread: bool) -> bool {
         let written = self.link.to_client.written();
         let unchanged = self.unread.filter(|(seen, _)| *seen == written);
-        self.unread = holds_unread.then(|| unchanged.unwrap_or_else(|| (written, Instant::now())));
+        self.unread = holds_unread.then(|| unchanged.unwrap_or_else(|| (written, clock::now())));
         self.unread
-            .is_some_and(|(_, since)| since.elapsed() >= UNREAD_TIMEOUT)
+            .is_some_and(|(_, since)| clock::since(since) >= UNREAD_TIMEOUT)
     }
 
     /// Names the likely cause if the broker closed the connection: a missing login, or a large Produce request. If the

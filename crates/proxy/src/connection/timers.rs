@@ -12,6 +12,7 @@ use sizegate_net::deadline_in;
 use tokio::time::Sleep;
 
 use super::write_queue::WriteQueue;
+use crate::clock;
 
 /// A client that reads nothing for this long is disconnected if others are waiting for its memory.
 pub(super) const UNREAD_TIMEOUT: Duration = Duration::from_secs(10);
@@ -55,7 +56,7 @@ impl Timers {
     pub(super) fn start(idle_timeout: Duration) -> Self {
         Self {
             idle_timeout,
-            last_activity: Instant::now(),
+            last_activity: clock::now(),
             seen_written: 0,
             timer: Box::pin(tokio::time::sleep(idle_timeout)),
             is_timer_set: false,
@@ -65,7 +66,7 @@ impl Timers {
 
     /// Records progress that was not caused by a read.
     pub(super) fn on_activity(&mut self) {
-        self.last_activity = Instant::now();
+        self.last_activity = clock::now();
     }
 
     /// Returns whether the timer has fired. Otherwise, the task is woken when it does.
@@ -103,7 +104,7 @@ impl Timers {
             // The peer is reading, although slowly.
             self.on_activity();
         }
-        self.last_activity.max(last_read).elapsed()
+        clock::since(self.last_activity.max(last_read))
     }
 
     /// Sets the timer to `remaining`, or to the interval of the checks that are needed.
@@ -139,7 +140,7 @@ mod tests {
     /// Returns whether a session that has been inactive for this long stays open.
     fn stays_open(inactive: Duration, waiting_on: WaitingOn) -> bool {
         let mut timers = Timers::start(IDLE);
-        let since = Instant::now().checked_sub(inactive).unwrap();
+        let since = clock::now().checked_sub(inactive).unwrap();
         timers.last_activity = since;
         let (to_client, to_broker) = Default::default();
         let remaining = timers.time_left(waiting_on, since, [&to_client, &to_broker]);

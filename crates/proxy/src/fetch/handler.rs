@@ -2,8 +2,6 @@
 //!
 //! Invariant: a connection that consumes nothing allocates nothing here.
 
-use std::time::Instant;
-
 use bytes::{Bytes, BytesMut};
 use sizegate_protocol::count::total;
 use sizegate_protocol::error_code::{FETCH_SESSION_ID_NOT_FOUND, SHARE_SESSION_NOT_FOUND};
@@ -18,6 +16,7 @@ use super::redeem::{self, RedeemState, Rewrite, TrackedFetch};
 use super::response::{self, ResponseStream};
 use super::session::FetchSession;
 use super::share::{ShareSession, TrackedShareFetch};
+use crate::clock;
 use crate::handshake::topic_lookup;
 use crate::pipeline::{Close, Context, Flow, Outbox, Request};
 
@@ -276,7 +275,7 @@ impl FetchHandler {
         if let Some(consumer) = &mut self.consumer {
             consumer
                 .observer
-                .on_disconnect(&mut consumer.session, &ctx.shared, Instant::now());
+                .on_disconnect(&mut consumer.session, &ctx.shared, clock::now());
         }
     }
 

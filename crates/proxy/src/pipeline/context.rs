@@ -6,6 +6,7 @@ use std::time::Instant;
 use sizegate_telemetry::ClientConnection;
 
 use crate::client::ClientInfo;
+use crate::clock;
 use crate::cpu::CpuShare;
 use crate::shared::Shared;
 use crate::topics::TopicCache;
@@ -62,7 +63,7 @@ impl Context {
             shared,
             client,
             node_id,
-            now: Instant::now(),
+            now: clock::now(),
             topics: TopicCache::new(node_id),
             login: Login::Unknown,
             login_check: LoginCheck::Pending,

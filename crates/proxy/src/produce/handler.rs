@@ -31,6 +31,7 @@ use super::response::{
 };
 use super::state::{PendingProduce, Phase, Progress, Unbuffered};
 use super::steps::start_step;
+use crate::clock;
 use crate::pipeline::{Close, Context, Denials, Flow, Orphans, Outbox, READ_BUFFER_BYTES, Request};
 
 /// The maximum number of partitions of unknown topics that are remembered per request to explain the broker's errors. A
@@ -371,7 +372,7 @@ impl ProduceHandler {
             self.untimed_requests.increment();
         } else {
             let latency = ctx.shared.metrics.proxy_seconds(api::PRODUCE);
-            latency.observe(arrival.ended.elapsed());
+            latency.observe(clock::since(arrival.ended));
         }
         close.map_or(Flow::Continue, |close| {
             self.queue.truncate(0);
@@ -442,7 +443,7 @@ impl ProduceHandler {
         let count = std::mem::take(&mut self.untimed_requests);
         if count > 0 {
             let latency = ctx.shared.metrics.proxy_seconds(api::PRODUCE);
-            latency.observe_times(ctx.now.elapsed(), count);
+            latency.observe_times(clock::since(ctx.now), count);
         }
     }
 

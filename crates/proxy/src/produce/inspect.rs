@@ -13,6 +13,7 @@ use sizegate_protocol::vocabulary::{Codec, Gate, RecordKey};
 use sizegate_ticket::Searcher;
 
 use crate::budget::NoMemory;
+use crate::clock;
 use crate::cpu::expected_batch_bytes;
 use crate::shared::Shared;
 
@@ -185,7 +186,7 @@ impl Sample {
     pub(super) fn new(scratch: &Scratch, started: Instant) -> Box<Self> {
         Box::new(Self {
             sizes: *scratch.sizes(),
-            elapsed: started.elapsed(),
+            elapsed: clock::since(started),
         })
     }
 }
@@ -289,7 +290,7 @@ fn inspect_compressed(
     (scope, budget_bytes): (InspectScope, u64),
     scratch: &mut Scratch,
 ) -> Contents {
-    let started = scope.samples.then(Instant::now);
+    let started = scope.samples.then(clock::now);
     let mut effort = scope.effort_within(budget_bytes);
     if scope.all_gates {
         effort = effort.with_all_gates();

@@ -18,6 +18,7 @@ use sizegate_protocol::inspect::{ContentLimits, InspectOptions, inspect};
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_telemetry::Metrics;
 
+use crate::clock;
 use crate::cpu::with_scratch;
 use crate::produce::inspect::{MAX_SAMPLE_DECODED_BYTES, Sample};
 use crate::produce::state::Measured;
@@ -52,7 +53,7 @@ const EXTRA_SAMPLE_FROM_BYTES: u64 = 16 * 1024;
 const EXTRA_SAMPLE_DECODED_BYTES: u64 = 2 * 1024 * 1024;
 
 thread_local! {
-    static EXTRA: RefCell<Allowance> = RefCell::new(Allowance::new(Instant::now()));
+    static EXTRA: RefCell<Allowance> = RefCell::new(Allowance::new(clock::now()));
     static SAMPLER: RefCell<Sampler> = RefCell::new(Sampler::new());
     static STREAMED_COUNT: Cell<u32> = const { Cell::new(0) };
 }
@@ -130,7 +131,7 @@ struct Sampler {
 impl Sampler {
     fn new() -> Self {
         Self {
-            since: Instant::now(),
+            since: clock::now(),
             spent: Duration::ZERO,
             samples: 0,
         }
@@ -163,7 +164,7 @@ impl Sampler {
 pub(super) fn wants_sample(decode: Decode) -> bool {
     match decode {
         Decode::Always => true,
-        Decode::WhenNeeded => SAMPLER.with_borrow_mut(|sampler| sampler.may_sample(Instant::now())),
+        Decode::WhenNeeded => SAMPLER.with_borrow_mut(|sampler| sampler.may_sample(clock::now())),
         Decode::Never => false,
     }
 }
@@ -207,7 +208,7 @@ pub(super) fn sample(
     {
         return;
     }
-    let started = Instant::now();
+    let started = clock::now();
     let inspection = with_scratch(|scratch| {
         let effort = InspectOptions::MEASURES.decode_at_most(max);
         let inspection = inspect(
@@ -222,7 +223,7 @@ pub(super) fn sample(
         }
         inspection
     });
-    let elapsed = started.elapsed();
+    let elapsed = clock::since(started);
     account(measured.facts.codec, elapsed, elapsed, metrics);
     // If the broker refuses the batch, the explanation uses these sizes.
     if let Some(Size::Exact(bytes)) = inspection.uncompressed {
@@ -254,7 +255,7 @@ mod tests {
 
     #[test]
     fn extra_samples_come_in_a_small_burst_and_then_once_a_second() {
-        let now = Instant::now();
+        let now = clock::now();
         let mut extra = Allowance::new(now);
         let mut taken = |at| (0..100).filter(|_| extra.take(at)).count();
         assert_eq!(taken(now), 16);

@@ -42,6 +42,7 @@ pub(super) async fn follow(shared: Arc<Shared>, shutdown: CancellationToken) {
             tokio::time::sleep(CHANGE_DELAY).await;
         };
         tokio::select! {
+            biased;
             () = shutdown.cancelled() => return,
             () = tokio::time::sleep(interval) => {}
             () = after_change => {}

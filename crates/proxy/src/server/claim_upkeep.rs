@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use sizegate_config::UnredeemedAction;
 use sizegate_policy::{ClaimRules, Policy, TicketRule};
@@ -12,6 +12,7 @@ use sizegate_protocol::text::rfc3339;
 use sizegate_store::{TicketTopics, TopicListing};
 use sizegate_ticket::{Namespace, StoreKind, UsedKey};
 
+use crate::clock;
 use crate::large_buffers::LARGE_BUFFERS;
 use crate::shared::Shared;
 
@@ -52,7 +53,7 @@ pub(super) fn start(shared: &Arc<Shared>) {
             tokio::time::sleep(INTERVAL).await;
             values.evict_expired();
             values.revalidate_pinned();
-            LARGE_BUFFERS.evict_expired(Instant::now());
+            LARGE_BUFFERS.evict_expired(clock::now());
         }
     });
 }
@@ -91,7 +92,7 @@ impl Upkeep {
             let metrics = Arc::clone(shared.metrics.claims());
             let may_be_empty = may_be_empty(&shared.policy.load());
             drop(shared);
-            let started = Instant::now();
+            let started = clock::now();
             let listed = topics.refresh(&namespace, may_be_empty).await;
             if let Ok(listing) = listed
                 && std::mem::replace(&mut previous, listing) != listing
@@ -102,7 +103,7 @@ impl Upkeep {
             let outcome = failure
                 .as_ref()
                 .map_or("ok", |failure| failure.class.label());
-            metrics.store_request("list", outcome, started.elapsed());
+            metrics.store_request("list", outcome, clock::since(started));
             match (&failure, is_failing) {
                 (Some(failure), false) => {
                     let (class, code, text) = failure.log_fields();
@@ -117,7 +118,7 @@ impl Upkeep {
             if !is_failing {
                 backoff.reset();
             }
-            tokio::time::sleep(backoff.next_delay().saturating_sub(started.elapsed())).await;
+            tokio::time::sleep(backoff.next_delay().saturating_sub(clock::since(started))).await;
         }
     }
 

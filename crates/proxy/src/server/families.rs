@@ -5,7 +5,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use sizegate_cluster::{Lookup, Topic, TopicName};
 use sizegate_config::families::Family;
@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::family_gaps::Misalignment;
 use super::unusable_members::{self, UnusableMember};
+use crate::clock;
 use crate::shared::Shared;
 
 /// The delay after a topic change, because topics are often created in bursts.
@@ -37,6 +38,7 @@ pub(super) async fn follow(shared: Arc<Shared>, shutdown: CancellationToken) {
     let mut logged_unusable = BTreeSet::new();
     loop {
         tokio::select! {
+            biased;
             () = shutdown.cancelled() => return,
             () = shared.cluster.topics_changed() => tokio::time::sleep(DEBOUNCE).await,
             () = tokio::time::sleep(CHECK_INTERVAL) => {}
@@ -46,11 +48,11 @@ pub(super) async fn follow(shared: Arc<Shared>, shutdown: CancellationToken) {
         // waiting.
         let are_topics_read =
             status.refresh_age.is_some() || (status.is_reached && status.error.is_some());
-        let started = Instant::now();
+        let started = clock::now();
         run_blocking(&shared, Shared::regroup).await;
-        let elapsed = started.elapsed();
+        let elapsed = clock::since(started);
         shared.read_members().await;
-        let started = Instant::now();
+        let started = clock::now();
         log.update(
             &run_blocking(&shared, Shared::misalignments)
                 .await
@@ -63,7 +65,12 @@ pub(super) async fn follow(shared: Arc<Shared>, shutdown: CancellationToken) {
         }
         if are_topics_read {
             shared.is_grouped.store(true, Ordering::Relaxed);
-            tokio::time::sleep(elapsed.saturating_add(started.elapsed()).saturating_mul(9)).await;
+            tokio::time::sleep(
+                elapsed
+                    .saturating_add(clock::since(started))
+                    .saturating_mul(9),
+            )
+            .await;
         }
     }
 }
@@ -75,7 +82,7 @@ async fn run_blocking<T: Send + 'static>(
     work: fn(&Shared) -> T,
 ) -> Option<T> {
     let shared = Arc::clone(shared);
-    tokio::task::spawn_blocking(move || work(&shared))
+    crate::blocking::run(&tokio::runtime::Handle::current(), 0, move || work(&shared))
         .await
         .ok()
 }

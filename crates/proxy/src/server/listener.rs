@@ -8,8 +8,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use sizegate_net::{AcceptError, ProxyHeaderError};
-use tokio::net::{TcpListener, TcpStream};
+use sizegate_net::{AcceptError, ProxyHeaderError, TcpListener, TcpStream};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -106,8 +105,9 @@ async fn accept(
 ) {
     loop {
         let accepted = tokio::select! {
-            accepted = socket.accept() => accepted,
+            biased;
             () = bound.shutdown.cancelled() => return,
+            accepted = socket.accept() => accepted,
         };
         match accepted {
             Ok((stream, address)) if bound.sessions.len() >= bound.max_connections => {
@@ -131,6 +131,8 @@ async fn accept(
                     Arc::clone(&shared),
                     bound.shutdown.clone(),
                 );
+                #[cfg(test)]
+                let session = crate::simulation::seam::until_threads_stop(session);
                 worker.spawn(bound.sessions.track_future(session));
             }
             Err(error) => {

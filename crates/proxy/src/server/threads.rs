@@ -23,6 +23,14 @@ impl Threads {
         name: String,
         work: impl Future<Output = ()> + Send + 'static,
     ) -> io::Result<Handle> {
+        #[cfg(test)]
+        if crate::simulation::seam::is_active() {
+            return Ok(crate::simulation::seam::spawn_thread(
+                &self.running,
+                &self.stop,
+                work,
+            ));
+        }
         let (stop, running) = (self.stop.clone(), self.running.token());
         let (sender, started) = mpsc::sync_channel(1);
         // The thread builds its own runtime: if spawning failed, dropping one here would panic in an async caller.

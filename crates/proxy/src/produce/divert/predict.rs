@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use sizegate_protocol::vocabulary::Action;
 
 use super::split::Destination;
+use crate::clock;
 use crate::produce::state::{DivertError, ToDivert};
 use crate::shared::Shared;
 
@@ -17,7 +18,7 @@ fn is_observed(batch: &ToDivert) -> bool {
 
 /// Shortens the deadline of a request whose batches are forwarded whatever the result is.
 pub(super) fn shorten(deadline: Instant, batches: &[ToDivert]) -> Instant {
-    let soon = Instant::now().checked_add(MAX_PREDICTION_TIME);
+    let soon = clock::now().checked_add(MAX_PREDICTION_TIME);
     let soon = soon.filter(|_| batches.iter().all(is_observed));
     soon.map_or(deadline, |soon| soon.min(deadline))
 }

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use sizegate_protocol::batch::BatchHeader;
 
+use crate::clock;
 use crate::topics::OwnedKey;
 
 /// A connection with more failed batches than this is closed.
@@ -84,7 +85,7 @@ impl FailedBatches {
         failed.held = failed
             .held
             .or(would_overtake.then_some(batch.base_sequence));
-        self.is_retry_overdue |= would_overtake && failed.at.elapsed() > RETRY_TIMEOUT;
+        self.is_retry_overdue |= would_overtake && clock::since(failed.at) > RETRY_TIMEOUT;
         would_overtake.then_some(failed.error_code)
     }
 
@@ -93,7 +94,7 @@ impl FailedBatches {
             epoch: batch.producer_epoch,
             sequence: batch.base_sequence,
             error_code,
-            at: Instant::now(),
+            at: clock::now(),
             held: None,
         };
         let is_full = self.batches.len() >= MAX_FAILED_BATCHES;

@@ -1,0 +1,100 @@
+//! The interface of an in-memory network, on which the proxy's tests run it in simulated time.
+//!
+//! A thread that has called [`install`] opens all its sockets on that network. Other threads use the kernel's sockets.
+
+pub(crate) mod sockets;
+
+use std::cell::RefCell;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::{fmt, io};
+
+use futures_util::future::BoxFuture;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+thread_local! {
+    static NETWORK: RefCell<Option<Arc<dyn Network>>> = const { RefCell::new(None) };
+}
+
+/// Makes the current thread open its sockets on `network`.
+pub fn install(network: Arc<dyn Network>) {
+    NETWORK.set(Some(network));
+}
+
+/// Returns whether the current thread runs a simulation.
+pub fn is_active() -> bool {
+    NETWORK.with_borrow(Option::is_some)
+}
+
+pub(crate) fn network() -> Option<Arc<dyn Network>> {
+    NETWORK.with_borrow(Clone::clone)
+}
+
+/// The bounds on a socket's buffers.
+#[derive(Debug, Clone, Copy)]
+pub struct BufferLimits {
+    /// `SO_RCVBUF`
+    pub receive_bytes: u64,
+    /// `TCP_NOTSENT_LOWAT`
+    pub unsent_bytes: u64,
+}
+
+/// An in-memory network. Without `limits`, a socket has the network's default buffers.
+pub trait Network: Send + Sync {
+    /// Binds `address`.
+    fn listen(
+        &self,
+        address: SocketAddr,
+        limits: Option<BufferLimits>,
+    ) -> io::Result<Box<dyn Listener>>;
+
+    /// Connects to `address`.
+    fn connect(
+        &self,
+        address: SocketAddr,
+        limits: Option<BufferLimits>,
+    ) -> BoxFuture<'static, io::Result<Box<dyn Socket>>>;
+}
+
+/// A listening socket of a [`Network`].
+pub trait Listener: fmt::Debug + Send + Sync {
+    /// Returns the bound address.
+    fn local_addr(&self) -> SocketAddr;
+
+    /// Yields the next connection.
+    fn poll_accept(&self, cx: &mut Context<'_>) -> Poll<Box<dyn Socket>>;
+}
+
+/// One end of a connection of a [`Network`].
+pub trait Socket: AsyncRead + AsyncWrite + fmt::Debug + Send + Sync + Unpin {
+    /// Returns the address of this end.
+    fn local_addr(&self) -> SocketAddr;
+
+    /// Returns the address of the other end. Fails after a reset, as `getpeername` does.
+    fn peer_addr(&self) -> io::Result<SocketAddr>;
+
+    /// Completes when a read would not block.
+    fn poll_read_ready(&self, cx: &mut Context<'_>) -> Poll<()>;
+
+    /// Reads without consuming.
+    fn poll_peek(&self, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>>;
+
+    /// Completes when the peer's close or reset has been delivered, even if bytes before it are unread.
+    fn poll_read_closed(&self, cx: &mut Context<'_>) -> Poll<()>;
+
+    /// Returns whether the peer's close or reset has been delivered (`POLLRDHUP`).
+    fn is_read_closed(&self) -> bool;
+
+    /// Returns the bytes in the receive buffer (`FIONREAD`).
+    fn unread_bytes(&self) -> usize;
+
+    /// Returns the written bytes that the peer's host has not received (`SIOCOUTQ`).
+    fn unsent_bytes(&self) -> usize;
+
+    /// Changes the bounds on the buffers.
+    fn limit_buffers(&self, limits: BufferLimits);
+
+    /// Makes closing this socket reset the connection.
+    fn set_zero_linger(&self);
+}
