@@ -39,9 +39,11 @@ update-fuzz-lock: ## Give the fuzz targets the versions in Cargo.lock, after a c
 	cp Cargo.lock fuzz/Cargo.lock
 	cargo update --quiet --workspace --manifest-path fuzz/Cargo.toml
 
-stress: ## Run the long randomised tests of rules, memory and the claim check
+stress: ## Run the long randomised tests of flow control, rules, memory and the claim check
 	@scripts/install/setup-tests.sh
 	cargo test --locked --workspace --no-run
+	SIZEGATE_SIMULATION_SEED=$${SIZEGATE_SIMULATION_SEED:-$$(date +%s)} SIZEGATE_SIMULATION_RUNS=$${SIZEGATE_SIMULATION_RUNS:-2000} \
+	  cargo test --locked --workspace --lib -- --nocapture simulation::generated::
 	SIZEGATE_STRESS_SECONDS=$${SIZEGATE_STRESS_SECONDS:-120} cargo test --locked --workspace --test e2e -- --nocapture invariants::stress::
 	for workers in 0 64; do SIZEGATE_STRESS_WORKERS=$$workers SIZEGATE_STRESS_SEED=$${SIZEGATE_STRESS_SEED:-$$(date +%s)} \
 	  SIZEGATE_STRESS_SECONDS=$${SIZEGATE_STRESS_SECONDS:-120} \

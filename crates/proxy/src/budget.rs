@@ -18,8 +18,6 @@
 
 mod account;
 mod lease;
-#[cfg(test)]
-mod simulation;
 mod stall;
 #[cfg(test)]
 mod tests;

@@ -1,3 +1,33 @@
-//! Runs the production code on an in-memory network with a paused clock.
+//! Runs the production code on an in-memory network with a paused clock, and checks each run against its own history.
+//!
+//! ```text
+//! seed ──generator──> Scenario ──run──> History ──checks──> report
+//!                                 │
+//!                clients ── network ── the real Server ── network ── brokers
+//!                                            │
+//!                                         operator
+//! ```
+//!
+//! Only the sockets, the clock, the threads and the peers are replaced. [`seam`] has the hooks in the production code. Sockets
+//! without a file descriptor cannot be spliced, so bytes are copied as they are for TLS. TLS, logins and the claim check are
+//! not simulated.
+//!
+//! A run is reproducible because it has one thread. The production code must therefore read the time through [`crate::clock`],
+//! make every `select!` biased, and let no decision depend on the order of a hash map.
 
+mod broker;
+mod checks;
+mod client;
+mod generated;
+mod generator;
+mod history;
+mod network;
+mod operator;
+mod records;
+mod rules;
+mod run;
+mod scenario;
+mod scripted;
 pub(crate) mod seam;
+mod time;
+mod world;

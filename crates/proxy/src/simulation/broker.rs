@@ -1,0 +1,275 @@
+//! The brokers: their connections, and the faults that a scenario injects.
+//!
+//! Like Kafka, a broker handles one request of a connection at a time, and reads no further request until it has sent the
+//! response and any throttle time has passed.
+
+mod data;
+mod metadata;
+mod producers;
+
+use std::io::ErrorKind;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kafka_protocol::messages::{
+    ApiKey, InitProducerIdResponse, ProducerId, RequestHeader, ResponseHeader,
+};
+use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion};
+use parking_lot::Mutex;
+use sizegate_protocol::codec::Decoders;
+use tokio_util::sync::CancellationToken;
+
+pub(super) use self::metadata::{BACKLOG_TOPIC, side_topic, topic_id};
+use self::producers::Producers;
+use super::network::{Block, Endpoint, Host, Listener};
+use super::scenario::{FAULTS_END, Fault, FaultKind, Service};
+use super::time::{seconds, sleep};
+use super::world::{World, broker_address};
+
+/// The longest throttle time. It is below the clients' request timeout.
+const MAX_THROTTLE_MS: u64 = 20_000;
+
+/// The state that all brokers share, as if replication were instant.
+pub(super) struct Cluster {
+    world: Arc<World>,
+    /// The leader of each group of partitions.
+    leaders: Mutex<Vec<usize>>,
+    /// For each broker, the token that ends its current connections.
+    processes: Mutex<Vec<CancellationToken>>,
+    producers: Mutex<Producers>,
+    decoders: Mutex<Decoders>,
+}
+
+/// A request and the broker that has read it.
+struct Received {
+    broker: usize,
+    header: RequestHeader,
+    body: Bytes,
+    frame_bytes: usize,
+    /// `None` for the proxy's own connections.
+    client: Option<usize>,
+}
+
+impl Received {
+    fn decode<T: Decodable>(&self) -> T {
+        let mut body = self.body.clone();
+        let request = T::decode(&mut body, self.header.request_api_version);
+        assert!(
+            body.is_empty(),
+            "a broker received bytes after the end of a request"
+        );
+        request.expect("a broker received a malformed request")
+    }
+
+    fn respond<T: Encodable + HeaderVersion>(&self, response: &T) -> Vec<u8> {
+        let (version, mut frame) = (self.header.request_api_version, vec![0; 4]);
+        let header = ResponseHeader::default().with_correlation_id(self.header.correlation_id);
+        header
+            .encode(&mut frame, T::header_version(version))
+            .unwrap();
+        response.encode(&mut frame, version).unwrap();
+        let length = frame.len() as u32 - 4;
+        frame[..4].copy_from_slice(&length.to_be_bytes());
+        frame
+    }
+}
+
+impl Cluster {
+    pub(super) fn start(world: &Arc<World>) {
+        let brokers = 0..world.scenario.brokers;
+        let cluster = Arc::new(Self {
+            world: Arc::clone(world),
+            leaders: Mutex::new(brokers.clone().collect()),
+            processes: Mutex::new(brokers.clone().map(|_| CancellationToken::new()).collect()),
+            producers: Mutex::default(),
+            decoders: Mutex::default(),
+        });
+        for broker in brokers {
+            let listener = world.network.listen(broker_address(broker), Host::PEER);
+            world.spawn(Arc::clone(&cluster).accept(broker, listener));
+        }
+        for fault in &world.scenario.faults {
+            world.spawn(Arc::clone(&cluster).inject(fault.clone()));
+        }
+    }
+
+    async fn accept(self: Arc<Self>, broker: usize, listener: Listener) {
+        loop {
+            let socket = listener.accept().await;
+            let (cluster, process) = (Arc::clone(&self), self.processes.lock()[broker].clone());
+            self.world.spawn(async move {
+                process
+                    .run_until_cancelled(cluster.serve(broker, socket))
+                    .await;
+            });
+        }
+    }
+
+    async fn inject(
+        self: Arc<Self>,
+        Fault {
+            broker,
+            kind,
+            period,
+        }: Fault,
+    ) {
+        let (world, address) = (&self.world, broker_address(broker));
+        world.clock.sleep_until(*period.start()).await;
+        world.note(
+            None,
+            format!("broker {broker}: {kind:?} until {}", seconds(*period.end())),
+        );
+        let end_process = || std::mem::take(&mut self.processes.lock()[broker]).cancel();
+        let block = match kind {
+            FaultKind::Slow { .. } | FaultKind::Errors { .. } => return,
+            FaultKind::MoveLeaders => {
+                for leader in self
+                    .leaders
+                    .lock()
+                    .iter_mut()
+                    .filter(|leader| **leader == broker)
+                {
+                    *leader = (broker + 1) % world.scenario.brokers;
+                }
+                return;
+            }
+            FaultKind::Refuse => Block::Refuse,
+            FaultKind::Kill => {
+                end_process();
+                Block::Refuse
+            }
+            FaultKind::Silence => {
+                let connections = world.network.connections();
+                for connection in connections
+                    .iter()
+                    .filter(|connection| connection.server() == address)
+                {
+                    connection.cut();
+                }
+                end_process();
+                Block::Ignore
+            }
+        };
+        world
+            .network
+            .block(address, block, period.end() - period.start())
+            .await;
+    }
+
+    /// Returns the faults that a broker has now.
+    fn faults(&self, broker: usize) -> impl Iterator<Item = FaultKind> {
+        let (now, faults) = (self.world.now(), self.world.scenario.faults.iter());
+        let current =
+            faults.filter(move |fault| fault.broker == broker && fault.period.contains(&now));
+        current.map(|fault| fault.kind)
+    }
+
+    async fn serve(&self, broker: usize, socket: Endpoint) {
+        let why = loop {
+            let frame = match socket
+                .receive_frame(self.world.scenario.max_request_bytes)
+                .await
+            {
+                Ok(frame) => frame,
+                Err(error) if error.kind() == ErrorKind::FileTooLarge => {
+                    break "a request is too large";
+                }
+                Err(_) => return,
+            };
+            let request = self.receive(broker, frame, &socket);
+            let (delay_ms, throttle_ms) = self.delays(&request);
+            sleep(delay_ms).await;
+            let Some(response) = self.handle(&request, throttle_ms) else {
+                break "a request with acks=0 failed";
+            };
+            // Kafka does not read the requests of a client to which it cannot write.
+            if socket.send_all(&response).await.is_err() {
+                return;
+            }
+            sleep(throttle_ms).await;
+        };
+        let (world, client) = (&self.world, socket.connection().client());
+        world.note(
+            client,
+            format!("broker {broker} closes the connection: {why}"),
+        );
+        if let Some(client) = client {
+            world.history.lock().clients[client]
+                .closed_by_broker_at
+                .push(world.now());
+        }
+    }
+
+    /// Reads a request's header, and records the arrival of a client's attempt.
+    fn receive(&self, broker: usize, mut body: Bytes, socket: &Endpoint) -> Received {
+        let frame_bytes = body.len() + 4;
+        let api = ApiKey::try_from(i16::from_be_bytes([body[0], body[1]])).unwrap();
+        let header_version = api.request_header_version(i16::from_be_bytes([body[2], body[3]]));
+        let header = RequestHeader::decode(&mut body, header_version).unwrap();
+        let client =
+            (header.client_id.as_ref()).and_then(|id| id.strip_prefix("client-")?.parse().ok());
+        if let Some(client) = client {
+            socket.connection().set_client(client);
+            if matches!(api, ApiKey::Produce | ApiKey::Fetch) {
+                let id = header.correlation_id;
+                self.world.note(
+                    Some(client),
+                    format!("broker {broker} has read {frame_bytes} bytes of #{id}"),
+                );
+                let attempt = &mut self.world.history.lock().attempts[id as usize];
+                attempt.forwarded_bytes += frame_bytes;
+                attempt.forwarded_at = self.world.now();
+            }
+        }
+        Received {
+            broker,
+            header,
+            body,
+            frame_bytes,
+            client,
+        }
+    }
+
+    /// Returns the time until a request is handled, and the time for which its connection is muted afterwards.
+    fn delays(&self, request: &Received) -> (u64, u64) {
+        let api = ApiKey::try_from(request.header.request_api_key).unwrap();
+        if !matches!(api, ApiKey::Produce | ApiKey::Fetch) {
+            return (0, 0);
+        }
+        let delays = self.faults(request.broker).map(|fault| match fault {
+            FaultKind::Slow { delay_ms } => delay_ms,
+            _ => 0,
+        });
+        let delay_ms = delays.max().unwrap_or(0);
+        let max_ms = MAX_THROTTLE_MS.min(FAULTS_END.saturating_sub(self.world.now()));
+        let time_at = |rate: usize| max_ms.min((request.frame_bytes * 1000 / rate) as u64);
+        match request
+            .client
+            .map(|client| self.world.scenario.clients[client].service)
+        {
+            None | Some(Service::Normal) => (delay_ms, 0),
+            Some(Service::Slow { bytes_per_second }) => (delay_ms + time_at(bytes_per_second), 0),
+            Some(Service::Quota { bytes_per_second }) => (delay_ms, time_at(bytes_per_second)),
+        }
+    }
+
+    /// Returns the bytes of the response, or `None` if the broker closes the connection instead.
+    fn handle(&self, request: &Received, throttle_ms: u64) -> Option<Vec<u8>> {
+        Some(
+            match ApiKey::try_from(request.header.request_api_key).unwrap() {
+                ApiKey::Produce => return self.produce(request, throttle_ms),
+                ApiKey::Fetch => request.respond(&self.fetch(request.broker, &request.decode())),
+                ApiKey::ApiVersions => request.respond(&metadata::api_versions()),
+                ApiKey::Metadata => request.respond(&self.metadata(&request.decode())),
+                ApiKey::DescribeConfigs => {
+                    request.respond(&self.describe_configs(&request.decode()))
+                }
+                ApiKey::InitProducerId => {
+                    let id = ProducerId(self.producers.lock().next_id());
+                    request.respond(&InitProducerIdResponse::default().with_producer_id(id))
+                }
+                other => panic!("a broker received {other:?}, which it does not advertise"),
+            },
+        )
+    }
+}

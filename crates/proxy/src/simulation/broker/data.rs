@@ -1,0 +1,107 @@
+//! Appends produced batches to the logs, and answers Fetch requests.
+
+use bytes::Bytes;
+use kafka_protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
+use kafka_protocol::messages::produce_response::{PartitionProduceResponse, TopicProduceResponse};
+use kafka_protocol::messages::{FetchRequest, FetchResponse, ProduceRequest, ProduceResponse};
+use sizegate_protocol::batch::BatchHeader;
+use sizegate_protocol::error_code::{
+    MESSAGE_TOO_LARGE, NOT_ENOUGH_REPLICAS, NOT_LEADER_OR_FOLLOWER, REQUEST_TIMED_OUT,
+};
+
+use super::metadata::{topic_id, topics};
+use super::{Cluster, Received};
+use crate::simulation::records;
+use crate::simulation::scenario::FaultKind;
+
+impl Cluster {
+    /// Returns the response, which is empty with `acks=0`. Returns `None` if such a request failed.
+    pub(super) fn produce(&self, received: &Received, throttle_ms: u64) -> Option<Vec<u8>> {
+        let request: ProduceRequest = received.decode();
+        let mut response = ProduceResponse::default().with_throttle_time_ms(throttle_ms as i32);
+        let mut has_error = false;
+        for data in request.topic_data {
+            let topic = topics()
+                .find(|(name, _)| *name == data.name.as_str() || topic_id(name) == data.topic_id);
+            let topic = topic.expect("a broker received a batch for an unknown topic");
+            let mut answers = TopicProduceResponse::default()
+                .with_name(data.name)
+                .with_topic_id(data.topic_id);
+            for partition in data.partition_data {
+                let batch = partition.records.expect("a broker received null records");
+                let appended = self.append(received.broker, &topic, partition.index, &batch);
+                has_error |= appended.is_err();
+                let answer = PartitionProduceResponse::default()
+                    .with_index(partition.index)
+                    .with_base_offset(appended.unwrap_or(-1))
+                    .with_error_code(appended.err().unwrap_or(0));
+                answers.partition_responses.push(answer);
+            }
+            response.responses.push(answers);
+        }
+        if request.acks == 0 {
+            return (!has_error).then(Vec::new);
+        }
+        Some(received.respond(&response))
+    }
+
+    /// Returns the batch's base offset, or an error code.
+    fn append(
+        &self,
+        broker: usize,
+        (topic, max_bytes): &(String, usize),
+        partition: i32,
+        batch: &Bytes,
+    ) -> Result<i64, i16> {
+        if batch.len() > *max_bytes {
+            return Err(MESSAGE_TOO_LARGE);
+        }
+        let header = BatchHeader::read(batch).expect("a broker received a truncated batch");
+        let has_errors = |after_append| {
+            self.faults(broker)
+                .any(|fault| fault == FaultKind::Errors { after_append })
+        };
+        let mut producers = self.producers.lock();
+        let key = (topic.clone(), partition as usize);
+        let is_leader = self.leader(topic, partition) == broker;
+        if !is_leader || has_errors(false) {
+            producers.expect_retry(&key, &header);
+            return Err(if is_leader {
+                NOT_ENOUGH_REPLICAS
+            } else {
+                NOT_LEADER_OR_FOLLOWER
+            });
+        }
+        let mut history = self.world.history.lock();
+        let log = history.logs.entry(key.clone()).or_default();
+        let next_offset = log.len() as i64;
+        let offset = producers.admit(&key, &header, next_offset)?;
+        if offset == next_offset {
+            log.extend(records::read_ids(batch, &mut self.decoders.lock()));
+        }
+        if has_errors(true) {
+            Err(REQUEST_TIMED_OUT)
+        } else {
+            Ok(offset)
+        }
+    }
+
+    pub(super) fn fetch(&self, broker: usize, request: &FetchRequest) -> FetchResponse {
+        let topics = request.topics.iter().map(|topic| {
+            let partitions = topic.partitions.iter().map(|wanted| {
+                let data = PartitionData::default().with_partition_index(wanted.partition);
+                if self.leader(&topic.topic, wanted.partition) != broker {
+                    return data.with_error_code(NOT_LEADER_OR_FOLLOWER);
+                }
+                let batches =
+                    records::fetched(wanted.fetch_offset, wanted.partition_max_bytes as usize);
+                data.with_high_watermark(i32::MAX.into())
+                    .with_records(Some(batches))
+            });
+            FetchableTopicResponse::default()
+                .with_topic(topic.topic.clone())
+                .with_partitions(partitions.collect())
+        });
+        FetchResponse::default().with_responses(topics.collect())
+    }
+}

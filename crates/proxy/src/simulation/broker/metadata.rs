@@ -1,0 +1,127 @@
+//! The cluster's topics, and the responses that describe them.
+
+use kafka_protocol::messages::api_versions_response::ApiVersion;
+use kafka_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
+use kafka_protocol::messages::{
+    ApiKey, ApiVersionsResponse, BrokerId, DescribeConfigsRequest, DescribeConfigsResponse,
+    MetadataRequest, MetadataResponse,
+};
+use sizegate_test_support::client::text;
+use sizegate_test_support::scripted::{self, ScriptedTopic};
+use uuid::Uuid;
+
+use super::Cluster;
+use crate::simulation::scenario::{MIB, PARTITIONS, TOPICS};
+use crate::simulation::world::broker_address;
+
+/// The topic from which clients fetch.
+pub(in crate::simulation) const BACKLOG_TOPIC: &str = "backlog";
+const SIDE_TOPIC_SUFFIX: &str = ".oversized";
+/// `ConfigResource.Type.BROKER`
+const RESOURCE_BROKER: i8 = 4;
+/// `DescribeConfigsResponse.ConfigSource.STATIC_BROKER_CONFIG`
+const STATIC_BROKER_CONFIG: i8 = 4;
+
+pub(in crate::simulation) fn side_topic(topic: &str) -> String {
+    format!("{topic}{SIDE_TOPIC_SUFFIX}")
+}
+
+/// Returns a topic's id, which is its padded name.
+pub(in crate::simulation) fn topic_id(name: &str) -> Uuid {
+    Uuid::from_slice(&format!("{name:16}").as_bytes()[..16]).unwrap()
+}
+
+/// Returns the name and `max.message.bytes` of every topic.
+pub(super) fn topics() -> impl Iterator<Item = (String, usize)> {
+    let with_side_topics = TOPICS.into_iter().flat_map(|topic| {
+        [
+            (topic.name.to_owned(), topic.max_message_bytes),
+            (side_topic(topic.name), 7 * MIB),
+        ]
+    });
+    with_side_topics.chain([(BACKLOG_TOPIC.to_owned(), MIB)])
+}
+
+pub(super) fn api_versions() -> ApiVersionsResponse {
+    let keys = [
+        (ApiKey::Produce, 3, 13),
+        (ApiKey::Fetch, 4, 12),
+        (ApiKey::Metadata, 0, 13),
+        (ApiKey::ApiVersions, 0, 4),
+        (ApiKey::InitProducerId, 0, 4),
+        (ApiKey::DescribeConfigs, 1, 4),
+    ];
+    let keys = keys.map(|(key, min, max)| {
+        ApiVersion::default()
+            .with_api_key(key as i16)
+            .with_min_version(min)
+            .with_max_version(max)
+    });
+    ApiVersionsResponse::default().with_api_keys(keys.to_vec())
+}
+
+impl Cluster {
+    /// Returns a partition's leader. A side topic's partition is in the next group, so diverting involves two brokers.
+    pub(super) fn leader(&self, topic: &str, partition: i32) -> usize {
+        let leaders = self.leaders.lock();
+        leaders
+            [(partition as usize + usize::from(topic.ends_with(SIDE_TOPIC_SUFFIX))) % leaders.len()]
+    }
+
+    fn view(&self) -> scripted::Cluster {
+        let topics = topics().map(|(name, max_message_bytes)| ScriptedTopic {
+            topic: sizegate_test_support::Topic {
+                id: topic_id(&name),
+                name,
+            },
+            partitions: PARTITIONS as i32,
+            max_message_bytes: Some(max_message_bytes as u64),
+        });
+        let brokers = 0..self.world.scenario.brokers;
+        scripted::Cluster {
+            address: broker_address(0),
+            nodes: brokers
+                .map(|broker| (broker as i32, broker_address(broker)))
+                .collect(),
+            topics: topics.collect(),
+            message_max_bytes: None,
+            forbids_configs: false,
+            session_lifetime_ms: None,
+        }
+    }
+
+    pub(super) fn metadata(&self, request: &MetadataRequest) -> MetadataResponse {
+        let mut response = self.view().metadata(request);
+        for topic in &mut response.topics {
+            if request.include_topic_authorized_operations {
+                topic.topic_authorized_operations = i32::MAX;
+            }
+            for partition in &mut topic.partitions {
+                let leader = self.leader(topic.name.as_ref().unwrap(), partition.partition_index);
+                partition.leader_id = BrokerId(leader as i32);
+            }
+        }
+        response
+    }
+
+    pub(super) fn describe_configs(
+        &self,
+        request: &DescribeConfigsRequest,
+    ) -> DescribeConfigsResponse {
+        let mut response = self.view().describe_configs(request);
+        for result in response
+            .results
+            .iter_mut()
+            .filter(|result| result.resource_type == RESOURCE_BROKER)
+        {
+            let config = DescribeConfigsResourceResult::default()
+                .with_name(text("socket.request.max.bytes"))
+                .with_value(Some(text(
+                    &self.world.scenario.max_request_bytes.to_string(),
+                )))
+                .with_config_source(STATIC_BROKER_CONFIG);
+            (result.error_code, result.configs) = (0, vec![config]);
+        }
+        response
+    }
+}

@@ -1,0 +1,78 @@
+//! Checks the sequence numbers of idempotent producers.
+//!
+//! Like Kafka, a partition accepts any sequence number from a producer that it does not know, so only the proxy can keep
+//! later batches behind one that it has failed itself. Unlike Kafka, a partition remembers all batches of the current epoch, and
+//! the first batch that the broker has failed. A reordering is therefore never the broker's fault.
+
+use std::collections::BTreeMap;
+
+use sizegate_protocol::batch::BatchHeader;
+use sizegate_protocol::error_code::{INVALID_PRODUCER_EPOCH, OUT_OF_ORDER_SEQUENCE_NUMBER};
+
+/// The first id that brokers assign. A client uses its own number as its id.
+const FIRST_ASSIGNED_ID: i64 = 1_000_000;
+
+type Partition = (String, usize);
+
+#[derive(Default)]
+pub(super) struct Producers {
+    states: BTreeMap<(Partition, i64), State>,
+    assigned_ids: i64,
+}
+
+struct State {
+    epoch: i16,
+    next_sequence: i32,
+    /// The offset of each stored batch, by its sequence number.
+    offsets: BTreeMap<i32, i64>,
+}
+
+impl Producers {
+    pub(super) const fn next_id(&mut self) -> i64 {
+        self.assigned_ids += 1;
+        FIRST_ASSIGNED_ID + self.assigned_ids
+    }
+
+    fn state(&mut self, partition: &Partition, batch: &BatchHeader) -> &mut State {
+        let entry = self.states.entry((partition.clone(), batch.producer_id));
+        entry.or_insert_with(|| State {
+            epoch: batch.producer_epoch,
+            next_sequence: batch.base_sequence,
+            offsets: BTreeMap::new(),
+        })
+    }
+
+    /// Keeps an unknown producer's later batches behind one that the broker fails.
+    pub(super) fn expect_retry(&mut self, partition: &Partition, batch: &BatchHeader) {
+        self.state(partition, batch);
+    }
+
+    /// Returns `next_offset` for a batch that must be appended, and the earlier offset for a duplicate.
+    pub(super) fn admit(
+        &mut self,
+        partition: &Partition,
+        batch: &BatchHeader,
+        next_offset: i64,
+    ) -> Result<i64, i16> {
+        if batch.producer_id < 0 {
+            return Ok(next_offset);
+        }
+        let state = self.state(partition, batch);
+        if batch.producer_epoch < state.epoch {
+            return Err(INVALID_PRODUCER_EPOCH);
+        }
+        if batch.producer_epoch > state.epoch {
+            (state.epoch, state.next_sequence) = (batch.producer_epoch, 0);
+            state.offsets.clear();
+        }
+        if let Some(offset) = state.offsets.get(&batch.base_sequence) {
+            return Ok(*offset);
+        }
+        if batch.base_sequence != state.next_sequence {
+            return Err(OUT_OF_ORDER_SEQUENCE_NUMBER);
+        }
+        state.next_sequence += batch.records_count;
+        state.offsets.insert(batch.base_sequence, next_offset);
+        Ok(next_offset)
+    }
+}

@@ -1,0 +1,192 @@
+//! Checks a run against its own history. To add a property, write a function like those in [`CHECKS`] and list it there.
+//!
+//! No check asks the proxy what it decided or why. The facts that excuse a delay or a loss come from the scenario and the peers.
+
+mod accounting;
+mod bounds;
+mod isolation;
+mod pressure;
+mod progress;
+
+use std::fmt::Write as _;
+use std::ops::RangeInclusive;
+
+use self::pressure::Pressure;
+use super::history::{Attempt, Drain, History, Session};
+use super::scenario::{ClientPlan, FaultKind, Scenario};
+use super::time::{Time, overlap};
+
+/// A property, which reports each of its violations.
+type Check = fn(&Run<'_>, &mut Vec<Finding>);
+
+const CHECKS: [(&str, Check); 12] = [
+    ("accounting: protocol", accounting::peers_see_valid_messages),
+    (
+        "accounting: acknowledged",
+        accounting::acknowledged_records_are_stored,
+    ),
+    (
+        "accounting: acks=0",
+        accounting::complete_requests_without_acks_are_stored,
+    ),
+    (
+        "accounting: refusals",
+        accounting::only_oversized_batches_are_refused,
+    ),
+    (
+        "accounting: order",
+        accounting::only_retries_duplicate_or_reorder,
+    ),
+    ("isolation", isolation::healthy_requests_are_not_delayed),
+    ("bounds: limit", bounds::memory_stays_within_the_limit),
+    ("bounds: release", bounds::memory_is_released),
+    ("progress: clients", progress::every_client_finishes),
+    ("progress: close reason", progress::close_reasons_are_true),
+    (
+        "progress: responses",
+        progress::forwarded_requests_are_answered,
+    ),
+    ("progress: drain", progress::drains_stop_between_requests),
+];
+
+/// The number of timeline lines that a report shows.
+const TIMELINE_LINES: usize = 16;
+
+/// A violation of one property.
+#[derive(Debug)]
+pub(super) struct Finding {
+    pub at: Time,
+    pub client: Option<usize>,
+    pub text: String,
+}
+
+impl Finding {
+    const fn new(at: Time, client: usize, text: String) -> Self {
+        Self {
+            at,
+            client: Some(client),
+            text,
+        }
+    }
+}
+
+/// Returns a report with the first violation of each property and the events that led to it, or `None` if all hold.
+pub(super) fn check(scenario: &Scenario, history: &History) -> Option<String> {
+    let run = Run {
+        scenario,
+        history,
+        pressure: Pressure::new(history),
+    };
+    let mut report = String::new();
+    for (name, check) in CHECKS {
+        let mut findings = Vec::new();
+        check(&run, &mut findings);
+        if let Some(first) = findings.iter().min_by_key(|finding| finding.at) {
+            let client = first
+                .client
+                .map_or(String::new(), |client| format!("client {client}: "));
+            writeln!(
+                report,
+                "[{name}] {client}{} (the first of {})",
+                first.text,
+                findings.len()
+            )
+            .unwrap();
+            report += &timeline(history, first);
+        }
+    }
+    (!report.is_empty()).then(|| format!("{report}{scenario}"))
+}
+
+/// Lists the faults and operations before a finding, and the latest events of its client.
+fn timeline(history: &History, finding: &Finding) -> String {
+    let earlier = history
+        .timeline
+        .iter()
+        .rev()
+        .filter(|event| event.at <= finding.at);
+    let mut own_lines = 0;
+    let shown = earlier.filter(|event| {
+        own_lines += usize::from(event.client.is_some() && event.client == finding.client);
+        event.client.is_none() || (event.client == finding.client && own_lines <= TIMELINE_LINES)
+    });
+    let lines: Vec<String> = shown.map(|event| format!("    {event}\n")).collect();
+    lines.into_iter().rev().collect()
+}
+
+/// A finished run, with the questions that several checks ask of it.
+struct Run<'a> {
+    scenario: &'a Scenario,
+    history: &'a History,
+    pressure: Pressure<'a>,
+}
+
+impl Run<'_> {
+    fn plan(&self, client: usize) -> &ClientPlan {
+        &self.scenario.clients[client]
+    }
+
+    fn session(&self, attempt: &Attempt) -> &Session {
+        &self.history.sessions[attempt.session]
+    }
+
+    /// Returns the faults that a broker had during a period. `None` stands for all brokers.
+    fn faults(
+        &self,
+        broker: Option<usize>,
+        period: RangeInclusive<Time>,
+    ) -> impl Iterator<Item = FaultKind> {
+        let faults = self.scenario.faults.iter().filter(move |fault| {
+            broker.is_none_or(|broker| broker == fault.broker) && overlap(&fault.period, &period)
+        });
+        faults.map(|fault| fault.kind)
+    }
+
+    /// Returns whether a session's broker connection may have been closed, lost or never established.
+    fn has_lost_broker(&self, session: &Session) -> bool {
+        let mut faults = self.faults(session.broker, session.period());
+        faults.any(|fault| {
+            matches!(
+                fault,
+                FaultKind::Refuse | FaultKind::Kill | FaultKind::Silence
+            )
+        })
+    }
+
+    /// Returns whether a session's client was slow, or stopped writing or reading.
+    fn was_client_slow(&self, session: &Session) -> bool {
+        let mut lapses = self.history.clients[session.client].lapses.iter();
+        self.plan(session.client).path.bytes_per_second.is_some()
+            || lapses.any(|lapse| overlap(lapse, &session.period()))
+    }
+
+    /// Returns the drain during which a session was open.
+    fn drain_of(&self, session: &Session) -> Option<&Drain> {
+        self.history.drains.iter().find(|drain| {
+            session.opened_at < *drain.period.end() && *drain.period.start() <= session.closed_at
+        })
+    }
+
+    /// Returns whether every batch of a client is certainly within the limits.
+    fn stays_within_limits(&self, client: usize) -> bool {
+        let mut batches = self
+            .plan(client)
+            .requests
+            .iter()
+            .flat_map(|(_, request)| request.batches());
+        batches.all(|batch| self.scenario.is_within_limits(batch))
+    }
+
+    /// Returns whether a broker closed a session's connection because of one of its client's requests.
+    fn was_rejected_by_broker(&self, session: &Session) -> bool {
+        let mut closes = self.history.clients[session.client]
+            .closed_by_broker_at
+            .iter();
+        closes.any(|at| session.period().contains(at))
+    }
+}
+
+/// Formats a size for a finding.
+fn megabytes(bytes: usize) -> String {
+    format!("{:.1} MB", bytes as f64 / 1e6)
+}

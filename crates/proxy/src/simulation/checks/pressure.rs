@@ -1,0 +1,91 @@
+//! Computes how much memory the clients' work needed, at its real sizes and without asking the budget.
+//!
+//! A frame counts with its whole size and its decompressed batches, from the first byte that the proxy reads until a broker has
+//! read it, it is answered or its connection is closed. The bytes in the proxy's sockets count too.
+
+use std::ops::{Range, RangeInclusive};
+
+use crate::simulation::history::{History, Sample};
+use crate::simulation::time::{NEVER, Time};
+
+struct Frame {
+    client: usize,
+    held: Range<Time>,
+    bytes: usize,
+}
+
+pub(super) struct Pressure<'a> {
+    history: &'a History,
+    frames: Vec<Frame>,
+}
+
+impl<'a> Pressure<'a> {
+    pub(super) fn new(history: &'a History) -> Self {
+        let frames = history.attempts.iter().map(|attempt| {
+            let session = &history.sessions[attempt.session];
+            // Less than the frame is forwarded if records were refused or diverted.
+            let is_forwarded =
+                attempt.forwarded_bytes >= attempt.frame.len() || !attempt.expects_response;
+            let forwarded_at = if is_forwarded {
+                attempt.forwarded_at
+            } else {
+                NEVER
+            };
+            let released_at = forwarded_at.min(attempt.answered_at).min(session.closed_at);
+            Frame {
+                client: attempt.client,
+                held: session.connection.proxy_read_at(attempt.frame.start + 1)..released_at,
+                bytes: attempt.frame.len() + attempt.decompressed_bytes,
+            }
+        });
+        Self {
+            history,
+            frames: frames.collect(),
+        }
+    }
+
+    /// Returns the bytes that all clients other than `except` needed at each sample of a period.
+    pub(super) fn during(
+        &self,
+        period: RangeInclusive<Time>,
+        except: Option<usize>,
+    ) -> impl Iterator<Item = usize> {
+        let is_counted = move |client: Option<usize>| except.is_none() || client != except;
+        let frames = self.frames.iter().filter(|frame| {
+            is_counted(Some(frame.client))
+                && frame.held.start <= *period.end()
+                && frame.held.end >= *period.start()
+        });
+        let frames: Vec<&Frame> = frames.collect();
+        let samples = self
+            .history
+            .samples
+            .iter()
+            .filter(move |sample| period.contains(&sample.at));
+        samples.map(
+            move |Sample {
+                      at, socket_bytes, ..
+                  }| {
+                let held = frames
+                    .iter()
+                    .filter(|frame| frame.held.contains(at))
+                    .map(|frame| frame.bytes);
+                let sockets = socket_bytes
+                    .iter()
+                    .filter(|(client, _)| is_counted(*client))
+                    .map(|(_, bytes)| *bytes);
+                held.chain(sockets).sum()
+            },
+        )
+    }
+
+    /// Returns whether this much fills half of the budget.
+    pub(super) const fn is_short(&self, bytes: usize) -> bool {
+        bytes >= self.history.budget_bytes / 2
+    }
+
+    /// Returns the most that all clients needed at any time of a period.
+    pub(super) fn peak(&self, period: RangeInclusive<Time>) -> usize {
+        self.during(period, None).max().unwrap_or(0)
+    }
+}

@@ -1,0 +1,177 @@
+//! Progress: every client finishes, every disconnection has a true reason, and forwarded requests are answered.
+
+use super::{Finding, Run, megabytes};
+use crate::simulation::history::Session;
+use crate::simulation::run::CLIENTS_DEADLINE;
+use crate::simulation::scenario::{Acks, FaultKind, Habit, Service};
+use crate::simulation::time::{NEVER, Time, seconds};
+
+/// The default `listener.idle_timeout`.
+const IDLE_TIMEOUT_MS: u64 = 600_000;
+/// The proxy reports a close up to this long after it has decided on it.
+const REPORT_DELAY_MS: u64 = 11_000;
+/// The time beyond `--drain-timeout` within which the manual promises that the process exits.
+const EXIT_MS: u64 = 5000;
+
+pub(super) fn every_client_finishes(run: &Run<'_>, findings: &mut Vec<Finding>) {
+    for (index, client) in run.history.clients.iter().enumerate() {
+        if client.finished_at == NEVER {
+            findings.push(Finding::new(
+                CLIENTS_DEADLINE,
+                index,
+                "it has not finished".to_owned(),
+            ));
+        }
+    }
+}
+
+pub(super) fn close_reasons_are_true(run: &Run<'_>, findings: &mut Vec<Finding>) {
+    for (index, session) in run.history.sessions.iter().enumerate() {
+        if session.closed_at != NEVER && !is_close_reason_true(run, session) {
+            let text = format!(
+                "the history does not support the reason `{}` for closing connection {index}; clients needed at most {} of a \
+                 budget of {}",
+                session.close_reason,
+                megabytes(peak_before_close(run, session)),
+                megabytes(run.history.budget_bytes)
+            );
+            findings.push(Finding::new(session.closed_at, session.client, text));
+        }
+    }
+}
+
+fn peak_before_close(run: &Run<'_>, session: &Session) -> usize {
+    let from = session
+        .opened_at
+        .max(session.closed_at.saturating_sub(REPORT_DELAY_MS));
+    run.pressure.peak(from..=session.closed_at)
+}
+
+pub(super) fn is_close_reason_true(run: &Run<'_>, session: &Session) -> bool {
+    let plan = run.plan(session.client);
+    let is_memory_short = || run.pressure.is_short(peak_before_close(run, session));
+    let has_any_fault = || run.faults(None, 0..=session.closed_at).next().is_some();
+    let has_broker_fault = |kind| {
+        run.faults(session.broker, session.period())
+            .any(|fault| fault == kind)
+    };
+    match session.close_reason {
+        "client_closed" | "client_error" => {
+            session.left_at <= session.closed_at && !session.was_disconnected
+        }
+        "broker_closed" | "broker_error" => {
+            has_broker_fault(FaultKind::Kill)
+                || has_broker_fault(FaultKind::Silence)
+                || run.was_rejected_by_broker(session)
+        }
+        "broker_unreachable" => run.has_lost_broker(session),
+        // A new proxy that cannot reach the cluster learns the brokers' addresses through its clients.
+        "address_learned" => has_any_fault(),
+        "shutdown" => run.drain_of(session).is_some(),
+        "idle" => {
+            let decided_at = session.closed_at.saturating_sub(REPORT_DELAY_MS);
+            let last_read_at = session
+                .connection
+                .last_proxy_read_before(decided_at)
+                .max(session.opened_at);
+            session.closed_at - last_read_at >= IDLE_TIMEOUT_MS
+        }
+        "head_late" => run.was_client_slow(session),
+        "stalled" | "backlogged" => run.was_client_slow(session) && is_memory_short(),
+        // Only a silent broker accepts nothing for 30 seconds.
+        "broker_stalled" => has_broker_fault(FaultKind::Silence) && is_memory_short(),
+        "refused_without_response" => {
+            plan.acks == Acks::None && !run.stays_within_limits(session.client)
+        }
+        "retry_overdue" => {
+            let mut attempts = run.history.attempts.iter();
+            plan.acks == Acks::Idempotent
+                && attempts.any(|attempt| attempt.client == session.client && attempt.has_error)
+        }
+        // No simulated peer is malformed, speaks another protocol, needs a login or exceeds a limit on connections.
+        _ => false,
+    }
+}
+
+/// If the proxy ends a connection whose client reads and whose broker answers, it first delivers the outstanding responses.
+pub(super) fn forwarded_requests_are_answered(run: &Run<'_>, findings: &mut Vec<Finding>) {
+    for (id, attempt) in run.history.attempts.iter().enumerate() {
+        let session = run.session(attempt);
+        if !attempt.expects_response
+            || attempt.forwarded_at == NEVER
+            || attempt.answered_at != NEVER
+            || !session.was_disconnected
+        {
+            continue;
+        }
+        let plan = run.plan(attempt.client);
+        let broker = session
+            .broker
+            .filter(|_| run.stays_within_limits(attempt.client));
+        let is_broker_healthy = run
+            .faults(broker, session.period())
+            .all(|fault| fault == FaultKind::MoveLeaders)
+            && !run.was_rejected_by_broker(session)
+            && !matches!(plan.service, Service::Quota { .. });
+        let is_reading = !matches!(plan.habit, Habit::StopReading { .. })
+            && plan.path.bytes_per_second.is_none();
+        // The first parts of a split request are forwarded while the client may still stall in a later one.
+        let is_complete =
+            attempt.forwarded_bytes >= attempt.frame.len() || !run.was_client_slow(session);
+        // A broker that is slow enough makes any drain time out.
+        let has_time = run
+            .drain_of(session)
+            .is_none_or(|drain| backlog_ms(run, attempt.client) < drain.timeout_ms / 2);
+        if is_broker_healthy && is_reading && is_complete && has_time {
+            let text = format!(
+                "#{id} was forwarded, but its connection closed without a response: {}",
+                session.close_reason
+            );
+            findings.push(Finding::new(
+                session.closed_at.max(session.left_at),
+                attempt.client,
+                text,
+            ));
+        }
+    }
+}
+
+/// Returns the longest time that a client's broker needs for all requests that the client can have in flight.
+fn backlog_ms(run: &Run<'_>, client: usize) -> Time {
+    let plan = run.plan(client);
+    let Service::Slow { bytes_per_second } = plan.service else {
+        return 0;
+    };
+    let largest_bytes = plan
+        .requests
+        .iter()
+        .map(|(_, request)| request.bytes())
+        .max()
+        .unwrap_or(0);
+    (largest_bytes * plan.max_in_flight.min(plan.requests.len()) * 1000 / bytes_per_second) as Time
+}
+
+/// A drain ends in time, and forwards no request that a client starts to send after its first second.
+pub(super) fn drains_stop_between_requests(run: &Run<'_>, findings: &mut Vec<Finding>) {
+    for drain in &run.history.drains {
+        let (started_at, ended_at) = (*drain.period.start(), *drain.period.end());
+        if ended_at - started_at > drain.timeout_ms + EXIT_MS {
+            findings.push(Finding {
+                at: ended_at,
+                client: None,
+                text: format!("the drain took {}", seconds(ended_at - started_at)),
+            });
+        }
+        for (id, attempt) in run.history.attempts.iter().enumerate() {
+            let is_late = run.session(attempt).opened_at <= started_at
+                && attempt.started_at > started_at + 1000;
+            if is_late && attempt.forwarded_at != NEVER {
+                let text = format!(
+                    "#{id} began {} into a drain, and was forwarded",
+                    seconds(attempt.started_at - started_at)
+                );
+                findings.push(Finding::new(attempt.forwarded_at, attempt.client, text));
+            }
+        }
+    }
+}

@@ -1,0 +1,308 @@
+//! A client: it finds its leader, pipelines its requests, retries in order, and follows its habit.
+
+mod link;
+mod messages;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use bytes::{Buf as _, Bytes, BytesMut};
+
+use self::link::Link;
+use self::messages::{Messages, Retry, Sent};
+use super::scenario::{Acks, ClientPlan, Exit, FAULTS_END, Habit};
+use super::time::{NEVER, Time, seconds, sleep};
+use super::world::World;
+
+/// The time without progress after which a client closes its connection. It is the default `request.timeout.ms`.
+const REQUEST_TIMEOUT_MS: u64 = 30_000;
+const MIN_BACKOFF_MS: u64 = 100;
+const MAX_BACKOFF_MS: u64 = 1000;
+
+/// Runs a client until it has finished its requests or has vanished.
+pub(super) async fn run(world: Arc<World>, index: usize) {
+    let plan = &world.scenario.clients[index];
+    world.clock.sleep_until(plan.connects_at).await;
+    let mut client = Client {
+        world: &world,
+        index,
+        plan,
+        messages: Messages::new(&world, index),
+        backoff_ms: MIN_BACKOFF_MS,
+        written_bytes: 0,
+        paused_until: 0,
+        timeouts: 0,
+    };
+    if let Habit::StopReading { at, duration_ms } = plan.habit {
+        client.record_lapse(at, at + duration_ms);
+    }
+    while world.now() < client.vanishes_at() {
+        if let Some(link) = Link::to_leader(&world, index).await
+            && client.exchange(link).await == End::Finished
+        {
+            break;
+        }
+        sleep(client.next_backoff()).await;
+    }
+    world.note(Some(index), "finished");
+    world.history.lock().clients[index].finished_at = world.now();
+}
+
+struct Client<'a> {
+    world: &'a Arc<World>,
+    index: usize,
+    plan: &'a ClientPlan,
+    messages: Messages<'a>,
+    backoff_ms: u64,
+    /// The bytes of requests on all connections so far.
+    written_bytes: usize,
+    paused_until: Time,
+    timeouts: u32,
+}
+
+#[derive(PartialEq, Eq)]
+enum End {
+    Finished,
+    Reconnect,
+}
+
+/// The requests on one connection.
+#[derive(Default)]
+struct Pipeline {
+    /// The first request that may not have been sent since the last error.
+    next: usize,
+    /// The request that is being written, and its remaining bytes.
+    outgoing: Option<(Sent, Bytes)>,
+    in_flight: VecDeque<Sent>,
+    input: BytesMut,
+    /// After an error, no request starts until those in flight are answered.
+    retry: Retry,
+    /// The end of the backoff after an error.
+    resumes_at: Time,
+    /// The time from which the request timeout counts.
+    waiting_since: Time,
+    has_write_failed: bool,
+}
+
+impl Pipeline {
+    fn is_empty(&self) -> bool {
+        self.outgoing.is_none() && self.in_flight.is_empty()
+    }
+}
+
+impl Client<'_> {
+    /// Sends requests and reads responses until the client is done with this connection.
+    async fn exchange(&mut self, mut link: Link) -> End {
+        let mut pipeline = Pipeline::default();
+        loop {
+            let now = self.world.now();
+            if let Some(end) = self.end(&mut pipeline, &link) {
+                return end;
+            }
+            let starts_at = self.next_start(&pipeline);
+            if starts_at <= now {
+                self.start(&mut pipeline, &mut link);
+                continue;
+            }
+            let (stops_reading_at, reads_again_at) = self.unread_period();
+            let is_reading = !(stops_reading_at..reads_again_at).contains(&now);
+            let times = [
+                starts_at,
+                self.paused_until,
+                stops_reading_at,
+                reads_again_at,
+                self.vanishes_at(),
+            ];
+            let wakes_at = times
+                .into_iter()
+                .filter(|time| *time > now)
+                .fold(self.deadline(&pipeline), Time::min);
+            let output = match &pipeline.outgoing {
+                Some((_, rest)) if !pipeline.has_write_failed => {
+                    &rest[..rest.len().min(self.writable_bytes())]
+                }
+                _ => &[],
+            };
+            tokio::select! {
+                biased;
+                read = link.socket.receive(&mut pipeline.input, usize::MAX), if is_reading => match read {
+                    Ok(()) => self.on_read(&mut pipeline),
+                    Err(error) => {
+                        link.on_disconnected(&error);
+                        return End::Reconnect;
+                    }
+                },
+                written = link.socket.send(output), if !output.is_empty() => match written {
+                    Ok(bytes) => self.on_written(&mut pipeline, bytes),
+                    // The responses that have arrived are still read.
+                    Err(_) => pipeline.has_write_failed = true,
+                },
+                () = self.world.clock.sleep_until(wakes_at) => {}
+            }
+        }
+    }
+
+    /// Returns why the client leaves the connection now, if it does. Otherwise, prepares a retry that is due.
+    fn end(&mut self, pipeline: &mut Pipeline, link: &Link) -> Option<End> {
+        let now = self.world.now();
+        if let Habit::Vanish { at, exit } = self.plan.habit
+            && now >= at
+        {
+            self.world
+                .note(Some(self.index), format!("vanishes: {exit:?}"));
+            if exit == Exit::Silence {
+                self.record_lapse(now, NEVER);
+            }
+            link.prepare_exit(exit);
+            return Some(End::Finished);
+        }
+        if now >= self.deadline(pipeline) {
+            self.world
+                .note(Some(self.index), "times out and closes its connection");
+            self.timeouts += 1;
+            return Some(End::Reconnect);
+        }
+        if pipeline.is_empty() {
+            match std::mem::take(&mut pipeline.retry) {
+                Retry::None => {}
+                Retry::Here => {
+                    (pipeline.next, pipeline.resumes_at) = (0, now + self.next_backoff())
+                }
+                Retry::AtLeader => return Some(End::Reconnect),
+            }
+        }
+        pipeline.next = self.messages.first_unfinished(pipeline.next);
+        (pipeline.is_empty() && pipeline.next == self.plan.requests.len()).then_some(End::Finished)
+    }
+
+    /// Returns the time at which the next request may start.
+    fn next_start(&self, pipeline: &Pipeline) -> Time {
+        let has_room =
+            pipeline.outgoing.is_none() && pipeline.in_flight.len() < self.plan.max_in_flight;
+        match self.plan.requests.get(pipeline.next) {
+            Some((at, _)) if has_room && pipeline.retry == Retry::None => {
+                pipeline.resumes_at.max(*at)
+            }
+            _ => NEVER,
+        }
+    }
+
+    fn start(&mut self, pipeline: &mut Pipeline, link: &mut Link) {
+        if pipeline.is_empty() {
+            pipeline.waiting_since = pipeline.waiting_since.max(self.world.now());
+        }
+        let (sent, frame) = self.messages.start(pipeline.next, link);
+        if self.plan.acks != Acks::None || sent.is_fetch() {
+            pipeline.in_flight.push_back(sent.clone());
+        }
+        pipeline.outgoing = Some((sent, frame));
+        pipeline.next += 1;
+    }
+
+    fn on_written(&mut self, pipeline: &mut Pipeline, bytes: usize) {
+        let now = self.world.now();
+        pipeline.waiting_since = pipeline.waiting_since.max(now);
+        self.written_bytes += bytes;
+        if let Habit::Pause {
+            after_bytes,
+            duration_ms,
+        } = self.plan.habit
+            && self.written_bytes == after_bytes
+        {
+            self.world.note(
+                Some(self.index),
+                format!("pauses for {}", seconds(duration_ms)),
+            );
+            self.paused_until = now + duration_ms;
+            self.record_lapse(now, self.paused_until);
+        }
+        let (sent, rest) = pipeline.outgoing.as_mut().unwrap();
+        rest.advance(bytes);
+        if rest.is_empty() {
+            self.messages.on_written(sent);
+            pipeline.outgoing = None;
+        }
+    }
+
+    fn on_read(&mut self, pipeline: &mut Pipeline) {
+        let now = self.world.now();
+        pipeline.waiting_since = pipeline.waiting_since.max(now);
+        while let Some(length) = pipeline
+            .input
+            .first_chunk()
+            .map(|length| u32::from_be_bytes(*length) as usize)
+            && pipeline.input.len() >= length + 4
+        {
+            let frame = pipeline.input.split_to(length + 4).freeze().slice(4..);
+            let sent = pipeline
+                .in_flight
+                .pop_front()
+                .expect("a client received a response without a request");
+            let (retry, throttle_ms) = self.messages.on_response(&sent, frame);
+            pipeline.retry = pipeline.retry.max(retry);
+            pipeline.waiting_since = pipeline.waiting_since.max(now + throttle_ms);
+            if pipeline.retry == Retry::None {
+                self.backoff_ms = MIN_BACKOFF_MS;
+            }
+        }
+    }
+
+    /// Returns the time at which the client gives up on the connection. Its own pauses do not count.
+    fn deadline(&self, pipeline: &Pipeline) -> Time {
+        if pipeline.is_empty() {
+            return NEVER;
+        }
+        let timeout_ms = match self.plan.habit {
+            Habit::GiveUp { timeout_ms }
+                if self.timeouts < 2 && pipeline.waiting_since < FAULTS_END =>
+            {
+                timeout_ms
+            }
+            _ => REQUEST_TIMEOUT_MS,
+        };
+        let (stops_reading_at, reads_again_at) = self.unread_period();
+        let lapse_end = if self.world.now() >= stops_reading_at {
+            reads_again_at
+        } else {
+            self.paused_until
+        };
+        pipeline.waiting_since.max(lapse_end) + timeout_ms
+    }
+
+    /// Returns the bytes that the client may write before its pause.
+    fn writable_bytes(&self) -> usize {
+        match self.plan.habit {
+            _ if self.world.now() < self.paused_until => 0,
+            Habit::Pause { after_bytes, .. } if self.written_bytes < after_bytes => {
+                after_bytes - self.written_bytes
+            }
+            _ => usize::MAX,
+        }
+    }
+
+    const fn unread_period(&self) -> (Time, Time) {
+        match self.plan.habit {
+            Habit::StopReading { at, duration_ms } => (at, at + duration_ms),
+            _ => (NEVER, NEVER),
+        }
+    }
+
+    const fn vanishes_at(&self) -> Time {
+        match self.plan.habit {
+            Habit::Vanish { at, .. } => at,
+            _ => NEVER,
+        }
+    }
+
+    fn record_lapse(&self, from: Time, to: Time) {
+        self.world.history.lock().clients[self.index]
+            .lapses
+            .push(from..=to);
+    }
+
+    fn next_backoff(&mut self) -> u64 {
+        let backoff_ms = self.backoff_ms;
+        self.backoff_ms = MAX_BACKOFF_MS.min(2 * backoff_ms);
+        backoff_ms
+    }
+}

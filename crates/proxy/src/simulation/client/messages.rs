@@ -1,0 +1,332 @@
+//! Builds a client's requests and interprets their responses.
+//!
+//! An idempotent producer numbers each batch when it first sends it. If its oldest unanswered batch is out of sequence, because
+//! an earlier one was refused, it starts a new epoch for that partition and numbers the remaining batches again.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kafka_protocol::messages::{FetchRequest, FetchResponse, ProduceResponse, TopicName};
+use sizegate_protocol::error_code::{
+    NOT_LEADER_OR_FOLLOWER, OUT_OF_ORDER_SEQUENCE_NUMBER, is_retriable,
+};
+use sizegate_protocol::vocabulary::Codec;
+use sizegate_test_support::Part;
+use sizegate_test_support::client::{produce_request, text};
+
+use super::link::{Link, decode};
+use crate::simulation::broker::{BACKLOG_TOPIC, topic_id};
+use crate::simulation::history::{Attempt, History};
+use crate::simulation::records::{self, Sequence};
+use crate::simulation::scenario::{Acks, BatchPlan, ClientPlan, RequestPlan, Topic};
+use crate::simulation::time::NEVER;
+use crate::simulation::world::World;
+
+const FETCH_VERSION: i16 = 12;
+
+/// The reaction to a response, from the mildest to the strongest.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Retry {
+    #[default]
+    None,
+    Here,
+    AtLeader,
+}
+
+/// An attempt that has started.
+#[derive(Debug, Clone)]
+pub(super) struct Sent {
+    /// The position in the client's plan.
+    request: usize,
+    attempt: usize,
+    batches: Vec<usize>,
+}
+
+impl Sent {
+    pub(super) const fn is_fetch(&self) -> bool {
+        self.batches.is_empty()
+    }
+}
+
+pub(super) struct Messages<'a> {
+    world: &'a World,
+    client: usize,
+    plan: &'a ClientPlan,
+    /// The position of the client's first request in the history.
+    first_request: usize,
+    /// The batches that were sent and have no final answer, with their partition's epoch at that time.
+    unanswered: BTreeMap<usize, (Bytes, i16)>,
+    /// The sequence number of each partition's next batch.
+    sequences: BTreeMap<(Topic, usize), Sequence>,
+}
+
+impl<'a> Messages<'a> {
+    pub(super) fn new(world: &'a World, client: usize) -> Self {
+        Self {
+            world,
+            client,
+            plan: &world.scenario.clients[client],
+            first_request: world.history.lock().clients[client].requests.start,
+            unanswered: BTreeMap::new(),
+            sequences: BTreeMap::new(),
+        }
+    }
+
+    /// Returns the first request from `from` on that must still be sent, or the number of requests.
+    pub(super) fn first_unfinished(&self, from: usize) -> usize {
+        let (history, count) = (self.world.history.lock(), self.plan.requests.len());
+        let is_unfinished =
+            |request: &usize| history.requests[self.first_request + request].finished_at == NEVER;
+        (from..count).find(is_unfinished).unwrap_or(count)
+    }
+
+    /// Records an attempt with the unanswered batches of a request, and returns its frame.
+    pub(super) fn start(&mut self, request: usize, link: &mut Link) -> (Sent, Bytes) {
+        let world = self.world;
+        let mut history = world.history.lock();
+        let attempt = history.attempts.len();
+        let entry = &mut history.requests[self.first_request + request];
+        entry.attempts.push(attempt);
+        let all = entry.batches.clone();
+        let batches: Vec<usize> = all
+            .filter(|batch| history.batches[*batch].error_code.is_none())
+            .collect();
+        let (mut parts, mut decompressed_bytes) = (Vec::new(), 0);
+        for id in &batches {
+            let batch = &mut history.batches[*id];
+            batch.attempts.push(attempt);
+            parts.push(self.part(*id, &batch.plan));
+            if batch.plan.codec != Codec::None {
+                decompressed_bytes += batch.plan.value_bytes();
+            }
+        }
+        let (frame, position) = match self.plan.requests[request].1 {
+            RequestPlan::Fetch { max_bytes } => link.encode(
+                &self.fetch_request(request, max_bytes),
+                FETCH_VERSION,
+                attempt as i32,
+            ),
+            RequestPlan::Produce(_) => {
+                let acks = match self.plan.acks {
+                    Acks::None => 0,
+                    Acks::Leader => 1,
+                    Acks::All | Acks::Idempotent => -1,
+                };
+                link.encode(
+                    &produce_request(None, acks, &parts),
+                    self.plan.produce_version,
+                    attempt as i32,
+                )
+            }
+        };
+        history.attempts.push(Attempt {
+            client: self.client,
+            session: link.session,
+            frame: position..position + frame.len(),
+            decompressed_bytes,
+            expects_response: self.plan.acks != Acks::None || batches.is_empty(),
+            started_at: world.now(),
+            written_at: NEVER,
+            forwarded_bytes: 0,
+            forwarded_at: NEVER,
+            answered_at: NEVER,
+            has_error: false,
+        });
+        drop(history);
+        let (count, bytes) = (batches.len(), frame.len());
+        world.note(
+            Some(self.client),
+            format!("sends request {request} as #{attempt}: {count} batches, {bytes} bytes"),
+        );
+        (
+            Sent {
+                request,
+                attempt,
+                batches,
+            },
+            frame,
+        )
+    }
+
+    /// Returns a batch as it was last sent, unless it needs a sequence number in a new epoch.
+    fn part(&mut self, id: usize, plan: &BatchPlan) -> Part {
+        let next = self
+            .sequences
+            .entry((plan.topic, plan.partition))
+            .or_insert(Sequence {
+                producer_id: self.client as i64,
+                epoch: 0,
+                base: 0,
+            });
+        if self
+            .unanswered
+            .get(&id)
+            .is_none_or(|(_, epoch)| *epoch != next.epoch)
+        {
+            let sequence = (self.plan.acks == Acks::Idempotent).then_some(*next);
+            self.unanswered
+                .insert(id, (records::build(id, plan, sequence), next.epoch));
+            next.base += plan.values.len() as i32;
+        }
+        let topic = sizegate_test_support::Topic {
+            name: plan.topic.name.to_owned(),
+            id: topic_id(plan.topic.name),
+        };
+        Part::at(
+            &topic,
+            plan.partition as i32,
+            self.unanswered[&id].0.clone(),
+        )
+    }
+
+    /// Returns the offset that follows the client's earlier Fetch requests.
+    fn fetch_offset(&self, request: usize) -> i64 {
+        let earlier = self.plan.requests[..request].iter();
+        earlier
+            .map(|(_, plan)| records::fetched_count(plan.bytes()) as i64)
+            .sum()
+    }
+
+    fn fetch_request(&self, request: usize, max_bytes: usize) -> FetchRequest {
+        let partition = FetchPartition::default()
+            .with_partition(self.plan.group as i32)
+            .with_fetch_offset(self.fetch_offset(request))
+            .with_partition_max_bytes(max_bytes as i32);
+        let topic = FetchTopic::default()
+            .with_topic(TopicName(text(BACKLOG_TOPIC)))
+            .with_partitions(vec![partition]);
+        FetchRequest::default().with_topics(vec![topic])
+    }
+
+    pub(super) fn on_written(&mut self, sent: &Sent) {
+        let (mut history, now) = (self.world.history.lock(), self.world.now());
+        history.attempts[sent.attempt].written_at = now;
+        if self.plan.acks == Acks::None && !sent.is_fetch() {
+            history.requests[self.first_request + sent.request].finished_at = now;
+            self.unanswered.clear();
+        }
+    }
+
+    /// Records a response. Returns what must be retried, and the announced throttle time.
+    pub(super) fn on_response(&mut self, sent: &Sent, frame: Bytes) -> (Retry, u64) {
+        let world = self.world;
+        let mut history = world.history.lock();
+        let (codes, throttle_ms) = if sent.is_fetch() {
+            (vec![self.read_fetch(sent, frame)], 0)
+        } else {
+            self.read_produce(sent, frame, &mut history)
+        };
+        let retry = codes.iter().map(|code| retry_after(*code)).max().unwrap();
+        let mut errors: Vec<i16> = codes.into_iter().filter(|code| *code != 0).collect();
+        errors.dedup();
+        let attempt = &mut history.attempts[sent.attempt];
+        (attempt.answered_at, attempt.has_error) = (world.now(), !errors.is_empty());
+        if retry == Retry::None {
+            history.requests[self.first_request + sent.request].finished_at = world.now();
+        }
+        drop(history);
+        let text = format!(
+            "receives the response to #{}: errors {errors:?}, throttle {throttle_ms} ms",
+            sent.attempt
+        );
+        world.note(Some(self.client), text);
+        (retry, throttle_ms)
+    }
+
+    fn read_fetch(&self, sent: &Sent, frame: Bytes) -> i16 {
+        let response: FetchResponse = decode(frame, FETCH_VERSION, sent.attempt as i32);
+        let named = response.responses.iter().flat_map(|topic| {
+            topic
+                .partitions
+                .iter()
+                .map(|partition| (topic.topic.as_str(), partition.partition_index as usize))
+        });
+        assert_eq!(
+            named.collect::<Vec<_>>(),
+            [(BACKLOG_TOPIC, self.plan.group)],
+            "a Fetch response names other partitions"
+        );
+        let partition = &response.responses[0].partitions[0];
+        if partition.error_code == 0 {
+            let expected = records::fetched(
+                self.fetch_offset(sent.request),
+                self.plan.requests[sent.request].1.bytes(),
+            );
+            assert!(
+                partition.records == Some(expected),
+                "a client fetched other bytes than its broker sent"
+            );
+        }
+        partition.error_code
+    }
+
+    fn read_produce(
+        &mut self,
+        sent: &Sent,
+        frame: Bytes,
+        history: &mut History,
+    ) -> (Vec<i16>, u64) {
+        let response: ProduceResponse =
+            decode(frame, self.plan.produce_version, sent.attempt as i32);
+        let mut answers = Vec::new();
+        for topic in &response.responses {
+            let id = if topic.name.is_empty() {
+                topic.topic_id
+            } else {
+                topic_id(&topic.name)
+            };
+            answers.extend(
+                topic
+                    .partition_responses
+                    .iter()
+                    .map(|answer| ((id, answer.index as usize), answer.error_code)),
+            );
+        }
+        assert_eq!(
+            answers.len(),
+            sent.batches.len(),
+            "the response to #{} has other partitions",
+            sent.attempt
+        );
+        let codes = sent.batches.iter().map(|id| {
+            let BatchPlan {
+                topic, partition, ..
+            } = history.batches[*id].plan;
+            let key = (topic_id(topic.name), partition);
+            let Some((_, code)) = answers.iter().find(|(answered, _)| *answered == key) else {
+                panic!(
+                    "the response to #{} does not name {}-{partition}",
+                    sent.attempt, topic.name
+                );
+            };
+            if retry_after(*code) == Retry::None {
+                history.batches[*id].error_code = Some(*code);
+                self.unanswered.remove(id);
+            } else if *code == OUT_OF_ORDER_SEQUENCE_NUMBER {
+                let mut unanswered = self
+                    .unanswered
+                    .keys()
+                    .map(|id| (id, &history.batches[*id].plan));
+                let oldest =
+                    unanswered.find(|(_, plan)| (plan.topic, plan.partition) == (topic, partition));
+                if oldest.is_some_and(|(oldest, _)| oldest == id) {
+                    let next = self.sequences.get_mut(&(topic, partition)).unwrap();
+                    (next.epoch, next.base) = (next.epoch + 1, 0);
+                }
+            }
+            *code
+        });
+        (codes.collect(), response.throttle_time_ms as u64)
+    }
+}
+
+const fn retry_after(error_code: i16) -> Retry {
+    match error_code {
+        0 => Retry::None,
+        NOT_LEADER_OR_FOLLOWER => Retry::AtLeader,
+        OUT_OF_ORDER_SEQUENCE_NUMBER => Retry::Here,
+        _ if is_retriable(error_code) => Retry::Here,
+        _ => Retry::None,
+    }
+}

@@ -1,0 +1,305 @@
+//! Derives a scenario from a seed.
+//!
+//! A few healthy clients send requests throughout the run. Around them are crowds: groups of similar clients with one kind of
+//! trouble. Faults and operations mostly coincide with a crowd, because independent times would rarely meet.
+
+mod workload;
+
+use sizegate_test_support::Random;
+
+use self::workload::Workload;
+use super::network::Path;
+use super::rules::{Limits, Rule, Rules};
+use super::scenario::{
+    Acks, ClientPlan, Exit, FAULTS_END, Fault, FaultKind, Habit, KIB, MIB, Operation, Scenario,
+    Service, TOPICS,
+};
+use super::time::Time;
+
+/// The time by which every crowd has started. The rest of the time until [`FAULTS_END`] shows the consequences.
+const LAST_START: Time = 20_000;
+/// The most that one crowd sends, which bounds the real time of a run.
+const MAX_CROWD_BYTES: usize = 32 * MIB;
+
+pub(super) fn generate(seed: u64) -> Scenario {
+    // Neighbouring seeds of a linear congruential generator start with similar numbers.
+    let mut random = Random(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15));
+    let scenario = Scenario {
+        memory_limit_mib: random.of(&[Some(64), Some(128), Some(128), Some(128), Some(256), None]),
+        brokers: random.between(2, 3),
+        max_request_bytes: random.of(&[8 * MIB, 100 * MIB, 100 * MIB, 100 * MIB]),
+        ..Scenario::sidecar()
+    };
+    let mut generator = Generator {
+        random,
+        scenario,
+        episodes: Vec::new(),
+    };
+    generator.scenario.rules = generator.rules();
+    for _ in 0..generator.random.between(1, 3) {
+        generator.add_crowd();
+    }
+    for _ in 0..generator.random.of(&[0, 0, 1, 1, 2, 3]) {
+        generator.add_fault();
+    }
+    for _ in 0..generator.random.of(&[0, 0, 1, 1, 2]) {
+        generator.add_operation();
+    }
+    for _ in 0..generator.random.between(2, 4) {
+        generator.add_healthy_client();
+    }
+    generator.scenario.operations.sort_by_key(|(at, _)| *at);
+    generator.scenario
+}
+
+struct Generator {
+    random: Random,
+    scenario: Scenario,
+    /// The time at which each crowd starts to send, and its group of partitions.
+    episodes: Vec<(Time, usize)>,
+}
+
+impl Generator {
+    fn time(&mut self, from: Time, to: Time) -> Time {
+        from + self.random.below(to - from + 1)
+    }
+
+    /// Returns the time and group of a crowd, or occasionally an unrelated pair.
+    fn episode(&mut self) -> (Time, usize) {
+        if self.random.one_in(4) {
+            return (
+                self.time(2000, LAST_START),
+                self.random.place(self.scenario.brokers),
+            );
+        }
+        self.random.of(&self.episodes)
+    }
+
+    fn rules(&mut self) -> Rules {
+        let mut rules = Rules {
+            is_observing: self.random.one_in(5),
+            ..Rules::default()
+        };
+        if self.random.one_in(4) {
+            return rules;
+        }
+        if self.random.one_in(4) {
+            rules.limits = self.limits();
+        }
+        for topic in TOPICS {
+            if !self.random.one_in(3) {
+                let (limits, action) = (
+                    self.limits(),
+                    self.random.of(&["reject", "observe", "divert", "divert"]),
+                );
+                rules.rules.push(Rule {
+                    topic,
+                    limits,
+                    action,
+                });
+            }
+        }
+        rules
+    }
+
+    fn limits(&mut self) -> Limits {
+        let random = &mut self.random;
+        Limits {
+            record_bytes: random.of(&[None, Some(32 * KIB), Some(32 * KIB), Some(128 * KIB)]),
+            batch_bytes: random.of(&[None, None, None, Some(256 * KIB)]),
+            uncompressed_bytes: random.of(&[None, None, None, Some(4 * MIB)]),
+        }
+    }
+
+    fn client(&mut self, group: usize) -> ClientPlan {
+        ClientPlan {
+            connects_at: 0,
+            group,
+            acks: self
+                .random
+                .of(&[Acks::None, Acks::Leader, Acks::All, Acks::Idempotent]),
+            produce_version: self.random.of(&[7, 9, 12, 13]),
+            max_in_flight: self.random.of(&[1, 3, 5, 5]),
+            path: Path::LOCAL,
+            service: Service::Normal,
+            habit: Habit::None,
+            requests: Vec::new(),
+        }
+    }
+
+    fn add_healthy_client(&mut self) {
+        let (episode_at, group) = self.episode();
+        let mut client = self.client(group);
+        client.connects_at = if self.random.one_in(2) {
+            1000
+        } else {
+            episode_at + self.time(0, 3000)
+        };
+        let (is_consumer, mut at) = (
+            self.random.one_in(6),
+            client.connects_at.max(episode_at - 500),
+        );
+        for _ in 0..self.random.between(3, 6) {
+            let bytes = self.random.of(&[
+                1000, 50_000, 300_000, 800_000, 800_000, 1_000_000, 2_000_000,
+            ]);
+            let workload = Workload::new(&mut self.random, bytes, is_consumer);
+            at += self.random.of(&[0, 500, 1000, 2000, 8000]);
+            client.requests.push((
+                at,
+                workload.request(&mut self.random, group, self.scenario.brokers),
+            ));
+        }
+        self.scenario.clients.push(client);
+    }
+
+    fn add_crowd(&mut self) {
+        let (at, group) = (
+            self.time(2000, LAST_START),
+            self.random.place(self.scenario.brokers),
+        );
+        self.episodes.push((at, group));
+        let mut template = self.client(group);
+        let (bytes, requests, size);
+        let kind = self.random.below(20);
+        let is_consumer = kind < 3;
+        if kind == 0 && self.random.one_in(3) {
+            // Very many consumers stop reading at once.
+            (bytes, requests, size) = (800_000, 1, 250);
+            template.habit = Habit::StopReading {
+                at: at - 10,
+                duration_ms: 25_000,
+            };
+        } else if kind < 17 {
+            let sizes: &[usize] = if is_consumer {
+                &[100_000, 1_000_000, 4_000_000]
+            } else {
+                &[
+                    1000, 100_000, 1_000_000, 1_000_000, 1_000_000, 2_000_000, 2_000_000,
+                    6_000_000, 20_000_000,
+                ]
+            };
+            bytes = self.random.of(sizes);
+            size = self
+                .random
+                .of::<usize>(&[1, 2, 6, 10, 12])
+                .min(MAX_CROWD_BYTES / bytes);
+            requests = self
+                .random
+                .of::<usize>(&[1, 1, 2, 3])
+                .min(MAX_CROWD_BYTES / bytes / size);
+            self.add_trouble(&mut template, at, bytes, requests);
+        } else {
+            // A producer keeps a deep pipeline of small requests full, and its broker is the bottleneck.
+            (bytes, requests, size) = (16_000, 600, 1);
+            template.max_in_flight = self.random.of(&[64, 200]);
+            template.service = Service::Slow {
+                bytes_per_second: 1_000_000,
+            };
+        }
+        let workload = Workload::new(&mut self.random, bytes, is_consumer);
+        let is_spread = self.random.one_in(4);
+        for member in 0..size {
+            let mut client = template.clone();
+            client.connects_at = at - self.time(500, 1000);
+            if is_spread {
+                client.group = (group + member) % self.scenario.brokers;
+            }
+            let at = at + self.time(0, 200);
+            let (group, brokers) = (client.group, self.scenario.brokers);
+            client.requests.extend(
+                (0..requests).map(|_| (at, workload.request(&mut self.random, group, brokers))),
+            );
+            self.scenario.clients.push(client);
+        }
+    }
+
+    /// Gives a client that sends `requests` of `bytes` from `at` on a way to misbehave, a bad link or a slow broker.
+    fn add_trouble(&mut self, client: &mut ClientPlan, at: Time, bytes: usize, requests: usize) {
+        let duration_ms = self.random.of(&[500, 2000, 2000, 8000, 15_000]);
+        match self.random.below(12) {
+            0..=2 => {
+                client.path.bytes_per_second =
+                    Some((bytes / self.random.of::<usize>(&[3, 12, 12])).max(10_000))
+            }
+            3..=4 => {
+                let after_bytes = self.random.between(1, bytes * requests);
+                client.habit = Habit::Pause {
+                    after_bytes,
+                    duration_ms,
+                };
+            }
+            5 => {
+                client.habit = Habit::StopReading {
+                    at: at + self.time(0, 200),
+                    duration_ms,
+                }
+            }
+            6..=7 => {
+                client.service = Service::Quota {
+                    bytes_per_second: self.random.of(&[20_000, 100_000]),
+                }
+            }
+            8 => {
+                client.service = Service::Slow {
+                    bytes_per_second: 1_000_000,
+                }
+            }
+            9 => client.path.delay_ms = 15,
+            _ => {}
+        }
+        if client.habit == Habit::None {
+            let (at, exit) = (
+                at + self.time(100, 3000),
+                self.random.of(&[Exit::Close, Exit::Reset, Exit::Silence]),
+            );
+            let timeout_ms = self.time(500, 5000);
+            client.habit = self.random.of(&[
+                Habit::None,
+                Habit::None,
+                Habit::GiveUp { timeout_ms },
+                Habit::Vanish { at, exit },
+            ]);
+        }
+    }
+
+    fn add_fault(&mut self) {
+        let (episode_at, broker) = self.episode();
+        let (delay_ms, after_append) = (self.random.of(&[200, 3000]), self.random.one_in(2));
+        let kind = self.random.of(&[
+            FaultKind::Slow { delay_ms },
+            FaultKind::Errors { after_append },
+            FaultKind::MoveLeaders,
+            FaultKind::Refuse,
+            FaultKind::Kill,
+            FaultKind::Silence,
+            FaultKind::Silence,
+        ]);
+        let offset_ms = self.random.of(&[400, 600, 4000]);
+        let from = episode_at - 400 + self.time(0, offset_ms);
+        let duration_ms = match kind {
+            FaultKind::MoveLeaders => 0,
+            // Often, only the existing connections are lost.
+            FaultKind::Silence => self.random.of(&[0, 0, 0, 5000, 30_000]),
+            _ => self.random.of(&[500, 5000, 12_000]),
+        };
+        let period = from..=FAULTS_END.min(from + duration_ms);
+        self.scenario.faults.push(Fault {
+            broker,
+            kind,
+            period,
+        });
+    }
+
+    fn add_operation(&mut self) {
+        let at = self.episode().0 + self.time(0, 3000);
+        let operation = if self.random.one_in(2) {
+            Operation::Reload(self.rules())
+        } else {
+            Operation::Restart {
+                drain_timeout_ms: self.random.of(&[5000, 25_000]),
+            }
+        };
+        self.scenario.operations.push((at, operation));
+    }
+}

@@ -1,0 +1,191 @@
+//! Everything that the clients, the brokers and the operator observed during a run. The checks read nothing else.
+//!
+//! The entries refer to each other by their positions in the history's lists. A time is [`NEVER`] until its event happens.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::net::SocketAddr;
+use std::ops::{Range, RangeInclusive};
+
+use super::network::Connection;
+use super::records::RecordId;
+use super::scenario::{BatchPlan, Scenario};
+use super::time::{NEVER, Time, seconds};
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct History {
+    pub timeline: Vec<Event>,
+    pub clients: Vec<Client>,
+    pub requests: Vec<Request>,
+    pub batches: Vec<Batch>,
+    pub attempts: Vec<Attempt>,
+    pub sessions: Vec<Session>,
+    /// The records of each topic and partition, in their order.
+    pub logs: BTreeMap<(String, usize), Vec<RecordId>>,
+    pub drains: Vec<Drain>,
+    pub samples: Vec<Sample>,
+    /// The size of the proxy's memory budget.
+    pub budget_bytes: usize,
+    /// The messages of the tasks that panicked. A peer panics when it receives something that Kafka's protocol forbids.
+    pub panics: Vec<(Time, String)>,
+}
+
+impl History {
+    /// Lists the clients, requests and batches of a scenario that has not started.
+    pub(super) fn new(scenario: &Scenario) -> Self {
+        let mut history = Self::default();
+        for (client, plan) in scenario.clients.iter().enumerate() {
+            let first_request = history.requests.len();
+            for (_, request) in &plan.requests {
+                let first_batch = history.batches.len();
+                history
+                    .batches
+                    .extend(request.batches().iter().map(|plan| Batch {
+                        client,
+                        plan: plan.clone(),
+                        attempts: Vec::new(),
+                        error_code: None,
+                    }));
+                history.requests.push(Request {
+                    batches: first_batch..history.batches.len(),
+                    attempts: Vec::new(),
+                    finished_at: NEVER,
+                });
+            }
+            history.clients.push(Client {
+                requests: first_request..history.requests.len(),
+                finished_at: NEVER,
+                lapses: Vec::new(),
+                closed_by_broker_at: Vec::new(),
+            });
+        }
+        history
+    }
+}
+
+/// A line of the timeline.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Event {
+    pub at: Time,
+    /// `None` if the event concerns all clients.
+    pub client: Option<usize>,
+    pub text: String,
+}
+
+impl fmt::Display for Event {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let client = self
+            .client
+            .map_or(String::new(), |client| format!("client {client}"));
+        write!(f, "{:>10}  {client:10}  {}", seconds(self.at), self.text)
+    }
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Client {
+    pub requests: Range<usize>,
+    pub finished_at: Time,
+    /// The periods in which it did not write or did not read.
+    pub lapses: Vec<RangeInclusive<Time>>,
+    /// The times at which a broker closed its connection because of a request.
+    pub closed_by_broker_at: Vec<Time>,
+}
+
+/// A planned request.
+#[derive(Debug, Clone)]
+pub(super) struct Request {
+    /// The batches, of which a Fetch request has none.
+    pub batches: Range<usize>,
+    pub attempts: Vec<usize>,
+    /// The time at which the client stopped retrying. With `acks=0`, this is when it had written the request.
+    pub finished_at: Time,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Batch {
+    pub client: usize,
+    pub plan: BatchPlan,
+    pub attempts: Vec<usize>,
+    /// The final answer, which is 0 for an acknowledgement.
+    pub error_code: Option<i16>,
+}
+
+/// One transmission of a request. Its position is its correlation id.
+#[derive(Debug, Clone)]
+pub(super) struct Attempt {
+    pub client: usize,
+    pub session: usize,
+    /// The frame's position in the connection's stream.
+    pub frame: Range<usize>,
+    /// The decompressed size of its compressed batches.
+    pub decompressed_bytes: usize,
+    /// Whether the request has a response, unlike a Produce request with `acks=0`.
+    pub expects_response: bool,
+    pub started_at: Time,
+    pub written_at: Time,
+    /// The total size of the complete frames that a broker has read for it.
+    pub forwarded_bytes: usize,
+    /// The time at which a broker read the last of those frames.
+    pub forwarded_at: Time,
+    pub answered_at: Time,
+    /// Whether the response had an error for any partition.
+    pub has_error: bool,
+}
+
+/// A client's connection to the proxy.
+#[derive(Debug, Clone)]
+pub(super) struct Session {
+    pub client: usize,
+    /// `None` for the bootstrap address.
+    pub broker: Option<usize>,
+    pub address: SocketAddr,
+    pub connection: Connection,
+    pub opened_at: Time,
+    /// The time at which the client closed its socket.
+    pub left_at: Time,
+    /// Whether the client left because the proxy had ended the stream.
+    pub was_disconnected: bool,
+    /// The time at which the proxy reported the close.
+    pub closed_at: Time,
+    pub close_reason: &'static str,
+}
+
+impl Session {
+    pub(super) const fn period(&self) -> RangeInclusive<Time> {
+        self.opened_at..=self.closed_at
+    }
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Drain {
+    /// The time from the signal until the proxy had stopped.
+    pub period: RangeInclusive<Time>,
+    pub timeout_ms: u64,
+}
+
+/// The proxy's memory at one moment.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Sample {
+    pub at: Time,
+    /// The bytes that the budget counts.
+    pub held_bytes: usize,
+    /// The bytes in each socket that has any, with its client if that is known.
+    pub socket_bytes: Vec<(Option<usize>, usize)>,
+    /// The number of open sockets that serve clients, on either side of the proxy.
+    pub open_sockets: usize,
+}
+
+impl Sample {
+    pub(super) fn total_bytes(&self) -> usize {
+        self.held_bytes
+            + self
+                .socket_bytes
+                .iter()
+                .map(|(_, bytes)| bytes)
+                .sum::<usize>()
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.held_bytes == 0 && self.open_sockets == 0
+    }
+}

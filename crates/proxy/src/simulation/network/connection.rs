@@ -1,0 +1,572 @@
+//! One connection with the behaviour of TCP on Linux.
+//!
+//! * Both buffers of a socket are bounded, and a sender stops while its peer's receive buffer is full.
+//! * A close arrives after the bytes before it. A reset discards the bytes that were not sent, but not those that have arrived.
+//! * Closing a socket with unread bytes, or sending to a closed socket, resets the connection.
+//! * A connection that is cut delivers nothing, and fails only when keepalive or retransmission gives up.
+//!
+//! Each direction is a task that sends one window, waits for the path's delay, and delivers it.
+
+use std::future::poll_fn;
+use std::io::{self, ErrorKind, IoSlice};
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker, ready};
+
+use bytes::{Bytes, BytesMut};
+use parking_lot::Mutex;
+use sizegate_net::simulation::{BufferLimits, Socket};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use super::buffer::Buffer;
+use crate::simulation::time::{Clock, NEVER, Time, sleep};
+
+const KIB: usize = 1024;
+/// The time after which the proxy's keepalive settings detect a dead peer.
+const KEEPALIVE_TIMEOUT_MS: u64 = 195_000;
+/// The time for which Linux retransmits, with the default `tcp_retries2`.
+const RETRANSMISSION_TIMEOUT_MS: u64 = 924_000;
+/// A path with a limited rate delivers bytes this many times per second.
+const DELIVERIES_PER_SECOND: usize = 10;
+
+/// The machine at one end of a connection, and the sizes of its socket buffers.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::simulation) struct Host {
+    is_proxy: bool,
+    receive_bytes: usize,
+    send_bytes: usize,
+}
+
+impl Host {
+    /// A client or a broker. Kafka asks for 100 KiB, which Linux doubles.
+    pub(in crate::simulation) const PEER: Self = Self {
+        is_proxy: false,
+        receive_bytes: 200 * KIB,
+        send_bytes: 200 * KIB,
+    };
+
+    /// Returns the proxy's host. Without limits, the buffers have a size that Linux's autotuning commonly reaches.
+    pub(super) fn proxy(limits: Option<BufferLimits>) -> Self {
+        Self {
+            is_proxy: true,
+            receive_bytes: limits.map_or(2048 * KIB, |limits| 2 * limits.receive_bytes as usize),
+            send_bytes: limits.map_or(1024 * KIB, |limits| limits.unsent_bytes as usize),
+        }
+    }
+}
+
+/// The speed of a connection in each direction.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::simulation) struct Path {
+    pub delay_ms: u64,
+    pub bytes_per_second: Option<usize>,
+}
+
+impl Path {
+    pub(in crate::simulation) const LOCAL: Self = Self {
+        delay_ms: 1,
+        bytes_per_second: None,
+    };
+}
+
+/// The state of one socket.
+#[derive(Debug)]
+struct End {
+    address: SocketAddr,
+    host: Host,
+    unsent: Buffer,
+    in_flight_bytes: usize,
+    unread: Buffer,
+    /// The total that the application had read after each of its reads.
+    reads: Vec<(Time, usize)>,
+    is_shut_down: bool,
+    has_sent_fin: bool,
+    has_received_fin: bool,
+    is_closed: bool,
+    has_zero_linger: bool,
+    must_send_reset: bool,
+    error: Option<ErrorKind>,
+    reader: Option<Waker>,
+    close_watcher: Option<Waker>,
+    writer: Option<Waker>,
+    sender: Option<Waker>,
+}
+
+fn wake(waker: &mut Option<Waker>) {
+    if let Some(waker) = waker.take() {
+        waker.wake();
+    }
+}
+
+/// Completes if `is_ready`, and otherwise stores the task's waker.
+fn poll_if(is_ready: bool, waker: &mut Option<Waker>, cx: &Context<'_>) -> Poll<()> {
+    if is_ready {
+        return Poll::Ready(());
+    }
+    *waker = Some(cx.waker().clone());
+    Poll::Pending
+}
+
+impl End {
+    fn new((address, host): (SocketAddr, Host)) -> Self {
+        Self {
+            address,
+            host,
+            unsent: Buffer::default(),
+            in_flight_bytes: 0,
+            unread: Buffer::default(),
+            reads: Vec::new(),
+            is_shut_down: false,
+            has_sent_fin: false,
+            has_received_fin: false,
+            is_closed: false,
+            has_zero_linger: false,
+            must_send_reset: false,
+            error: None,
+            reader: None,
+            close_watcher: None,
+            writer: None,
+            sender: None,
+        }
+    }
+
+    fn fail(&mut self, error: ErrorKind) {
+        self.error.get_or_insert(error);
+        (self.unsent, self.in_flight_bytes) = (Buffer::default(), 0);
+        for waker in [
+            &mut self.reader,
+            &mut self.close_watcher,
+            &mut self.writer,
+            &mut self.sender,
+        ] {
+            wake(waker);
+        }
+    }
+
+    fn abort(&mut self) {
+        self.must_send_reset = self.error.is_none();
+        self.unread = Buffer::default();
+        self.fail(ErrorKind::ConnectionAborted);
+    }
+
+    const fn is_read_closed(&self) -> bool {
+        self.has_received_fin || self.error.is_some()
+    }
+
+    const fn unsent_bytes(&self) -> usize {
+        self.unsent.len() + self.in_flight_bytes
+    }
+
+    fn poll_readable(&mut self, cx: &Context<'_>) -> Poll<io::Result<()>> {
+        ready!(poll_if(
+            !self.unread.is_empty() || self.is_read_closed(),
+            &mut self.reader,
+            cx
+        ));
+        let error = self
+            .error
+            .filter(|_| self.unread.is_empty() && !self.has_received_fin);
+        Poll::Ready(error.map_or(Ok(()), |error| Err(error.into())))
+    }
+}
+
+enum Segment {
+    Data(Buffer),
+    Fin,
+    Reset,
+}
+
+#[derive(Debug)]
+struct State {
+    /// The end that connected, and the end that accepted.
+    ends: [End; 2],
+    path: Path,
+    is_cut: bool,
+    client: Option<usize>,
+}
+
+impl State {
+    /// Returns one end and its peer.
+    const fn pair(&mut self, side: usize) -> (&mut End, &mut End) {
+        let [first, second] = &mut self.ends;
+        if side == 0 {
+            (first, second)
+        } else {
+            (second, first)
+        }
+    }
+
+    /// Yields the next segment that an end sends, or `None` if it will never send again.
+    fn poll_segment(&mut self, side: usize, cx: &Context<'_>) -> Poll<Option<Segment>> {
+        let (is_cut, rate) = (self.is_cut, self.path.bytes_per_second);
+        let (end, peer) = self.pair(side);
+        if std::mem::take(&mut end.must_send_reset) {
+            return Poll::Ready(Some(Segment::Reset));
+        }
+        if is_cut || end.error.is_some() || (end.is_closed && end.has_sent_fin) {
+            return Poll::Ready(None);
+        }
+        let window_bytes = peer.host.receive_bytes.saturating_sub(peer.unread.len());
+        let max_bytes = rate.map_or(usize::MAX, |rate| rate / DELIVERIES_PER_SECOND);
+        let data = end.unsent.take(window_bytes.min(max_bytes));
+        if !data.is_empty() {
+            end.in_flight_bytes = data.len();
+            wake(&mut end.writer);
+            return Poll::Ready(Some(Segment::Data(data)));
+        }
+        let sends_fin = end.is_shut_down && end.unsent.is_empty() && !end.has_sent_fin;
+        ready!(poll_if(sends_fin, &mut end.sender, cx));
+        end.has_sent_fin = true;
+        Poll::Ready(Some(Segment::Fin))
+    }
+
+    /// Delivers a segment. Returns whether the receiver answers with a reset.
+    fn deliver(&mut self, side: usize, segment: Segment) -> bool {
+        if self.is_cut {
+            return false;
+        }
+        let (end, peer) = self.pair(side);
+        end.in_flight_bytes = 0;
+        match segment {
+            Segment::Data(_) if peer.is_closed || peer.error.is_some() => {
+                peer.fail(ErrorKind::ConnectionAborted);
+                return true;
+            }
+            Segment::Data(data) => peer.unread.append(data),
+            Segment::Fin => {
+                peer.has_received_fin = peer.error.is_none();
+                wake(&mut peer.close_watcher);
+            }
+            Segment::Reset => peer.fail(ErrorKind::ConnectionReset),
+        }
+        wake(&mut peer.reader);
+        false
+    }
+}
+
+/// A handle with which the simulation observes a connection and injects faults.
+#[derive(Debug, Clone)]
+pub(in crate::simulation) struct Connection {
+    clock: Clock,
+    state: Arc<Mutex<State>>,
+}
+
+impl Connection {
+    pub(super) fn open(clock: Clock, ends: [(SocketAddr, Host); 2], path: Path) -> [Endpoint; 2] {
+        let state = Arc::new(Mutex::new(State {
+            ends: ends.map(End::new),
+            path,
+            is_cut: false,
+            client: None,
+        }));
+        let connection = Self { clock, state };
+        [0, 1].map(|side| {
+            tokio::spawn(connection.clone().transmit(side, path));
+            Endpoint {
+                connection: connection.clone(),
+                side,
+            }
+        })
+    }
+
+    async fn transmit(self, side: usize, path: Path) {
+        while let Some(segment) = poll_fn(|cx| self.state.lock().poll_segment(side, cx)).await {
+            let transfer_ms = match (&segment, path.bytes_per_second) {
+                (Segment::Data(data), Some(rate)) => (data.len() * 1000 / rate) as u64,
+                _ => 0,
+            };
+            sleep(path.delay_ms.max(transfer_ms)).await;
+            if self.state.lock().deliver(side, segment) {
+                sleep(path.delay_ms).await;
+                self.state.lock().deliver(1 - side, Segment::Reset);
+            }
+        }
+    }
+
+    /// Stops all delivery, as when a host dies.
+    pub(in crate::simulation) fn cut(&self) {
+        self.state.lock().is_cut = true;
+        let state = Arc::clone(&self.state);
+        tokio::spawn(async move {
+            sleep(KEEPALIVE_TIMEOUT_MS).await;
+            for end in state
+                .lock()
+                .ends
+                .iter_mut()
+                .filter(|end| end.unsent_bytes() == 0)
+            {
+                end.fail(ErrorKind::TimedOut);
+            }
+            sleep(RETRANSMISSION_TIMEOUT_MS - KEEPALIVE_TIMEOUT_MS).await;
+            for end in &mut state.lock().ends {
+                end.fail(ErrorKind::TimedOut);
+            }
+        });
+    }
+
+    pub(in crate::simulation) fn is_cut(&self) -> bool {
+        self.state.lock().is_cut
+    }
+
+    /// Returns the address that was connected to.
+    pub(in crate::simulation) fn server(&self) -> SocketAddr {
+        self.state.lock().ends[1].address
+    }
+
+    /// Records whose requests the connection carries.
+    pub(in crate::simulation) fn set_client(&self, client: usize) {
+        self.state.lock().client = Some(client);
+    }
+
+    pub(in crate::simulation) fn client(&self) -> Option<usize> {
+        self.state.lock().client
+    }
+
+    fn proxy_end<T: Default>(&self, read: impl FnOnce(&End) -> T) -> T {
+        let state = self.state.lock();
+        let end = state.ends.iter().find(|end| end.host.is_proxy);
+        end.map(read).unwrap_or_default()
+    }
+
+    /// Returns the bytes in the buffers of the proxy's socket. A closed socket keeps the bytes that it has yet to send.
+    pub(in crate::simulation) fn proxy_socket_bytes(&self) -> usize {
+        self.proxy_end(|end| end.unread.len() + end.unsent_bytes())
+    }
+
+    pub(in crate::simulation) fn is_open_at_proxy(&self) -> bool {
+        self.proxy_end(|end| !end.is_closed)
+    }
+
+    /// Returns the time at which the proxy had read this many bytes.
+    pub(in crate::simulation) fn proxy_read_at(&self, bytes: usize) -> Time {
+        let time = self.proxy_end(|end| {
+            let index = end.reads.partition_point(|(_, total)| *total < bytes);
+            end.reads.get(index).map(|(time, _)| *time)
+        });
+        time.unwrap_or(NEVER)
+    }
+
+    /// Returns the time of the proxy's last read before `time`, or 0.
+    pub(in crate::simulation) fn last_proxy_read_before(&self, time: Time) -> Time {
+        self.proxy_end(|end| {
+            let last = end.reads.iter().rfind(|(read_at, _)| *read_at < time);
+            last.map_or(0, |(read_at, _)| *read_at)
+        })
+    }
+
+    pub(super) fn is_finished(&self) -> bool {
+        let state = self.state.lock();
+        state
+            .ends
+            .iter()
+            .all(|end| end.is_closed && end.unsent_bytes() == 0)
+    }
+}
+
+/// One socket of a connection. Dropping it closes the socket.
+#[derive(Debug)]
+pub(in crate::simulation) struct Endpoint {
+    connection: Connection,
+    side: usize,
+}
+
+impl Endpoint {
+    pub(in crate::simulation) const fn connection(&self) -> &Connection {
+        &self.connection
+    }
+
+    fn with<T>(&self, access: impl FnOnce(&mut End) -> T) -> T {
+        access(&mut self.connection.state.lock().ends[self.side])
+    }
+
+    fn poll_take(&self, cx: &Context<'_>, max_bytes: usize) -> Poll<io::Result<Buffer>> {
+        let mut state = self.connection.state.lock();
+        let (end, peer) = state.pair(self.side);
+        ready!(end.poll_readable(cx))?;
+        let taken = end.unread.take(max_bytes);
+        if !taken.is_empty() {
+            let total = end.reads.last().map_or(0, |(_, total)| *total) + taken.len();
+            end.reads.push((self.connection.clock.now(), total));
+            wake(&mut peer.sender);
+        }
+        Poll::Ready(Ok(taken))
+    }
+
+    fn poll_send(&self, cx: &Context<'_>, slices: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
+        self.with(|end| {
+            if end.error.is_some() || end.is_shut_down {
+                return Poll::Ready(Err(end.error.unwrap_or(ErrorKind::BrokenPipe).into()));
+            }
+            let room_bytes = end.host.send_bytes.saturating_sub(end.unsent.len());
+            ready!(poll_if(room_bytes > 0, &mut end.writer, cx));
+            let mut written = 0;
+            for slice in slices {
+                let piece = &slice[..slice.len().min(room_bytes - written)];
+                if !piece.is_empty() {
+                    end.unsent.push(Bytes::copy_from_slice(piece));
+                    written += piece.len();
+                }
+            }
+            wake(&mut end.sender);
+            Poll::Ready(Ok(written))
+        })
+    }
+
+    /// Appends up to `max_bytes` to `input`. The end of the stream is an error.
+    pub(in crate::simulation) async fn receive(
+        &self,
+        input: &mut BytesMut,
+        max_bytes: usize,
+    ) -> io::Result<()> {
+        let taken = poll_fn(|cx| self.poll_take(cx, max_bytes)).await?;
+        if taken.is_empty() {
+            return Err(ErrorKind::UnexpectedEof.into());
+        }
+        taken
+            .chunks()
+            .for_each(|chunk| input.extend_from_slice(chunk));
+        Ok(())
+    }
+
+    /// Reads one Kafka frame, and returns it without its length. A frame above `max_bytes` is an error.
+    pub(in crate::simulation) async fn receive_frame(&self, max_bytes: usize) -> io::Result<Bytes> {
+        let length = self.receive_exactly(4).await?;
+        let length = u32::from_be_bytes(length[..].try_into().unwrap()) as usize;
+        if length > max_bytes {
+            return Err(ErrorKind::FileTooLarge.into());
+        }
+        self.receive_exactly(length).await
+    }
+
+    async fn receive_exactly(&self, bytes: usize) -> io::Result<Bytes> {
+        let mut input = BytesMut::with_capacity(bytes);
+        while input.len() < bytes {
+            let missing_bytes = bytes - input.len();
+            self.receive(&mut input, missing_bytes).await?;
+        }
+        Ok(input.freeze())
+    }
+
+    /// Writes as many bytes as the socket accepts, at least one.
+    pub(in crate::simulation) async fn send(&self, bytes: &[u8]) -> io::Result<usize> {
+        poll_fn(|cx| self.poll_send(cx, &[IoSlice::new(bytes)])).await
+    }
+
+    pub(in crate::simulation) async fn send_all(&self, mut bytes: &[u8]) -> io::Result<()> {
+        while !bytes.is_empty() {
+            bytes = &bytes[self.send(bytes).await?..];
+        }
+        Ok(())
+    }
+}
+
+impl Drop for Endpoint {
+    fn drop(&mut self) {
+        let mut state = self.connection.state.lock();
+        let (end, peer) = state.pair(self.side);
+        (end.is_closed, end.is_shut_down) = (true, true);
+        if end.has_zero_linger || !end.unread.is_empty() {
+            end.abort();
+        }
+        wake(&mut end.sender);
+        wake(&mut peer.sender);
+    }
+}
+
+impl AsyncRead for Endpoint {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let taken = ready!(self.poll_take(cx, buf.remaining()))?;
+        taken.chunks().for_each(|chunk| buf.put_slice(chunk));
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for Endpoint {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        self.poll_send(cx, &[IoSlice::new(buf)])
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bufs: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        self.poll_send(cx, bufs)
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.with(|end| {
+            end.is_shut_down = true;
+            wake(&mut end.sender);
+        });
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl Socket for Endpoint {
+    fn local_addr(&self) -> SocketAddr {
+        self.with(|end| end.address)
+    }
+
+    fn peer_addr(&self) -> io::Result<SocketAddr> {
+        let mut state = self.connection.state.lock();
+        let (end, peer) = state.pair(self.side);
+        end.error
+            .map_or(Ok(peer.address), |_| Err(ErrorKind::NotConnected.into()))
+    }
+
+    fn poll_read_ready(&self, cx: &mut Context<'_>) -> Poll<()> {
+        self.with(|end| end.poll_readable(cx)).map(drop)
+    }
+
+    fn poll_peek(&self, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        self.with(|end| {
+            ready!(end.poll_readable(cx))?;
+            for chunk in end.unread.chunks() {
+                buf.put_slice(&chunk[..chunk.len().min(buf.remaining())]);
+            }
+            Poll::Ready(Ok(()))
+        })
+    }
+
+    fn poll_read_closed(&self, cx: &mut Context<'_>) -> Poll<()> {
+        self.with(|end| poll_if(end.is_read_closed(), &mut end.close_watcher, cx))
+    }
+
+    fn is_read_closed(&self) -> bool {
+        self.with(|end| end.is_read_closed())
+    }
+
+    fn unread_bytes(&self) -> usize {
+        self.with(|end| end.unread.len())
+    }
+
+    fn unsent_bytes(&self) -> usize {
+        self.with(|end| end.unsent_bytes())
+    }
+
+    fn limit_buffers(&self, limits: BufferLimits) {
+        let mut state = self.connection.state.lock();
+        let (end, peer) = state.pair(self.side);
+        end.host = Host::proxy(Some(limits));
+        wake(&mut end.writer);
+        wake(&mut peer.sender);
+    }
+
+    fn set_zero_linger(&self) {
+        self.with(|end| end.has_zero_linger = true);
+    }
+}

@@ -1,0 +1,168 @@
+//! The operator, who starts the proxy, reloads its rules and restarts it.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use sizegate_config::Config;
+use sizegate_policy::Policy;
+
+use super::history::Drain;
+use super::rules::Rules;
+use super::scenario::Operation;
+use super::seam::CLOSE_OBSERVER;
+use super::time::{NEVER, seconds};
+use super::world::{PROXY_ADDRESS, World, broker_address};
+use crate::{RunningServer, Server, Shared, StartOptions};
+
+pub(super) struct Operator {
+    world: Arc<World>,
+    /// The state of every proxy that was started.
+    proxies: Mutex<Vec<Arc<Shared>>>,
+}
+
+impl Operator {
+    pub(super) fn start(world: &Arc<World>) -> Arc<Self> {
+        let operator = Arc::new(Self {
+            world: Arc::clone(world),
+            proxies: Mutex::default(),
+        });
+        let observed = Arc::clone(world);
+        CLOSE_OBSERVER.set(Some(Box::new(move |address, reason| {
+            let session = observed
+                .history
+                .lock()
+                .sessions
+                .iter()
+                .rposition(|session| session.address == address);
+            record_close(
+                &observed,
+                session.expect("the proxy closed an unknown connection"),
+                reason,
+            );
+        })));
+        world.spawn(Arc::clone(&operator).run());
+        operator
+    }
+
+    /// Returns the bytes that the budget counts, including any that a stopped proxy has failed to release.
+    pub(super) fn held_bytes(&self) -> usize {
+        self.proxies
+            .lock()
+            .iter()
+            .map(|shared| shared.budget.held_bytes())
+            .sum()
+    }
+
+    /// Returns whether a session or the control plane has panicked.
+    pub(super) fn has_seen_panic(&self) -> bool {
+        self.proxies.lock().iter().any(|shared| {
+            let metrics = shared.metrics.render().unwrap();
+            let has_failed =
+                |line: &str| line.contains("reason=\"internal_error\"") && !line.ends_with(" 0");
+            shared.is_control_plane_lost.load(Relaxed) || metrics.lines().any(has_failed)
+        })
+    }
+
+    async fn run(self: Arc<Self>) {
+        let world = &self.world;
+        let mut rules = &world.scenario.rules;
+        let mut server = self.launch(rules).await;
+        for (at, operation) in &world.scenario.operations {
+            world.clock.sleep_until(*at).await;
+            match operation {
+                Operation::Reload(new_rules) => {
+                    rules = new_rules;
+                    world.note(
+                        None,
+                        format!("reload: {}", rules.to_string().replace('\n', " ")),
+                    );
+                    let policy = Policy::compile(&self.config(rules)).unwrap();
+                    server.shared().learn_families_of(&policy).await;
+                    server.shared().set_policy(policy);
+                }
+                Operation::Restart { drain_timeout_ms } => {
+                    self.drain(server, *drain_timeout_ms).await;
+                    server = self.launch(rules).await;
+                }
+            }
+        }
+        world.clock.sleep_until(NEVER).await;
+    }
+
+    async fn launch(&self, rules: &Rules) -> RunningServer {
+        let config = self.config(rules);
+        let server = Server::bind(&config, None).await.unwrap();
+        // These ids start at a random number, and would change the compressed size of diverted records.
+        server.shared().refusal_ids.store(0, Relaxed);
+        self.world.history.lock().budget_bytes = server.shared().memory.budget_bytes as usize;
+        self.proxies.lock().push(Arc::clone(server.shared()));
+        server.start(StartOptions::new(&config)).unwrap()
+    }
+
+    async fn drain(&self, server: RunningServer, timeout_ms: u64) {
+        let (world, started_at) = (&self.world, self.world.now());
+        world.note(
+            None,
+            format!("drain with a timeout of {}", seconds(timeout_ms)),
+        );
+        world.history.lock().drains.push(Drain {
+            period: started_at..=NEVER,
+            timeout_ms,
+        });
+        server.shutdown(Duration::from_millis(timeout_ms)).await;
+        let sessions = world.history.lock().sessions.len();
+        // A session that is dropped with its worker reports no reason.
+        for session in 0..sessions {
+            if world.history.lock().sessions[session].closed_at == NEVER {
+                record_close(world, session, "shutdown");
+            }
+        }
+        world.note(None, "the proxy has stopped, and a new one starts");
+        world.history.lock().drains.last_mut().unwrap().period = started_at..=world.now();
+    }
+
+    fn config(&self, rules: &Rules) -> Config {
+        let scenario = &self.world.scenario;
+        let brokers: Vec<String> = (0..scenario.brokers)
+            .map(|broker| broker_address(broker).to_string())
+            .collect();
+        let limit = scenario
+            .memory_limit_mib
+            .map_or("none".to_owned(), |mib| format!("{mib}MiB"));
+        let yaml = format!(
+            "cluster: {{bootstrap_servers: {brokers:?}}}\n\
+             listener: {{bind: '{PROXY_ADDRESS}', advertised_host: '{}', node_ports: {{node_ids: 0-2}}}}\n\
+             memory: {{limit: {limit}}}\n{rules}",
+            PROXY_ADDRESS.ip()
+        );
+        let file = tempfile::NamedTempFile::with_suffix(".yaml").unwrap();
+        std::fs::write(&file, &yaml).unwrap();
+        let (overrides, env) = Default::default();
+        let config = sizegate_config::load(
+            Some(file.path()),
+            &overrides,
+            &env,
+            sizegate_store::has_option,
+        );
+        config.unwrap_or_else(|mistakes| panic!("{mistakes}\n{yaml}"))
+    }
+}
+
+fn record_close(world: &World, index: usize, reason: &'static str) {
+    let mut history = world.history.lock();
+    let session = &mut history.sessions[index];
+    (session.closed_at, session.close_reason) = (world.now(), reason);
+    let (client, is_routine) = (
+        session.client,
+        session.broker.is_none() && reason == "client_closed",
+    );
+    drop(history);
+    if !is_routine {
+        world.note(
+            Some(client),
+            format!("the proxy has closed connection {index}: {reason}"),
+        );
+    }
+}

@@ -1,0 +1,94 @@
+//! Builds batches whose records can be recognised wherever they are stored, and reads their ids back.
+
+use std::sync::LazyLock;
+
+use bytes::Bytes;
+use sizegate_protocol::codec::Decoders;
+use sizegate_test_support::inspect::make;
+use sizegate_test_support::{Record, batch};
+use sizegate_ticket::OpenBatch;
+
+use super::scenario::{BatchPlan, MIB};
+
+/// A value starts with the number of its batch, its index in that batch and its own length.
+pub(super) const MIN_VALUE_BYTES: usize = 12;
+
+/// The size of each batch that consumers fetch.
+const FETCHED_BATCH_BYTES: usize = 100_000;
+
+static TEXT: LazyLock<Vec<u8>> = LazyLock::new(|| make::text(1, 2 * MIB));
+static NOISE: LazyLock<Vec<u8>> = LazyLock::new(|| make::noise(1, 2 * MIB));
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct RecordId {
+    /// The position of the client's batch in the history.
+    pub batch: usize,
+    pub index: usize,
+}
+
+/// The fields with which an idempotent producer marks a batch.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Sequence {
+    pub producer_id: i64,
+    pub epoch: i16,
+    pub base: i32,
+}
+
+pub(super) fn build(id: usize, plan: &BatchPlan, sequence: Option<Sequence>) -> Bytes {
+    let filler: &[u8] = if plan.is_compressible { &TEXT } else { &NOISE };
+    let mut position = id * 7919;
+    let records = plan.values.iter().enumerate().map(|(index, bytes)| {
+        let mut value = Vec::with_capacity(*bytes);
+        for field in [id, index, *bytes] {
+            value.extend_from_slice(&(field as u32).to_be_bytes());
+        }
+        while value.len() < *bytes {
+            position %= filler.len();
+            let end = filler.len().min(position + bytes - value.len());
+            value.extend_from_slice(&filler[position..end]);
+            position = end;
+        }
+        Record::value(value)
+    });
+    let batch = batch(records).codec(plan.codec);
+    match sequence {
+        Some(sequence) => batch
+            .producer(sequence.producer_id, sequence.epoch, sequence.base)
+            .build(),
+        None => batch.build(),
+    }
+}
+
+/// Returns the ids of a batch's records. Panics if the batch or a value is damaged.
+pub(super) fn read_ids(batch: &Bytes, decoders: &mut Decoders) -> Vec<RecordId> {
+    let open =
+        OpenBatch::open(batch, u64::MAX, decoders).expect("a broker received a damaged batch");
+    let records: &[u8] = open.records();
+    let ids = open.parts().map(|(_, parts)| {
+        let value = &records[parts.value.unwrap()];
+        let field = |at: usize| {
+            u32::from_be_bytes([value[at], value[at + 1], value[at + 2], value[at + 3]]) as usize
+        };
+        assert_eq!(field(8), value.len(), "a broker received a damaged value");
+        RecordId {
+            batch: field(0),
+            index: field(4),
+        }
+    });
+    ids.collect()
+}
+
+/// Returns the batches that a Fetch request for `offset` receives. Each has one record, and the backlog never ends.
+pub(super) fn fetched(offset: i64, max_bytes: usize) -> Bytes {
+    static BATCH: LazyLock<Bytes> =
+        LazyLock::new(|| sizegate_test_support::batch_of_bytes(FETCHED_BATCH_BYTES).build());
+    let mut records = BATCH.repeat(fetched_count(max_bytes));
+    for (batch, offset) in records.chunks_mut(FETCHED_BATCH_BYTES).zip(offset..) {
+        batch[..8].copy_from_slice(&offset.to_be_bytes());
+    }
+    records.into()
+}
+
+pub(super) fn fetched_count(max_bytes: usize) -> usize {
+    (max_bytes / FETCHED_BATCH_BYTES).max(1)
+}

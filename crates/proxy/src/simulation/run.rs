@@ -1,0 +1,97 @@
+//! Runs a scenario and returns its history.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::broker::Cluster;
+use super::client;
+use super::history::{History, Sample};
+use super::operator::Operator;
+use super::scenario::{FAULTS_END, Scenario};
+use super::time::{NEVER, Time, sleep};
+use super::world::World;
+
+/// The time by which every client must have finished. It allows several request timeouts after the last fault.
+pub(super) const CLIENTS_DEADLINE: Time = FAULTS_END + 120_000;
+/// The time for which the proxy may keep the connections of clients that have gone: the default `listener.idle_timeout`, and a
+/// minute for the close.
+const RELEASE_TIMEOUT_MS: u64 = 660_000;
+/// The interval at which memory is sampled while clients are active.
+pub(super) const SAMPLE_INTERVAL_MS: u64 = 50;
+const IDLE_SAMPLE_INTERVAL_MS: u64 = 1000;
+
+/// Runs a scenario on a new thread, so that it starts with fresh thread-local state.
+pub(super) fn run(scenario: &Scenario) -> History {
+    let scenario = scenario.clone();
+    let thread = std::thread::spawn(move || {
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        runtime
+            .enable_time()
+            .start_paused(true)
+            .build()
+            .unwrap()
+            .block_on(simulate(scenario))
+    });
+    thread.join().unwrap()
+}
+
+async fn simulate(scenario: Scenario) -> History {
+    // The control plane stores times relative to a moment of real time, which another test may choose while this one runs.
+    tokio::time::sleep(Duration::from_hours(24)).await;
+    let world = World::new(scenario);
+    world.network.install();
+    Cluster::start(&world);
+    let operator = Operator::start(&world);
+    let clients = 0..world.scenario.clients.len();
+    let clients: Vec<_> = clients
+        .map(|index| world.spawn(client::run(Arc::clone(&world), index)))
+        .collect();
+
+    while world.now() < CLIENTS_DEADLINE && !clients.iter().all(|client| client.is_finished()) {
+        sample(&world, &operator);
+        sleep(SAMPLE_INTERVAL_MS).await;
+    }
+    clients.iter().for_each(|client| client.abort());
+    let deadline = world.now() + RELEASE_TIMEOUT_MS;
+    while !sample(&world, &operator) && world.now() < deadline {
+        sleep(IDLE_SAMPLE_INTERVAL_MS).await;
+    }
+
+    let mut history = world.history.lock();
+    if operator.has_seen_panic() {
+        history
+            .panics
+            .push((world.now(), "the proxy panicked".to_owned()));
+    }
+    // Dropping the runtime drops the remaining tasks, which still write to the history.
+    history.clone()
+}
+
+/// Records the proxy's memory. Returns whether nothing more can happen to any client's requests.
+fn sample(world: &World, operator: &Operator) -> bool {
+    let mut sample = Sample {
+        at: world.now(),
+        held_bytes: operator.held_bytes(),
+        socket_bytes: Vec::new(),
+        open_sockets: 0,
+    };
+    let mut has_live_connection = false;
+    for connection in world.network.connections() {
+        let (client, bytes) = (connection.client(), connection.proxy_socket_bytes());
+        if bytes > 0 {
+            sample.socket_bytes.push((client, bytes));
+        }
+        if client.is_some() {
+            sample.open_sockets += usize::from(connection.is_open_at_proxy());
+            has_live_connection |= !connection.is_cut();
+        }
+    }
+    let mut history = world.history.lock();
+    let is_draining = history
+        .drains
+        .last()
+        .is_some_and(|drain| *drain.period.end() == NEVER);
+    let is_settled = sample.is_idle() && !has_live_connection && !is_draining;
+    history.samples.push(sample);
+    is_settled
+}

@@ -1,0 +1,312 @@
+//! The description of one run: the configuration, the clients, the brokers' faults and the operator's actions.
+//!
+//! A scenario is plain data. The generator derives one from a seed, and scripted tests write one by hand.
+
+use std::fmt;
+use std::ops::RangeInclusive;
+
+use sizegate_protocol::vocabulary::Codec;
+
+use super::network::Path;
+use super::rules::Rules;
+use super::time::{Time, seconds};
+
+pub(super) const KIB: usize = 1024;
+pub(super) const MIB: usize = 1024 * KIB;
+
+/// The time by which every fault and every quota has ended.
+pub(super) const FAULTS_END: Time = 60_000;
+
+/// A topic to which clients produce. Each has a side topic.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Topic {
+    pub name: &'static str,
+    pub max_message_bytes: usize,
+}
+
+pub(super) const ORDERS: Topic = Topic {
+    name: "orders",
+    max_message_bytes: MIB + 12,
+};
+pub(super) const LOGS: Topic = Topic {
+    name: "logs",
+    max_message_bytes: 24 * MIB,
+};
+pub(super) const METRICS: Topic = Topic {
+    name: "metrics",
+    max_message_bytes: 24 * MIB,
+};
+pub(super) const TOPICS: [Topic; 3] = [ORDERS, LOGS, METRICS];
+
+/// The partitions of each topic. Partition `p` belongs to group `p % brokers`. The partitions of a group always have the same
+/// leader, so a client that uses one group needs one connection.
+pub(super) const PARTITIONS: usize = 12;
+
+#[derive(Debug, Clone)]
+pub(super) struct Scenario {
+    pub memory_limit_mib: Option<usize>,
+    pub rules: Rules,
+    pub brokers: usize,
+    /// The brokers' `socket.request.max.bytes`.
+    pub max_request_bytes: usize,
+    pub clients: Vec<ClientPlan>,
+    pub faults: Vec<Fault>,
+    /// The operator's actions, in the order of their times.
+    pub operations: Vec<(Time, Operation)>,
+}
+
+impl Scenario {
+    /// Returns a sidecar without rules in front of two healthy brokers.
+    pub(super) fn sidecar() -> Self {
+        Self {
+            memory_limit_mib: Some(128),
+            rules: Rules::default(),
+            brokers: 2,
+            max_request_bytes: 100 * MIB,
+            clients: Vec::new(),
+            faults: Vec::new(),
+            operations: Vec::new(),
+        }
+    }
+
+    /// Returns whether a batch is so small that no limit of this run can apply to it, whatever the mode and the action.
+    pub(super) fn is_within_limits(&self, batch: &BatchPlan) -> bool {
+        /// Below the smallest request limit of a broker, and the smallest ceiling of the memory limit.
+        const MAX_BYTES: usize = 4 * MIB;
+        let reloaded = self
+            .operations
+            .iter()
+            .filter_map(|(_, operation)| match operation {
+                Operation::Reload(rules) => Some(rules),
+                Operation::Restart { .. } => None,
+            });
+        batch.max_bytes() <= batch.topic.max_message_bytes.min(MAX_BYTES)
+            && reloaded
+                .chain([&self.rules])
+                .all(|rules| rules.allow(batch))
+    }
+}
+
+impl fmt::Display for Scenario {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let limit = self
+            .memory_limit_mib
+            .map_or("none".to_owned(), |mib| format!("{mib}MiB"));
+        let (brokers, max_mib) = (self.brokers, self.max_request_bytes / MIB);
+        writeln!(
+            f,
+            "memory.limit: {limit}, {brokers} brokers that accept requests of {max_mib} MiB"
+        )?;
+        write!(f, "{}", self.rules)?;
+        let mut first = 0;
+        for same in self.clients.chunk_by(|a, b| a.to_string() == b.to_string()) {
+            writeln!(f, "clients {first}-{}: {}", first + same.len() - 1, same[0])?;
+            first += same.len();
+        }
+        Ok(())
+    }
+}
+
+#[derive(Debug, Clone)]
+pub(super) enum Operation {
+    Reload(Rules),
+    /// Drains the proxy, and starts a new one when it has stopped.
+    Restart {
+        drain_timeout_ms: u64,
+    },
+}
+
+/// A fault of one broker.
+#[derive(Debug, Clone)]
+pub(super) struct Fault {
+    pub broker: usize,
+    pub kind: FaultKind,
+    pub period: RangeInclusive<Time>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum FaultKind {
+    /// Each Produce and Fetch request takes this much longer.
+    Slow { delay_ms: u64 },
+    /// Every batch gets a retriable error, before or after it is stored.
+    Errors { after_append: bool },
+    /// The next broker becomes the leader of this broker's partitions.
+    MoveLeaders,
+    /// New connections are refused.
+    Refuse,
+    /// The process dies: its connections are closed, and new ones are refused.
+    Kill,
+    /// The host dies: its connections stay silent forever, and new ones get no answer during the period.
+    Silence,
+}
+
+impl FaultKind {
+    pub(super) const fn loses_connections(self) -> bool {
+        matches!(self, Self::Kill | Self::Silence)
+    }
+}
+
+/// A client, which uses one connection at a time.
+#[derive(Debug, Clone)]
+pub(super) struct ClientPlan {
+    pub connects_at: Time,
+    /// The group of partitions that it uses.
+    pub group: usize,
+    pub acks: Acks,
+    pub produce_version: i16,
+    pub max_in_flight: usize,
+    pub path: Path,
+    pub service: Service,
+    pub habit: Habit,
+    /// The requests in order, each with the earliest time at which it is sent.
+    pub requests: Vec<(Time, RequestPlan)>,
+}
+
+impl ClientPlan {
+    /// Returns a healthy client that connects just before its first request.
+    pub(super) fn healthy(requests: Vec<(Time, RequestPlan)>) -> Self {
+        Self {
+            connects_at: requests[0].0.saturating_sub(100),
+            group: 0,
+            acks: Acks::All,
+            produce_version: 9,
+            max_in_flight: 5,
+            path: Path::LOCAL,
+            service: Service::Normal,
+            habit: Habit::None,
+            requests,
+        }
+    }
+
+    /// Returns whether the client is local, behaves well and has no reason to be slowed down by a broker.
+    pub(super) fn is_healthy(&self) -> bool {
+        self.path == Path::LOCAL && self.service == Service::Normal && self.habit == Habit::None
+    }
+}
+
+impl fmt::Display for ClientPlan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let sizes = self.requests.iter().map(|(_, request)| request.bytes());
+        let (count, max_bytes) = (self.requests.len(), sizes.max().unwrap_or(0));
+        write!(
+            f,
+            "group {}, acks {:?}, {count} requests of up to {max_bytes} bytes",
+            self.group, self.acks
+        )?;
+        if let Some(rate) = self.path.bytes_per_second {
+            write!(f, ", a link of {rate} bytes/s")?;
+        }
+        write!(
+            f,
+            ", delay {}, service {:?}, habit {:?}",
+            seconds(self.path.delay_ms),
+            self.service,
+            self.habit
+        )
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Acks {
+    None,
+    Leader,
+    All,
+    /// `acks=all` with sequence numbers.
+    Idempotent,
+}
+
+/// The way in which the brokers treat one client's Produce requests.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Service {
+    Normal,
+    /// A request is answered after the time that it takes at this rate.
+    Slow {
+        bytes_per_second: usize,
+    },
+    /// A request is answered at once, and the connection is then muted for the announced throttle time.
+    Quota {
+        bytes_per_second: usize,
+    },
+}
+
+/// The way in which a client misbehaves.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Habit {
+    None,
+    /// Stops writing once, after this many bytes of requests.
+    Pause {
+        after_bytes: usize,
+        duration_ms: u64,
+    },
+    StopReading {
+        at: Time,
+        duration_ms: u64,
+    },
+    /// Uses this request timeout for its first two retries.
+    GiveUp {
+        timeout_ms: u64,
+    },
+    Vanish {
+        at: Time,
+        exit: Exit,
+    },
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Exit {
+    Close,
+    Reset,
+    /// The client's host dies.
+    Silence,
+}
+
+#[derive(Debug, Clone)]
+pub(super) enum RequestPlan {
+    /// The batches are for different partitions, and those of one topic are adjacent.
+    Produce(Vec<BatchPlan>),
+    Fetch {
+        max_bytes: usize,
+    },
+}
+
+impl RequestPlan {
+    /// Returns the size of the values that the request sends or asks for.
+    pub(super) fn bytes(&self) -> usize {
+        match self {
+            Self::Produce(batches) => batches.iter().map(BatchPlan::value_bytes).sum(),
+            Self::Fetch { max_bytes } => *max_bytes,
+        }
+    }
+
+    pub(super) fn batches(&self) -> &[BatchPlan] {
+        match self {
+            Self::Produce(batches) => batches,
+            Self::Fetch { .. } => &[],
+        }
+    }
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct BatchPlan {
+    pub topic: Topic,
+    pub partition: usize,
+    pub codec: Codec,
+    pub is_compressible: bool,
+    /// The size of each record's value.
+    pub values: Vec<usize>,
+}
+
+impl BatchPlan {
+    /// An upper bound on the framing of one record.
+    pub(super) const RECORD_OVERHEAD_BYTES: usize = 20;
+
+    pub(super) fn value_bytes(&self) -> usize {
+        self.values.iter().sum()
+    }
+
+    /// Returns an upper bound on the batch's size, before or after compression.
+    pub(super) fn max_bytes(&self) -> usize {
+        let bytes = self.value_bytes() + self.values.len() * Self::RECORD_OVERHEAD_BYTES;
+        bytes + bytes / 100 + 128
+    }
+}
