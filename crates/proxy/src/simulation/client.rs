@@ -105,7 +105,11 @@ impl Client<'_> {
                 continue;
             }
             let (stops_reading_at, reads_again_at) = self.unread_period();
-            let is_reading = !(stops_reading_at..reads_again_at).contains(&now);
+            // A client that expects no response notices a close only between requests, or when a write fails.
+            let is_writing_only = pipeline.in_flight.is_empty()
+                && pipeline.outgoing.is_some()
+                && !pipeline.has_write_failed;
+            let is_reading = !is_writing_only && !(stops_reading_at..reads_again_at).contains(&now);
             let times = [
                 starts_at,
                 self.paused_until,

@@ -1,12 +1,16 @@
 //! Tests with generated scenarios.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use sizegate_test_support::number_from;
 
+use super::broker::side_topic;
 use super::checks::check;
 use super::generator::generate;
+use super::history::History;
 use super::run::run;
+use super::scenario::LOGS;
 
 /// The seeds that always run.
 const SEEDS: Range<u64> = 0..40;
@@ -25,10 +29,11 @@ fn every_property_holds_in_generated_runs() {
             SEEDS.end - SEEDS.start
         },
     );
-    let mut failed = Vec::new();
+    let (mut failed, mut covered) = (Vec::new(), BTreeSet::new());
     for seed in first..first + runs {
         let scenario = generate(seed);
         let history = run(&scenario);
+        covered.extend(outcomes(&history));
         if runs == 1 {
             history
                 .timeline
@@ -47,6 +52,57 @@ fn every_property_holds_in_generated_runs() {
         "{} of {runs} seeds failed: {failed:?}",
         failed.len()
     );
+    println!("The runs included: {covered:?}");
+    if !is_chosen {
+        for outcome in [
+            "diverted",
+            "refused",
+            "retried",
+            "in parts",
+            "shutdown",
+            "broker_closed",
+            "client_error",
+        ] {
+            assert!(
+                covered.contains(outcome),
+                "no fixed seed includes: {outcome}"
+            );
+        }
+    }
+}
+
+/// Returns the kinds of things that happened to a run's requests, and the reasons for its closes.
+fn outcomes(history: &History) -> impl Iterator<Item = &'static str> {
+    let (batches, attempts) = (&history.batches, &history.attempts);
+    let kinds = [
+        (
+            "diverted",
+            history
+                .logs
+                .keys()
+                .any(|(topic, _)| *topic == side_topic(LOGS.name)),
+        ),
+        (
+            "refused",
+            batches
+                .iter()
+                .any(|batch| batch.error_code.is_some_and(|code| code != 0)),
+        ),
+        (
+            "retried",
+            batches.iter().any(|batch| batch.attempts.len() > 1),
+        ),
+        (
+            "in parts",
+            attempts
+                .iter()
+                .any(|attempt| attempt.forwarded_bytes > attempt.frame.len()),
+        ),
+    ];
+    let kinds = kinds
+        .into_iter()
+        .filter_map(|(kind, has_happened)| has_happened.then_some(kind));
+    kinds.chain(history.sessions.iter().map(|session| session.close_reason))
 }
 
 #[test]

@@ -45,7 +45,7 @@ pub(super) fn generate(seed: u64) -> Scenario {
     for _ in 0..generator.random.of(&[0, 0, 1, 1, 2]) {
         generator.add_operation();
     }
-    for _ in 0..generator.random.between(2, 4) {
+    for _ in 0..generator.random.between(3, 4) {
         generator.add_healthy_client();
     }
     generator.scenario.operations.sort_by_key(|(at, _)| *at);
@@ -55,8 +55,15 @@ pub(super) fn generate(seed: u64) -> Scenario {
 struct Generator {
     random: Random,
     scenario: Scenario,
-    /// The time at which each crowd starts to send, and its group of partitions.
-    episodes: Vec<(Time, usize)>,
+    episodes: Vec<Episode>,
+}
+
+/// The activity of one crowd.
+#[derive(Clone, Copy)]
+struct Episode {
+    at: Time,
+    group: usize,
+    workload: Workload,
 }
 
 impl Generator {
@@ -64,15 +71,14 @@ impl Generator {
         from + self.random.below(to - from + 1)
     }
 
-    /// Returns the time and group of a crowd, or occasionally an unrelated pair.
-    fn episode(&mut self) -> (Time, usize) {
-        if self.random.one_in(4) {
-            return (
-                self.time(2000, LAST_START),
-                self.random.place(self.scenario.brokers),
-            );
+    /// Returns a crowd's episode, occasionally with an unrelated time and group.
+    fn episode(&mut self) -> Episode {
+        let mut episode = self.random.of(&self.episodes);
+        if self.random.one_in(5) {
+            episode.at = self.time(2000, LAST_START);
+            episode.group = self.random.place(self.scenario.brokers);
         }
-        self.random.of(&self.episodes)
+        episode
     }
 
     fn rules(&mut self) -> Rules {
@@ -127,27 +133,31 @@ impl Generator {
         }
     }
 
+    /// Adds a client that is active during an episode. It often sends the same kind of requests as the crowd.
     fn add_healthy_client(&mut self) {
-        let (episode_at, group) = self.episode();
-        let mut client = self.client(group);
+        let episode = self.episode();
+        let mut client = self.client(episode.group);
         client.connects_at = if self.random.one_in(2) {
             1000
         } else {
-            episode_at + self.time(0, 3000)
+            episode.at + self.time(0, 3000)
         };
         let (is_consumer, mut at) = (
-            self.random.one_in(6),
-            client.connects_at.max(episode_at - 500),
+            self.random.one_in(8),
+            client.connects_at.max(episode.at - 500),
         );
-        for _ in 0..self.random.between(3, 6) {
-            let bytes = self.random.of(&[
-                1000, 50_000, 300_000, 800_000, 800_000, 1_000_000, 2_000_000,
-            ]);
-            let workload = Workload::new(&mut self.random, bytes, is_consumer);
-            at += self.random.of(&[0, 500, 1000, 2000, 8000]);
+        for _ in 0..self.random.between(3, 5) {
+            let bytes = self
+                .random
+                .of(&[1000, 50_000, 300_000, 800_000, 800_000, 1_000_000]);
+            let mut workload = Workload::new(&mut self.random, bytes, is_consumer);
+            if episode.workload.bytes <= 2_000_000 && self.random.one_in(3) {
+                workload = episode.workload;
+            }
+            at += self.random.of(&[0, 500, 1000, 1000, 2000, 8000]);
             client.requests.push((
                 at,
-                workload.request(&mut self.random, group, self.scenario.brokers),
+                workload.request(&mut self.random, episode.group, self.scenario.brokers),
             ));
         }
         self.scenario.clients.push(client);
@@ -158,11 +168,11 @@ impl Generator {
             self.time(2000, LAST_START),
             self.random.place(self.scenario.brokers),
         );
-        self.episodes.push((at, group));
+
         let mut template = self.client(group);
         let (bytes, requests, size);
         let kind = self.random.below(20);
-        let is_consumer = kind < 3;
+        let is_consumer = kind < 2;
         if kind == 0 && self.random.one_in(3) {
             // Very many consumers stop reading at once.
             (bytes, requests, size) = (800_000, 1, 250);
@@ -170,25 +180,25 @@ impl Generator {
                 at: at - 10,
                 duration_ms: 25_000,
             };
-        } else if kind < 17 {
+        } else if kind < 18 {
             let sizes: &[usize] = if is_consumer {
                 &[100_000, 1_000_000, 4_000_000]
             } else {
                 &[
-                    1000, 100_000, 1_000_000, 1_000_000, 1_000_000, 2_000_000, 2_000_000,
-                    6_000_000, 20_000_000,
+                    1000, 100_000, 1_000_000, 1_000_000, 1_000_000, 1_000_000, 2_000_000,
+                    2_000_000, 6_000_000, 20_000_000,
                 ]
             };
             bytes = self.random.of(sizes);
             size = self
                 .random
-                .of::<usize>(&[1, 2, 6, 10, 12])
+                .of::<usize>(&[1, 2, 8, 10, 12, 12])
                 .min(MAX_CROWD_BYTES / bytes);
             requests = self
                 .random
                 .of::<usize>(&[1, 1, 2, 3])
                 .min(MAX_CROWD_BYTES / bytes / size);
-            self.add_trouble(&mut template, at, bytes, requests);
+            self.add_trouble(&mut template, at, bytes);
         } else {
             // A producer keeps a deep pipeline of small requests full, and its broker is the bottleneck.
             (bytes, requests, size) = (16_000, 600, 1);
@@ -198,6 +208,11 @@ impl Generator {
             };
         }
         let workload = Workload::new(&mut self.random, bytes, is_consumer);
+        self.episodes.push(Episode {
+            at,
+            group,
+            workload,
+        });
         let is_spread = self.random.one_in(4);
         for member in 0..size {
             let mut client = template.clone();
@@ -214,38 +229,45 @@ impl Generator {
         }
     }
 
-    /// Gives a client that sends `requests` of `bytes` from `at` on a way to misbehave, a bad link or a slow broker.
-    fn add_trouble(&mut self, client: &mut ClientPlan, at: Time, bytes: usize, requests: usize) {
+    /// Gives a client that sends requests of `bytes` from `at` on a way to misbehave, a bad link or a bad broker.
+    fn add_trouble(&mut self, client: &mut ClientPlan, at: Time, bytes: usize) {
         let duration_ms = self.random.of(&[500, 2000, 2000, 8000, 15_000]);
-        match self.random.below(12) {
+        match self.random.below(14) {
             0..=2 => {
                 client.path.bytes_per_second =
                     Some((bytes / self.random.of::<usize>(&[3, 12, 12])).max(10_000))
             }
-            3..=4 => {
-                let after_bytes = self.random.between(1, bytes * requests);
+            3..=5 => {
+                // Without responses, a client cannot know that a request failed after a pause near its end.
+                let from_bytes = self.random.of(&[1, bytes - bytes / 10]);
+                let after_bytes = self.random.between(from_bytes, bytes);
                 client.habit = Habit::Pause {
                     after_bytes,
                     duration_ms,
                 };
             }
-            5 => {
+            6 => {
                 client.habit = Habit::StopReading {
                     at: at + self.time(0, 200),
                     duration_ms,
                 }
             }
-            6..=7 => {
+            7..=9 => {
                 client.service = Service::Quota {
                     bytes_per_second: self.random.of(&[20_000, 100_000]),
                 }
             }
-            8 => {
+            10 => {
                 client.service = Service::Slow {
                     bytes_per_second: 1_000_000,
                 }
             }
-            9 => client.path.delay_ms = 15,
+            11 => client.path.delay_ms = 15,
+            12 => self.scenario.faults.push(Fault {
+                broker: client.group,
+                kind: FaultKind::Silence,
+                period: at - 100..=at - 100,
+            }),
             _ => {}
         }
         if client.habit == Habit::None {
@@ -264,7 +286,11 @@ impl Generator {
     }
 
     fn add_fault(&mut self) {
-        let (episode_at, broker) = self.episode();
+        let Episode {
+            at: episode_at,
+            group: broker,
+            ..
+        } = self.episode();
         let (delay_ms, after_append) = (self.random.of(&[200, 3000]), self.random.one_in(2));
         let kind = self.random.of(&[
             FaultKind::Slow { delay_ms },
@@ -292,7 +318,7 @@ impl Generator {
     }
 
     fn add_operation(&mut self) {
-        let at = self.episode().0 + self.time(0, 3000);
+        let at = self.episode().at + self.time(0, 3000);
         let operation = if self.random.one_in(2) {
             Operation::Reload(self.rules())
         } else {

@@ -5,13 +5,14 @@ use sizegate_protocol::vocabulary::Codec;
 use super::checks::check;
 use super::history::History;
 use super::network::Path;
+use super::records::RecordId;
 use super::rules::{Limits, Rule};
 use super::run::run;
 use super::scenario::{
     Acks, BatchPlan, ClientPlan, Exit, Fault, FaultKind, Habit, KIB, LOGS, Operation, RequestPlan,
     Scenario, Service,
 };
-use super::time::Time;
+use super::time::{NEVER, Time};
 
 /// The time at which the troublesome clients start.
 const START: Time = 2000;
@@ -225,7 +226,7 @@ fn a_request_whose_client_gave_up_while_it_waited_for_memory_is_not_forwarded() 
     let uploading = with_link(85_000, client(START, 1, produce(1_000_000, 4)));
     let impatient = ClientPlan {
         habit: Habit::GiveUp { timeout_ms: 1000 },
-        ..client(START + 2000, 1, produce(200_000, 4))
+        ..client(START + 2000, 1, produce(400_000, 4))
     };
     let mut scenario = with_rule("reject", sidecar(30, uploading, impatient));
     scenario.memory_limit_mib = Some(64);
@@ -234,7 +235,7 @@ fn a_request_whose_client_gave_up_while_it_waited_for_memory_is_not_forwarded() 
         history.requests[30].attempts.len() > 1,
         "the request did not wait"
     );
-    assert_eq!(stored_records(&history, 30), 200);
+    assert_eq!(stored_records(&history, 30), 400);
 }
 
 #[test]
@@ -299,20 +300,63 @@ fn consumers_that_stop_reading_cannot_exceed_the_limit() {
 
 #[test]
 fn time_spent_waiting_for_memory_does_not_count_against_a_client() {
-    let uploading = with_link(200_000, client(START, 1, produce(1_000_000, 4)));
+    let uploading = with_link(400_000, client(START, 1, produce(1_000_000, 4)));
     let mut scenario = with_rule(
         "reject",
-        sidecar(
-            40,
-            uploading,
-            client(START + 1000, 1, produce(1_000_000, 4)),
-        ),
+        sidecar(24, uploading, client(START + 500, 1, produce(1_000_000, 4))),
     );
     scenario.memory_limit_mib = Some(64);
     let history = passes(&scenario);
     assert!(
-        history.requests[40].finished_at > START + 5000,
+        history.requests[24].finished_at > START + 2000,
         "the request did not wait"
     );
-    (0..=40).for_each(|client| assert_eq!(close_reasons(&history, client), ["client_closed"]));
+    (0..=24).for_each(|client| assert_eq!(close_reasons(&history, client), ["client_closed"]));
+}
+
+#[test]
+fn the_checks_notice_a_damaged_history() {
+    type Damage = fn(&mut History);
+    fn log(history: &mut History) -> &mut Vec<RecordId> {
+        history.logs.values_mut().next().unwrap()
+    }
+    let cases: [(Acks, &str, Damage); 9] = [
+        (Acks::All, "accounting: acknowledged", |history| {
+            log(history).truncate(19)
+        }),
+        (Acks::None, "accounting: acks=0", |history| {
+            log(history).truncate(19)
+        }),
+        (Acks::All, "accounting: refusals", |history| {
+            history.batches[0].error_code = Some(10)
+        }),
+        (Acks::All, "accounting: order", |history| {
+            log(history).extend_from_within(19..)
+        }),
+        (Acks::Idempotent, "accounting: order", |history| {
+            log(history).rotate_left(10)
+        }),
+        (Acks::All, "isolation", |history| {
+            history.requests[1].finished_at += 1001
+        }),
+        (Acks::All, "bounds: release", |history| {
+            history.samples.last_mut().unwrap().held_bytes = 1
+        }),
+        (Acks::All, "progress: clients", |history| {
+            history.clients[0].finished_at = NEVER
+        }),
+        (Acks::All, "progress: close reason", |history| {
+            history.sessions[1].close_reason = "broker_closed"
+        }),
+    ];
+    for (acks, name, damage) in cases {
+        let scenario = alone(ClientPlan {
+            acks,
+            ..client(START, 2, produce(10_000, 1))
+        });
+        let mut history = passes(&scenario);
+        damage(&mut history);
+        let report = check(&scenario, &history).unwrap_or_default();
+        assert!(report.starts_with(&format!("[{name}]")), "{name}: {report}");
+    }
 }

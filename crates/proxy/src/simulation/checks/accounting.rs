@@ -6,7 +6,7 @@ use super::{Finding, Run, progress};
 use crate::simulation::broker::side_topic;
 use crate::simulation::history::{Attempt, Batch};
 use crate::simulation::records::RecordId;
-use crate::simulation::scenario::{Acks, Exit, Habit};
+use crate::simulation::scenario::{Acks, Exit, FaultKind, Habit, Service};
 use crate::simulation::time::NEVER;
 
 /// Peers validate every message as they read it, for example that a response names exactly the requested partitions.
@@ -92,14 +92,23 @@ pub(super) fn complete_requests_without_acks_are_stored(
 fn is_loss_excused(run: &Run<'_>, attempt: &Attempt) -> bool {
     let session = run.session(attempt);
     let read_at = session.connection.proxy_read_at(attempt.frame.end);
-    // A broker may read its last requests long after the proxy has closed.
+    // A slow broker may read its last requests long after the proxy has closed.
+    let is_broker_slow = run.plan(attempt.client).service != Service::Normal
+        || run
+            .faults(session.broker, session.period())
+            .any(|fault| matches!(fault, FaultKind::Slow { .. }));
+    let period = session.opened_at..=session.closed_at.saturating_add(if is_broker_slow {
+        NEVER
+    } else {
+        1000
+    });
     let is_rejected_by_broker = run.history.clients[attempt.client]
         .closed_by_broker_at
         .iter()
-        .any(|at| *at >= session.opened_at);
+        .any(|at| period.contains(at));
     let has_broker_failed = run
-        .faults(session.broker, session.opened_at..=NEVER)
-        .any(|fault| fault.loses_connections());
+        .faults(session.broker, period)
+        .any(FaultKind::loses_connections);
     let is_aborted =
         matches!(run.plan(attempt.client).habit, Habit::Vanish { exit, .. } if exit != Exit::Close);
     // A client without responses cannot learn of a drain, and a drain that times out drops everything.

@@ -6,9 +6,9 @@
 use std::ops::RangeInclusive;
 
 use super::{Finding, Run, megabytes};
-use crate::simulation::history::Request;
+use crate::simulation::history::{Attempt, Request};
 use crate::simulation::run::{CLIENTS_DEADLINE, SAMPLE_INTERVAL_MS};
-use crate::simulation::scenario::{FaultKind, MIB, RequestPlan};
+use crate::simulation::scenario::{FaultKind, MIB};
 use crate::simulation::time::{NEVER, Time, overlap, seconds};
 
 const MAX_ADDED_MS: u64 = 1000;
@@ -31,39 +31,69 @@ pub(super) fn healthy_requests_are_not_delayed(run: &Run<'_>, findings: &mut Vec
             let Some(period) = period_of(run, request) else {
                 continue;
             };
-            let period = previous_end.max(*period.start())..=*period.end();
-            previous_end = previous_end.max(*period.end());
-            let max_ms = MAX_ADDED_MS + (planned.bytes() / DIRECT_BYTES_PER_MS) as u64;
-            let total_ms = period.end().saturating_sub(*period.start());
+            let (start, end) = (previous_end.max(*period.start()), *period.end());
+            previous_end = previous_end.max(end);
             let is_within_limits = planned
                 .batches()
                 .iter()
                 .all(|batch| run.scenario.is_within_limits(batch));
-            if total_ms <= max_ms || !are_peers_healthy(run, request, is_within_limits, &period) {
+            let attempts: Vec<&Attempt> = request
+                .attempts
+                .iter()
+                .map(|id| &run.history.attempts[*id])
+                .collect();
+            // A larger request is checked too if it needs no rewriting, but its own bytes can make memory short.
+            let is_small = attempts[0].frame.len() <= MIB;
+            if !is_small && !is_within_limits {
                 continue;
             }
-            // A larger request is checked too if it needs no rewriting, but its own bytes can make memory short.
-            let is_small = matches!(planned, RequestPlan::Fetch { .. })
-                || run.history.attempts[request.attempts[0]].frame.len() <= MIB;
-            let needs = run
-                .pressure
-                .during(period.clone(), is_small.then_some(client));
-            let (short, free): (Vec<usize>, Vec<usize>) =
-                needs.partition(|bytes| run.pressure.is_short(*bytes));
-            let free_ms = total_ms.saturating_sub(short.len() as u64 * SAMPLE_INTERVAL_MS);
-            if free_ms > max_ms && (is_small || is_within_limits) {
-                let text = format!(
-                    "request {index} of {} took {}, of which {} passed while clients needed at most {} of a budget of {}",
-                    megabytes(planned.bytes()),
-                    seconds(total_ms),
-                    seconds(free_ms),
-                    megabytes(free.into_iter().max().unwrap_or(0)),
-                    megabytes(run.history.budget_bytes)
-                );
+            // If a fault affects only the retries, the first attempt is checked alone.
+            let first_end = end
+                .min(attempts[0].answered_at)
+                .min(run.session(attempts[0]).left_at);
+            let candidates = [
+                (&attempts[..], start..=end),
+                (&attempts[..1], start..=first_end),
+            ];
+            let healthy = candidates.into_iter().find(|(attempts, period)| {
+                are_peers_healthy(run, attempts, is_within_limits, period)
+            });
+            if let Some((_, period)) = healthy
+                && let Some(delay) =
+                    describe_delay(run, &period, planned.bytes(), is_small.then_some(client))
+            {
+                let text = format!("request {index} of {} {delay}", megabytes(planned.bytes()));
                 findings.push(Finding::new(*period.end(), client, text));
             }
         }
     }
+}
+
+/// Returns a description if a request of `bytes` took too long while the clients other than `except` left memory free.
+fn describe_delay(
+    run: &Run<'_>,
+    period: &RangeInclusive<Time>,
+    bytes: usize,
+    except: Option<usize>,
+) -> Option<String> {
+    let max_ms = MAX_ADDED_MS + (bytes / DIRECT_BYTES_PER_MS) as u64;
+    let total_ms = period
+        .end()
+        .checked_sub(*period.start())
+        .filter(|total_ms| *total_ms > max_ms)?;
+    let needs = run.pressure.during(period.clone(), except);
+    let (short, free): (Vec<usize>, Vec<usize>) =
+        needs.partition(|bytes| run.pressure.is_short(*bytes));
+    let free_ms = total_ms.saturating_sub(short.len() as u64 * SAMPLE_INTERVAL_MS);
+    (free_ms > max_ms).then(|| {
+        format!(
+            "waited {}, and for {} of that, clients needed at most {} of a budget of {}",
+            seconds(total_ms),
+            seconds(free_ms),
+            megabytes(free.into_iter().max().unwrap_or(0)),
+            megabytes(run.history.budget_bytes)
+        )
+    })
 }
 
 /// Returns the time from a request's first attempt until its final answer, or with `acks=0`, until a broker has read it.
@@ -81,15 +111,14 @@ fn period_of(run: &Run<'_>, request: &Request) -> Option<RangeInclusive<Time>> {
 
 fn are_peers_healthy(
     run: &Run<'_>,
-    request: &Request,
+    attempts: &[&Attempt],
     is_within_limits: bool,
     period: &RangeInclusive<Time>,
 ) -> bool {
     let is_fault = |fault: FaultKind| fault != FaultKind::MoveLeaders;
-    let sessions: Vec<_> = request
-        .attempts
+    let sessions: Vec<_> = attempts
         .iter()
-        .map(|id| run.session(&run.history.attempts[*id]))
+        .map(|attempt| run.session(attempt))
         .collect();
     let end = *period.end();
     let has_own_fault = sessions.iter().any(|session| {

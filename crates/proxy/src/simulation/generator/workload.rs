@@ -12,8 +12,9 @@ const MAX_RECORDS: usize = 500;
 const MAX_GZIP_BYTES: usize = 1_000_000;
 
 /// The properties that the requests of similar clients share.
+#[derive(Clone, Copy)]
 pub(super) struct Workload {
-    bytes: usize,
+    pub bytes: usize,
     is_fetch: bool,
     partitions: usize,
     first_topic: usize,
@@ -37,7 +38,7 @@ impl Workload {
             bytes,
             is_fetch,
             partitions: random
-                .of::<usize>(&[1, 1, 4, 4, PARTITIONS])
+                .of::<usize>(&[1, 1, 4, 4, 4, PARTITIONS])
                 .min(bytes / 500),
             first_topic: random.place(TOPICS.len()),
             codec: if codec == Codec::Gzip && bytes > MAX_GZIP_BYTES {
