@@ -12,25 +12,29 @@ use super::history::History;
 use super::run::run;
 use super::scenario::LOGS;
 
-/// The seeds that always run.
-const SEEDS: Range<u64> = 0..40;
+/// The seeds that always run: an arbitrary range, and those that have exposed a fault.
+const SEEDS: Range<u64> = 0..20;
+const REGRESSION_SEEDS: [u64; 12] = [21, 51, 59, 162, 170, 213, 219, 236, 245, 292, 300, 319];
 
-/// Runs the fixed seeds. `SIZEGATE_SIMULATION_SEED` selects another first seed, and `SIZEGATE_SIMULATION_RUNS` the number of
-/// seeds, which is then 1 by default. A single run prints its whole timeline.
+/// Returns the seeds that the environment selects: `SIZEGATE_SIMULATION_RUNS` (by default, one) from `SIZEGATE_SIMULATION_SEED`.
+fn chosen_seeds() -> Option<Range<u64>> {
+    std::env::var_os("SIZEGATE_SIMULATION_SEED")?;
+    let first = number_from("SIZEGATE_SIMULATION_SEED", 0);
+    Some(first..first + number_from("SIZEGATE_SIMULATION_RUNS", 1))
+}
+
+/// A single run also prints its whole timeline.
 #[test]
 fn every_property_holds_in_generated_runs() {
-    let is_chosen = std::env::var_os("SIZEGATE_SIMULATION_SEED").is_some();
-    let first = number_from("SIZEGATE_SIMULATION_SEED", SEEDS.start);
-    let runs = number_from(
-        "SIZEGATE_SIMULATION_RUNS",
-        if is_chosen {
-            1
-        } else {
-            SEEDS.end - SEEDS.start
-        },
+    let chosen = chosen_seeds();
+    let is_chosen = chosen.is_some();
+    let seeds: Vec<u64> = chosen.map_or_else(
+        || SEEDS.chain(REGRESSION_SEEDS).collect(),
+        Iterator::collect,
     );
+    let runs = seeds.len();
     let (mut failed, mut covered) = (Vec::new(), BTreeSet::new());
-    for seed in first..first + runs {
+    for seed in seeds {
         let scenario = generate(seed);
         let history = run(&scenario);
         covered.extend(outcomes(&history));
@@ -107,8 +111,7 @@ fn outcomes(history: &History) -> impl Iterator<Item = &'static str> {
 
 #[test]
 fn a_seed_reproduces_its_history() {
-    let first = number_from("SIZEGATE_SIMULATION_SEED", SEEDS.start);
-    for seed in first..first + number_from("SIZEGATE_SIMULATION_RUNS", 40).div_ceil(10) {
+    for seed in chosen_seeds().unwrap_or(SEEDS).step_by(5) {
         let [first, second] = [(); 2].map(|()| run(&generate(seed)));
         let difference = first
             .timeline

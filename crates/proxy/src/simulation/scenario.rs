@@ -187,11 +187,11 @@ impl ClientPlan {
 impl fmt::Display for ClientPlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let sizes = self.requests.iter().map(|(_, request)| request.bytes());
-        let (count, max_bytes) = (self.requests.len(), sizes.max().unwrap_or(0));
+        let (count, max_kb) = (self.requests.len(), sizes.max().unwrap_or(0).div_ceil(1000));
         write!(
             f,
-            "group {}, acks {:?}, {count} requests of up to {max_bytes} bytes",
-            self.group, self.acks
+            "acks {:?}, {count} requests of up to {max_kb} kB",
+            self.acks
         )?;
         if let Some(rate) = self.path.bytes_per_second {
             write!(f, ", a link of {rate} bytes/s")?;

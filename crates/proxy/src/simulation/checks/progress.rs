@@ -77,7 +77,15 @@ pub(super) fn is_close_reason_true(run: &Run<'_>, session: &Session) -> bool {
             session.closed_at - last_read_at >= IDLE_TIMEOUT_MS
         }
         "head_late" => run.was_client_slow(session),
-        "stalled" | "backlogged" => run.was_client_slow(session) && is_memory_short(),
+        "stalled" => run.was_client_slow(session) && is_memory_short(),
+        "backlogged" => {
+            let is_broker_slow = plan.service != Service::Normal
+                || run
+                    .faults(session.broker, session.period())
+                    .next()
+                    .is_some();
+            (run.was_client_slow(session) || is_broker_slow) && is_memory_short()
+        }
         // Only a silent broker accepts nothing for 30 seconds.
         "broker_stalled" => has_broker_fault(FaultKind::Silence) && is_memory_short(),
         "refused_without_response" => {

@@ -24,6 +24,8 @@ use crate::simulation::time::NEVER;
 use crate::simulation::world::World;
 
 const FETCH_VERSION: i16 = 12;
+/// The number of attempts for a request with a batch that exceeds the brokers' limit on requests.
+const MAX_HOPELESS_ATTEMPTS: usize = 3;
 
 /// The reaction to a response, from the mildest to the strongest.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -100,6 +102,14 @@ impl<'a> Messages<'a> {
             if batch.plan.codec != Codec::None {
                 decompressed_bytes += batch.plan.value_bytes();
             }
+        }
+        // A broker closes the connection for such a batch every time, so a real client ends with a delivery timeout.
+        let is_too_large =
+            |part: &Part| part.records.as_ref().unwrap().len() > world.scenario.max_request_bytes;
+        let entry = &mut history.requests[self.first_request + request];
+        if entry.attempts.len() == MAX_HOPELESS_ATTEMPTS && parts.iter().any(is_too_large) {
+            entry.finished_at = world.now();
+            self.unanswered.retain(|id, _| !batches.contains(id));
         }
         let (frame, position) = match self.plan.requests[request].1 {
             RequestPlan::Fetch { max_bytes } => link.encode(
