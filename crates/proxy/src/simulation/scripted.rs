@@ -315,6 +315,31 @@ fn time_spent_waiting_for_memory_does_not_count_against_a_client() {
 }
 
 #[test]
+fn the_header_timeout_applies_neither_to_a_slow_body_nor_to_an_idle_connection() {
+    for (after_bytes, reason) in [
+        (11, "head_late"),
+        (12, "client_closed"),
+        (13, "client_closed"),
+    ] {
+        let scenario = alone(ClientPlan {
+            habit: Habit::Pause {
+                after_bytes,
+                duration_ms: 20_000,
+            },
+            ..ClientPlan::healthy(vec![
+                (START, produce(1000, 1)),
+                (START + 50_000, produce(1000, 1)),
+            ])
+        });
+        assert_eq!(
+            close_reasons(&passes(&scenario), 0)[0],
+            reason,
+            "{after_bytes}"
+        );
+    }
+}
+
+#[test]
 fn the_checks_notice_a_damaged_history() {
     type Damage = fn(&mut History);
     fn log(history: &mut History) -> &mut Vec<RecordId> {
