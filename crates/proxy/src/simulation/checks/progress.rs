@@ -2,7 +2,7 @@
 
 use super::{Finding, Run, megabytes};
 use crate::simulation::history::Session;
-use crate::simulation::run::CLIENTS_DEADLINE;
+use crate::simulation::run::{CLIENTS_DEADLINE, SAMPLE_INTERVAL_MS};
 use crate::simulation::scenario::{Acks, FaultKind, Habit, Service};
 use crate::simulation::time::{NEVER, Time, seconds};
 
@@ -44,7 +44,9 @@ fn peak_before_close(run: &Run<'_>, session: &Session) -> usize {
     let from = session
         .opened_at
         .max(session.closed_at.saturating_sub(REPORT_DELAY_MS));
-    run.pressure.peak(from..=session.closed_at)
+    // Memory can fill up and cause a close between two samples.
+    run.pressure
+        .peak(from..=session.closed_at.saturating_add(SAMPLE_INTERVAL_MS))
 }
 
 pub(super) fn is_close_reason_true(run: &Run<'_>, session: &Session) -> bool {
