@@ -28,6 +28,8 @@ use super::world::{World, broker_address};
 
 /// The longest throttle time. It is below the clients' request timeout.
 const MAX_THROTTLE_MS: u64 = 20_000;
+/// The rate at which all brokers together send Fetch responses: 1 GB/s.
+const UPLINK_BYTES_PER_US: u64 = 1000;
 
 /// The state that all brokers share, as if replication were instant.
 pub(super) struct Cluster {
@@ -38,6 +40,8 @@ pub(super) struct Cluster {
     processes: Mutex<Vec<CancellationToken>>,
     producers: Mutex<Producers>,
     decoders: Mutex<Decoders>,
+    /// The time in microseconds from which the network can carry another Fetch response.
+    uplink_free_at_us: Mutex<u64>,
 }
 
 /// A request and the broker that has read it.
@@ -83,6 +87,7 @@ impl Cluster {
             processes: Mutex::new(brokers.clone().map(|_| CancellationToken::new()).collect()),
             producers: Mutex::default(),
             decoders: Mutex::default(),
+            uplink_free_at_us: Mutex::default(),
         });
         for broker in brokers {
             let listener = world.network.listen(broker_address(broker), Host::PEER);
@@ -182,6 +187,9 @@ impl Cluster {
             let Some(response) = self.handle(&request, throttle_ms) else {
                 break "a request with acks=0 failed";
             };
+            if request.header.request_api_key == ApiKey::Fetch as i16 {
+                sleep(self.reserve_uplink(response.len())).await;
+            }
             // Kafka does not read the requests of a client to which it cannot write.
             if socket.send_all(&response).await.is_err() {
                 return;
@@ -198,6 +206,14 @@ impl Cluster {
                 .closed_by_broker_at
                 .push(world.now());
         }
+    }
+
+    /// Returns the time until a Fetch response may start. Hundreds of responses cannot all arrive in the same millisecond.
+    fn reserve_uplink(&self, bytes: usize) -> u64 {
+        let (now_us, mut free_at_us) = (self.world.now() * 1000, self.uplink_free_at_us.lock());
+        let starts_at_us = now_us.max(*free_at_us);
+        *free_at_us = starts_at_us + bytes as u64 / UPLINK_BYTES_PER_US;
+        (starts_at_us - now_us) / 1000
     }
 
     /// Reads a request's header, and records the arrival of a client's attempt.
