@@ -24,7 +24,11 @@ fn limit_below(mount: &Path, memberships: &str) -> Option<u64> {
             .and_then(|(_, rest)| rest.split_once(':'))
         {
             Some(("", path)) => {
-                limits.extend(["memory.max", "memory.high"].map(|file| limit_in(mount, path, file)))
+                let max_bytes = limit_in(mount, path, "memory.max");
+                // Without a limit of the container's own, Kubernetes derives `memory.high` from the node's memory (KEP-2570).
+                let high_bytes = limit_in(mount, path, "memory.high")
+                    .filter(|bytes| max_bytes.is_some() || *bytes <= MAX_SHARED_LIMIT_BYTES);
+                limits.extend([max_bytes, high_bytes]);
             }
             Some((controllers, path)) if controllers.split(',').any(|name| name == "memory") => {
                 let root = mount.join("memory");
@@ -110,6 +114,20 @@ mod tests {
             ),
         ];
         assert_eq!(limit("4:memory:/ecs/1/2", &files), Some(128 << 20));
+    }
+
+    #[test]
+    fn a_throttling_limit_without_a_hard_limit_applies_only_if_it_is_low() {
+        for (max, high_mib, expected_mib) in [
+            ("max", 1280, Some(1280)),
+            ("max", 1281, None),
+            ("max", 58_982, None),
+            ("4294967296", 3686, Some(3686)),
+        ] {
+            let high = (high_mib * 1024 * 1024_u64).to_string();
+            let files = [("memory.max", max), ("memory.high", &high)];
+            assert_eq!(limit("0::/", &files), expected_mib.map(|mib| mib << 20));
+        }
     }
 
     #[test]
