@@ -32,6 +32,9 @@ const MIN_UNBOUNDED_SOCKETS_BYTES: u64 = 256 * MIB;
 /// The default bound, which is the most that Linux grants by default (`net.core.rmem_max`). With 128 KiB, a connection with a
 /// round trip of 2 ms stays below 40 MB/s on Linux 6.1.
 const SOCKET_BUFFER_BYTES: u64 = 208 * 1024;
+/// The bound below a sidecar's limit. With the default, 50 backlogged connections and a full budget would exceed 64 MiB.
+const SMALL_SOCKET_BUFFER_BYTES: u64 = 128 * 1024;
+const SIDECAR_BYTES: u64 = 128 * MIB;
 
 /// The container's limit when the process started. The pools are not resized, so this is the one in effect.
 static CONTAINER_BYTES: LazyLock<Option<u64>> = LazyLock::new(cgroup::limit_bytes);
@@ -105,9 +108,11 @@ impl MemoryPlan {
         let mut plan = Self {
             pools: MemoryPools::without_limit(config.memory_budget_bytes, frame_bytes),
             socket_buffer_bytes: match config.socket_buffer {
-                SocketBuffer::Auto => limit_bytes
-                    .is_some_and(|bytes| bytes < MIN_UNBOUNDED_SOCKETS_BYTES)
-                    .then_some(SOCKET_BUFFER_BYTES),
+                SocketBuffer::Auto => match limit_bytes {
+                    Some(..SIDECAR_BYTES) => Some(SMALL_SOCKET_BUFFER_BYTES),
+                    Some(SIDECAR_BYTES..MIN_UNBOUNDED_SOCKETS_BYTES) => Some(SOCKET_BUFFER_BYTES),
+                    _ => None,
+                },
                 SocketBuffer::System => None,
                 SocketBuffer::Bytes(bytes) => Some(bytes),
             },
@@ -232,6 +237,8 @@ mod tests {
     #[test]
     fn socket_buffers_are_bounded_below_256_mib_unless_the_setting_overrides_that() {
         for (setting, limit_mib, expected) in [
+            ("auto", Some(127), Some(131_072)),
+            ("auto", Some(128), Some(212_992)),
             ("auto", Some(255), Some(212_992)),
             ("auto", Some(256), None),
             ("auto", None, None),

@@ -35,6 +35,7 @@ mod read_ahead;
 #[doc(hidden)]
 pub mod simulation;
 mod socket_buffers;
+mod socket_state;
 mod stream;
 mod subject;
 mod tcp;

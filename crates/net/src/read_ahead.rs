@@ -30,6 +30,7 @@ thread_local! {
 pub struct ReadAhead {
     tcp: TcpStream,
     buffered: Option<Buffered>,
+    received_bytes: usize,
 }
 
 #[derive(Debug)]
@@ -44,6 +45,7 @@ impl ReadAhead {
         Self {
             tcp,
             buffered: None,
+            received_bytes: 0,
         }
     }
 
@@ -51,6 +53,11 @@ impl ReadAhead {
     #[inline]
     pub(crate) const fn tcp(&self) -> &TcpStream {
         &self.tcp
+    }
+
+    /// Returns the total number of bytes read from the socket, which wraps around.
+    pub(crate) const fn received_bytes(&self) -> usize {
+        self.received_bytes
     }
 
     /// Returns the buffered bytes, reading more if there are none. Returns `None` at the end of the stream.
@@ -64,6 +71,7 @@ impl ReadAhead {
                 return_buffer(buffer);
                 return polled.map_ok(|()| None);
             }
+            self.received_bytes = self.received_bytes.wrapping_add(read_bytes);
             self.buffered = Some(Buffered {
                 buffer,
                 unread: 0..read_bytes,

@@ -1,28 +1,29 @@
-//! Bounds the memory that all connections together use for buffered frames, and for the work on them.
+//! Bounds the memory that all connections together use for buffered frames, for the work on them, and in their sockets.
 //!
-//! A connection holds up to [`UNRESERVED_BYTES`] of a frame without asking. For more, it reserves the whole frame from one of
-//! two FIFO pools:
+//! A connection holds up to [`UNRESERVED_BYTES`] of a frame without asking. For more, it reserves the whole frame:
 //!
 //! | Pool | Use | Shares |
 //! |---|---|---|
-//! | ordinary | requests of the usual sizes | one broker of several holds at most two thirds |
-//! | large | larger requests, logins, buffered responses, large windows, diverting | with a claim check, half each for requests and responses |
+//! | ordinary | requests of the usual sizes | two thirds for one broker of several |
+//! | large | any request, buffered responses, large windows, diverting | the same, or halves with a claim check |
 //!
-//! Invariant: memory is acquired in the order share, ordinary, large, the claim check's pools, [`crate::cpu`], and nothing
-//! waits for a pool while it holds that pool or a later one. A large frame therefore reserves its [`Workspace`] together with
-//! itself. A wait for these two pools ends without a timeout, provided that peers make progress; [`StallWatch`] finds the
-//! clients that do not.
+//! An ordinary request takes whichever pool has room first, so it can use all memory, and large work can never block it.
 //!
-//! Bytes that are already in memory and wait for a slow peer are the backlog. It never delays a reservation. While it is above
-//! its allowance, connections read in small steps.
+//! Invariant: a request waits for memory only while it holds none of the large pool, or for work that the pool's reserve
+//! covers ([`ledger`]). The claim check's pools and [`crate::cpu`] come afterwards. A wait therefore ends if the peers make
+//! progress, and a session closes its connection if they do not.
+//!
+//! Bytes that are already in memory and wait for a slow peer are the backlog. While it is above its allowance, connections read
+//! in small steps. Bytes that wait in sockets are counted by [`sockets`].
 
 mod account;
 mod lease;
+mod ledger;
+mod sockets;
 mod stall;
 #[cfg(test)]
 mod tests;
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
@@ -30,29 +31,30 @@ use std::sync::atomic::Ordering::Relaxed;
 use parking_lot::Mutex;
 use prometheus::IntCounter;
 use sizegate_config::MemoryPools;
+use sizegate_protocol::count::total;
 
 pub(crate) use self::account::Account;
 pub(crate) use self::lease::{Admission, Lease, Workspace};
-use self::lease::{Counted, Gauge};
+use self::ledger::{Ledger, Need, Party, Share};
+use self::sockets::Sockets;
+pub(crate) use self::sockets::{Blocker, SocketCharge};
 pub(crate) use self::stall::{STALL_CHECK_INTERVAL, StallWatch};
-use crate::pool::{Pool, UNIT_BYTES, to_usize};
+use crate::pool::to_usize;
 
 /// The part of a frame that arrives before anything is reserved, so that a declared length alone holds nothing.
 pub(crate) const UNRESERVED_BYTES: usize = 64 * 1024;
 /// A request of Kafka's default maximum size is ordinary, however small the pool is.
 const MIN_ORDINARY_FRAME_BYTES: usize = 1088 * 1024;
 
-/// The purpose of a reservation, which selects its pool and its share.
+/// The kind of a frame, which selects its pools and its share. A request names its broker if that is one of several.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Purpose {
-    /// A request of at most [`Budget::max_ordinary_bytes`], with its broker's id if that is one of several.
+    /// A request of at most [`Budget::max_ordinary_bytes`].
     Ordinary(Option<i32>),
-    /// A larger request with its workspace, or a login message.
-    Large,
+    /// A larger request, or a login message.
+    Large(Option<i32>),
     /// A Fetch response that is buffered.
     Response,
-    /// A window or the diverted records of an ordinary request.
-    Work,
 }
 
 /// The reason why work did not get its memory.
@@ -68,15 +70,11 @@ pub(crate) enum NoMemory {
 #[derive(Debug)]
 pub struct Budget {
     sizes: MemoryPools,
-    ordinary: Pool,
-    large: Pool,
-    broker_shares: Mutex<HashMap<i32, Pool>>,
-    request_share: Option<Pool>,
-    response_share: Pool,
-    reserved_bytes: AtomicUsize,
+    has_claim_check: bool,
+    ordinary: Arc<Ledger>,
+    large: Arc<Ledger>,
     backlog_bytes: AtomicUsize,
-    ordinary_waiters: AtomicUsize,
-    large_waiters: AtomicUsize,
+    sockets: Mutex<Sockets>,
     waits: IntCounter,
 }
 
@@ -87,27 +85,24 @@ impl Budget {
         has_claim_check: bool,
         waits: IntCounter,
     ) -> Arc<Self> {
-        let large_bytes = to_usize(sizes.large_bytes);
         Arc::new(Self {
             sizes,
-            ordinary: Pool::new(to_usize(sizes.ordinary_bytes)),
-            large: Pool::new(large_bytes),
-            broker_shares: Mutex::default(),
-            request_share: has_claim_check.then(|| Pool::new(large_bytes / 2)),
-            response_share: Pool::new(large_bytes / 2),
-            reserved_bytes: AtomicUsize::new(0),
+            has_claim_check,
+            ordinary: Ledger::new(to_usize(sizes.ordinary_bytes)),
+            large: Ledger::new(to_usize(sizes.large_bytes)),
             backlog_bytes: AtomicUsize::new(0),
-            ordinary_waiters: AtomicUsize::new(0),
-            large_waiters: AtomicUsize::new(0),
+            sockets: Mutex::default(),
             waits,
         })
     }
 
-    /// Returns the bytes that are currently held.
+    /// Returns the bytes that are currently held, except for those in sockets.
     pub fn held_bytes(&self) -> usize {
-        self.reserved_bytes
-            .load(Relaxed)
-            .saturating_add(self.backlog_bytes.load(Relaxed))
+        total([
+            self.ordinary.held_bytes(),
+            self.large.held_bytes(),
+            self.backlog_bytes.load(Relaxed),
+        ])
     }
 
     /// Returns whether the backlog is above its allowance, in which case connections read in small steps.
@@ -116,21 +111,19 @@ impl Budget {
         self.backlog_bytes.load(Relaxed) as u64 > self.sizes.backlog_bytes
     }
 
-    /// Returns whether anything waits for a pool.
+    /// Returns whether anything waits for memory. Every waiter is in the large pool's queue.
     pub fn has_waiters(&self) -> bool {
-        self.ordinary_waiters.load(Relaxed) > 0 || self.large_waiters.load(Relaxed) > 0
+        self.large.has_waiters()
     }
 
-    /// Returns whether anything waits for the pool or the share that serves this purpose.
-    pub(crate) fn is_contended(&self, purpose: Purpose) -> bool {
-        // The first waiter of a share takes all that is free.
-        Gauge::Waiters(purpose).of(self).load(Relaxed) > 0
-            || matches!(purpose, Purpose::Ordinary(Some(id)) if self.broker_share(id).free_bytes() == 0)
+    /// Returns whether others wait for the memory that buffered responses hold.
+    pub(crate) fn are_responses_contended(&self) -> bool {
+        self.large.is_contended(self.need(Purpose::Response, 0, 0))
     }
 
     /// Returns the size of the largest ordinary request.
     pub(crate) fn max_ordinary_bytes(&self) -> usize {
-        (self.ordinary.capacity_bytes() / 8).max(MIN_ORDINARY_FRAME_BYTES)
+        (self.ordinary.capacity_bytes / 8).max(MIN_ORDINARY_FRAME_BYTES)
     }
 
     /// Returns the most that one job can reserve: the large pool, and the part of the limit that no pool uses.
@@ -145,108 +138,113 @@ impl Budget {
 
     /// Returns the memory that buffered responses could still get.
     pub(crate) fn free_response_bytes(&self) -> usize {
-        self.response_share
-            .free_bytes()
-            .min(self.large.free_bytes())
+        self.large.free_bytes(self.half(Party::Responses))
     }
 
     /// Adds bytes that are already in memory to the backlog.
     pub fn charge(self: &Arc<Self>, bytes: usize) -> Lease {
-        Lease::new(Counted::new(self, Gauge::Backlog, bytes), [None, None])
+        Lease::of_backlog(self, bytes)
     }
 
-    /// Reserves memory if it is free and nothing waits for it.
-    pub(crate) fn try_reserve(self: &Arc<Self>, purpose: Purpose, bytes: usize) -> Option<Lease> {
-        let (share, pool) = self.pools_of(purpose);
-        let share = match share {
-            Some(share) => Some(share.try_reserve(bytes)?),
-            None => None,
-        };
-        let permits = [share, Some(pool.try_reserve(bytes)?)];
-        Some(Lease::new(
-            Counted::new(self, Gauge::Reserved(purpose), bytes),
-            permits,
-        ))
+    /// Reserves a frame in the ordinary pool, if it belongs there and need not wait.
+    pub(crate) fn try_reserve_ordinary(&self, purpose: Purpose, bytes: usize) -> Option<Lease> {
+        let ticket = self.ordinary.try_take(self.ordinary_need(purpose, bytes)?);
+        ticket.map(Lease::of_ordinary)
     }
 
-    /// Waits for at most [`Budget::max_frame_bytes`]. The future joins the queue when it is first polled.
-    pub(crate) fn reserve(self: &Arc<Self>, purpose: Purpose, bytes: usize) -> Admission {
-        let budget = Arc::clone(self);
-        Admission(Box::pin(async move {
-            if let Some(lease) = budget.try_reserve(purpose, bytes) {
-                return lease;
-            }
-            budget.waits.inc();
-            let wait = || Counted::new(&budget, Gauge::Waiters(purpose), 1);
-            // A request that waits for its broker's share does not contend with the requests to other brokers.
-            let waiting = (!matches!(purpose, Purpose::Ordinary(_))).then(wait);
-            let (share, pool) = budget.pools_of(purpose);
-            let share = match share {
-                Some(share) => share.reserve(bytes).await,
-                None => None,
-            };
-            let _waiting = waiting.unwrap_or_else(wait);
-            let permits = [share, pool.reserve(bytes).await];
-            Lease::new(
-                Counted::new(&budget, Gauge::Reserved(purpose), bytes),
-                permits,
-            )
-        }))
+    /// Reserves a frame if it need not wait. The work on it may later need up to `work_bytes`.
+    pub(crate) fn try_reserve(
+        &self,
+        purpose: Purpose,
+        bytes: usize,
+        work_bytes: usize,
+    ) -> Option<Lease> {
+        self.try_reserve_ordinary(purpose, bytes).or_else(|| {
+            let ticket = self.large.try_take(self.need(purpose, bytes, work_bytes));
+            ticket.map(Lease::of_large)
+        })
     }
 
-    /// Reserves the part of `bytes` that a request's workspace lacks. A request that may not wait gets it only if it is free.
+    /// Joins the queue for a frame of at most [`Budget::max_frame_bytes`].
+    pub(crate) fn reserve(&self, purpose: Purpose, bytes: usize, work_bytes: usize) -> Admission {
+        if let Some(lease) = self.try_reserve(purpose, bytes, work_bytes) {
+            return Admission::granted(lease);
+        }
+        self.waits.inc();
+        let ordinary = self.ordinary_need(purpose, bytes);
+        Admission::waiting(
+            ordinary.map(|need| self.ordinary.join(need)),
+            self.large.join(self.need(purpose, bytes, work_bytes)),
+        )
+    }
+
+    /// Reserves memory for the work on a request. A request that may not wait for this much gets it only if it is free.
     pub(crate) async fn reserve_work(
-        self: &Arc<Self>,
+        &self,
         workspace: Workspace,
         bytes: usize,
     ) -> Result<Lease, NoMemory> {
-        let missing_bytes = bytes.saturating_sub(workspace.spare_bytes);
-        if missing_bytes == 0 {
+        if bytes == 0 {
             return Ok(Lease::default());
         }
         if bytes > self.max_work_bytes(workspace) {
             return Err(NoMemory::NeverFits);
         }
-        if workspace.may_wait {
-            return Ok(self.reserve(Purpose::Work, missing_bytes).await);
+        if bytes > workspace.max_awaited_bytes {
+            let ticket = self.large.take_free(bytes, workspace.held_bytes());
+            return ticket.map(Lease::of_large).ok_or(NoMemory::Unavailable);
         }
-        // A job that holds the whole pool may also use the memory that no pool uses.
-        let rest_bytes = self
-            .large
-            .capacity_bytes()
-            .saturating_sub(workspace.held_bytes.next_multiple_of(UNIT_BYTES));
-        let permit = self.large.try_reserve(missing_bytes.min(rest_bytes));
-        let permits = [None, Some(permit.ok_or(NoMemory::Unavailable)?)];
-        Ok(Lease::new(
-            Counted::new(self, Gauge::Reserved(Purpose::Work), missing_bytes),
-            permits,
-        ))
+        if let Some(ticket) = self.large.try_take(Need::work(bytes)) {
+            return Ok(Lease::of_large(ticket));
+        }
+        self.waits.inc();
+        Ok(Admission::waiting(None, self.large.join(Need::work(bytes))).await)
     }
 
-    /// Returns the most that [`Budget::reserve_work`] can provide.
+    /// Returns the most that [`Budget::reserve_work`] can provide on an idle proxy, where an ordinary frame is not in its way.
     pub(crate) fn max_work_bytes(&self, workspace: Workspace) -> usize {
-        self.max_frame_bytes()
-            .saturating_sub(workspace.held_bytes)
-            .saturating_add(workspace.spare_bytes)
+        let held_bytes = if workspace.large_frame_bytes > self.max_ordinary_bytes() {
+            workspace.held_bytes()
+        } else {
+            workspace.work_bytes
+        };
+        self.max_frame_bytes().saturating_sub(held_bytes)
     }
 
-    fn pools_of(&self, purpose: Purpose) -> (Option<Pool>, &Pool) {
-        match purpose {
-            Purpose::Ordinary(broker) => (broker.map(|id| self.broker_share(id)), &self.ordinary),
-            Purpose::Large => (self.request_share.clone(), &self.large),
-            Purpose::Response => (Some(self.response_share.clone()), &self.large),
-            Purpose::Work => (None, &self.large),
+    /// Returns a frame's need in the ordinary pool, if it may use that pool.
+    fn ordinary_need(&self, purpose: Purpose, bytes: usize) -> Option<Need> {
+        let Purpose::Ordinary(broker) = purpose else {
+            return None;
+        };
+        let share = broker.map(|id| self.broker_share(&self.ordinary, id));
+        Some(Need::frame(bytes, 0, share))
+    }
+
+    /// Returns a frame's need in the large pool.
+    fn need(&self, purpose: Purpose, bytes: usize, work_bytes: usize) -> Need {
+        let share = match purpose {
+            Purpose::Response => Some(self.half(Party::Responses)),
+            _ if self.has_claim_check => Some(self.half(Party::Requests)),
+            Purpose::Ordinary(broker) | Purpose::Large(broker) => {
+                broker.map(|id| self.broker_share(&self.large, id))
+            }
+        };
+        Need::frame(bytes, work_bytes, share)
+    }
+
+    fn half(&self, party: Party) -> Share {
+        Share {
+            party,
+            max_bytes: self.large.capacity_bytes / 2,
         }
     }
 
-    /// Returns a broker's share, which always leaves room for a request to another broker.
-    fn broker_share(&self, node_id: i32) -> Pool {
-        let pool_bytes = self.ordinary.capacity_bytes();
-        let bytes = pool_bytes.saturating_sub(self.max_ordinary_bytes().max(pool_bytes / 3));
-        self.broker_shares
-            .lock()
-            .entry(node_id)
-            .or_insert_with(|| Pool::new(bytes))
-            .clone()
+    /// Returns a broker's share of a pool, which leaves room for a request to another broker.
+    fn broker_share(&self, pool: &Ledger, node_id: i32) -> Share {
+        let room_bytes = self.max_ordinary_bytes().max(pool.capacity_bytes / 3);
+        Share {
+            party: Party::Broker(node_id),
+            max_bytes: pool.capacity_bytes.saturating_sub(room_bytes),
+        }
     }
 }

@@ -21,18 +21,18 @@ impl Budget {
     }
 
     pub fn try_admit(self: &Arc<Self>, bytes: usize) -> Option<Lease> {
-        self.try_reserve(self.purpose_of(bytes), bytes)
+        self.try_reserve(self.purpose_of(bytes), bytes, 0)
     }
 
     pub fn admit(self: &Arc<Self>, bytes: usize) -> Admission {
-        self.reserve(self.purpose_of(bytes), bytes)
+        self.reserve(self.purpose_of(bytes), bytes, 0)
     }
 
     fn purpose_of(&self, frame_bytes: usize) -> Purpose {
         if frame_bytes <= self.max_ordinary_bytes() {
             Purpose::Ordinary(None)
         } else {
-            Purpose::Large
+            Purpose::Large(None)
         }
     }
 }

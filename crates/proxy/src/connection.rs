@@ -16,6 +16,7 @@ mod requests;
 mod responses;
 mod session;
 mod splice;
+mod stalls;
 mod timers;
 mod upstream;
 mod write_queue;

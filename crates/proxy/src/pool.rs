@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The number of bytes per permit.
-pub(crate) const UNIT_BYTES: usize = 1024;
+const UNIT_BYTES: usize = 1024;
 
 /// A pool of memory. Clones share it. Work that is larger than the pool takes all of it, and so runs alone.
 #[derive(Debug, Clone)]
@@ -27,17 +27,6 @@ impl Pool {
 
     pub(crate) const fn capacity_bytes(&self) -> usize {
         (self.units as usize).saturating_mul(UNIT_BYTES)
-    }
-
-    pub(crate) fn free_bytes(&self) -> usize {
-        self.free.available_permits().saturating_mul(UNIT_BYTES)
-    }
-
-    /// Reserves memory if it is free and nothing waits.
-    pub(crate) fn try_reserve(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
-        Arc::clone(&self.free)
-            .try_acquire_many_owned(self.units_for(bytes))
-            .ok()
     }
 
     /// Waits for memory. The semaphore is never closed, so this always yields a permit.

@@ -142,7 +142,8 @@ impl Metrics {
             )?,
             skipped_measurements: counter(
                 "skipped_measurements_total",
-                "Batches that an observing rule forwarded without measuring their records, for lack of memory.",
+                "Batches that were forwarded without measuring their records, for lack of memory. A streamed request \
+                 counts once.",
             )?,
             frames_refused: counters(
                 "frames_refused_total",

@@ -2,6 +2,7 @@
 
 pub mod brokers;
 mod connections;
+mod slow_tls;
 
 use std::time::Duration;
 

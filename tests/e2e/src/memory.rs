@@ -187,6 +187,45 @@ fn state_for_thousands_of_unknown_topics_is_charged_to_the_memory_budget() {
     assert_took_twice_at_most(&mut sizegate, BUDGET);
 }
 
+/// The allocator takes small frames from its heap and maps large ones, so the same pool could be resident twice.
+#[test]
+fn a_large_request_after_a_full_pool_of_small_ones_stays_within_the_limit() {
+    let broker = Broker::sound(&topics());
+    let mut sizegate = Sizegate::before(&broker.bootstrap())
+        .yaml("memory: {limit: 128MiB}\nlimits: {record_bytes: 64KiB}")
+        .start();
+    let idle_bytes = sizegate.process().rss_bytes();
+    let mut connections = Vec::new();
+    for (count, records) in [(300, 4), (1, 1_200)] {
+        let records = batch(Codec::None, &vec![value(vec![0; 50_000]); records]);
+        let request = frame(
+            &produce_request(None, -1, &[part(&broker, records)]),
+            9,
+            1,
+            None,
+        );
+        let (start, end) = request.split_at(request.len() - 1);
+        let mut senders: Vec<_> = (0..count)
+            .map(|_| Connection::open(sizegate.bootstrap()))
+            .collect();
+        senders
+            .iter_mut()
+            .for_each(|sender| sender.send_bytes(start));
+        eventually(PATIENCE, "all are buffered", || {
+            (sizegate.metrics().sum("held_bytes", &[]) >= 60e6).then_some(())
+        });
+        for sender in &mut senders {
+            sender.send_bytes(end);
+            assert_eq!(sender.receive_produce(9).unwrap().1[0].code, 0);
+        }
+        connections.append(&mut senders);
+    }
+    // The program's own pages and the sockets need the rest.
+    let grown_mib = (sizegate.process().peak_rss_bytes() - idle_bytes) >> 20;
+    println!("the process grew by {grown_mib} MiB");
+    assert!(grown_mib < 96, "{grown_mib} MiB");
+}
+
 fn pair() -> (CancellationToken, CancellationToken) {
     let token = CancellationToken::new();
     (token.clone(), token)

@@ -9,17 +9,22 @@ const MAX_WINDOW_BYTES: u64 = 130 * MIB;
 const MIN_DECODER_BYTES: u64 = 10 * MIB;
 /// The part of the program's memory that goes to ordinary requests, so that five of 1 MiB fit into a limit of 64 MiB.
 const MIN_ORDINARY_BYTES: u64 = 3 * MIB;
+/// The part of the program's memory that goes to sockets. It holds about 40 of a sidecar's backlogged connections.
+const SOCKET_BYTES: u64 = 20 * MIB;
 
 /// The sizes of the memory pools. With a memory limit, their sum is within it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct MemoryPools {
-    /// The pool for ordinary requests.
+    /// The pool that only ordinary requests use.
     pub ordinary_bytes: u64,
-    /// The pool for large frames, large windows and diverting.
+    /// The pool that large frames, large windows and diverting share with ordinary requests.
     pub large_bytes: u64,
     /// The memory for bytes that wait for a slow peer, above which connections read in small steps.
     pub backlog_bytes: u64,
+    /// The memory for the sockets of blocked connections, above which they take from the large pool. `u64::MAX` if there
+    /// is no limit.
+    pub socket_bytes: u64,
     /// The memory of the decoder threads. `u64::MAX` if there is no limit.
     pub decoder_bytes: u64,
     /// The largest request that can be buffered: the large pool and the part of the limit that no pool uses.
@@ -45,6 +50,7 @@ impl MemoryPools {
             ordinary_bytes: half_rest_bytes.saturating_add(quarter_bytes.saturating_mul(3)),
             large_bytes,
             backlog_bytes: half_rest_bytes.saturating_add(quarter_bytes),
+            socket_bytes: u64::MAX,
             decoder_bytes: u64::MAX,
             max_buffered_bytes: u64::MAX,
             max_rewritten_bytes: budget_bytes / 4,
@@ -54,6 +60,7 @@ impl MemoryPools {
     /// Applies a memory limit that has this much for decoders, and leaves this much unused.
     pub(super) fn limited(self, decoder_bytes: u64, unused_bytes: u64) -> Self {
         Self {
+            socket_bytes: SOCKET_BYTES.saturating_add(unused_bytes),
             decoder_bytes: decoder_bytes.max(MIN_DECODER_BYTES),
             max_buffered_bytes: self.large_bytes.saturating_add(unused_bytes),
             ..self

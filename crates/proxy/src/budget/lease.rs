@@ -1,74 +1,58 @@
 //! The handles for reserved memory, and for memory that is being waited for.
 
-use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll};
 
-use tokio::sync::OwnedSemaphorePermit;
+use sizegate_protocol::count::Count as _;
 
-use super::{Budget, Purpose};
+use super::Budget;
+use super::ledger::Ticket;
 
-/// One of the budget's counts.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Gauge {
-    Backlog,
-    Reserved(Purpose),
-    Waiters(Purpose),
-}
-
-impl Gauge {
-    pub(super) const fn of(self, budget: &Budget) -> &AtomicUsize {
-        match self {
-            Self::Backlog => &budget.backlog_bytes,
-            Self::Reserved(_) => &budget.reserved_bytes,
-            Self::Waiters(Purpose::Ordinary(_)) => &budget.ordinary_waiters,
-            Self::Waiters(_) => &budget.large_waiters,
-        }
-    }
-}
-
-/// An amount that a gauge includes until this is dropped.
+/// Bytes that the backlog includes until this is dropped.
 #[derive(Debug)]
-pub(super) struct Counted {
+struct Backlog {
     budget: Arc<Budget>,
-    gauge: Gauge,
-    amount: usize,
+    bytes: usize,
 }
 
-impl Counted {
-    pub(super) fn new(budget: &Arc<Budget>, gauge: Gauge, amount: usize) -> Self {
-        gauge.of(budget).fetch_add(amount, Relaxed);
-        Self {
-            budget: Arc::clone(budget),
-            gauge,
-            amount,
-        }
-    }
-}
-
-impl Drop for Counted {
+impl Drop for Backlog {
     fn drop(&mut self) {
-        self.gauge.of(&self.budget).fetch_sub(self.amount, Relaxed);
+        self.budget.backlog_bytes.fetch_sub(self.bytes, Relaxed);
     }
 }
 
-/// The permits of a share and of its pool.
-type Permits = [Option<OwnedSemaphorePermit>; 2];
+#[derive(Debug)]
+enum Part {
+    Backlog(Backlog),
+    Ordinary(Ticket),
+    Large(Ticket),
+}
 
 /// Bytes that are charged to the budget until the lease is dropped.
 #[derive(Debug, Default)]
 pub struct Lease {
-    parts: Vec<(Counted, Permits)>,
+    parts: Vec<Part>,
 }
 
 impl Lease {
-    pub(super) fn new(bytes: Counted, permits: Permits) -> Self {
-        Self {
-            parts: vec![(bytes, permits)],
-        }
+    pub(super) fn of_backlog(budget: &Arc<Budget>, bytes: usize) -> Self {
+        budget.backlog_bytes.fetch_add(bytes, Relaxed);
+        let budget = Arc::clone(budget);
+        Self::of(Part::Backlog(Backlog { budget, bytes }))
+    }
+
+    pub(super) fn of_ordinary(ticket: Ticket) -> Self {
+        Self::of(Part::Ordinary(ticket))
+    }
+
+    pub(super) fn of_large(ticket: Ticket) -> Self {
+        Self::of(Part::Large(ticket))
+    }
+
+    fn of(part: Part) -> Self {
+        Self { parts: vec![part] }
     }
 
     /// Returns whether the lease holds nothing.
@@ -78,7 +62,11 @@ impl Lease {
 
     /// Returns the bytes that the lease holds.
     pub fn bytes(&self) -> usize {
-        self.parts.iter().map(|(part, _)| part.amount).sum()
+        let sizes = self.parts.iter().map(|part| match part {
+            Part::Backlog(backlog) => backlog.bytes,
+            Part::Ordinary(ticket) | Part::Large(ticket) => ticket.need().bytes,
+        });
+        sizes.sum()
     }
 
     /// Takes over the bytes of `other`.
@@ -86,27 +74,68 @@ impl Lease {
         self.parts.append(&mut other.parts);
     }
 
-    /// Returns whether the lease holds part of a pool for which others wait.
+    /// Returns whether others wait for memory that the lease holds.
     pub(crate) fn is_contended(&self) -> bool {
-        self.parts.iter().any(|(part, _)| matches!(part.gauge, Gauge::Reserved(purpose) if part.budget.is_contended(purpose)))
+        self.parts.iter().any(|part| match part {
+            Part::Backlog(_) => false,
+            Part::Ordinary(ticket) | Part::Large(ticket) => ticket.is_contended(),
+        })
+    }
+
+    /// Returns whether the lease holds part of the large pool.
+    pub(crate) fn is_in_large_pool(&self) -> bool {
+        self.parts.iter().any(|part| matches!(part, Part::Large(_)))
+    }
+
+    /// Withdraws the frame's announcement of work, once no more work can follow.
+    #[inline]
+    pub(crate) fn end_work(&mut self) {
+        for part in &mut self.parts {
+            if let Part::Large(ticket) = part {
+                ticket.shrink(usize::MAX, 0);
+            }
+        }
+    }
+
+    /// Gives back all but `max_bytes`. The parts that were joined last go first.
+    pub(crate) fn shrink_to(&mut self, mut max_bytes: usize) {
+        for part in &mut self.parts {
+            let bytes = match part {
+                Part::Backlog(backlog) => {
+                    let excess_bytes = backlog.bytes.saturating_sub(max_bytes);
+                    (backlog.budget.backlog_bytes).fetch_sub(excess_bytes, Relaxed);
+                    backlog.bytes.decrease_by(excess_bytes);
+                    backlog.bytes
+                }
+                Part::Ordinary(ticket) | Part::Large(ticket) => {
+                    ticket.shrink(max_bytes, usize::MAX);
+                    ticket.need().bytes
+                }
+            };
+            max_bytes.decrease_by(bytes);
+        }
     }
 
     /// Returns the workspace of the request of this size that holds the lease.
     pub(crate) fn workspace(&self, frame_bytes: usize) -> Workspace {
-        let bytes_for = |purpose| -> usize {
-            let parts = self
-                .parts
-                .iter()
-                .filter(|(part, _)| part.gauge == Gauge::Reserved(purpose));
-            parts.map(|(part, _)| part.amount).sum()
-        };
-        let held_bytes = bytes_for(Purpose::Large).saturating_add(bytes_for(Purpose::Work));
-        Workspace {
+        let mut workspace = Workspace {
             frame_bytes,
-            held_bytes,
-            spare_bytes: bytes_for(Purpose::Large).saturating_sub(frame_bytes),
-            may_wait: held_bytes == 0,
+            max_awaited_bytes: usize::MAX,
+            ..Workspace::default()
+        };
+        for part in &self.parts {
+            let Part::Large(ticket) = part else {
+                continue;
+            };
+            let need = ticket.need();
+            if need.is_work {
+                workspace.work_bytes.increase_by(need.bytes);
+            } else {
+                workspace.large_frame_bytes.increase_by(need.bytes);
+            }
+            workspace.max_awaited_bytes = workspace.max_awaited_bytes.min(need.announced_bytes);
         }
+        workspace
     }
 }
 
@@ -115,48 +144,69 @@ impl Lease {
 pub(crate) struct Workspace {
     /// The size of the request.
     pub frame_bytes: usize,
-    /// The part of the large pool that the request holds.
-    pub(super) held_bytes: usize,
-    /// The part of that which it does not use.
-    pub(super) spare_bytes: usize,
-    pub(super) may_wait: bool,
+    /// The parts of the large pool that the request holds for its frame and for work.
+    pub(super) large_frame_bytes: usize,
+    pub(super) work_bytes: usize,
+    /// The most that the request can wait for without the risk of a deadlock.
+    pub(super) max_awaited_bytes: usize,
 }
 
 impl Workspace {
-    /// Returns the workspace while the request holds a later pool.
+    pub(super) const fn held_bytes(self) -> usize {
+        self.large_frame_bytes.saturating_add(self.work_bytes)
+    }
+
+    /// Returns a workspace that gets only memory that is free.
     pub(crate) const fn without_waiting(self) -> Self {
         Self {
-            may_wait: false,
+            max_awaited_bytes: 0,
             ..self
         }
     }
 
-    /// Returns what remains while the request holds `bytes` from [`Budget::reserve_work`].
+    /// Returns the workspace while the request holds `bytes` from [`Budget::reserve_work`].
     pub(crate) const fn after(self, bytes: usize) -> Self {
         Self {
-            held_bytes: self
-                .held_bytes
-                .saturating_add(bytes.saturating_sub(self.spare_bytes)),
-            spare_bytes: self.spare_bytes.saturating_sub(bytes),
-            may_wait: false,
-            ..self
+            work_bytes: self.work_bytes.saturating_add(bytes),
+            ..self.without_waiting()
         }
     }
 }
 
-/// A future that yields a [`Lease`] once its memory is free.
-pub struct Admission(pub(super) Pin<Box<dyn Future<Output = Lease> + Send + Sync>>);
+/// A future that yields a [`Lease`] once one of its pools has admitted it.
+#[derive(Debug)]
+pub struct Admission {
+    candidates: Lease,
+}
+
+impl Admission {
+    pub(super) const fn granted(lease: Lease) -> Self {
+        Self { candidates: lease }
+    }
+
+    pub(super) fn waiting(ordinary: Option<Ticket>, large: Ticket) -> Self {
+        let parts = ordinary.map(Part::Ordinary).into_iter();
+        let parts = parts.chain([Part::Large(large)]).collect();
+        Self {
+            candidates: Lease { parts },
+        }
+    }
+}
 
 impl Future for Admission {
     type Output = Lease;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Lease> {
-        self.0.as_mut().poll(cx)
-    }
-}
-
-impl fmt::Debug for Admission {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Admission").finish_non_exhaustive()
+        let parts = &mut self.candidates.parts;
+        let admitted = parts.iter_mut().position(|part| match part {
+            Part::Backlog(_) => true,
+            Part::Ordinary(ticket) | Part::Large(ticket) => ticket.poll_admitted(cx).is_ready(),
+        });
+        let Some(index) = admitted else {
+            return Poll::Pending;
+        };
+        let lease = Lease::of(parts.swap_remove(index));
+        parts.clear();
+        Poll::Ready(lease)
     }
 }

@@ -33,7 +33,7 @@ struct Mark {
 }
 
 impl StallWatch {
-    /// Makes a check, and returns whether the client has stalled.
+    /// Makes a check, and returns whether the client has stalled. `arrived_bytes` is a running count, which may wrap around.
     pub(crate) fn check(&mut self, arrived_bytes: usize) -> bool {
         self.checks.increment();
         let now = Mark {
@@ -41,7 +41,7 @@ impl StallWatch {
             bytes: arrived_bytes,
         };
         let checks_without = |min_bytes: usize, mark: &mut Mark| {
-            if arrived_bytes.saturating_sub(mark.bytes) >= min_bytes {
+            if arrived_bytes.wrapping_sub(mark.bytes) >= min_bytes {
                 *mark = now;
             }
             now.check.saturating_sub(mark.check)

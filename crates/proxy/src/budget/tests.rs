@@ -1,66 +1,213 @@
-//! Tests single rules of the pools. `simulation` tests them together.
+//! Tests single rules of the budget. `crate::simulation` tests them together, in real connections.
 
-mod shares;
+use std::task::{Context, Waker};
+use std::time::Duration;
 
 use futures_util::FutureExt as _;
+use tokio::time::Instant;
 
 use super::*;
 use crate::testing::pools;
 
 const MIB: usize = 1 << 20;
+const LARGE: Purpose = Purpose::Large(None);
 
+/// Returns the budget of a limit of 64 MiB, whose large pool has 12 MiB.
 fn budget() -> Arc<Budget> {
     pools("64MiB").0
+}
+
+/// Reserves frames of 64 KiB until one would have to wait.
+fn fill(budget: &Budget, purpose: Purpose) -> Lease {
+    let mut all = Lease::default();
+    while let Some(lease) = budget.try_reserve(purpose, UNRESERVED_BYTES, 0) {
+        all.join(lease);
+    }
+    all
+}
+
+fn assert_about(lease: &Lease, bytes: u64) {
+    let missing_bytes = bytes.checked_sub(lease.bytes() as u64);
+    assert!(
+        missing_bytes.is_some_and(|missing| missing < 2 * UNRESERVED_BYTES as u64),
+        "{} bytes instead of {bytes}",
+        lease.bytes()
+    );
 }
 
 #[test]
 fn a_pool_admits_in_the_order_of_arrival_and_skips_a_cancelled_waiter() {
     let budget = budget();
-    let held = budget.try_reserve(Purpose::Large, 10 * MIB).unwrap();
-    let [mut first, mut second] = [5 * MIB, MIB].map(|bytes| budget.reserve(Purpose::Large, bytes));
+    let held = budget.try_reserve(LARGE, 10 * MIB, 0).unwrap();
+    let [mut first, mut second] = [5 * MIB, MIB].map(|bytes| budget.reserve(LARGE, bytes, 0));
     assert!((&mut first).now_or_never().is_none() && (&mut second).now_or_never().is_none());
     assert!(held.is_contended());
     drop(first);
     assert_eq!(second.now_or_never().unwrap().bytes(), MIB);
     assert_eq!((held.is_contended(), budget.waits.get()), (false, 2));
+    assert_eq!(
+        (budget.held_bytes(), budget.has_waiters()),
+        (10 * MIB, false)
+    );
+}
+
+#[test]
+fn ordinary_requests_use_all_memory_that_large_work_does_not() {
+    let budget = budget();
+    let _large = budget.try_reserve(LARGE, 2 * MIB, 0).unwrap();
+    let ordinary = fill(&budget, Purpose::Ordinary(None));
+    assert_about(&ordinary, budget.sizes.ordinary_bytes + 10 * MIB as u64);
+}
+
+#[test]
+fn an_ordinary_request_takes_whichever_pool_has_room_first() {
+    for frees_ordinary in [false, true] {
+        let budget = budget();
+        let large = budget.try_reserve(LARGE, 12 * MIB, 0).unwrap();
+        let mut holders = vec![large, fill(&budget, Purpose::Ordinary(None))];
+        let mut waiting = budget.reserve(Purpose::Ordinary(None), MIB, 0);
+        assert!((&mut waiting).now_or_never().is_none());
+        holders.remove(frees_ordinary.into());
+        let _lease = waiting.now_or_never().unwrap();
+        assert_eq!(budget.held_bytes(), holders[0].bytes() + MIB);
+        assert!(!budget.has_waiters() && !holders[0].is_contended());
+    }
 }
 
 #[test]
 fn neither_large_work_nor_the_backlog_nor_another_broker_blocks_an_ordinary_request() {
     let budget = budget();
-    let _large = budget
-        .try_reserve(Purpose::Large, budget.max_frame_bytes())
-        .unwrap();
+    let _large = (budget.try_reserve(LARGE, budget.max_frame_bytes(), 0)).unwrap();
     let _backlog = budget.charge(100 * MIB);
-    let stalled: Vec<Lease> =
-        std::iter::from_fn(|| budget.try_reserve(Purpose::Ordinary(Some(1)), 1_000)).collect();
-    let mut waiting = budget.reserve(Purpose::Ordinary(Some(1)), MIB);
+    let stalled = fill(&budget, Purpose::Ordinary(Some(1)));
+    let mut waiting = budget.reserve(Purpose::Ordinary(Some(1)), MIB, 0);
     assert!((&mut waiting).now_or_never().is_none());
-    let other = budget
-        .try_reserve(Purpose::Ordinary(Some(2)), budget.max_ordinary_bytes())
-        .unwrap();
-    assert!(stalled[0].is_contended() && !other.is_contended());
+    let other = budget.try_reserve(Purpose::Ordinary(Some(2)), budget.max_ordinary_bytes(), 0);
+    assert!(stalled.is_contended() && !other.unwrap().is_contended());
 }
 
 #[test]
-fn a_holder_of_the_large_pool_never_waits_for_it() {
+fn one_broker_of_several_leaves_a_third_of_each_pool_to_the_others() {
+    for limit in ["64MiB", "128MiB", "768MiB"] {
+        let budget = pools(limit).0;
+        let stalled = fill(&budget, Purpose::Ordinary(Some(1)));
+        let sizes = budget.sizes;
+        assert_about(
+            &stalled,
+            (sizes.ordinary_bytes + sizes.large_bytes) * 2 / 3 + 2,
+        );
+        let _waiting = budget.reserve(Purpose::Large(Some(1)), 2 * MIB, 0);
+        let other = budget.try_reserve(Purpose::Large(Some(2)), to_usize(sizes.large_bytes / 3), 0);
+        assert!(other.is_some(), "{limit}");
+    }
+}
+
+#[test]
+fn requests_and_responses_each_hold_half_of_the_large_pool_unless_one_is_larger() {
+    let plain = pools("256MiB").0;
+    let budget = Budget::with_pools(plain.sizes, true, plain.waits.clone());
+    let half_bytes = budget.sizes.large_bytes / 2;
+    for purpose in [LARGE, Purpose::Response] {
+        assert_about(&fill(&budget, purpose), half_bytes);
+        let _larger = (budget.try_reserve(purpose, half_bytes as usize + 1, 0)).unwrap();
+        assert!(fill(&budget, purpose).is_empty());
+    }
+}
+
+#[test]
+fn frames_share_one_reserve_in_which_their_work_overtakes_a_waiting_frame() {
     let budget = budget();
-    let frame = budget.try_reserve(Purpose::Large, 3 * MIB).unwrap();
+    let mut frames = [(); 3].map(|()| budget.try_reserve(LARGE, 2 * MIB, 6 * MIB).unwrap());
+    let mut waiting = budget.reserve(LARGE, 1, 0);
+    let [first, second] = [0, 1].map(|index| frames[index].workspace(2 * MIB));
+    let work = budget.reserve_work(first, 6 * MIB).now_or_never().unwrap();
+    let mut next = Box::pin(budget.reserve_work(second, 6 * MIB));
+    assert!((&mut next).now_or_never().is_none());
+    drop(work);
+    assert_eq!(next.now_or_never().unwrap().unwrap().bytes(), 6 * MIB);
+    assert!((&mut waiting).now_or_never().is_none());
+    frames.iter_mut().for_each(Lease::end_work);
+    assert!(waiting.now_or_never().is_some());
+}
+
+#[test]
+fn work_that_was_not_announced_gets_only_free_memory() {
+    let budget = budget();
+    let frame = budget.try_reserve(LARGE, 2 * MIB, 0).unwrap();
     let work = |bytes| {
-        budget
-            .reserve_work(frame.workspace(2 * MIB), bytes)
-            .now_or_never()
-            .unwrap()
-            .map(|lease| lease.bytes())
+        let reserving = budget.reserve_work(frame.workspace(2 * MIB), bytes);
+        reserving.now_or_never().unwrap().map(|lease| lease.bytes())
     };
     let room_bytes = budget.max_frame_bytes() - 2 * MIB;
-    assert_eq!(work(room_bytes), Ok(room_bytes - MIB));
+    assert_eq!(work(room_bytes), Ok(room_bytes));
     assert_eq!(work(room_bytes + 1), Err(NoMemory::NeverFits));
-    let _other = budget.try_reserve(Purpose::Large, 9 * MIB).unwrap();
+    let _other = budget.try_reserve(LARGE, 9 * MIB, 0).unwrap();
     assert_eq!(
         (work(MIB), work(MIB + 1)),
-        (Ok(0), Err(NoMemory::Unavailable))
+        (Ok(MIB), Err(NoMemory::Unavailable))
     );
+}
+
+#[test]
+fn a_lease_shrinks_from_its_last_part() {
+    let budget = budget();
+    let mut lease = budget.try_reserve(LARGE, 2 * MIB, 0).unwrap();
+    lease.join(budget.charge(10 * MIB));
+    for bytes in [3 * MIB, MIB] {
+        lease.shrink_to(bytes);
+        assert_eq!((budget.held_bytes(), budget.is_short()), (bytes, false));
+    }
+}
+
+#[test]
+fn sockets_above_their_allowance_take_from_the_large_pool() {
+    let budget = budget();
+    let mut sockets = SocketCharge::new(&budget);
+    sockets.update(
+        to_usize(budget.sizes.socket_bytes) + 4 * MIB,
+        Blocker::Neither,
+    );
+    let held = fill(&budget, LARGE);
+    let waiting = budget.reserve(LARGE, 4 * MIB, 0);
+    assert_eq!(held.bytes(), 8 * MIB);
+    drop(sockets);
+    assert!(waiting.now_or_never().is_some());
+}
+
+#[test]
+fn above_the_limit_the_clients_that_have_not_read_for_longest_are_evicted_first() {
+    let (budget, start) = (budget(), Instant::now());
+    let blockers = [
+        Blocker::Client(start),
+        Blocker::Client(start + Duration::from_secs(1)),
+        Blocker::RecentClient,
+        Blocker::Broker(start),
+        Blocker::Neither,
+    ];
+    let hard_bytes = to_usize(budget.sizes.decoder_bytes) + 2 * MIB;
+    for (excess_bytes, evicted) in [
+        (0, 0),
+        (1, 1),
+        (MIB, 1),
+        (MIB + 1, 2),
+        (hard_bytes, 2),
+        (hard_bytes + 1, 3),
+        (100 * MIB, 4),
+    ] {
+        let mut charges = blockers.map(|blocker| {
+            let mut charge = SocketCharge::new(&budget);
+            charge.update(MIB, blocker);
+            charge
+        });
+        let _backlog = budget.charge(budget.total_bytes() - 5 * MIB + excess_bytes);
+        charges[4].update(MIB, Blocker::Neither);
+        let cx = &mut Context::from_waker(Waker::noop());
+        let expected = [0, 1, 2, 3, 4].map(|index| index < evicted);
+        assert_eq!(
+            charges.each_mut().map(|charge| charge.is_evicted(cx)),
+            expected
+        );
+    }
 }
 
 #[test]

@@ -121,6 +121,8 @@ fn detail(close: &Close) -> Option<String> {
         Close::RefusedWithoutResponse
         | Close::RetryOverdue
         | Close::Stalled
+        | Close::BrokerStalled
+        | Close::Backlogged
         | Close::NoMemory { .. }
         | Close::HeadLate
         | Close::Loop
@@ -185,6 +187,16 @@ fn write(info: &ClientInfo, close: &Close, detail: &str, shared: &Shared) {
         Close::Stalled => {
             tracing::warn!(target: "sizegate::proxy::closed", %client, client_id, reason, "connection closed: the client was too slow to send a request or to read a response, while holding \
              memory that other connections needed");
+        }
+        Close::BrokerStalled => {
+            tracing::warn!(target: "sizegate::proxy::closed", %client, client_id, reason,
+                "connection closed: its broker accepted nothing for 30 seconds, while its requests held memory that \
+                 other connections needed");
+        }
+        Close::Backlogged => {
+            tracing::warn!(target: "sizegate::proxy::closed", %client, client_id, reason,
+                "connection closed: bytes waiting in sockets exceeded the memory limit, and this connection had been \
+                 blocked for longest: raise memory.limit, or lower memory.socket_buffer");
         }
         Close::NoMemory { frame_bytes } => {
             tracing::error!(target: "sizegate::proxy::closed", %client, client_id, reason, frame_bytes, "connection closed: a message must be buffered, and is too large for the memory limit: raise memory.limit");

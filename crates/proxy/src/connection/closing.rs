@@ -1,6 +1,7 @@
 //! Flushes a session's last bytes and closes both sockets.
 //!
-//! Invariant: a client that keeps reading receives every queued byte before the end of the stream.
+//! Invariant: a client that keeps reading receives every queued byte before the end of the stream. A peer whose stall has
+//! caused the close is not waited for.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -20,7 +21,7 @@ const LINGER: Duration = Duration::from_secs(10);
 const CLIENT_LINGER: Duration = Duration::from_secs(2);
 
 /// A socket and its unsent bytes.
-type Side<'a> = (&'a mut Stream, &'a mut WriteQueue);
+type Side<'a> = (Stream, &'a mut WriteQueue);
 
 /// Flushes both queues, then closes both sockets. `broker` is `None` if no broker was connected.
 ///
@@ -28,7 +29,7 @@ type Side<'a> = (&'a mut Stream, &'a mut WriteQueue);
 /// when a write fails, so its socket is closed at once: every record that it sends until then is lost.
 pub(super) async fn finish(
     close: &Close,
-    (mut client, to_client): (Stream, &mut WriteQueue),
+    (mut client, to_client): Side<'_>,
     awaits_responses: bool,
     mut broker: Option<Side<'_>>,
 ) {
@@ -40,6 +41,20 @@ pub(super) async fn finish(
         // response for missing TLS or SASL, and do not retry.
         let _ = client.tcp().set_zero_linger();
         return;
+    }
+    if matches!(
+        close,
+        Close::ByClient | Close::Stalled | Close::BrokerStalled | Close::Backlogged
+    ) {
+        // Only a reset frees the memory of a socket whose peer does not read.
+        if let Some((stream, to_broker)) = broker.take_if(|(_, queue)| !queue.is_empty()) {
+            *to_broker = WriteQueue::default();
+            let _ = stream.tcp().set_zero_linger();
+        }
+        if !to_client.is_empty() {
+            let _ = client.tcp().set_zero_linger();
+            return;
+        }
     }
     let flush = async {
         if let Some((stream, to_broker)) = &mut broker
@@ -57,9 +72,9 @@ pub(super) async fn finish(
             drop(client);
         };
         let from_broker = async {
-            if let Some((stream, _)) = broker.filter(|_| close.is_broker_usable()) {
-                let _ = poll_fn(|cx| Pin::new(&mut *stream).poll_shutdown(cx)).await;
-                discard(stream).await;
+            if let Some((mut stream, _)) = broker.filter(|_| close.is_broker_usable()) {
+                let _ = poll_fn(|cx| Pin::new(&mut stream).poll_shutdown(cx)).await;
+                discard(&mut stream).await;
             }
         };
         join(from_client, from_broker).await;

@@ -186,6 +186,17 @@ impl InFlight {
         matches!(next.awaited, Awaited::Produce(_)).then_some(next.request_bytes)
     }
 
+    /// Returns whether others wait for the memory of the parts that a divided batch has yet to send.
+    pub(super) fn holds_contended_memory(&self) -> bool {
+        self.expected
+            .iter()
+            .any(|expected| match &expected.awaited {
+                Awaited::Produce(forwarded) => (forwarded.rewritten.as_ref())
+                    .is_some_and(|rewritten| rewritten.lease.is_contended()),
+                _ => false,
+            })
+    }
+
     /// Lists the new objects of the requests that the broker has not answered.
     pub(super) fn unanswered_objects(&self) -> Orphans {
         let mut objects = Orphans::new();

@@ -39,7 +39,7 @@ impl Link {
     /// Fails if the client has reset the connection, so that the work on its requests stops. An orderly close looks like a
     /// half-close until a response causes a reset. Records with `acks=0` are delivered in any case.
     pub(super) fn check_client(&self) -> Result<(), Close> {
-        if self.handlers.produce.is_unacknowledged() {
+        if self.handlers.produce.has_acks_0() {
             return Ok(());
         }
         self.client
@@ -47,6 +47,11 @@ impl Link {
             .peer_addr()
             .map(drop)
             .map_err(Close::Downstream)
+    }
+
+    /// Returns whether the client has closed the connection, and will resend the requests that are not answered.
+    pub(super) fn has_client_given_up(&self) -> bool {
+        !self.handlers.produce.has_acks_0() && self.client.has_peer_closed()
     }
 
     /// Returns whether bytes can be spliced between the two sockets.

@@ -4,6 +4,7 @@
 //! started to leave is completed before anything else is sent.
 
 mod admission;
+mod drain;
 mod framing;
 mod incomplete;
 mod input;
@@ -15,10 +16,10 @@ use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use bytes::BytesMut;
 use sizegate_protocol::count::{Count as _, total};
 use sizegate_protocol::wire::api::FrameHead;
 
+use self::drain::Drain;
 use self::framing::{FrameStart, Framing};
 use self::input::Input;
 use self::state::State;
@@ -45,6 +46,7 @@ pub(super) struct Requests {
     input: Input,
     framing: Framing,
     turns: Turns,
+    drain: Option<Drain>,
 }
 
 /// Reading and waiting.
@@ -55,12 +57,7 @@ impl Requests {
     }
 
     /// Makes progress with at most one read, so that responses get their turn. Returns whether anything happened.
-    pub(super) fn poll(
-        &mut self,
-        cx: &mut Context<'_>,
-        link: &mut Link,
-        is_draining: bool,
-    ) -> Result<bool, Close> {
+    pub(super) fn poll(&mut self, cx: &mut Context<'_>, link: &mut Link) -> Result<bool, Close> {
         // Poll the queue first, even if the broker accepts nothing, so that offloads release their memory.
         let mut has_progress = link.handlers.produce.has_queued() && self.poll_queue(cx, link)?;
         if self.turns.is_waiting() {
@@ -80,7 +77,7 @@ impl Requests {
         if self.state.is_blocked() {
             return Ok(self.poll_blocked(cx, link)? || has_progress);
         }
-        Ok((self.can_read(link, is_draining) && self.poll_read(cx, link)?) || has_progress)
+        Ok((self.can_read(link) && self.poll_read(cx, link)?) || has_progress)
     }
 
     fn poll_queue(&mut self, cx: &mut Context<'_>, link: &mut Link) -> Result<bool, Close> {
@@ -113,7 +110,11 @@ impl Requests {
                 };
                 let (frame_bytes, started, early) = (*frame_bytes, *started, *early);
                 link.timers.on_activity();
-                self.start_buffering(frame_bytes, started, early, lease, link);
+                if link.has_client_given_up() {
+                    self.stop(Close::ByClient, link);
+                } else {
+                    self.start_buffering(frame_bytes, started, early, lease, link);
+                }
                 return Ok(true);
             }
             State::AwaitingSasl if link.handlers.sasl.is_waiting() => return Ok(false),
@@ -147,18 +148,18 @@ impl Requests {
         Ok(true)
     }
 
-    /// Applies backpressure. No request is read while the client has too many unread responses, or after its last request.
-    /// While memory is low, a client with much in flight waits for responses first.
-    fn can_read(&self, link: &Link, is_draining: bool) -> bool {
+    /// Applies backpressure. No request starts while the client has too many unread responses, behind a divided batch, or after
+    /// its last request. While memory is low, a client with much in flight waits for responses first.
+    fn can_read(&self, link: &Link) -> bool {
         let in_flight = &link.out.in_flight;
-        let is_done = self.is_stopped() || (is_draining && !self.is_inside_frame());
-        let is_backpressured =
-            in_flight.remembered_bytes() > Account::FREE_BYTES && link.ctx.shared.budget.is_short();
-        !is_done
-            && !self.turns.is_waiting()
-            && !is_backpressured
-            && !in_flight.is_full()
-            && total([link.to_client.len(), in_flight.reply_bytes()]) <= MAX_BACKLOG_BYTES
+        let is_done = self.is_stopped() || (self.is_drained(link) && !self.is_inside_frame());
+        let is_backpressured = in_flight.is_full()
+            || total([link.to_client.len(), in_flight.reply_bytes()]) > MAX_BACKLOG_BYTES
+            || link.handlers.produce.is_sending_parts()
+            || (in_flight.remembered_bytes() > Account::FREE_BYTES
+                && link.ctx.shared.budget.is_short());
+        // A frame that holds memory is read to its end, so that it can give the memory back.
+        !is_done && !self.turns.is_waiting() && (!is_backpressured || self.lease().is_some())
     }
 
     /// Reads or splices once, and processes the bytes. Returns whether the socket was ready.
@@ -188,8 +189,7 @@ impl Requests {
             }
             // Queued requests with `acks=0` must still reach the broker.
             Poll::Ready(Err(close @ Close::Downstream(_)))
-                if !(link.handlers.produce.has_queued()
-                    && link.handlers.produce.is_unacknowledged()) =>
+                if !(link.handlers.produce.has_queued() && link.handlers.produce.has_acks_0()) =>
             {
                 return Err(close);
             }
@@ -210,11 +210,19 @@ impl Requests {
                 self.stop(Close::ByClient, link);
                 return Ok(true);
             }
-            Poll::Ready(Ok(_)) => link.on_read(),
+            Poll::Ready(Ok(bytes)) => self.on_read(bytes, link),
         }
         self.process(link)?;
         self.flush(cx, link, is_memory_low)?;
         Ok(true)
+    }
+
+    #[inline]
+    fn on_read(&mut self, bytes: usize, link: &mut Link) {
+        link.on_read();
+        if let Some(drain) = &mut self.drain {
+            drain.on_read(bytes);
+        }
     }
 
     /// Writes what processing the input has queued, and gives up the buffer as far as possible.
@@ -281,7 +289,7 @@ impl Requests {
                 return Ok(Some(true));
             }
             Some(Poll::Ready(Ok(bytes))) => {
-                link.on_read();
+                self.on_read(bytes, link);
                 self.on_forwarded(bytes, link);
             }
         }
@@ -300,6 +308,7 @@ impl Requests {
     fn process(&mut self, link: &mut Link) -> Result<(), Close> {
         while !self.input.bytes.is_empty() {
             match self.state {
+                State::Head { .. } if self.is_drained(link) => self.stop(Close::Shutdown, link),
                 State::Head { .. } | State::Peeking { .. } | State::Buffering(_) => {
                     if !self.forward_same_shape(link) && !self.start_frame(link)? {
                         break;
@@ -506,8 +515,7 @@ impl Requests {
         {
             link.out.in_flight.abandon_last();
         }
-        self.input.bytes = BytesMut::new();
-        self.input.splitting = None;
+        self.input = Input::default();
         link.out.to_broker.set_more(false);
     }
 }
@@ -558,10 +566,10 @@ impl Requests {
     }
 
     /// Returns whether a frame's head is overdue, and only the client is to blame.
-    pub(super) fn is_head_late(&self, link: &Link, is_draining: bool) -> bool {
+    pub(super) fn is_head_late(&self, link: &Link) -> bool {
         matches!(self.state, State::Head { since: Some(since) } if clock::since(since) >= HEAD_TIMEOUT)
             && link.out.to_broker.is_empty()
-            && self.can_read(link, is_draining)
+            && self.can_read(link)
     }
 
     /// Returns the memory of the frame that is being buffered.
@@ -572,13 +580,26 @@ impl Requests {
         }
     }
 
-    /// Checks the frame that is being buffered. Returns whether its client has stalled while others wait for its memory.
-    pub(super) fn has_stalled(&mut self, link: &Link, is_draining: bool) -> bool {
-        let is_reading = link.out.to_broker.is_empty() && self.can_read(link, is_draining);
-        let State::Buffering(partial) = &mut self.state else {
-            return false;
+    /// Drops an incomplete request if its client has stalled while others wait for its memory, or has given up waiting for
+    /// memory itself. Returns whether it did. Earlier requests are still answered.
+    pub(super) fn stop_if_stalled(&mut self, link: &mut Link) -> bool {
+        let is_reading = link.out.to_broker.is_empty() && self.can_read(link);
+        let close = match &mut self.state {
+            State::AwaitingMemory { .. } if link.has_client_given_up() => Close::ByClient,
+            State::Buffering(partial) if is_reading => {
+                let arrived_bytes = match link.client.encrypted_bytes() {
+                    0 => self.input.bytes.len(),
+                    bytes => bytes,
+                };
+                if !(partial.stall.check(arrived_bytes) && partial.lease.is_contended()) {
+                    return false;
+                }
+                Close::Stalled
+            }
+            _ => return false,
         };
-        is_reading && partial.stall.check(self.input.bytes.len()) && partial.lease.is_contended()
+        self.stop(close, link);
+        true
     }
 
     /// Estimates the memory that is kept about a frame that is not buffered.

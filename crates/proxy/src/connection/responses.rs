@@ -157,10 +157,6 @@ impl Responses {
                 Ok(None)
             }
             Poll::Ready(Err(error)) => Err(Close::Upstream(error)),
-            Poll::Ready(Ok(0)) if self.is_busy() => Err(Close::MalformedResponse(Malformed::new(
-                "response",
-                MalformedReason::Truncated,
-            ))),
             Poll::Ready(Ok(0)) => Err(Close::ByBroker),
             Poll::Ready(Ok(bytes)) => {
                 link.on_read();
@@ -561,6 +557,19 @@ impl Responses {
     pub(super) const fn is_waiting(&self) -> bool {
         self.is_redeeming()
             || matches!(&self.state, State::Buffering(partial) if matches!(partial.memory, Memory::Waiting(_)))
+    }
+
+    /// Returns the bytes of a streamed response that have not been read from the broker.
+    pub(super) const fn unread_bytes(&self) -> usize {
+        match &self.state {
+            State::Forwarding {
+                remaining_bytes, ..
+            }
+            | State::Walking {
+                remaining_bytes, ..
+            } => *remaining_bytes,
+            _ => 0,
+        }
     }
 
     /// Returns the memory that the buffered part of the current response uses.

@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{self, Poll};
-use std::time::Instant;
+use std::time::Duration;
 
 use sizegate_net::Stream;
 use sizegate_protocol::count::total;
@@ -18,13 +18,13 @@ use super::link::Link;
 use super::outbound::Outbound;
 use super::requests::Requests;
 use super::responses::Responses;
-use super::timers::{CHECK_INTERVAL, Timers, UNREAD_TIMEOUT, WaitingOn};
+use super::stalls::Stalls;
+use super::timers::{CHECK_INTERVAL, Timers, WaitingOn};
 use super::upstream::Upstream;
 use super::write_queue::WriteQueue;
 use crate::advertised::{PortWatch, Route};
-use crate::budget::{Account, Purpose, STALL_CHECK_INTERVAL};
+use crate::budget::{Account, STALL_CHECK_INTERVAL};
 use crate::client::ClientInfo;
-use crate::clock;
 use crate::handshake::login;
 use crate::pipeline::{Close, Context};
 use crate::shared::Shared;
@@ -38,10 +38,8 @@ pub(crate) struct Session {
     account: Account,
     /// Wakes this task at shutdown. [`Shared::is_draining`] is the flag that is read.
     shutdown: Pin<Box<WaitForCancellationFutureOwned>>,
-    is_draining: bool,
     port_watch: Option<PortWatch>,
-    /// While the client's socket is full: the bytes written to it, and since when that number has not changed.
-    unread: Option<(u64, Instant)>,
+    stalls: Stalls,
 }
 
 impl Session {
@@ -55,19 +53,17 @@ impl Session {
     ) -> (ClientInfo, Close) {
         let mut session = Self::new(shared, stream, client, route, shutdown);
         session.port_watch = port_watch;
-        poll_fn(|cx| {
-            // One poll is enough to register this task's waker.
-            session.is_draining = session.shutdown.as_mut().poll(cx).is_ready();
-            Poll::Ready(())
-        })
-        .await;
+        // One poll is enough to register this task's waker.
+        if poll_fn(|cx| Poll::Ready(session.shutdown.as_mut().poll(cx).is_ready())).await {
+            session.requests.drain(&session.link);
+        }
         let close = poll_fn(|cx| session.poll(cx)).await;
         let close = session.refine_close(close);
         let awaits_responses = !session.link.handlers.produce.is_unacknowledged()
             && !matches!(close, Close::RefusedWithoutResponse);
         session.release(&close);
         let client = (session.link.client, &mut session.link.to_client);
-        let broker = session.link.upstream.stream();
+        let broker = session.link.upstream.into_stream();
         let broker = broker.map(|stream| (stream, &mut session.link.out.to_broker));
         closing::finish(&close, client, awaits_responses, broker).await;
         (session.link.ctx.client, close)
@@ -95,9 +91,8 @@ impl Session {
             responses: Responses::default(),
             account: Account::default(),
             shutdown: Box::pin(shutdown.cancelled_owned()),
-            is_draining: false,
             port_watch: None,
-            unread: None,
+            stalls: Stalls::default(),
         }
     }
 
@@ -109,12 +104,14 @@ impl Session {
         {
             return Poll::Ready(Close::PortReassigned);
         }
-        self.is_draining |= self.link.ctx.shared.is_draining.load(Ordering::Relaxed);
+        if self.link.ctx.shared.is_draining.load(Ordering::Relaxed) {
+            self.requests.drain(&self.link);
+        }
         self.requests.on_wake();
         self.responses.on_wake();
         loop {
             let progress = (self.requests)
-                .poll(cx, &mut self.link, self.is_draining)
+                .poll(cx, &mut self.link)
                 .and_then(|requests| Ok(self.responses.poll(cx, &mut self.link)? || requests));
             match progress {
                 Err(close) => return Poll::Ready(close),
@@ -123,8 +120,7 @@ impl Session {
             }
         }
         // A client that has half-closed and a drain both wait until every response is written to its last byte.
-        let is_ending = self.requests.is_stopped() || self.is_draining;
-        if is_ending && self.waiting_on() == WaitingOn::Nothing {
+        if self.requests.is_ending(&self.link) && self.waiting_on() == WaitingOn::Nothing {
             return Poll::Ready(self.requests.take_close().unwrap_or(Close::Shutdown));
         }
         self.poll_timers(cx)
@@ -153,10 +149,9 @@ impl Session {
     /// is cut off between two of its pieces.
     fn waiting_on(&self) -> WaitingOn {
         let Link { out, handlers, .. } = &self.link;
-        if self.requests.is_waiting()
-            || handlers.produce.is_working()
-            || self.responses.is_waiting()
-        {
+        // A request behind a blocked write can wait for as long as the broker does, so the broker's timeout must apply.
+        let is_working = self.requests.is_waiting() || handlers.produce.is_working();
+        if (is_working && out.to_broker.is_empty()) || self.responses.is_waiting() {
             WaitingOn::Proxy
         } else if !self.link.to_client.is_empty() {
             WaitingOn::Client
@@ -170,66 +165,66 @@ impl Session {
         }
     }
 
+    /// Returns whether bytes wait for a peer or for sizegate, so that a socket is not being read.
+    fn is_blocked(&self) -> bool {
+        !self.link.to_client.is_empty()
+            || !self.link.out.to_broker.is_empty()
+            || self.link.handlers.produce.has_queued()
+            || self.requests.is_waiting()
+            || self.responses.is_waiting()
+    }
+
+    /// Returns the interval at which a blocked connection is checked. Within a limit, its sockets are measured each time.
+    fn blocked_interval(&self) -> Duration {
+        let limit_bytes = self.link.ctx.shared.memory.limit_bytes;
+        limit_bytes.map_or(CHECK_INTERVAL, |_| STALL_CHECK_INTERVAL)
+    }
+
     fn poll_timers(&mut self, cx: &mut task::Context<'_>) -> Poll<Close> {
-        let holds_unread = !self.link.to_client.is_empty();
-        let has_queued = self.link.handlers.produce.has_queued();
-        if holds_unread || has_queued {
-            self.link.timers.watch(CHECK_INTERVAL);
+        let is_blocked = self.is_blocked();
+        if is_blocked {
+            self.link.timers.watch(self.blocked_interval());
+            self.stalls.on_blocked(&mut self.link, &self.responses);
         }
         while self.link.timers.is_due(cx) {
-            if self.has_stopped_reading(holds_unread) && self.holds_contended_memory() {
-                return Poll::Ready(Close::Stalled);
-            }
-            if has_queued && let Err(close) = self.link.check_client() {
+            if let Err(close) = self.check(cx, is_blocked) {
                 return Poll::Ready(close);
             }
-            let waiting_on = self.waiting_on();
-            let link = &mut self.link;
-            let queues = [&link.to_client, &link.out.to_broker];
-            let Some(remaining) = link.timers.time_left(waiting_on, link.ctx.now, queues) else {
-                return Poll::Ready(Close::Idle);
-            };
-            if self.requests.is_head_late(link, self.is_draining) {
-                return Poll::Ready(Close::HeadLate);
-            }
-            if self.requests.has_stalled(link, self.is_draining) {
-                return Poll::Ready(Close::Stalled);
-            }
-            let needs_checks = self.requests.is_inside_frame() || holds_unread || has_queued;
-            let interval = self.requests.lease().map(|_| STALL_CHECK_INTERVAL);
-            link.timers.rearm(
-                remaining,
-                interval.or(needs_checks.then_some(CHECK_INTERVAL)),
-            );
+        }
+        if self.stalls.is_evicted(cx) {
+            return Poll::Ready(Close::Backlogged);
         }
         Poll::Pending
     }
 
-    /// Returns whether others wait for memory that this connection cannot release until its client reads.
-    fn holds_contended_memory(&self) -> bool {
-        let Link {
-            ctx,
-            out,
-            handlers,
-            to_client,
-            ..
-        } = &self.link;
-        (to_client.has_paid_pieces() && ctx.shared.budget.is_contended(Purpose::Response))
-            || (handlers.produce.has_queued() && ctx.shared.budget.has_waiters())
-            || out.to_broker.is_contended()
-            || self
-                .requests
-                .lease()
-                .is_some_and(|lease| lease.is_contended())
-    }
-
-    /// Returns whether the client has read nothing for a long time, although a response waits for it.
-    fn has_stopped_reading(&mut self, holds_unread: bool) -> bool {
-        let written = self.link.to_client.written();
-        let unchanged = self.unread.filter(|(seen, _)| *seen == written);
-        self.unread = holds_unread.then(|| unchanged.unwrap_or_else(|| (written, clock::now())));
-        self.unread
-            .is_some_and(|(_, since)| clock::since(since) >= UNREAD_TIMEOUT)
+    /// Checks the timeouts, and sets the timer for the next check.
+    #[cold]
+    fn check(&mut self, cx: &task::Context<'_>, is_blocked: bool) -> Result<(), Close> {
+        (self.stalls).check(&mut self.link, &self.requests, &self.responses, is_blocked)?;
+        let (waiting_on, blocked_interval) = (self.waiting_on(), self.blocked_interval());
+        let link = &mut self.link;
+        if self.requests.is_inside_frame() {
+            link.timers.on_encrypted(link.client.encrypted_bytes());
+        }
+        let queues = [&link.to_client, &link.out.to_broker];
+        let remaining = link.timers.time_left(waiting_on, link.ctx.now, queues);
+        let remaining = remaining.ok_or(Close::Idle)?;
+        if self.requests.is_head_late(link) {
+            return Err(Close::HeadLate);
+        }
+        if self.requests.stop_if_stalled(link) {
+            // The next poll closes the connection if no response is outstanding.
+            cx.waker().wake_by_ref();
+        }
+        let interval = if self.requests.lease().is_some() {
+            Some(STALL_CHECK_INTERVAL)
+        } else if is_blocked {
+            Some(blocked_interval)
+        } else {
+            self.requests.is_inside_frame().then_some(CHECK_INTERVAL)
+        };
+        link.timers.rearm(remaining, interval);
+        Ok(())
     }
 
     /// Names the likely cause if the broker closed the connection: a missing login, or a large Produce request. If the
@@ -262,6 +257,7 @@ impl Session {
             let counts = ctx.shared.metrics.claims().topic(&topic);
             counts.orphans.inc_by(objects);
         }
+        self.stalls = Stalls::default();
         self.requests = Requests::default();
         self.responses = Responses::default();
         *handlers = Handlers::new(ctx);

@@ -14,9 +14,7 @@ use tokio::time::Sleep;
 use super::write_queue::WriteQueue;
 use crate::clock;
 
-/// A client that reads nothing for this long is disconnected if others are waiting for its memory.
-pub(super) const UNREAD_TIMEOUT: Duration = Duration::from_secs(10);
-/// The interval at which an incomplete head, an unread response and the client of a queued request are checked.
+/// The interval at which an incomplete head is checked, and a blocked connection in a process without a memory limit.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The time allowed for a frame's first twelve bytes. They fit into one segment, and no client has a reason to split
 /// them.
@@ -45,6 +43,8 @@ pub(super) struct Timers {
     last_activity: Instant,
     /// The bytes that both write queues had written at the last check.
     seen_written: u64,
+    /// The bytes that a TLS client had sent at the last check.
+    seen_encrypted: usize,
     timer: Pin<Box<Sleep>>,
     /// Whether the timer has this task's waker, so that it need not be polled until it has elapsed.
     is_timer_set: bool,
@@ -58,6 +58,7 @@ impl Timers {
             idle_timeout,
             last_activity: clock::now(),
             seen_written: 0,
+            seen_encrypted: 0,
             timer: Box::pin(tokio::time::sleep(idle_timeout)),
             is_timer_set: false,
             interval: None,
@@ -67,6 +68,13 @@ impl Timers {
     /// Records progress that was not caused by a read.
     pub(super) fn on_activity(&mut self) {
         self.last_activity = clock::now();
+    }
+
+    /// Records the bytes that a TLS client has sent within a request. They are progress even before their record is complete.
+    pub(super) fn on_encrypted(&mut self, total_bytes: usize) {
+        if std::mem::replace(&mut self.seen_encrypted, total_bytes) != total_bytes {
+            self.on_activity();
+        }
     }
 
     /// Returns whether the timer has fired. Otherwise, the task is woken when it does.

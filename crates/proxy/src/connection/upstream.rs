@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use sizegate_config::HostPort;
-use sizegate_net::Stream;
+use sizegate_net::{Stream, deadline_in};
 use sizegate_protocol::wire::api::FrameHead;
 
 use super::bootstrap::{self, Connected};
@@ -32,6 +32,12 @@ use crate::shared::Shared;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(45);
 /// The part of that time for an address that may be obsolete. It leaves time to try a substitute.
 const DOUBTFUL_ADDRESS_TIMEOUT: Duration = Duration::from_secs(5);
+/// The time for which a broker that refuses connections is retried. The client's connection is already accepted, so the client
+/// would come back without its own backoff. The Java client allows a connection 10 s (`socket.connection.setup.timeout.ms`).
+const RETRY_TIME: Duration = Duration::from_secs(8);
+/// The range of the backoff, which equals that of Kafka's clients (`reconnect.backoff.ms` and `reconnect.backoff.max.ms`).
+const MIN_BACKOFF: Duration = Duration::from_millis(50);
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
 /// The age up to which a broker list is not fetched again after a failed connection.
 const FRESH_LIST_AGE: Duration = Duration::from_secs(1);
 
@@ -117,6 +123,14 @@ impl Upstream {
         }
     }
 
+    /// Returns the socket of a session that has ended.
+    pub(super) fn into_stream(self) -> Option<Stream> {
+        match self.connection {
+            Connection::Open(stream) => Some(stream),
+            Connection::NotStarted | Connection::Connecting(_) => None,
+        }
+    }
+
     /// Returns whether bytes can be spliced between this broker and the client.
     pub(super) const fn can_splice(&self, client: &Stream) -> bool {
         match &self.connection {
@@ -171,29 +185,52 @@ impl Upstream {
     }
 }
 
-/// Connects to the route's broker. `greeting` is the client's first request, if it may be sent more than once.
+/// Connects to the route's broker, with retries. `greeting` is the client's first request, if it may be sent more than once.
 async fn connect(
     shared: Arc<Shared>,
     route: Route,
     greeting: Option<(FrameHead, Bytes)>,
     may_substitute: bool,
 ) -> io::Result<Connected> {
-    let connecting = async {
-        if route == Route::Bootstrap {
-            return bootstrap::connect(&shared, greeting).await;
+    let (deadline, mut backoff) = (deadline_in(RETRY_TIME), MIN_BACKOFF);
+    loop {
+        let attempt = connect_once(&shared, route, greeting.clone(), may_substitute);
+        let error = match within(CONNECT_TIMEOUT, attempt).await {
+            Ok(connected) => return Ok(connected),
+            Err(error) => error,
+        };
+        shared.cluster.note_connect_failure();
+        let is_transient = matches!(
+            error.kind(),
+            io::ErrorKind::ConnectionRefused
+                | io::ErrorKind::HostUnreachable
+                | io::ErrorKind::NetworkUnreachable
+        );
+        if !is_transient || deadline_in(backoff) > deadline {
+            return Err(error);
         }
-        if let Some(connected) = connect_to_node(&shared, route, may_substitute).await? {
-            return Ok(connected);
-        }
-        let connected = bootstrap::connect(&shared, greeting).await?;
-        Ok(Connected {
-            is_substitute: true,
-            ..connected
-        })
-    };
-    within(CONNECT_TIMEOUT, connecting)
-        .await
-        .inspect_err(|_| shared.cluster.note_connect_failure())
+        tokio::time::sleep(backoff).await;
+        backoff = backoff.saturating_mul(2).min(MAX_BACKOFF);
+    }
+}
+
+async fn connect_once(
+    shared: &Shared,
+    route: Route,
+    greeting: Option<(FrameHead, Bytes)>,
+    may_substitute: bool,
+) -> io::Result<Connected> {
+    if route == Route::Bootstrap {
+        return bootstrap::connect(shared, greeting).await;
+    }
+    if let Some(connected) = connect_to_node(shared, route, may_substitute).await? {
+        return Ok(connected);
+    }
+    let connected = bootstrap::connect(shared, greeting).await?;
+    Ok(Connected {
+        is_substitute: true,
+        ..connected
+    })
 }
 
 /// Connects to the route's broker. Returns `None` if its address must be learned through a substitute.

@@ -2,7 +2,7 @@
 //!
 //! The queue of a client that does not read is bounded: its session stops reading requests above a backlog limit, and
 //! reads no more from the broker until the queue is written. If the client accepts no byte for `listener.idle_timeout`,
-//! its connection is closed.
+//! its connection is closed. [`super::stalls`] closes it earlier if memory is short.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};

@@ -11,7 +11,7 @@ const LARGE_REQUEST_BYTES: u32 = 256 * 1024;
 /// The reason for which a connection ends.
 #[derive(Debug)]
 pub(crate) enum Close {
-    /// The client closed the connection, and has received all its responses.
+    /// The client closed the connection.
     ByClient,
     /// The broker closed the connection.
     ByBroker,
@@ -47,6 +47,10 @@ pub(crate) enum Close {
     HeadLate,
     /// A slow partial frame or an unread response held memory that others were waiting for.
     Stalled,
+    /// The broker accepted nothing for a long time, while its requests held memory that others were waiting for.
+    BrokerStalled,
+    /// The bytes in all sockets exceeded the memory limit, and this connection had been blocked for longest.
+    Backlogged,
     /// A request or response that must be buffered exceeds the memory limit.
     NoMemory { frame_bytes: usize },
     /// The proxy is shutting down, and all requests in flight are answered.
@@ -87,6 +91,8 @@ impl Close {
             Self::Idle => "idle",
             Self::HeadLate => "head_late",
             Self::Stalled => "stalled",
+            Self::BrokerStalled => "broker_stalled",
+            Self::Backlogged => "backlogged",
             Self::NoMemory { .. } => "memory_limit",
             Self::Shutdown => "shutdown",
             Self::Downstream(_) => "client_error",

@@ -29,7 +29,7 @@ use super::offload::estimate_memory;
 use super::permissions::ACCESS_UNKNOWN;
 use super::rewrite::{adopt_frame, replace_records};
 use super::state::{Access, Diversions, DivertError, PendingProduce, ToDivert};
-use crate::budget::{Lease, NoMemory, UNRESERVED_BYTES, Workspace};
+use crate::budget::{Lease, NoMemory, UNRESERVED_BYTES};
 use crate::cpu::{CpuShare, Role};
 use crate::pool::to_usize;
 use crate::shared::Shared;
@@ -81,31 +81,22 @@ pub(crate) async fn divert(
         if let Err(error @ DivertError::Transient(_)) = &done {
             failures.insert(side_topic, error.clone());
         }
-        let diversion = done.map(
-            |Done {
-                 split,
-                 memory,
-                 workspace,
-             }| {
-                let bytes = split
-                    .rest
-                    .iter()
-                    .chain(&split.diverted.later)
-                    .map(|batch| chain_bytes(batch))
-                    .sum();
-                if let Some(left_bytes) = unreserved_bytes.checked_sub(bytes) {
-                    unreserved_bytes = left_bytes;
-                    pending.lease.join(shared.budget.charge(bytes));
-                } else {
-                    // Records can compress much worse apart than together.
-                    grown_bytes = grown_bytes.saturating_add(bytes as u64);
-                    cpu.workspace = workspace;
-                    pending.lease.join(memory);
-                }
-                replacements.extend(split.rest.map(|rest| (entry, rest)));
-                split.diverted
-            },
-        );
+        let diversion = done.map(|(split, mut memory)| {
+            let batches = split.rest.iter().chain(&split.diverted.later);
+            let bytes = batches.map(|batch| chain_bytes(batch)).sum();
+            if let Some(left_bytes) = unreserved_bytes.checked_sub(bytes) {
+                unreserved_bytes = left_bytes;
+                pending.lease.join(shared.budget.charge(bytes));
+            } else {
+                // Records can compress much worse apart than together.
+                grown_bytes = grown_bytes.saturating_add(bytes as u64);
+                memory.shrink_to(bytes);
+                pending.lease.join(memory);
+                cpu.workspace = pending.workspace();
+            }
+            replacements.extend(split.rest.map(|rest| (entry, rest)));
+            split.diverted
+        });
         diversions.insert(entry, diversion);
     }
     if !replacements.is_empty() {
@@ -149,16 +140,7 @@ impl From<WriteError> for DivertError {
     }
 }
 
-/// A batch whose copies are acknowledged.
-struct Done {
-    split: Split,
-    /// The memory in which it was split.
-    memory: Lease,
-    /// The request's workspace while it keeps that memory.
-    workspace: Workspace,
-}
-
-/// Splits a batch, and returns it once its copies are acknowledged.
+/// Splits a batch, and returns it with its memory once its copies are acknowledged.
 async fn divert_batch(
     shared: &Shared,
     cpu: &CpuShare,
@@ -166,7 +148,7 @@ async fn divert_batch(
     batch: ToDivert,
     to: Result<Destination, DivertError>,
     attribution: Attribution,
-) -> Result<Done, DivertError> {
+) -> Result<(Split, Lease), DivertError> {
     let mut last_error = None;
     if batch.has_oversized_record {
         let to = to.as_ref().map_err(DivertError::clone)?;
@@ -195,12 +177,13 @@ async fn divert_batch(
         }
     }
     // `split` fails if the added headers exceed `max_bytes`.
-    let added_bytes = u64::from(batch.facts.records.unsigned_abs())
-        .saturating_mul(COPY_OVERHEAD_BYTES)
-        .min(max_bytes);
+    let bytes_for = |copies: u64| {
+        let added_bytes = copies.saturating_mul(COPY_OVERHEAD_BYTES).min(max_bytes);
+        to_usize(opened_bytes.saturating_add(added_bytes))
+    };
     // The estimate assumes that every record is diverted and that none compresses. Its part above the workspace counts as
     // backlog, because refusing such a batch would lose records that almost always fit.
-    let needed_bytes = to_usize(opened_bytes.saturating_add(added_bytes));
+    let needed_bytes = bytes_for(batch.facts.records.unsigned_abs().into());
     let reserved_bytes = needed_bytes
         .min(budget.max_rewriting_bytes())
         .min(budget.max_work_bytes(cpu.workspace));
@@ -208,7 +191,7 @@ async fn divert_batch(
     let mut memory =
         memory.map_err(|error| last_error.map_or(DivertError::from(error), DivertError::from))?;
     memory.join(budget.charge(needed_bytes.saturating_sub(reserved_bytes)));
-    let memory = Arc::new(memory);
+    let mut memory = Arc::new(memory);
 
     let cpu = cpu.with(cpu.workspace.after(reserved_bytes));
     let (frame, partition, lease) = (pending.frame.clone(), batch.partition, Arc::clone(&memory));
@@ -224,6 +207,10 @@ async fn divert_batch(
         )
     });
     let mut split = splitting.await??;
+    // The copies may wait long for the side topic, and their number is now known.
+    if let Some(memory) = Arc::get_mut(&mut memory) {
+        memory.shrink_to(bytes_for(split.diverted.removed.len() as u64));
+    }
     let copies = std::mem::take(&mut split.copies);
     if !copies.is_empty() {
         shared
@@ -236,11 +223,7 @@ async fn divert_batch(
             )
             .await?;
     }
-    Ok(Done {
-        split,
-        memory: Arc::into_inner(memory).unwrap_or_default(),
-        workspace: cpu.workspace,
-    })
+    Ok((split, Arc::into_inner(memory).unwrap_or_default()))
 }
 
 /// Looks up a batch's side topic. The producer would wait half a minute for a missing topic to appear.

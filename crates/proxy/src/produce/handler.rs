@@ -16,6 +16,7 @@ use sizegate_protocol::count::{Count as _, total};
 use sizegate_protocol::error_code::MESSAGE_TOO_LARGE;
 use sizegate_protocol::wire::api::FrameHead;
 use sizegate_protocol::wire::probe::WriteAccess;
+use sizegate_protocol::wire::produce::RequestStart;
 use sizegate_protocol::wire::produce_response::{self, ProduceResponse};
 use sizegate_protocol::wire::{Malformed, MalformedReason, api};
 
@@ -31,6 +32,7 @@ use super::response::{
 };
 use super::state::{PendingProduce, Phase, Progress, Unbuffered};
 use super::steps::start_step;
+use crate::budget::Budget;
 use crate::clock;
 use crate::pipeline::{Close, Context, Denials, Flow, Orphans, Outbox, READ_BUFFER_BYTES, Request};
 
@@ -50,8 +52,12 @@ pub(crate) struct ProduceHandler {
     untimed_requests: u32,
     /// Whether the last request had `acks=0`, in which case the client may not be reading at all.
     is_unacknowledged: bool,
+    /// Whether any request had `acks=0`, in which case a close does not mean that the client has given up.
+    has_acks_0: bool,
     /// The throttle time of the response that is being processed.
     throttle_ms: i32,
+    /// The end of the last throttle time, until which the broker does not read this connection.
+    throttled_until: Option<Instant>,
     /// The verdict on a request that is too large to buffer, until the connection takes it.
     unbuffered: Option<Box<UnbufferedProduce>>,
     /// The responses to the parts of a split request.
@@ -79,7 +85,9 @@ impl ProduceHandler {
             permissions: Permissions::default(),
             untimed_requests: 0,
             is_unacknowledged: false,
+            has_acks_0: false,
             throttle_ms: 0,
+            throttled_until: None,
             unbuffered: None,
             merged: None,
             has_logged_split: false,
@@ -123,6 +131,17 @@ impl ProduceHandler {
             let policy = ctx.shared.policy.load_full();
             self.evaluator.early_verdict(prefix, head, &policy, ctx)
         })
+    }
+
+    /// Accepts a partial request for which there is no memory, if it may pass unmeasured. No request may be queued.
+    pub(crate) fn accept_unmeasured(
+        &self,
+        prefix: &[u8],
+        head: &FrameHead,
+        start: &RequestStart,
+        ctx: &mut Context,
+    ) -> Option<Box<AcceptedRequest>> {
+        self.evaluator.accept_unmeasured(prefix, head, start, ctx)
     }
 
     /// Commits a streamed request whose last byte has arrived.
@@ -301,6 +320,7 @@ impl ProduceHandler {
                 phase => break phase,
             }
         };
+        self.has_acks_0 |= self.evaluator.layout().acks == 0;
         let waits = !matches!(phase, Phase::Ready) || !self.queue.is_empty();
         if waits && pending.policy.is_none() {
             pending.policy = Some(Arc::clone(policy));
@@ -342,6 +362,7 @@ impl ProduceHandler {
             mut progress,
             ..
         } = pending;
+        lease.end_work();
         ctx.count_unnamed_software();
         let mut verdict = self.evaluator.commit(&frame, &progress, ctx, &arrival);
         if let Some(diversions) = progress.diversions.take() {
@@ -486,6 +507,9 @@ impl ProduceHandler {
     /// Reports a record that lingered in the producer. The response time is needed to be certain of that.
     pub(crate) fn on_acknowledged(&mut self, since: Instant, throttle_ms: i32, ctx: &Context) {
         let throttled = Duration::from_millis(throttle_ms.max(0).unsigned_abs().into());
+        if throttle_ms > 0 {
+            self.throttled_until = ctx.now.checked_add(throttled);
+        }
         if let Some(suspect) = self.evaluator.linger.answered(since, ctx.now, throttled) {
             ctx.shared.report_linger(suspect, &ctx.client);
         }
@@ -506,6 +530,21 @@ impl ProduceHandler {
         self.has_queued() && !self.queue.is_held()
     }
 
+    /// Returns whether a divided batch awaits the response to one of its parts.
+    pub(crate) fn is_sending_parts(&self) -> bool {
+        self.queue.is_held()
+    }
+
+    /// Returns whether others wait for the memory of a queued request.
+    pub(crate) fn holds_contended_memory(&self, budget: &Budget) -> bool {
+        self.queue.holds_contended_memory(budget)
+    }
+
+    /// Returns the end of the last throttle time that the broker has announced.
+    pub(crate) const fn throttled_until(&self) -> Option<Instant> {
+        self.throttled_until
+    }
+
     /// Returns whether another request may start behind the queued ones. None may while memory is low.
     pub(crate) fn can_queue(&self, ctx: &Context) -> bool {
         self.queue.has_room() && !ctx.shared.budget.is_short() && !ctx.shared.budget.has_waiters()
@@ -519,6 +558,16 @@ impl ProduceHandler {
     /// Returns whether the last request had `acks=0`.
     pub(crate) const fn is_unacknowledged(&self) -> bool {
         self.is_unacknowledged
+    }
+
+    /// Records the `acks` of a request that has not arrived completely.
+    pub(crate) const fn note_acks(&mut self, wants_response: bool) {
+        self.has_acks_0 |= !wants_response;
+    }
+
+    /// Returns whether any request has had `acks=0`.
+    pub(crate) const fn has_acks_0(&self) -> bool {
+        self.has_acks_0
     }
 
     /// Estimates the memory that is kept between requests.

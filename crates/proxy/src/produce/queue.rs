@@ -9,6 +9,7 @@ use std::collections::VecDeque;
 use std::task::{Context, Poll};
 
 use super::state::{PendingProduce, RunningStep};
+use crate::budget::Budget;
 use crate::pipeline::Orphans;
 
 /// The maximum number of queued requests. Kafka's clients keep five in flight by default. Some keep any number, and a longer
@@ -41,8 +42,18 @@ impl Queue {
         self.requests.len()
     }
 
+    /// Returns whether another request may join. None may behind a divided batch, whose parts can take long.
     pub(super) fn has_room(&self) -> bool {
-        self.requests.len() < MAX_QUEUED
+        self.requests.len() < MAX_QUEUED && !self.is_held()
+    }
+
+    /// Returns whether others wait for the memory of a queued request. A running step is assumed to hold some.
+    pub(super) fn holds_contended_memory(&self, budget: &Budget) -> bool {
+        self.requests.iter().any(|waiter| match waiter {
+            Waiter::Running(_) => budget.has_waiters(),
+            Waiter::Ready(pending) => pending.lease.is_contended(),
+            Waiter::Sending | Waiter::Sent => false,
+        })
     }
 
     /// Inserts a request whose next step is running.

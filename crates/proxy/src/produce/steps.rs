@@ -12,6 +12,7 @@ use super::offload::{plan, upload, verify};
 use super::permissions::{Permissions, authorize};
 use super::response::ForwardedProduce;
 use super::state::{FrameLimit, PendingProduce, Phase, Resolution, RunningStep};
+use super::workspace::is_trial;
 use crate::cpu::{CpuShare, Role};
 use crate::handshake::topic_lookup;
 use crate::pipeline::{Context, Outbox};
@@ -39,9 +40,15 @@ pub(crate) fn start_step(
 
 /// Starts the work that needs nothing from the connection.
 fn run_step(ctx: &Context, phase: Phase, mut request: PendingProduce) -> RunningStep {
+    let mut workspace = request.workspace();
+    if matches!(phase, Phase::Decoding(_) | Phase::Diverting(_))
+        && request.policy.as_deref().is_some_and(is_trial)
+    {
+        workspace = workspace.without_waiting();
+    }
     let (shared, cpu, node_id) = (
         Arc::clone(&ctx.shared),
-        ctx.cpu.with(request.workspace()),
+        ctx.cpu.with(workspace),
         ctx.node_id,
     );
     let attributions = match &phase {

@@ -1,8 +1,12 @@
-//! Predicts from its first batch how much memory a large request needs in addition to its frame.
+//! Predicts from its first batch the most that a request may need in addition to its frame.
 //!
-//! A producer uses one codec and one kind of batch, so the first batch stands for all. If a request needs more after all, it
-//! gets that only while it is free, and a retriable error otherwise.
+//! The request announces this amount to the budget, whose one reserve covers it. Nothing is taken until a batch needs it. A
+//! producer uses one codec and one kind of batch, so the first batch stands for all. If a request needs more after all, it gets
+//! that only while it is free, and a retriable error otherwise.
 
+use std::sync::Arc;
+
+use sizegate_policy::Policy;
 use sizegate_protocol::batch::{BATCH_HEADER_BYTES, BatchHeader};
 use sizegate_protocol::codec::declared_window_bytes;
 use sizegate_protocol::wire::api::{FrameHead, frame_client_id};
@@ -10,14 +14,24 @@ use sizegate_protocol::wire::produce::{RequestStart, encoded_key};
 
 use crate::pipeline::Context;
 use crate::pool::to_usize;
-use crate::topics::Resolved;
+use crate::topics::{Resolved, TopicHandle};
 
-/// Returns the workspace for the request that starts with `input`. Work that exceeds the room next to the frame is refused
+/// Returns whether the policy refuses nothing that the broker accepts, in which case no Produce request waits for memory.
+pub(super) fn is_trial(policy: &Policy) -> bool {
+    policy.observes() || !policy.is_governed()
+}
+
+/// Returns the work to announce for the request that starts with `input`. Work that exceeds the room next to the frame is refused
 /// when it turns out to be needed.
-pub(crate) fn workspace_bytes(input: &[u8], head: &FrameHead, ctx: &mut Context) -> usize {
-    let Some(start) = RequestStart::read(input, head) else {
+pub(crate) fn workspace_bytes(
+    input: &[u8],
+    head: &FrameHead,
+    start: &RequestStart,
+    ctx: &mut Context,
+) -> usize {
+    if is_trial(&ctx.shared.policy.load()) {
         return 0;
-    };
+    }
     let payload = input.get(start.records.start.saturating_add(BATCH_HEADER_BYTES)..);
     let window_bytes = payload.and_then(declared_window_bytes).unwrap_or(0);
     let window_bytes = ctx.shared.cpu.workspace_bytes(to_usize(window_bytes));
@@ -27,7 +41,7 @@ pub(crate) fn workspace_bytes(input: &[u8], head: &FrameHead, ctx: &mut Context)
         .max_frame_bytes()
         .saturating_sub(head.frame_bytes());
     window_bytes
-        .saturating_add(rewriting_bytes(input, head, &start, ctx))
+        .saturating_add(rewriting_bytes(input, head, start, ctx))
         .min(room_bytes)
 }
 
@@ -42,17 +56,26 @@ pub(crate) fn rewriting_bytes(
     if !ctx.shared.policy.load().diverts() || header.is_ok_and(|header| header.producer_id >= 0) {
         return 0;
     }
-    ctx.client.learn_client_id(frame_client_id(input));
-    ctx.refresh_topics();
-    if start.has_one_topic
-        && let Ok(key) = encoded_key(
-            input.get(start.key.clone()).unwrap_or_default(),
-            head.api_version,
-        )
-        && let Resolved::Topic(topic) = ctx.topics.resolve(&ctx.shared, key)
-        && topic.policy.side_topic.is_none()
-    {
+    if only_topic(input, head, start, ctx).is_some_and(|topic| topic.policy.side_topic.is_none()) {
         return 0;
     }
     ctx.shared.budget.max_rewriting_bytes()
+}
+
+/// Returns the request's topic, if it has only one and that is known.
+pub(super) fn only_topic(
+    input: &[u8],
+    head: &FrameHead,
+    start: &RequestStart,
+    ctx: &mut Context,
+) -> Option<Arc<TopicHandle>> {
+    ctx.client.learn_client_id(frame_client_id(input));
+    ctx.refresh_topics();
+    let key = input
+        .get(start.key.clone())
+        .filter(|_| start.has_one_topic)?;
+    match (ctx.topics).resolve(&ctx.shared, encoded_key(key, head.api_version).ok()?) {
+        Resolved::Topic(topic) => Some(topic),
+        Resolved::UnknownId(_) | Resolved::Impossible => None,
+    }
 }

@@ -253,17 +253,25 @@ fn a_response_with_an_impossible_count_closes_one_connection() {
 }
 
 #[test]
-fn a_response_cut_off_in_the_middle_closes_one_connection() {
-    assert_rubbish_closes("truncated", |request, cluster| {
-        let response = scripted::sound(request, cluster).unwrap();
-        vec![
-            Step::Send(response[..response.len() / 2].to_vec()),
-            Step::Close,
-        ]
-    });
-    assert_rubbish_closes("truncated", |_, _| {
-        vec![Step::Send(vec![0, 0]), Step::Close]
-    });
+fn a_response_cut_off_in_the_middle_is_reported_as_the_brokers_close() {
+    for sent_bytes in [2, 20] {
+        let broker = Broker::start(&topics(), move |request, cluster| {
+            (is_produce(request) && request.body.len() > 700).then(|| {
+                let response = scripted::sound(request, cluster).unwrap();
+                vec![Step::Send(response[..sent_bytes].to_vec()), Step::Close]
+            })
+        });
+        let proxy = Inside::start(&broker, &[], "");
+        let mut victim = proxy.connect();
+        victim.send_produce(9, -1, &[part(&broker, "orders", 0, 900)]);
+        assert_closed(&mut victim);
+        drop(victim);
+        let reason = [("reason", "broker_closed")];
+        proxy.wait_for_metric("connections_closed_total", &reason, 1.0);
+        assert_eq!(proxy.metric("malformed_total", &[]), 0.0);
+        proxy.wait_until_nothing_is_held();
+        assert_works(&mut proxy.connect(), &broker);
+    }
 }
 
 #[test]

@@ -5,9 +5,10 @@ use std::time::Duration;
 use kafka_protocol::messages::{ApiKey, SaslAuthenticateRequest};
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::client::{frame, produce_request};
-use sizegate_test_support::scripted::Broker;
+use sizegate_test_support::scripted::{self, Broker, Step};
 use sizegate_test_support::{Connection, Part, Record, batch, eventually};
 use tokio::sync::OwnedSemaphorePermit;
+use tokio_util::sync::CancellationToken;
 
 use crate::inside::{Inside, wait_for_first_byte};
 
@@ -46,6 +47,10 @@ fn send(proxy: &Inside, bytes: &[u8]) -> Connection {
 
 fn assert_stored(mut connection: Connection) {
     assert_eq!(connection.receive_produce(9).unwrap().1[0].code, 0);
+}
+
+fn occupy_memory(proxy: &Inside) -> impl Sized + use<> {
+    std::iter::from_fn(|| proxy.shared.budget.try_admit(1_000)).collect::<Vec<_>>()
 }
 
 fn occupy_decode_threads(proxy: &Inside) -> OwnedSemaphorePermit {
@@ -96,18 +101,71 @@ fn a_silent_client_is_disconnected_only_while_others_wait_for_its_pool() {
 }
 
 #[test]
-fn time_spent_waiting_for_memory_does_not_count_against_a_client() {
-    let (broker, proxy) = sidecar("");
-    let produce = request(&broker, -1, Codec::None, 20);
-    let all: Vec<_> = std::iter::from_fn(|| proxy.shared.budget.try_admit(100_000)).collect();
-    std::thread::scope(|scope| {
-        for _ in 0..24 {
-            scope.spawn(|| assert_stored(send(&proxy, &produce)));
-        }
-        proxy.wait_for_metric("memory_waits_total", &[], 24.0);
-        std::thread::sleep(Duration::from_secs(4));
-        drop(all);
+fn a_stalled_client_first_receives_its_outstanding_responses() {
+    let respond = CancellationToken::new();
+    let until = respond.clone();
+    let broker = Broker::start(&[("orders", 1, 2_000_000)], move |request, cluster| {
+        (request.api_key == 0 && request.body.len() < 100_000).then(|| {
+            let response = scripted::sound(request, cluster).unwrap();
+            vec![Step::Until(until.clone()), Step::Send(response)]
+        })
     });
+    let yaml = "memory: {limit: 64MiB}\nlimits: {record_bytes: 64KiB}";
+    let proxy = Inside::start(&broker, &[], yaml);
+    let produce = request(&broker, -1, Codec::None, 20);
+    let mut stalled = send(&proxy, &request(&broker, -1, Codec::None, 1));
+    stalled.send_bytes(&produce[..500_000]);
+    eventually(PATIENCE, "it has its memory", || {
+        (proxy.shared.budget.held_bytes() >= produce.len()).then_some(())
+    });
+    let _rest = occupy_memory(&proxy);
+    assert_stored(send(&proxy, &produce));
+    respond.cancel();
+    assert_eq!(stalled.receive_produce(9).unwrap().1[0].code, 0);
+    assert!(stalled.is_closed_within(PATIENCE));
+    proxy.log_line(&stalled, &["too slow to send a request"]);
+}
+
+#[test]
+fn a_request_that_waits_for_memory_is_dropped_when_its_client_closes_unless_it_has_acks_0() {
+    for acks in [-1, 0] {
+        let (broker, proxy) = sidecar("");
+        let memory = occupy_memory(&proxy);
+        // The rest of this request fits into the socket, so the close is delivered.
+        let produce = request(&broker, acks, Codec::None, 2);
+        let mut connection = send(&proxy, &produce[..70_000]);
+        proxy.wait_for_metric("memory_waits_total", &[], 1.0);
+        connection.send_bytes(&produce[70_000..]);
+        drop(connection);
+        proxy.wait_for_workers();
+        let _memory = (acks != 0).then_some(memory);
+        let closed = [("reason", "client_closed")];
+        proxy.wait_for_metric("connections_closed_total", &closed, 1.0);
+        let stored = broker.received_of(ApiKey::Produce).len();
+        assert_eq!(stored, usize::from(acks == 0));
+    }
+}
+
+#[test]
+fn without_a_rule_to_enforce_a_request_is_streamed_instead_of_waiting_for_memory() {
+    for policy in ["", "mode: observe\nlimits: {record_bytes: 1KiB}"] {
+        let broker = Broker::sound(&[("orders", 4, 2_000_000)]);
+        let proxy = Inside::start(&broker, &[], &format!("memory: {{limit: 64MiB}}\n{policy}"));
+        let _memory = occupy_memory(&proxy);
+        let records = batch([Record::of_a(800_000)]).build();
+        let parts =
+            [0, 1, 2, 3].map(|index| Part::at(&broker.topic("orders"), index, records.clone()));
+        let mut connection = proxy.connect();
+        connection.send_produce(9, 0, &parts);
+        let results = connection.produce(9, -1, &parts);
+        assert_eq!(
+            results.iter().map(|result| result.code).collect::<Vec<_>>(),
+            [0; 4]
+        );
+        assert_eq!(broker.received_of(ApiKey::Produce).len(), 2);
+        let counts = ["skipped_measurements_total", "memory_waits_total"];
+        assert_eq!(counts.map(|name| proxy.metric(name, &[])), [2.0, 0.0]);
+    }
 }
 
 #[test]

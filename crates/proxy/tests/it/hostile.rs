@@ -162,28 +162,6 @@ fn an_incomplete_request_header_times_out() {
 }
 
 #[test]
-fn the_header_timeout_does_not_apply_to_a_slow_body_or_an_idle_connection() {
-    let (broker, proxy) = broker_and_proxy();
-    let (mut idle, mut slow) = (proxy.connect(), proxy.connect());
-    assert_works(&mut idle, &broker);
-    let bytes = frame(
-        &produce_request(None, -1, &[part(&broker, "orders", 0, 300)]),
-        9,
-        5,
-        None,
-    );
-    for byte in &bytes[..12] {
-        slow.send_bytes(std::slice::from_ref(byte));
-        std::thread::sleep(Duration::from_millis(20));
-    }
-    // Its body may take its time, and so may another request: longer than a head may.
-    std::thread::sleep(Duration::from_secs(7));
-    slow.send_bytes(&bytes[12..]);
-    assert_eq!(slow.receive_produce(9).unwrap().1[0].code, 0);
-    assert_works(&mut idle, &broker);
-}
-
-#[test]
 fn tls_and_http_on_the_plaintext_port_are_identified_in_the_log() {
     assert_closes(
         b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03\0\0",
@@ -810,18 +788,19 @@ fn clients_that_stop_in_the_middle_of_large_requests_starve_nobody() {
         1,
         None,
     );
-    let mut stalled: Vec<Connection> = (0..9)
+    let mut stalled: Vec<Connection> = (0..13)
         .map(|_| {
             let mut connection = proxy.connect();
             connection.send_bytes(&half[..half.len() / 2]);
             connection
         })
         .collect();
-    // Three fit into the ordinary pool, and all others wait.
+    // Seven fit into the two pools, and all others wait.
     eventually(PATIENCE, "memory is short", || {
         (proxy.metric("memory_waits_total", &[]) >= 6.0).then_some(())
     });
-    assert!(proxy.shared.budget.held_bytes() <= 6 << 20);
+    // The pools have 3 and 4 MiB, and each waiter holds the start of its request.
+    assert!(proxy.shared.budget.held_bytes() <= (7 << 20) + 6 * (256 << 10));
     // Small requests, whole and in two pieces, and large ones: all are served while the others wait.
     let mut working = proxy.connect();
     let waits = proxy.metric("memory_waits_total", &[]);
@@ -862,14 +841,14 @@ fn clients_that_drip_large_requests_starve_nobody() {
         1,
         None,
     );
-    let mut dripping: Vec<Connection> = (0..3)
+    let mut dripping: Vec<Connection> = (0..5)
         .map(|_| {
             let mut connection = proxy.connect();
             connection.send_bytes(&bytes[..500_000]);
             connection
         })
         .collect();
-    eventually(PATIENCE, "two have memory and the third waits", || {
+    eventually(PATIENCE, "four have memory and the fifth waits", || {
         (proxy.metric("memory_waits_total", &[]) >= 1.0).then_some(())
     });
     let mut waiting = proxy.connect();
@@ -881,6 +860,6 @@ fn clients_that_drip_large_requests_starve_nobody() {
         }
         waiting.read_frame_within(Duration::from_millis(500)).ok()
     });
-    let response = response.expect("starved by three slow clients");
+    let response = response.expect("starved by five slow clients");
     assert_eq!(response[..4], id.to_be_bytes());
 }

@@ -14,6 +14,7 @@
 )]
 
 mod availability;
+mod blocked_peers;
 mod claim_elsewhere;
 mod claim_hostile;
 mod claim_queue;

@@ -1,8 +1,10 @@
-//! Chooses how an incomplete request continues: streamed after an early verdict, or buffered in reserved memory.
+//! Chooses how an incomplete request continues: streamed after an early verdict, buffered in reserved memory, or streamed
+//! unmeasured if there is no memory and no rule to enforce.
 
 use std::time::Instant;
 
 use sizegate_protocol::wire::api::FrameHead;
+use sizegate_protocol::wire::produce::RequestStart;
 
 use super::Requests;
 use super::state::{EarlyVerdict, PartialFrame, State};
@@ -63,7 +65,7 @@ impl Requests {
         } else if frame_bytes > link.ctx.shared.budget.max_frame_bytes() {
             return self.evaluate_header(handler, head, link).map(|()| true);
         } else {
-            self.reserve(handler, &head, started, early, link);
+            return Ok(self.reserve(handler, head, started, early, link));
         }
         Ok(false)
     }
@@ -72,12 +74,14 @@ impl Requests {
         &mut self,
         request: StreamedProduce,
         remaining_bytes: usize,
-        lease: Lease,
+        mut lease: Lease,
         link: &mut Link,
     ) {
+        lease.end_work();
         let can_splice = link.can_splice() && self.input.splitting.is_none();
         self.input.expected_bytes = 0;
         self.input.should_peek = can_splice;
+        (link.handlers.produce).note_acks(request.verdict.wants_response);
         self.state = State::Streaming {
             request,
             remaining_bytes,
@@ -88,46 +92,64 @@ impl Requests {
         queue.hold(lease);
     }
 
-    /// Reserves memory for a whole frame, or starts waiting for it.
+    /// Reserves memory for a whole frame, or starts waiting for it. Returns `true` if the frame is streamed instead.
     fn reserve(
         &mut self,
         handler: Handler,
-        head: &FrameHead,
+        head: FrameHead,
         started: Instant,
         early: EarlyVerdict,
         link: &mut Link,
-    ) {
+    ) -> bool {
         let (frame_bytes, shared) = (head.frame_bytes(), &link.ctx.shared);
-        let (purpose, bytes) =
-            if handler.needs_login() && frame_bytes <= shared.budget.max_ordinary_bytes() {
-                // Unidentified brokers have one share between them.
-                let broker = || link.node_id().unwrap_or(-1);
-                (
-                    Purpose::Ordinary((shared.cluster.node_count() > 1).then(broker)),
-                    frame_bytes,
-                )
-            } else if handler == Handler::Produce {
-                let work_bytes = workspace_bytes(&self.input.bytes, head, &mut link.ctx);
-                (Purpose::Large, frame_bytes.saturating_add(work_bytes))
-            } else {
-                (Purpose::Large, frame_bytes)
-            };
-        // Queued requests hold memory, and may still wait for the large pool.
-        let (budget, has_queued) = (&link.ctx.shared.budget, link.handlers.produce.has_queued());
-        if !(has_queued && purpose == Purpose::Large)
-            && let Some(lease) = budget.try_reserve(purpose, bytes)
+        // Unidentified brokers have one share between them.
+        let broker = (shared.cluster.node_count() > 1).then(|| link.node_id().unwrap_or(-1));
+        let purpose = if handler.needs_login() && frame_bytes <= shared.budget.max_ordinary_bytes()
         {
+            Purpose::Ordinary(broker)
+        } else {
+            Purpose::Large(broker)
+        };
+        let (input, produce) = (&self.input.bytes, &mut link.handlers.produce);
+        let start = (handler == Handler::Produce).then(|| RequestStart::read(input, &head));
+        let start = start.flatten();
+        if let Some(start) = &start {
+            produce.note_acks(start.wants_response);
+        }
+        if let Some(lease) = shared.budget.try_reserve_ordinary(purpose, frame_bytes) {
             self.start_buffering(frame_bytes, started, early, lease, link);
-        } else if has_queued {
+            return false;
+        }
+        // Queued requests may still wait for the large pool, which this connection must not hold meanwhile.
+        if produce.has_queued() {
             self.state = State::AwaitingQueue;
+            return false;
+        }
+        let ctx = &mut link.ctx;
+        let work_bytes =
+            (start.as_ref()).map_or(0, |start| workspace_bytes(input, &head, start, ctx));
+        if let Some(lease) = (ctx.shared.budget).try_reserve(purpose, frame_bytes, work_bytes) {
+            self.start_buffering(frame_bytes, started, early, lease, link);
+        } else if let Some(verdict) =
+            start.and_then(|start| produce.accept_unmeasured(input, &head, &start, ctx))
+        {
+            let remaining_bytes = frame_bytes.saturating_sub(input.len());
+            let request = StreamedProduce {
+                head,
+                started,
+                verdict,
+            };
+            self.start_streaming(request, remaining_bytes, Lease::default(), link);
+            return true;
         } else {
             self.state = State::AwaitingMemory {
                 frame_bytes,
                 started,
                 early,
-                admission: budget.reserve(purpose, bytes),
+                admission: (ctx.shared.budget).reserve(purpose, frame_bytes, work_bytes),
             };
         }
+        false
     }
 
     pub(super) fn start_buffering(
@@ -138,7 +160,10 @@ impl Requests {
         mut lease: Lease,
         link: &mut Link,
     ) {
-        lease.join(self.input.reserve(frame_bytes, &link.ctx.shared.budget));
+        lease.join(
+            self.input
+                .reserve(frame_bytes, &lease, &link.ctx.shared.budget),
+        );
         self.state = State::Buffering(PartialFrame {
             frame_bytes,
             lease,

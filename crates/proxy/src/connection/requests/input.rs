@@ -15,6 +15,8 @@ use crate::pipeline::Close;
 
 /// A remainder up to this size is copied out of the worker's buffer at once.
 const MAX_COPIED_BYTES: usize = 4096;
+/// The largest mmap threshold that `sizegate run` sets for glibc. A smaller allocation may be placed in the heap.
+const MAX_HEAP_BYTES: usize = 2 * 1024 * 1024;
 
 /// The client's unprocessed bytes.
 #[derive(Default)]
@@ -117,10 +119,17 @@ impl Input {
     }
 
     /// Makes room for a whole frame whose memory is reserved. Returns the charge for the rest of a larger buffer.
-    pub(super) fn reserve(&mut self, frame_bytes: usize, budget: &Arc<Budget>) -> Lease {
+    pub(super) fn reserve(
+        &mut self,
+        frame_bytes: usize,
+        reserved: &Lease,
+        budget: &Arc<Budget>,
+    ) -> Lease {
         self.lease = Lease::default();
-        // Growing the worker's buffer would double it.
-        if self.bytes.capacity() < frame_bytes || budget.is_short() {
+        if frame_bytes < MAX_HEAP_BYTES && reserved.is_in_large_pool() {
+            self.move_to(allocate_outside_heap(frame_bytes));
+        } else if self.bytes.capacity() < frame_bytes || budget.is_short() {
+            // Growing the worker's buffer would double it.
             self.move_to(if is_pooled(frame_bytes) && !budget.is_short() {
                 buffers::borrow(frame_bytes)
             } else {
@@ -143,6 +152,15 @@ impl Input {
             buffers::give_back((old, old_size));
         }
     }
+}
+
+/// Returns a buffer whose pages go back to the system when it is freed. In the heap, small frames that once filled the large
+/// pool would stay resident next to the large frames that fill it later. glibc keeps a mapped allocation mapped when it shrinks.
+#[cold]
+fn allocate_outside_heap(bytes: usize) -> Borrowed {
+    let mut buffer = Vec::<u8>::with_capacity(MAX_HEAP_BYTES);
+    buffer.shrink_to(bytes);
+    (Bytes::from(buffer).into(), bytes)
 }
 
 /// Returns whether a frame exceeds one read, and fits a buffer that the worker reuses.

@@ -13,6 +13,7 @@ use crate::produce::{OversizedFrame, StreamedProduce, UnbufferedProduce};
 ///  ├─ plan: Stream ───► Forwarding ──────────────────────────────────────────────► Head
 ///  ├─ plan: Discard ──► Discarding ──────────────────────────────────────────────► Head
 ///  └─ plan: Buffer ───► Peeking ─┬─ the batch headers pass ─────► Streaming ─────► Head
+///                                ├─ no memory, no rule ─────────► Streaming ─────► Head
 ///                                ├─ too large to buffer ────────► Unbuffered ────► Head
 ///                                └─► AwaitingMemory ─► Buffering ─► handler ─────► Head
 ///                                                                      ↕
@@ -49,12 +50,12 @@ pub(super) enum State {
         request: Box<UnbufferedProduce>,
         remaining_bytes: usize,
     },
-    /// A Produce request that was accepted from its batch headers is forwarded without being buffered.
+    /// A Produce request that was accepted before its end is forwarded without being buffered.
     Streaming {
         request: StreamedProduce,
         remaining_bytes: usize,
     },
-    /// Its pool has no room for the frame yet.
+    /// No pool has room for the frame yet.
     AwaitingMemory {
         frame_bytes: usize,
         started: Instant,

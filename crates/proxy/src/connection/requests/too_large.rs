@@ -73,6 +73,7 @@ impl Requests {
         } else {
             shared.metrics.split_request("memory_limit");
         }
+        link.handlers.produce.note_acks(start.wants_response);
         if start.wants_response {
             link.out.expect(&head, link.ctx.now, Awaited::PartsStart);
         }

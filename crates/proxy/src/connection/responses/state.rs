@@ -102,7 +102,7 @@ impl PartialResponse {
             if frame_bytes > budget.max_frame_bytes() {
                 return Poll::Ready(Err(Close::NoMemory { frame_bytes }));
             }
-            self.memory = Memory::Waiting(budget.reserve(Purpose::Response, frame_bytes));
+            self.memory = Memory::Waiting(budget.reserve(Purpose::Response, frame_bytes, 0));
         }
         if let Memory::Waiting(admission) = &mut self.memory {
             self.memory = Memory::Reserved(ready!(Pin::new(admission).poll(cx)));

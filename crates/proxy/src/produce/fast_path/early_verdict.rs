@@ -7,7 +7,7 @@
 //!
 //! Invariant: a request that passes here would also pass complete, by the same comparisons. A request that needs more
 //! than its headers (a lookup, a decode, a sample or an offload) or exceeds a limit, even an observed one, is buffered
-//! and goes through [`Evaluator::evaluate`].
+//! and goes through [`Evaluator::evaluate`], unless there is no memory for it and [`Evaluator::accept_unmeasured`] applies.
 
 use std::sync::Arc;
 
@@ -15,8 +15,8 @@ use sizegate_policy::{Policy, RequestArrival};
 use sizegate_protocol::batch::{BATCH_HEADER_BYTES, BatchHeader};
 use sizegate_protocol::inspect::{ContentLimits, InspectOptions, within_by_header};
 use sizegate_protocol::vocabulary::Codec;
-use sizegate_protocol::wire::api::FrameHead;
-use sizegate_protocol::wire::produce::PartialParse;
+use sizegate_protocol::wire::api::{FrameHead, frame_client_id};
+use sizegate_protocol::wire::produce::{PartialParse, RequestStart};
 use smallvec::SmallVec;
 
 use crate::client::ClientInfo;
@@ -27,6 +27,7 @@ use crate::produce::evaluator::Evaluator;
 use crate::produce::response::{ForwardedTally, SentBatches};
 use crate::produce::sampling::needs_buffering;
 use crate::produce::state::Measured;
+use crate::produce::workspace::{is_trial, only_topic};
 use crate::topics::{Learned, Resolved, TopicCache, TopicHandle};
 
 /// The verdict on the beginning of a request.
@@ -47,6 +48,7 @@ pub(crate) struct AcceptedRequest {
     /// The client expects a response.
     pub wants_response: bool,
     request_bytes: u64,
+    /// The batches. There are none if the request passes unmeasured.
     parts: SmallVec<[(Measured, i32); 1]>,
 }
 
@@ -95,6 +97,32 @@ impl Evaluator {
             request_bytes: head.request_bytes.into(),
             parts,
         }))
+    }
+
+    /// Accepts a request that has no memory without measuring it, if the policy has nothing to enforce. The broker's request
+    /// limit, the order of a producer's batches and the verification of tickets do not depend on the policy.
+    #[cold]
+    pub(crate) fn accept_unmeasured(
+        &self,
+        input: &[u8],
+        head: &FrameHead,
+        start: &RequestStart,
+        ctx: &mut Context,
+    ) -> Option<Box<AcceptedRequest>> {
+        let request_bytes = head.request_bytes.into();
+        let may_pass = is_trial(&self.shared.policy.load())
+            && request_bytes <= self.shared.cluster.cached_frame_limit(self.node_id)
+            && self.failed.is_empty();
+        ctx.client.learn_client_id(frame_client_id(input));
+        let may_verify_tickets = self.shared.claims.is_some()
+            && only_topic(input, head, start, ctx).is_none_or(|topic| topic.verifies_tickets);
+        (may_pass && !may_verify_tickets).then(|| {
+            Box::new(AcceptedRequest {
+                wants_response: start.wants_response,
+                request_bytes,
+                parts: SmallVec::new(),
+            })
+        })
     }
 
     /// Returns every partition's batch and index, if all of them are certain to pass.
@@ -189,6 +217,9 @@ impl Evaluator {
         let may_linger = may_linger(client);
         if may_linger {
             self.linger.request(arrival);
+        }
+        if passing.parts.is_empty() {
+            self.shared.metrics.skipped_measurements.inc();
         }
         let mut sent = SentBatches::with_capacity(passing.parts.len());
         let mut forwarded = ForwardedTally::default();

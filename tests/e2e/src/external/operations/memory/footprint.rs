@@ -3,8 +3,8 @@
 use std::collections::HashSet;
 use std::fs;
 
-/// The most that one splice moves into a pipe: a full receive buffer of 208 KiB, which Linux doubles.
-const PIPE_BYTES: usize = 416 * 1024;
+/// The most that one splice moves into a pipe: a full receive buffer of 128 KiB, which Linux doubles.
+const PIPE_BYTES: usize = 256 * 1024;
 /// While many connections are backlogged, a splice moves this much.
 const BACKLOGGED_PIPE_BYTES: usize = 64 * 1024;
 /// The number of full pipes that the backlog's allowance holds in these tests.

@@ -1,0 +1,144 @@
+//! Counts the bytes that wait in the sockets of blocked connections, which a container's limit includes.
+//!
+//! Sockets have an allowance of their own, and above it they take from the large pool. The kernel fills them without asking,
+//! so the total can still outgrow the limit. The connections that have been blocked for longest are then evicted.
+
+use std::collections::BTreeMap;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::Context;
+
+use sizegate_protocol::count::{Count as _, total};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use super::Budget;
+use crate::pool::to_usize;
+
+/// The peer for which a connection waits, in the order in which connections are evicted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Blocker {
+    /// The client has read nothing since this time. A consumer loses nothing by a close, because it fetches again.
+    Client(Instant),
+    /// The client has only just blocked the connection. This and the next kind are evicted only if the sockets also take the
+    /// memory of the decoders.
+    RecentClient,
+    /// The broker has accepted nothing since this time.
+    Broker(Instant),
+    /// The connection waits for sizegate, or its broker makes progress. It is never evicted.
+    Neither,
+}
+
+/// A connection's blocker, and a number that is unique and grows with time.
+type Key = (Blocker, u64);
+
+/// The sockets of all blocked connections.
+#[derive(Debug, Default)]
+pub(super) struct Sockets {
+    /// Each connection's bytes, and a sender whose drop evicts it.
+    connections: BTreeMap<Key, (usize, oneshot::Sender<()>)>,
+    total_bytes: usize,
+    last_id: u64,
+}
+
+impl Sockets {
+    /// Evicts connections until the others hold at most `max_bytes`, or `hard_max_bytes` once no stalled client is left.
+    fn evict(&mut self, max_bytes: usize, hard_max_bytes: usize) {
+        while let Some(first) = self.connections.first_entry()
+            && match first.key().0 {
+                Blocker::Client(_) => self.total_bytes > max_bytes,
+                Blocker::RecentClient | Blocker::Broker(_) => self.total_bytes > hard_max_bytes,
+                Blocker::Neither => false,
+            }
+        {
+            self.total_bytes.decrease_by(first.remove().0);
+        }
+    }
+}
+
+impl Budget {
+    /// Changes the sockets' accounts, and passes their excess on to the large pool.
+    fn update_sockets(&self, change: impl FnOnce(&mut Sockets)) {
+        let allowance_bytes = to_usize(self.sizes.socket_bytes);
+        let mut sockets = self.sockets.lock();
+        let old_excess_bytes = sockets.total_bytes.saturating_sub(allowance_bytes);
+        change(&mut sockets);
+        let excess_bytes = sockets.total_bytes.saturating_sub(allowance_bytes);
+        if excess_bytes != old_excess_bytes {
+            self.large.set_socket_bytes(excess_bytes);
+        }
+    }
+
+    /// Returns the memory for frames, the backlog and sockets together.
+    pub(super) fn total_bytes(&self) -> usize {
+        let sizes = &self.sizes;
+        let pools = [
+            sizes.ordinary_bytes,
+            sizes.large_bytes,
+            sizes.backlog_bytes,
+            sizes.socket_bytes,
+        ];
+        total(pools.map(to_usize))
+    }
+}
+
+/// The charge for one connection's sockets.
+#[derive(Debug)]
+pub(crate) struct SocketCharge {
+    budget: Arc<Budget>,
+    key: Key,
+    /// It is `None` once the eviction has been seen.
+    eviction: Option<oneshot::Receiver<()>>,
+}
+
+impl SocketCharge {
+    /// Creates an empty charge.
+    pub(crate) fn new(budget: &Arc<Budget>) -> Self {
+        let (sender, eviction) = oneshot::channel();
+        let mut sockets = budget.sockets.lock();
+        sockets.last_id.increment();
+        let key = (Blocker::Neither, sockets.last_id);
+        sockets.connections.insert(key, (0, sender));
+        Self {
+            budget: Arc::clone(budget),
+            key,
+            eviction: Some(eviction),
+        }
+    }
+
+    /// Records the bytes that the connection's sockets hold now, and evicts connections if the total exceeds the limit.
+    pub(crate) fn update(&mut self, bytes: usize, blocker: Blocker) {
+        let (budget, old_key) = (&self.budget, self.key);
+        let key = (blocker, old_key.1);
+        let (total_bytes, held_bytes) = (budget.total_bytes(), budget.held_bytes());
+        let hard_max_bytes = total_bytes.saturating_add(to_usize(budget.sizes.decoder_bytes));
+        budget.update_sockets(|sockets| {
+            if let Some((old_bytes, sender)) = sockets.connections.remove(&old_key) {
+                sockets.connections.insert(key, (bytes, sender));
+                sockets.total_bytes.decrease_by(old_bytes);
+                sockets.total_bytes.increase_by(bytes);
+                sockets.evict(
+                    total_bytes.saturating_sub(held_bytes),
+                    hard_max_bytes.saturating_sub(held_bytes),
+                );
+            }
+        });
+        self.key = key;
+    }
+
+    /// Returns whether the connection must be closed. Otherwise, the task is woken when it must.
+    pub(crate) fn is_evicted(&mut self, cx: &mut Context<'_>) -> bool {
+        (self.eviction).take_if(|eviction| Pin::new(eviction).poll(cx).is_ready());
+        self.eviction.is_none()
+    }
+}
+
+impl Drop for SocketCharge {
+    fn drop(&mut self) {
+        self.budget.update_sockets(|sockets| {
+            if let Some((bytes, _)) = sockets.connections.remove(&self.key) {
+                sockets.total_bytes.decrease_by(bytes);
+            }
+        });
+    }
+}
