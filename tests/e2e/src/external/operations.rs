@@ -5,6 +5,7 @@ pub(crate) mod broker_ports;
 pub(crate) mod deploy;
 pub(crate) mod inputs;
 pub(crate) mod memory;
+pub(crate) mod neighbours;
 pub(crate) mod older_brokers;
 pub(crate) mod own_addresses;
 pub(crate) mod reload;

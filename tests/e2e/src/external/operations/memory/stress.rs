@@ -35,8 +35,6 @@ struct Load {
     address: String,
     is_over: AtomicBool,
     streams: Mutex<Vec<TcpStream>>,
-    /// Unused connections that already reach the broker.
-    established: Mutex<Vec<Connection>>,
     /// The producers and consumers that have not had a success yet.
     unserved: Mutex<HashMap<ThreadId, String>>,
 }
@@ -47,9 +45,6 @@ impl Load {
     }
 
     fn connect(&self) -> Connection {
-        if let Some(connection) = self.established.lock().unwrap().pop() {
-            return connection;
-        }
         let stream = TcpStream::connect(&self.address).unwrap();
         let mut streams = self.streams.lock().unwrap();
         if !self.runs() {
@@ -146,9 +141,11 @@ fn request(topic: &Topic, batch: &Bytes) -> Vec<u8> {
 fn stress(limit_mib: usize, store: Option<S3>) {
     let kafka = guarded();
     let brief = [("retention.ms", "3600000")];
-    let [checked, values] =
-        ["stress-checked", "stress-values"].map(|stem| kafka.topic(stem, 1, &brief));
-    let backlog = kafka.topic("stress-backlog", 8, &brief);
+    // The batches have old timestamps, so the broker's first retention check would delete them before they are consumed.
+    let kept = [brief[0], ("message.timestamp.type", "LogAppendTime")];
+    let checked = kafka.topic("stress-checked", 1, &brief);
+    let values = kafka.topic("stress-values", 1, &kept);
+    let backlog = kafka.topic("stress-backlog", 8, &kept);
     let diverted = kafka.topic("stress-diverted", 1, &brief);
     kafka.create_topic(&format!("{}.oversized", diverted.name), 1, 1, &brief);
     // The manual advises this setting for a shared proxy with many consumers.
@@ -182,7 +179,6 @@ fn stress(limit_mib: usize, store: Option<S3>) {
         address: proxy.bootstrap(),
         is_over: AtomicBool::new(false),
         streams: Mutex::default(),
-        established: Mutex::default(),
         unserved: Mutex::default(),
     };
     let mut client = load.connect();
@@ -220,16 +216,12 @@ fn stress(limit_mib: usize, store: Option<S3>) {
         batches::empty_records(32 * MIB),
         batches::zstd_window(27, 130),
     ];
-    // The clients connect one at a time, because hundreds of TLS handshakes under this load can exceed the
-    // timeout for connecting to the broker. 400 of the connections stay idle.
-    let clients = if store.is_some() { 268 } else { 102 };
-    let established = (0..400 + clients).map(|_| {
+    let idle = (0..400).map(|_| {
         let mut connection = load.connect();
         connection.produce(9, -1, &[Part::new(&checked, small.clone())]);
         connection
     });
-    let established: Vec<Connection> = established.collect();
-    *load.established.lock().unwrap() = established;
+    let _idle: Vec<Connection> = idle.collect();
 
     let seed = number_from("SIZEGATE_STRESS_SEED", 1);
     let random = |index: u64| Random(seed * 1_000 + index + 1);
@@ -237,6 +229,7 @@ fn stress(limit_mib: usize, store: Option<S3>) {
     let (checked, values, backlog, admin) = (&checked, &values, &backlog, proxy.admin());
     let (valid, expensive, large, plain) = (&valid, &expensive, &large, &plain);
     let mut peak = Footprint::default();
+    // All other clients connect at once, while the load of the first ones begins.
     let slowest = scope(|scope| {
         let _ending = Ending(load);
         scope.spawn(|| {
