@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use parking_lot::Mutex;
 use sizegate_test_support::number_from;
 
 use super::broker::side_topic;
@@ -14,7 +15,9 @@ use super::scenario::LOGS;
 
 /// The seeds that always run: an arbitrary range, and those that have exposed a fault.
 const SEEDS: Range<u64> = 0..20;
-const REGRESSION_SEEDS: [u64; 12] = [21, 51, 59, 162, 170, 213, 219, 236, 245, 292, 300, 319];
+const REGRESSION_SEEDS: [u64; 13] = [21, 51, 59, 78, 162, 170, 213, 219, 236, 245, 292, 300, 319];
+/// The most runs at a time. Each can take a few hundred megabytes.
+const MAX_THREADS: usize = 4;
 
 /// Returns the seeds that the environment selects: `SIZEGATE_SIMULATION_RUNS` (by default, one) from `SIZEGATE_SIMULATION_SEED`.
 fn chosen_seeds() -> Option<Range<u64>> {
@@ -33,24 +36,38 @@ fn every_property_holds_in_generated_runs() {
         Iterator::collect,
     );
     let runs = seeds.len();
-    let (mut failed, mut covered) = (Vec::new(), BTreeSet::new());
-    for seed in seeds {
-        let scenario = generate(seed);
-        let history = run(&scenario);
-        covered.extend(outcomes(&history));
-        if runs == 1 {
-            history
-                .timeline
-                .iter()
-                .for_each(|event| println!("{event}"));
+    let (queue, results) = (
+        Mutex::new(seeds.into_iter()),
+        Mutex::new((BTreeSet::new(), BTreeSet::new())),
+    );
+    let next_seed = || queue.lock().next();
+    let run_seeds = || {
+        while let Some(seed) = next_seed() {
+            let scenario = generate(seed);
+            let history = run(&scenario);
+            let report = check(&scenario, &history);
+            let (failed, covered) = &mut *results.lock();
+            covered.extend(outcomes(&history));
+            if runs == 1 {
+                history
+                    .timeline
+                    .iter()
+                    .for_each(|event| println!("{event}"));
+            }
+            if let Some(report) = report {
+                println!(
+                    "Seed {seed} failed. Reproduce it with SIZEGATE_SIMULATION_SEED={seed}.\n{report}"
+                );
+                failed.insert(seed);
+            }
         }
-        if let Some(report) = check(&scenario, &history) {
-            println!(
-                "Seed {seed} failed. Reproduce it with SIZEGATE_SIMULATION_SEED={seed}.\n{report}"
-            );
-            failed.push(seed);
+    };
+    std::thread::scope(|scope| {
+        for _ in 0..crate::cores().min(MAX_THREADS) {
+            scope.spawn(run_seeds);
         }
-    }
+    });
+    let (failed, covered) = results.into_inner();
     assert!(
         failed.is_empty(),
         "{} of {runs} seeds failed: {failed:?}",
@@ -65,7 +82,6 @@ fn every_property_holds_in_generated_runs() {
             "in parts",
             "shutdown",
             "broker_closed",
-            "client_error",
         ] {
             assert!(
                 covered.contains(outcome),

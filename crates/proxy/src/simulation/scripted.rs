@@ -340,6 +340,26 @@ fn the_header_timeout_applies_neither_to_a_slow_body_nor_to_an_idle_connection()
 }
 
 #[test]
+fn a_close_and_a_reset_by_an_idle_client_are_told_apart() {
+    for (exit, reason) in [
+        (Exit::Close, "client_closed"),
+        (Exit::Reset, "client_error"),
+    ] {
+        let scenario = alone(ClientPlan {
+            habit: Habit::Vanish {
+                at: START + 1000,
+                exit,
+            },
+            ..ClientPlan::healthy(vec![
+                (START, produce(1000, 1)),
+                (START + 5000, produce(1000, 1)),
+            ])
+        });
+        assert_eq!(close_reasons(&passes(&scenario), 0), [reason]);
+    }
+}
+
+#[test]
 fn the_checks_notice_a_damaged_history() {
     type Damage = fn(&mut History);
     fn log(history: &mut History) -> &mut Vec<RecordId> {
