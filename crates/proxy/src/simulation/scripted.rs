@@ -157,6 +157,63 @@ fn dead_broker_connections_do_not_delay_a_new_request_and_release_their_memory()
 }
 
 #[test]
+fn a_silent_broker_is_given_up_after_thirty_seconds_only_if_others_wait_for_its_memory() {
+    // The clients never close, because their host dies too.
+    let crowd = ClientPlan {
+        habit: Habit::Vanish {
+            at: START + 1000,
+            exit: Exit::Silence,
+        },
+        ..client(START, 1, produce(1_000_000, 4))
+    };
+    for (size, is_contended) in [(2, false), (14, true)] {
+        let last = client(START + 3000, 1, produce(1_000_000, 4));
+        let mut scenario = with_rule("reject", sidecar(size, crowd.clone(), last));
+        scenario.memory_limit_mib = Some(64);
+        let history = passes(&with_fault(
+            FaultKind::Silence,
+            START - 10..=START - 10,
+            scenario,
+        ));
+        let given_up =
+            (history.sessions.iter()).filter(|session| session.close_reason == "broker_stalled");
+        let first_at = given_up.map(|session| session.closed_at).min();
+        assert_eq!(first_at.is_some(), is_contended, "{size}");
+        assert!(
+            first_at.is_none_or(|at| (START + 30_000..START + 31_000).contains(&at)),
+            "{first_at:?}"
+        );
+    }
+}
+
+#[test]
+fn no_request_is_read_behind_a_divided_batch() {
+    let mut scenario = with_rule(
+        "divert",
+        alone(ClientPlan {
+            max_in_flight: 15,
+            service: Service::Slow {
+                bytes_per_second: 2_000_000,
+            },
+            ..ClientPlan::healthy(
+                (0..15)
+                    .map(|n| (START + 100 * n, produce(1_000_000, 1)))
+                    .collect(),
+            )
+        }),
+    );
+    scenario.rules.rules[0].limits.batch_bytes = Some(128 * KIB);
+    let history = passes(&scenario);
+    assert_eq!(stored_records(&history, 0), 15_000);
+    // Dividing holds a request and its parts. Reading on would hold ten more requests.
+    let max_bytes = history.samples.iter().map(|sample| sample.held_bytes).max();
+    assert!(
+        (1_000_000..4_000_000).contains(&max_bytes.unwrap()),
+        "{max_bytes:?}"
+    );
+}
+
+#[test]
 fn a_throttled_tenant_is_not_disconnected_and_delays_nobody() {
     let tenant = ClientPlan {
         service: Service::Quota {

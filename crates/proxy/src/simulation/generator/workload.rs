@@ -32,7 +32,7 @@ impl Workload {
         let codec = if random.one_in(2) {
             Codec::None
         } else {
-            random.of(&Codec::ALL)
+            random.of(Codec::ALL)
         };
         Self {
             bytes,
