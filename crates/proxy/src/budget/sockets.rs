@@ -20,8 +20,7 @@ use crate::pool::to_usize;
 pub(crate) enum Blocker {
     /// The client has read nothing since this time. A consumer loses nothing by a close, because it fetches again.
     Client(Instant),
-    /// The client has only just blocked the connection. This and the next kind are evicted only if the sockets also take the
-    /// memory of the decoders.
+    /// The client has only just blocked the connection.
     RecentClient,
     /// The broker has accepted nothing since this time.
     Broker(Instant),
@@ -42,14 +41,11 @@ pub(super) struct Sockets {
 }
 
 impl Sockets {
-    /// Evicts connections until the others hold at most `max_bytes`, or `hard_max_bytes` once no stalled client is left.
-    fn evict(&mut self, max_bytes: usize, hard_max_bytes: usize) {
-        while let Some(first) = self.connections.first_entry()
-            && match first.key().0 {
-                Blocker::Client(_) => self.total_bytes > max_bytes,
-                Blocker::RecentClient | Blocker::Broker(_) => self.total_bytes > hard_max_bytes,
-                Blocker::Neither => false,
-            }
+    /// Evicts connections until the others hold at most `max_bytes`.
+    fn evict(&mut self, max_bytes: usize) {
+        while self.total_bytes > max_bytes
+            && let Some(first) = self.connections.first_entry()
+            && first.key().0 != Blocker::Neither
         {
             self.total_bytes.decrease_by(first.remove().0);
         }
@@ -59,7 +55,7 @@ impl Sockets {
 impl Budget {
     /// Changes the sockets' accounts, and passes their excess on to the large pool.
     fn update_sockets(&self, change: impl FnOnce(&mut Sockets)) {
-        let allowance_bytes = to_usize(self.sizes.socket_bytes);
+        let allowance_bytes = self.socket_allowance_bytes();
         let mut sockets = self.sockets.lock();
         let old_excess_bytes = sockets.total_bytes.saturating_sub(allowance_bytes);
         change(&mut sockets);
@@ -69,16 +65,30 @@ impl Budget {
         }
     }
 
-    /// Returns the memory for frames, the backlog and sockets together.
+    /// Returns the memory that sockets may hold before they take from the large pool.
+    ///
+    /// With a claim check, responses wait for the large pool while their bytes are in sockets, and would crowd themselves out.
+    /// Sockets then share the memory of the claim check's pools, which are as large.
+    fn socket_allowance_bytes(&self) -> usize {
+        let shared_bytes = if self.has_claim_check {
+            self.sizes.large_bytes
+        } else {
+            0
+        };
+        to_usize(self.sizes.socket_bytes.saturating_add(shared_bytes))
+    }
+
+    /// Returns the most that frames, the backlog and sockets may hold together. A close is the last resort, so this includes
+    /// the memory of the decoder threads.
     pub(super) fn total_bytes(&self) -> usize {
         let sizes = &self.sizes;
         let pools = [
             sizes.ordinary_bytes,
             sizes.large_bytes,
             sizes.backlog_bytes,
-            sizes.socket_bytes,
+            sizes.decoder_bytes,
         ];
-        total(pools.map(to_usize))
+        total(pools.map(to_usize)).saturating_add(self.socket_allowance_bytes())
     }
 }
 
@@ -110,17 +120,13 @@ impl SocketCharge {
     pub(crate) fn update(&mut self, bytes: usize, blocker: Blocker) {
         let (budget, old_key) = (&self.budget, self.key);
         let key = (blocker, old_key.1);
-        let (total_bytes, held_bytes) = (budget.total_bytes(), budget.held_bytes());
-        let hard_max_bytes = total_bytes.saturating_add(to_usize(budget.sizes.decoder_bytes));
+        let max_bytes = budget.total_bytes().saturating_sub(budget.held_bytes());
         budget.update_sockets(|sockets| {
             if let Some((old_bytes, sender)) = sockets.connections.remove(&old_key) {
                 sockets.connections.insert(key, (bytes, sender));
                 sockets.total_bytes.decrease_by(old_bytes);
                 sockets.total_bytes.increase_by(bytes);
-                sockets.evict(
-                    total_bytes.saturating_sub(held_bytes),
-                    hard_max_bytes.saturating_sub(held_bytes),
-                );
+                sockets.evict(max_bytes);
             }
         });
         self.key = key;

@@ -184,14 +184,13 @@ fn above_the_limit_the_clients_that_have_not_read_for_longest_are_evicted_first(
         Blocker::Broker(start),
         Blocker::Neither,
     ];
-    let hard_bytes = to_usize(budget.sizes.decoder_bytes) + 2 * MIB;
     for (excess_bytes, evicted) in [
         (0, 0),
         (1, 1),
         (MIB, 1),
         (MIB + 1, 2),
-        (hard_bytes, 2),
-        (hard_bytes + 1, 3),
+        (2 * MIB, 2),
+        (2 * MIB + 1, 3),
         (100 * MIB, 4),
     ] {
         let mut charges = blockers.map(|blocker| {

@@ -17,7 +17,7 @@ use sizegate_test_support::{Connection, Part, batch_of_bytes};
 
 use crate::inside::Inside;
 
-/// The transfers of one setting take about a second. With a stall of 200 ms per segment, they take several minutes.
+/// The transfers of one setting take a few seconds. With a stall of 200 ms per segment, they take several minutes.
 const DEADLINE: Duration = Duration::from_secs(60);
 const ROUNDS: usize = 12;
 const SIZES: [usize; 6] = [1_000, 70_000, 270_000, 400_000, 1_000_000, 4_000_000];

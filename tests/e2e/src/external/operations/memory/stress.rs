@@ -74,6 +74,8 @@ impl Load {
     /// Sends batches one at a time on one connection. Each must get one of the error codes.
     fn produce(&self, topic: &Topic, batches: &[Bytes], codes: &[i16], mut random: Random) {
         let (succeed, mut connection) = (self.expect_success("producer", topic), self.connect());
+        // As with a real client, the broker's handshake is over before the first Produce request's timeout begins.
+        connection.api_versions("stress", "1");
         while self.runs() {
             let request = request(topic, &batches[random.place(batches.len())]);
             let _ = connection.stream().write_all(&request);
