@@ -15,6 +15,10 @@ use tokio::time::Instant;
 use super::Budget;
 use crate::pool::to_usize;
 
+/// The total below which nothing is evicted. It leaves a quarter of the lowest advised limit to the program, as the pools do
+/// in a sidecar. A full budget with 50 slow consumers needs more than the pools of that limit.
+const MIN_TOTAL_BYTES: usize = 48 * 1024 * 1024;
+
 /// The peer for which a connection waits, in the order in which connections are evicted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Blocker {
@@ -78,17 +82,12 @@ impl Budget {
         to_usize(self.sizes.socket_bytes.saturating_add(shared_bytes))
     }
 
-    /// Returns the most that frames, the backlog and sockets may hold together. A close is the last resort, so this includes
-    /// the memory of the decoder threads.
+    /// Returns the most that frames, the backlog and sockets may hold together.
     pub(super) fn total_bytes(&self) -> usize {
         let sizes = &self.sizes;
-        let pools = [
-            sizes.ordinary_bytes,
-            sizes.large_bytes,
-            sizes.backlog_bytes,
-            sizes.decoder_bytes,
-        ];
-        total(pools.map(to_usize)).saturating_add(self.socket_allowance_bytes())
+        let pools = [sizes.ordinary_bytes, sizes.large_bytes, sizes.backlog_bytes];
+        let bytes = total(pools.map(to_usize)).saturating_add(self.socket_allowance_bytes());
+        bytes.max(MIN_TOTAL_BYTES)
     }
 }
 
