@@ -17,8 +17,12 @@ use sizegate_test_support::{Connection, Part, batch_of_bytes};
 
 use crate::inside::Inside;
 
-/// The transfers of one setting take a few seconds. With a stall of 200 ms per segment, they take several minutes.
+/// The transfers of one setting take a few seconds.
 const DEADLINE: Duration = Duration::from_secs(60);
+/// A silence within a response that is as long as the kernel's timer of 200 ms, less its rounding.
+const STALL: Duration = Duration::from_millis(190);
+/// A busy machine causes a few such silences. With too low a limit on unsent data, small buffers cause dozens.
+const MAX_STALLS: usize = 20;
 const ROUNDS: usize = 12;
 const SIZES: [usize; 6] = [1_000, 70_000, 270_000, 400_000, 1_000_000, 4_000_000];
 const SETTINGS: [&str; 6] = ["auto", "64KiB", "100KiB", "200KiB", "1MiB", "system"];
@@ -63,8 +67,22 @@ fn fetched(request: &Request) -> Vec<u8> {
     request.response(&FetchResponse::default().with_responses(vec![topic]))
 }
 
-/// Runs `transfer` with each size and a growing offset, under each setting.
-fn assert_no_stalls(transfer: impl Fn(&mut Connection, &Broker, usize, i64)) {
+/// Reads a response. Returns its size, and the number of stalls after its first bytes.
+fn receive(connection: &Connection) -> (usize, usize) {
+    let (mut stream, mut length, mut piece) = (connection.stream(), [0; 4], [0; 16 * 1024]);
+    stream.set_read_timeout(Some(DEADLINE)).unwrap();
+    stream.read_exact(&mut length).unwrap();
+    let (bytes, mut stalls) = (u32::from_be_bytes(length) as usize, 0);
+    for at in (0..bytes).step_by(piece.len()) {
+        let (started, wanted) = (Instant::now(), piece.len().min(bytes - at));
+        stream.read_exact(&mut piece[..wanted]).unwrap();
+        stalls += usize::from(started.elapsed() >= STALL);
+    }
+    (bytes, stalls)
+}
+
+/// Runs `transfer`, which returns its stalls, with each size and a growing offset, under each setting.
+fn assert_no_stalls(transfer: impl Fn(&mut Connection, &Broker, usize, i64) -> usize) {
     for setting in SETTINGS {
         let broker = Broker::start(&[("orders", 1, 10_000_000)], |request, _| {
             (request.api_key == ApiKey::Fetch as i16).then(|| vec![Step::Send(fetched(request))])
@@ -78,9 +96,13 @@ fn assert_no_stalls(transfer: impl Fn(&mut Connection, &Broker, usize, i64)) {
         let yaml = format!("memory: {{limit: 128MiB, socket_buffer: {setting}}}");
         let proxy = Inside::start_with(&format!("'{relay}'"), &broker, &[], &yaml);
         let mut connection = Connection::open(relay_to(proxy.address()));
-        let started = Instant::now();
+        let (started, mut stalls) = (Instant::now(), 0);
         for (offset, bytes) in (0..).zip(SIZES.repeat(ROUNDS)) {
-            transfer(&mut connection, &broker, bytes, offset);
+            stalls += transfer(&mut connection, &broker, bytes, offset);
+            assert!(
+                stalls <= MAX_STALLS,
+                "{setting}: {stalls} stalls in {offset} transfers"
+            );
             assert!(
                 started.elapsed() < DEADLINE,
                 "{setting}: only {offset} transfers"
@@ -94,9 +116,13 @@ fn responses_do_not_wait_for_a_kernel_timer() {
     // The offset advances, because the responses of a consumer that repeats itself are copied instead of spliced.
     assert_no_stalls(|connection, broker, bytes, offset| {
         let topics = [(broker.topic("orders"), vec![ask(0, offset, bytes as i32)])];
-        let response = connection.ask(&asks(&topics, i32::MAX), 12);
-        let records = response.responses[0].partitions[0].records.as_ref();
-        assert_eq!(records.unwrap().len(), bytes);
+        connection.send(&asks(&topics, i32::MAX), 12);
+        let (received_bytes, stalls) = receive(connection);
+        assert!(
+            (bytes..bytes + 200).contains(&received_bytes),
+            "{received_bytes}"
+        );
+        stalls
     });
 }
 
@@ -105,5 +131,7 @@ fn requests_do_not_wait_for_a_kernel_timer() {
     assert_no_stalls(|connection, broker, bytes, _| {
         let part = Part::new(&broker.topic("orders"), batch_of_bytes(bytes).build());
         assert_eq!(connection.produce(9, -1, &[part])[0].code, 0);
+        // The client cannot see a stall towards the broker, so only the deadline applies.
+        0
     });
 }
