@@ -72,10 +72,10 @@ impl Budget {
     /// Returns the memory that sockets may hold before they take from the large pool.
     ///
     /// With a claim check, responses wait for the large pool while their bytes are in sockets, and would crowd themselves out.
-    /// Sockets then share the memory of the claim check's pools, which are as large.
+    /// Sockets then share the memory of the decoders and of the claim check's pools, which equal the large pool in size.
     fn socket_allowance_bytes(&self) -> usize {
         let shared_bytes = if self.has_claim_check {
-            self.sizes.large_bytes
+            (self.sizes.large_bytes).saturating_add(self.sizes.decoder_bytes)
         } else {
             0
         };
