@@ -48,6 +48,9 @@ pub struct KafkaOptions {
     pub apart: Vec<i32>,
     /// The cluster's id; a random one by default.
     pub cluster_id: Option<String>,
+    /// Whether nodes with their own process use the JVM's optimizing compiler. Only that compiler uses the CPU's AES
+    /// instructions, so a broker without it is saturated by a few megabytes of TLS per second.
+    pub is_optimized: bool,
 }
 
 impl Default for KafkaOptions {
@@ -59,6 +62,7 @@ impl Default for KafkaOptions {
             properties: Vec::new(),
             apart: Vec::new(),
             cluster_id: None,
+            is_optimized: false,
         }
     }
 }
@@ -407,7 +411,10 @@ impl Kafka {
     fn launch(&self, node: &Node) {
         fs::write(node.dir.join("server.properties"), self.properties(node)).unwrap();
         let life = if self.options.apart.contains(&node.id) {
-            let command = self.script("kafka/kafka-node.sh", node);
+            let mut command = self.script("kafka/kafka-node.sh", node);
+            if self.options.is_optimized {
+                command.env("KAFKA_JAVA_OPTS", "-XX:TieredStopAtLevel=4");
+            }
             Life::Apart(Supervised::spawn(&command, &node.dir))
         } else {
             let formatted = self.script("kafka/kafka-format.sh", node).output().unwrap();

@@ -14,10 +14,10 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::client::{frame, produce_request};
-use sizegate_test_support::fixtures::secured::guarded;
 use sizegate_test_support::scripted_s3::{Fault, S3};
 use sizegate_test_support::{
-    Connection, Part, Random, Record, Sizegate, Topic, batch, number_from,
+    Connection, KAFKA_VERSIONS, Kafka, KafkaOptions, Part, Random, Record, Sizegate, Topic, batch,
+    number_from,
 };
 
 use super::batches::{self, MIB};
@@ -35,8 +35,6 @@ struct Load {
     address: String,
     is_over: AtomicBool,
     streams: Mutex<Vec<TcpStream>>,
-    /// Unused connections that already reach the broker.
-    established: Mutex<Vec<Connection>>,
     /// The producers and consumers that have not had a success yet.
     unserved: Mutex<HashMap<ThreadId, String>>,
 }
@@ -47,9 +45,6 @@ impl Load {
     }
 
     fn connect(&self) -> Connection {
-        if let Some(connection) = self.established.lock().unwrap().pop() {
-            return connection;
-        }
         let stream = TcpStream::connect(&self.address).unwrap();
         let mut streams = self.streams.lock().unwrap();
         if !self.runs() {
@@ -79,6 +74,8 @@ impl Load {
     /// Sends batches one at a time on one connection. Each must get one of the error codes.
     fn produce(&self, topic: &Topic, batches: &[Bytes], codes: &[i16], mut random: Random) {
         let (succeed, mut connection) = (self.expect_success("producer", topic), self.connect());
+        // As with a real client, the broker's handshake is over before the first Produce request's timeout begins.
+        connection.api_versions("stress", "1");
         while self.runs() {
             let request = request(topic, &batches[random.place(batches.len())]);
             let _ = connection.stream().write_all(&request);
@@ -144,7 +141,12 @@ fn request(topic: &Topic, batch: &Bytes) -> Vec<u8> {
 }
 
 fn stress(limit_mib: usize, store: Option<S3>) {
-    let kafka = guarded();
+    let options = KafkaOptions {
+        tls: store.is_some(),
+        is_optimized: true,
+        ..KafkaOptions::default().apart([1])
+    };
+    let kafka = Kafka::start(KAFKA_VERSIONS[1], options);
     let brief = [("retention.ms", "3600000")];
     // The batches have old timestamps, so the broker's first retention check would delete them before they are consumed.
     let kept = [brief[0], ("message.timestamp.type", "LogAppendTime")];
@@ -184,7 +186,6 @@ fn stress(limit_mib: usize, store: Option<S3>) {
         address: proxy.bootstrap(),
         is_over: AtomicBool::new(false),
         streams: Mutex::default(),
-        established: Mutex::default(),
         unserved: Mutex::default(),
     };
     let mut client = load.connect();
@@ -222,16 +223,12 @@ fn stress(limit_mib: usize, store: Option<S3>) {
         batches::empty_records(32 * MIB),
         batches::zstd_window(27, 130),
     ];
-    // The clients connect one at a time, because hundreds of TLS handshakes under this load can exceed the
-    // timeout for connecting to the broker. 400 of the connections stay idle.
-    let clients = if store.is_some() { 268 } else { 102 };
-    let established = (0..400 + clients).map(|_| {
+    let idle = (0..400).map(|_| {
         let mut connection = load.connect();
         connection.produce(9, -1, &[Part::new(&checked, small.clone())]);
         connection
     });
-    let established: Vec<Connection> = established.collect();
-    *load.established.lock().unwrap() = established;
+    let _idle: Vec<Connection> = idle.collect();
 
     let seed = number_from("SIZEGATE_STRESS_SEED", 1);
     let random = |index: u64| Random(seed * 1_000 + index + 1);
@@ -239,6 +236,7 @@ fn stress(limit_mib: usize, store: Option<S3>) {
     let (checked, values, backlog, admin) = (&checked, &values, &backlog, proxy.admin());
     let (valid, expensive, large, plain) = (&valid, &expensive, &large, &plain);
     let mut peak = Footprint::default();
+    // All other clients connect at once, while the load of the first ones begins.
     let slowest = scope(|scope| {
         let _ending = Ending(load);
         scope.spawn(|| {
