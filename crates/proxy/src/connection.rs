@@ -21,5 +21,5 @@ mod timers;
 mod upstream;
 mod write_queue;
 
-pub(crate) use self::buffers::{limit_idle_read_bytes, trim_idle_read_buffers};
+pub(crate) use self::buffers::limit_idle_read_bytes;
 pub(crate) use self::session::Session;

@@ -88,16 +88,17 @@ pub(super) fn give_back((buffer, size): Borrowed) {
     });
 }
 
-/// Applies the limit on idle buffers to those whose slices were dropped after their return. A worker calls this before it
-/// sleeps.
-pub(crate) fn trim_idle_read_buffers() {
+/// Applies the limit on idle buffers to those whose slices were dropped after their return. Only a blocked session keeps
+/// slices that long, so a session calls this at each check of its timeouts, and when it ends.
+pub(super) fn trim_idle_read_buffers() {
     BUFFERS.with_borrow_mut(|pool| free_excess(pool, MAX_IDLE_BYTES.get()));
 }
 
 /// Frees the oldest idle buffers above `max_bytes`. A buffer whose slices are in use is charged to their holder instead.
 #[inline]
 fn free_excess(pool: &mut Vec<Borrowed>, max_bytes: usize) {
-    if pool.iter().map(|(_, size)| size).sum::<usize>() <= max_bytes {
+    // No single buffer above the limit enters the pool.
+    if pool.len() <= 1 || pool.iter().map(|(_, size)| size).sum::<usize>() <= max_bytes {
         return;
     }
     let mut idle_bytes = 0usize;

@@ -10,6 +10,7 @@ mod incomplete;
 mod input;
 mod splitting;
 mod state;
+mod status;
 mod too_large;
 
 use std::future::Future;
@@ -28,11 +29,9 @@ use super::dispatch::{self, Handler, RequestPlan};
 use super::in_flight::Awaited;
 use super::link::Link;
 use super::splice::{self, MIN_REQUEST_SPLICE_BYTES};
-use super::timers::{CHECK_INTERVAL, HEAD_TIMEOUT};
+use super::timers::CHECK_INTERVAL;
 use crate::budget::{Account, Lease};
-use crate::clock;
 use crate::cpu::Turns;
-
 use crate::pipeline::{Close, Flow, Login, LoginCheck, Request};
 use crate::produce::OversizedFrame;
 
@@ -77,7 +76,8 @@ impl Requests {
         if self.state.is_blocked() {
             return Ok(self.poll_blocked(cx, link)? || has_progress);
         }
-        Ok((self.can_read(link) && self.poll_read(cx, link)?) || has_progress)
+        let can_read = !self.input.is_exhausted && self.can_read(link);
+        Ok((can_read && self.poll_read(cx, link)?) || has_progress)
     }
 
     fn poll_queue(&mut self, cx: &mut Context<'_>, link: &mut Link) -> Result<bool, Close> {
@@ -156,17 +156,14 @@ impl Requests {
         let is_backpressured = in_flight.is_full()
             || total([link.to_client.len(), in_flight.reply_bytes()]) > MAX_BACKLOG_BYTES
             || link.handlers.produce.is_sending_parts()
-            || (in_flight.remembered_bytes() > Account::FREE_BYTES
-                && link.ctx.shared.budget.is_short());
+            || (link.ctx.shared.budget.is_short()
+                && in_flight.remembered_bytes() > Account::FREE_BYTES);
         // A frame that holds memory is read to its end, so that it can give the memory back.
         !is_done && !self.turns.is_waiting() && (!is_backpressured || self.lease().is_some())
     }
 
     /// Reads or splices once, and processes the bytes. Returns whether the socket was ready.
     fn poll_read(&mut self, cx: &mut Context<'_>, link: &mut Link) -> Result<bool, Close> {
-        if self.input.is_exhausted {
-            return Ok(false);
-        }
         if let Some(was_ready) = self.poll_splice(cx, link)? {
             return Ok(was_ready);
         }
@@ -517,100 +514,5 @@ impl Requests {
         }
         self.input = Input::default();
         link.out.to_broker.set_more(false);
-    }
-}
-
-/// Status for the session's timers and accounting.
-impl Requests {
-    pub(super) const fn is_stopped(&self) -> bool {
-        matches!(self.state, State::Stopped(_))
-    }
-
-    /// Takes the reason for which no more requests are read.
-    pub(super) fn take_close(&mut self) -> Option<Close> {
-        match std::mem::take(&mut self.state) {
-            State::Stopped(close) => Some(close),
-            _ => None,
-        }
-    }
-
-    /// Returns whether a request waits for memory or for its handler. A login probe does not count, because it is a
-    /// request in flight and has that timeout.
-    pub(super) const fn is_waiting(&self) -> bool {
-        self.turns.is_waiting()
-            || matches!(
-                self.state,
-                State::AwaitingMemory { .. } | State::AwaitingHandler
-            )
-    }
-
-    /// Returns whether a frame has started and has not been processed to its end.
-    pub(super) fn is_inside_frame(&self) -> bool {
-        !self.input.bytes.is_empty()
-            || self.input.splitting.is_some()
-            || matches!(
-                self.state,
-                State::Forwarding { .. }
-                    | State::Unbuffered { .. }
-                    | State::Streaming { .. }
-                    | State::Discarding(_)
-            )
-    }
-
-    /// Returns the size of the Produce request that is being streamed.
-    pub(super) const fn streamed_produce_bytes(&self) -> Option<u32> {
-        match &self.state {
-            State::Streaming { request, .. } => Some(request.head.request_bytes),
-            _ => None,
-        }
-    }
-
-    /// Returns whether a frame's head is overdue, and only the client is to blame.
-    pub(super) fn is_head_late(&self, link: &Link) -> bool {
-        matches!(self.state, State::Head { since: Some(since) } if clock::since(since) >= HEAD_TIMEOUT)
-            && link.out.to_broker.is_empty()
-            && self.can_read(link)
-    }
-
-    /// Returns the memory of the frame that is being buffered.
-    pub(super) const fn lease(&self) -> Option<&Lease> {
-        match &self.state {
-            State::Buffering(partial) => Some(&partial.lease),
-            _ => None,
-        }
-    }
-
-    /// Drops an incomplete request if its client has stalled while others wait for its memory, or has given up waiting for
-    /// memory itself. Returns whether it did. Earlier requests are still answered.
-    pub(super) fn stop_if_stalled(&mut self, link: &mut Link) -> bool {
-        let is_reading = link.out.to_broker.is_empty() && self.can_read(link);
-        let close = match &mut self.state {
-            State::AwaitingMemory { .. } if link.has_client_given_up() => Close::ByClient,
-            State::Buffering(partial) if is_reading => {
-                let arrived_bytes = match link.client.encrypted_bytes() {
-                    0 => self.input.bytes.len(),
-                    bytes => bytes,
-                };
-                if !(partial.stall.check(arrived_bytes) && partial.lease.is_contended()) {
-                    return false;
-                }
-                Close::Stalled
-            }
-            _ => return false,
-        };
-        self.stop(close, link);
-        true
-    }
-
-    /// Estimates the memory that is kept about a frame that is not buffered.
-    pub(super) fn remembered_bytes(&self) -> usize {
-        if let Some(splitting) = &self.input.splitting {
-            return splitting.remembered_bytes();
-        }
-        match &self.state {
-            State::Discarding(oversized) => oversized.remembered_bytes(),
-            State::Streaming { request, .. } => request.verdict.remembered_bytes(),
-            _ => 0,
-        }
     }
 }

@@ -11,6 +11,7 @@ use sizegate_net::Stream;
 use sizegate_protocol::count::total;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
+use super::buffers::trim_idle_read_buffers;
 use super::closing;
 use super::dispatch::Handlers;
 use super::in_flight::InFlight;
@@ -18,7 +19,7 @@ use super::link::Link;
 use super::outbound::Outbound;
 use super::requests::Requests;
 use super::responses::Responses;
-use super::stalls::Stalls;
+use super::stalls::{self, Stalls};
 use super::timers::{CHECK_INTERVAL, Timers, WaitingOn};
 use super::upstream::Upstream;
 use super::write_queue::WriteQueue;
@@ -66,6 +67,7 @@ impl Session {
         let broker = session.link.upstream.into_stream();
         let broker = broker.map(|stream| (stream, &mut session.link.out.to_broker));
         closing::finish(&close, client, awaits_responses, broker).await;
+        trim_idle_read_buffers();
         (session.link.ctx.client, close)
     }
 
@@ -172,6 +174,7 @@ impl Session {
             || self.link.handlers.produce.has_queued()
             || self.requests.is_waiting()
             || self.responses.is_waiting()
+            || stalls::is_filling(&self.link, &self.responses)
     }
 
     /// Returns the interval at which a blocked connection is checked. Within a limit, its sockets are measured each time.
@@ -200,6 +203,7 @@ impl Session {
     /// Checks the timeouts, and sets the timer for the next check.
     #[cold]
     fn check(&mut self, cx: &task::Context<'_>, is_blocked: bool) -> Result<(), Close> {
+        trim_idle_read_buffers();
         (self.stalls).check(&mut self.link, &self.requests, &self.responses, is_blocked)?;
         let (waiting_on, blocked_interval) = (self.waiting_on(), self.blocked_interval());
         let link = &mut self.link;

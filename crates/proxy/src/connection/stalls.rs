@@ -3,7 +3,9 @@
 //! | Peer | The connection is closed |
 //! |---|---|
 //! | the client reads nothing | after [`UNREAD_TIMEOUT`], if others wait for its memory |
-//! | the broker accepts nothing | after [`BROKER_TIMEOUT`] beyond its throttle time, if others wait for its memory |
+//! | a client that reads in bursts reads nothing | after [`REQUEST_TIMEOUT`], if others wait for its memory |
+//! | the client has closed | if its queued requests compete for memory |
+//! | the broker accepts nothing | after [`REQUEST_TIMEOUT`] beyond its throttle time, if others wait for its memory |
 //! | the broker accepts nothing | after [`ABANDONED_TIMEOUT`], if the client has closed |
 //! | either | if the sockets of all connections exceed the memory limit ([`SocketCharge::update`]) |
 
@@ -16,13 +18,16 @@ use tokio::time::Instant;
 use super::link::Link;
 use super::requests::Requests;
 use super::responses::Responses;
-use crate::budget::{Blocker, SocketCharge};
+use crate::budget::{Blocker, SocketCharge, UNRESERVED_BYTES};
 use crate::pipeline::Close;
 use crate::pool::to_usize;
 
 const UNREAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// The default `request.timeout.ms` of Kafka's clients.
-const BROKER_TIMEOUT: Duration = Duration::from_secs(30);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// A peer that resumes after a pause of this length reads in bursts. A steady reader can look like that too, because TCP
+/// reopens its window in steps: on loopback, one that reads 32 kB/s accepts nothing for up to twelve seconds.
+const BURST_PAUSE: Duration = Duration::from_millis(1_500);
 /// A close looks like a half-close, whose client still expects responses, so a broker that makes progress is not cut off.
 const ABANDONED_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -34,24 +39,41 @@ pub(super) struct Stalls {
     sockets: Option<SocketCharge>,
 }
 
-/// While a peer blocks the connection: a count of bytes, and the check at which it was first seen.
+/// The progress of one peer.
 #[derive(Default)]
-struct Progress(Option<(u64, Instant)>);
+struct Progress {
+    /// While the peer blocks the connection: a count of bytes, and the check at which it was first seen.
+    blocked: Option<(u64, Instant)>,
+    /// Whether the peer has ever resumed after [`BURST_PAUSE`].
+    has_bursts: bool,
+}
 
 impl Progress {
     /// Returns the time since which the peer has made no progress, if it has made none since the last check.
     fn stalled_since(&mut self, is_blocking: bool, bytes: u64, now: Instant) -> Option<Instant> {
-        let unchanged = self.0.filter(|(seen, _)| is_blocking && *seen == bytes);
-        self.0 = is_blocking.then(|| unchanged.unwrap_or((bytes, now)));
+        let mut unchanged = self.blocked;
+        if let Some((_, since)) = unchanged.take_if(|(seen, _)| !is_blocking || *seen != bytes) {
+            self.has_bursts |= now.saturating_duration_since(since) >= BURST_PAUSE;
+        }
+        self.blocked = is_blocking.then(|| unchanged.unwrap_or((bytes, now)));
         unchanged.map(|(_, since)| since)
+    }
+
+    /// Returns the time after which a client that has read nothing is taken to have stopped.
+    const fn unread_timeout(&self) -> Duration {
+        if self.has_bursts {
+            REQUEST_TIMEOUT
+        } else {
+            UNREAD_TIMEOUT
+        }
     }
 }
 
 impl Stalls {
-    /// Charges the sockets as soon as the client blocks a response, because many consumers can fill theirs between two checks.
+    /// Charges the sockets as soon as a response waits, because many consumers can fill theirs between two checks.
     #[inline]
     pub(super) fn on_blocked(&mut self, link: &mut Link, responses: &Responses) {
-        if self.sockets.is_none() && !link.to_client.is_empty() {
+        if self.sockets.is_none() && (!link.to_client.is_empty() || is_filling(link, responses)) {
             self.charge_sockets(link, responses, None);
         }
     }
@@ -70,11 +92,6 @@ impl Stalls {
         responses: &Responses,
         is_blocked: bool,
     ) -> Result<(), Close> {
-        if !is_blocked {
-            *self = Self::default();
-            return Ok(());
-        }
-        link.check_client()?;
         let (now, to_client, to_broker) = (Instant::now(), &link.to_client, &link.out.to_broker);
         let client = (self.client).stalled_since(!to_client.is_empty(), to_client.written(), now);
         // A broker reads no request while it sends a response, so a response is progress too.
@@ -83,8 +100,17 @@ impl Stalls {
             to_broker.written().saturating_add(to_client.written()),
             now,
         );
+        if !is_blocked {
+            self.sockets = None;
+            return Ok(());
+        }
+        link.check_client()?;
+        let budget = &link.ctx.shared.budget;
+        if link.handlers.produce.holds_contended_memory(budget) && link.has_client_given_up() {
+            return Err(Close::ByClient);
+        }
         let has_lasted = |since: Instant, timeout| now.saturating_duration_since(since) >= timeout;
-        if client.is_some_and(|since| has_lasted(since, UNREAD_TIMEOUT))
+        if client.is_some_and(|since| has_lasted(since, self.client.unread_timeout()))
             && holds_contended_memory(link, requests)
         {
             return Err(Close::Stalled);
@@ -95,7 +121,7 @@ impl Stalls {
             }
             let throttled_until = link.handlers.produce.throttled_until();
             let since = throttled_until.map_or(since, |until| since.max(until.into()));
-            if has_lasted(since, BROKER_TIMEOUT) && holds_contended_memory(link, requests) {
+            if has_lasted(since, REQUEST_TIMEOUT) && holds_contended_memory(link, requests) {
                 return Err(Close::BrokerStalled);
             }
         }
@@ -117,17 +143,25 @@ impl Stalls {
         });
         let mut blocker = stalled.unwrap_or(Blocker::Neither);
         if let Some(buffer_bytes) = shared.memory.socket_buffer_bytes
-            && is_client_blocking
             && stalled.is_none()
         {
             // The rest of the response is about to fill the receive buffer, whose size Linux doubles.
             let buffer_bytes = to_usize(buffer_bytes).saturating_mul(2);
             broker_bytes = broker_bytes.max(responses.unread_bytes().min(buffer_bytes));
-            blocker = Blocker::RecentClient;
+            if is_client_blocking {
+                blocker = Blocker::RecentClient;
+            }
         }
         let sockets = (self.sockets).get_or_insert_with(|| SocketCharge::new(&shared.budget));
         sockets.update(total([broker_bytes, client_bytes]), blocker);
     }
+}
+
+/// Returns whether a long response is arriving in a bounded socket. On a busy CPU, it fills the socket before it is read.
+#[inline]
+pub(super) fn is_filling(link: &Link, responses: &Responses) -> bool {
+    responses.unread_bytes() > UNRESERVED_BYTES
+        && link.ctx.shared.memory.socket_buffer_bytes.is_some()
 }
 
 /// Returns whether others wait for memory that this connection holds.
@@ -138,4 +172,26 @@ fn holds_contended_memory(link: &Link, requests: &Requests) -> bool {
         || link.out.in_flight.holds_contended_memory()
         || link.out.to_broker.is_contended()
         || requests.lease().is_some_and(|lease| lease.is_contended())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the timeout of a client that is checked every 100 ms, and accepts bytes at these checks.
+    fn timeout_after(reads: &[u32]) -> Duration {
+        let (mut progress, start, mut bytes) = (Progress::default(), Instant::now(), 0);
+        for check in 0..100 {
+            bytes += u64::from(reads.contains(&check));
+            progress.stalled_since(true, bytes, start + Duration::from_millis(100) * check);
+        }
+        progress.unread_timeout()
+    }
+
+    #[test]
+    fn only_a_client_that_has_resumed_after_a_pause_gets_the_longer_timeout() {
+        assert_eq!(timeout_after(&[]), Duration::from_secs(10));
+        assert_eq!(timeout_after(&[1, 2, 16]), Duration::from_secs(10));
+        assert_eq!(timeout_after(&[1, 2, 17]), Duration::from_secs(30));
+    }
 }

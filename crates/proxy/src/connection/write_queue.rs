@@ -55,6 +55,9 @@ impl WriteQueue {
 
     /// Returns the number of queued bytes for which no budget is held.
     pub(super) fn uncovered_bytes(&self) -> usize {
+        if self.bytes == 0 {
+            return 0;
+        }
         self.bytes
             .saturating_sub(self.lease.bytes())
             .saturating_sub(self.prepaid_bytes)

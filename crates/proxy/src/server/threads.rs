@@ -7,8 +7,6 @@ use tokio::runtime::{Builder, Handle};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::connection::trim_idle_read_buffers;
-
 /// A group of threads that stop together, at the latest when the group is dropped.
 #[derive(Default)]
 pub(super) struct Threads {
@@ -36,12 +34,7 @@ impl Threads {
         // The thread builds its own runtime: if spawning failed, dropping one here would panic in an async caller.
         std::thread::Builder::new().name(name).spawn(move || {
             let _running = running;
-            let mut builder = Builder::new_current_thread();
-            match builder
-                .enable_all()
-                .on_thread_park(trim_idle_read_buffers)
-                .build()
-            {
+            match Builder::new_current_thread().enable_all().build() {
                 Ok(runtime) => {
                     let _ = sender.send(Ok(runtime.handle().clone()));
                     runtime.block_on(stop.run_until_cancelled(work));

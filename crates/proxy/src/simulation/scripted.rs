@@ -296,6 +296,32 @@ fn a_request_whose_client_gave_up_while_it_waited_for_memory_is_not_forwarded() 
 }
 
 #[test]
+fn a_request_whose_client_gave_up_while_it_waited_to_be_diverted_is_not_forwarded() {
+    let request = RequestPlan::Produce(vec![BatchPlan {
+        topic: LOGS,
+        partition: 0,
+        codec: Codec::Lz4,
+        is_compressible: false,
+        values: vec![1000, 1_000_000],
+    }]);
+    let impatient = ClientPlan {
+        habit: Habit::GiveUp { timeout_ms: 1000 },
+        ..client(START + 500, 1, request.clone())
+    };
+    // Five diversions that wait for slow brokers leave room for the impatient client's frame, but not for its work.
+    let mut scenario = with_rule("divert", sidecar(5, client(START, 1, request), impatient));
+    scenario.memory_limit_mib = Some(64);
+    scenario.faults.extend((0..2).map(|broker| Fault {
+        broker,
+        kind: FaultKind::Slow { delay_ms: 4000 },
+        period: START..=START + 1000,
+    }));
+    let history = passes(&scenario);
+    assert_eq!(history.requests[5].attempts.len(), 3);
+    assert_eq!(stored_records(&history, 5), 2);
+}
+
+#[test]
 fn a_stalled_client_receives_its_outstanding_responses_before_it_is_disconnected() {
     let stalling = ClientPlan {
         service: Service::Slow {
