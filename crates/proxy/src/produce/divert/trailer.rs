@@ -1,7 +1,7 @@
 //! Appends the trailer to a diverted copy: the headers that say where it comes from and why it was diverted.
 //!
-//! Invariant: the name of a copy's last header identifies the trailer's layout. A reader can therefore tell the trailer
-//! from the client's headers, even if those have the same names. New headers must be added at the end.
+//! Invariant: a copy ends with a complete trailer, so a reader can tell it from the client's headers, even if those have
+//! the same names. New headers are added at the front, because sizegate 0.4.0 requires its nine to come last.
 
 use std::ops::Range;
 
@@ -16,7 +16,8 @@ use crate::client::ClientInfo;
 use crate::produce::state::ToDivert;
 use crate::shared::Shared;
 
-const NAMES: [&str; 9] = [
+const NAMES: [&str; 10] = [
+    "sizegate.topic_id",
     "sizegate.topic",
     "sizegate.partition",
     "sizegate.client_id",
@@ -27,8 +28,8 @@ const NAMES: [&str; 9] = [
     "sizegate.address",
     "sizegate.refusal_id",
 ];
-/// The number of headers that sizegate 0.3.0 wrote.
-const SHORT_TRAILER_HEADERS: usize = 6;
+/// The parts of [`NAMES`] that this release, 0.4.0 and 0.3.0 write.
+const LAYOUTS: [Range<usize>; 3] = [0..10, 1..10, 1..7];
 /// The maximum length of the client id and of the principal.
 const MAX_IDENTITY_BYTES: usize = 255;
 /// The most that a trailer adds to a record, with values of the maximum length.
@@ -66,7 +67,11 @@ pub(super) fn push_copy(
     attribution: &Attribution,
     violation: &Violation,
 ) -> Result<(), RewriteError> {
+    // An unknown id is written as an empty value, so that a header of the client cannot take its place.
+    let topic_id = batch.topic.known.as_ref().map(|topic| topic.id);
+    let topic_id = topic_id.filter(|id| !id.is_nil());
     let values: [&str; NAMES.len()] = [
+        &topic_id.map(|id| id.to_string()).unwrap_or_default(),
         &batch.topic.name,
         &batch.partition.to_string(),
         &attribution.client_id,
@@ -87,13 +92,13 @@ pub(super) fn push_copy(
 fn find_trailers(mut headers: Headers<'_>) -> (Vec<Range<usize>>, usize) {
     let (mut found, mut count) = (Vec::new(), 0usize);
     loop {
-        let named = headers.clone().zip(NAMES);
-        let matching = named
-            .take_while(|(header, name)| headers.bytes(&header.name) == name.as_bytes())
-            .count();
-        let length = [NAMES.len(), SHORT_TRAILER_HEADERS]
-            .into_iter()
-            .find(|length| *length <= matching);
+        let starts_with = |names: &&[&str]| {
+            let next = headers.clone().take(names.len());
+            next.map(|header| headers.bytes(&header.name))
+                .eq(names.iter().map(|name| name.as_bytes()))
+        };
+        let mut layouts = LAYOUTS.into_iter().filter_map(|layout| NAMES.get(layout));
+        let length = layouts.find(starts_with).map(<[_]>::len);
         let Some(first) = headers.next() else {
             return (found, count);
         };
