@@ -1,20 +1,22 @@
-//! Parses the command line and defines the exit codes. Each command has its own module.
+//! Defines the exit codes and the arguments that commands share. Each command has its own module.
 //!
 //! Invariant: every command exits with [`USAGE`] on bad usage or an invalid configuration.
 
+use std::convert::identity;
 use std::io::{ErrorKind, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::builder::Resettable;
-use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap::Args;
 use sizegate_cluster::Cluster;
 use sizegate_config::{Config, ConfigErrors, Overrides, OwnAddresses};
 use sizegate_net::{Connector, SelfConnectionGuard};
 use sizegate_policy::findings::Commands;
 
-use crate::version;
+use self::commands::AnyCommand;
+pub use self::commands::Cli;
+pub use self::released::Command;
 
 pub mod align;
 mod allocator;
@@ -22,6 +24,7 @@ mod batches;
 pub mod check;
 pub mod claim;
 mod client_listener;
+mod commands;
 pub mod completions;
 mod divert;
 pub mod explain;
@@ -32,6 +35,7 @@ mod preflight;
 pub mod probe;
 mod progress;
 mod redrive;
+mod released;
 pub mod run;
 pub mod scan;
 mod shared_certificate;
@@ -46,103 +50,14 @@ pub const FAILED: u8 = 2;
 /// The exit code for an invalid configuration or bad usage (`EX_USAGE` in sysexits.h).
 pub const USAGE: u8 = 64;
 
-/// A Kafka proxy that enforces message size policy and explains every refusal.
-///
-/// Point your clients' bootstrap.servers at sizegate. It measures the records they produce and refuses those that
-/// exceed a limit, with an error that states the gate, the size, the limit and the remedy. Other records are forwarded
-/// unchanged.
-#[derive(Debug, Parser)]
-#[command(name = "sizegate", version = version::LINE, arg_required_else_help = true, max_term_width = 100)]
-#[command(subcommands = [divert::DivertCommand::command()])]
-#[command(after_help = "\
-Example:
-  sizegate run --bootstrap-servers localhost:9092
-
-Exit codes:
-  0   Success
-  1   Problems were found
-  2   The command could not be completed
-  64  Invalid configuration or usage")]
-pub struct Cli {
-    /// The command to run.
-    #[command(subcommand)]
-    pub command: Command,
-}
-
-/// The commands of `sizegate`.
-#[derive(Debug, Subcommand)]
-#[expect(clippy::large_enum_variant, reason = "a process has one command")]
-pub enum Command {
-    /// Run the proxy
-    Run(run::RunArgs),
-    /// Validate the configuration; with --cluster, also check it against the live cluster
-    Check(check::CheckArgs),
-    /// Suggest limits from the sizes that a proxy has measured
-    Suggest(suggest::SuggestArgs),
-    /// Raise the limits of retry and dead-letter topics to fit their main topics
-    Align(align::AlignArgs),
-    /// Explain a size error, or predict who would refuse a record, and show what to change
-    Explain(explain::ExplainArgs),
-    /// Inspect and maintain the claim check's tickets and object store
-    Claim(claim::ClaimArgs),
-    /// Send test records around each limit and report which layer refuses them
-    Probe(probe::ProbeArgs),
-    /// Check the records already stored in topics against the configured limits
-    Scan(scan::ScanArgs),
-    /// Print a shell completion script
-    Completions(completions::CompletionsArgs),
+/// Runs the command that the process's arguments name, and returns its exit code.
+pub fn main() -> ExitCode {
+    man_pages::run_if_requested()
+        .unwrap_or_else(|| AnyCommand::parse().map_or_else(identity, AnyCommand::run))
 }
 
 /// The environment variable that names the configuration file if `--config` is absent.
 const CONFIG_VARIABLE: &str = "SIZEGATE_CONFIG";
-
-fn without_config_variable(command: clap::Command) -> clap::Command {
-    let command = command.mut_subcommands(without_config_variable);
-    if command.get_arguments().any(|arg| arg.get_id() == "config") {
-        command.mut_arg("config", |arg| arg.env(Resettable::Reset))
-    } else {
-        command
-    }
-}
-
-impl Cli {
-    /// Parses the process's arguments.
-    ///
-    /// # Errors
-    /// Returns the exit code after printing the help, the version or a usage error, or after running a command that
-    /// [`Command`] lacks. Released programs match that enum exhaustively, so it cannot grow.
-    pub fn from_command_line() -> Result<Self, ExitCode> {
-        if let Some(exit) = man_pages::run_if_requested() {
-            return Err(exit);
-        }
-        let mut command = Self::command();
-        // Compose and Helm unset a variable by making it empty.
-        if std::env::var_os(CONFIG_VARIABLE).is_some_and(|path| path.is_empty()) {
-            command = command.mut_subcommands(without_config_variable);
-        }
-        let parsed = command.clone().try_get_matches().and_then(|matches| {
-            match matches.subcommand_matches("divert") {
-                Some(matches) => {
-                    divert::DivertCommand::from_arg_matches(matches).map(|divert| Err(divert.run()))
-                }
-                None => Self::from_arg_matches(&matches).map(Ok),
-            }
-            .map_err(|error| error.format(&mut command))
-        });
-        parsed.map_err(|error| {
-            let code = if error.use_stderr() { USAGE } else { FINE };
-            match error.print() {
-                Err(unwritten) if !error.use_stderr() => cannot_print(&unwritten),
-                _ => ExitCode::from(code),
-            }
-        })?
-    }
-
-    /// Returns the definition of the command line, for completions and documentation.
-    pub fn definition() -> clap::Command {
-        Self::command()
-    }
-}
 
 /// The configuration arguments that most commands share.
 #[derive(Debug, Clone, Default, Args)]

@@ -10,7 +10,7 @@ mod side_topics;
 
 use std::process::ExitCode;
 
-use clap::Parser;
+use clap::{Args, Subcommand};
 use sizegate_cluster::{Cluster, TopicSelection};
 use sizegate_policy::findings::{Commands, Comparison};
 
@@ -19,11 +19,10 @@ use super::claim::Common;
 use super::output::{CommandOutput, show};
 use super::{FAILED, fail, fail_on_config_errors, with_cluster};
 
-/// List diverted records, and send them back to their topic
-#[derive(Debug, Parser)]
+/// Arguments of `divert`.
+#[derive(Debug, Args)]
 #[command(
-    name = "divert",
-    display_order = 5,
+    arg_required_else_help = true,
     after_help = "\
 Example:
   sizegate divert list logs -c sizegate.yaml
@@ -36,19 +35,23 @@ Exit codes:
   2   The command could not be completed
   64  Invalid configuration or usage"
 )]
-pub(super) enum DivertCommand {
+pub(super) struct DivertArgs {
+    #[command(subcommand)]
+    command: DivertCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum DivertCommand {
     /// Show the waiting records, their senders, their largest size and when they expire
     List(list::ListArgs),
     /// Send the diverted records that the current limits accept back to their topic
     Redrive(redrive::RedriveArgs),
 }
 
-impl DivertCommand {
-    pub(super) fn run(self) -> ExitCode {
-        match self {
-            Self::List(args) => list::run(&args),
-            Self::Redrive(args) => redrive::run(&args),
-        }
+pub(super) fn run(args: DivertArgs) -> ExitCode {
+    match args.command {
+        DivertCommand::List(args) => list::run(&args),
+        DivertCommand::Redrive(args) => redrive::run(&args),
     }
 }
 
