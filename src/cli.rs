@@ -34,6 +34,7 @@ mod output;
 mod preflight;
 pub mod probe;
 mod progress;
+mod rate_limit;
 mod redrive;
 mod released;
 pub mod run;

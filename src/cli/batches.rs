@@ -1,38 +1,87 @@
-//! Reads all batches of a topic for the commands that must not miss a record that sizegate wrote.
+//! Reads the batches of a topic for the commands that must not miss a record that sizegate wrote.
 
-use sizegate_cluster::{TopicReader, TopicScan};
+use std::ops::Range;
+
+use sizegate_cluster::{Cluster, ReadError, TopicReader, TopicScan};
 use sizegate_policy::findings::Commands;
 use sizegate_ticket::{OpenBatch, OpenBatchError};
 
 use super::output::read_error;
 use super::progress::ProgressLine;
+use super::rate_limit::RateLimit;
 
 /// The maximum decompressed size of a batch.
 pub(super) const MAX_DECODED_BATCH_BYTES: u64 = 256 << 20;
 
-/// A cursor over the batches that a topic has when the cursor reaches each partition.
-pub(super) struct OpenBatches<'a> {
-    topic: &'a str,
-    scan: TopicScan<'a>,
-    commands: &'a Commands,
-    progress: ProgressLine,
+/// The cluster that a command reads from, at a limited rate.
+pub(super) struct Source<'a> {
+    pub cluster: &'a Cluster,
+    pub commands: &'a Commands,
+    rate: RateLimit,
 }
 
-impl<'a> OpenBatches<'a> {
-    pub(super) fn new(topic: &'a str, reader: &'a mut TopicReader, commands: &'a Commands) -> Self {
+impl<'a> Source<'a> {
+    pub(super) fn new(cluster: &'a Cluster, commands: &'a Commands, max_rate: Option<u64>) -> Self {
         Self {
-            topic,
-            scan: reader.scan(MAX_DECODED_BATCH_BYTES),
+            cluster,
             commands,
-            progress: ProgressLine::new(),
+            rate: RateLimit::new(max_rate),
         }
     }
 
+    pub(super) fn describe(&self, error: &ReadError) -> String {
+        read_error(error, self.commands)
+    }
+
+    pub(super) async fn reader(&self, topic: &str) -> Result<TopicReader, String> {
+        let reader = self.cluster.reader(topic).await;
+        reader.map_err(|error| self.describe(&error))
+    }
+
+    /// Reads the batches that a topic has when the cursor reaches each partition.
+    pub(super) fn whole(&'a self, topic: &'a str, reader: &'a mut TopicReader) -> OpenBatches<'a> {
+        self.open(topic, reader.scan(MAX_DECODED_BATCH_BYTES))
+    }
+
+    /// Reads the batches that contain these offsets of a partition.
+    pub(super) fn range(
+        &'a self,
+        topic: &'a str,
+        reader: &'a mut TopicReader,
+        partition: i32,
+        offsets: Range<i64>,
+    ) -> OpenBatches<'a> {
+        self.open(
+            topic,
+            reader.scan_range(partition, offsets, MAX_DECODED_BATCH_BYTES),
+        )
+    }
+
+    fn open(&'a self, topic: &'a str, scan: TopicScan<'a>) -> OpenBatches<'a> {
+        OpenBatches {
+            topic,
+            scan,
+            source: self,
+            progress: ProgressLine::new(),
+        }
+    }
+}
+
+/// A cursor over decompressed batches.
+pub(super) struct OpenBatches<'a> {
+    topic: &'a str,
+    scan: TopicScan<'a>,
+    source: &'a Source<'a>,
+    progress: ProgressLine,
+}
+
+impl OpenBatches<'_> {
     /// Returns the next batch with its partition. An unreadable batch is an error.
     pub(super) async fn next(&mut self) -> Result<Option<(i32, OpenBatch)>, String> {
-        let describe_error = |error| read_error(&error, self.commands);
+        let describe_error = |error| self.source.describe(&error);
         while let Some(batch) = self.scan.next().await.map_err(describe_error)? {
             self.progress.update(|| self.scan.progress());
+            self.source.rate.pace(batch.stored.bytes.len()).await;
             let (partition, offset) = (batch.partition, batch.stored.base_offset);
             match batch.opened {
                 Ok(opened) => return Ok(Some((partition, opened))),

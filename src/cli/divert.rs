@@ -3,9 +3,12 @@
 //! Invariant: only `redrive --apply` writes, and only to the topic that the operator names.
 
 mod copy;
+mod history;
 mod limits;
 mod list;
+mod plan;
 mod redrive;
+mod selection;
 mod side_topics;
 
 use std::process::ExitCode;
@@ -14,10 +17,12 @@ use clap::{Args, Subcommand};
 use sizegate_cluster::{Cluster, TopicSelection};
 use sizegate_policy::findings::{Commands, Comparison};
 
+use self::selection::Selection;
+use super::batches::Source;
 use super::check::Format;
 use super::claim::Common;
 use super::output::{CommandOutput, show};
-use super::{FAILED, fail, fail_on_config_errors, with_cluster};
+use super::{FAILED, USAGE, fail, fail_on_config_errors, with_cluster};
 
 /// Arguments of `divert`.
 #[derive(Debug, Args)]
@@ -31,7 +36,7 @@ The side topics are those of the rules that divert the topic. If no rule does, t
 
 Exit codes:
   0   No record is waiting
-  1   Records are waiting
+  1   Records are waiting, or are withheld and are not repeats
   2   The command could not be completed
   64  Invalid configuration or usage"
 )]
@@ -59,9 +64,13 @@ pub(super) fn run(args: DivertArgs) -> ExitCode {
 fn with_comparison(
     common: &Common,
     topics: &[String],
-    query: impl AsyncFnOnce(&Comparison<'_>, &Cluster) -> Result<CommandOutput, String>,
+    selection: &Selection,
+    query: impl AsyncFnOnce(&Comparison<'_>, &Source<'_>) -> Result<CommandOutput, String>,
 ) -> ExitCode {
     let is_json = common.output == Format::Json;
+    if let Err(error) = selection.scope.validate() {
+        return fail(is_json, USAGE, &error);
+    }
     let config = match common.config.load() {
         Ok(config) => config,
         Err(errors) => return fail_on_config_errors(is_json, &errors),
@@ -72,7 +81,8 @@ fn with_comparison(
         if let Some(topic) = facts.absent.first() {
             return Err(format!("there is no topic {topic}"));
         }
-        query(&Comparison::new(&config, &facts)?, cluster).await
+        let source = Source::new(cluster, commands, selection.scope.max_rate);
+        query(&Comparison::new(&config, &facts)?, &source).await
     });
     match output {
         Ok(output) => show(common.output, &output),

@@ -27,6 +27,7 @@ use tokio::time::Instant;
 use self::pool::Pool;
 use self::tally::TopicTally;
 use super::check::Format;
+use super::rate_limit::RateLimit;
 use super::{ConfigArgs, FAILED, FINDINGS, FINE, fail, fail_on_config_errors, print, suggest};
 use crate::run::with_learned;
 
@@ -239,9 +240,7 @@ fn before(time: Duration) -> i64 {
 
 /// A rate limiter for reads that also shows progress on a terminal.
 struct Pacer {
-    max_bytes_per_second: Option<u64>,
-    started: Instant,
-    bytes: u64,
+    rate: RateLimit,
     /// The batches read from the current topic.
     batches: u64,
     shows_progress: bool,
@@ -253,14 +252,11 @@ struct Pacer {
 
 impl Pacer {
     fn new(max_bytes_per_second: Option<u64>) -> Self {
-        let now = Instant::now();
         Self {
-            max_bytes_per_second,
-            started: now,
-            bytes: 0,
+            rate: RateLimit::new(max_bytes_per_second),
             batches: 0,
             shows_progress: std::io::stderr().is_terminal(),
-            shown_at: now,
+            shown_at: Instant::now(),
             topic: String::new(),
             offsets: 0,
             passed: 0,
@@ -274,28 +270,23 @@ impl Pacer {
 
     async fn passed(&mut self, batch: &StoredBatch) {
         self.batches = self.batches.saturating_add(1);
-        self.bytes = self.bytes.saturating_add(batch.bytes.len() as u64);
         let offsets = batch.last_offset.saturating_sub(batch.base_offset);
         self.passed = self.passed.saturating_add(offsets).saturating_add(1);
         if self.shows_progress && self.shown_at.elapsed() >= PROGRESS_INTERVAL {
             self.show_progress();
         }
-        if let Some(rate) = self.max_bytes_per_second {
-            let due = Duration::from_secs_f64(self.bytes as f64 / rate as f64);
-            tokio::time::sleep(due.saturating_sub(self.started.elapsed())).await;
-        }
+        self.rate.pace(batch.bytes.len()).await;
     }
 
     fn show_progress(&mut self) {
         self.shown_at = Instant::now();
         let percent = 100.0 * self.passed as f64 / self.offsets.max(1) as f64;
-        let seconds = self.started.elapsed().as_secs_f64().max(0.001);
         eprint!(
             "\r\u{1b}[K{}: {:.0}%, {}, {:.1} MB/s",
             self.topic,
             percent.min(100.0),
             counted(self.batches, "batch"),
-            self.bytes as f64 / seconds / 1e6
+            self.rate.bytes_per_second() / 1e6
         );
     }
 

@@ -6,8 +6,6 @@ use std::process::ExitCode;
 use bytes::Bytes;
 use clap::Args;
 use serde_json::{Value, json};
-use sizegate_cluster::{Cluster, ReadError};
-use sizegate_policy::findings::Commands;
 use sizegate_protocol::text::{grouped, row, table};
 use sizegate_ticket::VerifiedTicket;
 use sizegate_ticket::fallback_record::{
@@ -15,9 +13,11 @@ use sizegate_ticket::fallback_record::{
 };
 
 use super::redrive::mark_redriven;
-use super::{ClaimContext, CommandOutput, Common, cluster_id, exit_code, read_error, with_context};
-use crate::cli::batches::OpenBatches;
-use crate::cli::redrive::abridged;
+use super::{ClaimContext, CommandOutput, Common, cluster_id, exit_code, with_context};
+use crate::cli::batches::Source;
+use crate::cli::check::Format;
+use crate::cli::redrive::{Omitted, Origin, Scope, Withheld, abridged, timestamp_ms};
+use crate::cli::{USAGE, fail};
 
 /// Arguments of `claim fallback`.
 #[derive(Debug, Args)]
@@ -25,6 +25,8 @@ use crate::cli::redrive::abridged;
 Examples:
   sizegate claim fallback scans -c sizegate.yaml
   sizegate claim fallback scans invoices --output json -c sizegate.yaml
+
+--since and --until select records by the time at which they reached the fallback topic.
 
 Exit codes:
   0   The fallback topics hold only erased or redriven records of these topics
@@ -35,6 +37,8 @@ pub struct FallbackArgs {
     /// Main topics whose fallback topics to read
     #[arg(value_name = "TOPIC", required = true)]
     pub topics: Vec<String>,
+    #[command(flatten)]
+    scope: Scope,
     /// The shared arguments.
     #[command(flatten)]
     pub common: Common,
@@ -57,6 +61,14 @@ pub(super) struct FallbackRecord {
     pub ticket: Option<VerifiedTicket>,
     /// Whether the original topic has the record again. [`mark_redriven`] sets it.
     pub is_redriven: bool,
+    /// The reason why the record is redriven only on request. [`mark_redriven`] sets it.
+    pub withheld: Option<Withheld>,
+}
+
+/// The records of one main topic.
+pub(super) struct FallbackRecords {
+    pub selected: Vec<FallbackRecord>,
+    pub unselected: usize,
 }
 
 impl FallbackRecord {
@@ -70,18 +82,22 @@ impl FallbackRecord {
 pub(super) async fn read(
     topic: &str,
     context: &ClaimContext<'_>,
-    cluster: &Cluster,
-    commands: &Commands,
-) -> Result<Vec<FallbackRecord>, String> {
-    let describe_error = |error: ReadError| read_error(&error, commands);
+    source: &Source<'_>,
+    scope: &Scope,
+) -> Result<FallbackRecords, String> {
     let name = context.claim.fallback_of(topic);
-    let mut reader = cluster.reader(&name).await.map_err(describe_error)?;
+    let mut reader = source.reader(&name).await?;
     let cluster_id = cluster_id(&reader)?;
-    let (mut batches, mut all) = (OpenBatches::new(&name, &mut reader, commands), Vec::new());
+    let (mut batches, mut all) = (source.whole(&name, &mut reader), Vec::new());
+    let mut unselected = 0usize;
     while let Some((partition, batch)) = batches.next().await? {
         all.extend(batch.parts().filter_map(|(_, parts)| {
             let origin =
                 FallbackOrigin::read(&batch, &parts).filter(|origin| origin.topic == topic)?;
+            if !scope.contains(timestamp_ms(batch.header(), &parts)) {
+                unselected = unselected.saturating_add(1);
+                return None;
+            }
             let copied = |range| batch.records().get(range).map(Bytes::copy_from_slice);
             let (added, headers): (Vec<_>, Vec<_>) = headers(&batch, &parts)
                 .into_iter()
@@ -105,29 +121,44 @@ pub(super) async fn read(
                     .verify(&cluster_id, topic, &batch, &parts)
                     .and_then(Result::ok),
                 is_redriven: false,
+                withheld: None,
             })
         }));
     }
-    Ok(all)
+    Ok(FallbackRecords {
+        selected: all,
+        unselected,
+    })
 }
 
 pub(super) fn run(args: &FallbackArgs) -> ExitCode {
+    if let Err(error) = args.scope.validate() {
+        return fail(args.common.output == Format::Json, USAGE, &error);
+    }
     with_context(&args.common, async |context, cluster, commands| {
+        let source = Source::new(cluster, commands, args.scope.max_rate);
         let mut by_topic = Vec::new();
         for topic in &args.topics {
-            let mut all = read(topic, context, cluster, commands).await?;
-            if let Err(why) = mark_redriven(topic, &mut all, cluster, commands).await {
-                eprintln!("sizegate: some of these records may already be redriven: {why}");
+            let mut records = read(topic, context, &source, &args.scope).await?;
+            if !records.selected.is_empty() {
+                let marking = async {
+                    let mut origin = Origin::open(topic, &source).await?;
+                    mark_redriven(&mut origin, &mut records.selected, false).await
+                };
+                if let Err(why) = marking.await {
+                    eprintln!("sizegate: some of these records may already be redriven: {why}");
+                }
             }
-            by_topic.push((topic.clone(), all));
+            by_topic.push((topic.clone(), records));
         }
-        Ok(outcome(context, &by_topic))
+        Ok(outcome(context, &by_topic, &args.scope))
     })
 }
 
 fn outcome(
     context: &ClaimContext<'_>,
-    by_topic: &[(String, Vec<FallbackRecord>)],
+    by_topic: &[(String, FallbackRecords)],
+    scope: &Scope,
 ) -> CommandOutput {
     let mut rows = vec![row([
         "TOPIC",
@@ -138,7 +169,14 @@ fn outcome(
     ])];
     let mut examples = String::new();
     let mut topics = Vec::new();
-    for (topic, all) in by_topic {
+    for (
+        topic,
+        FallbackRecords {
+            selected: all,
+            unselected,
+        },
+    ) in by_topic
+    {
         let mut by_class: BTreeMap<&str, (u64, u64)> = BTreeMap::new();
         for entry in all {
             let bytes = entry.ticket.as_ref().map_or(0, |found| found.ticket.size);
@@ -167,17 +205,24 @@ fn outcome(
         }
         let open = all.iter().filter(|entry| !entry.is_redriven);
         examples += &abridged(open.map(|entry| describe(entry) + "\n"));
+        let omitted = Omitted::new(all.iter().filter_map(|entry| entry.withheld), *unselected);
+        examples += &omitted.text();
         let records: Vec<Value> = all.iter().map(record_json).collect();
-        topics.push(json!({"topic": topic, "fallback_topic": name, "records": records}));
+        topics.push(
+            omitted.add_to(json!({"topic": topic, "fallback_topic": name, "records": records})),
+        );
     }
     let mut text = table(&rows);
     if !examples.is_empty() {
         text.push_str(&format!("\n{examples}"));
     }
-    let mut records = by_topic.iter().flat_map(|(_, all)| all);
+    let mut records = by_topic.iter().flat_map(|(_, records)| &records.selected);
     let is_any = records.any(|entry| !entry.is_erased() && !entry.is_redriven);
     if is_any {
-        text.push_str("\nRestore the objects, then run: sizegate claim redrive TOPIC --apply\n");
+        let arguments = scope.arguments();
+        text += &format!(
+            "\nRestore the objects, then run: sizegate claim redrive TOPIC --apply{arguments}\n"
+        );
     }
     CommandOutput {
         text,
@@ -218,6 +263,7 @@ pub(super) fn record_json(entry: &FallbackRecord) -> Value {
         "class": entry.class,
         "message": entry.message,
         "redriven": entry.is_redriven,
+        "withheld": entry.withheld.map(Withheld::label),
         "uri": ticket.map(|ticket| &ticket.uri),
         "sha256": ticket.map(|ticket| ticket.sha256.hex()),
         "size": ticket.map(|ticket| ticket.size),

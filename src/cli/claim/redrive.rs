@@ -4,25 +4,32 @@
 //! Invariants:
 //! * A record is redriven only after its object has been read and verified against its ticket.
 //! * It gets a new timestamp, so it is retained as long as any other new record.
-//! * It has a header with its original position, so it is never redriven twice.
+//! * It has a header with its original position, so it is not redriven twice. If the topic may have deleted that
+//!   record, it is sent again only on request.
 //! * An erased record is never redriven, even if its object exists again.
 
+use std::collections::{HashMap, HashSet};
 use std::process::ExitCode;
 
 use clap::Args;
 use serde_json::Value;
-use sizegate_cluster::{Cluster, NewRecord, Producer};
-use sizegate_policy::findings::Commands;
+use sizegate_cluster::{NewRecord, Position, Producer};
 use sizegate_protocol::batch::RecordParts;
 use sizegate_protocol::text::counted;
 use sizegate_store::Failure;
 use sizegate_ticket::fallback_record::{FallbackOrigin, headers};
 use sizegate_ticket::{FailureClass, OpenBatch, StoreKind, VerifiedTicket};
 
-use super::fallback::{self, FallbackRecord, describe, record_json};
+use super::fallback::{self, FallbackRecord, FallbackRecords, describe, record_json};
 use super::progress::ProgressLine;
 use super::{ClaimContext, Common, store_error, with_context};
-use crate::cli::redrive::{Identity, Origin, Redrivable, RedriveOutcome, report, with_producer};
+use crate::cli::batches::Source;
+use crate::cli::check::Format;
+use crate::cli::redrive::{
+    Identity, Origin, Redrivable, RedriveOutcome, Scope, Withheld, is_earlier_topic, report,
+    with_producer,
+};
+use crate::cli::{USAGE, fail};
 
 /// The header that holds a redriven record's original topic, partition and offset.
 const ORIGIN_HEADER: &str = "x-claim-redriven-from";
@@ -35,13 +42,16 @@ Examples:
   sizegate claim redrive scans --apply -c sizegate.yaml
 
 Without --apply, this is a dry run. Each record is appended to its original partition with its key, its headers and \
-a new timestamp. Consumer groups that already received the original value receive it again. The command reads the \
-main topic to skip records that were already redriven. Erased records are never redriven, and neither are those of a compacted \
-topic or of an earlier topic with the same name.
+a new timestamp. Consumer groups that already received the original value receive it again. Erased records are never \
+redriven, and neither are those of a compacted topic or of an earlier topic with the same name.
+
+The command is safe to repeat, one run at a time. It reads each record's partition from the original offset, and skips \
+records that were already redriven. If the topic has deleted later offsets, the record is uncertain and is withheld. \
+--since and --until select records by the time at which they reached the fallback topic.
 
 Exit codes:
   0   Nothing is left to do
-  1   Some records cannot be redriven, or are ready for --apply
+  1   Some records cannot be redriven, are withheld, or are ready for --apply
   2   The command could not be completed
   64  Invalid configuration or usage")]
 pub struct RedriveArgs {
@@ -50,44 +60,69 @@ pub struct RedriveArgs {
     /// Republish the records instead of only reporting the plan
     #[arg(long)]
     pub apply: bool,
+    /// Also send records whose earlier redrive the topic may have deleted
+    #[arg(long)]
+    include_uncertain: bool,
+    #[command(flatten)]
+    scope: Scope,
     /// The shared arguments.
     #[command(flatten)]
     pub common: Common,
 }
 
 pub(super) fn run(args: &RedriveArgs) -> ExitCode {
+    if let Err(error) = args.scope.validate() {
+        return fail(args.common.output == Format::Json, USAGE, &error);
+    }
     with_context(&args.common, async |context, cluster, commands| {
+        let source = Source::new(cluster, commands, args.scope.max_rate);
+        let FallbackRecords {
+            selected,
+            unselected,
+        } = fallback::read(&args.topic, context, &source, &args.scope).await?;
         let outcomes = with_producer(cluster, async |producer| {
-            redrive(args, context, cluster, commands, producer).await
+            redrive(args, context, selected, &source, producer).await
         });
-        Ok(report(&args.topic, args.apply, &outcomes.await?, commands))
+        let mut arguments = args.scope.arguments() + commands.sizegate_arguments();
+        if args.include_uncertain {
+            arguments = format!(" {}{arguments}", Withheld::OriginDeleted.flag());
+        }
+        Ok(report(
+            &args.topic,
+            args.apply,
+            &outcomes.await?,
+            unselected,
+            &arguments,
+        ))
     })
 }
 
 async fn redrive(
     args: &RedriveArgs,
     context: &ClaimContext<'_>,
-    cluster: &Cluster,
-    commands: &Commands,
+    mut all: Vec<FallbackRecord>,
+    source: &Source<'_>,
     producer: &Producer,
 ) -> Result<Vec<(FallbackRecord, RedriveOutcome)>, String> {
+    if all.is_empty() {
+        return Ok(Vec::new());
+    }
     let topic = &args.topic;
-    let mut all = fallback::read(topic, context, cluster, commands).await?;
     // Restore the original order: records with missing objects reach the fallback topic later than those with corrupt
     // ones.
     all.sort_by_key(|entry| (entry.origin.partition, entry.origin.offset));
-    let mut statuses = Vec::new();
-    let Some(mut origin) = mark_redriven(topic, &mut all, cluster, commands).await? else {
-        return Ok(statuses);
-    };
+    let mut origin = Origin::open(topic, source).await?;
+    mark_redriven(&mut origin, &mut all, args.apply).await?;
+    let (mut statuses, mut seen) = (Vec::new(), HashSet::new());
     let mut progress = ProgressLine::new();
     for entry in all {
-        let (topic_id, current_id) = (entry.origin.topic_id, origin.reader.topic_id());
         let status = if entry.is_erased() {
             RedriveOutcome::Erased
-        } else if topic_id != current_id && !topic_id.is_nil() && !current_id.is_nil() {
+        } else if is_earlier_topic(entry.origin.topic_id, origin.topic_id()) {
             RedriveOutcome::Impossible(format!("topic {topic} was deleted and created again"))
-        } else if !origin.redriven.insert(identity(&entry)) {
+        } else if let Some(reason) = entry.withheld.filter(|_| !args.include_uncertain) {
+            RedriveOutcome::Withheld(reason)
+        } else if entry.is_redriven || !seen.insert(identity(&entry)) {
             // The fallback topic may hold a record twice.
             RedriveOutcome::AlreadyRedriven
         } else if let Some(why) = origin.obstacle(entry.origin.partition) {
@@ -125,21 +160,55 @@ fn stored_identities(batch: &OpenBatch, parts: &RecordParts) -> Vec<Identity> {
         .collect()
 }
 
-/// Reads a topic to find out which of its fallback records were redriven. Returns `None` if there are no records.
-pub(super) async fn mark_redriven<'a>(
-    topic: &'a str,
+/// Finds out which records were redriven, and which may have been. A redrive follows the original record in its partition.
+pub(super) async fn mark_redriven(
+    origin: &mut Origin<'_>,
     records: &mut [FallbackRecord],
-    cluster: &Cluster,
-    commands: &Commands,
-) -> Result<Option<Origin<'a>>, String> {
-    if records.is_empty() {
-        return Ok(None);
-    }
-    let origin = Origin::read(topic, cluster, commands, stored_identities).await?;
+    will_write: bool,
+) -> Result<(), String> {
+    let mut by_partition: HashMap<i32, Vec<&mut FallbackRecord>> = HashMap::new();
     for record in records {
-        record.is_redriven = origin.redriven.contains(&identity(record));
+        if !is_earlier_topic(record.origin.topic_id, origin.topic_id()) {
+            by_partition
+                .entry(record.origin.partition)
+                .or_default()
+                .push(record);
+        }
     }
-    Ok(Some(origin))
+    for partition in origin.partitions() {
+        let Some(records) = by_partition.remove(&partition) else {
+            continue;
+        };
+        if will_write {
+            origin.await_replication(partition).await?;
+        }
+        // Without a topic id, the offset may be one of an earlier topic.
+        let offsets = records.iter().map(|record| {
+            if record.origin.topic_id.is_nil() {
+                0
+            } else {
+                record.origin.offset
+            }
+        });
+        let from = origin
+            .offset(partition, Position::Start)
+            .await?
+            .max(offsets.min().unwrap_or(0));
+        let mut missing: HashSet<_> = records.iter().map(|record| identity(record)).collect();
+        let reading = origin.read(partition, from, |batch, parts| {
+            for stored in stored_identities(batch, parts) {
+                missing.remove(&stored);
+            }
+        });
+        let start = reading.await?;
+        for record in records {
+            record.is_redriven = !missing.contains(&identity(record));
+            let may_be_deleted = start > record.origin.offset.saturating_add(1);
+            record.withheld = (may_be_deleted && !record.is_redriven && !record.is_erased())
+                .then_some(Withheld::OriginDeleted);
+        }
+    }
+    Ok(())
 }
 
 async fn redrive_record(

@@ -2,14 +2,16 @@
 //!
 //! Invariant: only the trailer is trusted. It consists of the last headers, which the proxy appends after the client's.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use sizegate_protocol::batch::{BatchHeader, HeaderParts, Headers, RecordParts};
+use sizegate_protocol::batch::{HeaderParts, Headers, RecordParts};
 use sizegate_protocol::text::printable;
 use sizegate_ticket::{OpenBatch, RewriteError, restamp};
+use uuid::Uuid;
 
-use crate::cli::redrive::Identity;
+use crate::cli::redrive::{Identity, timestamp_ms};
 
 /// The trailer of every release.
 const TRAILER: [&str; 6] = [
@@ -26,11 +28,10 @@ const SENDER: [&str; 3] = [
     "sizegate.address",
     "sizegate.refusal_id",
 ];
+/// The header that precedes both, except in copies of 0.3.0 and 0.4.0.
+const TOPIC_ID: &str = "sizegate.topic_id";
 /// The last headers of a redriven record.
 const REDRIVEN: [&str; 2] = ["sizegate.original_timestamp", "sizegate.redriven_from"];
-
-/// The attribute of a batch whose timestamps the broker has replaced.
-const LOG_APPEND_TIME: i16 = 0x08;
 
 /// A position in a side topic.
 pub(super) struct Position {
@@ -43,6 +44,10 @@ pub(super) struct Position {
 pub(super) struct DivertedRecord {
     pub at: Position,
     pub original_partition: i32,
+    /// The origin's id: nil if the proxy did not know it, and `None` in copies of 0.3.0 and 0.4.0.
+    pub topic_id: Option<Uuid>,
+    /// The producer's timestamp, which a side topic with `LogAppendTime` stores but hides from consumers.
+    pub produced_ms: Option<i64>,
     /// The timestamp that consumers of the side topic see, or −1 if there is none.
     pub timestamp_ms: i64,
     pub client_id: String,
@@ -55,6 +60,41 @@ pub(super) struct DivertedRecord {
     pub limit_bytes: u64,
     /// The uncompressed size of the record without its trailer.
     pub record_bytes: u64,
+    /// The values that a [`RedrivenRecord`] has in its fields of the same names.
+    pub identity: Identity,
+    pub content: Identity,
+    /// A digest of the partition, client id, producer's timestamp, key, value and own headers.
+    pub sent: Identity,
+}
+
+impl DivertedRecord {
+    /// Returns the earliest time at which the record may have been diverted, if it has a timestamp.
+    pub(super) fn earliest_ms(&self) -> Option<i64> {
+        let stored_ms = Some(self.timestamp_ms).filter(|ms| *ms >= 0);
+        stored_ms.into_iter().chain(self.produced_ms).min()
+    }
+}
+
+/// A record that a redrive wrote to the origin.
+pub(super) struct RedrivenRecord {
+    /// A digest that identifies its copy.
+    pub identity: Identity,
+    /// A digest of its partition, key, value and own headers.
+    pub content: Identity,
+    /// The timestamp of its copy.
+    pub original_ms: i64,
+}
+
+impl RedrivenRecord {
+    /// Parses a record of the origin. Returns `None` unless it was redriven.
+    pub(super) fn read(partition: i32, batch: &OpenBatch, parts: &RecordParts) -> Option<Self> {
+        let added @ [timestamp, _] = pop_headers(batch, &mut parts.clone(), REDRIVEN)?;
+        Some(Self {
+            identity: identity(batch, parts, added),
+            content: content(partition, batch, parts),
+            original_ms: printable(timestamp).parse().ok()?,
+        })
+    }
 }
 
 /// A diverted record with its content.
@@ -73,21 +113,40 @@ impl<'a> StoredCopy<'a> {
         batch: &'a OpenBatch,
         mut parts: RecordParts,
     ) -> Option<Self> {
-        let sender = pop_headers(batch, &mut parts, SENDER).unwrap_or_default();
+        let sender = pop_headers(batch, &mut parts, SENDER);
         let [topic, partition, client_id, gate, size, limit] =
             pop_headers(batch, &mut parts, TRAILER)?;
         if topic != origin.as_bytes() {
             return None;
         }
+        let topic_id = sender.and_then(|_| pop_topic_id(batch, &mut parts));
+        let own_headers = batch.records().get(parts.headers.clone())?;
         let trailer_bytes = parts.record.end.saturating_sub(parts.headers.end);
         // A record that was redriven before must not collect a further pair.
         pop_headers(batch, &mut parts, REDRIVEN);
-        let [principal, address, refusal_id] =
-            sender.map(|text| (!text.is_empty()).then(|| printable(text)));
+        let [principal, address, refusal_id] = sender
+            .unwrap_or_default()
+            .map(|text| (!text.is_empty()).then(|| printable(text)));
+        let original_partition = printable(partition).parse().ok()?;
+        let timestamp_ms = timestamp_ms(batch.header(), &parts);
+        let produced_ms = batch
+            .header()
+            .base_timestamp_ms
+            .wrapping_add(parts.sizes.timestamp_delta);
+        let content = content(original_partition, batch, &parts);
         let record = DivertedRecord {
+            identity: identity(
+                batch,
+                &parts,
+                added(&at, timestamp_ms).each_ref().map(String::as_bytes),
+            ),
+            content,
+            sent: content.and(&[client_id, &produced_ms.to_be_bytes(), own_headers]),
             at,
-            original_partition: printable(partition).parse().ok()?,
-            timestamp_ms: timestamp_ms(batch.header(), &parts),
+            original_partition,
+            topic_id,
+            produced_ms: (produced_ms >= 0).then_some(produced_ms),
+            timestamp_ms,
             client_id: printable(client_id),
             principal,
             address,
@@ -104,54 +163,69 @@ impl<'a> StoredCopy<'a> {
         })
     }
 
-    /// Returns the values of the [`REDRIVEN`] headers.
-    fn added(&self) -> [String; 2] {
-        let Position {
-            topic,
-            partition,
-            offset,
-        } = &self.record.at;
-        [
-            self.record.timestamp_ms.to_string(),
-            format!("{topic}/{partition}/{offset}"),
-        ]
-    }
-
-    /// Returns what [`redriven_identity`] returns for this record once it is back.
-    pub(super) fn identity(&self) -> Identity {
-        identity(
-            self.batch,
-            &self.parts,
-            self.added().each_ref().map(String::as_bytes),
-        )
-    }
-
     /// Builds the batch for the origin. Its size does not depend on `now_ms`.
+    ///
+    /// Its timestamp is later than the copy's even if the producer's clock is ahead, because later runs search from there.
     pub(super) fn for_origin(&self, now_ms: i64) -> Result<Bytes, RewriteError> {
-        let added = self.added();
+        let new_ms = self
+            .record
+            .earliest_ms()
+            .map_or(now_ms, |ms| now_ms.max(ms.saturating_add(1)));
+        let added = added(&self.record.at, self.record.timestamp_ms);
         let headers: Vec<_> = REDRIVEN
             .into_iter()
             .zip(added.iter().map(String::as_str))
             .collect();
-        restamp(self.batch, &self.parts, &headers, now_ms)
+        restamp(self.batch, &self.parts, &headers, new_ms)
     }
 }
 
-/// Identifies a record of the origin, if it was redriven.
-pub(super) fn redriven_identity(batch: &OpenBatch, parts: &RecordParts) -> Option<Identity> {
-    let added = pop_headers(batch, &mut parts.clone(), REDRIVEN)?;
-    Some(identity(batch, parts, added))
+/// Returns the values of the [`REDRIVEN`] headers.
+fn added(at: &Position, timestamp_ms: i64) -> [String; 2] {
+    [
+        timestamp_ms.to_string(),
+        format!("{}/{}/{}", at.topic, at.partition, at.offset),
+    ]
+}
+
+fn key_and_value<'a>(batch: &'a OpenBatch, parts: &RecordParts) -> [Option<&'a [u8]>; 2] {
+    let bytes = |range: &Option<Range<usize>>| batch.records().get(range.clone()?);
+    [bytes(&parts.key), bytes(&parts.value)]
 }
 
 /// Includes the content, because a recreated side topic repeats positions and a client can send the same headers.
 fn identity(batch: &OpenBatch, parts: &RecordParts, [timestamp, position]: [&[u8]; 2]) -> Identity {
-    let [key, value] = [&parts.key, &parts.value].map(|range| {
-        range
-            .clone()
-            .and_then(|range| batch.records().get(range))
-            .unwrap_or_default()
-    });
+    let [key, value] = key_and_value(batch, parts).map(Option::unwrap_or_default);
     Identity::of(&[timestamp, position, key, value])
+}
+
+/// Digests the parts of a record that a redrive preserves. A redrive by 0.4.0 keeps [`TOPIC_ID`] as if it were the client's.
+fn content(partition: i32, batch: &OpenBatch, parts: &RecordParts) -> Identity {
+    let headers = Headers::of(parts, batch.records());
+    let is_added = |name: &[u8]| {
+        REDRIVEN
+            .iter()
+            .chain([&TOPIC_ID])
+            .any(|added| added.as_bytes() == name)
+    };
+    let own = headers
+        .clone()
+        .filter(|header| !is_added(headers.bytes(&header.name)))
+        .flat_map(|header| [Some(header.name), header.value])
+        .map(|range| range.map(|range| headers.bytes(&range)));
+    let fields = key_and_value(batch, parts).into_iter().chain(own);
+    Identity::of_nullable(fields).and(&[&partition.to_be_bytes()])
+}
+
+/// Removes the last header if it is a topic id. In a copy of 0.4.0, a header with that name and another value is the client's.
+fn pop_topic_id(batch: &OpenBatch, parts: &mut RecordParts) -> Option<Uuid> {
+    let mut rest = parts.clone();
+    let id = match pop_headers(batch, &mut rest, [TOPIC_ID])? {
+        [b""] => Uuid::nil(),
+        [text] => Uuid::try_parse_ascii(text).ok()?,
+    };
+    *parts = rest;
+    Some(id)
 }
 
 /// Removes a record's last headers and returns their values, if they have exactly these names.
@@ -171,14 +245,4 @@ fn pop_headers<'a, const N: usize>(
     parts.headers.end = last.first()?.header.start;
     parts.headers_count = kept;
     Some(values)
-}
-
-const fn timestamp_ms(header: &BatchHeader, parts: &RecordParts) -> i64 {
-    if header.attributes & LOG_APPEND_TIME == 0 {
-        header
-            .base_timestamp_ms
-            .wrapping_add(parts.sizes.timestamp_delta)
-    } else {
-        header.max_timestamp_ms
-    }
 }

@@ -1,44 +1,51 @@
 //! `sizegate divert list`: summarises the diverted records that are not back in their topic.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::Args;
 use serde_json::{Value, json};
-use sizegate_cluster::Cluster;
 use sizegate_policy::findings::{Comparison, MaxRecordAge};
 use sizegate_protocol::text::{
     counted, fitted_table, grouped, paragraph, rfc3339, row, shell_command,
 };
 
-use super::copy::{DivertedRecord, redriven_identity};
-use super::side_topics::for_each_copy;
+use super::copy::DivertedRecord;
+use super::history::History;
+use super::plan::{Status, plan};
+use super::selection::Selection;
+use super::side_topics::SideTopics;
 use super::with_comparison;
+use crate::cli::batches::Source;
 use crate::cli::claim::Common;
 use crate::cli::output::{CommandOutput, exit_code};
-use crate::cli::redrive::{Origin, abridged};
+use crate::cli::redrive::{Omitted, Origin, Withheld, abridged};
 
 /// Arguments of `divert list`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   sizegate divert list logs -c sizegate.yaml
+  sizegate divert list logs --since 24h --client-id shipper -c sizegate.yaml
   sizegate divert list logs traces --output json -c sizegate.yaml
 
-A record expires at its timestamp plus the side topic's retention.ms; retention.bytes can delete it earlier. The \
-command reads the whole original topic to recognise records that were already redriven.
+A record expires at its timestamp plus the side topic's retention.ms; retention.bytes can delete it earlier. To \
+recognise records that were already redriven, the command reads their original partitions from the time of the oldest \
+selected record. It also reports the records that redrive withholds, and the flag that sends them.
 
 Exit codes:
   0   No record is waiting
-  1   Records are waiting
+  1   Records are waiting, or are withheld and are not repeats
   2   The command could not be completed
   64  Invalid configuration or usage")]
 pub(in crate::cli) struct ListArgs {
     /// Topics that the records were diverted from
     #[arg(value_name = "TOPIC", required = true)]
     topics: Vec<String>,
+    #[command(flatten)]
+    selection: Selection,
     /// The shared arguments.
     #[command(flatten)]
     common: Common,
@@ -80,121 +87,157 @@ impl Expiry {
 struct Entry {
     record: DivertedRecord,
     expiry: Expiry,
-    is_redriven: bool,
+    status: Status,
 }
 
-/// The copies of one origin.
+impl Entry {
+    const fn withheld(&self) -> Option<Withheld> {
+        match self.status {
+            Status::Withheld(reason) => Some(reason),
+            _ => None,
+        }
+    }
+}
+
+/// The selected copies of one origin.
 struct Listing<'a> {
     topic: &'a str,
     side_topics: Vec<String>,
     entries: Vec<Entry>,
+    omitted: Omitted,
 }
 
 pub(super) fn run(args: &ListArgs) -> ExitCode {
-    with_comparison(&args.common, &args.topics, async |comparison, cluster| {
-        let mut listings = Vec::new();
-        for topic in &args.topics {
-            listings.push(Listing::read(topic, comparison, cluster).await?);
-        }
-        let texts: Vec<_> = listings
-            .iter()
-            .map(|listing| listing.text(comparison))
-            .collect();
-        Ok(CommandOutput {
-            text: texts.join("\n"),
-            json: json!({"topics": listings.iter().map(Listing::to_json).collect::<Vec<_>>()}),
-            exit: exit_code(
-                listings
-                    .iter()
-                    .any(|listing| listing.waiting().next().is_some()),
-                false,
-            ),
-        })
-    })
+    with_comparison(
+        &args.common,
+        &args.topics,
+        &args.selection,
+        async |comparison, source| {
+            let mut listings = Vec::new();
+            for topic in &args.topics {
+                listings.push(Listing::read(topic, &args.selection, comparison, source).await?);
+            }
+            let texts: Vec<_> = listings
+                .iter()
+                .map(|listing| listing.text(&args.selection, comparison))
+                .collect();
+            Ok(CommandOutput {
+                text: texts.join("\n"),
+                json: json!({"topics": listings.iter().map(Listing::to_json).collect::<Vec<_>>()}),
+                exit: exit_code(
+                    listings
+                        .iter()
+                        .any(|listing| listing.open().next().is_some()),
+                    false,
+                ),
+            })
+        },
+    )
 }
 
 impl<'a> Listing<'a> {
     async fn read(
         topic: &'a str,
+        selection: &Selection,
         comparison: &Comparison<'_>,
-        cluster: &Cluster,
+        source: &Source<'_>,
     ) -> Result<Self, String> {
-        let mut copies = Vec::new();
-        let side_topics = for_each_copy(topic, comparison, cluster, async |copy| {
-            copies.push((copy.identity(), copy.record));
-            Ok(())
-        })
-        .await?;
-        let mut redriven = HashSet::new();
+        let SideTopics { names, copies } = SideTopics::read(topic, comparison, source).await?;
+        let mut history = History::default();
         if !copies.is_empty() {
-            match Origin::read(topic, cluster, comparison.commands(), redriven_identity).await {
-                Ok(origin) => redriven = origin.redriven,
+            let reading = async {
+                let mut origin = Origin::open(topic, source).await?;
+                History::read(&mut origin, &copies, selection, false).await
+            };
+            match reading.await {
+                Ok(read) => history = read,
                 Err(why) => {
                     eprintln!("sizegate: some of these records may already be redriven: {why}")
                 }
             }
         }
-        let entries = copies.into_iter().map(|(identity, record)| Entry {
+        let (statuses, total) = (plan(&copies, &history, |_| false), copies.len());
+        let selected = copies
+            .into_iter()
+            .zip(statuses)
+            .filter(|(record, _)| selection.contains(record));
+        let entries = Vec::from_iter(selected.map(|(record, status)| Entry {
             expiry: Expiry::of(comparison, &record),
-            is_redriven: redriven.contains(&identity),
+            status,
             record,
-        });
+        }));
         Ok(Self {
             topic,
-            side_topics,
-            entries: entries.collect(),
+            side_topics: names,
+            omitted: Omitted::new(
+                entries.iter().filter_map(Entry::withheld),
+                total.saturating_sub(entries.len()),
+            ),
+            entries,
         })
     }
 
-    fn waiting(&self) -> impl Iterator<Item = &Entry> {
-        self.entries.iter().filter(|entry| !entry.is_redriven)
+    fn count(&self, status: Status) -> u64 {
+        self.entries
+            .iter()
+            .filter(|entry| entry.status == status)
+            .count() as u64
+    }
+
+    /// Returns the records that may be missing from their topic.
+    fn open(&self) -> impl Iterator<Item = &Entry> {
+        self.entries.iter().filter(|entry| {
+            entry.status == Status::Waiting
+                || entry.withheld().is_some_and(Withheld::needs_decision)
+        })
     }
 
     fn largest_bytes(&self) -> Option<u64> {
-        self.waiting().map(|entry| entry.record.record_bytes).max()
+        self.open().map(|entry| entry.record.record_bytes).max()
     }
 
     fn first_expiry(&self) -> Option<String> {
-        self.waiting()
+        self.open()
             .map(|entry| entry.expiry)
             .min()
             .map(Expiry::text)
     }
 
-    fn text(&self, comparison: &Comparison<'_>) -> String {
-        let waiting = self.waiting().count();
-        let records = |count: usize| counted(count as u64, "record");
+    fn text(&self, selection: &Selection, comparison: &Comparison<'_>) -> String {
+        let records = |status| counted(self.count(status), "record");
         let mut rows = vec![
             row(["topic", self.topic]),
             row(["side topic", &self.side_topics.join(", ")]),
-            row([
-                "redriven",
-                &records(self.entries.len().saturating_sub(waiting)),
-            ]),
-            row(["waiting", &records(waiting)]),
+            row(["redriven", &records(Status::Redriven)]),
+            row(["waiting", &records(Status::Waiting)]),
         ];
+        let mut omitted = self.omitted.text();
+        if !omitted.is_empty() {
+            omitted.insert(0, '\n');
+        }
         let Some((largest_bytes, expiry)) = self.largest_bytes().zip(self.first_expiry()) else {
-            return fitted_table(&rows);
+            return fitted_table(&rows) + &omitted;
         };
         rows.push(row(["largest", &counted(largest_bytes, "byte")]));
         rows.push(row(["first expiry", &expiry]));
         let command = format!(
-            "sizegate divert redrive {}{}",
+            "sizegate divert redrive {}{}{}",
             self.topic,
+            selection.arguments(),
             comparison.commands().sizegate_arguments()
         );
         format!(
-            "{}\n{}\nTo see which records can be sent back, run:\n{}",
+            "{}\n{}{omitted}\nTo see which records can be sent back, run:\n{}",
             fitted_table(&rows),
             self.describe_senders(),
             shell_command("  ", &command)
         )
     }
 
-    /// Lists the senders of the waiting records, the most frequent first.
+    /// Lists the senders of the open records, the most frequent first.
     fn describe_senders(&self) -> String {
         let mut senders: BTreeMap<String, (u64, u64)> = BTreeMap::new();
-        for Entry { record, .. } in self.waiting() {
+        for Entry { record, .. } in self.open() {
             let mut sender = format!("client \"{}\"", record.client_id);
             sender.extend(
                 record
@@ -228,18 +271,25 @@ impl<'a> Listing<'a> {
             let mut record = record_json(&entry.record);
             if let Value::Object(fields) = &mut record {
                 fields.insert("expiry".to_owned(), json!(entry.expiry.text()));
-                fields.insert("redriven".to_owned(), json!(entry.is_redriven));
+                fields.insert(
+                    "redriven".to_owned(),
+                    json!(entry.status == Status::Redriven),
+                );
+                fields.insert(
+                    "withheld".to_owned(),
+                    json!(entry.withheld().map(Withheld::label)),
+                );
             }
             record
         });
-        json!({
+        self.omitted.add_to(json!({
             "topic": self.topic,
             "side_topics": self.side_topics,
-            "waiting": self.waiting().count(),
+            "waiting": self.count(Status::Waiting),
             "largest_bytes": self.largest_bytes(),
             "first_expiry": self.first_expiry(),
             "records": records.collect::<Vec<_>>(),
-        })
+        }))
     }
 }
 

@@ -4,10 +4,9 @@
 //! * Records go directly to the brokers, so they cannot be diverted again.
 //! * The side topic is never changed, and only one record at a time is being written.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::process::ExitCode;
 use std::slice;
-use std::time::UNIX_EPOCH;
 
 use bytes::Bytes;
 use clap::Args;
@@ -17,13 +16,19 @@ use sizegate_policy::findings::{AclResource, Comparison};
 use sizegate_protocol::codec::Decoders;
 use sizegate_protocol::text::{paragraph, row, table_or_list};
 
-use super::copy::{DivertedRecord, Position, StoredCopy, redriven_identity};
+use super::copy::{DivertedRecord, Position, StoredCopy};
+use super::history::History;
 use super::limits::{NeededLimit, needed_limits};
 use super::list::record_json;
-use super::side_topics::for_each_copy;
+use super::plan::{Status, plan};
+use super::selection::Selection;
+use super::side_topics::{SideTopics, read_again};
 use super::with_comparison;
+use crate::cli::batches::Source;
 use crate::cli::claim::Common;
-use crate::cli::redrive::{Origin, Redrivable, RedriveOutcome, report, with_producer};
+use crate::cli::redrive::{
+    Origin, Redrivable, RedriveOutcome, Withheld, now_ms, report, with_producer,
+};
 
 /// Arguments of `divert redrive`.
 #[derive(Debug, Args)]
@@ -31,15 +36,19 @@ use crate::cli::redrive::{Origin, Redrivable, RedriveOutcome, report, with_produ
 Examples:
   sizegate divert redrive logs -c sizegate.yaml
   sizegate divert redrive logs --apply -c sizegate.yaml
+  sizegate divert redrive logs --client-id shipper --since 24h -c sizegate.yaml
 
 Without --apply, this is a dry run. Each record that the limits accept is appended to its original partition with its \
-key, value, codec and headers, and a new timestamp. The others are reported with the limits that they need. The \
-command reads the whole topic to skip records that were already redriven. Records of a compacted topic are never \
-redriven.
+key, value, codec and headers, and a new timestamp. The others are reported with the limits that they need. \
+Records of a compacted topic are never redriven.
+
+The command is safe to repeat, one run at a time. It skips records that were already redriven. Unless a flag includes \
+them, it withholds repeats, uncertain records and records of an earlier topic with the same name. Equal records from \
+separate batches look like a producer's retries, so they count as repeats.
 
 Exit codes:
-  0   Nothing is left to do
-  1   Some records cannot be redriven, or are ready for --apply
+  0   Nothing is left to do, except for withheld repeats
+  1   Some records cannot be redriven, are withheld, or are ready for --apply
   2   The command could not be completed
   64  Invalid configuration or usage")]
 pub(in crate::cli) struct RedriveArgs {
@@ -48,19 +57,52 @@ pub(in crate::cli) struct RedriveArgs {
     /// Write the records instead of only reporting the plan
     #[arg(long)]
     apply: bool,
+    /// Also send copies that equal a waiting or redriven record, as a producer's retries do
+    #[arg(long)]
+    include_repeats: bool,
+    /// Also send records that may be duplicates: the topic may have deleted their redrive, or they equal a copy from
+    /// sizegate 0.3.0
+    #[arg(long)]
+    include_uncertain: bool,
+    /// Also send records that were diverted before the topic was deleted and created again
+    #[arg(long)]
+    include_earlier_topic: bool,
+    #[command(flatten)]
+    selection: Selection,
     /// The shared arguments.
     #[command(flatten)]
     common: Common,
+}
+
+impl RedriveArgs {
+    const fn includes(&self, reason: Withheld) -> bool {
+        match reason {
+            Withheld::Repeat => self.include_repeats,
+            Withheld::EarlierTopic => self.include_earlier_topic,
+            Withheld::NoRefusalId | Withheld::OriginDeleted => self.include_uncertain,
+        }
+    }
+
+    /// Returns the flags that choose the records, for a printed command.
+    fn arguments(&self) -> String {
+        let reasons = [
+            Withheld::Repeat,
+            Withheld::OriginDeleted,
+            Withheld::EarlierTopic,
+        ];
+        let included = reasons.into_iter().filter(|reason| self.includes(*reason));
+        included
+            .map(|reason| format!(" {}", reason.flag()))
+            .chain([self.selection.arguments()])
+            .collect()
+    }
 }
 
 /// The state of one run.
 struct Redrive<'a> {
     args: &'a RedriveArgs,
     comparison: &'a Comparison<'a>,
-    cluster: &'a Cluster,
-    producer: &'a Producer,
-    /// The origin is read when the first copy is found, because it may be large.
-    origin: Option<Origin<'a>>,
+    source: &'a Source<'a>,
     decoders: Decoders,
     /// The values that would accept all records, by the owner and key of each setting.
     needed: BTreeMap<(String, &'static str), u64>,
@@ -70,33 +112,29 @@ pub(super) fn run(args: &RedriveArgs) -> ExitCode {
     with_comparison(
         &args.common,
         slice::from_ref(&args.topic),
-        async |comparison, cluster| {
-            check_access(args, comparison, cluster).await?;
-            let mut outcomes = Vec::new();
-            let needed = with_producer(cluster, async |producer| {
-                let mut run = Redrive {
-                    args,
-                    comparison,
-                    cluster,
-                    producer,
-                    origin: None,
-                    decoders: Decoders::new(),
-                    needed: BTreeMap::new(),
-                };
-                for_each_copy(&args.topic, comparison, cluster, async |copy| {
-                    let outcome = run.redrive(&copy).await?;
-                    outcomes.push((copy.record, outcome));
-                    Ok(())
-                })
-                .await?;
-                Ok(run.needed)
-            })
-            .await?;
-            let needed: Vec<_> = needed
+        &args.selection,
+        async |comparison, source| {
+            check_access(args, comparison, source.cluster).await?;
+            let copies = SideTopics::read(&args.topic, comparison, source)
+                .await?
+                .copies;
+            let total = copies.len();
+            let mut run = Redrive {
+                args,
+                comparison,
+                source,
+                decoders: Decoders::new(),
+                needed: BTreeMap::new(),
+            };
+            let outcomes = run.redrive_all(copies).await?;
+            let needed: Vec<_> = run
+                .needed
                 .into_iter()
                 .map(|((of, key), value)| NeededLimit { of, key, value })
                 .collect();
-            let mut output = report(&args.topic, args.apply, &outcomes, comparison.commands());
+            let unselected = total.saturating_sub(outcomes.len());
+            let arguments = args.arguments() + comparison.commands().sizegate_arguments();
+            let mut output = report(&args.topic, args.apply, &outcomes, unselected, &arguments);
             output.text += &describe_needed(&needed);
             if let Value::Object(fields) = &mut output.json {
                 fields.shift_remove("erased");
@@ -145,18 +183,61 @@ async fn check_access(
 }
 
 impl Redrive<'_> {
-    async fn redrive(&mut self, copy: &StoredCopy<'_>) -> Result<RedriveOutcome, String> {
-        let (topic, partition) = (self.args.topic.as_str(), copy.record.original_partition);
-        let origin = match &mut self.origin {
-            Some(origin) => origin,
-            unread => {
-                let commands = self.comparison.commands();
-                unread.insert(Origin::read(topic, self.cluster, commands, redriven_identity).await?)
-            }
-        };
-        if origin.redriven.contains(&copy.identity()) {
-            return Ok(RedriveOutcome::AlreadyRedriven);
+    /// Returns the selected copies with their outcomes. All copies are planned before any is sent, because a later one can
+    /// show that an earlier one is a repeat.
+    async fn redrive_all(
+        &mut self,
+        copies: Vec<DivertedRecord>,
+    ) -> Result<Vec<(DivertedRecord, RedriveOutcome)>, String> {
+        if copies.is_empty() {
+            return Ok(Vec::new());
         }
+        let (args, source) = (self.args, self.source);
+        let mut origin = Origin::open(&args.topic, source).await?;
+        let history = History::read(&mut origin, &copies, &args.selection, args.apply).await?;
+        let statuses = plan(&copies, &history, |reason| args.includes(reason));
+        let mut planned = Vec::from_iter(copies.into_iter().zip(statuses));
+        planned.retain(|(record, _)| args.selection.contains(record));
+
+        let waiting = planned
+            .iter()
+            .filter(|(_, status)| *status == Status::Waiting);
+        let (positions, mut sent): (Vec<_>, HashMap<_, _>) = waiting
+            .map(|(record, _)| (&record.at, (record.identity, None)))
+            .unzip();
+        with_producer(source.cluster, async |producer| {
+            read_again(&args.topic, &positions, source, async |copy| {
+                if let Some(outcome) = sent.get_mut(&copy.record.identity) {
+                    *outcome = Some(self.redrive(copy, &origin, producer).await?);
+                }
+                Ok(())
+            })
+            .await
+        })
+        .await?;
+
+        let outcomes = planned.into_iter().map(|(record, status)| {
+            let outcome = match status {
+                Status::Redriven => RedriveOutcome::AlreadyRedriven,
+                Status::Withheld(reason) => RedriveOutcome::Withheld(reason),
+                Status::Waiting => sent.remove(&record.identity).flatten().unwrap_or_else(|| {
+                    RedriveOutcome::Impossible(
+                        "the side topic deleted it during this run".to_owned(),
+                    )
+                }),
+            };
+            (record, outcome)
+        });
+        Ok(outcomes.collect())
+    }
+
+    async fn redrive(
+        &mut self,
+        copy: &StoredCopy<'_>,
+        origin: &Origin<'_>,
+        producer: &Producer,
+    ) -> Result<RedriveOutcome, String> {
+        let (topic, partition) = (self.args.topic.as_str(), copy.record.original_partition);
         let accepted = origin
             .obstacle(partition)
             .map_or_else(|| self.accepted_batch(copy), Err);
@@ -165,7 +246,7 @@ impl Redrive<'_> {
             Ok(_) if !self.args.apply => return Ok(RedriveOutcome::Ready),
             Ok(batch) => batch,
         };
-        let offered = self.producer.offer_batch(&topic.into(), partition, batch);
+        let offered = producer.offer_batch(&topic.into(), partition, batch);
         match async { offered?.wait().await }.await {
             Ok(_) => Ok(RedriveOutcome::Redriven),
             Err(WriteError::Refused(why)) => Ok(RedriveOutcome::Impossible(format!(
@@ -179,8 +260,7 @@ impl Redrive<'_> {
 
     /// Returns the batch to write, or the reason why the origin does not accept it.
     fn accepted_batch(&mut self, copy: &StoredCopy<'_>) -> Result<Bytes, String> {
-        let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
-        let batch = copy.for_origin(i64::try_from(now_ms).unwrap_or(i64::MAX));
+        let batch = copy.for_origin(now_ms());
         let batch = batch.map_err(|error| format!("it cannot be encoded: {error}"))?;
         let needed = needed_limits(
             self.comparison,

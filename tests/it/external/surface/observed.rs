@@ -533,6 +533,22 @@ fn json_fields_exit_codes_and_refusal_fields() {
         .start();
     store(&sizegate.node(1), 900);
     claims.make(&sizegate, 0);
+    // The second copy is a repeat, which the `divert` commands withhold.
+    let logs = sizegate_test_support::Topic {
+        name: "logs".to_owned(),
+        id: Default::default(),
+    };
+    let now_ms = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as i64;
+    let retried = [Part::new(
+        &logs,
+        batch([Record::of_a(2_000)]).base_timestamp(now_ms).build(),
+    )];
+    for _ in 0..2 {
+        assert_eq!(
+            Connection::open(sizegate.node(1)).produce(9, 1, &retried)[0].code,
+            0
+        );
+    }
 
     let mut refusals = Entries::new();
     refuse_batches(&kafka, &sizegate, &mut refusals);

@@ -1,10 +1,15 @@
 //! `divert list` and `divert redrive` find diverted records and send each one back once.
 
+mod reading;
+mod releases;
+mod repeats;
+mod selection;
+mod uncertain;
+
 use std::process::Command;
 use std::time::{Duration, UNIX_EPOCH};
 
 use serde_json::{Value, json};
-use sizegate_test_support::admin::fetch_stored;
 use sizegate_test_support::batch::Codec;
 use sizegate_test_support::{
     Connection, Kafka, Part, Record, Sizegate, Topic, batch, command, eventually, programs,
@@ -70,6 +75,50 @@ impl Topics {
         ran.json()
     }
 
+    /// Runs a `divert` command, checks its exit code and returns its text on one line.
+    #[track_caller]
+    fn text(&self, line: &str, code: i32) -> String {
+        let line = format!("divert {line} {}", self.main.name);
+        let ran = command::sizegate(&Vec::from_iter(line.split(' ')), &self.yaml(HIGH));
+        assert_eq!(ran.code, code, "{ran:?}");
+        Vec::from_iter(ran.out.split_whitespace()).join(" ")
+    }
+
+    /// Asserts that both commands withhold this many records, in JSON and in text. Returns the flag that they advise.
+    #[track_caller]
+    fn assert_withheld(&self, records: u64, reason: &str, code: i32) -> String {
+        let listed = &self.run("list", HIGH, code)["topics"][0];
+        let applied = self.run("redrive --apply", HIGH, code);
+        assert_eq!(listed["withheld_reasons"], applied["withheld_reasons"]);
+        assert_eq!([&listed["waiting"], &applied["back"]], [0, 0]);
+        assert_eq!([&listed["withheld"], &applied["withheld"]], [records; 2]);
+        let entry = &listed["withheld_reasons"][0];
+        assert!(
+            entry["reason"] == reason && entry["records"] == records,
+            "{entry}"
+        );
+        let [why, flag] = ["why", "flag"].map(|field| entry[field].as_str().unwrap());
+        for text in ["list", "redrive"].map(|name| self.text(name, code)) {
+            let words = [&format!("withheld: {records} record"), why, flag];
+            assert!(words.iter().all(|words| text.contains(words)), "{text}");
+        }
+        flag.to_owned()
+    }
+
+    fn proxy(&self) -> Sizegate {
+        Sizegate::start(kafka(), &self.rules(LOW))
+    }
+
+    /// Sends records with this timestamp to partition 0 of the origin.
+    fn send_at(&self, address: &str, timestamp_ms: i64, records: impl IntoIterator<Item = Record>) {
+        send(
+            address,
+            &self.main,
+            0,
+            batch(records).base_timestamp(timestamp_ms).build(),
+        );
+    }
+
     /// Reads the origin with kcat.
     fn stored(&self) -> Vec<Value> {
         let output = Command::new(programs::script("install/debian.sh", &["kcat"]))
@@ -96,76 +145,19 @@ impl Topics {
     }
 }
 
+fn now_ms() -> i64 {
+    UNIX_EPOCH.elapsed().unwrap().as_millis() as i64
+}
+
+/// Returns a record that the low limit diverts.
+fn large(key: impl ToString) -> Record {
+    Record::of_a(2_000).key(key.to_string())
+}
+
 fn send(address: &str, topic: &Topic, partition: i32, batch: bytes::Bytes) {
     let part = Part::at(topic, partition, batch);
     let response = Connection::open(address).produce(9, -1, &[part]).remove(0);
     assert_eq!(response.code, 0, "{response:?}");
-}
-
-/// Splits stored batches, each of which starts with its offset and its length.
-fn batches(mut log: &[u8]) -> Vec<Vec<u8>> {
-    let mut all = Vec::new();
-    while !log.is_empty() {
-        let length = u32::from_be_bytes(log[8..12].try_into().unwrap()) as usize;
-        all.push(log.split_off(..12 + length).unwrap().to_vec());
-    }
-    all
-}
-
-#[test]
-fn copies_of_0_3_0_return_once_with_their_content_order_and_codec() {
-    let topics = Topics {
-        main: kafka().create_topic("origin-0.3.0", 2, 1, &[]),
-        side: kafka().topic("side", 1, &KEPT),
-    };
-    let fixture = std::fs::read(programs::repo().join("tests/data/diverted/0.3.0.bin")).unwrap();
-    for mut copy in batches(&fixture) {
-        // The offset, the producer id and its sequence belong to the cluster that stored the batch.
-        copy[..8].fill(0);
-        copy[43..57].fill(0xff);
-        let crc = crc32c::crc32c(&copy[21..]);
-        copy[17..21].copy_from_slice(&crc.to_be_bytes());
-        send(&kafka().bootstrap(), &topics.side, 0, copy.into());
-    }
-    let listed = &topics.run("list", LOW, 1)["topics"][0];
-    assert_eq!(listed["waiting"], 10);
-    assert_eq!(listed["first_expiry"], "2120-08-20T12:26:40.000Z");
-    assert_eq!(listed["largest_bytes"], listed["records"][1]["size_bytes"]);
-    assert_eq!(listed["records"][0]["client_id"], "shipper");
-    assert_eq!(listed["records"][0]["principal"], Value::Null);
-
-    assert_eq!(topics.run("redrive --apply", LOW, 1)["not"], 10);
-    assert_eq!(topics.run("redrive", HIGH, 1)["ready"], 10);
-    assert_eq!(topics.stored().len(), 0);
-    let started_ms = UNIX_EPOCH.elapsed().unwrap().as_millis() as u64;
-    assert_eq!(topics.run("redrive --apply", HIGH, 0)["back"], 10);
-    assert_eq!(topics.run("redrive --apply", HIGH, 0)["back_before"], 10);
-    assert_eq!(topics.run("list", LOW, 0)["topics"][0]["waiting"], 0);
-
-    let stored = topics.stored();
-    assert_eq!(stored.len(), 10);
-    for (index, record) in stored.iter().enumerate() {
-        assert_eq!(record["partition"], 1);
-        assert_eq!(record["key"], index.to_string());
-        assert_eq!(record["payload"], "A".repeat(1_500 + index % 2));
-        assert!(record["ts"].as_u64().unwrap() >= started_ms);
-        let own = ["sizegate.topic", "other", "sizegate.principal", "admin"];
-        let (time, position) = (
-            (TIME + index as i64).to_string(),
-            format!("{}/0/{index}", topics.side.name),
-        );
-        let added = [
-            "sizegate.original_timestamp",
-            &time,
-            "sizegate.redriven_from",
-            &position,
-        ];
-        assert_eq!(record["headers"], json!([own, added].concat()));
-    }
-    let log = fetch_stored(&kafka().bootstrap(), &topics.main.name, 1, 1 << 20);
-    let codecs: Vec<u8> = batches(&log).iter().map(|batch| batch[22]).collect();
-    assert_eq!(codecs, [0, 0, 1, 1, 2, 2, 3, 3, 4, 4]);
-    assert_eq!(kafka().latest_offset(&topics.side.name, 0), 10);
 }
 
 #[test]

@@ -179,6 +179,61 @@ fn a_redriven_record_shows_as_resolved_and_is_not_redriven_into_a_compacted_topi
 }
 
 #[test]
+fn a_fallback_record_whose_redrive_may_be_deleted_is_sent_only_on_request() {
+    let deployment = deploy();
+    let (kafka, topic, yaml) = (
+        deployment.kafka,
+        deployment.topic("age", &[]),
+        deployment.yaml(),
+    );
+    let name = topic.name.as_str();
+    deployment.produce(&topic, "key", 1);
+    let fallback = Topic {
+        name: format!("{name}.claim.missing"),
+        ..topic.clone()
+    };
+    let record = stored(kafka, &topic, 0)
+        .header("x-claim-error", "missing")
+        .header("x-original-topic", name)
+        .header("x-original-topic-id", topic.id.to_string())
+        .header("x-original-partition", "0")
+        .header("x-original-offset", "0");
+    let parts = [Part::new(
+        &fallback,
+        batch([record]).base_timestamp(1_600_000_000_000).build(),
+    )];
+    assert_eq!(
+        Connection::open(kafka.bootstrap()).produce(9, -1, &parts)[0].code,
+        0
+    );
+    // Only the original is deleted.
+    admin::delete_records(&kafka.bootstrap(), name, 1);
+    assert_eq!(claim(&yaml, &["redrive", name, "--apply"], 0)["back"], 1);
+
+    admin::delete_records(&kafka.bootstrap(), name, 2);
+    for command in [&["fallback", name][..], &["redrive", name, "--apply"]] {
+        let text = claim_text(&yaml, command, 1).out;
+        assert_mentions(&text, "withheld: 1 record: uncertain");
+        assert_mentions(&text, "--include-uncertain");
+        for (since, code) in [("2020-09-13T12:26:40Z", 1), ("2020-09-13T12:26:40.001Z", 0)] {
+            claim(&yaml, &[command, &["--since", since]].concat(), code);
+        }
+    }
+    assert_eq!(kafka.latest_offset(name, 0), 2);
+    for back in [1, 0] {
+        assert_eq!(
+            claim(
+                &yaml,
+                &["redrive", name, "--apply", "--include-uncertain"],
+                0
+            )["back"],
+            back
+        );
+    }
+    claim(&yaml, &["fallback", name], 0);
+}
+
+#[test]
 fn a_compacted_topic_gets_no_expiring_ticket_and_its_old_ones_are_reported() {
     let deployment = deploy();
     let compacted = deployment.topic("age", &[("cleanup.policy", "compact")]);

@@ -1,0 +1,141 @@
+//! Finds out from the origin which copies were redriven, and reads only the parts of it that can hold a redrive.
+//!
+//! Invariant: a redriven record is in its copy's original partition, and has a later timestamp than the copy.
+
+use std::collections::{HashMap, HashSet};
+
+use sizegate_cluster::Position;
+use uuid::Uuid;
+
+use super::copy::{DivertedRecord, RedrivenRecord};
+use super::selection::Selection;
+use crate::cli::redrive::{Identity, Origin, now_ms};
+
+/// The time by which a producer's clock is assumed to be ahead at most. It covers a clock that is set to any local time.
+const MAX_CLOCK_SKEW_MS: i64 = 24 * 60 * 60 * 1000;
+
+/// The facts about earlier redrives that an origin holds. The default knows of none.
+#[derive(Default)]
+pub(super) struct History {
+    /// The origin's id, or nil if it is unknown.
+    pub topic_id: Uuid,
+    /// The identities of the copies that are back.
+    pub redriven: HashSet<Identity>,
+    /// The sorted original timestamps of redriven records whose own copies have expired, by content.
+    pub expired: HashMap<Identity, Vec<i64>>,
+    /// The partitions that have deleted records, with the timestamp of their oldest record if it has one.
+    pub truncated: HashMap<i32, Option<i64>>,
+    /// The time at which the origin was read.
+    pub read_at_ms: i64,
+}
+
+impl History {
+    /// Reads the history of the selected copies.
+    pub(super) async fn read(
+        origin: &mut Origin<'_>,
+        copies: &[DivertedRecord],
+        selection: &Selection,
+        will_write: bool,
+    ) -> Result<Self, String> {
+        let identities: HashSet<_> = copies.iter().map(|copy| copy.identity).collect();
+        let contents: HashSet<_> = copies.iter().map(|copy| copy.content).collect();
+        let mut selected: HashMap<i32, Vec<&DivertedRecord>> = HashMap::new();
+        for copy in copies.iter().filter(|copy| selection.contains(copy)) {
+            selected
+                .entry(copy.original_partition)
+                .or_default()
+                .push(copy);
+        }
+        let mut history = Self {
+            topic_id: origin.topic_id(),
+            read_at_ms: now_ms(),
+            ..Self::default()
+        };
+        for partition in origin.partitions() {
+            let Some(selected) = selected.get(&partition) else {
+                continue;
+            };
+            if will_write {
+                origin.await_replication(partition).await?;
+            }
+            let oldest = origin.oldest_record(partition).await?;
+            let has_append_time = oldest.is_some_and(|oldest| oldest.has_append_time);
+            // `None` sorts first.
+            let since_ms = selected
+                .iter()
+                .map(|copy| history.search_from_ms(copy, has_append_time))
+                .min();
+            let from = since_ms.flatten().map_or(Position::Start, Position::Time);
+            let from = origin.offset(partition, from).await?;
+            let reading = origin.read(partition, from, |batch, parts| {
+                let Some(record) = RedrivenRecord::read(partition, batch, parts) else {
+                    return;
+                };
+                if identities.contains(&record.identity) {
+                    history.redriven.insert(record.identity);
+                } else if contents.contains(&record.content) {
+                    history
+                        .expired
+                        .entry(record.content)
+                        .or_default()
+                        .push(record.original_ms);
+                }
+            });
+            if reading.await? > 0 {
+                // Read it again, because the broker may have deleted records meanwhile.
+                let oldest_ms = origin
+                    .oldest_record(partition)
+                    .await?
+                    .map(|oldest| oldest.timestamp_ms);
+                history
+                    .truncated
+                    .insert(partition, oldest_ms.filter(|ms| *ms >= 0));
+            }
+        }
+        history
+            .expired
+            .values_mut()
+            .for_each(|times| times.sort_unstable());
+        Ok(history)
+    }
+
+    /// Returns the time after which a copy was diverted, unless its timestamp is missing or in the future.
+    fn diverted_after_ms(&self, copy: &DivertedRecord) -> Option<i64> {
+        copy.earliest_ms().filter(|ms| *ms <= self.read_at_ms)
+    }
+
+    /// Returns the lowest timestamp that a copy's redrive can have, if it is known.
+    fn search_from_ms(&self, copy: &DivertedRecord, has_append_time: bool) -> Option<i64> {
+        // The broker and sizegate 0.4.0 stamp a redriven record by their own clocks, whatever the copy's timestamp is.
+        let is_by_other_clock = has_append_time || copy.topic_id.is_none();
+        let skew_ms = if is_by_other_clock {
+            MAX_CLOCK_SKEW_MS
+        } else {
+            0
+        };
+        Some(self.diverted_after_ms(copy)?.saturating_sub(skew_ms))
+    }
+
+    /// Returns whether the origin has deleted records that were written after this copy.
+    pub(super) fn may_have_deleted(&self, copy: &DivertedRecord) -> bool {
+        self.truncated
+            .get(&copy.original_partition)
+            .is_some_and(|oldest_ms| {
+                let times = oldest_ms.zip(self.diverted_after_ms(copy));
+                times.is_none_or(|(oldest_ms, diverted_ms)| oldest_ms > diverted_ms)
+            })
+    }
+
+    /// Counts the redriven records that equal this copy, but whose own copies have expired.
+    pub(super) fn expired_equals(&self, copy: &DivertedRecord) -> usize {
+        let Some((times, produced_ms)) = self.expired.get(&copy.content).zip(copy.produced_ms)
+        else {
+            return 0;
+        };
+        // The two differ only in a side topic with `LogAppendTime`, where each retry has its own timestamp.
+        let first = times.partition_point(|ms| *ms < produced_ms);
+        times
+            .partition_point(|ms| *ms <= copy.timestamp_ms)
+            .saturating_sub(first)
+    }
+}

@@ -1,0 +1,86 @@
+//! Decides which copies a redrive sends. `divert list` and `divert redrive` both use this decision.
+
+use std::collections::{HashMap, HashSet};
+
+use super::copy::DivertedRecord;
+use super::history::History;
+use crate::cli::redrive::{Identity, Withheld, is_earlier_topic};
+
+/// The decision on one copy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Status {
+    Redriven,
+    Waiting,
+    Withheld(Withheld),
+}
+
+/// Returns the status of each copy. `is_included` tells the reasons that the operator has overridden.
+pub(super) fn plan(
+    copies: &[DivertedRecord],
+    history: &History,
+    is_included: impl Fn(Withheld) -> bool,
+) -> Vec<Status> {
+    let (mut equals, mut groups) = (HashMap::<_, Vec<_>>::new(), HashMap::<_, Vec<_>>::new());
+    for copy in copies.iter().filter(|copy| copy.produced_ms.is_some()) {
+        equals.entry(copy.sent).or_default().push(copy);
+        if copy.refusal_id.is_some() {
+            groups
+                .entry((copy.sent, &copy.principal))
+                .or_default()
+                .push(copy);
+        }
+    }
+    let repeats: HashSet<_> = groups
+        .into_values()
+        .flat_map(|group| repeats(group, history))
+        .collect();
+    // A copy of 0.3.0 names neither its diversion nor its principal.
+    equals.retain(|_, equal| {
+        let has_several =
+            equal.len() > 1 || equal.iter().any(|copy| history.expired_equals(copy) > 0);
+        has_several && equal.iter().any(|copy| copy.refusal_id.is_none())
+    });
+    let status = |copy: &DivertedRecord| {
+        if history.redriven.contains(&copy.identity) {
+            return Status::Redriven;
+        }
+        let reasons = [
+            (Withheld::Repeat, repeats.contains(&copy.identity)),
+            (Withheld::EarlierTopic, is_from_earlier_topic(copy, history)),
+            (Withheld::NoRefusalId, equals.contains_key(&copy.sent)),
+            (Withheld::OriginDeleted, history.may_have_deleted(copy)),
+        ];
+        let reason = reasons
+            .into_iter()
+            .find(|(reason, applies)| *applies && !is_included(*reason));
+        reason.map_or(Status::Waiting, |(reason, _)| Status::Withheld(reason))
+    };
+    copies.iter().map(status).collect()
+}
+
+fn is_from_earlier_topic(copy: &DivertedRecord, history: &History) -> bool {
+    is_earlier_topic(copy.topic_id.unwrap_or_default(), history.topic_id)
+}
+
+/// Returns the copies of a group that exceed the number that one diversion holds at most, less those already redriven.
+fn repeats(mut group: Vec<&DivertedRecord>, history: &History) -> Vec<Identity> {
+    let mut by_diversion = HashMap::<_, usize>::new();
+    for copy in &group {
+        let count = by_diversion.entry(&copy.refusal_id).or_default();
+        *count = count.saturating_add(1);
+    }
+    let originals = by_diversion.into_values().max().unwrap_or(0);
+    let expired = group.first().map_or(0, |copy| history.expired_equals(copy));
+    // The originals are those that are back, and then those that can be sent. The sort is stable, so the rest keep their order.
+    group.sort_by_key(|copy| {
+        (
+            !history.redriven.contains(&copy.identity),
+            is_from_earlier_topic(copy, history),
+        )
+    });
+    let surplus = group.into_iter().skip(originals.saturating_sub(expired));
+    surplus.map(|copy| copy.identity).collect()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,158 @@
+//! Tests the decision on copies with every kind of history.
+
+use uuid::Uuid;
+
+use super::Status::{Redriven, Waiting};
+use super::*;
+use crate::cli::divert::copy::Position;
+
+const TIME: i64 = 1_000;
+const REPEAT: Status = Status::Withheld(Withheld::Repeat);
+const EARLIER: Status = Status::Withheld(Withheld::EarlierTopic);
+const NO_ID: Status = Status::Withheld(Withheld::NoRefusalId);
+const DELETED: Status = Status::Withheld(Withheld::OriginDeleted);
+
+/// Builds equal copies. Each character is a refusal id, and `-` stands for a copy of 0.3.0.
+fn equal_copies(diversions: &str) -> Vec<DivertedRecord> {
+    let copy = |(offset, id): (i64, char)| DivertedRecord {
+        at: Position {
+            topic: "logs.oversized".into(),
+            partition: 0,
+            offset,
+        },
+        original_partition: 0,
+        topic_id: None,
+        produced_ms: Some(TIME),
+        timestamp_ms: TIME,
+        client_id: "app".to_owned(),
+        principal: None,
+        address: None,
+        refusal_id: (id != '-').then(|| id.to_string()),
+        gate: "record".to_owned(),
+        size_bytes: 2,
+        limit_bytes: 1,
+        record_bytes: 2,
+        identity: Identity::of(&[&offset.to_be_bytes()]),
+        content: Identity::of(&[b"content"]),
+        sent: Identity::of(&[b"sent"]),
+    };
+    (0..).zip(diversions.chars()).map(copy).collect()
+}
+
+fn by_default(copies: &[DivertedRecord], history: &History) -> Vec<Status> {
+    plan(copies, history, |_| false)
+}
+
+fn with_oldest(oldest_ms: Option<i64>, read_at_ms: i64) -> History {
+    History {
+        truncated: [(0, oldest_ms)].into(),
+        read_at_ms,
+        ..History::default()
+    }
+}
+
+#[test]
+fn the_largest_diversion_returns_whichever_copies_were_redriven_before() {
+    let copies = equal_copies("abbbcc");
+    for subset in 0u32..1 << copies.len() {
+        let back = copies
+            .iter()
+            .filter(|copy| subset >> copy.at.offset & 1 == 1);
+        let history = History {
+            redriven: back.map(|copy| copy.identity).collect(),
+            ..History::default()
+        };
+        let statuses = by_default(&copies, &history);
+        let count = |wanted| statuses.iter().filter(|status| **status == wanted).count();
+        assert_eq!(count(Redriven), subset.count_ones() as usize);
+        assert_eq!(
+            count(Waiting),
+            3usize.saturating_sub(count(Redriven)),
+            "{subset:b}"
+        );
+        assert_eq!(
+            count(Redriven) + count(Waiting) + count(REPEAT),
+            copies.len()
+        );
+    }
+}
+
+#[test]
+fn a_redrive_counts_after_its_own_copy_has_expired() {
+    for (original_ms, expected) in [(TIME - 1, Waiting), (TIME, REPEAT), (TIME + 1, Waiting)] {
+        let copies = equal_copies("bc");
+        let history = History {
+            expired: [(copies[0].content, vec![original_ms])].into(),
+            ..History::default()
+        };
+        assert_eq!(by_default(&copies, &history), [expected, REPEAT]);
+        let of_0_3_0 = if expected == REPEAT { NO_ID } else { Waiting };
+        assert_eq!(by_default(&equal_copies("-"), &history), [of_0_3_0]);
+    }
+}
+
+#[test]
+fn copies_without_a_timestamp_or_from_different_principals_are_not_repeats() {
+    let mut copies = equal_copies("ab--");
+    copies.iter_mut().for_each(|copy| copy.produced_ms = None);
+    assert_eq!(by_default(&copies, &History::default()), [Waiting; 4]);
+    let mut copies = equal_copies("ab");
+    copies[1].principal = Some("alice".to_owned());
+    assert_eq!(by_default(&copies, &History::default()), [Waiting; 2]);
+}
+
+#[test]
+fn a_copy_that_equals_one_of_0_3_0_is_uncertain() {
+    let history = History::default();
+    assert_eq!(by_default(&equal_copies("-"), &history), [Waiting]);
+    assert_eq!(by_default(&equal_copies("--"), &history), [NO_ID; 2]);
+    assert_eq!(
+        by_default(&equal_copies("-ab"), &history),
+        [NO_ID, NO_ID, REPEAT]
+    );
+}
+
+#[test]
+fn a_copy_is_uncertain_unless_the_oldest_record_precedes_it() {
+    for (oldest_ms, read_at_ms, expected) in [
+        (Some(TIME - 1), TIME, Waiting),
+        (Some(TIME), TIME, Waiting),
+        (Some(TIME + 1), TIME + 2, DELETED),
+        (None, TIME, DELETED),
+        (Some(TIME - 2), TIME - 1, DELETED),
+    ] {
+        let statuses = by_default(&equal_copies("ab"), &with_oldest(oldest_ms, read_at_ms));
+        assert_eq!(
+            statuses,
+            [expected, REPEAT],
+            "{oldest_ms:?} at {read_at_ms}"
+        );
+    }
+}
+
+#[test]
+fn a_retry_that_reached_the_current_topic_is_the_original() {
+    let history = History {
+        topic_id: Uuid::from_u128(2),
+        ..History::default()
+    };
+    let mut copies = equal_copies("ab");
+    copies[0].topic_id = Some(Uuid::from_u128(1));
+    for (id, expected) in [
+        (1, [EARLIER, REPEAT]),
+        (2, [REPEAT, Waiting]),
+        (0, [REPEAT, Waiting]),
+    ] {
+        copies[1].topic_id = Some(Uuid::from_u128(id));
+        assert_eq!(by_default(&copies, &history), expected);
+    }
+}
+
+#[test]
+fn a_flag_overrides_only_its_own_reason() {
+    let (copies, history) = (equal_copies("ab"), with_oldest(None, TIME));
+    let with = |included| plan(&copies, &history, |reason| reason == included);
+    assert_eq!(with(Withheld::Repeat), [DELETED; 2]);
+    assert_eq!(with(Withheld::OriginDeleted), [Waiting, REPEAT]);
+    assert_eq!(plan(&copies, &history, |_| true), [Waiting; 2]);
+}

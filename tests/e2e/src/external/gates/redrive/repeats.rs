@@ -1,0 +1,143 @@
+//! A record that its producer retried returns once.
+
+use std::time::Duration;
+
+use sizegate_test_support::kafka::KafkaOptions;
+use sizegate_test_support::{
+    Connection, Kafka, Part, Program, Record, Sizegate, admin, batch, command, eventually,
+};
+
+use super::{HIGH, KEPT, TIME, Topics, kafka, large};
+
+#[test]
+fn a_record_that_librdkafka_retried_during_an_outage_returns_once() {
+    // A single broker ignores a `min.insync.replicas` that it cannot meet.
+    let mut kafka = Kafka::start("4.4.0", KafkaOptions::default().apart([2]));
+    let follower = kafka.add_broker();
+    let on_first_broker = |topic: &str| admin::leader(&kafka.node(1), topic, 0) == kafka.node(1);
+    let create = |stem: &str, replicas, min_insync| {
+        let configs = [("min.insync.replicas", min_insync)];
+        let mut topics =
+            (0..100).map(|n| kafka.create_topic(&format!("{stem}{n}"), 1, replicas, &configs));
+        topics.find(|topic| on_first_broker(&topic.name)).unwrap()
+    };
+    let (main, side) = (create("logs", 2, "2"), create("side", 1, "1"));
+    let rules = |limit: &str| {
+        format!(
+            "rules: [{{name: logs, topics: [{}], action: divert, divert: {{topic: {}}}, limits: {{record_bytes: {limit}}}}}]",
+            main.name, side.name
+        )
+    };
+    let proxy = Sizegate::before(&kafka.node(1))
+        .yaml(&rules("256KiB"))
+        .start();
+    kafka.kill(follower);
+    let patience = Duration::from_secs(120);
+    eventually(patience, "NOT_ENOUGH_REPLICAS (19)", || {
+        // The broker stores these records until it has noticed the outage.
+        let part = Part::new(&main, batch([Record::value("probe")]).build());
+        (Connection::open(kafka.node(1)).produce(9, -1, &[part])[0].code == 19).then_some(())
+    });
+    let producer = Program::python("produce.py")
+        .arg("client", "confluent")
+        .arg("bootstrap", proxy.bootstrap())
+        .arg("topic", &main.name)
+        .arg("values", "100,300000,100")
+        .arg("together", true)
+        .arg("c.message.timeout.ms", 120_000)
+        .spawn();
+    let end = |topic: &str| admin::latest_offset(&kafka.node(1), topic, 0);
+    eventually(patience, "five attempts", || {
+        (end(&side.name) >= 5).then_some(())
+    });
+    admin::alter_topic_config(
+        &kafka.node(1),
+        &main.name,
+        &[("min.insync.replicas", Some("1"))],
+    );
+    assert_eq!(producer.finish().where_is("ok", true).len(), 3);
+
+    let (copies, before) = (end(&side.name), end(&main.name));
+    let yaml = format!(
+        "cluster: {{bootstrap_servers: ['{}']}}\n{}",
+        kafka.node(1),
+        rules("1MiB")
+    );
+    for back in [1, 0] {
+        let ran = command::sizegate(
+            &["divert", "redrive", &main.name, "--apply", "--output=json"],
+            &yaml,
+        );
+        assert_eq!(ran.code, 0, "{ran:?}");
+        assert_eq!(
+            [&ran.json()["back"], &ran.json()["withheld"]],
+            [back, copies - 1]
+        );
+        assert_eq!(end(&main.name), before + 1);
+    }
+}
+
+#[test]
+fn equal_records_of_one_batch_all_return_and_their_repeats_only_on_request() {
+    for timestamp_type in ["CreateTime", "LogAppendTime"] {
+        let topics = Topics {
+            main: kafka().topic("origin", 1, &[]),
+            side: kafka().topic(
+                "side",
+                1,
+                &[KEPT[0], ("message.timestamp.type", timestamp_type)],
+            ),
+        };
+        let proxy = topics.proxy();
+        let divert = |count| topics.send_at(&proxy.node(1), TIME, vec![large(0); count]);
+        divert(1);
+        assert_eq!(topics.run("redrive --apply", HIGH, 0)["back"], 1);
+        divert(3);
+        divert(3);
+        assert_eq!(topics.run("redrive --apply", HIGH, 0)["back"], 2);
+        topics.assert_withheld(4, "repeat", 0);
+
+        // The copies that were redriven expire before their repeats.
+        admin::delete_records(&kafka().bootstrap(), &topics.side.name, 3);
+        let flag = topics.assert_withheld(4, "repeat", 0);
+        assert_eq!(topics.stored().len(), 3);
+        for back in [4, 0] {
+            assert_eq!(
+                topics.run(&format!("redrive --apply {flag}"), HIGH, 0)["back"],
+                back
+            );
+        }
+    }
+}
+
+#[test]
+fn copies_that_differ_in_one_field_or_have_no_timestamp_are_not_repeats() {
+    let topics = Topics::new(&[]);
+    let proxy = topics.proxy();
+    let record = || Record::of_a(2_000);
+    let cases = [
+        ("app", 0, TIME, record()),
+        ("other", 0, TIME, record()),
+        ("app", 1, TIME, record()),
+        ("app", 0, TIME + 1, record()),
+        ("app", 0, TIME, record().key("")),
+        ("app", 0, TIME, Record::of_a(2_001)),
+        ("app", 0, TIME, record().header("trace", "1")),
+        ("app", 0, TIME, record().header("trace", "2")),
+        ("app", 0, -1, record()),
+        ("app", 0, -1, record()),
+    ];
+    for (client_id, partition, timestamp_ms, record) in cases.clone() {
+        let mut connection = Connection::open(proxy.node(1));
+        connection.client_id = Some(client_id.to_owned());
+        let part = Part::at(
+            &topics.main,
+            partition,
+            batch([record]).base_timestamp(timestamp_ms).build(),
+        );
+        assert_eq!(connection.produce(9, -1, &[part])[0].code, 0);
+    }
+    for back in [cases.len(), 0] {
+        assert_eq!(topics.run("redrive --apply", HIGH, 0)["back"], back);
+    }
+}

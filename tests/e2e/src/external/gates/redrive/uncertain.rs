@@ -1,0 +1,73 @@
+//! A copy whose redrive may be gone, with its records or with its topic, is sent only on request.
+
+use std::time::Duration;
+
+use sizegate_test_support::{Record, admin, eventually};
+
+use super::{HIGH, Topics, kafka, large, now_ms};
+
+fn delete_below(topics: &Topics, offset: i64) {
+    admin::delete_records(&kafka().bootstrap(), &topics.main.name, offset);
+}
+
+#[test]
+fn copies_are_uncertain_once_the_origin_has_deleted_their_redrives() {
+    let topics = Topics::new(&[]);
+    topics.send_at(&topics.proxy().node(1), now_ms(), (0..5).map(large));
+    assert_eq!(topics.run("redrive --apply", HIGH, 0)["back"], 5);
+    delete_below(&topics, 2);
+    topics.assert_withheld(2, "origin_deleted", 1);
+    delete_below(&topics, 5);
+    topics.assert_withheld(5, "origin_deleted", 1);
+    topics.send_at(&kafka().bootstrap(), now_ms(), [Record::value("later")]);
+    let flag = topics.assert_withheld(5, "origin_deleted", 1);
+    assert!(
+        topics
+            .text(&format!("redrive {flag}"), 1)
+            .contains(&format!("--apply {flag}"))
+    );
+    for back in [5, 0] {
+        assert_eq!(
+            topics.run(&format!("redrive --apply {flag}"), HIGH, 0)["back"],
+            back
+        );
+    }
+    assert_eq!(topics.run("list", HIGH, 0)["topics"][0]["withheld"], 0);
+}
+
+#[test]
+fn deleting_earlier_records_or_those_of_another_partition_needs_no_flag() {
+    let topics = Topics::new(&[]);
+    topics.divert([large("in partition 1")]);
+    topics.send_at(&kafka().bootstrap(), now_ms(), [Record::value("old")]);
+    delete_below(&topics, 1);
+    topics.send_at(
+        &topics.proxy().node(1),
+        now_ms(),
+        [Record::value("small"), large(0)],
+    );
+    assert_eq!(topics.run("redrive --apply", HIGH, 0)["back"], 2);
+}
+
+#[test]
+fn copies_are_withheld_from_a_later_topic_of_the_same_name() {
+    let mut topics = Topics::new(&[]);
+    topics.divert((0..5).map(large));
+    assert_eq!(topics.run("redrive --apply", HIGH, 0)["back"], 5);
+    kafka().delete_topic(&topics.main.name);
+    eventually(Duration::from_secs(60), "the topic is gone", || {
+        let mut connection = sizegate_test_support::Connection::open(kafka().bootstrap());
+        (admin::metadata(&mut connection, &[&topics.main.name]).topics[0].error_code != 0)
+            .then_some(())
+    });
+    topics.main = kafka().create_topic(&topics.main.name, 2, 1, &[]);
+    topics.divert([large("new")]);
+    assert_eq!(topics.run("redrive --apply", HIGH, 1)["back"], 1);
+    let flag = topics.assert_withheld(5, "earlier_topic", 1);
+    for back in [5, 0] {
+        assert_eq!(
+            topics.run(&format!("redrive --apply {flag}"), HIGH, 0)["back"],
+            back
+        );
+    }
+}
