@@ -7,6 +7,7 @@ mod bounds;
 mod isolation;
 mod pressure;
 mod progress;
+mod rewriting;
 
 use std::fmt::Write as _;
 use std::ops::RangeInclusive;
@@ -19,7 +20,7 @@ use super::time::{Time, overlap};
 /// A property, which reports each of its violations.
 type Check = fn(&Run<'_>, &mut Vec<Finding>);
 
-const CHECKS: [(&str, Check); 12] = [
+const CHECKS: [(&str, Check); 16] = [
     ("accounting: protocol", accounting::peers_see_valid_messages),
     (
         "accounting: acknowledged",
@@ -36,6 +37,22 @@ const CHECKS: [(&str, Check); 12] = [
     (
         "accounting: order",
         accounting::only_retries_duplicate_or_reorder,
+    ),
+    (
+        "rewriting: refusals write nothing",
+        rewriting::refused_batches_write_nothing,
+    ),
+    (
+        "rewriting: messages",
+        rewriting::refusals_describe_the_clients_batch,
+    ),
+    (
+        "rewriting: parts fit",
+        rewriting::brokers_accept_the_size_of_every_part,
+    ),
+    (
+        "rewriting: retries",
+        rewriting::only_faults_cause_retriable_errors,
     ),
     ("isolation", isolation::healthy_requests_are_not_delayed),
     ("bounds: limit", bounds::memory_stays_within_the_limit),

@@ -4,18 +4,20 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use parking_lot::Mutex;
+use sizegate_protocol::error_code::POLICY_VIOLATION;
 use sizegate_test_support::number_from;
 
 use super::broker::side_topic;
 use super::checks::check;
-use super::generator::generate;
+use super::generator::{generate, generate_rewrites};
 use super::history::History;
 use super::run::run;
-use super::scenario::LOGS;
+use super::scenario::{LOGS, Scenario};
 
 /// The seeds that always run: an arbitrary range, and those that have exposed a fault.
 const SEEDS: Range<u64> = 0..20;
 const REGRESSION_SEEDS: [u64; 13] = [21, 51, 59, 78, 162, 170, 213, 219, 236, 245, 292, 300, 319];
+const REWRITING_SEEDS: Range<u64> = 0..60;
 /// The most runs at a time. Each can take a few hundred megabytes.
 const MAX_THREADS: usize = 4;
 
@@ -26,15 +28,37 @@ fn chosen_seeds() -> Option<Range<u64>> {
     Some(first..first + number_from("SIZEGATE_SIMULATION_RUNS", 1))
 }
 
-/// A single run also prints its whole timeline.
 #[test]
 fn every_property_holds_in_generated_runs() {
+    let outcomes = [
+        "diverted",
+        "refused",
+        "retried",
+        "in parts",
+        "shutdown",
+        "broker_closed",
+    ];
+    check_seeds(generate, SEEDS.chain(REGRESSION_SEEDS), &outcomes);
+}
+
+#[test]
+fn every_property_holds_in_generated_rewrites() {
+    let outcomes = [
+        "diverted",
+        "refused",
+        "refused for its codec",
+        "in parts",
+        "recompressed in parts",
+    ];
+    check_seeds(generate_rewrites, REWRITING_SEEDS, &outcomes);
+}
+
+/// Checks the chosen seeds, or else the fixed ones, which must include the `expected` outcomes. A single run also prints its
+/// whole timeline.
+fn check_seeds(generate: fn(u64) -> Scenario, fixed: impl Iterator<Item = u64>, expected: &[&str]) {
     let chosen = chosen_seeds();
     let is_chosen = chosen.is_some();
-    let seeds: Vec<u64> = chosen.map_or_else(
-        || SEEDS.chain(REGRESSION_SEEDS).collect(),
-        Iterator::collect,
-    );
+    let seeds: Vec<u64> = chosen.map_or_else(|| fixed.collect(), Iterator::collect);
     let runs = seeds.len();
     let (queue, results) = (
         Mutex::new(seeds.into_iter()),
@@ -75,14 +99,7 @@ fn every_property_holds_in_generated_runs() {
     );
     println!("The runs included: {covered:?}");
     if !is_chosen {
-        for outcome in [
-            "diverted",
-            "refused",
-            "retried",
-            "in parts",
-            "shutdown",
-            "broker_closed",
-        ] {
+        for outcome in expected {
             assert!(
                 covered.contains(outcome),
                 "no fixed seed includes: {outcome}"
@@ -107,6 +124,22 @@ fn outcomes(history: &History) -> impl Iterator<Item = &'static str> {
             batches
                 .iter()
                 .any(|batch| batch.error_code.is_some_and(|code| code != 0)),
+        ),
+        (
+            "refused for its codec",
+            history
+                .errors
+                .iter()
+                .any(|error| error.code == POLICY_VIOLATION),
+        ),
+        (
+            "recompressed in parts",
+            batches.iter().any(|batch| {
+                let topic = batch.plan.topic;
+                topic.codec.is_some()
+                    && batch.wire_bytes > topic.max_message_bytes
+                    && batch.error_code == Some(0)
+            }),
         ),
         (
             "retried",

@@ -3,10 +3,12 @@
 //! A few healthy clients send requests throughout the run. Around them are crowds: groups of similar clients with one kind of
 //! trouble. Faults and operations mostly coincide with a crowd, because independent times would rarely meet.
 
+mod rewriting;
 mod workload;
 
 use sizegate_test_support::Random;
 
+pub(super) use self::rewriting::generate_rewrites;
 use self::workload::Workload;
 use super::network::Path;
 use super::rules::{Limits, Rule, Rules};
@@ -101,6 +103,7 @@ impl Generator {
                 rules.rules.push(Rule {
                     topic,
                     limits,
+                    codecs: None,
                     action,
                 });
             }
@@ -126,6 +129,7 @@ impl Generator {
                 .of(&[Acks::None, Acks::Leader, Acks::All, Acks::Idempotent]),
             produce_version: self.random.of(&[7, 9, 12, 13]),
             max_in_flight: self.random.of(&[1, 3, 5, 5]),
+            timeout_ms: 30_000,
             path: Path::LOCAL,
             service: Service::Normal,
             habit: Habit::None,

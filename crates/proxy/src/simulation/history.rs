@@ -20,6 +20,9 @@ pub(super) struct History {
     pub batches: Vec<Batch>,
     pub attempts: Vec<Attempt>,
     pub sessions: Vec<Session>,
+    pub errors: Vec<BatchError>,
+    /// The time and the records of each batch that a broker refused for its size.
+    pub too_large: Vec<(Time, Vec<RecordId>)>,
     /// The records of each topic and partition, in their order.
     pub logs: BTreeMap<(String, usize), Vec<RecordId>>,
     pub drains: Vec<Drain>,
@@ -43,6 +46,7 @@ impl History {
                     .extend(request.batches().iter().map(|plan| Batch {
                         client,
                         plan: plan.clone(),
+                        wire_bytes: 0,
                         attempts: Vec::new(),
                         error_code: None,
                     }));
@@ -105,9 +109,20 @@ pub(super) struct Request {
 pub(super) struct Batch {
     pub client: usize,
     pub plan: BatchPlan,
+    pub wire_bytes: usize,
     pub attempts: Vec<usize>,
     /// The final answer, which is 0 for an acknowledgement.
     pub error_code: Option<i16>,
+}
+
+/// An error with which a batch was answered.
+#[derive(Debug, Clone)]
+pub(super) struct BatchError {
+    pub batch: usize,
+    pub attempt: usize,
+    pub code: i16,
+    /// The message, which is empty before version 8.
+    pub message: String,
 }
 
 /// One transmission of a request. Its position is its correlation id.

@@ -3,7 +3,9 @@
 use std::sync::LazyLock;
 
 use bytes::Bytes;
+use sizegate_protocol::batch::BATCH_HEADER_BYTES;
 use sizegate_protocol::codec::Decoders;
+use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::inspect::make;
 use sizegate_test_support::{Record, batch};
 use sizegate_ticket::OpenBatch;
@@ -76,6 +78,16 @@ pub(super) fn read_ids(batch: &Bytes, decoders: &mut Decoders) -> Vec<RecordId> 
         }
     });
     ids.collect()
+}
+
+/// Returns the size of a batch in a topic that stores every batch in this codec.
+pub(super) fn stored_bytes(batch: &Bytes, codec: Codec, decoders: &mut Decoders) -> usize {
+    let open =
+        OpenBatch::open(batch, u64::MAX, decoders).expect("a broker received a damaged batch");
+    if open.header().codec() == Some(codec) {
+        return batch.len();
+    }
+    BATCH_HEADER_BYTES + batch::compress(codec, open.records()).len()
 }
 
 /// Returns the batches that a Fetch request for `offset` receives. Each has one record, and the backlog never ends.

@@ -4,6 +4,8 @@
 
 use std::fmt;
 
+use sizegate_protocol::vocabulary::Codec;
+
 use super::scenario::{BatchPlan, Topic};
 
 #[derive(Debug, Clone, Default)]
@@ -17,7 +19,15 @@ pub(super) struct Rules {
 pub(super) struct Rule {
     pub topic: Topic,
     pub limits: Limits,
+    pub codecs: Option<Codecs>,
     pub action: &'static str,
+}
+
+/// The one codec that batches above a size may use.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Codecs {
+    pub allow: Codec,
+    pub above_bytes: usize,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -32,7 +42,10 @@ impl Rules {
     /// ignores the mode, the actions and the precedence of rules.
     pub(super) fn allow(&self, batch: &BatchPlan) -> bool {
         let mut rules = self.rules.iter().filter(|rule| rule.topic == batch.topic);
-        self.limits.allow(batch) && rules.all(|rule| rule.limits.allow(batch))
+        let allows =
+            |codecs: Codecs| codecs.allow == batch.codec || batch.max_bytes() <= codecs.above_bytes;
+        self.limits.allow(batch)
+            && rules.all(|rule| rule.limits.allow(batch) && rule.codecs.is_none_or(allows))
     }
 }
 
@@ -64,13 +77,17 @@ impl fmt::Display for Rules {
         for Rule {
             topic,
             limits,
+            codecs,
             action,
         } in &self.rules
         {
             let name = topic.name;
+            let codecs = codecs.map_or(String::new(), |Codecs { allow, above_bytes }| {
+                format!(", codecs: {{allow: [{allow}], above: {above_bytes}}}")
+            });
             writeln!(
                 f,
-                "  - {{name: {name}, topics: [{name}], limits: {limits}, action: {action}}}"
+                "  - {{name: {name}, topics: [{name}], limits: {limits}{codecs}, action: {action}}}"
             )?;
         }
         Ok(())

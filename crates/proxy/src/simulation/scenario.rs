@@ -22,21 +22,39 @@ pub(super) const FAULTS_END: Time = 60_000;
 pub(super) struct Topic {
     pub name: &'static str,
     pub max_message_bytes: usize,
+    /// The topic's `compression.type`, unless that is `producer`.
+    pub codec: Option<Codec>,
 }
 
 pub(super) const ORDERS: Topic = Topic {
     name: "orders",
     max_message_bytes: MIB + 12,
+    codec: None,
 };
 pub(super) const LOGS: Topic = Topic {
     name: "logs",
     max_message_bytes: 24 * MIB,
+    codec: None,
 };
 pub(super) const METRICS: Topic = Topic {
     name: "metrics",
     max_message_bytes: 24 * MIB,
+    codec: None,
 };
 pub(super) const TOPICS: [Topic; 3] = [ORDERS, LOGS, METRICS];
+
+pub(super) const EVENTS: Topic = Topic {
+    name: "events",
+    max_message_bytes: 64 * KIB,
+    codec: Some(Codec::Lz4),
+};
+pub(super) const AUDIT: Topic = Topic {
+    name: "audit",
+    max_message_bytes: 64 * KIB,
+    codec: Some(Codec::None),
+};
+/// The topics whose brokers recompress batches, and check their size again afterwards.
+pub(super) const RECOMPRESSING_TOPICS: [Topic; 2] = [EVENTS, AUDIT];
 
 /// The partitions of each topic. Partition `p` belongs to group `p % brokers`. The partitions of a group always have the same
 /// leader, so a client that uses one group needs one connection.
@@ -155,6 +173,8 @@ pub(super) struct ClientPlan {
     pub acks: Acks,
     pub produce_version: i16,
     pub max_in_flight: usize,
+    /// The `timeout_ms` of its Produce requests.
+    pub timeout_ms: i32,
     pub path: Path,
     pub service: Service,
     pub habit: Habit,
@@ -171,6 +191,7 @@ impl ClientPlan {
             acks: Acks::All,
             produce_version: 9,
             max_in_flight: 5,
+            timeout_ms: 30_000,
             path: Path::LOCAL,
             service: Service::Normal,
             habit: Habit::None,

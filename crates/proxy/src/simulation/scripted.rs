@@ -65,6 +65,7 @@ fn with_rule(action: &'static str, mut scenario: Scenario) -> Scenario {
     scenario.rules.rules.push(Rule {
         topic: LOGS,
         limits,
+        codecs: None,
         action,
     });
     scenario

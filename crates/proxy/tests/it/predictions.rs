@@ -1,6 +1,9 @@
 //! Seeded cases in which `explain` must predict the running proxy's outcome, and its advice must get the batch accepted.
 
+mod plans;
+
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -9,10 +12,13 @@ use serde_json::{Value, json};
 use sizegate_policy::explain::{
     Answer, Change, CheckOutcome, ExplainInputs, Party, Producer, Question, answer_for, diagnose,
 };
+use sizegate_protocol::error_code::{INVALID_RECORD, MESSAGE_TOO_LARGE, POLICY_VIOLATION};
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::inspect::make::text;
 use sizegate_test_support::scripted::Broker;
 use sizegate_test_support::{Part, Random, Record, batch};
+
+use tempfile::TempDir;
 
 use crate::inside::Inside;
 
@@ -27,7 +33,15 @@ enum Outcome {
     Refused(Party),
 }
 
-#[derive(Debug)]
+/// A case's running proxy, with its broker and its object store.
+struct Setup {
+    proxy: Inside,
+    broker: Broker,
+    store: TempDir,
+    config: Value,
+}
+
+#[derive(Debug, Clone)]
 struct Case {
     config: Value,
     /// The `max.message.bytes` of each topic.
@@ -147,13 +161,20 @@ impl Case {
         case
     }
 
-    fn batch(&self) -> batch::Batch {
-        let record = |index: u32| {
+    fn records(&self) -> impl Iterator<Item = Record> {
+        (0..self.records).map(|index| {
             Record::value(text(u64::from(index) + 1, self.value_bytes))
                 .key(vec![b'k'; self.key_bytes])
                 .header("trace", [b't'; 15])
-        };
-        let batch = batch((0..self.records).map(record)).codec(self.codec);
+        })
+    }
+
+    fn batch(&self) -> batch::Batch {
+        self.batch_of(self.records())
+    }
+
+    fn batch_of(&self, records: impl IntoIterator<Item = Record>) -> batch::Batch {
+        let batch = batch(records).codec(self.codec);
         if self.is_idempotent {
             batch.producer(7, 0, 0)
         } else {
@@ -161,17 +182,17 @@ impl Case {
         }
     }
 
-    /// Starts a proxy, which validates the configuration. Returns the prediction, the outcome and the error message.
-    fn run(&self) -> (Answer, Outcome, String) {
+    /// Starts a proxy, which validates the configuration.
+    fn start(&self) -> Setup {
         let topics: Vec<_> = self
             .topics
             .iter()
             .map(|(name, bytes)| (&**name, 1, *bytes))
             .collect();
-        let (broker, dir) = (Broker::sound(&topics), tempfile::tempdir().unwrap());
+        let (broker, store) = (Broker::sound(&topics), tempfile::tempdir().unwrap());
         let mut config = self.config.clone();
         if config.to_string().contains("offload") {
-            config["claim_check"] = json!({"store": format!("file://{}", dir.path().display()), "retention": "30d", "keys": [{"id": "k", "secret": "0123456789abcdef0123456789abcdef"}]});
+            config["claim_check"] = json!({"store": format!("file://{}", store.path().display()), "retention": "30d", "keys": [{"id": "k", "secret": "0123456789abcdef0123456789abcdef"}]});
         }
         let lines = |section: &Value| -> Vec<String> {
             let entries = section
@@ -188,15 +209,29 @@ impl Case {
             &[&lines(&config["listener"]).concat()],
             &lines(&config).join("\n"),
         );
-        let (shared, file) = (&proxy.shared, dir.path().join("sizegate.yaml"));
+        let shared = &proxy.shared;
         let names: Vec<Arc<str>> = self.topics.keys().map(|name| Arc::from(&**name)).collect();
         if let Some(policy) = shared.policy.load().with_families_among(&names) {
             shared.policy.store(Arc::new(policy));
         }
         config["cluster"] = json!({"bootstrap_servers": [broker.bootstrap()]});
-        std::fs::write(&file, config.to_string()).unwrap();
+        Setup {
+            proxy,
+            broker,
+            store,
+            config,
+        }
+    }
+
+    /// Asks `explain` about the case's batch.
+    fn explain(&self, setup: &Setup) -> Answer {
+        let (shared, file) = (
+            &setup.proxy.shared,
+            tempfile::NamedTempFile::with_suffix(".yaml").unwrap(),
+        );
+        std::fs::write(&file, setup.config.to_string()).unwrap();
         let config = sizegate_config::load(
-            Some(&file),
+            Some(file.path()),
             &Default::default(),
             &Default::default(),
             |_, _| true,
@@ -220,44 +255,46 @@ impl Case {
             batch_limit_of: &|name| self.topics.get(name).copied(),
             unseen: Vec::new(),
         };
-        let answer = answer_for(
+        answer_for(
             &serde_json::from_value(question).unwrap(),
             &producer,
             &inputs,
             &facts,
         )
-        .unwrap();
+        .unwrap()
+    }
 
-        let response = proxy
-            .connect()
-            .produce(
-                13,
-                -1,
-                &[Part::new(&broker.topic(self.topic), sent.clone())],
-            )
-            .remove(0);
-        let requests = broker.received_of(ApiKey::Produce).into_iter();
-        let stored: Vec<Bytes> = requests
-            .filter_map(|request| {
-                request.decode::<ProduceRequest>().topic_data[0].partition_data[0]
-                    .records
-                    .clone()
-            })
-            .collect();
-        let outcome = match &stored[..] {
-            _ if response.code != 0 => Outcome::Refused(Party::Sizegate),
-            [] => Outcome::Diverted,
-            // The scripted broker accepts any size.
-            _ if stored
-                .iter()
-                .any(|batch| batch.len() as u64 > self.topics[self.topic]) =>
-            {
-                Outcome::Refused(Party::Broker)
-            }
-            [batch] if *batch != sent && config.claim_check.is_some() => Outcome::Offloaded,
-            _ => Outcome::Stored,
-        };
-        (answer, outcome, response.text.unwrap_or_default())
+    /// Returns the prediction, the outcome and the error message.
+    fn run(&self) -> (Answer, Outcome, String) {
+        let setup = self.start();
+        let (answer, sent) = (self.explain(&setup), self.batch().build());
+        let part = Part::new(&setup.broker.topic(self.topic), sent);
+        let response = setup.proxy.connect().produce(13, -1, &[part]).remove(0);
+        (
+            answer,
+            self.outcome(&setup, response.code),
+            response.text.unwrap_or_default(),
+        )
+    }
+
+    /// Returns what has happened to the only batch for the case's topic, which was answered with `error_code`.
+    fn outcome(&self, setup: &Setup, error_code: i16) -> Outcome {
+        if error_code != 0 {
+            assert!(
+                [MESSAGE_TOO_LARGE, POLICY_VIOLATION, INVALID_RECORD].contains(&error_code),
+                "error {error_code} is no refusal"
+            );
+            return Outcome::Refused(Party::Sizegate);
+        }
+        // The scripted broker accepts any size.
+        if setup
+            .stored(self.topic)
+            .iter()
+            .any(|batch| batch.len() as u64 > self.topics[self.topic])
+        {
+            return Outcome::Refused(Party::Broker);
+        }
+        setup.effect().unwrap_or(Outcome::Stored)
     }
 
     /// Makes a change as its reader would, from its text.
@@ -314,13 +351,7 @@ impl Case {
     fn check(mut self) -> Option<Outcome> {
         let (answer, outcome, error) = self.run();
         let found = &answer.explanation;
-        let has = |wanted| found.checks.iter().any(|check| check.outcome == wanted);
-        let predicted = match found.refused_by {
-            Some(party) => Outcome::Refused(party),
-            None if has(CheckOutcome::Diverts) => Outcome::Diverted,
-            None if found.after_offload.is_some() => Outcome::Offloaded,
-            None => Outcome::Stored,
-        };
+        let predicted = prediction(&answer);
         let context = format!(
             "{}\n{:?}\n{outcome:?}: {error}\n{}",
             self.config,
@@ -334,10 +365,7 @@ impl Case {
             answer.summary()
         );
         if predicted != outcome {
-            assert!(
-                has(CheckOutcome::MayRefuse) || found.verdict.contains("guessed"),
-                "{context}"
-            );
+            assert!(!is_certain(&answer), "{context}");
             return None;
         }
         if let Some((_, tail)) = error.split_once("[gate=") {
@@ -371,6 +399,85 @@ impl Case {
     }
 }
 
+impl Setup {
+    /// Returns the batches that the broker has received for a topic.
+    fn stored(&self, topic: &str) -> Vec<Bytes> {
+        let requests = self.broker.received_of(ApiKey::Produce).into_iter();
+        let topics = requests.flat_map(|request| request.decode::<ProduceRequest>().topic_data);
+        let partitions = topics
+            .filter(|data| data.topic_id == self.broker.topic(topic).id)
+            .flat_map(|data| data.partition_data);
+        partitions.filter_map(|data| data.records).collect()
+    }
+
+    /// Returns the outcome that explains the writes to the side topic or to the object store, if there are any.
+    fn effect(&self) -> Option<Outcome> {
+        if self.broker.control_requests(ApiKey::Produce) > 0 {
+            return Some(Outcome::Diverted);
+        }
+        has_file(self.store.path()).then_some(Outcome::Offloaded)
+    }
+}
+
+fn has_file(path: &Path) -> bool {
+    path.is_file()
+        || std::fs::read_dir(path)
+            .into_iter()
+            .flatten()
+            .flatten()
+            .any(|entry| has_file(&entry.path()))
+}
+
+fn has_check(answer: &Answer, outcome: CheckOutcome) -> bool {
+    answer
+        .explanation
+        .checks
+        .iter()
+        .any(|check| check.outcome == outcome)
+}
+
+fn prediction(answer: &Answer) -> Outcome {
+    match answer.explanation.refused_by {
+        Some(party) => Outcome::Refused(party),
+        None if has_check(answer, CheckOutcome::Diverts) => Outcome::Diverted,
+        None if answer.explanation.after_offload.is_some() => Outcome::Offloaded,
+        None => Outcome::Stored,
+    }
+}
+
+/// Returns whether the verdict admits no doubt. One check that refuses outweighs others that only may.
+fn is_certain(answer: &Answer) -> bool {
+    let found = &answer.explanation;
+    !found.verdict.contains("guessed")
+        && (found.refused_by.is_some() || !has_check(answer, CheckOutcome::MayRefuse))
+}
+
+/// Runs a check for the seeds of every action on several threads, and returns its results.
+fn check_seeds<T: Send>(check: fn(Case, u64) -> T) -> Vec<T> {
+    let run = |thread: u64| {
+        let seeds = (thread..CASES_PER_ACTION * 4).step_by(8);
+        let check = |seed| {
+            std::panic::catch_unwind(|| check(Case::random(ACTIONS[seed as usize % 4], seed), seed))
+        };
+        seeds
+            .map(|seed| check(seed).map_err(|_| seed))
+            .collect::<Vec<_>>()
+    };
+    let results: Vec<_> = std::thread::scope(|scope| {
+        let threads = [0, 1, 2, 3, 4, 5, 6, 7].map(|thread| scope.spawn(move || run(thread)));
+        threads
+            .into_iter()
+            .flat_map(|thread| thread.join().unwrap())
+            .collect()
+    });
+    let failed: Vec<_> = results
+        .iter()
+        .filter_map(|result| result.as_ref().err())
+        .collect();
+    assert!(failed.is_empty(), "seeds {failed:?}");
+    results.into_iter().flatten().collect()
+}
+
 /// Sets the keys of pasted YAML in `section`.
 fn merge(section: &mut Value, yaml: &str) {
     let mut path = Vec::new();
@@ -387,33 +494,14 @@ fn merge(section: &mut Value, yaml: &str) {
 
 #[test]
 fn the_prediction_equals_the_outcome_and_the_advice_gets_the_batch_accepted() {
-    let run = |thread: u64| {
-        let (action, seeds) = (
-            thread as usize % 4,
-            (thread..CASES_PER_ACTION * 4).step_by(8),
-        );
-        let cases = seeds.map(|seed| (seed, Case::random(ACTIONS[action], seed)));
-        cases
-            .map(|(seed, case)| (seed, case.codec, std::panic::catch_unwind(|| case.check())))
-            .collect::<Vec<_>>()
-    };
-    let threads = [0, 1, 2, 3, 4, 5, 6, 7].map(|thread| std::thread::spawn(move || run(thread)));
-    let (mut counts, mut failed) = (BTreeMap::<_, u64>::new(), Vec::new());
-    for (seed, codec, result) in threads
-        .into_iter()
-        .flat_map(|thread| thread.join().unwrap())
-    {
-        match result {
-            Ok(outcome) => {
-                *counts
-                    .entry(outcome.map(|outcome| (outcome, codec)))
-                    .or_default() += 1
-            }
-            Err(_) => failed.push(seed),
-        }
+    let mut counts = BTreeMap::<_, u64>::new();
+    for (codec, outcome) in check_seeds(|case, _| (case.codec, case.check())) {
+        *counts
+            .entry(outcome.map(|outcome| (outcome, codec)))
+            .or_default() += 1;
     }
     println!("{counts:?}");
-    assert!(failed.is_empty(), "seeds {failed:?}");
+    // Any wrong answer that is certain has failed its seed.
     assert!(
         counts.remove(&None).unwrap_or(0) <= CASES_PER_ACTION * 4 / 50,
         "at most 2% of the answers are wrong guesses"

@@ -9,7 +9,7 @@ use sizegate_protocol::error_code::{
     MESSAGE_TOO_LARGE, NOT_ENOUGH_REPLICAS, NOT_LEADER_OR_FOLLOWER, REQUEST_TIMED_OUT,
 };
 
-use super::metadata::{topic_id, topics};
+use super::metadata::{stored_codec, topic_id, topics};
 use super::{Cluster, Received};
 use crate::simulation::records;
 use crate::simulation::scenario::FaultKind;
@@ -53,7 +53,16 @@ impl Cluster {
         partition: i32,
         batch: &Bytes,
     ) -> Result<i64, i16> {
-        if batch.len() > *max_bytes {
+        let stored_bytes = stored_codec(topic).map_or(0, |codec| {
+            records::stored_bytes(batch, codec, &mut self.decoders.lock())
+        });
+        if batch.len().max(stored_bytes) > *max_bytes {
+            let ids = records::read_ids(batch, &mut self.decoders.lock());
+            self.world
+                .history
+                .lock()
+                .too_large
+                .push((self.world.now(), ids));
             return Err(MESSAGE_TOO_LARGE);
         }
         let header = BatchHeader::read(batch).expect("a broker received a truncated batch");

@@ -6,12 +6,13 @@ use kafka_protocol::messages::{
     ApiKey, ApiVersionsResponse, BrokerId, DescribeConfigsRequest, DescribeConfigsResponse,
     MetadataRequest, MetadataResponse,
 };
+use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::client::text;
 use sizegate_test_support::scripted::{self, ScriptedTopic};
 use uuid::Uuid;
 
 use super::Cluster;
-use crate::simulation::scenario::{MIB, PARTITIONS, TOPICS};
+use crate::simulation::scenario::{MIB, PARTITIONS, RECOMPRESSING_TOPICS, TOPICS};
 use crate::simulation::world::broker_address;
 
 /// The topic from which clients fetch.
@@ -19,6 +20,8 @@ pub(in crate::simulation) const BACKLOG_TOPIC: &str = "backlog";
 const SIDE_TOPIC_SUFFIX: &str = ".oversized";
 /// `ConfigResource.Type.BROKER`
 const RESOURCE_BROKER: i8 = 4;
+/// `DescribeConfigsResponse.ConfigSource.DYNAMIC_TOPIC_CONFIG`
+const DYNAMIC_TOPIC_CONFIG: i8 = 1;
 /// `DescribeConfigsResponse.ConfigSource.STATIC_BROKER_CONFIG`
 const STATIC_BROKER_CONFIG: i8 = 4;
 
@@ -33,13 +36,24 @@ pub(in crate::simulation) fn topic_id(name: &str) -> Uuid {
 
 /// Returns the name and `max.message.bytes` of every topic.
 pub(super) fn topics() -> impl Iterator<Item = (String, usize)> {
-    let with_side_topics = TOPICS.into_iter().flat_map(|topic| {
-        [
-            (topic.name.to_owned(), topic.max_message_bytes),
-            (side_topic(topic.name), 7 * MIB),
-        ]
-    });
+    let with_side_topics = TOPICS
+        .into_iter()
+        .chain(RECOMPRESSING_TOPICS)
+        .flat_map(|topic| {
+            [
+                (topic.name.to_owned(), topic.max_message_bytes),
+                (side_topic(topic.name), 7 * MIB),
+            ]
+        });
     with_side_topics.chain([(BACKLOG_TOPIC.to_owned(), MIB)])
+}
+
+/// Returns a topic's `compression.type`, unless that is `producer`.
+pub(super) fn stored_codec(topic: &str) -> Option<Codec> {
+    RECOMPRESSING_TOPICS
+        .iter()
+        .find(|known| known.name == topic)?
+        .codec
 }
 
 pub(super) fn api_versions() -> ApiVersionsResponse {
@@ -121,6 +135,20 @@ impl Cluster {
                 )))
                 .with_config_source(STATIC_BROKER_CONFIG);
             (result.error_code, result.configs) = (0, vec![config]);
+        }
+        for result in &mut response.results {
+            if let Some(codec) = stored_codec(&result.resource_name) {
+                let value = if codec == Codec::None {
+                    "uncompressed"
+                } else {
+                    codec.label()
+                };
+                let config = DescribeConfigsResourceResult::default()
+                    .with_name(text("compression.type"))
+                    .with_value(Some(text(value)))
+                    .with_config_source(DYNAMIC_TOPIC_CONFIG);
+                result.configs.push(config);
+            }
         }
         response
     }

@@ -19,7 +19,7 @@ pub(super) fn peers_see_valid_messages(run: &Run<'_>, findings: &mut Vec<Finding
 }
 
 /// Returns how often each record of each batch is stored, in its partition and in that partition of its side topic together.
-fn count_copies(run: &Run<'_>) -> Vec<Vec<usize>> {
+pub(super) fn count_copies(run: &Run<'_>) -> Vec<Vec<usize>> {
     let batches = &run.history.batches;
     let mut copies: Vec<Vec<usize>> = batches
         .iter()

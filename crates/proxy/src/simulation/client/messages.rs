@@ -17,7 +17,7 @@ use sizegate_test_support::client::{produce_request, text};
 
 use super::link::{Link, decode};
 use crate::simulation::broker::{BACKLOG_TOPIC, topic_id};
-use crate::simulation::history::{Attempt, History};
+use crate::simulation::history::{Attempt, BatchError, History};
 use crate::simulation::records::{self, Sequence};
 use crate::simulation::scenario::{Acks, BatchPlan, ClientPlan, RequestPlan, Topic};
 use crate::simulation::time::NEVER;
@@ -98,7 +98,9 @@ impl<'a> Messages<'a> {
         for id in &batches {
             let batch = &mut history.batches[*id];
             batch.attempts.push(attempt);
-            parts.push(self.part(*id, &batch.plan));
+            let part = self.part(*id, &batch.plan);
+            batch.wire_bytes = part.records.as_ref().unwrap().len();
+            parts.push(part);
             if batch.plan.codec != Codec::None {
                 decompressed_bytes += batch.plan.value_bytes();
             }
@@ -124,7 +126,7 @@ impl<'a> Messages<'a> {
                     Acks::All | Acks::Idempotent => -1,
                 };
                 link.encode(
-                    &produce_request(None, acks, &parts),
+                    &produce_request(None, acks, &parts).with_timeout_ms(self.plan.timeout_ms),
                     self.plan.produce_version,
                     attempt as i32,
                 )
@@ -290,7 +292,7 @@ impl<'a> Messages<'a> {
                 topic
                     .partition_responses
                     .iter()
-                    .map(|answer| ((id, answer.index as usize), answer.error_code)),
+                    .map(|answer| ((id, answer.index as usize), answer)),
             );
         }
         assert_eq!(
@@ -304,12 +306,25 @@ impl<'a> Messages<'a> {
                 topic, partition, ..
             } = history.batches[*id].plan;
             let key = (topic_id(topic.name), partition);
-            let Some((_, code)) = answers.iter().find(|(answered, _)| *answered == key) else {
+            let Some((_, answer)) = answers.iter().find(|(answered, _)| *answered == key) else {
                 panic!(
                     "the response to #{} does not name {}-{partition}",
                     sent.attempt, topic.name
                 );
             };
+            let code = &answer.error_code;
+            if *code != 0 {
+                history.errors.push(BatchError {
+                    batch: *id,
+                    attempt: sent.attempt,
+                    code: *code,
+                    message: answer
+                        .error_message
+                        .as_deref()
+                        .unwrap_or_default()
+                        .to_owned(),
+                });
+            }
             if retry_after(*code) == Retry::None {
                 history.batches[*id].error_code = Some(*code);
                 self.unanswered.remove(id);

@@ -1,0 +1,83 @@
+//! Rewriting: a batch is either rewritten completely, or refused as the client sent it.
+
+use sizegate_protocol::error_code::NOT_ENOUGH_REPLICAS;
+
+use super::accounting::count_copies;
+use super::{Finding, Run};
+use crate::simulation::history::BatchError;
+
+fn finding(run: &Run<'_>, error: &BatchError, problem: &str) -> Finding {
+    let (attempt, BatchError { code, message, .. }) = (&run.history.attempts[error.attempt], error);
+    let text = format!(
+        "a batch of #{} got error {code} {problem}: {message}",
+        error.attempt
+    );
+    Finding::new(attempt.answered_at, attempt.client, text)
+}
+
+/// Only an earlier attempt, which failed for another reason, may have written records of a refused batch.
+pub(super) fn refused_batches_write_nothing(run: &Run<'_>, findings: &mut Vec<Finding>) {
+    let copies = count_copies(run);
+    for error in &run.history.errors {
+        let batch = &run.history.batches[error.batch];
+        let is_refused = batch.error_code == Some(error.code);
+        if is_refused
+            && copies[error.batch]
+                .iter()
+                .any(|count| *count >= batch.attempts.len())
+        {
+            findings.push(finding(run, error, "although it was written in part"));
+        }
+    }
+}
+
+pub(super) fn refusals_describe_the_clients_batch(run: &Run<'_>, findings: &mut Vec<Finding>) {
+    for error in &run.history.errors {
+        let batch = &run.history.batches[error.batch];
+        let tail = error.message.rsplit_once('[').map_or("", |(_, tail)| tail);
+        let is_wrong = |field: &str| match field.split_once('=') {
+            Some(("records", count)) => count != batch.plan.values.len().to_string(),
+            Some(("batch_bytes", bytes)) => bytes != batch.wire_bytes.to_string(),
+            _ => false,
+        };
+        if tail.split([' ', ']']).any(is_wrong) {
+            let sent = format!(
+                "for {} records in {} bytes",
+                batch.plan.values.len(),
+                batch.wire_bytes
+            );
+            findings.push(finding(run, error, &sent));
+        }
+    }
+}
+
+pub(super) fn brokers_accept_the_size_of_every_part(run: &Run<'_>, findings: &mut Vec<Finding>) {
+    for (at, records) in &run.history.too_large {
+        let batch = &run.history.batches[records[0].batch];
+        let (count, total) = (records.len(), batch.plan.values.len());
+        if count < total {
+            let text = format!(
+                "a broker refused a part with {count} of the {total} records for {}",
+                batch.plan.topic.name
+            );
+            findings.push(Finding::new(*at, batch.client, text));
+        }
+    }
+}
+
+/// Waiting for a client's own earlier requests is no reason for a timeout.
+pub(super) fn only_faults_cause_retriable_errors(run: &Run<'_>, findings: &mut Vec<Finding>) {
+    for error in run
+        .history
+        .errors
+        .iter()
+        .filter(|error| error.code == NOT_ENOUGH_REPLICAS)
+    {
+        let period = 0..=run.history.attempts[error.attempt].answered_at;
+        if run.faults(None, period.clone()).next().is_none()
+            && !run.pressure.is_short(run.pressure.peak(period))
+        {
+            findings.push(finding(run, error, "from a healthy cluster"));
+        }
+    }
+}

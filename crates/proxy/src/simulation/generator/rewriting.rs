@@ -1,0 +1,112 @@
+//! Derives a small scenario in which most batches exceed a diverting rule, and some also meet a codec rule or a topic that
+//! recompresses.
+
+use sizegate_protocol::vocabulary::Codec;
+use sizegate_test_support::Random;
+
+use super::workload::Workload;
+use super::{Episode, Generator};
+use crate::simulation::rules::{Codecs, Limits, Rule, Rules};
+use crate::simulation::scenario::{
+    AUDIT, Acks, BatchPlan, EVENTS, KIB, LOGS, Operation, RequestPlan, Scenario, Service, Topic,
+};
+use crate::simulation::time::Time;
+
+const TOPICS: [Topic; 3] = [LOGS, EVENTS, AUDIT];
+const START: Time = 2000;
+
+pub(in crate::simulation) fn generate_rewrites(seed: u64) -> Scenario {
+    let mut random = Random(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15));
+    let episode = Episode {
+        at: START,
+        group: 0,
+        workload: Workload::new(&mut random, 1000, false),
+    };
+    let scenario = Scenario {
+        rules: rules(&mut random),
+        ..Scenario::sidecar()
+    };
+    let mut generator = Generator {
+        random,
+        scenario,
+        episodes: vec![episode],
+    };
+    for _ in 0..generator.random.between(1, 2) {
+        generator.add_rewritten_client();
+    }
+    if generator.random.one_in(4) {
+        generator.add_fault();
+    }
+    if generator.random.one_in(4) {
+        let reload = Operation::Reload(rules(&mut generator.random));
+        let at = START + generator.time(0, 1000);
+        generator.scenario.operations.push((at, reload));
+    }
+    generator.scenario
+}
+
+fn rules(random: &mut Random) -> Rules {
+    let rules = TOPICS.map(|topic| Rule {
+        topic,
+        limits: Limits {
+            record_bytes: random.of(&[None, Some(32 * KIB), Some(32 * KIB)]),
+            batch_bytes: random.of(&[None, Some(50_000), Some(64 * KIB)]),
+            uncompressed_bytes: random.of(&[None, None, None, Some(100 * KIB)]),
+        },
+        codecs: random.one_in(3).then_some(Codecs {
+            allow: Codec::Zstd,
+            above_bytes: 16 * KIB,
+        }),
+        action: random.of(&["divert", "divert", "divert", "divert", "reject"]),
+    });
+    Rules {
+        is_observing: random.one_in(10),
+        rules: rules.into(),
+        ..Rules::default()
+    }
+}
+
+impl Generator {
+    /// Adds a client that pipelines all its requests. Its broker may be so slow that they take longer than their timeout together.
+    fn add_rewritten_client(&mut self) {
+        let mut client = self.client(0);
+        let random = &mut self.random;
+        client.connects_at = START - 500;
+        client.acks = random.of(&[Acks::All, Acks::All, Acks::All, Acks::Leader, client.acks]);
+        if random.one_in(3) {
+            (client.max_in_flight, client.timeout_ms) = (6, 2000);
+            client.service = Service::Slow {
+                bytes_per_second: 200_000,
+            };
+        }
+        let codec = random.of(Codec::ALL);
+        for _ in 0..random.between(3, 6) {
+            let topics = TOPICS.into_iter().cycle().skip(random.place(TOPICS.len()));
+            let batches = topics
+                .take(random.between(1, 3))
+                .map(|topic| batch(random, topic, codec));
+            client
+                .requests
+                .push((START, RequestPlan::Produce(batches.collect())));
+        }
+        self.scenario.clients.push(client);
+    }
+}
+
+/// Returns a batch of short lines, which may have large records among them.
+fn batch(random: &mut Random, topic: Topic, codec: Codec) -> BatchPlan {
+    let mut values = vec![1000; random.of(&[0, 5, 20, 100, 300])];
+    for _ in 0..random.between(values.is_empty().into(), 2) {
+        values.insert(
+            random.place(values.len() + 1),
+            random.of(&[20_000, 40_000, 150_000]),
+        );
+    }
+    BatchPlan {
+        topic,
+        partition: 0,
+        codec,
+        is_compressible: !random.one_in(4),
+        values,
+    }
+}
