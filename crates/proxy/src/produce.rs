@@ -1,11 +1,12 @@
-//! Handles Produce: evaluates each batch against its limits, and forwards, offloads or refuses it.
+//! Handles Produce: evaluates each batch against its limits, and forwards, rewrites or refuses it.
 //!
 //! `handler` takes a request through these stages:
 //!
 //! 1. `fast_path` accepts the request from its batch headers if it can. The request then skips to stage 5.
 //! 2. `evaluate` compares each batch with its limits, and selects the request's `Phase`, which may need stage 3 or 4.
 //! 3. `lookups` asks the cluster about topics and limits, and `permissions` asks the broker about the client.
-//! 4. `divert` moves oversized records to a side topic, and `offload` moves large values to the object store.
+//! 4. `rewrite` plans and then executes an action: `divert` moves oversized records to a side topic, and `offload` moves large
+//!    values to the object store. This outcome is final, and the client's frame stays unchanged.
 //! 5. `commit` decides what is forwarded and what is refused, and counts and reports it.
 //! 6. `response` merges the refusals into the broker's response.
 //!

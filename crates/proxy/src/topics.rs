@@ -110,12 +110,19 @@ impl TopicHandle {
         }
     }
 
+    /// Returns the topic's `compression.type` at this connection's broker, as last read.
+    #[inline]
+    pub(crate) fn compression_type(&self) -> Option<CompressionType> {
+        self.known
+            .as_ref()?
+            .compression_type_at(self.node.as_deref())
+    }
+
     /// Returns whether the broker rewrites a batch with this codec before storing it, because the topic has its own
     /// `compression.type` or may have one. The cached setting is good enough: rewriting changes the size only of
     /// batches that no common client produces.
     pub(crate) fn is_rewritten(&self, codec: Option<Codec>) -> bool {
-        let known = self.known.as_ref();
-        match known.and_then(|known| known.compression_type_at(self.node.as_deref())) {
+        match self.compression_type() {
             Some(CompressionType::Producer) => false,
             // A batch already in the topic's codec is rewritten only if its offsets are not consecutive.
             Some(CompressionType::Stored(stored)) => codec != Some(stored) || stored != Codec::None,

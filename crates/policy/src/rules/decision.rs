@@ -1,12 +1,13 @@
-//! Decides on a measured batch: whether its wire size passes, and whether offloading or diverting can help.
+//! Decides on a measured batch: which limits its sizes exceed, and whether offloading or diverting can help.
 //!
 //! Invariant: the proxy and `explain` both call these functions, and neither has a copy of them.
 
-use sizegate_protocol::inspect::safe_alone_bytes;
-use sizegate_protocol::vocabulary::{Action, Gate};
+use sizegate_protocol::batch::{BATCH_HEADER_BYTES, RecordSizes};
+use sizegate_protocol::inspect::{ratio_bytes, safe_alone_bytes};
+use sizegate_protocol::vocabulary::{Action, Codec, Gate, LimitSource};
 use sizegate_ticket::OffloadLimits;
 
-use crate::{BatchFacts, LearnedBatchLimit, Size, TopicPolicy, Violation};
+use crate::{BatchFacts, LearnedBatchLimit, Limit, RecordSummary, Size, TopicPolicy, Violation};
 
 impl TopicPolicy {
     /// Checks a batch's wire size. `own` is the topic's limit at the broker, and `tightest` also covers its family.
@@ -29,12 +30,74 @@ impl TopicPolicy {
         })
     }
 
-    /// Returns whether values are offloaded from a batch whose first violation is this one.
-    pub fn offloads(&self, violation: &Violation) -> bool {
+    /// Returns the violations of `limits`, in their order, by a batch and by one of its records. A limit whose size is not known
+    /// is skipped. The sizes may be lower bounds.
+    pub fn violations<'a>(
+        &self,
+        limits: impl IntoIterator<Item = &'a Limit>,
+        facts: &BatchFacts,
+        (index, sizes): (u32, &RecordSizes),
+    ) -> impl Iterator<Item = Violation> {
+        let record = Some(RecordSummary::of(index, sizes));
+        let alone = Size::Exact(sizes.record_bytes.saturating_add(BATCH_HEADER_BYTES as u64));
+        limits.into_iter().filter_map(move |limit| {
+            let mut limit = limit.clone();
+            let is_per_record = limit.source == LimitSource::Family;
+            let (size, record) = match limit.gate {
+                Gate::Batch if !is_per_record || facts.records == 1 => {
+                    (Size::Exact(facts.wire_bytes), None)
+                }
+                Gate::Batch if facts.codec == Some(Codec::None) => (alone, record),
+                Gate::Uncompressed => match facts.uncompressed {
+                    Some(size) if !is_per_record => (size, None),
+                    _ => (alone, record),
+                },
+                Gate::Ratio => {
+                    limit.value = ratio_bytes(self.inside.ratio?, facts.wire_bytes);
+                    (facts.uncompressed?, None)
+                }
+                Gate::Codec if !self.codecs.as_ref()?.allows(facts.codec) => {
+                    (facts.uncompressed?, None)
+                }
+                Gate::Record | Gate::Estimate | Gate::Key | Gate::Value | Gate::Headers => {
+                    (Size::Exact(sizes.at(limit.gate)?), record)
+                }
+                // Only compressing a record shows its own wire size, and the other gates do not measure a batch.
+                Gate::Batch | Gate::Codec | Gate::Frame | Gate::Config => return None,
+            };
+            (size.bytes() > limit.value).then_some(Violation {
+                limit,
+                size,
+                record,
+                unreadable: None,
+            })
+        })
+    }
+
+    /// Returns a learned limit with its source, if it applies to this topic.
+    pub fn learned_limit(&self, learned: LearnedBatchLimit) -> Option<Limit> {
+        self.smaller(None, Some(learned))
+    }
+
+    /// Estimates, without planning, whether offloading would fix a violation that is only observed.
+    pub fn would_offload(&self, violation: &Violation) -> bool {
+        let limit = &violation.limit;
+        let is_too_large_without_value = matches!(limit.gate, Gate::Record | Gate::Estimate)
+            && violation.record.is_some_and(|record| {
+                record.key_bytes.saturating_add(record.headers_bytes) > limit.value
+            });
+        self.may_offload(violation) && !is_too_large_without_value
+    }
+
+    fn may_offload(&self, violation: &Violation) -> bool {
         self.offload.is_some()
-            && self.action != Action::Observe
             && violation.unreadable.is_none()
             && violation.limit.gate.is_reduced_by_offloading()
+    }
+
+    /// Returns whether values are offloaded from a batch whose first violation is this one.
+    pub fn offloads(&self, violation: &Violation) -> bool {
+        self.action != Action::Observe && self.may_offload(violation)
     }
 
     /// Returns whether enforcing diverts records from a batch without sequence numbers whose first violation is this one.

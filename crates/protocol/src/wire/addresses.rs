@@ -9,6 +9,8 @@
 
 mod tail;
 
+use std::collections::BTreeMap;
+
 pub use tail::{TailKind, has_addresses, rewrite_tail, rewrite_tail_in_place};
 
 use super::{Malformed, MalformedReason, Reader, Writer, api};
@@ -241,6 +243,61 @@ pub fn rewrite_endpoint_tags(tags: &[u8], map: &dyn AddressMap) -> Result<Vec<u8
     }
     w.raw(r.rest());
     Ok(w.into_part())
+}
+
+/// Merges the tagged fields at the end of two Produce responses. The result has the `NodeEndpoints` of both, with one entry for
+/// each node. For any other tag, `first` has precedence.
+pub fn merge_endpoint_tags(first: &[u8], second: &[u8]) -> Result<Vec<u8>, Malformed> {
+    let (mut fields, mut nodes) = (BTreeMap::new(), BTreeMap::new());
+    for tags in [first, second].into_iter().filter(|tags| !tags.is_empty()) {
+        let r = &mut Reader::new(tags);
+        for _ in 0..r.unsigned_varint("tags")? {
+            let tag = r.unsigned_varint("tag")?;
+            let size = r.unsigned_varint("tag_size")?;
+            let content = r.take(size as usize, "tag_content")?;
+            fields.entry(tag).or_insert(content);
+            if tag == NODE_ENDPOINTS_TAG {
+                read_endpoints(content, &mut nodes)?;
+            }
+        }
+    }
+    let mut endpoints = Writer::part();
+    endpoints.count(true, nodes.len());
+    nodes.values().for_each(|node| endpoints.raw(node));
+    let (endpoints, mut w) = (endpoints.into_part(), Writer::part());
+    w.unsigned_varint(u32::try_from(fields.len()).unwrap_or(u32::MAX));
+    for (tag, content) in fields {
+        let content = if tag == NODE_ENDPOINTS_TAG {
+            &endpoints
+        } else {
+            content
+        };
+        w.unsigned_varint(tag);
+        w.unsigned_varint(u32::try_from(content.len()).unwrap_or(u32::MAX));
+        w.raw(content);
+    }
+    Ok(w.into_part())
+}
+
+/// Adds each encoded entry of `NodeEndpoints` to `nodes`, by its node id.
+fn read_endpoints<'a>(
+    content: &'a [u8],
+    nodes: &mut BTreeMap<i32, &'a [u8]>,
+) -> Result<(), Malformed> {
+    let r = &mut Reader::new(content);
+    for _ in 0..r.count(true, "node_endpoints")?.unwrap_or(0) {
+        let start = r.position();
+        let node_id = r.int32("node_id")?;
+        r.string(true, "host")?;
+        r.int32("port")?;
+        r.string(true, "rack")?;
+        r.skip_tags("node_endpoint_tags")?;
+        nodes.insert(
+            node_id,
+            content.get(start..r.position()).unwrap_or_default(),
+        );
+    }
+    Ok(())
 }
 
 fn endpoints(copy: &mut FieldCopier<'_, '_>) -> Result<(), Malformed> {

@@ -191,8 +191,7 @@ impl InFlight {
         self.expected
             .iter()
             .any(|expected| match &expected.awaited {
-                Awaited::Produce(forwarded) => (forwarded.rewritten.as_ref())
-                    .is_some_and(|rewritten| rewritten.lease.is_contended()),
+                Awaited::Produce(forwarded) => forwarded.holds_contended_memory(),
                 _ => false,
             })
     }

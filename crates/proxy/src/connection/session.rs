@@ -246,20 +246,18 @@ impl Session {
 
     /// Drops all unfinished work and frees its memory, before the last bytes are flushed.
     ///
-    /// The objects of unfinished requests are counted as orphans: those that were never forwarded, and those on which the
-    /// broker closed the connection.
+    /// The objects of unfinished requests are counted as orphans: those on which the broker closed the connection, and
+    /// those that were never forwarded, which count themselves when they are dropped.
     fn release(&mut self, close: &Close) {
         let Link {
             ctx, out, handlers, ..
         } = &mut self.link;
         handlers.fetch.on_disconnect(ctx);
-        let mut orphans = handlers.produce.queued_objects();
         if close.is_by_broker() {
-            orphans.extend(out.in_flight.unanswered_objects());
-        }
-        for (topic, objects) in orphans {
-            let counts = ctx.shared.metrics.claims().topic(&topic);
-            counts.orphans.inc_by(objects);
+            for (topic, objects) in out.in_flight.unanswered_objects() {
+                let counts = ctx.shared.metrics.claims().topic(&topic);
+                counts.orphans.inc_by(objects);
+            }
         }
         self.stalls = Stalls::default();
         self.requests = Requests::default();

@@ -6,6 +6,7 @@ mod cost;
 mod counting;
 mod ordering;
 mod refuse;
+mod rewritten;
 mod verdict;
 
 pub(crate) use self::counting::may_linger;

@@ -2,14 +2,23 @@
 
 use std::time::{Duration, Instant};
 
-/// The maximum time that a client waits for an offload. It is below the 30 s request timeout of most clients.
-const MAX_OFFLOAD_TIME: Duration = Duration::from_secs(24);
+use crate::clock;
 
-/// Returns the deadline for an offload: the request's timeout, capped at [`MAX_OFFLOAD_TIME`].
-pub(crate) fn deadline(arrived: Instant, timeout_ms: i32) -> Instant {
+/// The maximum time for one step. It is below the 30 s request timeout of most clients.
+const MAX_STEP_TIME: Duration = Duration::from_secs(24);
+
+/// Returns the deadline for a step that starts now: the request's timeout, capped at [`MAX_STEP_TIME`]. As at a broker, the time
+/// that a request has waited for its turn does not count.
+pub(crate) fn deadline(timeout_ms: i32) -> Instant {
     let timeout = u64::try_from(timeout_ms).ok().filter(|millis| *millis > 0);
-    let wait = timeout
-        .map_or(MAX_OFFLOAD_TIME, Duration::from_millis)
-        .min(MAX_OFFLOAD_TIME);
-    arrived.checked_add(wait).unwrap_or(arrived)
+    after(
+        timeout
+            .map_or(MAX_STEP_TIME, Duration::from_millis)
+            .min(MAX_STEP_TIME),
+    )
+}
+
+pub(crate) fn after(wait: Duration) -> Instant {
+    let now = clock::now();
+    now.checked_add(wait).unwrap_or(now)
 }

@@ -10,23 +10,17 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use sizegate_policy::Violation;
-
 use sizegate_protocol::inspect::{BatchMaxima, Scratch};
 use sizegate_protocol::vocabulary::{Action, Gate};
 use sizegate_protocol::wire::Writer;
 use sizegate_protocol::wire::record_batch::{ATTRIBUTES_LOW_AT, BATCH_LENGTH_AT};
 
-use super::divert::{Attribution, destination, split};
 use super::evaluator::Evaluator;
 use super::inspect::inspect_deferred;
 use super::lookups::confirm;
-use super::offload::plan_batch;
-use super::rewrite::replace_records;
-use super::state::{
-    Access, Confirmation, FrameLimit, OffloadState, Outcome, Phase, Progress, RequestOffload,
-    Resolution, ToDivert, ToOffload,
-};
-use crate::claims::Claims;
+use super::rewrite::Rewriter;
+use super::state::{Access, Confirmation, FrameLimit, Moved, Outcome, Phase, Progress, Resolution};
+use crate::budget::Lease;
 use crate::client::ClientInfo;
 use crate::pipeline::Context;
 use crate::shared::Shared;
@@ -139,7 +133,7 @@ impl DryRun {
         measured: Option<BatchMaxima>,
     ) -> DryRunResult {
         self.evaluator.measures = measured;
-        let mut frame = frame(topic, partition, stored);
+        let frame = frame(topic, partition, stored);
         let mut progress = Progress::default();
         progress.resolution = Resolution::Complete;
         progress.frame_limit = FrameLimit::Unknown;
@@ -176,16 +170,25 @@ impl DryRun {
                         progress.set_access(topic, Access::Granted);
                     }
                 }
-                Ok(Phase::Diverting(batches)) => {
-                    return self.divert(&frame, &batches, &progress).await;
-                }
                 // Stored records were verified when they were produced.
                 Ok(Phase::Verifying(_)) => progress.verified = Some(Box::default()),
-                Ok(Phase::Planning(to_offload)) => {
-                    frame = self.plan(&frame, to_offload, &mut progress);
+                Ok(Phase::Rewriting(batches)) => {
+                    let rewriter = Rewriter {
+                        shared: Arc::clone(&self.ctx.shared),
+                        client: self.ctx.client.clone(),
+                        permissions: None,
+                        frame: frame.clone(),
+                        lease: Arc::default(),
+                    };
+                    let cpu = self.ctx.cpu.with(Lease::default().workspace(frame.len()));
+                    rewriter.run(cpu, batches, &mut progress).await;
                 }
-                // The batch is within all limits once it has placeholders for its tickets.
-                Ok(Phase::Uploading(_) | Phase::Ready) => return self.tried(&progress),
+                Ok(Phase::Ready) => {
+                    let settled = progress.settled.as_ref().and_then(|all| all.get(&0));
+                    let evaluated = self.evaluator.evaluated.first();
+                    let outcome = settled.or(evaluated.map(|evaluated| &evaluated.outcome));
+                    return predict(outcome.unwrap_or(&Outcome::Pass));
+                }
                 // A single batch of a topic that is identified by name needs no other lookup.
                 Ok(
                     Phase::ResolvingIds(_) | Phase::ResolvingNames(_) | Phase::ReadingFrameLimit,
@@ -195,110 +198,51 @@ impl DryRun {
         }
         DryRunResult::of(PredictedVerdict::LeftToBroker)
     }
+}
 
-    /// Splits the batch without writing its copies.
-    async fn divert(
-        &mut self,
-        frame: &Bytes,
-        batches: &[ToDivert],
-        progress: &Progress,
-    ) -> DryRunResult {
-        let mut tried = self.tried(progress);
-        if tried.fate == PredictedVerdict::Refused
-            && let Some(batch) = batches.first()
-            && let to = destination(&self.ctx.shared, batch).await
-            && let Ok(split) = split(
-                frame,
-                batch,
-                &to,
-                &Attribution::new(&self.ctx.shared, &self.ctx.client),
-                self.ctx.shared.memory.pools.max_rewritten_bytes,
-                self.scratch.decoders(),
-            )
-        {
-            if split.copies.is_empty() {
-                return DryRunResult::of(PredictedVerdict::Forwarded);
-            }
-            tried.fate = PredictedVerdict::Diverted;
+fn predict(outcome: &Outcome) -> DryRunResult {
+    let mut result = DryRunResult::of(PredictedVerdict::Forwarded);
+    match outcome {
+        Outcome::Within(measured) => result.near = measured.near_gates().collect(),
+        Outcome::Over(measured, violation) if measured.topic.policy.action == Action::Observe => {
+            result.fate = PredictedVerdict::Observed;
+            result.over = [violation]
+                .into_iter()
+                .chain(&measured.also)
+                .cloned()
+                .collect();
         }
-        tried
-    }
-
-    /// Plans the offload, and returns the frame with placeholders for any tickets.
-    fn plan(&mut self, frame: &Bytes, wanted: Vec<ToOffload>, progress: &mut Progress) -> Bytes {
-        let mut offload = RequestOffload::default();
-        let mut replacements = BTreeMap::new();
-        let claims = self.ctx.shared.claims.as_ref();
-        let namespace = claims.and_then(|claims| claims.namespace(&self.ctx.shared.cluster));
-        for wanted in wanted {
-            let Some(namespace) = &namespace else { break };
-            let entry = wanted.partition_entry;
-            let state = plan_batch(
-                frame,
-                &wanted,
-                namespace,
-                claims.map_or(0, Claims::max_offloaded_bytes),
-                self.scratch.decoders(),
-            );
-            if let OffloadState::Planned(planned) = &state {
-                replacements.insert(entry, planned.placeholders.clone());
-            }
-            offload.states.insert(entry, state);
+        Outcome::Over(_, violation) => {
+            (result.fate, result.over) = (PredictedVerdict::Refused, vec![violation.clone()])
         }
-        let rewritten = (!replacements.is_empty())
-            .then(|| replace_records(frame, PRODUCE_VERSION, &replacements))
-            .flatten();
-        progress.offload = Some(Box::new(offload));
-        progress.forget_inspected();
-        if rewritten.is_some() {
-            // The measurements describe the original records.
-            self.evaluator.measures = None;
-        }
-        rewritten.unwrap_or_else(|| frame.clone())
-    }
-
-    fn tried(&self, progress: &Progress) -> DryRunResult {
-        let Some(evaluated) = self.evaluator.evaluated.first() else {
-            return DryRunResult::of(PredictedVerdict::LeftToBroker);
-        };
-        match &evaluated.outcome {
-            Outcome::Within(measured) => {
-                let states = progress.offload.as_ref().map(|offload| &offload.states);
-                let state = states.and_then(|states| states.get(&evaluated.partition_entry));
-                let mut tried = DryRunResult::of(PredictedVerdict::Forwarded);
-                if let Some(OffloadState::Planned(planned)) = state {
-                    tried.fate = PredictedVerdict::Offloaded;
-                    tried.offloaded_records = planned.plan.claims.len() as u64;
-                    tried.offloaded_bytes = planned.plan.value_bytes();
-                }
-                tried.near = measured.near_gates().collect();
-                tried
+        Outcome::Rewritten(rewrite) => match &rewrite.moved {
+            Moved::Nothing => {}
+            Moved::Records(diverted) => {
+                (result.fate, result.over) =
+                    (PredictedVerdict::Diverted, vec![diverted.violation.clone()])
             }
-            Outcome::Over(measured, violation) => {
-                let fate = if measured.topic.policy.action == Action::Observe {
-                    PredictedVerdict::Observed
-                } else {
-                    PredictedVerdict::Refused
-                };
-                DryRunResult {
-                    over: [violation]
-                        .into_iter()
-                        .chain(&measured.also)
-                        .cloned()
-                        .collect(),
-                    ..DryRunResult::of(fate)
-                }
+            Moved::Values(offloaded) => {
+                result.fate = PredictedVerdict::Offloaded;
+                (result.offloaded_records, result.offloaded_bytes) =
+                    (offloaded.records, offloaded.bytes);
+                result.near = rewrite
+                    .first
+                    .iter()
+                    .flat_map(|part| part.measured.near_gates())
+                    .collect();
             }
-            // The batch has an invalid ticket, or cannot be offloaded.
-            Outcome::OffloadError(..) => DryRunResult::of(PredictedVerdict::Refused),
-            Outcome::Pass
-            | Outcome::InvalidPartition
-            | Outcome::InvalidRequest
-            | Outcome::NoRecords(_)
-            | Outcome::Diverted(_)
-            | Outcome::Error(..) => DryRunResult::of(PredictedVerdict::LeftToBroker),
+        },
+        // The batch has an invalid ticket, or cannot be offloaded.
+        Outcome::OffloadError(..) => result.fate = PredictedVerdict::Refused,
+        Outcome::Pass
+        | Outcome::InvalidPartition
+        | Outcome::InvalidRequest
+        | Outcome::NoRecords(_)
+        | Outcome::Error(..) => {
+            result.fate = PredictedVerdict::LeftToBroker;
         }
     }
+    result
 }
 
 /// Builds a Produce request for one stored batch. The base offset is reset to 0, as the producer sent it.

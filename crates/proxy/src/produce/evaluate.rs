@@ -1,6 +1,6 @@
 //! Stage 2: compares each batch of a buffered request with its limits.
 //!
-//! Evaluation counts and logs nothing, so it can be repeated. If it needs a lookup, a long decode or an offload, it
+//! Evaluation counts and logs nothing, so it can be repeated. If it needs a lookup, a long decode or a rewrite, it
 //! returns that as the request's phase, and runs again once the work is done. Start reading at `phases`.
 
 mod access;
@@ -8,15 +8,15 @@ mod alone;
 mod batch;
 mod codec;
 mod confirm;
-mod divert;
 mod frame;
 mod inspector;
-mod offload;
 mod phases;
 mod request;
+mod rewrite;
 mod ticket_header;
 mod unbuffered;
 
-pub(crate) use self::batch::{FIRST_BATCH_VERSION, is_checked_for_size};
-pub(crate) use self::divert::divert_obstacle;
+pub(crate) use self::access::UNAUTHORIZED;
+pub(crate) use self::batch::{FIRST_BATCH_VERSION, NO_MEMORY, is_checked_for_size};
 pub(crate) use self::frame::apply_frame_limit;
+pub(crate) use self::rewrite::{divert_obstacle, judge};

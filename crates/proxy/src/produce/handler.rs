@@ -3,12 +3,12 @@
 //! A request takes one of four routes: a batch of small requests with a known shape, a large request that is accepted from
 //! its batch headers and streamed, a buffered request that is evaluated in full, or a request above the frame limit.
 
-mod divided;
+mod responses;
 mod too_large;
 
 use std::sync::Arc;
 use std::task::{self, Poll};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use bytes::Bytes;
 use sizegate_policy::RequestArrival;
@@ -17,28 +17,20 @@ use sizegate_protocol::error_code::MESSAGE_TOO_LARGE;
 use sizegate_protocol::wire::api::FrameHead;
 use sizegate_protocol::wire::probe::WriteAccess;
 use sizegate_protocol::wire::produce::RequestStart;
-use sizegate_protocol::wire::produce_response::{self, ProduceResponse};
 use sizegate_protocol::wire::{Malformed, MalformedReason, api};
 
 pub(crate) use self::too_large::UnbufferedProduce;
-use super::commit::{Forward, Verdict};
 use super::evaluator::Evaluator;
 use super::fast_path::{AcceptedRequest, HeaderVerdict};
 use super::oversized::{OversizedFrame, refuse_oversized};
-use super::permissions::{Permissions, confirm_stored};
+use super::permissions::Permissions;
 use super::queue::Queue;
-use super::response::{
-    Explainer, ForwardedProduce, MergedResponse, RefusedPartition, Rewritten, by_topic,
-};
-use super::state::{PendingProduce, Phase, Progress, Unbuffered};
+use super::response::{ForwardedProduce, MergedResponse, Reply};
+use super::state::{PendingProduce, Phase, Progress, ToRewrite, Unbuffered};
 use super::steps::start_step;
 use crate::budget::Budget;
 use crate::clock;
-use crate::pipeline::{Close, Context, Denials, Flow, Orphans, Outbox, READ_BUFFER_BYTES, Request};
-
-/// The maximum number of partitions of unknown topics that are remembered per request to explain the broker's errors. A
-/// client that invents thousands of topic names receives the broker's response unchanged.
-const MAX_UNKNOWN_SENT: usize = 256;
+use crate::pipeline::{Close, Context, Denials, Flow, Outbox, READ_BUFFER_BYTES, Request};
 
 /// A queued frame up to this size is copied, which costs less than keeping the worker's read buffer.
 const MAX_COPIED_BYTES: usize = READ_BUFFER_BYTES / 8;
@@ -189,7 +181,6 @@ impl ProduceHandler {
             lease: request.lease,
             policy: None,
             progress: Progress::default(),
-            original: None,
         };
         pending.progress.unbuffered = unbuffered;
         match self.evaluate(&mut pending, ctx, out.in_flight()) {
@@ -232,7 +223,15 @@ impl ProduceHandler {
                 out.expect(&head, ctx.now, Some(ForwardedProduce::default()))
             }
             None if is_forwarded => {}
-            Some(refused) => out.reply(&head, ctx.now, refusal_response(&head, refused)),
+            Some(refused) => {
+                let mut reply = Reply::new(head);
+                reply.refused = refused;
+                out.reply(
+                    &head,
+                    ctx.now,
+                    reply.finish().encode(head.api_version).into(),
+                );
+            }
             None => return Flow::Stop(Close::RefusedWithoutResponse),
         }
         Flow::Continue
@@ -338,9 +337,14 @@ impl ProduceHandler {
     ) {
         match phase {
             Phase::Ready => self.queue.insert_ready(index, pending),
-            Phase::Diverting(_) if index > 0 => self.queue.insert_ready(index, pending),
+            // Copies are written in the order of their requests.
+            Phase::Rewriting(batches)
+                if index > 0 && batches.iter().any(ToRewrite::is_diverted) =>
+            {
+                self.queue.insert_ready(index, pending)
+            }
             phase => {
-                let running = start_step(&mut self.permissions, phase, pending, ctx, out);
+                let running = start_step(&self.permissions, phase, pending, ctx, out);
                 self.queue.insert_running(index, running);
             }
         }
@@ -354,26 +358,25 @@ impl ProduceHandler {
         out: &mut impl Outbox<ForwardedProduce>,
     ) -> Flow {
         let PendingProduce {
-            head,
+            mut head,
             frame,
             arrival,
             mut lease,
             policy,
             mut progress,
-            ..
         } = pending;
         lease.end_work();
         ctx.count_unnamed_software();
-        let mut verdict = self.evaluator.commit(&frame, &progress, ctx, &arrival);
-        if let Some(diversions) = progress.diversions.take() {
-            verdict.rewritten = Rewritten::new(
-                head,
-                &frame,
-                self.evaluator.layout(),
-                *diversions,
-                &verdict.refused,
-            );
-            self.start_parts(&mut verdict, &mut lease, ctx);
+        let mut verdict = self
+            .evaluator
+            .commit(&mut head, &frame, &mut progress, ctx, &arrival);
+        // Later parts wait for responses, and later requests wait for those parts.
+        if let Some(reply) = &mut verdict.reply
+            && self.evaluator.layout().acks != 0
+            && reply.rewritten.iter().any(|batch| !batch.later.is_empty())
+        {
+            reply.lease = Some(std::mem::take(&mut lease));
+            self.queue.hold();
         }
         let mut close = None;
         if progress.unbuffered.is_some() {
@@ -401,58 +404,6 @@ impl ProduceHandler {
         })
     }
 
-    /// Forwards the partitions that the verdict keeps, and arranges a response for all partitions. Returns the reason if
-    /// the connection must be closed instead.
-    fn apply(
-        &mut self,
-        head: &FrameHead,
-        frame: Bytes,
-        since: Instant,
-        verdict: Verdict,
-        ctx: &Context,
-        out: &mut impl Outbox<ForwardedProduce>,
-    ) -> Option<Close> {
-        let Verdict {
-            forward,
-            mut sent,
-            refused,
-            rewritten,
-        } = verdict;
-        sent.forget_unknown(MAX_UNKNOWN_SENT);
-        self.is_unacknowledged = self.evaluator.layout().acks == 0;
-        match &forward {
-            Forward::Whole => out.send(frame),
-            Forward::Spliced(kept) => out.send_pieces(&frame, self.evaluator.layout().splice(kept)),
-            Forward::Nothing => {}
-        }
-        if self.is_unacknowledged {
-            if let Some(rewritten) = rewritten {
-                divided::send_all(*rewritten, out);
-            }
-            // The broker also stores the valid partitions of an `acks=0` request and then closes the connection.
-            if refused.iter().any(|refused| refused.result.error_code != 0) {
-                match &mut self.is_part_refused {
-                    Some(is_refused) => *is_refused = true,
-                    None => return Some(Close::RefusedWithoutResponse),
-                }
-            }
-            confirm_stored(&ForwardedProduce::whole(sent), ctx, out);
-        } else if matches!(forward, Forward::Nothing) {
-            out.reply(head, since, refusal_response(head, refused));
-        } else {
-            out.expect(
-                head,
-                since,
-                Some(ForwardedProduce {
-                    sent,
-                    refused,
-                    rewritten,
-                }),
-            );
-        }
-        None
-    }
-
     /// Frees the scratch memory of an unusually large request.
     fn release(&mut self, ctx: &mut Context) {
         self.evaluator.release();
@@ -465,53 +416,6 @@ impl ProduceHandler {
         if count > 0 {
             let latency = ctx.shared.metrics.proxy_seconds(api::PRODUCE);
             latency.observe_times(clock::since(ctx.now), count);
-        }
-    }
-
-    /// Merges sizegate's refusals into the broker's response, and explains the broker's own refusals. Returns `None` if the
-    /// client gets one response for this and later ones.
-    pub(crate) fn on_response(
-        &mut self,
-        frame: Bytes,
-        version: i16,
-        forwarded: ForwardedProduce,
-        ctx: &Context,
-        out: &mut impl Outbox<ForwardedProduce>,
-    ) -> Result<Option<Bytes>, Malformed> {
-        if forwarded.is_whole()
-            && let Some(throttle_ms) = produce_response::plain_throttle_ms(&frame, version)?
-        {
-            self.throttle_ms = throttle_ms;
-            return Ok(self.unless_merging(frame, version));
-        }
-        let mut response = ProduceResponse::read(&frame, version)?;
-        self.throttle_ms = response.throttle_time_ms;
-        let sent = forwarded.sent.all();
-        self.permissions.note_errors(&response, version, sent)?;
-        explainer(ctx).explain_broker_refusals(&mut response, version, sent)?;
-        response.rewrite_addresses(&ctx.shared.advertised)?;
-        response.merge(by_topic(forwarded.refused));
-        let frame = match forwarded.rewritten {
-            Some(rewritten) => self.on_part_response(rewritten, response, ctx, out),
-            None => Some(response.encode(version).into()),
-        };
-        Ok(frame.and_then(|frame| self.unless_merging(frame, version)))
-    }
-
-    /// Completes the request that was read at `since`, after its response was rewritten or generated.
-    pub(crate) fn end_response(&mut self, since: Instant, ctx: &Context) {
-        let throttle_ms = std::mem::take(&mut self.throttle_ms);
-        self.on_acknowledged(since, throttle_ms, ctx);
-    }
-
-    /// Reports a record that lingered in the producer. The response time is needed to be certain of that.
-    pub(crate) fn on_acknowledged(&mut self, since: Instant, throttle_ms: i32, ctx: &Context) {
-        let throttled = Duration::from_millis(throttle_ms.max(0).unsigned_abs().into());
-        if throttle_ms > 0 {
-            self.throttled_until = ctx.now.checked_add(throttled);
-        }
-        if let Some(suspect) = self.evaluator.linger.answered(since, ctx.now, throttled) {
-            ctx.shared.report_linger(suspect, &ctx.client);
         }
     }
 
@@ -548,11 +452,6 @@ impl ProduceHandler {
     /// Returns whether another request may start behind the queued ones. None may while memory is low.
     pub(crate) fn can_queue(&self, ctx: &Context) -> bool {
         self.queue.has_room() && !ctx.shared.budget.is_short() && !ctx.shared.budget.has_waiters()
-    }
-
-    /// Lists the new objects of the queued requests.
-    pub(crate) fn queued_objects(&self) -> Orphans {
-        self.queue.new_objects()
     }
 
     /// Returns whether the last request had `acks=0`.
@@ -596,17 +495,4 @@ fn charge_while_queued(pending: &mut PendingProduce, ctx: &Context) {
         bytes = bytes.max(READ_BUFFER_BYTES);
     }
     pending.lease = ctx.shared.budget.charge(bytes);
-}
-
-fn refusal_response(head: &FrameHead, refused: Vec<RefusedPartition>) -> Bytes {
-    let response = ProduceResponse::new(head.correlation_id, by_topic(refused));
-    response.encode(head.api_version).into()
-}
-
-fn explainer(ctx: &Context) -> Explainer<'_> {
-    Explainer {
-        shared: &ctx.shared,
-        client: &ctx.client,
-        node_id: ctx.node_id,
-    }
 }

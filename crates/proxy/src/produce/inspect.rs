@@ -34,7 +34,7 @@ pub(super) fn parsing_bytes(header: &BatchHeader) -> u64 {
 /// A batch that takes too long to decode on the connection's thread.
 #[derive(Debug, Clone)]
 pub(crate) struct DeferredDecode {
-    /// The key of the result: the partition entry, plus the number of partition entries for each further pass.
+    /// The key of the result: the partition entry, plus the maximum number of entries for each further pass.
     pub(super) key: usize,
     pub(super) records: Range<usize>,
     pub(super) header: BatchHeader,

@@ -12,6 +12,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use sizegate_protocol::count::Count as _;
 use sizegate_protocol::error_code::{
     CLUSTER_AUTHORIZATION_FAILED, TOPIC_AUTHORIZATION_FAILED, TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
@@ -23,9 +24,7 @@ use tokio::sync::oneshot;
 
 use crate::pipeline::{Context, Denials, Login, Orphans, Outbox, Probe};
 use crate::produce::response::{ForwardedProduce, SentBatch};
-use crate::produce::state::{
-    Access, Evaluated, OffloadState, PendingProduce, Progress, RunningStep,
-};
+use crate::produce::state::{Access, Evaluated, PendingProduce, Progress, RunningStep};
 
 /// The number of requests per topic that one check covers.
 const REQUESTS_PER_CHECK: usize = 16;
@@ -37,10 +36,10 @@ pub(crate) const ACCESS_UNKNOWN: &str =
 /// The maximum number of topics per connection. Above it, all are forgotten and every later request is checked first.
 const MAX_TOPICS: usize = 256;
 
-/// One connection's record of its client's permission to write.
-#[derive(Debug, Default)]
+/// One connection's record of its client's permission to write. A clone sees the later denials.
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Permissions {
-    topics: HashMap<Arc<str>, Permission>,
+    topics: Arc<Mutex<HashMap<Arc<str>, Permission>>>,
     /// Denials may have been forgotten.
     has_overflowed: bool,
 }
@@ -96,15 +95,17 @@ impl Permissions {
     }
 
     fn set(&mut self, topic: Arc<str>, permission: Permission) {
-        if self.topics.len() >= MAX_TOPICS && !self.topics.contains_key(&topic) {
-            self.topics.clear();
+        let mut topics = self.topics.lock();
+        if topics.len() >= MAX_TOPICS && !topics.contains_key(&topic) {
+            topics.clear();
             self.has_overflowed = true;
         }
-        self.topics.insert(topic, permission);
+        topics.insert(topic, permission);
     }
 
-    fn denial(&self, topic: &str) -> Option<i16> {
-        match self.topics.get(topic)? {
+    /// Returns the error with which the broker has last denied a topic.
+    pub(crate) fn denial(&self, topic: &str) -> Option<i16> {
+        match self.topics.lock().get(topic)? {
             Permission::Denied(error_code) => Some(*error_code),
             Permission::Granted(_) => None,
         }
@@ -112,7 +113,7 @@ impl Permissions {
 
     /// Counts one request for a topic, and returns whether it needs a check first.
     fn needs_check(&mut self, topic: &str, trusts_unknown: bool) -> bool {
-        match self.topics.get_mut(topic) {
+        match self.topics.lock().get_mut(topic) {
             Some(Permission::Granted(left @ 1..)) => {
                 left.decrement();
                 false
@@ -140,25 +141,6 @@ impl Permissions {
         for topic in topics.extract_if(.., |topic| !self.needs_check(topic, trusts_unknown)) {
             progress.set_access(topic, Access::Granted);
         }
-    }
-
-    /// Removes the batches whose topic has been denied since they were planned.
-    pub(crate) fn withhold_denied(&self, entries: &mut Vec<usize>, pending: &mut PendingProduce) {
-        let Some(offload) = &mut pending.progress.offload else {
-            return;
-        };
-        entries.retain(|entry| {
-            let Some(OffloadState::Planned(planned)) = offload.states.get(entry) else {
-                return true;
-            };
-            let denial = self.denial(&planned.topic.name);
-            if let Some(error_code) = denial {
-                offload
-                    .states
-                    .insert(*entry, OffloadState::Unauthorized(error_code));
-            }
-            denial.is_none()
-        });
     }
 }
 

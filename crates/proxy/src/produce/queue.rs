@@ -10,7 +10,6 @@ use std::task::{Context, Poll};
 
 use super::state::{PendingProduce, RunningStep};
 use crate::budget::Budget;
-use crate::pipeline::Orphans;
 
 /// The maximum number of queued requests. Kafka's clients keep five in flight by default. Some keep any number, and a longer
 /// queue lets more of their waits overlap. Every entry is polled whenever the connection is, so the length needs a bound.
@@ -62,13 +61,7 @@ impl Queue {
     }
 
     /// Inserts a request that continues once it is the first.
-    pub(super) fn insert_ready(&mut self, index: usize, mut pending: PendingProduce) {
-        // A request that only waits for its turn must not hold memory that others need for offloading.
-        pending.original = None;
-
-        if let Some(offload) = &mut pending.progress.offload {
-            offload.end();
-        }
+    pub(super) fn insert_ready(&mut self, index: usize, pending: PendingProduce) {
         self.requests
             .insert(index, Waiter::Ready(Box::new(pending)));
     }
@@ -128,14 +121,5 @@ impl Queue {
                 Waiter::Running(_) | Waiter::Sending | Waiter::Sent => None,
             },
         }
-    }
-
-    /// Lists the new objects of the requests that have their tickets and wait for their turn.
-    pub(super) fn new_objects(&self) -> Orphans {
-        let ready = self.requests.iter().filter_map(|waiter| match waiter {
-            Waiter::Ready(pending) => pending.progress.offload.as_ref(),
-            Waiter::Running(_) | Waiter::Sending | Waiter::Sent => None,
-        });
-        ready.flat_map(|offload| offload.new_objects()).collect()
     }
 }

@@ -4,13 +4,11 @@
 mod explain;
 mod forwarded;
 mod merged;
-mod refused;
-mod rewritten;
+mod reply;
 mod sent;
 
 pub(crate) use self::explain::Explainer;
 pub(crate) use self::forwarded::ForwardedProduce;
-pub(crate) use self::merged::MergedResponse;
-pub(crate) use self::refused::{RefusedPartition, by_topic};
-pub(crate) use self::rewritten::Rewritten;
+pub(crate) use self::merged::{MergedResponse, RefusedPartition};
+pub(crate) use self::reply::{Reply, RewrittenBatch};
 pub(crate) use self::sent::{ForwardedTally, SentBatch, SentBatches, StoredTally};

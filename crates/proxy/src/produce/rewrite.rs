@@ -1,36 +1,221 @@
-//! Replaces the records of some partitions in a Produce request.
+//! Stage 4: plans the rewriting of each batch that its rule can fix, and then executes that plan.
+//!
+//! ```text
+//! ToRewrite ─► plan ─► Plan { parts, effect } ─► execute ─► Outcome::Rewritten
+//!               └────────────► Obstacle ◄───────────┘  ───► the outcome of the client's own batch
+//! ```
+//!
+//! Invariants: planning writes nothing, and judges every part as it would a client's batch. Only a complete plan is executed,
+//! and its parts are forwarded only after its effect is acknowledged. Observe mode and dry runs stop after planning.
 
-use std::collections::BTreeMap;
+pub(super) mod plan;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use sizegate_protocol::wire::api::PREFIX_BYTES;
-use sizegate_protocol::wire::produce::ProduceLayout;
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+use sizegate_config::StoreFailureAction;
+use sizegate_protocol::vocabulary::Action;
+use tokio::sync::{Mutex, MutexGuard};
 
-use crate::produce::state::PendingProduce;
+use self::plan::{Effect, Job, Obstacle, Plan};
+use super::deadline::{after, deadline};
+use super::divert::{self, Diverter};
+use super::evaluate::{NO_MEMORY, UNAUTHORIZED};
+use super::offload;
+use super::permissions::Permissions;
+use super::state::{Attempt, Moved, OffloadError, Outcome, Progress, ToRewrite};
+use crate::budget::Lease;
+use crate::client::ClientInfo;
+use crate::cpu::{CpuShare, Role};
 use crate::shared::Shared;
 
-/// Returns a contiguous copy of the request in which the records of these entries are replaced.
-pub(crate) fn replace_records(
-    frame: &Bytes,
-    version: i16,
-    replacements: &BTreeMap<usize, Vec<Bytes>>,
-) -> Option<Bytes> {
-    let mut layout = ProduceLayout::default();
-    layout.read(frame, version).ok()?;
-    let all = layout.topics.iter().enumerate();
-    let all: Vec<(usize, Vec<usize>)> = all
-        .map(|(index, topic)| (index, topic.partitions.clone().collect()))
-        .collect();
-    let pieces = layout.splice_with(&all, |entry| replacements.get(&entry).map(Vec::as_slice));
-    let pieces = pieces.into_iter().map(|piece| piece.into_bytes(frame));
-    Some(pieces.collect::<Vec<_>>().concat().into())
+/// The longest time for which observe mode may delay a request.
+const MAX_OBSERVING_TIME: Duration = Duration::from_secs(1);
+/// The maximum number of a request's batches that are uploaded at once.
+const MAX_CONCURRENT_BATCHES: usize = 256;
+
+/// Rewrites the batches of one request.
+pub(crate) struct Rewriter {
+    pub shared: Arc<Shared>,
+    pub client: ClientInfo,
+    /// The client's permissions; `None` in a dry run, which executes nothing.
+    pub permissions: Option<Permissions>,
+    pub frame: Bytes,
+    /// The frame's memory. Work that can outlive the request holds a reference.
+    pub lease: Arc<Lease>,
 }
 
-/// Updates the request's size and memory lease after its frame has been replaced.
-pub(crate) fn adopt_frame(shared: &Shared, pending: &mut PendingProduce) {
-    let bytes = pending.frame.len().saturating_sub(PREFIX_BYTES);
-    pending.head.request_bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
-    if pending.lease.is_empty() {
-        pending.lease = shared.budget.charge(pending.frame.len());
+/// The right to have a batch open. One batch has it at a time, so a request needs no more memory than its largest batch.
+pub(super) struct Turn {
+    pub cpu: CpuShare,
+    pub deadline: Instant,
+    pub diverter: Diverter,
+}
+
+impl Rewriter {
+    /// Adds the final outcome of each batch to `progress`. Returns the memory of their parts.
+    pub(crate) async fn run(
+        self,
+        cpu: CpuShare,
+        batches: Vec<ToRewrite>,
+        progress: &mut Progress,
+    ) -> Lease {
+        let mut deadline = deadline(batches.first().map_or(0, |batch| batch.timeout_ms));
+        if batches
+            .iter()
+            .all(|batch| batch.topic.policy.action == Action::Observe)
+        {
+            deadline = deadline.min(after(MAX_OBSERVING_TIME));
+        }
+        if !batches.iter().all(ToRewrite::is_diverted) {
+            offload::confirm_cluster(&self.shared, deadline).await;
+        }
+        let diverter = Diverter::new(self.frame.len());
+        let turn = Mutex::new(Turn {
+            cpu,
+            deadline,
+            diverter,
+        });
+        let (mut batches, mut running) =
+            (batches.into_iter().map(Arc::new), FuturesUnordered::new());
+        let mut parts_memory = Lease::default();
+        loop {
+            for batch in batches
+                .by_ref()
+                .take(MAX_CONCURRENT_BATCHES.saturating_sub(running.len()))
+            {
+                running.push(self.rewrite(batch, &turn));
+            }
+            let Some((batch, outcome, memory)) = running.next().await else {
+                return parts_memory;
+            };
+            parts_memory.join(memory);
+            progress.settle(&batch, outcome);
+        }
     }
+
+    async fn rewrite(
+        &self,
+        batch: Arc<ToRewrite>,
+        turn: &Mutex<Turn>,
+    ) -> (Arc<ToRewrite>, Outcome, Lease) {
+        let (outcome, memory) = match self.plan_and_execute(&batch, turn.lock().await).await {
+            Ok(done) => done,
+            Err(obstacle) => (self.keep(&batch, obstacle, turn).await, Lease::default()),
+        };
+        (batch, outcome, memory)
+    }
+
+    async fn plan_and_execute(
+        &self,
+        batch: &Arc<ToRewrite>,
+        mut turn: MutexGuard<'_, Turn>,
+    ) -> Result<(Outcome, Lease), Obstacle> {
+        let Plan {
+            mut rewrite,
+            effect,
+        } = if batch.is_diverted() {
+            divert::plan(self, &mut turn, batch).await?
+        } else {
+            offload::plan(self, &turn, batch).await?
+        };
+        if batch.topic.policy.action == Action::Observe {
+            let has_copies = !matches!(rewrite.moved, Moved::Nothing);
+            return Ok((
+                over(batch, Attempt::Observed { has_copies }),
+                Lease::default(),
+            ));
+        }
+        let Some(permissions) = &self.permissions else {
+            return Ok((Outcome::Rewritten(Box::new(rewrite)), Lease::default()));
+        };
+        // The broker may have denied an earlier request in the meantime.
+        if let Some(error_code) = permissions.denial(&batch.topic.name) {
+            return Ok((Outcome::Error(error_code, UNAUTHORIZED), Lease::default()));
+        }
+        let memory = match effect {
+            Effect::Copy(copies) => divert::write(self, &mut turn, batch, copies, &rewrite).await?,
+            Effect::Upload(upload) => {
+                // Uploads have a pool of their own, and no order.
+                let (cpu, deadline) = (turn.cpu.clone(), turn.deadline);
+                drop(turn);
+                rewrite = offload::upload(self, &cpu, batch, *upload, deadline).await?;
+                self.shared
+                    .budget
+                    .charge(rewrite.first.as_ref().map_or(0, |part| part.batch.len()))
+            }
+        };
+        Ok((Outcome::Rewritten(Box::new(rewrite)), memory))
+    }
+
+    /// Returns the outcome of a batch that stays as the client sent it.
+    async fn keep(
+        &self,
+        batch: &Arc<ToRewrite>,
+        obstacle: Obstacle,
+        turn: &Mutex<Turn>,
+    ) -> Outcome {
+        let offload_error = |error| Outcome::OffloadError(Arc::clone(&batch.topic), error);
+        let refuses = |action| action == StoreFailureAction::Refuse && batch.acks != 0;
+        let attempt = match obstacle {
+            Obstacle::Over(refusal) => return *refusal,
+            Obstacle::Divert(error) => return over(batch, Attempt::NotDiverted(error)),
+            Obstacle::Forged(record, reason) => {
+                return offload_error(OffloadError::Forged(record, reason));
+            }
+            // With `acks=0`, the client cannot be told to retry.
+            Obstacle::Store(failure)
+                if batch
+                    .topic
+                    .policy
+                    .offload
+                    .as_ref()
+                    .is_some_and(|offload| refuses(offload.on_store_failure)) =>
+            {
+                return offload_error(OffloadError::Failed(failure));
+            }
+            Obstacle::Store(failure) => Some(Attempt::Inline(failure)),
+            Obstacle::TooLargeToOffload => Some(Attempt::TooLargeToOffload),
+            Obstacle::NothingToOffload => None,
+        };
+        // The batch may exceed only the offload threshold, which is not a limit.
+        let job = self.job(batch);
+        let turn = turn.lock().await;
+        let judging = turn
+            .cpu
+            .run(Role::Producer, job.records.len() as u64, move |scratch| {
+                job.judge(&job.records, scratch)
+            });
+        match (judging.await.unwrap_or(NO_MEMORY), attempt) {
+            (Outcome::Over(..), Some(Attempt::Inline(failure))) => {
+                offload_error(OffloadError::Failed(failure))
+            }
+            (mut outcome, attempt) => {
+                if let Outcome::Within(measured) | Outcome::Over(measured, _) = &mut outcome {
+                    measured.attempt = attempt.map(Box::new);
+                }
+                outcome
+            }
+        }
+    }
+
+    /// Returns the data for working on a batch on another thread.
+    pub(super) fn job(&self, batch: &Arc<ToRewrite>) -> Job {
+        Job {
+            shared: Arc::clone(&self.shared),
+            batch: Arc::clone(batch),
+            records: self.frame.slice(batch.records.clone()),
+            _lease: Arc::clone(&self.lease),
+        }
+    }
+}
+
+/// Returns the outcome of a batch that keeps its violation.
+fn over(batch: &ToRewrite, attempt: Attempt) -> Outcome {
+    let mut measured = batch.measured.clone();
+    measured.attempt = Some(Box::new(attempt));
+    Outcome::Over(measured, batch.violation.clone())
 }

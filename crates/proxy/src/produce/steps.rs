@@ -5,12 +5,12 @@
 
 use std::sync::Arc;
 
-use super::divert::{Attribution, divert};
 use super::inspect::{DeferredDecode, inspect_deferred};
 use super::lookups::{confirm_all, resolve_ids, resolve_names};
-use super::offload::{plan, upload, verify};
+use super::offload::verify;
 use super::permissions::{Permissions, authorize};
 use super::response::ForwardedProduce;
+use super::rewrite::Rewriter;
 use super::state::{FrameLimit, PendingProduce, Phase, Resolution, RunningStep};
 use super::workspace::is_trial;
 use crate::cpu::{CpuShare, Role};
@@ -18,30 +18,32 @@ use crate::handshake::topic_lookup;
 use crate::pipeline::{Context, Outbox};
 use crate::shared::Shared;
 
-/// Starts the work of a phase, without the uploads that the client has no permission for.
+/// Starts the work of a phase.
 pub(crate) fn start_step(
-    permissions: &mut Permissions,
-    mut phase: Phase,
-    mut pending: PendingProduce,
+    permissions: &Permissions,
+    phase: Phase,
+    pending: PendingProduce,
     ctx: &Context,
     out: &mut impl Outbox<ForwardedProduce>,
 ) -> RunningStep {
-    if let Phase::Uploading(entries) = &mut phase {
-        permissions.withhold_denied(entries, &mut pending);
-    }
     let lookup = match phase {
         Phase::Authorizing(topics) => return authorize(topics, pending, ctx, out),
         Phase::ResolvingIds(ref ids) => topic_lookup::by_id(ids, ctx, out),
         Phase::ResolvingNames(ref names) => topic_lookup::by_name(names, ctx, out),
         _ => None,
     };
-    topic_lookup::after(lookup, run_step(ctx, phase, pending))
+    topic_lookup::after(lookup, run_step(permissions, ctx, phase, pending))
 }
 
 /// Starts the work that needs nothing from the connection.
-fn run_step(ctx: &Context, phase: Phase, mut request: PendingProduce) -> RunningStep {
-    let mut workspace = request.workspace();
-    if matches!(phase, Phase::Decoding(_) | Phase::Diverting(_))
+fn run_step(
+    permissions: &Permissions,
+    ctx: &Context,
+    phase: Phase,
+    mut request: PendingProduce,
+) -> RunningStep {
+    let mut workspace = request.lease.workspace(request.frame.len());
+    if matches!(phase, Phase::Decoding(_) | Phase::Rewriting(_))
         && request.policy.as_deref().is_some_and(is_trial)
     {
         workspace = workspace.without_waiting();
@@ -51,13 +53,7 @@ fn run_step(ctx: &Context, phase: Phase, mut request: PendingProduce) -> Running
         ctx.cpu.with(workspace),
         ctx.node_id,
     );
-    let attributions = match &phase {
-        Phase::Diverting(batches) => batches
-            .iter()
-            .map(|_| Attribution::new(&shared, &ctx.client))
-            .collect(),
-        _ => Vec::new(),
-    };
+    let (client, permissions) = (ctx.client.clone(), Some(permissions.clone()));
     Box::pin(async move {
         let (shared, cpu, pending) = (&shared, &cpu, &mut request);
         match phase {
@@ -74,9 +70,21 @@ fn run_step(ctx: &Context, phase: Phase, mut request: PendingProduce) -> Running
                 confirm_all(shared, node_id, topics, &mut pending.progress).await
             }
             Phase::Verifying(batches) => verify(shared, cpu, pending, batches).await,
-            Phase::Diverting(batches) => divert(shared, cpu, pending, batches, attributions).await,
-            Phase::Planning(batches) => plan(shared, cpu, pending, batches).await,
-            Phase::Uploading(entries) => upload(shared, cpu, pending, entries).await,
+            Phase::Rewriting(batches) => {
+                let lease = pending.lend_lease();
+                let rewriter = Rewriter {
+                    shared: Arc::clone(shared),
+                    client,
+                    permissions,
+                    frame: pending.frame.clone(),
+                    lease: Arc::clone(&lease),
+                };
+                let parts_memory = rewriter
+                    .run(cpu.clone(), batches, &mut pending.progress)
+                    .await;
+                pending.reclaim_lease(lease);
+                pending.lease.join(parts_memory);
+            }
             Phase::ReadingFrameLimit => {
                 let limit = shared.cluster.read_frame_limit(node_id).await;
                 pending.progress.frame_limit = limit.map_or(FrameLimit::Unknown, FrameLimit::Bytes);
@@ -98,7 +106,7 @@ async fn decode(
         .iter()
         .map(|decode| decode.work_bytes(&pending.frame));
     let bytes = bytes.fold(0, u64::saturating_add);
-    let lease = Arc::new(std::mem::take(&mut pending.lease));
+    let lease = pending.lend_lease();
     let job = (
         pending.frame.clone(),
         decodes.clone(),
@@ -118,5 +126,5 @@ async fn decode(
     pending
         .progress
         .add_inspected(decoding.await.unwrap_or_else(failed));
-    pending.lease = Arc::into_inner(lease).unwrap_or_default();
+    pending.reclaim_lease(lease);
 }

@@ -9,24 +9,20 @@ use bytes::Bytes;
 use sizegate_policy::RequestArrival;
 
 use sizegate_protocol::codec::Decoders;
-use sizegate_protocol::inspect::{ContentLimits, Scratch};
+use sizegate_protocol::inspect::Scratch;
 use sizegate_protocol::vocabulary::Codec;
+use sizegate_protocol::wire::api::FrameHead;
 use sizegate_test_support::client::{frame, produce_request};
 use sizegate_test_support::fixtures::tickets::SECRET;
-use sizegate_test_support::inspect::make::{
-    COMPRESSED, Record, batch, judge, records, text, value,
-};
+use sizegate_test_support::inspect::make::{COMPRESSED, Record, batch, records, text, value};
 use sizegate_test_support::{Part, Topic};
-use sizegate_ticket::Namespace;
+use sizegate_ticket::{Namespace, StoreKind};
 
 use super::evaluator::Evaluator;
-use super::inspect::{Contents, Decoded, inspect_deferred};
-use super::offload::plan_batch;
-
-use super::state::{
-    Confirmation, FrameLimit, OffloadState, Outcome, Phase, Progress, RequestOffload,
-};
-
+use super::inspect::inspect_deferred;
+use super::offload::select_values;
+use super::rewrite::plan::Job;
+use super::state::{Confirmation, FrameLimit, Outcome, Phase, Progress};
 use crate::client::ClientInfo;
 use crate::cpu::{MAX_INLINE_BYTES, with_scratch};
 use crate::pipeline::Context;
@@ -100,14 +96,18 @@ fn produce_through(shared: &Arc<Shared>, batches: &[Vec<u8>]) -> Cost {
                 cost.verified += batches.len();
                 progress.verified = Some(Box::default());
             }
-            Phase::Planning(batches) => {
-                let (mut decoders, namespace) =
-                    (Decoders::new(), Arc::new(Namespace::new("", "c")));
+            Phase::Rewriting(batches) => {
+                let (mut decoders, namespace) = (Decoders::new(), Namespace::new("", "c"));
                 for batch in batches {
-                    let state = plan_batch(&frame, &batch, &namespace, u64::MAX, &mut decoders);
-                    if let OffloadState::Planned(planned) = state {
-                        cost.offloaded += planned.plan.claims.len();
-                    }
+                    let job = Job {
+                        shared: Arc::clone(shared),
+                        records: frame.slice(batch.records.clone()),
+                        batch: Arc::new(batch),
+                        _lease: Arc::default(),
+                    };
+                    let selection =
+                        select_values(&job, (StoreKind::Age, &namespace), u64::MAX, &mut decoders);
+                    cost.offloaded += selection.unwrap().values.claims.len();
                 }
                 cost.planning_bytes = decoders.produced_bytes();
                 cost.inline_bytes = decoded_bytes() - before;
@@ -132,7 +132,13 @@ fn produce_through(shared: &Arc<Shared>, batches: &[Vec<u8>]) -> Cost {
         ended: ctx.now,
         in_flight: 0,
     };
-    evaluator.commit(&frame, &progress, &mut ctx, &arrival);
+    let mut head = FrameHead {
+        request_bytes: frame.len() as u32 - 4,
+        api_key: 0,
+        api_version: VERSION,
+        correlation_id: 1,
+    };
+    evaluator.commit(&mut head, &frame, &mut progress, &mut ctx, &arrival);
     cost.inline_bytes = decoded_bytes() - before;
     let metrics = shared.metrics.render().unwrap();
     let metrics = sizegate_test_support::sizegate::Metrics::parse(&metrics);
@@ -218,40 +224,6 @@ fn a_batch_over_a_limit_is_decoded_once_whether_it_is_refused_or_observed() {
             assert_eq!(found, (1, bytes_of(&content)), "{settings} {codec}");
         }
     }
-}
-
-#[test]
-fn an_offload_keeps_only_the_decodes_of_unchanged_batches_that_passed() {
-    let record_limits = ContentLimits {
-        record_bytes: Some(64 << 10),
-        ..ContentLimits::NONE
-    };
-    let codec_limits = ContentLimits {
-        uncompressed_bytes: Some(64 << 10),
-        ..ContentLimits::NONE
-    };
-    let decoded = |key: usize, limits: ContentLimits, bytes: usize| {
-        let batch = batch(Codec::Gzip, &[value(text(1, bytes))]);
-        let contents = Contents::of(judge(&batch, &limits));
-        Decoded {
-            key,
-            limits,
-            contents,
-        }
-    };
-    let mut progress = Progress::default();
-    progress.remember(vec![
-        decoded(0, record_limits, 1_000),
-        decoded(1, record_limits, 1_000),
-        decoded(2, record_limits, 70_000),
-        decoded(4, codec_limits, 1_000),
-    ]);
-    let mut offload = RequestOffload::default();
-    offload.states.insert(1, OffloadState::Abandoned);
-    progress.offload = Some(Box::new(offload));
-    progress.forget_inspected();
-    let kept = [0, 1, 2, 4].map(|key| progress.decoded(key).is_some());
-    assert_eq!(kept, [true, false, false, false]);
 }
 
 #[test]

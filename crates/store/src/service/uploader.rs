@@ -80,6 +80,7 @@ pub struct Offloaded {
 
 /// An object that was just created. It is counted as an orphan when dropped, unless a ticket for it was put into a
 /// request.
+#[derive(Debug)]
 pub struct NewObject {
     counts: Arc<ClaimCounts>,
     has_ticket: AtomicBool,

@@ -103,13 +103,10 @@ impl Evaluator {
         let Diverted {
             side_topic,
             facts,
-            violation: Some(violation),
+            violation,
             removed,
             ..
-        } = diverted
-        else {
-            return;
-        };
+        } = diverted;
         let records = removed.len() as u64;
         let metrics = topic.refusal_metrics(&self.shared);
         metrics.diverted.inc();

@@ -1,4 +1,4 @@
-//! Updates the metrics and logs for the batches that are forwarded, and for objects that end up without a ticket.
+//! Updates the metrics and logs for the batches that are forwarded.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -9,7 +9,7 @@ use sizegate_protocol::vocabulary::Gate;
 use crate::client::ClientInfo;
 use crate::produce::evaluator::Evaluator;
 use crate::produce::sampling::sample;
-use crate::produce::state::{Measured, OffloadState, Progress};
+use crate::produce::state::{Measured, Offloaded};
 use crate::topics::TopicHandle;
 
 impl Evaluator {
@@ -56,61 +56,28 @@ impl Evaluator {
         }
     }
 
-    /// Counts a batch that is within all limits, either unchanged or with tickets.
-    pub(super) fn count_forwarded(
+    /// Counts a batch whose tickets are forwarded. Returns the number of its new objects.
+    pub(super) fn count_offloaded(
         &self,
         topic: &TopicHandle,
-        state: Option<&OffloadState>,
+        offloaded: &Offloaded,
         client: &ClientInfo,
-    ) {
-        match state {
-            Some(OffloadState::Done { records, bytes, .. }) => {
-                topic.metrics.offloaded.inc();
-                let counts = self.shared.metrics.claims().topic(&topic.name);
-                counts.offloaded_records.inc_by(*records);
-                counts.offloaded_bytes.inc_by(*bytes);
-                let client_id = client.client_id.as_deref().unwrap_or_default();
-                self.shared
-                    .offload_log
-                    .log_offload(&topic.name, client_id, *records, *bytes);
-            }
-            Some(OffloadState::Inline(failure)) => {
-                topic.metrics.forwarded.inc();
-                self.shared.offload_log.log_failure(
-                    &topic.name,
-                    "forwarded unchanged",
-                    failure.log_fields(),
-                );
-            }
-            None
-            | Some(
-                OffloadState::Unchanged
-                | OffloadState::TooLarge
-                | OffloadState::Forged(..)
-                | OffloadState::Planned(_)
-                | OffloadState::Abandoned
-                | OffloadState::Unauthorized(_)
-                | OffloadState::Failed(_),
-            ) => {
-                topic.metrics.forwarded.inc();
-            }
-        }
-    }
-
-    /// Counts the objects of a batch that is refused although its values were uploaded.
-    pub(super) fn count_orphans(&self, progress: &Progress, partition_entry: usize) {
-        let state = progress
-            .offload
-            .as_ref()
-            .and_then(|offload| offload.states.get(&partition_entry));
-        if let Some(OffloadState::Done { topic, created, .. }) = state {
-            self.shared
-                .metrics
-                .claims()
-                .topic(topic)
-                .orphans
-                .inc_by(*created);
-        }
+    ) -> u64 {
+        let Offloaded {
+            records,
+            bytes,
+            new_objects,
+        } = offloaded;
+        topic.metrics.offloaded.inc();
+        let counts = self.shared.metrics.claims().topic(&topic.name);
+        counts.offloaded_records.inc_by(*records);
+        counts.offloaded_bytes.inc_by(*bytes);
+        let client_id = client.client_id.as_deref().unwrap_or_default();
+        self.shared
+            .offload_log
+            .log_offload(&topic.name, client_id, *records, *bytes);
+        new_objects.iter().for_each(|object| object.keep());
+        new_objects.len() as u64
     }
 }
 

@@ -22,7 +22,7 @@ use crate::cpu::{with_inline_allowance, with_scratch};
 use crate::produce::evaluate::divert_obstacle;
 use crate::produce::evaluator::Evaluator;
 use crate::produce::inspect::MAX_SAMPLE_DECODED_BYTES;
-use crate::produce::state::{Diversion, DivertError, Measured, OffloadError};
+use crate::produce::state::{Attempt, DivertError, Measured, OffloadError};
 use crate::refusal_topic::format_key;
 use crate::report::Report;
 use crate::topics::TopicHandle;
@@ -35,16 +35,17 @@ const MAX_FLAGGED_RECORDS: i32 = 65_536;
 const MAX_REFUSAL_DECODED_BYTES: u64 = 4 * 1024 * 1024;
 
 impl Evaluator {
-    /// Refuses a batch. `obstacle` is the reason why diverting failed, if it was tried.
+    /// Refuses a batch.
     pub(super) fn refuse(
         &mut self,
         measured: &Measured,
-        (violation, obstacle): (Violation, Option<&DivertError>),
+        violation: Violation,
         (partition, batch): (i32, &[u8]),
         client: &ClientInfo,
         now: Instant,
     ) -> PartitionResult {
         let Measured { topic, header, .. } = measured;
+        let obstacle = obstacle(measured);
         let is_transient = matches!(obstacle, Some(DivertError::Transient(_)));
         // No client resends a batch after POLICY_VIOLATION.
         let is_policy = violation.limit.gate == Gate::Codec;
@@ -52,9 +53,10 @@ impl Evaluator {
             && !is_policy
             && !is_transient
             && self.is_loop(topic, header, partition, client, now);
-        let error_code = match is_transient {
-            true => NOT_ENOUGH_REPLICAS,
-            false => error_code_of(measured, &violation, is_loop),
+        let error_code = if is_transient {
+            NOT_ENOUGH_REPLICAS
+        } else {
+            error_code_of(measured, &violation, is_loop)
         };
         let flagged = flagged_records(error_code, is_loop, header, &violation, client);
         let metrics = topic.refusal_metrics(&self.shared);
@@ -72,13 +74,15 @@ impl Evaluator {
         );
         let refusal = self.refusal(measured, violation, partition, Enforcement::Refused, client);
         let refusal = refusal.with_note(&others, NO_FIELD);
-        let refusal = match obstacle.cloned().or_else(|| untried(measured)) {
-            Some(reason) => refusal.with_note(
-                &format!("Nothing was diverted, because {reason}."),
-                NO_FIELD,
-            ),
-            None => refusal,
+        let note = match (obstacle, measured.attempt.as_deref()) {
+            (Some(reason), _) => format!("Nothing was diverted, because {reason}."),
+            (None, Some(Attempt::TooLargeWithTickets)) => {
+                "That size includes the tickets for its large values, so nothing was offloaded."
+                    .to_owned()
+            }
+            (None, _) => String::new(),
         };
+        let refusal = refusal.with_note(&note, NO_FIELD);
         let (refusal, collateral) = self.add_cost(
             refusal,
             measured,
@@ -96,45 +100,38 @@ impl Evaluator {
         PartitionResult::refused(partition, error_code, refusal.text, flagged)
     }
 
-    /// Reports what enforcing would do with a batch. `diversion` is the result of diverting it without writing.
+    /// Reports what enforcing would do with a batch.
     pub(super) fn observe(
         &self,
         measured: &Measured,
         violation: Violation,
         also: Vec<Violation>,
-        diversion: Option<&Diversion>,
         (partition, batch): (i32, &[u8]),
         client: &ClientInfo,
     ) {
         let topic = &measured.topic;
         let metrics = topic.refusal_metrics(&self.shared);
         metrics.observed.inc();
-        let would_offload = |violation: &Violation| {
-            let is_fixable =
-                violation.unreadable.is_none() && violation.limit.gate.is_reduced_by_offloading();
-            topic.policy.offload.is_some() && is_fixable && !is_too_large_without_value(violation)
-        };
-        let obstacle = diversion.and_then(|diversion| diversion.as_ref().err().cloned());
-        let (would_divert, note) = match obstacle.or_else(|| untried(measured)) {
-            None => (false, String::new()),
-            Some(DivertError::Observed) => (true, String::new()),
-            Some(DivertError::ObservedDivision) => (
+        let (would_divert, note) = match (obstacle(measured), measured.attempt.as_deref()) {
+            (None, Some(Attempt::Observed { has_copies: true })) => (true, String::new()),
+            (None, Some(Attempt::Observed { has_copies: false })) => (
                 true,
                 "No record is too large on its own, so all would be delivered in several batches."
                     .to_owned(),
             ),
-            Some(DivertError::Transient(_)) => (
+            (None, _) => (false, String::new()),
+            (Some(DivertError::Transient(_)), _) => (
                 is_record_at_fault(&violation, &measured.facts),
                 "The side topic could not be checked in time.".to_owned(),
             ),
-            Some(reason) => (
+            (Some(reason), _) => (
                 false,
                 format!("Nothing would be diverted, because {reason}."),
             ),
         };
         let also = also.into_iter().map(|violation| (violation, true));
         for (violation, is_additional) in std::iter::once((violation, false)).chain(also) {
-            let enforcement = match (would_offload(&violation), is_additional) {
+            let enforcement = match (topic.policy.would_offload(&violation), is_additional) {
                 _ if would_divert && violation.limit.gate != Gate::Codec => {
                     Enforcement::WouldDivert
                 }
@@ -216,13 +213,6 @@ impl Evaluator {
                 ))
             }
             OffloadError::Failed(failure) => {
-                let failure = failure.unwrap_or_else(|| {
-                    Failure::new(
-                        FailureClass::Transient,
-                        "Changed",
-                        "the limits changed during the request",
-                    )
-                });
                 if self.layout.acks == 0 {
                     log.log_failure(
                         &topic.name,
@@ -301,7 +291,10 @@ impl Evaluator {
     /// Returns the remedy for a batch that its rule would offload, if the reason why that did not help is known.
     fn offload_remedy(&self, measured: &Measured, violation: &Violation) -> Option<String> {
         measured.topic.policy.offload.as_ref()?;
-        if measured.is_too_large_to_offload {
+        if matches!(
+            measured.attempt.as_deref(),
+            Some(Attempt::TooLargeToOffload)
+        ) {
             return Some(too_large_to_offload(
                 self.shared.claims.as_ref()?.max_offloaded_bytes(),
             ));
@@ -378,19 +371,13 @@ fn error_code_of(measured: &Measured, violation: &Violation, is_loop: bool) -> i
     sizegate_policy::error_code(setting, gate, violation.unreadable.is_some(), is_loop)
 }
 
-/// Returns whether a record's key and headers alone exceed the limit, so that offloading its value cannot help.
-fn is_too_large_without_value(violation: &Violation) -> bool {
-    let limit = &violation.limit;
-    matches!(limit.gate, Gate::Record | Gate::Estimate)
-        && violation.record.is_some_and(|record| {
-            record.key_bytes.saturating_add(record.headers_bytes) > limit.value
-        })
-}
-
-/// Returns the reason why a rule that diverts did not try to.
-fn untried(measured: &Measured) -> Option<DivertError> {
+/// Returns the reason why a rule that diverts did not divert this batch.
+fn obstacle(measured: &Measured) -> Option<DivertError> {
     measured.topic.policy.side_topic.as_ref()?;
-    divert_obstacle(measured)
+    match measured.attempt.as_deref() {
+        Some(Attempt::NotDiverted(error)) => Some(error.clone()),
+        _ => divert_obstacle(measured),
+    }
 }
 
 /// Measures the contents of a refused batch for the error message, as far as that is cheap.

@@ -2,20 +2,23 @@
 
 use std::collections::HashMap;
 
+use bytes::Bytes;
 use sizegate_policy::RequestArrival;
 use sizegate_protocol::error_code::INVALID_RECORD;
 use sizegate_protocol::inspect::Proof;
 use sizegate_protocol::vocabulary::Action;
+use sizegate_protocol::wire::api::FrameHead;
 use sizegate_protocol::wire::produce_response::PartitionResult;
+use sizegate_protocol::wire::splice::Piece;
 
 use super::counting::may_linger;
 use super::refuse::measure_for_message;
-
+use super::rewritten::Place;
 use crate::pipeline::Context;
 use crate::produce::evaluate::{FIRST_BATCH_VERSION, apply_frame_limit};
 use crate::produce::evaluator::Evaluator;
-use crate::produce::response::{ForwardedTally, RefusedPartition, Rewritten, SentBatches};
-use crate::produce::state::{Evaluated, FrameLimit, OffloadState, Outcome, Progress};
+use crate::produce::response::{ForwardedTally, RefusedPartition, Reply, SentBatches};
+use crate::produce::state::{Attempt, Evaluated, FrameLimit, Outcome, Progress};
 
 /// The final decision on a Produce request.
 #[derive(Debug, Default)]
@@ -24,10 +27,8 @@ pub(crate) struct Verdict {
     pub forward: Forward,
     /// The forwarded batches that were measured.
     pub sent: SentBatches,
-    /// The partitions that sizegate answers itself.
-    pub refused: Vec<RefusedPartition>,
-    /// The batches that diverting has changed. The handler adds them.
-    pub rewritten: Option<Box<Rewritten>>,
+    /// Present if the broker's response is not the client's.
+    pub reply: Option<Box<Reply>>,
 }
 
 /// The part of a request that is forwarded to the broker.
@@ -36,27 +37,42 @@ pub(crate) enum Forward {
     /// The unchanged frame.
     #[default]
     Whole,
-    /// These entries of the frame, in the form that [`ProduceLayout::splice`] takes.
-    Spliced(Vec<(usize, Vec<usize>)>),
+    /// A request with some of the partitions, or with rewritten ones.
+    Spliced(Vec<Piece>),
     /// Nothing, because sizegate answers every partition itself.
     Nothing,
 }
 
+/// A partition entry that is forwarded.
+struct Kept {
+    topic_entry: usize,
+    partition_entry: usize,
+    /// The part that replaces its batch.
+    replacement: Option<Bytes>,
+}
+
 impl Evaluator {
-    /// Counts and reports the result of [`Evaluator::evaluate`], and decides what is forwarded and what is refused.
+    /// Counts and reports the result of [`Evaluator::evaluate`], and decides what is forwarded and what is refused. If
+    /// batches are rewritten, `head` gets the request's new size.
     pub(crate) fn commit(
         &mut self,
-        frame: &[u8],
-        progress: &Progress,
+        head: &mut FrameHead,
+        frame: &Bytes,
+        progress: &mut Progress,
         ctx: &mut Context,
         arrival: &RequestArrival,
     ) -> Verdict {
         let (client, topics) = (&ctx.client, &mut ctx.topics);
+        let mut request_bytes = progress.request_bytes(frame);
+        if let Some(settled) = progress.settled.take() {
+            request_bytes = self.apply_settled(*settled, request_bytes);
+            head.request_bytes = u32::try_from(request_bytes).unwrap_or(u32::MAX);
+        }
         if let FrameLimit::Bytes(limit_bytes) = progress.frame_limit {
             let reason = apply_frame_limit(
                 &self.layout,
                 &mut self.evaluated,
-                progress.request_bytes(frame),
+                request_bytes,
                 limit_bytes,
             );
             if let Some(reason) = reason {
@@ -79,11 +95,11 @@ impl Evaluator {
         }
         let mut evaluated = std::mem::take(&mut self.evaluated);
         let is_whole = evaluated.len() == self.layout.partitions.len()
-            && !evaluated
-                .iter()
-                .any(|evaluated| evaluated.outcome.is_refused())
+            && !evaluated.iter().any(|evaluated| {
+                evaluated.outcome.is_refused() || matches!(evaluated.outcome, Outcome::Rewritten(_))
+            })
             && !self.duplicates.has_topics();
-        let mut kept: Vec<(usize, usize)> = Vec::new();
+        let mut kept: Vec<Kept> = Vec::new();
         for Evaluated {
             topic_entry,
             partition_entry,
@@ -102,40 +118,40 @@ impl Evaluator {
             if let Some(measured) = outcome.measured().filter(|_| may_linger) {
                 self.watch_linger(measured, client);
             }
-            let diversion = progress.diversion(partition_entry);
-            if let Some(Ok(diverted)) = diversion {
-                let topic = match &outcome {
-                    Outcome::Diverted(topic) => Some(topic),
-                    outcome => outcome.measured().map(|measured| &measured.topic),
-                };
-                if let Some(topic) = topic {
-                    self.report_diverted(topic, diverted, partition, client);
-                }
-            }
+            let mut replacement = None;
             let result = match outcome {
-                Outcome::Diverted(_) => Some(PartitionResult {
-                    error_message: None,
-                    ..PartitionResult::refused(partition, 0, String::new(), Vec::new())
-                }),
+                Outcome::Rewritten(rewrite) => {
+                    let at = Place {
+                        head,
+                        frame,
+                        topic_entry,
+                        partition_entry,
+                        partition,
+                        now,
+                    };
+                    replacement = self.commit_rewritten(*rewrite, &at, &mut verdict, client);
+                    // The side topic has acknowledged every record.
+                    replacement.is_none().then(|| PartitionResult {
+                        error_message: None,
+                        ..PartitionResult::refused(partition, 0, String::new(), Vec::new())
+                    })
+                }
                 Outcome::Pass | Outcome::InvalidPartition | Outcome::InvalidRequest => None,
                 Outcome::Within(mut measured) => {
                     self.count(&mut measured, batch, now);
-                    self.count_near(&measured, progress.request_bytes(frame));
-                    let mut created = 0;
-                    match &progress.offload {
-                        _ if matches!(diversion, Some(Ok(diverted)) if !diverted.removed.is_empty()) =>
-                            {}
-                        None => forwarded.add(&measured.topic),
-                        Some(offload) => {
-                            let state = offload.states.get(&partition_entry);
-                            self.count_forwarded(&measured.topic, state, client);
-                            created = state.map_or(0, OffloadState::created);
-                        }
+                    self.count_near(&measured, request_bytes);
+                    forwarded.add(&measured.topic);
+                    if let Some(attempt) = &measured.attempt
+                        && let Attempt::Inline(failure) = &**attempt
+                    {
+                        let log = &self.shared.offload_log;
+                        log.log_failure(
+                            &measured.topic.name,
+                            "forwarded unchanged",
+                            failure.log_fields(),
+                        );
                     }
-                    let mut sent = measured.sent(partition);
-
-                    sent.objects = created;
-                    verdict.sent.push(sent);
+                    verdict.sent.push(measured.sent(partition));
                     None
                 }
                 Outcome::Over(mut measured, violation) => match measured.topic.policy.action {
@@ -146,27 +162,13 @@ impl Evaluator {
                         self.count(&mut measured, batch, now);
                         measure_for_message(&mut measured, batch);
                         let also = std::mem::take(&mut measured.also);
-                        self.observe(
-                            &measured,
-                            violation,
-                            also,
-                            diversion,
-                            (partition, batch),
-                            client,
-                        );
+                        self.observe(&measured, violation, also, (partition, batch), client);
                         verdict.sent.push(measured.sent(partition));
                         None
                     }
                     Action::Reject | Action::Offload | Action::Redeem | Action::Divert => {
                         measure_for_message(&mut measured, batch);
-                        let obstacle = diversion.and_then(|diversion| diversion.as_ref().err());
-                        Some(self.refuse(
-                            &measured,
-                            (violation, obstacle),
-                            (partition, batch),
-                            client,
-                            now,
-                        ))
+                        Some(self.refuse(&measured, violation, (partition, batch), client, now))
                     }
                 },
                 Outcome::OffloadError(topic, offload_error) => {
@@ -192,7 +194,6 @@ impl Evaluator {
             };
             match result {
                 Some(mut result) => {
-                    self.count_orphans(progress, partition_entry);
                     self.record_failure(
                         frame,
                         topics,
@@ -201,12 +202,20 @@ impl Evaluator {
                         client,
                     );
                     client.fit(&mut result);
-                    verdict.refused.push(RefusedPartition {
-                        topic_key: self.encoded_key(frame, topic_entry),
-                        result,
-                    });
+                    verdict
+                        .reply
+                        .get_or_insert_with(|| Reply::new(*head))
+                        .refused
+                        .push(RefusedPartition {
+                            topic_key: self.encoded_key(frame, topic_entry),
+                            result,
+                        });
                 }
-                None if !is_whole => kept.push((topic_entry, partition_entry)),
+                None if !is_whole => kept.push(Kept {
+                    topic_entry,
+                    partition_entry,
+                    replacement,
+                }),
                 None => {}
             }
         }
@@ -214,12 +223,12 @@ impl Evaluator {
         verdict.forward = match (is_whole, kept.is_empty()) {
             (true, _) => Forward::Whole,
             (false, true) => Forward::Nothing,
-            (false, false) => Forward::Spliced(self.grouped(frame, &kept)),
+            (false, false) => Forward::Spliced(self.splice(frame, &kept)),
         };
         verdict
     }
 
-    fn encoded_key(&self, frame: &[u8], topic_entry: usize) -> Vec<u8> {
+    pub(super) fn encoded_key(&self, frame: &[u8], topic_entry: usize) -> Vec<u8> {
         let topic = self.layout.topics.get(topic_entry);
         topic
             .and_then(|topic| frame.get(topic.key.clone()))
@@ -240,11 +249,16 @@ impl Evaluator {
         }
     }
 
-    /// Groups the kept partitions under one entry per topic, in the order in which the topics first appear.
-    fn grouped(&self, frame: &[u8], kept: &[(usize, usize)]) -> Vec<(usize, Vec<usize>)> {
+    /// Builds a request with the kept partitions under one entry per topic, in the order in which the topics first appear.
+    fn splice(&self, frame: &[u8], kept: &[Kept]) -> Vec<Piece> {
         let mut order: Vec<(usize, Vec<usize>)> = Vec::new();
         let mut positions: HashMap<Option<&[u8]>, usize> = HashMap::new();
-        for &(topic_entry, partition_entry) in kept {
+        for &Kept {
+            topic_entry,
+            partition_entry,
+            ..
+        } in kept
+        {
             let topic = self.layout.topics.get(topic_entry);
             let key = topic.and_then(|topic| frame.get(topic.key.clone()));
             let next = order.len();
@@ -254,6 +268,14 @@ impl Evaluator {
                 None => order.push((topic_entry, vec![partition_entry])),
             }
         }
-        order
+        self.layout.splice_with(&order, |entry| {
+            let index = kept
+                .binary_search_by_key(&entry, |kept| kept.partition_entry)
+                .ok()?;
+            kept.get(index)?
+                .replacement
+                .as_ref()
+                .map(std::slice::from_ref)
+        })
     }
 }

@@ -1,106 +1,120 @@
-//! Packs the records that stay in their topic into batches that are within its limits.
+//! Packs the records that stay in their topic into parts that are within its limits.
 
 use bytes::Bytes;
+use sizegate_policy::Limit;
 use sizegate_protocol::batch::BATCH_HEADER_BYTES;
-use sizegate_protocol::inspect::{RATIO_THRESHOLD_BYTES, ratio_bytes, safe_alone_bytes};
-use sizegate_protocol::vocabulary::Codec;
+use sizegate_protocol::inspect::{RATIO_THRESHOLD_BYTES, Scratch, safe_alone_bytes};
+use sizegate_protocol::vocabulary::{Codec, CompressionType, Gate};
 use sizegate_protocol::wire::splice::chain_bytes;
 use sizegate_ticket::{OpenBatch, Subset};
 
-use crate::produce::state::{DivertError, ToDivert};
+use crate::budget::NoMemory;
+use crate::produce::rewrite::plan::{Job, Obstacle};
+use crate::produce::state::{DivertError, Outcome, Part, ToRewrite};
 
-/// The maximum number of batches. Each takes a round trip, so a client would time out before more were sent.
-const MAX_BATCHES: usize = 4096;
-/// The share of the limit that a compressed batch aims at, because parts of a batch compress differently.
+/// The maximum number of parts. Each takes a round trip, so a client would time out before more were sent.
+const MAX_PARTS: usize = 4096;
+/// The share of the limit that a compressed part aims at, because parts of a batch compress differently.
 const FILL: f64 = 0.8;
 
-/// The limits on the total of a batch's records.
-struct Totals {
-    wire_bytes: u64,
-    uncompressed_bytes: u64,
-    ratio: Option<f64>,
-    /// The uncompressed size above which the `codec` gate refuses these records.
-    codec_bytes: u64,
+/// The first part, and the later ones.
+type Parts = (Option<Part>, Vec<Vec<Bytes>>);
+
+/// Returns the codec to which a topic with this `compression.type` converts the batch, if that is another one.
+pub(super) fn converted(batch: &ToRewrite, compression: Option<CompressionType>) -> Option<Codec> {
+    match compression? {
+        CompressionType::Stored(codec) => {
+            Some(codec).filter(|_| batch.measured.facts.codec != Some(codec))
+        }
+        CompressionType::Producer => None,
+    }
 }
 
-/// Returns the records other than `removed`, in their order and codec: as one batch if that fits, and otherwise as several.
+/// Returns the codec to which the broker converts the batch, and the limit with which it compares the result.
+pub(super) fn stored_limit(batch: &ToRewrite) -> Option<(Codec, Limit)> {
+    let codec = converted(batch, batch.topic.compression_type())?;
+    Some((codec, batch.topic.policy.learned_limit(batch.learned.own?)?))
+}
+
+/// Returns the records other than `removed`, in their order and codec: as one part if that fits, and otherwise as several.
 pub(super) fn divide(
+    job: &Job,
     open: &OpenBatch,
     removed: &[u32],
-    batch: &ToDivert,
-) -> Result<Vec<Vec<Bytes>>, DivertError> {
-    let policy = &batch.topic.policy;
-    let limit_bytes = policy
+    scratch: &mut Scratch,
+) -> Result<Parts, Obstacle> {
+    // The limits only suggest sizes to try. `pack` judges the results.
+    let (batch, header_bytes) = (&job.batch, BATCH_HEADER_BYTES as u64);
+    let (policy, facts) = (&batch.topic.policy, &batch.measured.facts);
+    let wire_bytes = policy
         .total_limit_bytes(batch.learned.own)
-        .unwrap_or(u64::MAX);
-    let totals = Totals {
-        wire_bytes: limit_bytes.min(batch.max_sendable_bytes),
-        uncompressed_bytes: policy.inside.uncompressed_bytes.unwrap_or(u64::MAX),
-        ratio: policy.inside.ratio,
-        codec_bytes: policy
-            .codecs
-            .as_ref()
-            .filter(|rule| !rule.allows(batch.facts.codec))
-            .map_or(u64::MAX, |rule| rule.above_bytes),
-    };
-    let compression = open.records().len() as f64 / batch.facts.wire_bytes as f64;
-    let certain_bytes =
-        safe_alone_bytes(totals.wire_bytes, batch.facts.codec.unwrap_or(Codec::None));
-    let likely_bytes = ((totals.wire_bytes as f64 * compression * FILL) as u64).max(certain_bytes);
-    let certain_bytes = totals.ratio.map_or(certain_bytes, |_| {
-        certain_bytes.min(RATIO_THRESHOLD_BYTES.saturating_sub(BATCH_HEADER_BYTES as u64))
-    });
-    let max_bytes = totals
+        .unwrap_or(u64::MAX)
+        .min(batch.max_sendable_bytes);
+    let compression = open.records().len() as f64 / facts.wire_bytes as f64;
+    let mut certain_bytes = safe_alone_bytes(wire_bytes, facts.codec.unwrap_or(Codec::None));
+    let likely_bytes = ((wire_bytes as f64 * compression * FILL) as u64).max(certain_bytes);
+    if policy.inside.ratio.is_some() {
+        certain_bytes = certain_bytes.min(RATIO_THRESHOLD_BYTES.saturating_sub(header_bytes));
+    }
+    let max_bytes = policy
+        .inside
         .uncompressed_bytes
-        .saturating_sub(BATCH_HEADER_BYTES as u64);
-    // A batch with all the records is known to be too large.
+        .unwrap_or(u64::MAX)
+        .saturating_sub(header_bytes);
+    // The broker's compressor may be worse than sizegate's, so a part must fit however badly it compresses.
+    let max_bytes = stored_limit(batch).map_or(max_bytes, |(codec, limit)| {
+        max_bytes.min(safe_alone_bytes(limit.value, codec))
+    });
+    // A part with all the records is known to be too large.
     let whole = (!removed.is_empty()).then_some(u64::MAX);
     for records_bytes in whole.into_iter().chain([likely_bytes, certain_bytes]) {
-        if let Some(batches) = pack(open, removed, records_bytes.min(max_bytes), &totals)? {
-            return Ok(batches);
+        if let Some(parts) = pack(job, open, removed, records_bytes.min(max_bytes), scratch)? {
+            return Ok(parts);
         }
     }
-    Err(DivertError::RestTooLarge)
+    Err(DivertError::RestTooLarge.into())
 }
 
-/// Fills each batch with up to `records_bytes` before compression. Returns `None` if one exceeds a limit.
+/// Fills each part with up to `records_bytes` before compression. Returns `None` if one is too large.
 fn pack(
+    job: &Job,
     open: &OpenBatch,
     removed: &[u32],
     records_bytes: u64,
-    totals: &Totals,
-) -> Result<Option<Vec<Vec<Bytes>>>, DivertError> {
+    scratch: &mut Scratch,
+) -> Result<Option<Parts>, Obstacle> {
     let mut kept = open
         .parts()
         .filter(|(index, _)| removed.binary_search(index).is_err())
         .peekable();
-    let (mut batches, mut first_bytes) = (Vec::new(), None);
-    while let Some((_, first)) = kept.next() {
+    let (mut first, mut later) = (None, Vec::new());
+    while let Some((_, record)) = kept.next() {
         let mut subset = Subset::new(open);
-        subset.push(&first, &[])?;
+        subset.push(&record, &[])?;
         while let Some((_, next)) = kept.next_if(|(_, next)| {
             subset.records_bytes().saturating_add(next.record.len()) as u64 <= records_bytes
         }) {
             subset.push(&next, &[])?;
         }
-        let uncompressed_bytes = subset.records_bytes().saturating_add(BATCH_HEADER_BYTES) as u64;
         let pieces = subset.finish()?.unwrap_or_default();
-        let wire_bytes = chain_bytes(&pieces) as u64;
-        // Only the first batch is evaluated again, so it must not hide the others from the `codec` gate.
-        let evades_codec_gate = *first_bytes.get_or_insert(uncompressed_bytes)
-            <= totals.codec_bytes
-            && uncompressed_bytes > totals.codec_bytes;
-        if evades_codec_gate
-            || wire_bytes > totals.wire_bytes
-            || uncompressed_bytes > totals.uncompressed_bytes
-            || totals
-                .ratio
-                .is_some_and(|ratio| uncompressed_bytes > ratio_bytes(ratio, wire_bytes))
-            || batches.len() == MAX_BATCHES
+        if chain_bytes(&pieces) as u64 > job.batch.max_sendable_bytes
+            || later.len() == MAX_PARTS.saturating_sub(1)
         {
             return Ok(None);
         }
-        batches.push(pieces);
+        let batch = Bytes::from(pieces.concat());
+        match job.judge(&batch, scratch) {
+            Outcome::Within(measured) if first.is_none() => first = Some(Part { batch, measured }),
+            // The pieces share their large records with the frame.
+            Outcome::Within(_) => later.push(pieces),
+            // Smaller parts would evade this gate.
+            Outcome::Over(part, violation) if violation.limit.gate == Gate::Codec => {
+                return Err(job.refuse(open, &part, violation));
+            }
+            Outcome::Over(..) => return Ok(None),
+            Outcome::Error(..) => return Err(NoMemory::Unavailable.into()),
+            _ => return Err(DivertError::Unreadable.into()),
+        }
     }
-    Ok(Some(batches))
+    Ok(Some((first, later)))
 }

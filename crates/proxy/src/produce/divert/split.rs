@@ -1,85 +1,49 @@
-//! Splits a batch into copies of its oversized records and batches with the others.
+//! Splits a batch into copies of its oversized records and parts with the others.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use sizegate_policy::{BatchFacts, Size, Violation};
+use sizegate_policy::{BatchFacts, Limit, RecordSummary, Size, Violation};
 use sizegate_protocol::batch::{BATCH_HEADER_BYTES, RecordParts};
-use sizegate_protocol::codec::Decoders;
-use sizegate_protocol::vocabulary::{Action, Codec};
+use sizegate_protocol::inspect::{Scratch, safe_alone_bytes, size_alone};
+use sizegate_protocol::vocabulary::Codec;
 use sizegate_protocol::wire::splice::chain_bytes;
-use sizegate_ticket::{OpenBatch, OpenBatchError, RewriteError, Subset, has_header_name};
+use sizegate_ticket::{OpenBatch, OpenBatchError, Subset, has_header_name};
 
-use super::divide::divide;
+use super::destination::Destination;
+use super::divide::{converted, divide, stored_limit};
 use super::trailer::{Attribution, COPY_OVERHEAD_BYTES, push_copy};
-use crate::produce::state::{DivertError, Diverted, ToDivert};
+use crate::produce::rewrite::plan::{Job, Obstacle};
+use crate::produce::state::{DivertError, Diverted, Moved, Rewrite, ToRewrite};
 use crate::refusal_topic::format_key;
 
 /// The size up to which several copies share a batch.
 const MAX_SHARED_BYTES: u64 = 256 * 1024;
 
-/// A side topic.
-#[derive(Clone)]
-pub(crate) struct Destination {
-    pub topic: Arc<str>,
-    /// The largest batch that it accepts.
-    pub limit_bytes: u64,
-    /// It is known to be compacted, so it refuses records without a key.
-    pub needs_keys: bool,
-}
-
-/// The two parts of a batch.
-pub(crate) struct Split {
-    pub diverted: Diverted,
-    /// The batches for the side topic.
-    pub copies: Vec<Vec<Bytes>>,
-    /// The first batch of the other records, if there are any.
-    pub rest: Option<Vec<Bytes>>,
-}
-
-impl From<RewriteError> for DivertError {
-    fn from(_: RewriteError) -> Self {
-        Self::Unreadable
-    }
-}
-
-/// Splits a batch, which may have up to `max_bytes` after decompression. Fails unless both parts are within their limits.
-/// A batch that is only observed never yields its parts, so nothing can be written for it. The side topic
-/// matters only if a record is oversized.
+/// Returns a batch's parts, and the batches for its side topic. The side topic matters only if a record is oversized.
 pub(crate) fn split(
-    frame: &Bytes,
-    batch: &ToDivert,
+    job: &Job,
     destination: &Result<Destination, DivertError>,
     attribution: &Attribution,
-    max_bytes: u64,
-    decoders: &mut Decoders,
-) -> Result<Split, DivertError> {
-    let policy = &batch.topic.policy;
-    // An uncompressed batch needs no memory to be opened.
-    let opened_bytes = if batch.facts.codec == Some(Codec::None) {
-        u64::MAX
-    } else {
-        max_bytes
-    };
-    let open = OpenBatch::open(&frame.slice(batch.records.clone()), opened_bytes, decoders)
+    scratch: &mut Scratch,
+) -> Result<(Rewrite, Vec<Vec<Bytes>>), Obstacle> {
+    let (batch, max_bytes) = (&*job.batch, job.shared.memory.pools.max_rewritten_bytes);
+    let open = job
+        .open(max_bytes, scratch.decoders())
         .map_err(|error| match error {
             OpenBatchError::TooLarge => DivertError::NoMemory,
             _ => DivertError::Unreadable,
         })?;
-    let records = open.records();
-    let facts = BatchFacts {
-        uncompressed: Some(Size::Exact(batch_bytes(records.len()))),
-        ..batch.facts
-    };
+    let (policy, records, facts) = (&batch.topic.policy, open.records(), job.facts(&open));
+    let limits = [
+        facts
+            .codec
+            .zip(policy.batch_limit(batch.learned.tightest(policy))),
+        stored_limit(batch),
+    ];
     let (mut first, mut removed, mut copies) = (None, Vec::new(), None);
     for (index, parts) in open.parts() {
-        let record = records.get(parts.record.clone()).unwrap_or_default();
-        let Some(violation) = policy.judge_record(
-            (index, &parts.sizes),
-            record,
-            &facts,
-            batch.learned.tightest(policy),
-        ) else {
+        let Some(violation) = judge_record(batch, (&open, &facts), (index, &parts), &limits) else {
             continue;
         };
         // A ticket is valid only in its own topic.
@@ -88,15 +52,15 @@ pub(crate) fn split(
                 .get(parts.headers.clone())
                 .is_some_and(has_header_name)
         {
-            return Err(DivertError::Ticket);
+            return Err(DivertError::Ticket.into());
         }
         let destination = destination.as_ref().map_err(DivertError::clone)?;
         if destination.needs_keys && parts.key.is_none() {
-            return Err(DivertError::NoKey(Arc::clone(&destination.topic)));
+            return Err(DivertError::NoKey(Arc::clone(&destination.topic)).into());
         }
         removed.push(index);
         if (removed.len() as u64).saturating_mul(COPY_OVERHEAD_BYTES) > max_bytes {
-            return Err(DivertError::NoMemory);
+            return Err(DivertError::NoMemory.into());
         }
         let copies = copies.get_or_insert_with(|| Copies {
             open: &open,
@@ -107,32 +71,69 @@ pub(crate) fn split(
         copies.push(&parts, batch, attribution, &violation)?;
         first.get_or_insert((violation, parts.key));
     }
-    let mut later = divide(&open, &removed, batch)?.into_iter();
-    let rest = later.next();
+    let (first_part, later) = divide(job, &open, &removed, scratch)?;
     if let Some(copies) = &mut copies {
         copies.flush()?;
     }
-    let (violation, key) = first.unzip();
-    if policy.action == Action::Observe {
-        return Err(violation.map_or(DivertError::ObservedDivision, |_| DivertError::Observed));
-    }
-    Ok(Split {
-        diverted: Diverted {
+    let moved = first.map_or(Moved::Nothing, |(violation, key)| {
+        Moved::Records(Diverted {
             side_topic: policy.side_topic.clone().unwrap_or_default(),
             refusal_id: attribution.refusal_id.clone(),
             facts,
             violation,
-            key: key
-                .flatten()
-                .and_then(|key| format_key(attribution.record_key, records.get(key)?)),
+            key: key.and_then(|key| format_key(attribution.record_key, records.get(key)?)),
             removed,
-            topic: Arc::clone(&batch.topic),
-            later: later.collect(),
-            is_whole: rest.is_none(),
-        },
-        copies: copies.map_or_else(Vec::new, |copies| copies.finished),
-        rest,
-    })
+        })
+    });
+    let rewrite = Rewrite {
+        topic: Arc::clone(&batch.topic),
+        first: first_part,
+        later,
+        moved,
+    };
+    Ok((
+        rewrite,
+        copies.map_or_else(Vec::new, |copies| copies.finished),
+    ))
+}
+
+/// Returns the violation of a record that fits into no part. `limits` are those on its size as it is sent and as it is stored.
+fn judge_record(
+    batch: &ToRewrite,
+    (open, facts): (&OpenBatch, &BatchFacts),
+    (index, parts): (u32, &RecordParts),
+    limits: &[Option<(Codec, Limit)>; 2],
+) -> Option<Violation> {
+    let (policy, record) = (
+        &batch.topic.policy,
+        open.records().get(parts.record.clone())?,
+    );
+    let over = |(codec, limit): &(Codec, Limit)| {
+        let size = if facts.codec == Some(*codec) {
+            // The record gets a new offset in its part, which can change its compressed size.
+            let mut alone = Subset::new(open);
+            alone.push(parts, &[]).ok()?;
+            Size::Exact(chain_bytes(&alone.finish().ok()??) as u64)
+        } else {
+            size_alone(record, *codec, limit.value)
+        };
+        (size.bytes() > limit.value).then(|| Violation {
+            limit: limit.clone(),
+            size,
+            record: Some(RecordSummary::of(index, &parts.sizes)),
+            unreadable: None,
+        })
+    };
+    let is_close = |(codec, limit): &&(Codec, Limit)| {
+        record.len() as u64 > safe_alone_bytes(limit.value, *codec)
+    };
+    let violation = policy.judge_record(
+        (index, &parts.sizes),
+        record,
+        facts,
+        batch.learned.tightest(policy),
+    );
+    violation.or_else(|| limits.iter().flatten().filter(is_close).find_map(over))
 }
 
 const fn batch_bytes(records_bytes: usize) -> u64 {
@@ -151,12 +152,21 @@ impl Copies<'_> {
     fn push(
         &mut self,
         parts: &RecordParts,
-        batch: &ToDivert,
+        batch: &ToRewrite,
         attribution: &Attribution,
         violation: &Violation,
     ) -> Result<(), DivertError> {
+        let limit_bytes = self.destination.limit_bytes;
+        if let Some(codec) = converted(batch, self.destination.compression)
+            && let Some(record) = self.open.records().get(parts.record.clone())
+            && record.len() as u64 > safe_alone_bytes(limit_bytes, codec)
+            && let stored_bytes = size_alone(record, codec, u64::MAX).bytes()
+            && stored_bytes > limit_bytes
+        {
+            return Err(self.too_small(stored_bytes.saturating_add(COPY_OVERHEAD_BYTES)));
+        }
         // Half of the limit leaves room for a codec that makes the records larger.
-        let shared_bytes = MAX_SHARED_BYTES.min(self.destination.limit_bytes / 2);
+        let shared_bytes = MAX_SHARED_BYTES.min(limit_bytes / 2);
         let records_bytes = self
             .current
             .records_bytes()
@@ -181,12 +191,17 @@ impl Copies<'_> {
         };
         let needed_bytes = chain_bytes(&pieces) as u64;
         if needed_bytes > self.destination.limit_bytes {
-            return Err(DivertError::TooSmall {
-                topic: Arc::clone(&self.destination.topic),
-                needed_bytes,
-            });
+            return Err(self.too_small(needed_bytes));
         }
         self.finished.push(pieces);
         Ok(())
+    }
+
+    fn too_small(&self, needed_bytes: u64) -> DivertError {
+        let topic = Arc::clone(&self.destination.topic);
+        DivertError::TooSmall {
+            topic,
+            needed_bytes,
+        }
     }
 }

@@ -13,7 +13,7 @@ use sizegate_protocol::vocabulary::RecordKey;
 use sizegate_ticket::{OpenBatch, RewriteError, Subset};
 
 use crate::client::ClientInfo;
-use crate::produce::state::ToDivert;
+use crate::produce::state::ToRewrite;
 use crate::shared::Shared;
 
 const NAMES: [&str; 10] = [
@@ -63,7 +63,7 @@ pub(super) fn push_copy(
     copies: &mut Subset<'_>,
     open: &OpenBatch,
     parts: &RecordParts,
-    batch: &ToDivert,
+    batch: &ToRewrite,
     attribution: &Attribution,
     violation: &Violation,
 ) -> Result<(), RewriteError> {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use crate::produce::state::{Access, Evaluated, Outcome, Progress};
 
 /// The error text for an unauthorised client. It names neither the rule nor the topic.
-pub(super) const UNAUTHORIZED: &str = "Authorization failed.";
+pub(crate) const UNAUTHORIZED: &str = "Authorization failed.";
 
 /// Replaces the refusals of denied topics with the broker's error. Returns the other topics with a refusal,
 /// unless the broker has been asked about them.

@@ -16,7 +16,7 @@ use sizegate_protocol::batch::{
 use sizegate_protocol::error_code::NOT_ENOUGH_REPLICAS;
 use sizegate_protocol::inspect::{BatchMaxima, ContentLimits, InspectVerdict};
 use sizegate_protocol::vocabulary::{Action, Codec};
-use sizegate_protocol::wire::produce::ProduceLayout;
+use sizegate_protocol::wire::produce::{MAX_ENTRIES, ProduceLayout};
 use sizegate_protocol::wire::record_batch::ATTRIBUTES_LOW_AT;
 
 use super::alone::evaluate_alone;
@@ -27,7 +27,7 @@ use crate::budget::NoMemory;
 use crate::cpu::{MAX_INLINE_BYTES, expected_batch_bytes};
 use crate::produce::inspect::{Contents, DeferredDecode, InspectScope};
 use crate::produce::sampling::wants_sample;
-use crate::produce::state::{Measured, Outcome, Progress};
+use crate::produce::state::{Measured, Outcome, Progress, ToRewrite};
 use crate::topics::{Learned, TopicHandle};
 
 /// Before this version, the broker checks the codec before it checks sizes.
@@ -44,8 +44,10 @@ const CODEC_PASS: usize = 1;
 const ALONE_PASS: usize = 2;
 const SAMPLE_PASS: usize = 3;
 
-const NO_MEMORY: &str =
-    "sizegate: there is not enough free memory to decode the batch; retry, or raise memory.limit";
+pub(crate) const NO_MEMORY: Outcome = Outcome::Error(
+    NOT_ENOUGH_REPLICAS,
+    "sizegate: there is not enough free memory to decode the batch; retry, or raise memory.limit",
+);
 
 /// Evaluates the batches of one request.
 pub(super) struct BatchEvaluator<'a> {
@@ -56,6 +58,8 @@ pub(super) struct BatchEvaluator<'a> {
     learned: Option<(Arc<TopicHandle>, Learned)>,
     /// The topics' own limits are ignored.
     by_rules_only: bool,
+    /// A value above the offload threshold is a violation, which starts the offload.
+    has_threshold: bool,
     /// The sizes of the request's only batch, if the caller has measured it.
     measures: Option<&'a BatchMaxima>,
 }
@@ -74,6 +78,7 @@ impl<'a> BatchEvaluator<'a> {
             inspector: Inspector::new(decode, progress),
             learned: None,
             by_rules_only: false,
+            has_threshold: true,
             measures: None,
         }
     }
@@ -81,6 +86,13 @@ impl<'a> BatchEvaluator<'a> {
     /// Supplies the measured sizes of the request's only batch.
     pub(super) const fn with_measures(mut self, measures: Option<&'a BatchMaxima>) -> Self {
         self.measures = measures;
+        self
+    }
+
+    /// Applies the limits with which `batch` is rewritten. Every decode is deferred to the caller, which has decoders of its own.
+    pub(super) fn in_place_of(mut self, batch: &ToRewrite) -> Self {
+        self.learned = Some((Arc::clone(&batch.topic), batch.learned));
+        (self.has_threshold, self.inspector.decode_left) = (false, 0);
         self
     }
 
@@ -95,8 +107,8 @@ impl<'a> BatchEvaluator<'a> {
     }
 
     /// Returns the key under which a further decode of a partition entry is stored; see [`DeferredDecode::key`].
-    const fn decode_key(&self, partition_entry: usize, pass: usize) -> usize {
-        partition_entry.saturating_add(self.layout.partitions.len().saturating_mul(pass))
+    const fn decode_key(partition_entry: usize, pass: usize) -> usize {
+        partition_entry.saturating_add(MAX_ENTRIES.saturating_mul(pass))
     }
 
     /// Evaluates the batch of one partition entry.
@@ -144,7 +156,7 @@ impl<'a> BatchEvaluator<'a> {
         {
             return;
         }
-        let key = self.decode_key(partition_entry, SAMPLE_PASS);
+        let key = Self::decode_key(partition_entry, SAMPLE_PASS);
         if let Some(contents) = self.inspector.earlier_result(key, &limits) {
             measured.sample.clone_from(&contents.sample);
             measured.facts.uncompressed = contents
@@ -205,7 +217,7 @@ impl<'a> BatchEvaluator<'a> {
         }
         match self.evaluate_contents(measured, partition_entry, records.clone(), bytes) {
             Outcome::Within(measured) => {
-                let key = self.decode_key(partition_entry, ALONE_PASS);
+                let key = Self::decode_key(partition_entry, ALONE_PASS);
                 evaluate_alone(
                     &mut self.inspector,
                     measured,
@@ -243,11 +255,11 @@ impl<'a> BatchEvaluator<'a> {
         }
         match self.evaluate_inside(measured, partition_entry, records.clone(), bytes) {
             Outcome::Within(measured) => {
-                let key = self.decode_key(partition_entry, CODEC_PASS);
+                let key = Self::decode_key(partition_entry, CODEC_PASS);
                 evaluate_codec(&mut self.inspector, measured, key, records, bytes)
             }
             Outcome::Over(mut measured, violation) => {
-                let key = self.decode_key(partition_entry, CODEC_PASS);
+                let key = Self::decode_key(partition_entry, CODEC_PASS);
                 observe_codec(&mut self.inspector, &mut measured, key, records, bytes);
                 Outcome::Over(measured, violation)
             }
@@ -256,7 +268,7 @@ impl<'a> BatchEvaluator<'a> {
             | Outcome::InvalidRequest
             | Outcome::NoRecords(_)
             | Outcome::OffloadError(..)
-            | Outcome::Diverted(_)
+            | Outcome::Rewritten(_)
             | Outcome::Error(..)) => outcome,
         }
     }
@@ -363,7 +375,7 @@ impl<'a> BatchEvaluator<'a> {
                 measured.sample = contents.sample;
             }
         }
-        let key = self.decode_key(partition_entry, CODEC_PASS);
+        let key = Self::decode_key(partition_entry, CODEC_PASS);
         observe_codec(&mut self.inspector, &mut measured, key, records, bytes);
         Outcome::Over(measured, violation)
     }
@@ -384,7 +396,7 @@ impl<'a> BatchEvaluator<'a> {
         let (contents, was_decoded) =
             self.inspect_contents(&measured, partition_entry, records, bytes, false);
         if contents.error == Some(NoMemory::Unavailable) && topic.policy.action != Action::Observe {
-            return Outcome::Error(NOT_ENOUGH_REPLICAS, NO_MEMORY);
+            return NO_MEMORY;
         }
         let (inspection, unfinished_reason) = (contents.inspection, contents.unfinished_reason());
         measured.inspected(&inspection);
@@ -414,12 +426,12 @@ impl<'a> BatchEvaluator<'a> {
         }
     }
 
-    /// Returns the limits inside a batch. Until the offload is planned, the offload threshold counts as a limit.
+    /// Returns the limits inside a batch.
     fn limits_inside(&self, topic: &TopicHandle) -> ContentLimits {
-        if self.inspector.progress.is_offload_decided() {
-            topic.policy.inside
-        } else {
+        if self.has_threshold {
             topic.policy.inside_before_offload()
+        } else {
+            topic.policy.inside
         }
     }
 
@@ -442,16 +454,6 @@ impl<'a> BatchEvaluator<'a> {
             return (contents.clone(), true);
         }
         let policy = &measured.topic.policy;
-        if self.inspector.progress.is_offload_decided() {
-            // A batch that passed the stricter limits before the offload also passes these.
-            let stricter = ContentLimits {
-                is_rewritten: limits.is_rewritten,
-                ..policy.inside_before_offload()
-            };
-            if let Some(contents) = self.inspector.earlier_result(partition_entry, &stricter) {
-                return (contents.clone(), true);
-            }
-        }
         let scope = InspectScope {
             near_share: Some(policy.near_limit),
             all_gates: policy.action == Action::Observe,

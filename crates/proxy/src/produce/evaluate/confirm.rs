@@ -98,11 +98,7 @@ impl Evaluator {
             let records = records_of(&self.layout, entry);
             if let (Some((measured, _)), Some(records)) = (evaluated.outcome.violation(), records) {
                 let topic = Arc::clone(&measured.topic);
-                let outcome = batches.evaluate(&topic, entry, records);
-                evaluated.outcome = match &progress.offload {
-                    Some(offload) => offload.adjust(entry, &topic, outcome),
-                    None => outcome,
-                };
+                evaluated.outcome = batches.evaluate(&topic, entry, records);
             }
         }
         batches.into_decodes()?.settle(progress)
@@ -182,7 +178,8 @@ impl Evaluator {
             // After a confirmation, evaluation uses only the confirmed limits.
             Some(count) if (0..count).contains(&partition) => {
                 if progress.is_confirmed()
-                    || learned.is_none_or(|limit| self.is_current(topic, limit))
+                    || (!progress.needs_confirmation
+                        && learned.is_none_or(|limit| self.is_current(topic, limit)))
                 {
                     ViolationStatus::Valid
                 } else {
@@ -228,7 +225,7 @@ impl Outcome {
             | Self::InvalidRequest
             | Self::Within(_)
             | Self::OffloadError(..)
-            | Self::Diverted(_)
+            | Self::Rewritten(_)
             | Self::Error(..) => None,
         }
     }
@@ -248,7 +245,7 @@ impl Outcome {
             | Self::InvalidRequest
             | Self::Within(_)
             | Self::OffloadError(..)
-            | Self::Diverted(_)
+            | Self::Rewritten(_)
             | Self::Error(..)) => other,
         };
     }

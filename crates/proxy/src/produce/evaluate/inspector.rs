@@ -43,9 +43,8 @@ impl Decodes {
 pub(super) struct Inspector<'a> {
     pub progress: &'a Progress,
     pub decode: Decode,
-
     /// The bytes of a fast codec that may still be decompressed on the connection's thread.
-    decode_left: u64,
+    pub decode_left: u64,
     /// `None` costs nothing to drop in the usual case, where nothing is decoded.
     decodes: Option<Box<Decodes>>,
 }

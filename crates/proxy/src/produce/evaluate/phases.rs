@@ -6,8 +6,6 @@ use sizegate_policy::Policy;
 use sizegate_protocol::wire::Malformed;
 
 use super::access::to_authorize;
-use super::divert::to_divert;
-use super::offload::{to_offload, to_upload};
 use super::ticket_header::to_verify;
 use crate::pipeline::Context;
 use crate::produce::evaluator::Evaluator;
@@ -42,33 +40,23 @@ impl Evaluator {
 
         // The records of an unbuffered request cannot be read.
         let is_buffered = progress.unbuffered.is_none();
-        let (layout, outcomes) = (
-            &self.layout,
-            if is_buffered { &*self.evaluated } else { &[] },
-        );
         if is_buffered && !self.ticket_topics.is_empty() {
-            let batches = to_verify(layout, &self.ticket_topics, frame, progress);
+            let batches = to_verify(&self.layout, &self.ticket_topics, frame, progress);
             if !batches.is_empty() {
                 return Ok(Phase::Verifying(batches));
             }
         }
-        let batches = to_divert(layout, outcomes, progress, &self.shared.cluster);
-        if !batches.is_empty() {
-            return Ok(Phase::Diverting(batches));
-        }
-        let batches = to_offload(layout, outcomes, progress);
-        if !batches.is_empty() {
-            return Ok(Phase::Planning(batches));
-        }
-        let entries = to_upload(outcomes, progress);
-        if !entries.is_empty() {
-            return Ok(Phase::Uploading(entries));
-        }
-
         if progress.frame_limit == FrameLimit::Unread
             && progress.request_bytes(frame) > self.shared.cluster.min_frame_limit()
         {
             return Ok(Phase::ReadingFrameLimit);
+        }
+        let mut outcomes = self.evaluated.iter().map(|evaluated| &evaluated.outcome);
+        if is_buffered && outcomes.any(|outcome| outcome.violation().is_some()) {
+            let batches = self.to_rewrite(frame, progress);
+            if !batches.is_empty() {
+                return Ok(Phase::Rewriting(batches));
+            }
         }
         Ok(Phase::Ready)
     }

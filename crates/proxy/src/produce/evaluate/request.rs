@@ -13,7 +13,7 @@ use super::confirm::NO_RECORDS;
 use super::ticket_header::apply_verifications;
 use crate::pipeline::Context;
 use crate::produce::evaluator::{Evaluator, records_of};
-use crate::produce::state::{Diversion, Diverted, Evaluated, Outcome, Phase, Progress, Resolution};
+use crate::produce::state::{Evaluated, Outcome, Phase, Progress, Resolution};
 use crate::topics::Resolved;
 
 /// The maximum number of unknown topics that are looked up for one request. The rest are treated as not found.
@@ -82,12 +82,6 @@ impl Evaluator {
                         progress,
                     ),
                 });
-                if let (Some(offload), Resolved::Topic(topic), Some(last)) =
-                    (&progress.offload, &resolved, evaluated.last_mut())
-                {
-                    let outcome = std::mem::replace(&mut last.outcome, Outcome::Pass);
-                    last.outcome = offload.adjust(partition_entry, topic, outcome);
-                }
             }
         }
         let decodes = batches.into_decodes();
@@ -147,10 +141,14 @@ impl Evaluator {
         let Some(records) = records else {
             return self.null_records(resolved, progress);
         };
-        let diversion = progress.diversion(partition_entry);
         match resolved {
-            Resolved::Topic(handle) if diversion.is_some_and(is_whole) => {
-                Outcome::Diverted(Arc::clone(handle))
+            // The final outcome replaces this one when the request is committed.
+            _ if progress
+                .settled
+                .as_ref()
+                .is_some_and(|all| all.contains_key(&partition_entry)) =>
+            {
+                Outcome::Pass
             }
             // The broker refuses any other `acks` before it checks sizes.
             _ if !matches!(self.layout.acks, -1..=1) => batches.leave_to_broker(records),
@@ -180,10 +178,6 @@ impl Evaluator {
             Resolved::Impossible => Outcome::Error(UNKNOWN_TOPIC_OR_PARTITION, NO_RECORDS),
         }
     }
-}
-
-const fn is_whole(diversion: &Diversion) -> bool {
-    matches!(diversion, Ok(Diverted { is_whole: true, .. }))
 }
 
 /// Returns whether one more topic may be looked up.

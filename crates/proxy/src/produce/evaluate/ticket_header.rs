@@ -24,8 +24,7 @@ pub(super) fn to_verify(
     frame: &[u8],
     progress: &mut Progress,
 ) -> Vec<ToVerify> {
-    // Offloading starts only after verification.
-    if progress.verified.is_some() || progress.is_offload_decided() {
+    if progress.verified.is_some() {
         return Vec::new();
     }
     let mut budget_bytes = MAX_INLINE_BYTES;

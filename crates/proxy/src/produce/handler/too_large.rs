@@ -110,6 +110,6 @@ impl ProduceHandler {
 
     /// Returns the one response to all parts.
     pub(crate) fn finish_merging(&mut self, version: i16) -> Option<Bytes> {
-        Some(self.merged.take()?.encode(version))
+        Some(self.merged.take()?.response.encode(version).into())
     }
 }

@@ -14,7 +14,7 @@ pub(crate) async fn verify(
     pending: &mut PendingProduce,
     batches: Vec<ToVerify>,
 ) {
-    let deadline = deadline(pending.arrival.ended, 0);
+    let deadline = deadline(0);
     let mut budget_bytes = MAX_SEARCHED_BYTES;
     let mut verifications = Verifications::new();
     for batch in batches {

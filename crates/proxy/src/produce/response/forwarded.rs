@@ -2,10 +2,7 @@
 
 use std::sync::Arc;
 
-use sizegate_protocol::count::total;
-
-use super::refused::RefusedPartition;
-use super::rewritten::Rewritten;
+use super::reply::Reply;
 use super::sent::SentBatches;
 
 /// The partitions of a forwarded request.
@@ -13,38 +10,36 @@ use super::sent::SentBatches;
 pub(crate) struct ForwardedProduce {
     /// The forwarded batches, kept to explain a refusal by the broker.
     pub sent: SentBatches,
-    /// The partitions that were removed from the request.
-    pub refused: Vec<RefusedPartition>,
-    /// The batches that diverting has changed.
-    pub rewritten: Option<Box<Rewritten>>,
+    /// Present unless the request was forwarded as the client sent it.
+    pub reply: Option<Box<Reply>>,
 }
 
 impl ForwardedProduce {
     /// Returns the state for a request that was forwarded completely.
     pub(crate) const fn whole(sent: SentBatches) -> Self {
-        Self {
-            sent,
-            refused: Vec::new(),
-            rewritten: None,
-        }
+        Self { sent, reply: None }
     }
 
     /// Returns whether the broker's response is the client's, unless it has errors.
     pub(crate) const fn is_whole(&self) -> bool {
-        self.refused.is_empty() && self.rewritten.is_none()
+        self.reply.is_none()
     }
 
     /// Estimates the memory that this state uses.
     pub(crate) fn remembered_bytes(&self) -> usize {
-        if self.is_whole() {
-            return self.sent.remembered_bytes();
+        match &self.reply {
+            None => self.sent.remembered_bytes(),
+            Some(reply) => self
+                .sent
+                .remembered_bytes()
+                .saturating_add(reply.remembered_bytes()),
         }
-        let refused = self.refused.iter().map(RefusedPartition::remembered_bytes);
-        let rewritten = self
-            .rewritten
-            .as_deref()
-            .map_or(0, Rewritten::remembered_bytes);
-        total([self.sent.remembered_bytes(), refused.sum(), rewritten])
+    }
+
+    /// Returns whether others wait for the memory of the parts that have yet to be sent.
+    pub(crate) fn holds_contended_memory(&self) -> bool {
+        let lease = self.reply.as_ref().and_then(|reply| reply.lease.as_ref());
+        lease.is_some_and(|lease| lease.is_contended())
     }
 
     /// Lists the topic and the number of new objects for each batch that has any.

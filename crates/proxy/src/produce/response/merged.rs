@@ -1,20 +1,42 @@
-//! Merges the responses to several requests that stand for one request of the client.
+//! Merges the broker's responses and sizegate's own results into the one response to a client's request.
 
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 
-use bytes::Bytes;
 use sizegate_protocol::count::{Count as _, total};
+use sizegate_protocol::wire::addresses::merge_endpoint_tags;
 use sizegate_protocol::wire::produce_response::{PartitionResult, ProduceResponse, TopicResult};
 
-/// The memory above which results keep only their error codes.
+/// The memory above which the results of further responses keep only their error codes.
 const MAX_DETAILED_BYTES: usize = 1024 * 1024;
+
+/// A partition that sizegate answers itself.
+#[derive(Debug)]
+pub(crate) struct RefusedPartition {
+    /// The topic's name or id, as the request encodes it.
+    pub topic_key: Vec<u8>,
+    /// The partition's entry in the response.
+    pub result: PartitionResult,
+}
+
+impl RefusedPartition {
+    /// Returns the approximate memory in use.
+    pub(crate) fn remembered_bytes(&self) -> usize {
+        total([
+            size_of::<Self>(),
+            self.topic_key.len(),
+            self.result.heap_bytes(),
+        ])
+    }
+}
 
 /// The results so far. A partition has its first error, or else its first result, which has the lowest offset.
 #[derive(Debug)]
 pub(crate) struct MergedResponse {
-    response: ProduceResponse,
-    topics: BTreeMap<Vec<u8>, BTreeMap<i32, PartitionResult>>,
+    pub response: ProduceResponse,
+    /// The positions of the topics, and of each topic's partitions.
+    topics: HashMap<Vec<u8>, usize>,
+    partitions: HashMap<(usize, i32), usize>,
     bytes: usize,
 }
 
@@ -22,36 +44,69 @@ impl MergedResponse {
     pub(crate) fn new(correlation_id: i32) -> Self {
         Self {
             response: ProduceResponse::new(correlation_id, Vec::new()),
-            topics: BTreeMap::new(),
+            topics: HashMap::new(),
+            partitions: HashMap::new(),
             bytes: 0,
         }
     }
 
     pub(crate) fn add(&mut self, part: ProduceResponse) {
-        let response = &mut self.response;
+        let (response, is_full) = (&mut self.response, self.bytes > MAX_DETAILED_BYTES);
         response.throttle_time_ms = response.throttle_time_ms.max(part.throttle_time_ms);
-        // The tags hold the addresses of new leaders. A client asks for Metadata if it lacks one.
-        if part.tags.len() > response.tags.len() {
-            response.tags = part.tags;
+        if response.tags.len() <= MAX_DETAILED_BYTES
+            && let Ok(tags) = merge_endpoint_tags(&response.tags, &part.tags)
+        {
+            response.tags = tags;
         }
         for topic in part.topics {
-            self.bytes.increase_by(topic.key.len());
-            let partitions = self.topics.entry(topic.key).or_default();
+            let position = self.position(topic.key, topic.tags);
             for mut result in topic.partitions {
-                if self.bytes > MAX_DETAILED_BYTES {
+                if is_full {
                     (result.error_message, result.record_errors) = (None, Vec::new());
                 }
-                self.bytes = total([self.bytes, size_of_val(&result), result.heap_bytes()]);
-                match partitions.entry(result.index) {
-                    Entry::Vacant(entry) => {
-                        entry.insert(result);
-                    }
-                    Entry::Occupied(mut entry)
-                        if entry.get().error_code == 0 && result.error_code != 0 =>
-                    {
-                        entry.insert(result);
-                    }
-                    Entry::Occupied(_) => {}
+                self.insert(position, result);
+            }
+        }
+    }
+
+    pub(crate) fn add_refused(&mut self, refused: Vec<RefusedPartition>) {
+        for RefusedPartition { topic_key, result } in refused {
+            let position = self.position(topic_key, Vec::new());
+            self.insert(position, result);
+        }
+    }
+
+    /// Returns a topic's position, and adds the topic if it is new.
+    fn position(&mut self, key: Vec<u8>, tags: Vec<u8>) -> usize {
+        let topics = &mut self.response.topics;
+        *self.topics.entry(key).or_insert_with_key(|key| {
+            self.bytes.increase_by(key.len());
+            let (key, partitions) = (key.clone(), Vec::new());
+            topics.push(TopicResult {
+                key,
+                partitions,
+                tags,
+            });
+            topics.len().saturating_sub(1)
+        })
+    }
+
+    fn insert(&mut self, position: usize, result: PartitionResult) {
+        let Some(topic) = self.response.topics.get_mut(position) else {
+            return;
+        };
+        self.bytes = total([self.bytes, size_of_val(&result), result.heap_bytes()]);
+        match self.partitions.entry((position, result.index)) {
+            Entry::Vacant(entry) => {
+                entry.insert(topic.partitions.len());
+                topic.partitions.push(result);
+            }
+            Entry::Occupied(entry) => {
+                if let Some(known) = topic.partitions.get_mut(*entry.get())
+                    && known.error_code == 0
+                    && result.error_code != 0
+                {
+                    *known = result;
                 }
             }
         }
@@ -59,28 +114,15 @@ impl MergedResponse {
 
     /// Returns whether a partition has a result, and no error.
     pub(crate) fn is_stored(&self, topic_key: &[u8], partition: i32) -> bool {
-        let result = self
-            .topics
-            .get(topic_key)
-            .and_then(|topic| topic.get(&partition));
+        let result = self.topics.get(topic_key).and_then(|topic| {
+            let position = self.partitions.get(&(*topic, partition))?;
+            self.response.topics.get(*topic)?.partitions.get(*position)
+        });
         result.is_some_and(|result| result.error_code == 0)
     }
 
     /// Estimates the memory in use.
     pub(crate) const fn remembered_bytes(&self) -> usize {
         self.bytes
-    }
-
-    pub(crate) fn encode(mut self, version: i16) -> Bytes {
-        let topics = self
-            .topics
-            .into_iter()
-            .map(|(key, partitions)| TopicResult {
-                key,
-                partitions: partitions.into_values().collect(),
-                tags: Vec::new(),
-            });
-        self.response.topics = topics.collect();
-        self.response.encode(version).into()
     }
 }

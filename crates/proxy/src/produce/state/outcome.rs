@@ -9,7 +9,7 @@ use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::inspect::{Inspection, NearGates, Proof, SizeViolation};
 use sizegate_protocol::vocabulary::{Action, Codec, Gate};
 
-use super::offload::OffloadError;
+use super::rewrite::{Attempt, OffloadError, Rewrite};
 use crate::produce::inspect::{FoundKey, Sample};
 use crate::topics::{Learned, TopicHandle};
 
@@ -40,14 +40,14 @@ pub(crate) enum Outcome {
     NoRecords(Arc<TopicHandle>),
     /// The batch has an invalid ticket, or its offload failed.
     OffloadError(Arc<TopicHandle>, OffloadError),
-    /// Every record of the batch is in the side topic, so sizegate acknowledges the batch itself.
-    Diverted(Arc<TopicHandle>),
+    /// The batch is replaced with parts, and its copies or objects are stored.
+    Rewritten(Box<Rewrite>),
     /// sizegate answers with this error code and text, for a reason other than size.
     Error(i16, &'static str),
 }
 
 /// A batch that was measured.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Measured {
     pub topic: Arc<TopicHandle>,
     pub header: BatchHeader,
@@ -66,8 +66,8 @@ pub(crate) struct Measured {
     pub also: Vec<Violation>,
     /// An allowed codec and the percentage that it saved on a sample, if the `codec` gate tried it.
     pub gain: Option<(Codec, u64)>,
-    /// A rule would offload the batch, but there is not enough memory to decompress it.
-    pub is_too_large_to_offload: bool,
+    /// The reason why the batch is unchanged, if its rule tried to rewrite it.
+    pub attempt: Option<Box<Attempt>>,
     /// The records could not be measured, for lack of memory.
     pub is_unmeasured: bool,
     /// The key of the offending record, if a background decode has found it.
@@ -84,9 +84,8 @@ impl Outcome {
                 // The batch is too large even with tickets, or tickets cannot fix it.
                 Action::Reject | Action::Offload | Action::Redeem | Action::Divert => true,
             },
-            Self::NoRecords(_) | Self::Diverted(_) | Self::Error(..) | Self::OffloadError(..) => {
-                true
-            }
+            Self::Rewritten(rewrite) => rewrite.first.is_none(),
+            Self::NoRecords(_) | Self::Error(..) | Self::OffloadError(..) => true,
         }
     }
 
@@ -100,7 +99,7 @@ impl Outcome {
             | Self::Within(_)
             | Self::NoRecords(_)
             | Self::OffloadError(..)
-            | Self::Diverted(_)
+            | Self::Rewritten(_)
             | Self::Error(..) => None,
         }
     }
@@ -114,21 +113,21 @@ impl Outcome {
             | Self::InvalidPartition
             | Self::InvalidRequest
             | Self::Within(_)
-            | Self::Diverted(_)
+            | Self::Rewritten(_)
             | Self::Error(..) => None,
         }
     }
 
     /// Returns the measurements of a batch that was evaluated by size.
-    pub(crate) const fn measured(&self) -> Option<&Measured> {
+    pub(crate) fn measured(&self) -> Option<&Measured> {
         match self {
             Self::Within(measured) | Self::Over(measured, _) => Some(measured),
+            Self::Rewritten(rewrite) => rewrite.first.as_ref().map(|part| &part.measured),
             Self::Pass
             | Self::InvalidPartition
             | Self::InvalidRequest
             | Self::NoRecords(_)
             | Self::OffloadError(..)
-            | Self::Diverted(_)
             | Self::Error(..) => None,
         }
     }
@@ -143,7 +142,7 @@ impl Outcome {
             | Self::Over(..)
             | Self::NoRecords(_)
             | Self::OffloadError(..)
-            | Self::Diverted(_)
+            | Self::Rewritten(_)
             | Self::Error(..) => false,
         }
     }
@@ -157,7 +156,7 @@ impl Outcome {
             | Self::Over(..)
             | Self::NoRecords(_)
             | Self::OffloadError(..)
-            | Self::Diverted(_)
+            | Self::Rewritten(_)
             | Self::Error(..) => false,
         }
     }
@@ -179,7 +178,7 @@ impl Measured {
             uncompressed_bytes: None,
             also: Vec::new(),
             gain: None,
-            is_too_large_to_offload: false,
+            attempt: None,
             is_unmeasured: false,
             key: None,
         }

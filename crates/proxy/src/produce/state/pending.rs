@@ -2,19 +2,19 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::Instant;
 
 use bytes::Bytes;
 use sizegate_policy::{Policy, RequestArrival};
 use sizegate_protocol::wire::api::FrameHead;
-use tokio::sync::OwnedSemaphorePermit;
+use sizegate_ticket::attach_permit;
 
 use super::progress::Progress;
-use crate::budget::{Lease, Workspace};
+use crate::budget::Lease;
 
 /// A buffered request that has not been committed.
 pub(crate) struct PendingProduce {
     pub head: FrameHead,
+    /// The request as the client sent it. Its bytes never change.
     pub frame: Bytes,
     pub arrival: RequestArrival,
     /// The memory reserved for the frame.
@@ -24,37 +24,22 @@ pub(crate) struct PendingProduce {
     pub policy: Option<Arc<Policy>>,
     /// The results of the completed phases.
     pub progress: Progress,
-    /// The request as the client sent it, while `frame` holds a rewritten version.
-    pub original: Option<Original>,
 }
 
 impl PendingProduce {
-    /// Returns the request's access to the large pool.
-    pub(crate) fn workspace(&self) -> Workspace {
-        match &self.original {
-            Some(original) => original
-                .memory
-                .frame
-                .workspace(original.frame.len())
-                .without_waiting(),
-            None => self.lease.workspace(self.frame.len()),
+    /// Shares the frame's memory with work on other threads, which can outlive the request.
+    pub(crate) fn lend_lease(&mut self) -> Arc<Lease> {
+        Arc::new(std::mem::take(&mut self.lease))
+    }
+
+    /// Ends [`PendingProduce::lend_lease`]. If cancelled work still has the memory, the frame holds it too.
+    pub(crate) fn reclaim_lease(&mut self, lease: Arc<Lease>) {
+        match Arc::try_unwrap(lease) {
+            Ok(lease) => self.lease = lease,
+            Err(shared) => self.frame = attach_permit(self.frame.clone(), shared),
         }
     }
 }
 
 /// A running step, which yields its request when it is done.
 pub(crate) type RunningStep = Pin<Box<dyn Future<Output = PendingProduce> + Send>>;
-
-/// A request as the client sent it.
-pub(crate) struct Original {
-    pub frame: Bytes,
-    pub memory: Arc<FrameMemory>,
-    pub deadline: Instant,
-    pub acks: i16,
-}
-
-/// The memory reserved for an original frame and for its rewritten versions. Every user of either holds a reference.
-pub(crate) struct FrameMemory {
-    pub frame: Lease,
-    pub _offload: OwnedSemaphorePermit,
-}

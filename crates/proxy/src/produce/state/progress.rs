@@ -5,12 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sizegate_policy::LearnedBatchLimit;
-use sizegate_protocol::inspect::InspectVerdict;
 
-use super::diversion::{Diversion, Diversions};
-use super::offload::RequestOffload;
+use super::outcome::Outcome;
+use super::rewrite::ToRewrite;
 use crate::claims::{Verified, VerifyError};
-
 use crate::produce::inspect::Decoded;
 use crate::topics::{Learned, TopicHandle};
 
@@ -40,12 +38,13 @@ pub(crate) struct Progress {
     confirmations: Option<Box<Confirmations>>,
     /// `Verifying`.
     pub verified: Option<Box<Verifications>>,
-    /// `Diverting`.
-    pub diversions: Option<Box<Diversions>>,
-    /// `Planning` and `Uploading`.
-    pub offload: Option<Box<RequestOffload>>,
     /// `ReadingFrameLimit`.
     pub frame_limit: FrameLimit,
+    /// `Rewriting`: the final outcomes by partition entry. These batches are not evaluated again.
+    #[expect(clippy::box_collection, reason = "the box keeps this struct small")]
+    pub settled: Option<Box<BTreeMap<usize, Outcome>>>,
+    /// `Rewriting`: a plan has failed at a learned limit that was not confirmed.
+    pub needs_confirmation: bool,
 }
 
 /// The sizes of a single-partition request that is too large to buffer.
@@ -133,28 +132,6 @@ impl Progress {
     /// Discards confirmations that have become too old to justify a refusal. They are repeated if they still matter.
     pub(crate) fn expire_confirmations(&mut self) {
         self.confirmations = None;
-    }
-
-    /// Returns whether the offload has been planned, after which the offload threshold is not checked again.
-    pub(crate) fn is_offload_decided(&self) -> bool {
-        self.offload.is_some()
-    }
-
-    /// Discards the results of decodes after the frame has been rewritten, except for batches that passed their record
-    /// limits and are not part of the offload.
-    pub(crate) fn forget_inspected(&mut self) {
-        self.decodes = 0;
-        let (Some(findings), Some(offload)) = (&mut self.findings, &self.offload) else {
-            self.findings = None;
-            return;
-        };
-        findings.ticket_free.clear();
-        // The `codec` gate's results have no record limits, so the key of every other result is a partition entry.
-        findings.decoded.retain(|decoded| {
-            decoded.limits.limits_records()
-                && decoded.contents.inspection.finding == InspectVerdict::Within
-                && !offload.states.contains_key(&decoded.key)
-        });
     }
 
     /// Returns whether the topic could not be confirmed.
@@ -246,8 +223,18 @@ impl Progress {
         self.access.get_or_insert_default().insert(topic, access);
     }
 
-    /// Returns the result of diverting the records of a partition entry, if that was tried.
-    pub(crate) fn diversion(&self, partition_entry: usize) -> Option<&Diversion> {
-        self.diversions.as_ref()?.get(&partition_entry)
+    /// Records a batch's outcome after rewriting. A refusal that rests on an unconfirmed limit is planned again instead.
+    pub(crate) fn settle(&mut self, batch: &ToRewrite, outcome: Outcome) {
+        let limit = outcome.violation().map(|(_, violation)| &violation.limit);
+        let is_new = limit.is_some_and(|limit| {
+            *limit != batch.violation.limit && !batch.topic.policy.is_configured(limit)
+        });
+        if is_new && !self.is_confirmed() {
+            self.needs_confirmation = true;
+        } else {
+            self.settled
+                .get_or_insert_default()
+                .insert(batch.partition_entry, outcome);
+        }
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use serde_json::json;
-use sizegate_policy::explain::Party;
+use sizegate_policy::explain::{Check, Party};
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_proxy::{ConfirmationCache, DryRun, PredictedVerdict};
 use sizegate_test_support::{Part, Random, Record, batch};
@@ -173,8 +173,18 @@ impl Mixed {
     /// `explain` takes one size at a time. Its certain answers about both kinds of records must hold for their mixture.
     fn check_explain(&self, setup: &Setup, outcome: Outcome, context: &str) {
         let answers = [&self.large, &self.small].map(|case| case.explain(setup));
-        // The ratio of a mixture lies between those of its parts.
-        if !answers.iter().all(is_certain) || self.large.config.to_string().contains("ratio") {
+        // A record's compressed size differs slightly between batches, and a mixture's ratio lies between those of its parts.
+        let is_borderline = |check: &Check| {
+            check.what == "gate batch"
+                && check
+                    .limit_bytes
+                    .is_some_and(|limit| limit.abs_diff(check.size_bytes) < limit / 20)
+        };
+        if !answers.iter().all(is_certain)
+            || (self.large.codec != Codec::None
+                && answers[0].explanation.checks.iter().any(is_borderline))
+            || self.large.config.to_string().contains("ratio")
+        {
             return;
         }
         let possible: &[Outcome] = match answers.each_ref().map(prediction) {

@@ -1,0 +1,110 @@
+//! Counts and reports a rewritten batch, and prepares the requests for its later parts.
+
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use bytes::Bytes;
+use sizegate_protocol::batch::BatchHeader;
+use sizegate_protocol::wire::api::FrameHead;
+
+use super::verdict::Verdict;
+use crate::client::ClientInfo;
+use crate::produce::evaluator::{Evaluator, records_of};
+use crate::produce::response::{Reply, RewrittenBatch};
+use crate::produce::state::{Moved, Outcome, Part, Rewrite};
+
+/// A partition of the request that is committed.
+pub(super) struct Place<'a> {
+    pub head: &'a FrameHead,
+    pub frame: &'a Bytes,
+    pub topic_entry: usize,
+    pub partition_entry: usize,
+    pub partition: i32,
+    pub now: Instant,
+}
+
+impl Evaluator {
+    /// Gives the batches that went through rewriting their final outcomes. Returns the request's size with their first parts.
+    #[cold]
+    pub(super) fn apply_settled(
+        &mut self,
+        mut settled: BTreeMap<usize, Outcome>,
+        mut request_bytes: u64,
+    ) -> u64 {
+        for evaluated in &mut self.evaluated {
+            let Some(outcome) = settled.remove(&evaluated.partition_entry) else {
+                continue;
+            };
+            if let Outcome::Rewritten(rewrite) = &outcome
+                && let Some((part, records)) = rewrite
+                    .first
+                    .as_ref()
+                    .zip(records_of(&self.layout, evaluated.partition_entry))
+            {
+                request_bytes = request_bytes
+                    .saturating_sub(records.len() as u64)
+                    .saturating_add(part.batch.len() as u64);
+            }
+            evaluated.outcome = outcome;
+        }
+        request_bytes
+    }
+
+    /// Adds a rewritten batch to the verdict. Returns the part that takes its place in the request, if there is one.
+    #[cold]
+    pub(super) fn commit_rewritten(
+        &self,
+        rewrite: Rewrite,
+        at: &Place<'_>,
+        verdict: &mut Verdict,
+        client: &ClientInfo,
+    ) -> Option<Bytes> {
+        let Rewrite {
+            topic,
+            first,
+            later,
+            moved,
+        } = rewrite;
+        let mut objects = 0;
+        match &moved {
+            Moved::Nothing => topic.metrics.forwarded.inc(),
+            Moved::Records(diverted) => {
+                self.report_diverted(&topic, diverted, at.partition, client)
+            }
+            Moved::Values(offloaded) => objects = self.count_offloaded(&topic, offloaded, client),
+        }
+        let Part {
+            batch,
+            mut measured,
+        } = first?;
+        self.count(&mut measured, &batch, at.now);
+        self.count_near(&measured, at.head.request_bytes.into());
+        if !later.is_empty() {
+            self.shared.metrics.divided_batches.inc();
+        }
+        if !later.is_empty() || !moved.removed().is_empty() {
+            let later = later.iter().filter_map(|part| {
+                let pieces = self
+                    .layout
+                    .splice_with(&[(at.topic_entry, vec![at.partition_entry])], |_| {
+                        Some(part)
+                    });
+                let request = pieces.into_iter().map(|piece| piece.into_bytes(at.frame));
+                Some((BatchHeader::read(part.first()?).ok()?, request.collect()))
+            });
+            let reply = verdict.reply.get_or_insert_with(|| Reply::new(*at.head));
+            reply.rewritten.push(RewrittenBatch {
+                topic,
+                topic_key: self.encoded_key(at.frame, at.topic_entry),
+                partition: at.partition,
+                removed: moved.removed().to_vec(),
+                in_flight: 0..measured.header.records_count,
+                later: later.collect(),
+            });
+        }
+        let mut sent = measured.sent(at.partition);
+        sent.objects = objects;
+        verdict.sent.push(sent);
+        Some(batch)
+    }
+}

@@ -1,0 +1,71 @@
+//! Looks up the conditions under which a side topic accepts copies.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use sizegate_cluster::{LimitsError, Lookup};
+use sizegate_protocol::vocabulary::{Action, CompressionType};
+
+use crate::produce::rewrite::Rewriter;
+use crate::produce::state::{DivertError, ToRewrite};
+
+/// The maximum age of a side topic's cached limit.
+const MAX_LIMIT_AGE: Duration = Duration::from_secs(1);
+
+/// A side topic.
+pub(crate) struct Destination {
+    pub topic: Arc<str>,
+    /// The largest batch that it accepts.
+    pub limit_bytes: u64,
+    pub compression: Option<CompressionType>,
+    /// It is known to be compacted, so it refuses records without a key.
+    pub needs_keys: bool,
+}
+
+/// Looks up a batch's side topic. The producer would wait half a minute for a missing topic to appear.
+pub(super) async fn destination(
+    rewriter: &Rewriter,
+    batch: &ToRewrite,
+) -> Result<Destination, DivertError> {
+    let (shared, policy) = (&rewriter.shared, &batch.topic.policy);
+    let (cluster, name) = (
+        &shared.cluster,
+        policy.side_topic.clone().unwrap_or_default(),
+    );
+    if cluster.lacks_login() {
+        return Err(DivertError::NoLogin(name));
+    }
+    let unreachable = || DivertError::Transient("the cluster does not answer".to_owned());
+    if cluster.is_degraded() {
+        return Err(unreachable());
+    }
+    let topic = match cluster.find_topic(&name).await {
+        Lookup::Found(topic) => topic,
+        Lookup::Absent => return Err(DivertError::Missing(name)),
+        Lookup::Hidden => return Err(DivertError::NoLogin(name)),
+        Lookup::Unreachable => return Err(unreachable()),
+    };
+    let limits = match cluster.read_limits(&topic, None, MAX_LIMIT_AGE).await {
+        Ok(limits) => Some(limits),
+        Err(LimitsError::Gone) => return Err(DivertError::Missing(name)),
+        // The broker will enforce the limit.
+        Err(LimitsError::Forbidden | LimitsError::Unreachable) => None,
+    };
+    // A plan that is not executed needs the checks that the broker would make on the write. A dry run may have another login
+    // than the proxy, so its own permissions say nothing.
+    let (is_observed, mut needs_keys) = (policy.action == Action::Observe, false);
+    if is_observed || rewriter.permissions.is_none() {
+        let facts = shared.side_topics.facts(cluster, &name).await;
+        if is_observed && facts.is_write_denied {
+            return Err(DivertError::NoLogin(name));
+        }
+        needs_keys = facts.is_compacted;
+    }
+    let limit = limits.as_ref().and_then(|limits| limits.batch_limit());
+    Ok(Destination {
+        topic: name,
+        limit_bytes: limit.map_or(u64::MAX, |(bytes, _)| bytes),
+        compression: limits.and_then(|limits| limits.compression_type),
+        needs_keys,
+    })
+}

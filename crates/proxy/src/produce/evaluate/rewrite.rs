@@ -1,0 +1,109 @@
+//! Selects the batches to rewrite, and judges the parts that are planned for them.
+
+use std::sync::Arc;
+
+use sizegate_protocol::inspect::Scratch;
+use sizegate_protocol::wire::produce::{FIRST_FLEXIBLE_VERSION, ProduceLayout};
+
+use super::batch::{BatchEvaluator, FIRST_BATCH_VERSION};
+use crate::produce::evaluator::Evaluator;
+use crate::produce::inspect::inspect_deferred;
+use crate::produce::state::{
+    Access, DivertError, Evaluated, FrameLimit, Measured, Outcome, Phase, Progress, ToRewrite,
+};
+use crate::shared::Shared;
+
+/// The room for a request's header, client id and topic name.
+const MAX_FRAMING_BYTES: u64 = 1024;
+
+/// Returns the reason why none of a batch's records can be diverted, as far as its header shows.
+pub(crate) const fn divert_obstacle(measured: &Measured) -> Option<DivertError> {
+    let header = &measured.header;
+    if header.magic != 2 {
+        Some(DivertError::Unreadable)
+    } else if header.producer_id >= 0 || header.is_transactional() {
+        // Removing a record would leave a gap in the producer's sequence numbers.
+        Some(DivertError::Sequenced)
+    } else {
+        None
+    }
+}
+
+impl Evaluator {
+    /// Returns the batches that diverting or offloading may fix.
+    #[cold]
+    pub(super) fn to_rewrite(&self, frame: &[u8], progress: &Progress) -> Vec<ToRewrite> {
+        let layout = &self.layout;
+        let is_invalid = |evaluated: &Evaluated| evaluated.outcome.invalidates_request();
+        if layout.has_many_tags
+            || layout.version < FIRST_BATCH_VERSION
+            || self.evaluated.iter().any(is_invalid)
+        {
+            return Vec::new();
+        }
+        let limit_bytes = match progress.frame_limit {
+            FrameLimit::Bytes(bytes) => bytes,
+            FrameLimit::Unread | FrameLimit::Unknown => self.shared.cluster.min_frame_limit(),
+        };
+        let limit_bytes = limit_bytes.saturating_sub(MAX_FRAMING_BYTES);
+        // Rewriting can make a batch larger, so the request's batches share the room that is left.
+        let room_bytes = limit_bytes.saturating_sub(frame.len() as u64);
+        let growth_bytes = room_bytes
+            .checked_div(self.evaluated.len() as u64)
+            .unwrap_or(0);
+        let candidate = |evaluated: &Evaluated| {
+            let (measured, violation) = evaluated.outcome.violation()?;
+            let (topic, partition_entry) = (&measured.topic, evaluated.partition_entry);
+            let is_fixable = topic.policy.offloads(violation)
+                || (topic.policy.diverts(violation) && divert_obstacle(measured).is_none());
+            let verification = progress
+                .verified
+                .as_ref()
+                .and_then(|all| all.get(&partition_entry));
+            if !is_fixable || verification.is_some_and(Result::is_err) {
+                return None;
+            }
+            let entry = layout.partitions.get(partition_entry)?;
+            Some(ToRewrite {
+                partition_entry,
+                partition: entry.index,
+                records: entry.records.clone()?,
+                topic: Arc::clone(topic),
+                measured: measured.clone(),
+                violation: violation.clone(),
+                learned: progress.learned(topic),
+                max_sendable_bytes: limit_bytes
+                    .min(measured.facts.wire_bytes.saturating_add(growth_bytes)),
+                is_access_unknown: progress.access(&topic.name) == Some(Access::Unknown),
+                decode: self.decode,
+                acks: layout.acks,
+                timeout_ms: layout.timeout_ms,
+            })
+        };
+        self.evaluated.iter().filter_map(candidate).collect()
+    }
+}
+
+/// Evaluates `records` as if the client had sent them in place of `batch`. Decodes on the calling thread.
+pub(crate) fn judge(
+    batch: &ToRewrite,
+    records: &[u8],
+    shared: &Shared,
+    scratch: &mut Scratch,
+) -> Outcome {
+    // The client's request was valid for its batch, and so is this one.
+    let (mut layout, mut progress) = (ProduceLayout::default(), Progress::default());
+    (layout.version, layout.is_transactional) = (FIRST_FLEXIBLE_VERSION, true);
+    loop {
+        let mut batches =
+            BatchEvaluator::new(records, &layout, batch.decode, &progress).in_place_of(batch);
+        let outcome = batches.evaluate(&batch.topic, 0, 0..records.len());
+        let next = batches
+            .into_decodes()
+            .and_then(|decodes| decodes.settle(&mut progress));
+        let Some(Phase::Decoding(decodes)) = next else {
+            return outcome;
+        };
+        progress.add_inspected(inspect_deferred(records, &decodes, shared, scratch));
+    }
+}

@@ -1,0 +1,152 @@
+//! Sends a committed request, and turns the broker's responses into the client's.
+
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use sizegate_protocol::wire::Malformed;
+use sizegate_protocol::wire::api::FrameHead;
+use sizegate_protocol::wire::produce_response::{self, ProduceResponse};
+
+use super::ProduceHandler;
+use crate::pipeline::{Close, Context, Outbox};
+use crate::produce::commit::{Forward, Verdict};
+use crate::produce::permissions::confirm_stored;
+use crate::produce::response::{Explainer, ForwardedProduce, Reply};
+
+/// The maximum number of partitions of unknown topics that are remembered per request to explain the broker's errors. A
+/// client that invents thousands of topic names receives the broker's response unchanged.
+const MAX_UNKNOWN_SENT: usize = 256;
+
+impl ProduceHandler {
+    /// Forwards the partitions that the verdict keeps, and arranges a response for all partitions. Returns the reason if
+    /// the connection must be closed instead.
+    pub(super) fn apply(
+        &mut self,
+        head: &FrameHead,
+        frame: Bytes,
+        since: Instant,
+        verdict: Verdict,
+        ctx: &Context,
+        out: &mut impl Outbox<ForwardedProduce>,
+    ) -> Option<Close> {
+        let Verdict {
+            forward,
+            mut sent,
+            reply,
+        } = verdict;
+        sent.forget_unknown(MAX_UNKNOWN_SENT);
+        self.is_unacknowledged = self.evaluator.layout().acks == 0;
+        let is_forwarded = !matches!(forward, Forward::Nothing);
+        match forward {
+            Forward::Whole => out.send(frame),
+            Forward::Spliced(pieces) => out.send_pieces(&frame, pieces),
+            Forward::Nothing => {}
+        }
+        match reply {
+            Some(mut reply) if self.is_unacknowledged => {
+                while let Some((request, _sent)) = reply.next_request() {
+                    request.into_iter().for_each(|piece| out.send(piece));
+                }
+                // The broker also stores the valid partitions of an `acks=0` request and then closes the connection.
+                if reply
+                    .refused
+                    .iter()
+                    .any(|refused| refused.result.error_code != 0)
+                {
+                    match &mut self.is_part_refused {
+                        Some(is_refused) => *is_refused = true,
+                        None => return Some(Close::RefusedWithoutResponse),
+                    }
+                }
+                confirm_stored(&ForwardedProduce::whole(sent), ctx, out);
+            }
+            None if self.is_unacknowledged => {
+                confirm_stored(&ForwardedProduce::whole(sent), ctx, out)
+            }
+            Some(reply) if !is_forwarded => {
+                out.reply(head, since, reply.finish().encode(head.api_version).into())
+            }
+            reply => out.expect(head, since, Some(ForwardedProduce { sent, reply })),
+        }
+        None
+    }
+
+    /// Explains the broker's own refusals, and continues the request's [`Reply`]. Returns `None` if the client gets one response
+    /// for this and later ones.
+    pub(crate) fn on_response(
+        &mut self,
+        frame: Bytes,
+        version: i16,
+        forwarded: ForwardedProduce,
+        ctx: &Context,
+        out: &mut impl Outbox<ForwardedProduce>,
+    ) -> Result<Option<Bytes>, Malformed> {
+        if forwarded.is_whole()
+            && !self.is_merging()
+            && let Some(throttle_ms) = produce_response::plain_throttle_ms(&frame, version)?
+        {
+            self.throttle_ms = throttle_ms;
+            return Ok(Some(frame));
+        }
+        let mut response = ProduceResponse::read(&frame, version)?;
+        self.throttle_ms = response.throttle_time_ms;
+        let sent = forwarded.sent.all();
+        self.permissions.note_errors(&response, version, sent)?;
+        let explainer = Explainer {
+            shared: &ctx.shared,
+            client: &ctx.client,
+            node_id: ctx.node_id,
+        };
+        explainer.explain_broker_refusals(&mut response, version, sent)?;
+        response.rewrite_addresses(&ctx.shared.advertised)?;
+        let response = match forwarded.reply {
+            Some(reply) => self.continue_reply(reply, response, ctx, out),
+            None => Some(response),
+        };
+        if let Some(merged) = &mut self.merged {
+            response
+                .into_iter()
+                .for_each(|response| merged.add(response));
+            return Ok(None);
+        }
+        Ok(response.map(|response| response.encode(version).into()))
+    }
+
+    /// Sends the next part after a response. Returns the client's response if none remains.
+    fn continue_reply(
+        &mut self,
+        mut reply: Box<Reply>,
+        response: ProduceResponse,
+        ctx: &Context,
+        out: &mut impl Outbox<ForwardedProduce>,
+    ) -> Option<ProduceResponse> {
+        reply.on_response(response);
+        let Some((request, sent)) = reply.next_request() else {
+            if reply.lease.is_some() {
+                self.queue.release();
+            }
+            return Some(reply.finish());
+        };
+        request.into_iter().for_each(|piece| out.send(piece));
+        let (head, reply) = (reply.head, Some(reply));
+        out.expect(&head, ctx.now, Some(ForwardedProduce { sent, reply }));
+        None
+    }
+
+    /// Completes the request that was read at `since`, after its response was rewritten or generated.
+    pub(crate) fn end_response(&mut self, since: Instant, ctx: &Context) {
+        let throttle_ms = std::mem::take(&mut self.throttle_ms);
+        self.on_acknowledged(since, throttle_ms, ctx);
+    }
+
+    /// Reports a record that lingered in the producer. The response time is needed to be certain of that.
+    pub(crate) fn on_acknowledged(&mut self, since: Instant, throttle_ms: i32, ctx: &Context) {
+        let throttled = Duration::from_millis(throttle_ms.max(0).unsigned_abs().into());
+        if throttle_ms > 0 {
+            self.throttled_until = ctx.now.checked_add(throttled);
+        }
+        if let Some(suspect) = self.evaluator.linger.answered(since, ctx.now, throttled) {
+            ctx.shared.report_linger(suspect, &ctx.client);
+        }
+    }
+}

@@ -1,0 +1,118 @@
+//! Follows a request that was not forwarded as the client sent it, until every partition has its result.
+//!
+//! A batch that was divided continues in requests of its own. Each is sent after the response to the previous one, and none
+//! after an error, so the stored records are always the first ones of the batch, in order.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use sizegate_protocol::batch::BatchHeader;
+use sizegate_protocol::wire::api::FrameHead;
+use sizegate_protocol::wire::produce_response::ProduceResponse;
+
+use super::merged::{MergedResponse, RefusedPartition};
+use super::sent::SentBatches;
+use crate::budget::Lease;
+use crate::produce::state::Measured;
+use crate::topics::TopicHandle;
+
+/// The response to one client request, which is complete when no part is outstanding.
+#[derive(Debug)]
+pub(crate) struct Reply {
+    pub head: FrameHead,
+    pub refused: Vec<RefusedPartition>,
+    pub rewritten: Vec<RewrittenBatch>,
+    /// The memory of the later parts, if they hold back the connection's other requests.
+    pub lease: Option<Lease>,
+    merged: MergedResponse,
+}
+
+/// A batch whose parts have other record indexes than the client's.
+#[derive(Debug)]
+pub(crate) struct RewrittenBatch {
+    pub topic: Arc<TopicHandle>,
+    pub topic_key: Vec<u8>,
+    pub partition: i32,
+    /// The client's indexes of the diverted records.
+    pub removed: Vec<u32>,
+    /// The part in flight, as a range of the records that are kept.
+    pub in_flight: std::ops::Range<i32>,
+    /// The header and the request of each later part.
+    pub later: VecDeque<(BatchHeader, Vec<Bytes>)>,
+}
+
+impl Reply {
+    pub(crate) fn new(head: FrameHead) -> Box<Self> {
+        Box::new(Self {
+            head,
+            refused: Vec::new(),
+            rewritten: Vec::new(),
+            lease: None,
+            merged: MergedResponse::new(head.correlation_id),
+        })
+    }
+
+    /// Adds the response to the request in flight, with record indexes that refer to the client's batches.
+    pub(crate) fn on_response(&mut self, mut response: ProduceResponse) {
+        for topic in &mut response.topics {
+            for result in topic
+                .partitions
+                .iter_mut()
+                .filter(|result| !result.record_errors.is_empty())
+            {
+                let is_answered = |batch: &&RewrittenBatch| {
+                    batch.partition == result.index && batch.topic_key == topic.key
+                };
+                if let Some(batch) = self.rewritten.iter().find(is_answered) {
+                    result
+                        .record_errors
+                        .iter_mut()
+                        .for_each(|(index, _)| *index = batch.client_index(*index));
+                }
+            }
+        }
+        self.merged.add(response);
+        self.rewritten.retain(|batch| {
+            !batch.later.is_empty() && self.merged.is_stored(&batch.topic_key, batch.partition)
+        });
+    }
+
+    /// Takes the request for the next part, if one remains.
+    pub(crate) fn next_request(&mut self) -> Option<(Vec<Bytes>, SentBatches)> {
+        self.rewritten.iter_mut().find_map(|batch| {
+            let (header, request) = batch.later.pop_front()?;
+            batch.in_flight =
+                batch.in_flight.end..batch.in_flight.end.saturating_add(header.records_count);
+            let measured = Measured::new(&batch.topic, header, batch.topic.learned());
+            Some((request, SentBatches::of(measured.sent(batch.partition))))
+        })
+    }
+
+    /// Returns the client's response. If a partition was repeated, the broker's error comes before sizegate's.
+    pub(crate) fn finish(mut self) -> ProduceResponse {
+        self.merged.add_refused(self.refused);
+        self.merged.response
+    }
+
+    /// Estimates the memory that the lease does not cover.
+    pub(super) fn remembered_bytes(&self) -> usize {
+        let rewritten = self
+            .rewritten
+            .iter()
+            .map(|batch| size_of_val(batch).saturating_add(size_of_val(&*batch.removed)));
+        rewritten
+            .chain(self.refused.iter().map(RefusedPartition::remembered_bytes))
+            .sum()
+    }
+}
+
+impl RewrittenBatch {
+    /// Converts an index in the part in flight.
+    fn client_index(&self, index: i32) -> i32 {
+        let kept = index.saturating_add(self.in_flight.start);
+        self.removed.iter().fold(kept, |index, removed| {
+            index.saturating_add((removed.cast_signed() <= index).into())
+        })
+    }
+}

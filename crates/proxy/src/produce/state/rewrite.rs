@@ -1,0 +1,155 @@
+//! The input and the results of rewriting a batch.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use sizegate_config::Decode;
+use sizegate_policy::{BatchFacts, Violation};
+use sizegate_store::{Failure, NewObject};
+use sizegate_ticket::TicketVerifyError;
+
+use super::outcome::Measured;
+use crate::topics::{Learned, TopicHandle};
+
+/// A batch whose rule may fix its violation by diverting or offloading.
+#[derive(Debug)]
+pub(crate) struct ToRewrite {
+    /// The index in the layout's `partitions`.
+    pub partition_entry: usize,
+    pub partition: i32,
+    /// The batch's position in the frame.
+    pub records: Range<usize>,
+    pub topic: Arc<TopicHandle>,
+    pub measured: Measured,
+    pub violation: Violation,
+    pub learned: Learned,
+    /// The largest part with which the request stays within the broker's limit.
+    pub max_sendable_bytes: u64,
+    /// The broker did not report the client's permission in time.
+    pub is_access_unknown: bool,
+    pub decode: Decode,
+    pub acks: i16,
+    pub timeout_ms: i32,
+}
+
+impl ToRewrite {
+    pub(crate) fn is_diverted(&self) -> bool {
+        self.topic.policy.side_topic.is_some()
+    }
+}
+
+/// The batches that replace the client's. Each is within all limits.
+#[derive(Debug)]
+pub(crate) struct Rewrite {
+    pub topic: Arc<TopicHandle>,
+    /// The part that takes the batch's place in the request; `None` if every record is diverted.
+    pub first: Option<Part>,
+    /// The parts that follow in requests of their own.
+    pub later: Vec<Vec<Bytes>>,
+    pub moved: Moved,
+}
+
+#[derive(Debug)]
+pub(crate) struct Part {
+    pub batch: Bytes,
+    pub measured: Measured,
+}
+
+/// The data of the client's batch that no part holds.
+#[derive(Debug)]
+pub(crate) enum Moved {
+    /// The batch is only divided.
+    Nothing,
+    Records(Diverted),
+    Values(Offloaded),
+}
+
+impl Moved {
+    /// Returns the client's indexes of the records that no part holds.
+    pub(crate) fn removed(&self) -> &[u32] {
+        match self {
+            Self::Records(diverted) => &diverted.removed,
+            Self::Nothing | Self::Values(_) => &[],
+        }
+    }
+}
+
+/// The records of a batch that go to its side topic.
+#[derive(Debug)]
+pub(crate) struct Diverted {
+    pub side_topic: Arc<str>,
+    /// The id in the copies' headers, under which the batch is reported.
+    pub refusal_id: String,
+    /// The batch as the client sent it.
+    pub facts: BatchFacts,
+    /// The violation of the first diverted record.
+    pub violation: Violation,
+    /// That record's key, in the form that `refusals.record_key` allows.
+    pub key: Option<String>,
+    /// The indexes of the diverted records, in ascending order.
+    pub removed: Vec<u32>,
+}
+
+/// The values of a batch that go to the object store.
+#[derive(Debug)]
+pub(crate) struct Offloaded {
+    pub records: u64,
+    pub bytes: u64,
+    /// The objects that did not exist before. They count as orphans unless their batch is forwarded.
+    pub new_objects: Vec<Arc<NewObject>>,
+}
+
+/// The result of trying to rewrite a batch that stays as the client sent it.
+#[derive(Debug, Clone)]
+pub(crate) enum Attempt {
+    /// The plan is complete, but the rule is only observed.
+    Observed {
+        has_copies: bool,
+    },
+    NotDiverted(DivertError),
+    /// The decompressed batch does not fit into the memory for offloading.
+    TooLargeToOffload,
+    /// The batch would exceed the limit only with its tickets.
+    TooLargeWithTickets,
+    /// The store has failed, and the batch fits without offloading.
+    Inline(Failure),
+}
+
+/// The reason why a batch is refused by the claim check.
+#[derive(Debug)]
+pub(crate) enum OffloadError {
+    /// The record with this index has the ticket header but is not a valid ticket.
+    Forged(u32, TicketVerifyError),
+    Failed(Failure),
+}
+
+/// The reason why a batch's records were not diverted. Its text completes "Nothing was diverted, because …".
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum DivertError {
+    #[error("the batch is idempotent or transactional; use action: offload for this producer")]
+    Sequenced,
+    #[error("the batch has an obsolete format or cannot be decoded")]
+    Unreadable,
+    #[error("the other records would still exceed a limit")]
+    RestTooLarge,
+    #[error("the batch is too large to open within the memory limit: raise memory.limit")]
+    NoMemory,
+    #[error("the oversized record has the header x-claim-check")]
+    Ticket,
+    #[error("the side topic {0} does not exist")]
+    Missing(Arc<str>),
+    #[error(
+        "the side topic {topic} is too small: set its max.message.bytes to {needed_bytes} or more"
+    )]
+    TooSmall { topic: Arc<str>, needed_bytes: u64 },
+    #[error("sizegate has no login that may write to {0}: see cluster.admin")]
+    NoLogin(Arc<str>),
+    #[error("the broker refused sizegate's own write ({0})")]
+    Refused(String),
+    #[error("the side topic {0} is compacted, and the record has no key")]
+    NoKey(Arc<str>),
+    /// A retry by the client may succeed.
+    #[error("the side topic could not be written in time ({0}); retry the request")]
+    Transient(String),
+}
