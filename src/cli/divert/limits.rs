@@ -3,10 +3,11 @@
 use bytes::Bytes;
 use serde::Serialize;
 use sizegate_policy::findings::Comparison;
-use sizegate_policy::{Client, Limit, MemberBound, MemberLimit, TopicPolicy};
+use sizegate_policy::{
+    BatchFacts, Client, Limit, MemberBound, MemberLimit, Size, TopicPolicy, Violation,
+};
 use sizegate_protocol::batch::BATCH_HEADER_BYTES;
 use sizegate_protocol::codec::{Decoders, gain_percent};
-use sizegate_protocol::inspect::ratio_bytes;
 use sizegate_protocol::text::grouped;
 use sizegate_protocol::vocabulary::{
     Action, Codec, Gate, LIMITS, LimitSource, MAX_DECOMPRESSED_MESSAGE_BYTES, MAX_MESSAGE_BYTES,
@@ -160,18 +161,28 @@ fn configured(
             rule.unless_incompressible && gain.is_some_and(|percent| percent < MIN_GAIN_PERCENT);
         (!is_exempt).then(|| rule.limit())
     });
-    let exceeded = |limit: &Limit| {
-        let size = match limit.gate {
-            Gate::Batch => wire_bytes,
-            Gate::Uncompressed | Gate::Codec => uncompressed_bytes,
-            Gate::Ratio => {
-                return (uncompressed_bytes > ratio_bytes(policy.inside.ratio?, wire_bytes))
-                    .then(|| NeededLimit::of(limit, uncompressed_bytes.div_ceil(wire_bytes)));
-            }
-            gate => batch.parts().next()?.1.sizes.at(gate)?,
-        };
-        (size > limit.value).then(|| NeededLimit::of(limit, size))
+    let facts = BatchFacts {
+        wire_bytes,
+        uncompressed: Some(Size::Exact(uncompressed_bytes)),
+        codec: batch.header().codec(),
+        records: 1,
+        largest: None,
+        seen: None,
     };
-    let limits = policy.batch.iter().chain(policy.inside_limits());
-    limits.chain(&codec_limit).filter_map(exceeded).collect()
+    let Some((index, record)) = batch.parts().next() else {
+        return Vec::new();
+    };
+    let needed = |Violation { limit, size, .. }| match limit.gate {
+        Gate::Ratio => NeededLimit::of(&limit, size.bytes().div_ceil(wire_bytes)),
+        _ => NeededLimit::of(&limit, size.bytes()),
+    };
+    let limits = policy
+        .batch
+        .iter()
+        .chain(policy.inside_limits())
+        .chain(&codec_limit);
+    policy
+        .violations(limits, &facts, (index, &record.sizes))
+        .map(needed)
+        .collect()
 }

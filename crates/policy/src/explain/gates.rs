@@ -2,10 +2,7 @@
 //!
 //! The steps follow the proxy's phases: the frame, the gates, diverting or offloading, and the broker's request limit.
 
-use sizegate_protocol::batch::BatchHeader;
-use sizegate_protocol::inspect::{
-    BatchMaxima, ContentLimits, InspectOptions, SizeViolation, ratio_bytes, safe_alone_bytes,
-};
+use sizegate_protocol::inspect::{SizeViolation, ratio_bytes, safe_alone_bytes};
 use sizegate_protocol::text::grouped;
 use sizegate_protocol::vocabulary::{Action, Codec, ErrorCode, Gate, LimitSource};
 
@@ -18,6 +15,7 @@ use super::checks::{Party, Prediction, Row, compare, compare_request};
 use super::memory::Ceiling;
 use super::record::BATCH_HEADER_BYTES;
 use super::{EstimatedRecord, GateLimit, offloaded};
+use crate::findings::TopicFacts;
 use crate::{Limit, Size, Violation, error_code};
 
 /// The least and the most that sizegate's headers add to a diverted record.
@@ -35,7 +33,7 @@ pub(super) fn predict(case: &Case<'_>, prediction: &mut Prediction) {
     if case.facts.policy.observes() {
         frame.resolve(Observes);
     }
-    let found = violations(case, &record, &policy.inside_before_offload());
+    let found = violations(case, &record, policy.inside_before_offload().value_bytes);
     let mut rows = rows(case, &record, &found);
     let alone_bytes = policy.batch_limit_bytes(case.tightest).unwrap_or(u64::MAX);
     prediction.is_guessed |= record.is_compressed
@@ -64,60 +62,51 @@ pub(super) fn predict(case: &Case<'_>, prediction: &mut Prediction) {
     prediction.rows.extend(rows);
 }
 
-/// Returns a batch's violations, in the order in which the proxy looks for them.
-fn violations(case: &Case<'_>, record: &EstimatedRecord, inside: &ContentLimits) -> Vec<Violation> {
-    let (policy, facts, sizes) = (&case.policy, record.facts(), record.sizes());
-    let header = BatchHeader::of_message(record.batch_bytes, 0, 0, record.records);
-    let maxima = BatchMaxima {
-        uncompressed_bytes: record.uncompressed_bytes,
-        largest: sizes,
-    };
-    // The proxy stops at the first violation, so each gate is judged on its own.
-    let content = |gate: Gate| {
-        let limit_bytes = content_limit(inside, gate, record)?;
-        let mut only = ContentLimits::from_fn(|other| (other == gate).then_some(limit_bytes));
-        only.ratio = inside.ratio.filter(|_| gate == Gate::Ratio);
-        let size = Size::Exact(record.size_at(gate));
+/// Returns a batch's violations, in the order in which the proxy looks for them. `value_bytes` is the value limit or the offload
+/// threshold.
+fn violations(
+    case: &Case<'_>,
+    record: &EstimatedRecord,
+    value_bytes: Option<u64>,
+) -> Vec<Violation> {
+    let (policy, facts) = (&case.policy, record.facts());
+    let value = value_bytes.and_then(|limit_bytes| {
         let over = SizeViolation {
-            gate,
-            size,
+            gate: Gate::Value,
+            size: Size::AtLeast(limit_bytes),
             limit_bytes,
-            record: facts.largest.filter(|_| gate.is_per_record()),
+            record: None,
         };
-        let is_over = maxima
-            .within(&header, &only, InspectOptions::VERDICT)
-            .is_none();
-        is_over.then(|| {
+        Some(
             policy
                 .violation(&over)
-                .or_else(|| policy.above_threshold(&over))
-        })?
-    };
-    let mut found = Vec::from_iter(policy.judge_wire(&facts, case.own, case.tightest));
-    found.extend(Gate::ALL.iter().copied().filter_map(content));
-    let rule = policy
+                .or_else(|| policy.above_threshold(&over))?
+                .limit,
+        )
+    });
+    let total = policy.total(Gate::Uncompressed);
+    let others = policy
+        .inside_limits()
+        .iter()
+        .filter(|limit| limit.gate != Gate::Value && Some(*limit) != total);
+    let mut limits: Vec<&Limit> = total.into_iter().chain(others).chain(&value).collect();
+    limits.sort_by_key(|limit| limit.gate);
+    let codec = policy
         .codecs
         .as_ref()
-        .filter(|rule| !rule.allows(record.codec));
-    found.extend(rule.and_then(|rule| rule.violation(Size::Exact(record.uncompressed_bytes))));
+        .filter(|_| record.codec.is_some())
+        .map(|rule| rule.limit());
+    let mut found = Vec::from_iter(policy.judge_wire(&facts, case.own, case.tightest));
+    found.extend(policy.violations(
+        limits.into_iter().chain(&codec),
+        &facts,
+        (0, &record.sizes()),
+    ));
     let is_batch = |violation: &Violation| violation.limit.gate == Gate::Batch;
     if !found.iter().any(is_batch) {
         found.extend(alone(case, record).filter(is_batch));
     }
     found
-}
-
-fn content_limit(inside: &ContentLimits, gate: Gate, record: &EstimatedRecord) -> Option<u64> {
-    match gate {
-        Gate::Uncompressed => inside.uncompressed_bytes,
-        Gate::Record => inside.record_bytes,
-        Gate::Estimate => inside.estimate_bytes,
-        Gate::Key => inside.key_bytes,
-        Gate::Value => inside.value_bytes,
-        Gate::Headers => inside.headers_bytes,
-        Gate::Ratio => Some(ratio_bytes(inside.ratio?, record.batch_bytes)),
-        Gate::Batch | Gate::Frame | Gate::Codec | Gate::Config => None,
-    }
 }
 
 /// Returns the first limit that one record exceeds in a batch of its own.
@@ -129,7 +118,11 @@ fn alone(case: &Case<'_>, record: &EstimatedRecord) -> Option<Violation> {
 
 /// Returns the rows of a batch for which the offload threshold is not a limit.
 fn limit_rows(case: &Case<'_>, record: &EstimatedRecord) -> Vec<Row> {
-    rows(case, record, &violations(case, record, &case.policy.inside))
+    rows(
+        case,
+        record,
+        &violations(case, record, case.policy.inside.value_bytes),
+    )
 }
 
 /// Returns a row for each violation, followed by one for each other gate that has a limit.
@@ -166,7 +159,10 @@ fn rows(case: &Case<'_>, record: &EstimatedRecord, found: &[Violation]) -> Vec<R
         match limit.gate {
             gate if found.iter().any(|violation| violation.limit.gate == gate) => continue,
             Gate::Ratio => {
-                limit.value = content_limit(&policy.inside, Gate::Ratio, record).unwrap_or(0)
+                limit.value = policy
+                    .inside
+                    .ratio
+                    .map_or(0, |ratio| ratio_bytes(ratio, record.batch_bytes))
             }
             // A limit from a family applies to each record.
             Gate::Uncompressed if policy.total(limit.gate) != Some(&limit) => {
@@ -302,7 +298,11 @@ fn divert(case: &Case<'_>, prediction: &mut Prediction, rows: &mut Vec<Row>) {
         prediction.record,
         case.policy.side_topic.as_deref().unwrap_or_default(),
     );
-    let is_oversized = alone(case, &record).is_some();
+    // A topic that stores batches uncompressed has no room for a record that fits only when it is compressed.
+    let is_stored_plain = case.facts.topic.and_then(TopicFacts::stored_codec) == Some(Codec::None);
+    let own = case.own.and_then(|own| case.policy.learned_limit(own));
+    let is_oversized = alone(case, &record).is_some()
+        || (is_stored_plain && own.is_some_and(|limit| record.single_batch_bytes > limit.value));
     let side_bytes = (case.facts.batch_limit_of)(side);
     let copy_bytes = record
         .alone_at(Gate::Batch)

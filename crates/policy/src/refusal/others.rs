@@ -1,11 +1,11 @@
 //! Names the limits that a refused batch exceeds in addition to the one that refused it.
 
-use sizegate_protocol::batch::BATCH_HEADER_BYTES;
+use sizegate_protocol::batch::{BATCH_HEADER_BYTES, RecordSizes};
 use sizegate_protocol::text::grouped;
 use sizegate_protocol::vocabulary::{Gate, LimitSource, MAX_MESSAGE_BYTES, SEGMENT_BYTES};
 
 use super::{MAX_NAME_BYTES, truncated};
-use crate::{BatchFacts, LearnedBatchLimit, Limit, Size, TopicPolicy, Violation};
+use crate::{BatchFacts, LearnedBatchLimit, Limit, RecordSummary, TopicPolicy, Violation};
 
 /// The most that the encoding adds to a record's key, value and headers, if it has few headers.
 const RECORD_OVERHEAD_BYTES: u64 = 64;
@@ -21,47 +21,49 @@ pub fn describe_other_limits(
     if policy.offload.is_some() {
         return String::new();
     }
-    let is_single = facts.records == 1;
     let record = violation.record.or(facts.largest).or(facts.seen);
-    let size_at = |limit: &Limit| match limit.gate {
-        Gate::Batch => {
-            Some(facts.wire_bytes).filter(|_| is_single || limit.source != LimitSource::Family)
-        }
-        Gate::Uncompressed if is_single => facts.uncompressed.map(Size::bytes),
-        Gate::Uncompressed | Gate::Estimate => Some(
-            record?
-                .record_bytes
-                .saturating_add(BATCH_HEADER_BYTES as u64),
-        ),
-        Gate::Record => Some(record?.record_bytes),
-        Gate::Key => Some(record?.key_bytes),
-        Gate::Headers => Some(record?.headers_bytes),
-        Gate::Value => record.map(|record| {
-            let rest = [
-                record.key_bytes,
-                record.headers_bytes,
-                RECORD_OVERHEAD_BYTES,
-            ];
-            rest.into_iter()
-                .fold(record.record_bytes, u64::saturating_sub)
-        }),
-        // The summary of a record has no other sizes.
-        _ => None,
+    // Fewer records would fix a total, so only one record's size is worth mentioning.
+    let facts = BatchFacts {
+        uncompressed: facts.uncompressed.filter(|_| facts.records == 1),
+        ..*facts
     };
     let learned: Vec<Limit> = learned
         .into_iter()
-        .filter_map(|learned| policy.smaller(None, learned))
+        .filter_map(|learned| policy.learned_limit(learned?))
         .collect();
-    let exceeded = policy.configured().chain(&learned).filter(|limit| {
+    let others = policy.configured().chain(&learned).filter(|limit| {
         (limit.gate, limit.source) != (violation.limit.gate, violation.limit.source)
-            && size_at(limit).is_some_and(|size| size > limit.value)
+            && limit.gate != Gate::Ratio
     });
-    let names: Vec<String> = exceeded
-        .map(|limit| format!("{} ({})", setting(limit), grouped(limit.value)))
+    let sizes = record.map(lower_bounds).unwrap_or_default();
+    let names: Vec<String> = policy
+        .violations(others, &facts, (0, &sizes))
+        .map(|Violation { limit, .. }| format!("{} ({})", setting(&limit), grouped(limit.value)))
         .collect();
-    match names.is_empty() {
-        true => String::new(),
-        false => format!("It also exceeds {}.", names.join(" and ")),
+    if names.is_empty() {
+        return String::new();
+    }
+    format!("It also exceeds {}.", names.join(" and "))
+}
+
+/// Returns the smallest sizes that a record with this summary can have.
+fn lower_bounds(record: RecordSummary) -> RecordSizes {
+    let rest = [
+        record.key_bytes,
+        record.headers_bytes,
+        RECORD_OVERHEAD_BYTES,
+    ];
+    RecordSizes {
+        record_bytes: record.record_bytes,
+        estimate_bytes: record
+            .record_bytes
+            .saturating_add(BATCH_HEADER_BYTES as u64),
+        key_bytes: record.key_bytes,
+        value_bytes: rest
+            .into_iter()
+            .fold(record.record_bytes, u64::saturating_sub),
+        headers_bytes: record.headers_bytes,
+        timestamp_delta: 0,
     }
 }
 
