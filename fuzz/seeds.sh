@@ -16,7 +16,7 @@ for file in ../tests/data/batches/*.bin; do
   # Large inputs slow the fuzzer down.
   [ "$(wc -c <"$file")" -le 20000 ] || continue
   seed "inspect/$name" 0010 "$file"
-  seed "divide/$name" '02 0004 0000 0000 00' "$file"
+  seed "divide/$name" '02 15 00' "$file"
   seed "claim_check/$name" '0001 0000 0000 0000 000000 00' "$file"
   codec=$(($(od -An -tu1 -j22 -N1 "$file") & 7))
   if [ "$codec" = 0 ]; then
@@ -29,7 +29,7 @@ done
 for mode in 01 02 03 04 05 07; do
   for count in 5 70; do
     records="$mode $(printf '%0122d' 0) $(printf '010300 026b 04c0616263 06 010278 0204612f62 %.0s' $(seq $count))"
-    seed "divide/generated-$mode-$count" "02 0008 0010 0000 $records"
+    seed "divide/generated-$mode-$count" "02 1a $records"
     seed "claim_check/generated-$mode-$count" "0000 0000 000b 0008 01${mode}24 $records"
   done
 done

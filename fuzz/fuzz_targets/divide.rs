@@ -1,21 +1,80 @@
-//! Divides a batch for diverting. Every record is either copied or kept, in order and unchanged, and the batches of the
-//! kept records are within their limits.
+//! Evaluates a batch under a diverting rule, and plans for it as the proxy does. Every record is either copied or kept, in order
+//! and unchanged, and the parts with the kept records are within their limits.
 #![no_main]
 
-// This module is private, and its crate takes minutes to build.
-#[path = "../../../crates/proxy/src/produce/divert/divide.rs"]
-mod divide;
-mod produce;
+use std::cell::RefCell;
+use std::fmt::Write as _;
 
 use libfuzzer_sys::fuzz_target;
-use sizegate_fuzz::batch::{Batch, Header, Record};
+use sizegate_fuzz::batch::{Batch, HEADER_BYTES, Header, Record};
 use sizegate_fuzz::input::open_batch;
 use sizegate_protocol::batch::Headers;
-use sizegate_protocol::inspect::ContentLimits;
 use sizegate_protocol::vocabulary::Codec;
+use sizegate_proxy::DryRun;
+use sizegate_proxy::fuzzing::plan_diversion;
 use sizegate_ticket::{OpenBatch, Subset, restamp};
 
-use crate::produce::state::{CodecRule, Facts, Learned, Policy, ToDivert, Topic};
+thread_local! {
+    static PROXY: RefCell<DryRun> = RefCell::new(proxy());
+}
+
+/// The limits of one of 256 rules. Rule `n` applies to the topic `tn`.
+struct Rule {
+    batch_bytes: Option<u64>,
+    uncompressed_bytes: Option<u64>,
+    record_bytes: Option<u64>,
+    /// The size above which a batch must use zstd.
+    codec_bytes: Option<u64>,
+}
+
+impl Rule {
+    fn new(number: u8) -> Self {
+        let choose = |shift: u8, sizes: [u64; 4]| {
+            Some(sizes[usize::from(number >> shift & 3)]).filter(|bytes| *bytes > 0)
+        };
+        Self {
+            batch_bytes: choose(0, [0, 2_500, 8_000, 40_000]),
+            uncompressed_bytes: choose(2, [0, 2_500, 10_000, 60_000]),
+            record_bytes: choose(4, [0, 200, 1_500, 20_000]),
+            codec_bytes: choose(6, [0, 0, 2_000, 20_000]),
+        }
+    }
+}
+
+/// Returns a proxy with all rules. It never connects to its cluster.
+fn proxy() -> DryRun {
+    let mut yaml = "cluster: {bootstrap_servers: ['127.0.0.1:1']}\nrules:\n".to_owned();
+    for number in 0..=u8::MAX {
+        let rule = Rule::new(number);
+        let limits = [
+            ("batch_bytes", rule.batch_bytes),
+            ("uncompressed_bytes", rule.uncompressed_bytes),
+            ("record_bytes", rule.record_bytes),
+        ];
+        let limits: Vec<_> = limits
+            .iter()
+            .filter_map(|(key, bytes)| Some(format!("{key}: {}", (*bytes)?)))
+            .collect();
+        let codecs = rule.codec_bytes.map_or(String::new(), |bytes| {
+            format!(", codecs: {{allow: [zstd], above: {bytes}, unless_incompressible: false}}")
+        });
+        let limits = limits.join(", ");
+        writeln!(yaml, "  - {{name: t{number}, topics: [t{number}], action: divert, limits: {{{limits}}}{codecs}}}").unwrap();
+    }
+    let file = std::env::temp_dir().join(format!("sizegate-fuzz-{}.yaml", std::process::id()));
+    std::fs::write(&file, yaml).unwrap();
+    let config = sizegate_config::load(
+        Some(&file),
+        &Default::default(),
+        &Default::default(),
+        |_, _| true,
+    );
+    std::fs::remove_file(&file).unwrap();
+    DryRun::new(
+        sizegate_proxy::build(&config.unwrap()).unwrap(),
+        Default::default(),
+    )
+}
 
 const ADDED: (&str, &str) = ("origin", "orders");
 
@@ -91,66 +150,85 @@ fn check_redrive(open: &OpenBatch, original: &Batch, index: usize) {
     );
 }
 
-fuzz_target!(|input: (u8, [u16; 3], &[u8])| {
-    let (removed_mask, limits, bytes) = input;
-    let Some((open, original)) = open_batch(bytes) else {
+/// Checks the plan for a batch that exceeds its rule.
+fn check_plan(open: &OpenBatch, original: &Batch, number: u8) {
+    let planned = PROXY
+        .with_borrow_mut(|proxy| plan_diversion(proxy, &format!("t{number}"), &original.bytes));
+    let (rule, is_zstd) = (
+        Rule::new(number),
+        open.header().codec() == Some(Codec::Zstd),
+    );
+    let is_within = |size: u64, limit: Option<u64>| limit.is_none_or(|limit| size <= limit);
+    let sizes: Vec<u64> = open
+        .parts()
+        .map(|(_, parts)| parts.record.len() as u64)
+        .collect();
+    let plan = match planned {
+        None => return,
+        Some(Ok(plan)) => plan,
+        Some(Err(obstacle)) => {
+            // Only the codec rule is an obstacle, unless the broker would renumber the records or rebase their timestamps.
+            let is_regular = (0..)
+                .zip(&original.records)
+                .all(|(index, record)| (record.offset_delta, record.timestamp_delta) == (index, 0));
+            assert!(
+                !is_regular || sizes.len() > 4096 || (rule.codec_bytes.is_some() && !is_zstd),
+                "{obstacle}"
+            );
+            return;
+        }
+    };
+    let is_copied = |index: &usize| plan.removed.contains(&(*index as u32));
+    let (copied, kept): (Vec<usize>, Vec<usize>) = (0..sizes.len()).partition(is_copied);
+    assert!(
+        kept.iter()
+            .all(|index| is_within(sizes[*index], rule.record_bytes))
+    );
+    let mut expected = kept.iter().map(|index| original.records[*index].clone());
+    for part in plan.parts.iter().map(|pieces| Batch::decode(pieces)) {
+        check_part(&part, original.header, &mut expected);
+        assert!(is_within(part.wire_bytes, rule.batch_bytes));
+        assert!(is_within(part.uncompressed_bytes, rule.uncompressed_bytes));
+        assert!(is_zstd || is_within(part.uncompressed_bytes, rule.codec_bytes));
+    }
+    assert_eq!(expected.next(), None, "a record was lost");
+    let content = |record: &Record| {
+        (
+            record.timestamp_delta,
+            record.key.clone(),
+            record.value.clone(),
+        )
+    };
+    let copies = plan
+        .copies
+        .iter()
+        .flat_map(|pieces| Batch::decode(pieces).records);
+    assert!(
+        copies.map(|copy| content(&copy)).eq(copied
+            .iter()
+            .map(|index| content(&original.records[*index]))),
+        "a copy differs"
+    );
+}
+
+fuzz_target!(|input: (u8, u8, &[u8])| {
+    let (removed_mask, rule, mut bytes) = (input.0, input.1, input.2.to_vec());
+    // Only a batch without an offset, a transaction and a producer id is diverted.
+    if let Some(header) = bytes.get_mut(1..=HEADER_BYTES) {
+        header[..8].fill(0);
+        header[22] &= !0x10;
+        header[43..51].fill(0xff);
+    }
+    let Some((open, original)) = open_batch(&bytes) else {
         return;
     };
     let is_removed = |index: &u32| removed_mask >> (index % 8) & 1 == 1;
-    let (removed, kept): (Vec<u32>, Vec<u32>) =
-        (0..original.records.len() as u32).partition(is_removed);
+    let removed: Vec<u32> = (0..original.records.len() as u32)
+        .filter(is_removed)
+        .collect();
     check_copies(&open, &original, &removed);
     if let Some(index) = removed.last() {
         check_redrive(&open, &original, *index as usize);
     }
-
-    let [wire_bytes, uncompressed_bytes, codec_bytes] =
-        limits.map(|limit| (limit > 0).then_some(u64::from(limit)));
-    let policy = Policy {
-        inside: ContentLimits {
-            uncompressed_bytes,
-            ..ContentLimits::NONE
-        },
-        codecs: codec_bytes.map(|above_bytes| CodecRule { above_bytes }),
-    };
-    let codec = open.header().codec();
-    let batch = ToDivert {
-        topic: Topic { policy },
-        learned: Learned { own: wire_bytes },
-        facts: Facts {
-            codec,
-            wire_bytes: original.wire_bytes,
-        },
-        max_sendable_bytes: u64::MAX,
-    };
-    let is_within = |size: u64, limit: Option<u64>| limit.is_none_or(|limit| size <= limit);
-    let Ok(parts) = divide::divide(&open, &removed, &batch) else {
-        // Dividing must succeed if the records are numbered as the broker requires and each one easily fits alone.
-        let is_numbered = (0..)
-            .zip(&original.records)
-            .all(|(index, record)| record.offset_delta == index);
-        let largest_bytes = open
-            .parts()
-            .map(|(_, parts)| parts.record.len() as u64)
-            .max()
-            .unwrap();
-        let fits = is_within(2 * largest_bytes + 256, wire_bytes)
-            && is_within(largest_bytes + 61, uncompressed_bytes);
-        assert!(!(is_numbered && fits && codec_bytes.is_none() && kept.len() <= 4096));
-        return;
-    };
-    let parts: Vec<Batch> = parts.iter().map(|pieces| Batch::decode(pieces)).collect();
-    let mut expected = kept
-        .iter()
-        .map(|index| original.records[*index as usize].clone());
-    for part in &parts {
-        check_part(part, original.header, &mut expected);
-        assert!(is_within(part.wire_bytes, wire_bytes));
-        assert!(is_within(part.uncompressed_bytes, uncompressed_bytes));
-        // The codec gate sees only the first part.
-        if codec == Some(Codec::None) && is_within(parts[0].wire_bytes, codec_bytes) {
-            assert!(is_within(part.wire_bytes, codec_bytes));
-        }
-    }
-    assert_eq!(expected.next(), None, "a record was lost");
+    check_plan(&open, &original, rule);
 });

@@ -32,6 +32,7 @@ pub struct Record {
 
 #[derive(Debug, Clone)]
 pub struct Batch {
+    pub bytes: Bytes,
     pub header: Header,
     pub records: Vec<Record>,
     pub wire_bytes: u64,
@@ -65,6 +66,7 @@ impl Batch {
         let records = (0..r.int(4)).map(|_| record(&mut rest)).collect();
         assert!(rest.0.is_empty(), "bytes follow the last record");
         Self {
+            bytes: Bytes::copy_from_slice(batch),
             header,
             records,
             wire_bytes: batch.len() as u64,

@@ -62,6 +62,9 @@ pub use budget::Budget;
 pub use claims::Claims;
 pub use client::ClientInfo;
 pub use family_lock::FamilyLock;
+#[cfg(feature = "fuzzing")]
+#[doc(hidden)]
+pub use produce::fuzzing;
 pub use produce::{ConfirmationCache, DryRun, DryRunResult, PredictedVerdict};
 pub use refusal_topic::RefusalTopic;
 pub use server::{

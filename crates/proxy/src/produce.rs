@@ -38,6 +38,8 @@ mod steps;
 mod tests;
 mod workspace;
 
+#[cfg(feature = "fuzzing")]
+pub use self::divert::fuzzing;
 pub use self::dry_run::{ConfirmationCache, DryRun, DryRunResult, PredictedVerdict};
 pub(crate) use self::fast_path::HeaderVerdict;
 pub(crate) use self::handler::{ProduceHandler, StreamedProduce, UnbufferedProduce};

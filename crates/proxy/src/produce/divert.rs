@@ -4,6 +4,8 @@
 
 mod destination;
 mod divide;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
 mod split;
 mod trailer;
 

@@ -134,26 +134,10 @@ impl DryRun {
     ) -> DryRunResult {
         self.evaluator.measures = measured;
         let frame = frame(topic, partition, stored);
-        let mut progress = Progress::default();
-        progress.resolution = Resolution::Complete;
-        progress.frame_limit = FrameLimit::Unknown;
+        let mut progress = progress();
         for _ in 0..MAX_STEPS {
-            let policy = self.ctx.shared.policy.load_full();
-            let evaluated = self.evaluator.evaluate(
-                &frame,
-                PRODUCE_VERSION,
-                &policy,
-                &mut progress,
-                &mut self.ctx,
-            );
-            match evaluated {
-                Ok(Phase::Decoding(deferred)) => progress.add_inspected(inspect_deferred(
-                    &frame,
-                    &deferred,
-                    &self.ctx.shared,
-                    &mut self.scratch,
-                )),
-                Ok(Phase::Confirming(to_confirm)) => {
+            match self.evaluate(&frame, &mut progress) {
+                Some(Phase::Confirming(to_confirm)) => {
                     for wanted in to_confirm {
                         let confirmed = match self.confirmed.get(&wanted.topic) {
                             Some(known) => known,
@@ -165,39 +149,79 @@ impl DryRun {
                         progress.confirm(wanted.topic, confirmed);
                     }
                 }
-                Ok(Phase::Authorizing(topics)) => {
-                    for topic in topics {
-                        progress.set_access(topic, Access::Granted);
-                    }
-                }
-                // Stored records were verified when they were produced.
-                Ok(Phase::Verifying(_)) => progress.verified = Some(Box::default()),
-                Ok(Phase::Rewriting(batches)) => {
-                    let rewriter = Rewriter {
-                        shared: Arc::clone(&self.ctx.shared),
-                        client: self.ctx.client.clone(),
-                        permissions: None,
-                        frame: frame.clone(),
-                        lease: Arc::default(),
-                    };
+                Some(Phase::Rewriting(batches)) => {
                     let cpu = self.ctx.cpu.with(Lease::default().workspace(frame.len()));
-                    rewriter.run(cpu, batches, &mut progress).await;
+                    self.rewriter(&frame).run(cpu, batches, &mut progress).await;
                 }
-                Ok(Phase::Ready) => {
+                Some(Phase::Ready) => {
                     let settled = progress.settled.as_ref().and_then(|all| all.get(&0));
                     let evaluated = self.evaluator.evaluated.first();
                     let outcome = settled.or(evaluated.map(|evaluated| &evaluated.outcome));
                     return predict(outcome.unwrap_or(&Outcome::Pass));
                 }
                 // A single batch of a topic that is identified by name needs no other lookup.
-                Ok(
-                    Phase::ResolvingIds(_) | Phase::ResolvingNames(_) | Phase::ReadingFrameLimit,
-                )
-                | Err(_) => break,
+                _ => break,
             }
         }
         DryRunResult::of(PredictedVerdict::LeftToBroker)
     }
+
+    /// Evaluates the request up to the first phase that may need the cluster.
+    fn evaluate(&mut self, frame: &[u8], progress: &mut Progress) -> Option<Phase> {
+        let policy = self.ctx.shared.policy.load_full();
+        loop {
+            match self
+                .evaluator
+                .evaluate(frame, PRODUCE_VERSION, &policy, progress, &mut self.ctx)
+                .ok()?
+            {
+                Phase::Decoding(decodes) => progress.add_inspected(inspect_deferred(
+                    frame,
+                    &decodes,
+                    &self.ctx.shared,
+                    &mut self.scratch,
+                )),
+                Phase::Authorizing(topics) => topics
+                    .into_iter()
+                    .for_each(|topic| progress.set_access(topic, Access::Granted)),
+                // Stored records were verified when they were produced.
+                Phase::Verifying(_) => progress.verified = Some(Box::default()),
+                phase => return Some(phase),
+            }
+        }
+    }
+
+    fn rewriter(&self, frame: &Bytes) -> Rewriter {
+        Rewriter {
+            shared: Arc::clone(&self.ctx.shared),
+            client: self.ctx.client.clone(),
+            permissions: None,
+            frame: frame.clone(),
+            lease: Arc::default(),
+        }
+    }
+
+    /// Returns the batch if the configured limits alone select it for rewriting.
+    #[cfg(feature = "fuzzing")]
+    pub(super) fn select_offline(
+        &mut self,
+        topic: &str,
+        stored: &[u8],
+    ) -> Option<(Rewriter, super::state::ToRewrite)> {
+        let (frame, mut progress) = (frame(topic, 0, stored), progress());
+        progress.confirm(topic.into(), Confirmation::Unavailable);
+        let Phase::Rewriting(mut batches) = self.evaluate(&frame, &mut progress)? else {
+            return None;
+        };
+        Some((self.rewriter(&frame), batches.pop()?))
+    }
+}
+
+/// Returns the progress of a request that needs no lookup of its topic or its broker.
+fn progress() -> Progress {
+    let mut progress = Progress::default();
+    (progress.resolution, progress.frame_limit) = (Resolution::Complete, FrameLimit::Unknown);
+    progress
 }
 
 fn predict(outcome: &Outcome) -> DryRunResult {

@@ -203,7 +203,7 @@ impl Rewriter {
     }
 
     /// Returns the data for working on a batch on another thread.
-    pub(super) fn job(&self, batch: &Arc<ToRewrite>) -> Job {
+    pub(crate) fn job(&self, batch: &Arc<ToRewrite>) -> Job {
         Job {
             shared: Arc::clone(&self.shared),
             batch: Arc::clone(batch),
