@@ -9,8 +9,8 @@ use super::records::RecordId;
 use super::rules::{Limits, Rule};
 use super::run::run;
 use super::scenario::{
-    Acks, BatchPlan, ClientPlan, Exit, Fault, FaultKind, Habit, KIB, LOGS, Operation, RequestPlan,
-    Scenario, Service,
+    Acks, BatchPlan, ClientPlan, Exit, Fault, FaultKind, Habit, KIB, LOGS, Operation,
+    RECOMPRESSING_TOPICS, RequestPlan, Scenario, Service,
 };
 use super::time::{NEVER, Time};
 
@@ -183,6 +183,51 @@ fn a_silent_broker_is_given_up_after_thirty_seconds_only_if_others_wait_for_its_
         assert!(
             first_at.is_none_or(|at| (START + 30_000..START + 33_000).contains(&at)),
             "{first_at:?}"
+        );
+    }
+}
+
+#[test]
+fn the_timeout_of_a_divided_batch_starts_with_its_turn() {
+    let pipelining = ClientPlan {
+        max_in_flight: 6,
+        timeout_ms: 2000,
+        ..client(START, 6, produce(500_000, 1))
+    };
+    let mut scenario = with_fault(
+        FaultKind::Slow { delay_ms: 100 },
+        0..=20_000,
+        with_rule("divert", alone(pipelining)),
+    );
+    scenario.rules.rules[0].limits.batch_bytes = Some(64 * KIB);
+    let history = passes(&scenario);
+    assert_eq!(
+        (history.attempts.len(), stored_records(&history, 0)),
+        (6, 3000)
+    );
+    assert!(history.attempts[5].answered_at > START + 4000);
+}
+
+#[test]
+fn parts_fit_as_their_topic_stores_them() {
+    for topic in RECOMPRESSING_TOPICS {
+        let batch = BatchPlan {
+            topic,
+            partition: 0,
+            codec: Codec::Gzip,
+            is_compressible: true,
+            values: vec![500; 2000],
+        };
+        let mut scenario = with_rule(
+            "divert",
+            alone(client(START, 1, RequestPlan::Produce(vec![batch]))),
+        );
+        scenario.rules.rules[0].topic = topic;
+        let history = passes(&scenario);
+        assert!(history.batches[0].wire_bytes > topic.max_message_bytes);
+        assert_eq!(
+            (history.attempts.len(), stored_records(&history, 0)),
+            (1, 2000)
         );
     }
 }

@@ -2,9 +2,9 @@
 
 use std::sync::atomic::{AtomicI32, Ordering::SeqCst};
 
-use kafka_protocol::messages::produce_response::BatchIndexAndErrorMessage;
-use kafka_protocol::messages::{ApiKey, ProduceRequest, ProduceResponse};
-use sizegate_test_support::client::{frame, produce_request, responses};
+use kafka_protocol::messages::produce_response::{BatchIndexAndErrorMessage, NodeEndpoint};
+use kafka_protocol::messages::{ApiKey, BrokerId, ProduceRequest, ProduceResponse};
+use sizegate_test_support::client::{frame, produce_request, responses, text};
 use sizegate_test_support::scripted::{self, Broker, Step};
 use sizegate_test_support::{ErrorKind, Part, Record, batch, batch_of_bytes};
 
@@ -45,6 +45,43 @@ fn the_merged_response_has_each_result_and_the_largest_throttle_time() {
         (&[0, 87, 0, 0][..], 70)
     );
     proxy.wait_until_nothing_is_held();
+}
+
+#[test]
+fn the_merged_response_has_the_address_of_every_new_leader() {
+    let broker = Broker::start(&[("logs", 4, 5_000_000)], |request, _| {
+        (request.api_key == 0).then(|| {
+            let mut response = scripted::produced(&request.decode(), request.version);
+            let result = &mut response.responses[0].partition_responses[0];
+            let leader = BrokerId(1 + result.index % 2);
+            (result.error_code, result.current_leader.leader_id) = (6, leader);
+            response.node_endpoints = vec![
+                NodeEndpoint::default()
+                    .with_node_id(leader)
+                    .with_host(text("internal"))
+                    .with_port(9092),
+            ];
+            vec![Step::Send(request.response(&response))]
+        })
+    });
+    let proxy = Inside::start(&broker, &[], "memory: {limit: 64MiB}");
+    let response: ProduceResponse = proxy.connect().ask(&too_large_to_buffer(&broker), 13);
+    let results = &response.responses[0].partition_responses;
+    let leaders: Vec<_> = results
+        .iter()
+        .map(|result| result.current_leader.leader_id.0)
+        .collect();
+    assert_eq!(leaders, [1, 2, 1, 2]);
+    let nodes: Vec<_> = response
+        .node_endpoints
+        .iter()
+        .map(|node| (node.node_id.0, node.host.as_str(), node.port))
+        .collect();
+    let port = i32::from(proxy.address().port());
+    assert_eq!(
+        nodes,
+        [(1, "127.0.0.1", port + 1), (2, "127.0.0.1", port + 2)]
+    );
 }
 
 #[test]
@@ -141,12 +178,12 @@ fn dividing_a_batch_does_not_evade_a_codec_rule() {
         &[],
         "rules: [{name: r, topics: [logs], action: divert, codecs: {allow: [zstd], above: 16KiB}}]",
     );
-    for (sizes, code) in [([30_000, 10_000], 44), ([10_000, 30_000], 10)] {
+    for sizes in [[30_000, 10_000], [10_000, 30_000]] {
         let parts = [Part::new(
             &broker.topic("logs"),
             batch(sizes.map(Record::of_a)).build(),
         )];
-        assert_eq!(proxy.connect().produce(9, -1, &parts)[0].code, code);
+        assert_eq!(proxy.connect().produce(9, -1, &parts)[0].code, 44);
     }
     assert!(broker.received_of(ApiKey::Produce).is_empty());
 }

@@ -21,7 +21,7 @@ use sizegate_protocol::wire::produce::FIRST_TOPIC_ID_VERSION;
 
 use super::batch::BatchEvaluator;
 use crate::produce::evaluator::{Evaluator, records_of};
-use crate::produce::state::{Evaluated, MAX_LIMIT_AGE, Outcome, Phase, Progress, ToConfirm};
+use crate::produce::state::{MAX_LIMIT_AGE, Outcome, Phase, Progress, ToConfirm};
 use crate::topics::TopicHandle;
 
 /// The error text for a violation on an unknown partition.
@@ -67,14 +67,8 @@ impl Evaluator {
 
     /// Returns the indexes in `evaluated` of the batches that exceed a learned limit.
     pub(super) fn over_learned(&self) -> Vec<usize> {
-        let is_over_learned = |evaluated: &Evaluated| {
-            let violation = evaluated.outcome.violation();
-            violation.is_some_and(|(measured, violation)| {
-                !measured.topic.policy.is_configured(&violation.limit)
-            })
-        };
         let all = self.evaluated.iter().enumerate();
-        all.filter(|(_, evaluated)| is_over_learned(evaluated))
+        all.filter(|(_, evaluated)| evaluated.outcome.learned_limit().is_some())
             .map(|(index, _)| index)
             .collect()
     }

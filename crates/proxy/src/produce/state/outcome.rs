@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use sizegate_policy::{BatchFacts, Size, Violation};
+use sizegate_policy::{BatchFacts, Limit, Size, Violation};
 use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::inspect::{Inspection, NearGates, Proof, SizeViolation};
 use sizegate_protocol::vocabulary::{Action, Codec, Gate};
@@ -102,6 +102,12 @@ impl Outcome {
             | Self::Rewritten(_)
             | Self::Error(..) => None,
         }
+    }
+
+    /// Returns the limit that the batch exceeds, if it is learned and so may be out of date.
+    pub(crate) fn learned_limit(&self) -> Option<&Limit> {
+        let (measured, Violation { limit, .. }) = self.violation()?;
+        (!measured.topic.policy.is_configured(limit)).then_some(limit)
     }
 
     /// Returns the topic of a refusal that reveals something about it.

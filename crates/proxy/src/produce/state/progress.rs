@@ -129,9 +129,13 @@ impl Progress {
         }
     }
 
-    /// Discards confirmations that have become too old to justify a refusal. They are repeated if they still matter.
+    /// Discards confirmations that have become too old to justify a refusal, and the refusals that rest on them. They are
+    /// repeated if they still matter.
     pub(crate) fn expire_confirmations(&mut self) {
         self.confirmations = None;
+        if let Some(settled) = &mut self.settled {
+            settled.retain(|_, outcome| outcome.learned_limit().is_none());
+        }
     }
 
     /// Returns whether the topic could not be confirmed.
@@ -225,11 +229,11 @@ impl Progress {
 
     /// Records a batch's outcome after rewriting. A refusal that rests on an unconfirmed limit is planned again instead.
     pub(crate) fn settle(&mut self, batch: &ToRewrite, outcome: Outcome) {
-        let limit = outcome.violation().map(|(_, violation)| &violation.limit);
-        let is_new = limit.is_some_and(|limit| {
-            *limit != batch.violation.limit && !batch.topic.policy.is_configured(limit)
-        });
-        if is_new && !self.is_confirmed() {
+        if outcome
+            .learned_limit()
+            .is_some_and(|limit| *limit != batch.violation.limit)
+            && !self.is_confirmed()
+        {
             self.needs_confirmation = true;
         } else {
             self.settled
