@@ -8,6 +8,7 @@ mod close;
 mod context;
 mod probe;
 
+use std::convert::Infallible;
 use std::time::Instant;
 
 use bytes::Bytes;
@@ -45,17 +46,32 @@ pub(crate) struct Request {
     pub lease: Lease,
 }
 
-/// A handler's instruction to the connection.
+/// A handler's instruction to the connection. `P` is the verdict on a request that the handler has not buffered.
 #[must_use]
-pub(crate) enum Flow {
+pub(crate) enum Flow<P = Infallible> {
     /// Read the next request.
     Continue,
+    /// Forward or skip the current request as its verdict says, and then return the verdict to the handler.
+    Pass(P),
     /// Read nothing until polling the handler yields another instruction.
     Wait,
     /// Read no more requests, and close the connection once those in flight are answered.
     Stop(Close),
     /// Close the connection immediately.
     Abort(Close),
+}
+
+impl Flow {
+    /// Converts the instruction of a handler that buffers every request.
+    #[inline]
+    pub(crate) fn widen<P>(self) -> Flow<P> {
+        match self {
+            Self::Continue => Flow::Continue,
+            Self::Wait => Flow::Wait,
+            Self::Stop(close) => Flow::Stop(close),
+            Self::Abort(close) => Flow::Abort(close),
+        }
+    }
 }
 
 /// A handler's output: bytes for the broker, and the responses that the client is owed, in order. `S` is the state that the

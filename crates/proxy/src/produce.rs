@@ -42,7 +42,7 @@ mod workspace;
 pub use self::divert::fuzzing;
 pub use self::dry_run::{ConfirmationCache, DryRun, DryRunResult, PredictedVerdict};
 pub(crate) use self::fast_path::HeaderVerdict;
-pub(crate) use self::handler::{ProduceHandler, StreamedProduce, UnbufferedProduce};
+pub(crate) use self::handler::{ProduceFlow, ProduceHandler, StreamedProduce, UnbufferedProduce};
 pub(crate) use self::oversized::OversizedFrame;
 pub(crate) use self::response::{ForwardedProduce, StoredTally};
 pub(crate) use self::workspace::{rewriting_bytes, workspace_bytes};

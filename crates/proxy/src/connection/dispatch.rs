@@ -14,7 +14,7 @@ use crate::fetch::{FetchHandler, ResponseStream, Rewrite};
 use crate::handshake::sasl::{self, SaslHandler};
 use crate::handshake::{api_versions, login, metadata};
 use crate::pipeline::{Close, Context, Flow, Probe, Request};
-use crate::produce::ProduceHandler;
+use crate::produce::{ProduceFlow, ProduceHandler};
 
 /// The largest ApiVersions request that is parsed for the client's name. A larger one is only forwarded.
 const MAX_HANDSHAKE_BYTES: usize = 64 * 1024;
@@ -220,9 +220,9 @@ impl Handlers {
         request: Request,
         ctx: &mut Context,
         out: &mut Outbound,
-    ) -> Flow {
-        match handler {
-            Handler::Produce => self.produce.on_request(request, ctx, out),
+    ) -> ProduceFlow {
+        let flow = match handler {
+            Handler::Produce => return self.produce.on_request(request, ctx, out),
             Handler::Fetch => self.fetch.on_fetch(request, ctx, out),
             Handler::ShareFetch => self.fetch.on_share_fetch(request, ctx, out),
             Handler::Configs => self.configs.on_request(request, ctx, out),
@@ -234,7 +234,8 @@ impl Handlers {
                 out.to_broker.hold(request.lease);
                 Flow::Continue
             }
-        }
+        };
+        flow.widen()
     }
 
     /// Polls the handler that returned [`Flow::Wait`].

@@ -23,7 +23,7 @@ use sizegate_protocol::wire::api::FrameHead;
 use self::drain::Drain;
 use self::framing::{FrameStart, Framing};
 use self::input::Input;
-use self::state::State;
+use self::state::{Passed, State};
 use super::buffers::MAX_POOLED_BYTES;
 use super::dispatch::{self, Handler, RequestPlan};
 use super::in_flight::Awaited;
@@ -33,7 +33,7 @@ use super::timers::CHECK_INTERVAL;
 use crate::budget::{Account, Lease};
 use crate::cpu::Turns;
 use crate::pipeline::{Close, Flow, Login, LoginCheck, Request};
-use crate::produce::OversizedFrame;
+use crate::produce::{OversizedFrame, ProduceFlow};
 
 /// The amount of unsent responses at which the client is no longer read.
 const MAX_BACKLOG_BYTES: usize = 64 * 1024;
@@ -143,7 +143,7 @@ impl Requests {
             _ => return Ok(false),
         };
         self.state = State::default();
-        self.follow(flow, link)?;
+        self.follow(flow.widen(), link)?;
         self.process(link)?;
         Ok(true)
     }
@@ -253,17 +253,22 @@ impl Requests {
         cx: &mut Context<'_>,
         link: &mut Link,
     ) -> Result<Option<bool>, Close> {
-        let max_bytes = match self.state {
-            State::Streaming {
-                remaining_bytes, ..
-            } => remaining_bytes,
-            State::Forwarding { remaining_bytes }
-                if remaining_bytes >= MIN_REQUEST_SPLICE_BYTES
+        let State::Passing {
+            frame,
+            remaining_bytes,
+        } = &self.state
+        else {
+            return Ok(None);
+        };
+        let max_bytes = match frame {
+            Passed::Streamed(_) => *remaining_bytes,
+            Passed::Opaque
+                if *remaining_bytes >= MIN_REQUEST_SPLICE_BYTES
                     && !link.handlers.fetch.observes_request() =>
             {
-                remaining_bytes
+                *remaining_bytes
             }
-            _ => return Ok(None),
+            Passed::Opaque | Passed::Unbuffered(_) => return Ok(None),
         };
         if !self.input.bytes.is_empty() || self.input.splitting.is_some() || !link.can_splice() {
             return Ok(None);
@@ -287,7 +292,7 @@ impl Requests {
             }
             Some(Poll::Ready(Ok(bytes))) => {
                 self.on_read(bytes, link);
-                self.on_forwarded(bytes, link);
+                self.on_passed(bytes, link)?;
             }
         }
         if link.poll_write_broker(cx)?.is_pending() {
@@ -311,23 +316,25 @@ impl Requests {
                         break;
                     }
                 }
-                State::Forwarding { remaining_bytes } => {
-                    let chunk = self.input.take(remaining_bytes);
-                    let (bytes, fetch) = (chunk.len(), &mut link.handlers.fetch);
-                    fetch.observe_request(&chunk, bytes == remaining_bytes, &mut link.ctx);
-                    link.out.to_broker.push(chunk);
-                    self.on_forwarded(bytes, link);
-                }
-                State::Streaming {
-                    remaining_bytes, ..
+                State::Passing {
+                    ref frame,
+                    remaining_bytes,
                 } => {
                     let chunk = self.input.take(remaining_bytes);
                     let bytes = chunk.len();
-                    link.out.to_broker.push(chunk);
-                    self.on_forwarded(bytes, link);
+                    if matches!(frame, Passed::Opaque) {
+                        link.handlers.fetch.observe_request(
+                            &chunk,
+                            bytes == remaining_bytes,
+                            &mut link.ctx,
+                        );
+                    }
+                    if !matches!(frame, Passed::Unbuffered(request) if !request.is_forwarded()) {
+                        link.out.to_broker.push(chunk);
+                    }
+                    self.on_passed(bytes, link)?;
                 }
                 State::Discarding(_) => self.discard(link)?,
-                State::Unbuffered { .. } => self.pass_unbuffered(link)?,
                 _ => break,
             }
         }
@@ -368,7 +375,8 @@ impl Requests {
             }
             Ok(Some(FrameStart::Token { head, frame_bytes })) => {
                 link.out.expect(&head, link.ctx.now, Awaited::Token);
-                self.state = State::Forwarding {
+                self.state = State::Passing {
+                    frame: Passed::Opaque,
                     remaining_bytes: frame_bytes,
                 };
             }
@@ -426,7 +434,8 @@ impl Requests {
                 if handler == Handler::Position {
                     link.handlers.fetch.begin_position_request(&head);
                 }
-                self.state = State::Forwarding {
+                self.state = State::Passing {
+                    frame: Passed::Opaque,
                     remaining_bytes: frame_bytes,
                 };
             }
@@ -452,22 +461,32 @@ impl Requests {
         (!can_start).then_some(State::AwaitingQueue)
     }
 
-    /// Accounts for bytes of the current frame that were queued for the broker, and finishes the frame after its last byte.
-    fn on_forwarded(&mut self, bytes: usize, link: &mut Link) {
-        let (State::Forwarding { remaining_bytes }
-        | State::Streaming {
+    /// Accounts for bytes of the current frame that have passed, and finishes the frame after its last byte.
+    fn on_passed(&mut self, bytes: usize, link: &mut Link) -> Result<(), Close> {
+        let State::Passing {
             remaining_bytes, ..
-        }) = &mut self.state
+        } = &mut self.state
         else {
-            return;
+            return Ok(());
         };
         remaining_bytes.decrease_by(bytes);
         if *remaining_bytes == 0
-            && let State::Streaming { request, .. } = std::mem::take(&mut self.state)
+            && let State::Passing { frame, .. } = std::mem::take(&mut self.state)
         {
-            link.out.to_broker.set_more(false);
-            (link.handlers.produce).on_streamed(request, &mut link.ctx, &mut link.out);
+            let produce = &mut link.handlers.produce;
+            match frame {
+                Passed::Opaque => {}
+                Passed::Streamed(request) => {
+                    link.out.to_broker.set_more(false);
+                    produce.on_streamed(request, &mut link.ctx, &mut link.out);
+                }
+                Passed::Unbuffered(request) => {
+                    let flow = produce.on_unbuffered(*request, &link.ctx, &mut link.out);
+                    self.follow(flow, link)?;
+                }
+            }
         }
+        Ok(())
     }
 
     /// Reads the next part of an oversized Produce request. In observe mode, the part is also forwarded.
@@ -493,9 +512,17 @@ impl Requests {
 
     /// Carries out a handler's instruction.
     #[inline]
-    fn follow(&mut self, flow: Flow, link: &mut Link) -> Result<(), Close> {
+    fn follow(&mut self, flow: ProduceFlow, link: &mut Link) -> Result<(), Close> {
         match flow {
             Flow::Continue => {}
+            // The client may have closed while its request waited for the verdict.
+            Flow::Pass(_) if self.is_stopped() => {}
+            Flow::Pass(request) => {
+                self.state = State::Passing {
+                    remaining_bytes: request.head.frame_bytes(),
+                    frame: Passed::Unbuffered(request),
+                };
+            }
             Flow::Wait => self.state = State::AwaitingHandler,
             Flow::Stop(close) => self.stop(close, link),
             Flow::Abort(close) => return Err(close),
@@ -508,7 +535,10 @@ impl Requests {
     fn stop(&mut self, close: Close, link: &mut Link) {
         // The consumer's next connection may arrive before this one is closed.
         link.handlers.fetch.on_disconnect(&link.ctx);
-        if let State::Forwarding { .. } = std::mem::replace(&mut self.state, State::Stopped(close))
+        if let State::Passing {
+            frame: Passed::Opaque,
+            ..
+        } = std::mem::replace(&mut self.state, State::Stopped(close))
         {
             link.out.in_flight.abandon_last();
         }

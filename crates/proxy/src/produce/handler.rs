@@ -35,6 +35,8 @@ use crate::pipeline::{Close, Context, Denials, Flow, Outbox, READ_BUFFER_BYTES, 
 /// A queued frame up to this size is copied, which costs less than keeping the worker's read buffer.
 const MAX_COPIED_BYTES: usize = READ_BUFFER_BYTES / 8;
 
+pub(crate) type ProduceFlow = Flow<Box<UnbufferedProduce>>;
+
 /// Handles one connection's Produce requests.
 pub(crate) struct ProduceHandler {
     evaluator: Evaluator,
@@ -50,8 +52,6 @@ pub(crate) struct ProduceHandler {
     throttle_ms: i32,
     /// The end of the last throttle time, until which the broker does not read this connection.
     throttled_until: Option<Instant>,
-    /// The verdict on a request that is too large to buffer, until the connection takes it.
-    unbuffered: Option<Box<UnbufferedProduce>>,
     /// The responses to the parts of a split request.
     merged: Option<Box<MergedResponse>>,
     has_logged_split: bool,
@@ -80,7 +80,6 @@ impl ProduceHandler {
             has_acks_0: false,
             throttle_ms: 0,
             throttled_until: None,
-            unbuffered: None,
             merged: None,
             has_logged_split: false,
             is_part_refused: None,
@@ -162,7 +161,7 @@ impl ProduceHandler {
         request: Request,
         ctx: &mut Context,
         out: &mut impl Outbox<ForwardedProduce>,
-    ) -> Flow {
+    ) -> ProduceFlow {
         self.start(request, None, ctx, out)
     }
 
@@ -173,7 +172,7 @@ impl ProduceHandler {
         unbuffered: Option<Box<Unbuffered>>,
         ctx: &mut Context,
         out: &mut impl Outbox<ForwardedProduce>,
-    ) -> Flow {
+    ) -> ProduceFlow {
         let mut pending = PendingProduce {
             head: request.head,
             frame: request.frame,
@@ -203,7 +202,7 @@ impl ProduceHandler {
         request: OversizedFrame,
         ctx: &mut Context,
         out: &mut impl Outbox<ForwardedProduce>,
-    ) -> Flow {
+    ) -> ProduceFlow {
         let (head, is_forwarded) = (request.head, request.is_forwarded);
         let contents = request.into_contents();
         ctx.client.learn_client_id(contents.client_id.as_deref());
@@ -245,7 +244,7 @@ impl ProduceHandler {
         can_send: bool,
         ctx: &mut Context,
         out: &mut impl Outbox<ForwardedProduce>,
-    ) -> Poll<Flow> {
+    ) -> Poll<ProduceFlow> {
         let (mut index, mut flow) = (0, Poll::Pending);
         if self.queue.pop_sent() {
             flow = Poll::Ready(Flow::Continue);
@@ -356,7 +355,7 @@ impl ProduceHandler {
         pending: PendingProduce,
         ctx: &mut Context,
         out: &mut impl Outbox<ForwardedProduce>,
-    ) -> Flow {
+    ) -> ProduceFlow {
         let PendingProduce {
             mut head,
             frame,
@@ -378,18 +377,17 @@ impl ProduceHandler {
             reply.lease = Some(std::mem::take(&mut lease));
             self.queue.hold();
         }
-        let mut close = None;
-        if progress.unbuffered.is_some() {
-            self.unbuffered = Some(Box::new(UnbufferedProduce { head, verdict }));
+        let mut flow = if progress.unbuffered.is_some() {
+            Flow::Pass(Box::new(UnbufferedProduce { head, verdict }))
         } else {
-            close = self.apply(&head, frame, arrival.ended, verdict, ctx, out);
-        }
+            self.apply(&head, frame, arrival.ended, verdict, ctx, out)
+        };
         out.hold(lease);
         if self.evaluator.failed.has_overflowed() {
             let too_many = Malformed::new("partitions", MalformedReason::TooLong);
-            close = Some(Close::MalformedRequest(too_many));
+            flow = Flow::Stop(Close::MalformedRequest(too_many));
         } else if self.evaluator.failed.is_retry_overdue() {
-            close = Some(Close::RetryOverdue);
+            flow = Flow::Stop(Close::RetryOverdue);
         }
         self.release(ctx);
         if policy.is_none() {
@@ -398,10 +396,10 @@ impl ProduceHandler {
             let latency = ctx.shared.metrics.proxy_seconds(api::PRODUCE);
             latency.observe(clock::since(arrival.ended));
         }
-        close.map_or(Flow::Continue, |close| {
+        if matches!(flow, Flow::Stop(_)) {
             self.queue.truncate(0);
-            Flow::Stop(close)
-        })
+        }
+        flow
     }
 
     /// Frees the scratch memory of an unusually large request.

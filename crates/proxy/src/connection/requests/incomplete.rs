@@ -7,7 +7,7 @@ use sizegate_protocol::wire::api::FrameHead;
 use sizegate_protocol::wire::produce::RequestStart;
 
 use super::Requests;
-use super::state::{EarlyVerdict, PartialFrame, State};
+use super::state::{EarlyVerdict, PartialFrame, Passed, State};
 use crate::budget::{Lease, Purpose, STALL_CHECK_INTERVAL, StallWatch, UNRESERVED_BYTES};
 use crate::connection::dispatch::Handler;
 use crate::connection::link::Link;
@@ -82,8 +82,8 @@ impl Requests {
         self.input.expected_bytes = 0;
         self.input.should_peek = can_splice;
         (link.handlers.produce).note_acks(request.verdict.wants_response);
-        self.state = State::Streaming {
-            request,
+        self.state = State::Passing {
+            frame: Passed::Streamed(request),
             remaining_bytes,
         };
         let queue = &mut link.out.to_broker;

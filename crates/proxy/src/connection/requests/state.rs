@@ -10,17 +10,17 @@ use crate::produce::{OversizedFrame, StreamedProduce, UnbufferedProduce};
 ///
 /// ```text
 /// Head ◄─► AwaitingLogin, AwaitingQueue
-///  ├─ plan: Stream ───► Forwarding ──────────────────────────────────────────────► Head
+///  ├─ plan: Stream ───► Passing ─────────────────────────────────────────────────► Head
 ///  ├─ plan: Discard ──► Discarding ──────────────────────────────────────────────► Head
-///  └─ plan: Buffer ───► Peeking ─┬─ the batch headers pass ─────► Streaming ─────► Head
-///                                ├─ no memory, no rule ─────────► Streaming ─────► Head
-///                                ├─ too large to buffer ────────► Unbuffered ────► Head
+///  └─ plan: Buffer ───► Peeking ─┬─ the batch headers pass ─────► Passing ───────► Head
+///                                ├─ no memory, no rule ─────────► Passing ───────► Head
+///                                ├─ too large to buffer ────────► Passing ───────► Head
 ///                                └─► AwaitingMemory ─► Buffering ─► handler ─────► Head
 ///                                                                      ↕
 /// any state ── end of input, error ──► Stopped            AwaitingHandler, AwaitingSasl
 /// ```
 ///
-/// `Buffering` also leads to `Streaming` once the last batch header has arrived. The parts of a split request pass through
+/// `Buffering` also leads to `Passing` once the last batch header has arrived. The parts of a split request pass through
 /// these states as if the client had sent them.
 ///
 /// A frame that arrives in one read goes from `Head` directly to its handler. The client is not read in any `Awaiting` state.
@@ -36,24 +36,17 @@ pub(super) enum State {
     AwaitingSasl,
     /// The frame may not start until queued Produce requests have left.
     AwaitingQueue,
-    /// A frame is forwarded without being buffered.
-    Forwarding { remaining_bytes: usize },
+    /// The rest of a frame passes without being buffered.
+    Passing {
+        frame: Passed,
+        remaining_bytes: usize,
+    },
     /// A Produce request above the frame limit is read without being kept.
     Discarding(Box<OversizedFrame>),
     /// The first bytes of a frame are arriving, which need no reservation.
     Peeking {
         started: Instant,
         early: EarlyVerdict,
-    },
-    /// A Produce request that is too large to buffer is forwarded or skipped, as its batch header has decided.
-    Unbuffered {
-        request: Box<UnbufferedProduce>,
-        remaining_bytes: usize,
-    },
-    /// A Produce request that was accepted before its end is forwarded without being buffered.
-    Streaming {
-        request: StreamedProduce,
-        remaining_bytes: usize,
     },
     /// No pool has room for the frame yet.
     AwaitingMemory {
@@ -68,6 +61,16 @@ pub(super) enum State {
     AwaitingHandler,
     /// No more requests are read. Those in flight are still answered.
     Stopped(Close),
+}
+
+/// The kind of a frame that passes without being buffered.
+pub(super) enum Passed {
+    /// A request that no handler changes. Its response is already expected.
+    Opaque,
+    /// A Produce request that was accepted before its end.
+    Streamed(StreamedProduce),
+    /// A Produce request that is too large to buffer. It is forwarded or skipped, as its batch header has decided.
+    Unbuffered(Box<UnbufferedProduce>),
 }
 
 impl Default for State {

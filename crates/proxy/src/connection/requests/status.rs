@@ -1,7 +1,7 @@
 //! Reports the state of the request side to the session's timers and accounting, and stops a request that has stalled.
 
 use super::Requests;
-use super::state::State;
+use super::state::{Passed, State};
 use crate::budget::Lease;
 use crate::clock;
 use crate::connection::link::Link;
@@ -35,19 +35,16 @@ impl Requests {
     pub(in crate::connection) fn is_inside_frame(&self) -> bool {
         !self.input.bytes.is_empty()
             || self.input.splitting.is_some()
-            || matches!(
-                self.state,
-                State::Forwarding { .. }
-                    | State::Unbuffered { .. }
-                    | State::Streaming { .. }
-                    | State::Discarding(_)
-            )
+            || matches!(self.state, State::Passing { .. } | State::Discarding(_))
     }
 
     /// Returns the size of the Produce request that is being streamed.
     pub(in crate::connection) const fn streamed_produce_bytes(&self) -> Option<u32> {
         match &self.state {
-            State::Streaming { request, .. } => Some(request.head.request_bytes),
+            State::Passing {
+                frame: Passed::Streamed(request),
+                ..
+            } => Some(request.head.request_bytes),
             _ => None,
         }
     }
@@ -96,7 +93,10 @@ impl Requests {
         }
         match &self.state {
             State::Discarding(oversized) => oversized.remembered_bytes(),
-            State::Streaming { request, .. } => request.verdict.remembered_bytes(),
+            State::Passing {
+                frame: Passed::Streamed(request),
+                ..
+            } => request.verdict.remembered_bytes(),
             _ => 0,
         }
     }

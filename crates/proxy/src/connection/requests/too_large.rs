@@ -3,7 +3,6 @@
 //! A request with several partitions is split, and the responses to its parts are merged. A single batch that is too large to
 //! buffer is evaluated by its header, and then forwarded or skipped.
 
-use sizegate_protocol::count::Count as _;
 use sizegate_protocol::wire::api::{FrameHead, frame_client_id};
 use sizegate_protocol::wire::produce::RequestStart;
 
@@ -31,18 +30,11 @@ pub(super) fn may_be_too_large(head: &FrameHead, ctx: &Context) -> bool {
 }
 
 impl Requests {
-    /// Starts splitting the request, or acts on the verdict on its header. Returns `Some(false)` if that needs more bytes,
+    /// Starts splitting the request. Returns `Some(false)` if that needs more bytes,
     /// and `None` if the request takes the usual route.
     #[cold]
     pub(super) fn start_too_large(&mut self, head: FrameHead, link: &mut Link) -> Option<bool> {
         let (frame_bytes, input) = (head.frame_bytes(), &self.input.bytes);
-        if let Some(request) = link.handlers.produce.take_unbuffered() {
-            self.state = State::Unbuffered {
-                request,
-                remaining_bytes: frame_bytes,
-            };
-            return Some(true);
-        }
         if self.input.splitting.is_some() || matches!(self.state, State::Buffering(_)) {
             return None;
         }
@@ -103,7 +95,7 @@ impl Requests {
         self.follow(link.handlers.produce.end_split(), link)
     }
 
-    /// Submits the batch header of a request that is too large to buffer. [`Requests::start_too_large`] takes the verdict.
+    /// Submits the batch header of a request that is too large to buffer.
     #[cold]
     pub(super) fn evaluate_header(
         &mut self,
@@ -138,32 +130,5 @@ impl Requests {
             })
         };
         self.follow(flow, link)
-    }
-
-    /// Forwards or skips the next bytes of a request that is too large to buffer.
-    #[cold]
-    pub(super) fn pass_unbuffered(&mut self, link: &mut Link) -> Result<(), Close> {
-        let State::Unbuffered {
-            request,
-            remaining_bytes,
-        } = &mut self.state
-        else {
-            return Ok(());
-        };
-        let chunk = self.input.take(*remaining_bytes);
-        remaining_bytes.decrease_by(chunk.len());
-        if request.is_forwarded() {
-            link.out.to_broker.push(chunk);
-        }
-        if *remaining_bytes == 0
-            && let State::Unbuffered { request, .. } = std::mem::take(&mut self.state)
-        {
-            let flow = link
-                .handlers
-                .produce
-                .on_unbuffered(*request, &link.ctx, &mut link.out);
-            self.follow(flow, link)?;
-        }
-        Ok(())
     }
 }

@@ -7,8 +7,8 @@ use sizegate_protocol::wire::Malformed;
 use sizegate_protocol::wire::api::FrameHead;
 use sizegate_protocol::wire::produce_response::{self, ProduceResponse};
 
-use super::ProduceHandler;
-use crate::pipeline::{Close, Context, Outbox};
+use super::{ProduceFlow, ProduceHandler};
+use crate::pipeline::{Close, Context, Flow, Outbox};
 use crate::produce::commit::{Forward, Verdict};
 use crate::produce::permissions::confirm_stored;
 use crate::produce::response::{Explainer, ForwardedProduce, Reply};
@@ -18,8 +18,7 @@ use crate::produce::response::{Explainer, ForwardedProduce, Reply};
 const MAX_UNKNOWN_SENT: usize = 256;
 
 impl ProduceHandler {
-    /// Forwards the partitions that the verdict keeps, and arranges a response for all partitions. Returns the reason if
-    /// the connection must be closed instead.
+    /// Forwards the partitions that the verdict keeps, and arranges a response for all partitions.
     pub(super) fn apply(
         &mut self,
         head: &FrameHead,
@@ -28,7 +27,7 @@ impl ProduceHandler {
         verdict: Verdict,
         ctx: &Context,
         out: &mut impl Outbox<ForwardedProduce>,
-    ) -> Option<Close> {
+    ) -> ProduceFlow {
         let Verdict {
             forward,
             mut sent,
@@ -55,7 +54,7 @@ impl ProduceHandler {
                 {
                     match &mut self.is_part_refused {
                         Some(is_refused) => *is_refused = true,
-                        None => return Some(Close::RefusedWithoutResponse),
+                        None => return Flow::Stop(Close::RefusedWithoutResponse),
                     }
                 }
                 confirm_stored(&ForwardedProduce::whole(sent), ctx, out);
@@ -68,7 +67,7 @@ impl ProduceHandler {
             }
             reply => out.expect(head, since, Some(ForwardedProduce { sent, reply })),
         }
-        None
+        Flow::Continue
     }
 
     /// Explains the broker's own refusals, and continues the request's [`Reply`]. Returns `None` if the client gets one response

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use sizegate_protocol::wire::api::{FrameHead, PREFIX_BYTES};
 use sizegate_protocol::wire::produce_response::ProduceResponse;
 
-use super::ProduceHandler;
+use super::{ProduceFlow, ProduceHandler};
 use crate::pipeline::{Close, Context, Flow, Outbox, Request};
 use crate::produce::commit::{Forward, Verdict};
 use crate::produce::response::{ForwardedProduce, MergedResponse};
@@ -12,7 +12,7 @@ use crate::produce::state::Unbuffered;
 
 /// A request that has the verdict on its batch header. It is answered after its last byte.
 pub(crate) struct UnbufferedProduce {
-    pub(super) head: FrameHead,
+    pub head: FrameHead,
     pub(super) verdict: Verdict,
 }
 
@@ -24,13 +24,14 @@ impl UnbufferedProduce {
 
 impl ProduceHandler {
     /// Evaluates a request whose frame holds only the header of a batch of `records_bytes`. No request may be queued.
+    /// The verdict is a [`Flow::Pass`], either now or from the queue.
     pub(crate) fn on_header(
         &mut self,
         request: Request,
         records_bytes: usize,
         ctx: &mut Context,
         out: &mut impl Outbox<ForwardedProduce>,
-    ) -> Flow {
+    ) -> ProduceFlow {
         let sizes = Unbuffered {
             request_bytes: request.head.request_bytes.into(),
             records_bytes: records_bytes as u64,
@@ -43,27 +44,21 @@ impl ProduceHandler {
         self.start(request, Some(Box::new(sizes)), ctx, out)
     }
 
-    /// Takes the result of [`ProduceHandler::on_header`], once there is one.
-    pub(crate) const fn take_unbuffered(&mut self) -> Option<Box<UnbufferedProduce>> {
-        self.unbuffered.take()
-    }
-
     /// Arranges the response to a request whose last byte has been forwarded or skipped.
     pub(crate) fn on_unbuffered(
         &mut self,
         request: UnbufferedProduce,
         ctx: &Context,
         out: &mut impl Outbox<ForwardedProduce>,
-    ) -> Flow {
-        let close = self.apply(
+    ) -> ProduceFlow {
+        self.apply(
             &request.head,
             Bytes::new(),
             ctx.now,
             request.verdict,
             ctx,
             out,
-        );
-        close.map_or(Flow::Continue, Flow::Stop)
+        )
     }
 
     /// Counts a request that is split for the broker's limit, and logs the connection's first one.
@@ -82,7 +77,7 @@ impl ProduceHandler {
     }
 
     /// Ends [`ProduceHandler::start_split`] after the last part is committed.
-    pub(crate) const fn end_split(&mut self) -> Flow {
+    pub(crate) const fn end_split(&mut self) -> ProduceFlow {
         match self.is_part_refused.take() {
             Some(true) => Flow::Stop(Close::RefusedWithoutResponse),
             _ => Flow::Continue,
