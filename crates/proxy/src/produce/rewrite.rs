@@ -20,7 +20,7 @@ use sizegate_config::StoreFailureAction;
 use sizegate_protocol::vocabulary::Action;
 use tokio::sync::{Mutex, MutexGuard};
 
-use self::plan::{Effect, Job, Obstacle, Plan};
+use self::plan::{Effect, Job, Obstacle};
 use super::deadline::{after, deadline};
 use super::divert::{self, Diverter};
 use super::evaluate::{NO_MEMORY, UNAUTHORIZED};
@@ -64,10 +64,8 @@ impl Rewriter {
         progress: &mut Progress,
     ) -> Lease {
         let mut deadline = deadline(batches.first().map_or(0, |batch| batch.timeout_ms));
-        if batches
-            .iter()
-            .all(|batch| batch.topic.policy.action == Action::Observe)
-        {
+        let is_observed = |batch: &ToRewrite| batch.topic.policy.action == Action::Observe;
+        if batches.iter().all(is_observed) {
             deadline = deadline.min(after(MAX_OBSERVING_TIME));
         }
         if !batches.iter().all(ToRewrite::is_diverted) {
@@ -83,10 +81,8 @@ impl Rewriter {
             (batches.into_iter().map(Arc::new), FuturesUnordered::new());
         let mut parts_memory = Lease::default();
         loop {
-            for batch in batches
-                .by_ref()
-                .take(MAX_CONCURRENT_BATCHES.saturating_sub(running.len()))
-            {
+            let room = MAX_CONCURRENT_BATCHES.saturating_sub(running.len());
+            for batch in batches.by_ref().take(room) {
                 running.push(self.rewrite(batch, &turn));
             }
             let Some((batch, outcome, memory)) = running.next().await else {
@@ -114,14 +110,12 @@ impl Rewriter {
         batch: &Arc<ToRewrite>,
         mut turn: MutexGuard<'_, Turn>,
     ) -> Result<(Outcome, Lease), Obstacle> {
-        let Plan {
-            mut rewrite,
-            effect,
-        } = if batch.is_diverted() {
+        let plan = if batch.is_diverted() {
             divert::plan(self, &mut turn, batch).await?
         } else {
             offload::plan(self, &turn, batch).await?
         };
+        let mut rewrite = plan.rewrite;
         if batch.topic.policy.action == Action::Observe {
             let has_copies = !matches!(rewrite.moved, Moved::Nothing);
             return Ok((
@@ -136,16 +130,15 @@ impl Rewriter {
         if let Some(error_code) = permissions.denial(&batch.topic.name) {
             return Ok((Outcome::Error(error_code, UNAUTHORIZED), Lease::default()));
         }
-        let memory = match effect {
+        let memory = match plan.effect {
             Effect::Copy(copies) => divert::write(self, &mut turn, batch, copies, &rewrite).await?,
             Effect::Upload(upload) => {
                 // Uploads have a pool of their own, and no order.
                 let (cpu, deadline) = (turn.cpu.clone(), turn.deadline);
                 drop(turn);
                 rewrite = offload::upload(self, &cpu, batch, *upload, deadline).await?;
-                self.shared
-                    .budget
-                    .charge(rewrite.first.as_ref().map_or(0, |part| part.batch.len()))
+                let bytes = rewrite.first.as_ref().map_or(0, |part| part.batch.len());
+                self.shared.budget.charge(bytes)
             }
         };
         Ok((Outcome::Rewritten(Box::new(rewrite)), memory))
@@ -159,36 +152,27 @@ impl Rewriter {
         turn: &Mutex<Turn>,
     ) -> Outcome {
         let offload_error = |error| Outcome::OffloadError(Arc::clone(&batch.topic), error);
-        let refuses = |action| action == StoreFailureAction::Refuse && batch.acks != 0;
+        let offload = batch.topic.policy.offload.as_ref();
+        let on_failure = offload.map(|offload| offload.on_store_failure);
+        // With `acks=0`, the client cannot be told to retry.
+        let may_inline = on_failure == Some(StoreFailureAction::InlineIfFits) || batch.acks == 0;
         let attempt = match obstacle {
             Obstacle::Over(refusal) => return *refusal,
             Obstacle::Divert(error) => return over(batch, Attempt::NotDiverted(error)),
             Obstacle::Forged(record, reason) => {
                 return offload_error(OffloadError::Forged(record, reason));
             }
-            // With `acks=0`, the client cannot be told to retry.
-            Obstacle::Store(failure)
-                if batch
-                    .topic
-                    .policy
-                    .offload
-                    .as_ref()
-                    .is_some_and(|offload| refuses(offload.on_store_failure)) =>
-            {
-                return offload_error(OffloadError::Failed(failure));
-            }
-            Obstacle::Store(failure) => Some(Attempt::Inline(failure)),
+            Obstacle::Store(failure) if may_inline => Some(Attempt::Inline(failure)),
+            Obstacle::Store(failure) => return offload_error(OffloadError::Failed(failure)),
             Obstacle::TooLargeToOffload => Some(Attempt::TooLargeToOffload),
             Obstacle::NothingToOffload => None,
         };
         // The batch may exceed only the offload threshold, which is not a limit.
-        let job = self.job(batch);
-        let turn = turn.lock().await;
-        let judging = turn
-            .cpu
-            .run(Role::Producer, job.records.len() as u64, move |scratch| {
-                job.judge(&job.records, scratch)
-            });
+        let (job, turn) = (self.job(batch), turn.lock().await);
+        let (cpu, bytes) = (&turn.cpu, job.records.len() as u64);
+        let judging = cpu.run(Role::Producer, bytes, move |scratch| {
+            job.judge(&job.records, scratch)
+        });
         match (judging.await.unwrap_or(NO_MEMORY), attempt) {
             (Outcome::Over(..), Some(Attempt::Inline(failure))) => {
                 offload_error(OffloadError::Failed(failure))

@@ -192,7 +192,9 @@ impl Case {
         let (broker, store) = (Broker::sound(&topics), tempfile::tempdir().unwrap());
         let mut config = self.config.clone();
         if config.to_string().contains("offload") {
-            config["claim_check"] = json!({"store": format!("file://{}", store.path().display()), "retention": "30d", "keys": [{"id": "k", "secret": "0123456789abcdef0123456789abcdef"}]});
+            let url = format!("file://{}", store.path().display());
+            let keys = json!([{"id": "k", "secret": "0123456789abcdef0123456789abcdef"}]);
+            config["claim_check"] = json!({"store": url, "retention": "30d", "keys": keys});
         }
         let lines = |section: &Value| -> Vec<String> {
             let entries = section

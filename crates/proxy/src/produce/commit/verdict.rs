@@ -202,14 +202,9 @@ impl Evaluator {
                         client,
                     );
                     client.fit(&mut result);
-                    verdict
-                        .reply
-                        .get_or_insert_with(|| Reply::new(*head))
-                        .refused
-                        .push(RefusedPartition {
-                            topic_key: self.encoded_key(frame, topic_entry),
-                            result,
-                        });
+                    let topic_key = self.encoded_key(frame, topic_entry);
+                    let reply = verdict.reply.get_or_insert_with(|| Reply::new(*head));
+                    reply.refused.push(RefusedPartition { topic_key, result });
                 }
                 None if !is_whole => kept.push(Kept {
                     topic_entry,

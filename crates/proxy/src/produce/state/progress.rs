@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use sizegate_policy::LearnedBatchLimit;
 
-use super::outcome::Outcome;
+use super::outcome::{Measured, Outcome};
 use super::rewrite::ToRewrite;
 use crate::claims::{Verified, VerifyError};
 use crate::produce::inspect::Decoded;
@@ -134,7 +134,11 @@ impl Progress {
     pub(crate) fn expire_confirmations(&mut self) {
         self.confirmations = None;
         if let Some(settled) = &mut self.settled {
-            settled.retain(|_, outcome| outcome.learned_limit().is_none());
+            // A diversion is planned only in its turn, and may have written copies.
+            let diverts = |measured: &Measured| measured.topic.policy.side_topic.is_some();
+            settled.retain(|_, outcome| {
+                outcome.learned_limit().is_none() || outcome.measured().is_some_and(diverts)
+            });
         }
     }
 

@@ -67,7 +67,7 @@ fn rules(random: &mut Random) -> Rules {
 }
 
 impl Generator {
-    /// Adds a client that pipelines all its requests. Its broker may be so slow that they take longer than their timeout together.
+    /// Adds a client that pipelines all its requests. Together, they may take longer than their timeout.
     fn add_rewritten_client(&mut self) {
         let mut client = self.client(0);
         let random = &mut self.random;
