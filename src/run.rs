@@ -3,6 +3,7 @@
 //! [`sizegate_proxy::Server`] is the proxy itself. This module adds signal handling, configuration reloads, the admin
 //! server and systemd notification. They run on the main thread, which also accepts client connections.
 
+mod answer;
 mod certificates;
 mod descriptors;
 mod learned;

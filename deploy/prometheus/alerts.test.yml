@@ -287,6 +287,24 @@ tests:
         exp_samples:
           - {labels: 'sizegate:batches:rate5m{topic="orders", verdict="forwarded"}', value: 1.5}
 
+  - name: the refusals of a probe do not alert
+    interval: 1m
+    input_series:
+      - series: 'sizegate_produce_batches_total{instance="a:9644", topic="sizegate-probe-0000001f", verdict="refused"}'
+        values: "_ _ 40+40x30"
+      - series: 'sizegate_produce_batches_total{instance="a:9644", topic="sizegate-probe-0000001f", verdict="observed"}'
+        values: "_ _ 40+40x30"
+      - series: 'sizegate_near_limit_total{instance="a:9644", topic="sizegate-probe-0000001f", gate="record"}'
+        values: "_ _ 40+40x30"
+      - series: 'sizegate_broker_refusals_total{instance="a:9644", topic="sizegate-probe-0000001f", code="MESSAGE_TOO_LARGE"}'
+        values: "_ _ 40+40x30"
+      - series: 'sizegate_refusal_loops_total{instance="a:9644", topic="sizegate-probe-0000001f"}'
+        values: "_ _ 40+40x30"
+    promql_expr_test:
+      - expr: count_over_time(ALERTS[30m])
+        eval_time: 30m
+        exp_samples: []
+
   - name: two refusals on a quiet topic do not page
     interval: 1m
     input_series:

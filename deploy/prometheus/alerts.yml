@@ -2,6 +2,7 @@
 # `severity: page` needs an immediate response, and `severity: ticket` needs one within the week.
 # The thresholds are starting points. Adjust them to your traffic.
 # The annotation `runbook` names the section of sizegate's manual that gives the cause and the fix.
+# The scratch topics of `sizegate probe` are excluded, because it provokes refusals on purpose.
 #
 # A per-topic counter has no series until its first event, and increase() ignores the first value of a series. To catch
 # that first event, the counts below add the first value of each new series to increase(), under the label born="yes".
@@ -99,11 +100,11 @@ groups:
       - alert: SizegateRefusals
         expr: |
           sum by (topic) (
-            increase(sizegate_produce_batches_total{verdict="refused"}[10m])
+            increase(sizegate_produce_batches_total{verdict="refused", topic!~"sizegate-probe-.*"}[10m])
               or
             label_replace(
               sum_over_time((
-                min_over_time(sizegate_produce_batches_total{verdict="refused"}[1m])
+                min_over_time(sizegate_produce_batches_total{verdict="refused", topic!~"sizegate-probe-.*"}[1m])
                   unless sizegate_produce_batches_total{verdict="refused"} offset 1m
                   unless on (job, instance) (
                     ((process_start_time_seconds and on (job, instance) sizegate_build_info) < time() - 300)
@@ -125,11 +126,11 @@ groups:
           sizegate:refused:ratio_rate5m > 0.05
             and on (topic)
           sum by (topic) (
-            increase(sizegate_produce_batches_total{verdict="refused"}[5m])
+            increase(sizegate_produce_batches_total{verdict="refused", topic!~"sizegate-probe-.*"}[5m])
               or
             label_replace(
               sum_over_time((
-                min_over_time(sizegate_produce_batches_total{verdict="refused"}[1m])
+                min_over_time(sizegate_produce_batches_total{verdict="refused", topic!~"sizegate-probe-.*"}[1m])
                   unless sizegate_produce_batches_total{verdict="refused"} offset 1m
                   unless on (job, instance) (
                     ((process_start_time_seconds and on (job, instance) sizegate_build_info) < time() - 300)
@@ -150,11 +151,11 @@ groups:
       - alert: SizegateWouldRefuse
         expr: |
           sum by (topic) (
-            increase(sizegate_produce_batches_total{verdict="observed"}[1h])
+            increase(sizegate_produce_batches_total{verdict="observed", topic!~"sizegate-probe-.*"}[1h])
               or
             label_replace(
               sum_over_time((
-                min_over_time(sizegate_produce_batches_total{verdict="observed"}[1m])
+                min_over_time(sizegate_produce_batches_total{verdict="observed", topic!~"sizegate-probe-.*"}[1m])
                   unless sizegate_produce_batches_total{verdict="observed"} offset 1m
                   unless on (job, instance) (
                     ((process_start_time_seconds and on (job, instance) sizegate_build_info) < time() - 300)
@@ -175,11 +176,11 @@ groups:
       - alert: SizegateNearLimit
         expr: |
           sum by (topic, gate) (
-            increase(sizegate_near_limit_total[1h])
+            increase(sizegate_near_limit_total{topic!~"sizegate-probe-.*"}[1h])
               or
             label_replace(
               sum_over_time((
-                min_over_time(sizegate_near_limit_total[1m])
+                min_over_time(sizegate_near_limit_total{topic!~"sizegate-probe-.*"}[1m])
                   unless sizegate_near_limit_total offset 1m
                   unless on (job, instance) (
                     ((process_start_time_seconds and on (job, instance) sizegate_build_info) < time() - 300)
@@ -200,11 +201,11 @@ groups:
       - alert: SizegateBrokerRefusals
         expr: |
           sum by (topic, code) (
-            increase(sizegate_broker_refusals_total[10m])
+            increase(sizegate_broker_refusals_total{topic!~"sizegate-probe-.*"}[10m])
               or
             label_replace(
               sum_over_time((
-                min_over_time(sizegate_broker_refusals_total[1m])
+                min_over_time(sizegate_broker_refusals_total{topic!~"sizegate-probe-.*"}[1m])
                   unless sizegate_broker_refusals_total offset 1m
                   unless on (job, instance) (
                     ((process_start_time_seconds and on (job, instance) sizegate_build_info) < time() - 300)
@@ -248,11 +249,11 @@ groups:
       - alert: SizegateRefusalLoop
         expr: |
           sum by (topic) (
-            increase(sizegate_refusal_loops_total[1h])
+            increase(sizegate_refusal_loops_total{topic!~"sizegate-probe-.*"}[1h])
               or
             label_replace(
               sum_over_time((
-                min_over_time(sizegate_refusal_loops_total[1m])
+                min_over_time(sizegate_refusal_loops_total{topic!~"sizegate-probe-.*"}[1m])
                   unless sizegate_refusal_loops_total offset 1m
                   unless on (job, instance) (
                     ((process_start_time_seconds and on (job, instance) sizegate_build_info) < time() - 300)
@@ -316,11 +317,11 @@ groups:
       - alert: SizegateLingering
         expr: |
           sum by (topic) (
-            increase(sizegate_linger_suspects_total[1h])
+            increase(sizegate_linger_suspects_total{topic!~"sizegate-probe-.*"}[1h])
               or
             label_replace(
               sum_over_time((
-                min_over_time(sizegate_linger_suspects_total[1m])
+                min_over_time(sizegate_linger_suspects_total{topic!~"sizegate-probe-.*"}[1m])
                   unless sizegate_linger_suspects_total offset 1m
                   unless on (job, instance) (
                     ((process_start_time_seconds and on (job, instance) sizegate_build_info) < time() - 300)

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# debian.sh kcat | haproxy | rsyslogd | chromium | promtool   prints the path of a program that the tests run
+# debian.sh kcat | haproxy | rsyslogd | syslog-ng | chromium | promtool   prints the path of a program that the tests run
 #
 # A program that the system lacks is unpacked from its Debian or Ubuntu packages into .cache/debian, with the libraries that
 # the system lacks. Nothing is installed and no service starts, so this also works without root.
@@ -17,13 +17,17 @@ case $program in
     packages=(rsyslog rsyslog-kafka) binary=usr/sbin/rsyslogd
     compgen -G '/usr/lib*/rsyslog/omkafka.so' >/dev/null || compgen -G '/usr/lib/*/rsyslog/omkafka.so' >/dev/null || names=()
     ;;
+  syslog-ng)
+    packages=(syslog-ng-core syslog-ng-mod-rdkafka) binary=usr/sbin/syslog-ng
+    compgen -G '/usr/lib*/syslog-ng/*/libkafka.so' >/dev/null || names=()
+    ;;
   # The headless shell opens a page for a fraction of the full browser's CPU time.
   chromium)
     packages=(chromium-headless-shell chromium-common) binary=usr/lib/chromium/chromium-headless-shell
     names=(chromium-headless-shell chromium)
     ;;
   promtool) packages=(prometheus) binary=usr/bin/promtool ;;
-  *) echo "usage: debian.sh kcat | haproxy | rsyslogd | chromium | promtool" >&2 && exit 64 ;;
+  *) echo "usage: debian.sh kcat | haproxy | rsyslogd | syslog-ng | chromium | promtool" >&2 && exit 64 ;;
 esac
 
 for name in "${names[@]}"; do
@@ -53,9 +57,13 @@ unpack() {
   cat >"$home/bin/$program" <<LAUNCHER
 #!/bin/sh
 root=\$(cd "\$(dirname "\$0")/../root" && pwd)
-for folder in "\$root"/usr/lib/*-linux-* "\$root"/usr/lib/*-linux-*/pulseaudio "\$root"/lib/*-linux-*; do
+for folder in "\$root"/usr/lib/*-linux-* "\$root"/usr/lib/*-linux-*/pulseaudio "\$root"/lib/*-linux-* \\
+  "\$root"/usr/lib/syslog-ng; do
   [ -d "\$folder" ] && export LD_LIBRARY_PATH="\$folder\${LD_LIBRARY_PATH:+:\$LD_LIBRARY_PATH}"
   [ -d "\$folder/rsyslog" ] && export RSYSLOG_MODDIR="\$folder/rsyslog/"
+done
+for modules in "\$root"/usr/lib/syslog-ng/*/; do
+  [ -d "\$modules" ] && set -- --module-path "\$modules" "\$@"
 done
 exec "\$root/$binary" "\$@"
 LAUNCHER

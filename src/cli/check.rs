@@ -1,6 +1,7 @@
 //! `sizegate check`: reports all errors in a configuration at once, or summarises a valid one.
 
 mod cluster;
+mod families;
 mod ready;
 mod summary;
 
@@ -149,14 +150,18 @@ fn advice_without_secrets(config: &Config) -> Vec<String> {
     let shared = shared_certificate::advice(config).into_iter();
     shared
         .chain(super::advice_without_secrets(config))
+        .chain(families::advice(config))
         .chain([skipped.to_owned()])
         .collect()
 }
 
-/// Returns the advice that needs no cluster; `--cluster` reports the shared certificate as a finding instead.
+/// Returns the advice that needs no cluster; `--cluster` reports the shared certificate and the families as findings instead.
 fn advice(config: &Config) -> Vec<String> {
     let shared = shared_certificate::advice(config).into_iter();
-    shared.chain(super::advice(config)).collect()
+    shared
+        .chain(super::advice(config))
+        .chain(families::advice(config))
+        .collect()
 }
 
 fn mistakes(errors: &ConfigErrors) -> Vec<serde_json::Value> {

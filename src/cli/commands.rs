@@ -53,7 +53,7 @@ pub(super) enum AnyCommand {
     /// Raise the limits of retry and dead-letter topics to fit their main topics
     Align(align::AlignArgs),
     /// Explain a size error, or predict who would refuse a record, and show what to change
-    Explain(explain::ExplainArgs),
+    Explain(explain::AllArgs),
     /// Inspect and maintain the claim check's tickets and object store
     Claim(claim::ClaimArgs),
     /// List diverted records, and send them back to their topic
@@ -95,7 +95,7 @@ impl AnyCommand {
             Self::Check(args) => check::run(args),
             Self::Suggest(args) => suggest::run(args),
             Self::Align(args) => align::run(args),
-            Self::Explain(args) => explain::run(args),
+            Self::Explain(args) => explain::run_all(&args),
             Self::Claim(args) => claim::run(args),
             Self::Divert(args) => divert::run(args),
             Self::Probe(args) => probe::run(args),

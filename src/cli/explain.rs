@@ -17,7 +17,7 @@ use sizegate_protocol::vocabulary::Codec;
 use self::files::Content;
 use self::source::{Failure, Reply};
 use super::check::Format;
-use super::{ConfigArgs, USAGE, fail, fail_on_config_errors, print};
+use super::{ConfigArgs, FINDINGS, FINE, USAGE, fail, fail_on_config_errors, print};
 
 /// Arguments of `explain`.
 #[derive(Debug, Args)]
@@ -37,7 +37,8 @@ The last four examples assume that SIZEGATE_CONFIG is set.
 
 Exit codes:
   0   The record or change is accepted, or only the limits were requested
-  1   The client, proxy or broker would refuse it, or --error found a size error
+  1   The client, proxy or broker would refuse it (or, with --fail-on-divert,
+      divert it), or --error found a size error
   2   The topic's limits could not be read, or --error found no size error
   64  Invalid configuration or usage")]
 pub struct ExplainArgs {
@@ -121,6 +122,16 @@ pub struct ExplainArgs {
     pub output: Format,
 }
 
+/// [`ExplainArgs`], which released programs construct and which therefore cannot grow, with the later arguments.
+#[derive(Debug, Args)]
+pub(super) struct AllArgs {
+    #[command(flatten)]
+    pub released: ExplainArgs,
+    /// Also exit with 1 if the record would be diverted
+    #[arg(long, conflicts_with = "set")]
+    pub fail_on_divert: bool,
+}
+
 /// Lists the known clients in the help, and also accepts software names, which the question resolves.
 #[derive(Clone)]
 struct ClientParser;
@@ -144,25 +155,41 @@ impl TypedValueParser for ClientParser {
 
 /// Prints the explanation.
 pub fn run(args: ExplainArgs) -> ExitCode {
+    run_all(&AllArgs {
+        released: args,
+        fail_on_divert: false,
+    })
+}
+
+pub(super) fn run_all(all: &AllArgs) -> ExitCode {
+    let args = &all.released;
     let is_json = args.output == Format::Json;
-    let question = match question(&args) {
+    let question = match question(args) {
         Ok(question) => question,
         Err(error) => return fail(is_json, USAGE, &error),
     };
     let result = match &args.error {
-        Some(error) => pasted::run(&args, error, &question),
+        Some(error) => pasted::run(args, error, &question),
         None if !args.set.is_empty() => {
-            return set::run(&args).unwrap_or_else(|failure| report(is_json, failure));
+            return set::run(args).unwrap_or_else(|failure| report(is_json, failure));
         }
         None => {
-            let mut producer = producer(&args, Producer::default());
+            let mut producer = producer(args, Producer::default());
             // Some libraries send a batch uncompressed if it does not shrink.
             producer
                 .compression
                 .take_if(|_| args.value_file.is_some() && question.compressed_bytes.is_none());
-            source::ask(&args, &question, &producer)
+            source::ask(args, &question, &producer)
         }
     };
+    let result = result.map(|reply| Reply {
+        code: if all.fail_on_divert && reply.code == FINE && reply.is_diverted() {
+            FINDINGS
+        } else {
+            reply.code
+        },
+        ..reply
+    });
     match result {
         Ok(Reply { json, code, .. }) if is_json => {
             print(&format!("{json:#}\n"));

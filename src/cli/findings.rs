@@ -6,8 +6,12 @@ use sizegate_protocol::text::{grouped, paragraph, shell_command};
 /// The maximum number of topics named per finding. The rest are only counted.
 const MAX_NAMED_TOPICS: usize = 5;
 
+/// The maximum number of values shown for a finding whose topics are not all named.
+const MAX_VALUES: usize = 10;
+
 /// The starts of the commands that a fix can contain.
-const TOOLS: [&str; 3] = [
+const TOOLS: [&str; 4] = [
+    "for topic in ",
     "kafka-configs.sh --",
     "kafka-topics.sh --",
     "kafka-acls.sh --",
@@ -27,12 +31,16 @@ pub(super) fn describe(finding: &Finding) -> String {
         &format!("{:<8}{}  ", finding.severity.label(), finding.rule),
         &topics.join(" "),
     );
-    text.extend(
-        finding
-            .values
-            .iter()
-            .map(|value| paragraph("  value  ", &format_value(value))),
-    );
+    let shown = if finding.topics.len() > MAX_NAMED_TOPICS {
+        MAX_VALUES
+    } else {
+        usize::MAX
+    };
+    let values = finding.values.iter().take(shown);
+    text.extend(values.map(|value| paragraph("  value  ", &format_value(value))));
+    if let Some(more @ 1..) = finding.values.len().checked_sub(shown) {
+        text += &paragraph("  value  ", &format!("and {more} more (see --output json)"));
+    }
     text += &paragraph("  why    ", &finding.why);
     text += &instructions("  fix    ", &finding.fix);
     text.extend(

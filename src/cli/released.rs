@@ -42,7 +42,7 @@ impl Command {
             AnyCommand::Check(args) => Self::Check(args),
             AnyCommand::Suggest(args) => Self::Suggest(args),
             AnyCommand::Align(args) => Self::Align(args),
-            AnyCommand::Explain(args) => Self::Explain(args),
+            AnyCommand::Explain(args) if !args.fail_on_divert => Self::Explain(args.released),
             AnyCommand::Claim(args) => Self::Claim(args),
             AnyCommand::Probe(args) => Self::Probe(args),
             AnyCommand::Scan(args) => Self::Scan(args),

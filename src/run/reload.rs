@@ -63,6 +63,7 @@ impl Reloader {
     ) {
         let mut secrets = self.secret_files();
         let mut applied = Ok(Vec::new());
+        let mut was_readable = seen.is_some();
         loop {
             let is_requested = tokio::select! {
                 () = shutdown.cancelled() => return,
@@ -72,6 +73,12 @@ impl Reloader {
             let config = self.config.load_full();
             let has_new_certificates = certificates.poll(is_requested, &config, &self.shared).await;
             let content = self.content().await;
+            if std::mem::replace(&mut was_readable, content.is_some()) && content.is_none() {
+                tracing::warn!(
+                    target: "sizegate::run::reload",
+                    "the configuration file is missing or unreadable; keeping the current configuration, but a restart will fail"
+                );
+            }
             // A configuration that came through a pipe cannot be read again.
             let is_readable = content.is_some() || self.path.is_none();
             let has_new_config =

@@ -5,11 +5,12 @@ use std::sync::Arc;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use sizegate_cluster::Topic;
 use sizegate_config::{Codecs, Config, TopicConfig};
-use sizegate_policy::explain;
-use sizegate_policy::explain::{Answer, BadQuestion, ExplainInputs, Producer, Question};
-use sizegate_policy::findings::{Commands, UnreadFact};
+use sizegate_policy::ClientRules;
+use sizegate_policy::explain::Producer;
+use sizegate_policy::findings::Commands;
 use sizegate_proxy::{Shared, instance_name};
 
+use super::answer::answer;
 use crate::admin::{
     Access, AdminOptions, AdminState, ControlPlaneView, LimitView, Readiness, ReloadView, Replicas,
     StatusView, TopicView,
@@ -175,56 +176,15 @@ fn status_view(
     }
 }
 
-/// Answers an `explain` request from cached state, without contacting the cluster.
-fn answer(
-    shared: &Shared,
-    config: &Config,
-    question: &Question,
-    producer: &Producer,
-) -> Result<Answer, BadQuestion> {
-    let topic_facts = |name: &str| Some(shared.cluster.known_facts(&*shared.cluster.topic(name)?));
-    let facts = topic_facts(&question.topic);
-    let mut unseen: Vec<UnreadFact> = Vec::new();
-    let status = shared.cluster.status();
-    // If all topics are visible, an unknown topic does not exist.
-    if facts.is_none() && status.is_up && status.missing_rights.is_none() {
-        question.check()?;
-        return Err(BadQuestion::UnknownTopic(question.topic.clone()));
-    }
-    unseen.extend(
-        status
-            .missing_rights
-            .map(|what| UnreadFact { what, grant: None }),
-    );
-    unseen.extend(status.error.map(|error| UnreadFact {
-        what: format!("the control plane is down, so limits may have changed: {error}"),
-        grant: None,
-    }));
-    if facts.is_none() {
-        unseen.push(UnreadFact {
-            what: format!("topic {} is unknown to the control plane", question.topic),
-            grant: None,
-        });
-    }
-    let known = ExplainInputs {
-        config,
-        policy: &shared.policy.load(),
-        topic: facts.as_ref(),
-        brokers: &shared.cluster.broker_facts(),
-        batch_limit_of: &|topic| Some(shared.cluster.topic(topic)?.batch_limit()?.0),
-        unseen,
-    };
-    explain::answer_for(question, producer, &known, &topic_facts)
-}
-
 fn topic_view(shared: &Shared, topic: &Topic) -> TopicView {
     let all = shared.policy.load();
     let policy = all.for_topic(&topic.name);
     let rule = all.rule_for(&topic.name);
+    let in_effect = all.rule_in_effect(&topic.name, &ClientRules::default());
     let metrics = shared.metrics.known_topic(&topic.name);
     TopicView {
         topic: topic.name.to_string(),
-        rule: rule.map(|rule| rule.name.clone()),
+        rule: in_effect.map(|rule| rule.name.clone()),
         action: policy.action,
         limits: shared
             .limits_under(&policy, Some(topic))

@@ -33,6 +33,19 @@ await run({
     assert.match(first, /noisy-5; this producer stops after a refusal, so the counts are a lower bound/);
   },
 
+  "the refusals of a probe rank last": async (open) => {
+    const page = await open();
+    await page.route("**/api/v1/refusals/recent*", async (route) => {
+      const json = await (await route.fetch()).json();
+      for (const group of json.groups) if (group.topic === lossy) group.topic = `sizegate-probe-0000001f-like-${lossy}`;
+      await route.fulfill({ json });
+    });
+    await page.reload();
+    await go(page, "#/refusals");
+    const rows = page.getByRole("table", { name: "Refusals in the last hour" }).getByRole("row");
+    assert.match(await rows.last().innerText(), /^sizegate-probe-/);
+  },
+
   "a diversion is named and counted": async (open) => {
     const page = await open({ hash: "#/refusals" });
     const rows = await texts(page.getByRole("table", { name: "Refusals in the last hour" }).getByRole("row"));

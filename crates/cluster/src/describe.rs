@@ -9,12 +9,13 @@ use kafka_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult,
 };
 use kafka_protocol::protocol::StrBytes;
+use sizegate_policy::findings::Cleanup;
 use sizegate_protocol::error_code::{
     CLUSTER_AUTHORIZATION_FAILED, TOPIC_AUTHORIZATION_FAILED, UNKNOWN_TOPIC_OR_PARTITION,
 };
 use sizegate_protocol::vocabulary::{
-    COMPRESSION_TYPE, CompressionType, MAX_DECOMPRESSED_MESSAGE_BYTES, MAX_MESSAGE_BYTES,
-    SEGMENT_BYTES,
+    CLEANUP_POLICY, COMPRESSION_TYPE, CompressionType, MAX_DECOMPRESSED_MESSAGE_BYTES,
+    MAX_MESSAGE_BYTES, SEGMENT_BYTES,
 };
 use tokio::time::Instant;
 
@@ -83,6 +84,13 @@ pub(crate) async fn describe(
         let outcome = outcome(result);
         if outcome == DescribeOutcome::Read {
             let (own, inherited) = parse_configs(&result.configs);
+            let cleanup = result
+                .configs
+                .iter()
+                .find(|config| config.name.as_str() == CLEANUP_POLICY);
+            topic.learn_cleanup(
+                cleanup.and_then(|config| Cleanup::read(config.value.as_ref()?.as_str())),
+            );
             topic.learn(&own, sent_at);
             if let Some(node) = &node {
                 node.learn(&inherited, sent_at);
@@ -99,6 +107,7 @@ fn resource(topic: &Topic) -> DescribeConfigsResource {
         SEGMENT_BYTES,
         COMPRESSION_TYPE,
         MAX_DECOMPRESSED_MESSAGE_BYTES,
+        CLEANUP_POLICY,
     ];
     DescribeConfigsResource::default()
         .with_resource_type(RESOURCE_TOPIC)

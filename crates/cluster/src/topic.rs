@@ -8,6 +8,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicI32};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
+use sizegate_policy::findings::Cleanup;
 use sizegate_protocol::vocabulary::{CompressionType, LimitSource};
 use uuid::Uuid;
 
@@ -35,6 +37,8 @@ pub struct Topic {
     read_at: AtomicInstant,
     batch_limit: BatchLimitCell,
     settings: TopicConfigsCell,
+    /// Only advice depends on this, so no request takes the lock unless it is refused.
+    cleanup: Mutex<Option<Cleanup>>,
 }
 
 impl Topic {
@@ -50,6 +54,7 @@ impl Topic {
             read_at: AtomicInstant::default(),
             batch_limit: BatchLimitCell::default(),
             settings: TopicConfigsCell::default(),
+            cleanup: Mutex::new(None),
         }
     }
 
@@ -87,6 +92,15 @@ impl Topic {
             _ => own,
         };
         effective.map(|(compression, _)| compression)
+    }
+
+    /// Returns the `cleanup.policy` that was read last.
+    pub fn cleanup(&self) -> Option<Cleanup> {
+        *self.cleanup.lock()
+    }
+
+    pub(crate) fn learn_cleanup(&self, cleanup: Option<Cleanup>) {
+        *self.cleanup.lock() = cleanup;
     }
 
     /// Returns the limits that were read last, from any broker, or `None` before the first response.

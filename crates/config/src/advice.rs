@@ -2,6 +2,7 @@
 //! `run` logs it.
 
 mod redundant_limits;
+mod slips;
 
 use sizegate_protocol::vocabulary::{Action, BATCHING_BYTES};
 use url::{Host, Url};
@@ -30,6 +31,7 @@ impl Config {
         self.advise_on_split_subjects(&mut advice);
         self.advise_on_negations(&mut advice);
         self.advise_on_padded_keys(&mut advice);
+        advice.extend(slips::find(self));
         advice.extend(self.memory_plan().socket_warning());
         advice
     }
@@ -284,8 +286,7 @@ impl Config {
             let large = match action {
                 Action::Offload | Action::Divert => "",
                 _ => {
-                    ", and set the client's own size limit (librdkafka: message.max.bytes) or action: offload so that a \
-                     large record does not fail its batch"
+                    ", with action: divert or offload so that a large record does not fail its batch"
                 }
             };
             let small = match limits.batch_bytes {

@@ -34,6 +34,25 @@ pub(crate) fn find(config: &Config, report: &mut Report) {
 }
 
 impl Config {
+    /// Returns each rule without `topic_config` that takes topics from a later rule with one, together with that rule.
+    pub(crate) fn rules_hiding_topic_config(&self) -> Vec<(&Rule, &Rule)> {
+        let rules = || self.rules.iter().enumerate();
+        let governing = RuleIndex::new(
+            rules().filter(|(_, rule)| rule.clients.is_none() && rule.topic_config.is_some()),
+        );
+        let hidden = |at: usize, rule: &Rule| {
+            let covering = rule
+                .topics
+                .iter()
+                .filter_map(|pattern| governing.first_covering(pattern, self.rules.len()));
+            self.rules.get(covering.filter(|later| *later > at).min()?)
+        };
+        let without = rules().filter(|(_, rule)| rule.topic_config.is_none());
+        without
+            .filter_map(|(at, rule)| Some((rule, hidden(at, rule)?)))
+            .collect()
+    }
+
     /// Returns the names of the rules that could never match if a rule for all clients and for `topics` came before them.
     pub fn rules_shadowed_by(&self, topics: &[TopicPattern]) -> Vec<&str> {
         let first = self.rules.first().map(|rule| Rule {

@@ -53,3 +53,14 @@ pub(crate) fn decode_text(bytes: &[u8]) -> Option<String> {
     };
     Some(text.trim_start_matches('\u{feff}').to_owned())
 }
+
+/// Returns the number of the first line that is not UTF-8. Binary files and UTF-16 have zero bytes, and no such lines.
+pub(crate) fn first_invalid_line(bytes: &[u8]) -> Option<usize> {
+    if bytes.contains(&0) {
+        return None;
+    }
+    let mut lines = (1..).zip(bytes.split(|byte| *byte == b'\n'));
+    lines
+        .find(|(_, line)| str::from_utf8(line).is_err())
+        .map(|(number, _)| number)
+}

@@ -75,23 +75,27 @@ pub(crate) fn merge(
 
 fn read_file(path: &Path, report: &mut Report) -> Option<Value> {
     let name = path.display().to_string();
-    let text = files::read_bounded(path).and_then(|bytes| {
-        // UTF-16 without a byte order mark is valid UTF-8, with a zero in every other byte.
-        let text = files::decode_text(&bytes).filter(|text| !text.chars().take(2).any(|c| c == '\0'));
-        text.ok_or_else(|| {
-            std::io::Error::other(
-                "the file is not UTF-8 text: check the path and the encoding. Save it as UTF-8; UTF-16 is read only \
-                 with a byte order mark",
-            )
-        })
-    });
-    match text {
-        Ok(text) => yaml::read(&name, &text, report),
+    let bytes = match files::read_bounded(path) {
+        Ok(bytes) => bytes,
         Err(error) => {
             report.add_at(name, "", format!("cannot be read: {error}"));
-            None
+            return None;
         }
-    }
+    };
+    // UTF-16 without a byte order mark is valid UTF-8, with a zero in every other byte.
+    let Some(text) =
+        files::decode_text(&bytes).filter(|text| !text.chars().take(2).any(|c| c == '\0'))
+    else {
+        let line = files::first_invalid_line(&bytes).map(|line| format!(":{line}"));
+        report.add_at(
+            name + &line.unwrap_or_default(),
+            "",
+            "cannot be read: the file is not UTF-8 text: check the path and the encoding. Save it as UTF-8; UTF-16 is read \
+             only with a byte order mark",
+        );
+        return None;
+    };
+    yaml::read(&name, &text, report)
 }
 
 /// Reports and removes top-level keys such as `listener.bind` or `rules[7]`, which the `config` crate would treat as

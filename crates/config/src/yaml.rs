@@ -36,8 +36,11 @@ pub(crate) fn read(file: &str, text: &str, report: &mut Report) -> Option<Value>
         Ok(root) => Some(root),
         Err(YamlError { line, text: reason }) => {
             let quote = unquoted_variable(text, line).or_else(|| unquoted_pattern(text, line));
-            let quote = quote.map_or_else(String::new, |it| format!("; quote it: [\"{it}\"]"));
-            let text = format!("{reason}{quote}");
+            let in_list = quote.map(|it| format!("; quote it: [\"{it}\"]"));
+            let quote = unquoted_template(text, line)
+                .map(|it| format!("; quote it: \"{it}\""))
+                .or(in_list);
+            let text = format!("{reason}{}", quote.unwrap_or_default());
             reader.report.add_at(format!("{file}:{line}"), "", text);
             None
         }
@@ -81,6 +84,20 @@ fn unquoted_pattern(text: &str, line: usize) -> Option<&str> {
     words.find(|word| {
         (word.starts_with('*') || word.contains("{main}")) && word.chars().all(is_pattern)
     })
+}
+
+/// Finds an unquoted topic name with `{topic}`, which YAML reads as a mapping.
+fn unquoted_template(text: &str, line: usize) -> Option<&str> {
+    let line = text.lines().nth(line.checked_sub(1)?)?;
+    let word = line
+        .split([' ', ','])
+        .find(|word| word.contains("{topic}"))?;
+    let is_name = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
+    let (before, after) = word.split_once("{topic}")?;
+    // The braces that close an enclosing mapping are not part of the name.
+    let rest = after.trim_start_matches(is_name);
+    word.strip_suffix(rest)
+        .filter(|_| before.chars().all(is_name))
 }
 
 /// An error that stops parsing.

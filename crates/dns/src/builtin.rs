@@ -49,6 +49,11 @@ pub(super) async fn lookup(
     }
     // The domain of the host's own name applies only if there is no search list.
     let domain = config.domain().filter(|_| config.search().is_empty());
+    let names = search_names(
+        &name,
+        domain.into_iter().chain(config.search()),
+        options.ndots,
+    );
     options.timeout = options.timeout.max(HEAD_START);
     options.ip_strategy = LookupIpStrategy::Ipv4AndIpv6;
     options.use_hosts_file = ResolveHosts::Never;
@@ -58,14 +63,44 @@ pub(super) async fn lookup(
     // Hickory moves on after SERVFAIL, but not after REFUSED or a timeout. Each server therefore heads its own resolver.
     let resolvers = (0..servers.len()).map(|first| {
         let servers = servers.iter().skip(first).cloned().collect();
-        let config = ResolverConfig::from_parts(domain.cloned(), config.search().to_vec(), servers);
+        let config = ResolverConfig::from_parts(None, Vec::new(), servers);
         let builder = Resolver::builder_with_config(config, TokioRuntimeProvider::default());
         builder
             .with_options(options.clone())
             .build()
             .map_err(failure)
     });
-    first_answer(&name, resolvers, options.timeout).await
+    first_answer(&names, resolvers, options.timeout).await
+}
+
+/// Returns the absolute names to try, in the order of `resolv.conf(5)`.
+fn search_names<'a>(
+    name: &Name,
+    domains: impl Iterator<Item = &'a Name>,
+    ndots: usize,
+) -> Vec<Name> {
+    let domains = domains.filter(|_| !name.is_fqdn());
+    let mut names: Vec<Name> = domains
+        .filter_map(|domain| name.clone().append_domain(domain).ok())
+        .collect();
+    let is_first = usize::from(name.num_labels()) > ndots || name.is_localhost();
+    let mut absolute = name.clone();
+    absolute.set_fqdn(true);
+    names.insert(if is_first { 0 } else { names.len() }, absolute);
+    names
+}
+
+/// Returns the addresses of the first name that has any, or `None` if the server says of every name that it has none.
+async fn search(resolver: TokioResolver, names: Vec<Name>) -> io::Result<Option<Vec<IpAddr>>> {
+    let mut result = Ok(None);
+    for name in names {
+        match resolver.lookup_ip(name).await {
+            Ok(found) => return Ok(Some(found.iter().collect())),
+            Err(error) if error.is_no_records_found() => {}
+            Err(error) => result = Err(failure(error)),
+        }
+    }
+    result
 }
 
 /// Starts each resolver when the previous one has failed or used its head start, and returns the first addresses.
@@ -73,7 +108,7 @@ pub(super) async fn lookup(
 /// Once a server reports that the name does not exist, no further one is asked. Those already asked may still know the
 /// name, so they get the rest of `server_timeout`.
 async fn first_answer(
-    name: &Name,
+    names: &[Name],
     mut resolvers: impl Iterator<Item = io::Result<TokioResolver>>,
     server_timeout: Duration,
 ) -> io::Result<Vec<IpAddr>> {
@@ -82,21 +117,20 @@ async fn first_answer(
     let (mut is_unknown, mut last_error) = (false, None);
     while !is_unknown || started.elapsed() < server_timeout {
         if !is_unknown && let Some(resolver) = resolvers.next().transpose()? {
-            let name = name.clone();
-            running.spawn(async move { resolver.lookup_ip(name).await });
+            running.spawn(search(resolver, names.to_vec()));
         }
         let Ok(finished) = timeout(HEAD_START, running.join_next()).await else {
             continue;
         };
         match finished.transpose()? {
-            Some(Ok(found)) => return Ok(found.iter().collect()),
-            Some(Err(error)) if error.is_no_records_found() => is_unknown = true,
+            Some(Ok(Some(found))) => return Ok(found),
+            Some(Ok(None)) => is_unknown = true,
             Some(Err(error)) => last_error = Some(error),
             None => break,
         }
     }
     Err(match last_error {
-        Some(error) if !is_unknown => failure(error),
+        Some(error) if !is_unknown => error,
         _ => failure("Name or service not known"),
     })
 }
@@ -107,14 +141,23 @@ fn supported_settings(resolv_conf: &str) -> String {
         let mut words = line.split(['#', ';']).next()?.split_whitespace();
         let key = words.next()?;
         let is_supported = |word: &&str| match key {
-            "nameserver" => true,
+            "nameserver" => word
+                .split('%')
+                .next()
+                .is_some_and(|ip| ip.parse::<IpAddr>().is_ok()),
             "search" | "domain" => Name::from_str_relaxed(word).is_ok(),
             "options" => SUPPORTED_OPTIONS
                 .iter()
                 .any(|option| word.starts_with(option)),
             _ => false,
         };
-        let values: Vec<&str> = words.filter(is_supported).collect();
+        // The C library ignores the further words of a line that takes one value.
+        let max_values = if matches!(key, "nameserver" | "domain") {
+            1
+        } else {
+            usize::MAX
+        };
+        let values: Vec<&str> = words.take(max_values).filter(is_supported).collect();
         (!values.is_empty()).then(|| format!("{key} {}\n", values.join(" ")))
     });
     lines.collect()
@@ -163,9 +206,11 @@ mod tests {
         /// The same, but it answers only after its head start has ended.
         Slow(&'static [&'static str]),
         Fails(ResponseCode),
+        /// It refuses these names, and knows no others.
+        Refuses(&'static [&'static str]),
         Silent,
     }
-    use Server::{Fails, Knows, Silent, Slow};
+    use Server::{Fails, Knows, Refuses, Silent, Slow};
 
     async fn serve(socket: UdpSocket, server: Server) {
         if let Slow(_) = server {
@@ -178,6 +223,10 @@ mod tests {
             match server {
                 Silent => continue,
                 Fails(code) => message.metadata.response_code = code,
+                Refuses(names) if names.contains(&&*query.name().to_ascii()) => {
+                    message.metadata.response_code = ResponseCode::Refused;
+                }
+                Refuses(_) => message.metadata.response_code = ResponseCode::NXDomain,
                 Knows(names) | Slow(names) => match names
                     .iter()
                     .position(|name| *name == query.name().to_ascii())
@@ -265,6 +314,33 @@ mod tests {
         ] {
             let servers = [failing, &[Knows(KAFKA)]].concat();
             assert_eq!(resolved_by(&servers, "").await, "10.0.0.1", "{servers:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_refused_name_goes_to_the_next_server_although_its_search_domains_do_not_exist() {
+        for options in ["", "options ndots:1"] {
+            assert_eq!(
+                resolved_by(&[Refuses(KAFKA), Knows(KAFKA)], options).await,
+                "10.0.0.1",
+                "{options}"
+            );
+        }
+    }
+
+    #[tokio::test]
+    async fn only_the_first_word_of_a_nameserver_line_counts() {
+        let port = name_servers(&[Knows(&[]), Knows(KAFKA)]).await;
+        for resolv_conf in [
+            "nameserver 127.0.0.2 primary",
+            "nameserver 127.0.0.2 127.0.0.1",
+            "nameserver dns\nnameserver 127.0.0.2",
+        ] {
+            assert_eq!(
+                first("kafka.prod", "", resolv_conf, port).await,
+                "10.0.0.1",
+                "{resolv_conf}"
+            );
         }
     }
 

@@ -6,7 +6,7 @@
 //! |---|---|
 //! | Resolve the question | `case`, `record`, `limits`, `clients` |
 //! | Predict the outcome | `checks` (clients and brokers); `gates`, `offloaded` and `memory` (sizegate); `members`, `symptom` |
-//! | Advise | `changes`, from which `remedy` is derived |
+//! | Advise | `changes`, from which `remedy` is derived; `divert` |
 //! | Read an error message | `diagnosis` |
 //! | Present the result | `answer`, `text`, `wrap` |
 //!
@@ -19,6 +19,7 @@ mod changes;
 mod checks;
 mod clients;
 mod diagnosis;
+mod divert;
 mod gates;
 mod limits;
 mod members;
@@ -93,6 +94,12 @@ pub enum BadQuestion {
     UnknownTopic(String),
 }
 
+/// Returns the name in [`client_names`] of the program or library that a client's id and software (`name/version`) show.
+pub fn client_name(client_id: &str, software: Option<&str>) -> Option<&'static str> {
+    clients::program_of(client_id, software)
+        .or_else(|| clients::library_of(client_id, software).map(Library::label))
+}
+
 /// Returns the names of the libraries and log shippers whose limits are known, followed by the frameworks, which use the Java producer.
 pub fn client_names() -> Vec<&'static str> {
     let libraries = clients::PROFILES.iter().map(|profile| profile.label);
@@ -115,7 +122,10 @@ impl Question {
     fn known_profile(&self) -> Option<&'static clients::Profile> {
         let label = match &self.client {
             Some(client) => clients::label_of(client),
-            None => Library::of(None, self.client_id.as_deref()).map(Library::label),
+            None => self
+                .client_id
+                .as_deref()
+                .and_then(|id| client_name(id, None)),
         };
         let named = clients::PROFILES
             .iter()

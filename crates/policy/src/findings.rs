@@ -19,6 +19,7 @@ pub mod facts;
 mod families;
 pub mod governed;
 mod internal_topics;
+mod merged;
 mod prerequisites;
 #[cfg(test)]
 mod tests;
@@ -34,6 +35,7 @@ pub use facts::{
     TopicRetention, UnreadFact,
 };
 pub use internal_topics::{InternalTopicOwner, internal_topic_owner};
+pub use merged::merge_by_cause;
 use serde::Serialize;
 use sizegate_config::Config;
 use sizegate_protocol::vocabulary::{

@@ -50,12 +50,10 @@ const NAMES: &[(&str, Library)] = &[
 
 impl Library {
     /// [`Library::fewer_records`] for a client that was not recognised.
-    pub const FEWER_RECORDS_ANY: &str = "Lower the producer's batch.size (kafkajs: split the messages over more send() \
-        calls) or your client library's equivalent";
+    pub const FEWER_RECORDS_ANY: &str = "Lower the producer's batch size";
 
     /// [`Library::smaller_requests`] for a client that was not recognised.
-    pub(crate) const SMALLER_REQUESTS_ANY: &str = "Lower the producer's request size limit (Java: max.request.size; \
-        librdkafka: message.max.bytes; kafkajs: split the messages over more send() calls)";
+    pub(crate) const SMALLER_REQUESTS_ANY: &str = "Lower the producer's request size or batch size";
 
     /// Recognises a library by its software name and version or, failing that, by the client id.
     pub fn of(software: Option<(&str, &str)>, client_id: Option<&str>) -> Option<Self> {

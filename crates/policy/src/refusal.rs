@@ -13,7 +13,8 @@ mod tail;
 
 use std::sync::Arc;
 
-pub use cost::{collateral_records, describe_cost, is_record_at_fault};
+pub(crate) use cost::UNTIL_REDRIVEN;
+pub use cost::{collateral_records, describe_cost, is_diverting_advisable, is_record_at_fault};
 pub use others::describe_other_limits;
 pub use sentence::MEMORY_LIMIT;
 pub use sentence::describe_batch;
@@ -129,6 +130,7 @@ impl Refusal {
                 || {
                     with_framework_hint(
                         default_remedy(&violation, facts.as_ref(), library),
+                        &violation.limit,
                         framework,
                     )
                 },

@@ -170,11 +170,20 @@ impl Policy {
 
     /// Returns the first rule that matches both the topic and the client.
     pub fn rule_for_client(&self, topic: &str, client: &ClientRules) -> Option<&Rule> {
+        self.rules.get(self.first_rule(topic, client)?)
+    }
+
+    /// Returns the position of [`Policy::rule_for_client`].
+    pub(crate) fn first_rule(&self, topic: &str, client: &ClientRules) -> Option<usize> {
         let matching = self.topics.matching(topic).into_iter();
         matching
             .filter(|rule| self.clients.applies_to(*rule, client))
             .min()
-            .and_then(|index| self.rules.get(index))
+    }
+
+    /// Returns whether the rule at this position matches a topic, even if an earlier one does too.
+    pub(crate) fn rule_matches(&self, rule: usize, topic: &str) -> bool {
+        self.topics.matching(topic).contains(&rule)
     }
 
     /// Returns the rules that match a topic but apply only to some clients.
@@ -289,7 +298,7 @@ impl Policy {
 }
 
 /// Returns the side topic of `topic`, or `None` if it is internal or a side topic itself.
-fn side_topic(template: &str, topic: &str) -> Option<String> {
+pub(crate) fn side_topic(template: &str, topic: &str) -> Option<String> {
     let template = TopicTemplate::new(template);
     (!template.is_exempt(topic)).then(|| template.of(topic))
 }

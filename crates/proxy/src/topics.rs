@@ -68,6 +68,19 @@ pub(crate) struct TopicHandle {
 }
 
 impl TopicHandle {
+    /// Returns whether to advise diverting this topic's records, for a producer without sequence numbers.
+    pub(crate) fn is_diverting_advisable(
+        &self,
+        framework: Option<sizegate_policy::Framework>,
+    ) -> bool {
+        let cleanup = self.known.as_ref().and_then(|known| known.cleanup());
+        sizegate_policy::is_diverting_advisable(
+            &self.name,
+            cleanup.is_some_and(|cleanup| cleanup.compacts),
+            framework,
+        )
+    }
+
     /// Returns the approximate memory in use.
     pub(crate) fn remembered_bytes(&self) -> usize {
         let member_bytes = size_of::<Option<Arc<sizegate_cluster::Topic>>>();

@@ -72,6 +72,7 @@ async function diagnose(error, question) {
   return [
     el("div", { class: "outcome over" },
       el("p", {}, prose(found.verdict)),
+      found.safest && !found.is_answerable ? el("p", {}, prose(found.safest)) : null,
       el("ul", { class: "plain" }, found.causes.map(({ text, change }) => el("li", {}, el("p", {}, prose(text)), change && (!found.is_answerable || (found.refused_by === "client" && !found.question.max_request_size)) ? pasted(change) : null))),
       found.missing.length ? el("p", {}, `The message does not give the ${found.missing.join(" or the ")}. Add what you know above.`) : null),
     found.is_answerable ? await answer(found.question, `?producer=${encodeURIComponent(JSON.stringify(found.producer))}`) : null,
@@ -105,11 +106,12 @@ function read(form) {
 }
 
 function explained(explanation) {
-  const { verdict, checks, remedy, limits, unseen, passes, changes = [], notes = [] } = explanation;
+  const { verdict, checks, remedy, limits, unseen, passes, safest, changes = [], notes = [] } = explanation;
   return [
     el("div", { class: passes === false ? "outcome over" : "outcome" },
       el("p", {}, prose(verdict || "No sizes were entered. The effective limits are listed below.")),
       el("p", {}, explanation.rule ? `Rule “${explanation.rule}”` : "No matching rule", `, action ${explanation.action}.`),
+      safest ? el("p", {}, prose(safest)) : null,
       notes.map((note) => el("p", {}, prose(note)))),
     changes.length ? el("section", { "aria-labelledby": "h-changes" }, el("h2", { id: "h-changes" }, "Changes to make"),
       el("ol", { class: "changes" }, changes.map((change) => el("li", {}, pasted(change))))) : null,

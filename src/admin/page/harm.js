@@ -5,6 +5,7 @@ import { count } from "./words.js";
 /**
  * The fields of a group from `/api/v1/refusals/recent` that measure harm. An older replica omits the optional ones.
  * @typedef {object} Group
+ * @property {string} topic
  * @property {boolean} is_observed
  * @property {number} last_ten_minutes
  * @property {number} last_hour
@@ -15,11 +16,19 @@ import { count } from "./words.js";
  */
 
 /**
+ * Returns whether a group's refusals are those that `sizegate probe` provokes on its scratch topic.
+ * @param {Group} group
+ * @returns {boolean}
+ */
+export const isProbe = (group) => group.topic.startsWith("sizegate-probe-");
+
+/**
  * Returns the sort keys, most significant first. A diverted record can be sent back, so it ranks below a refused one.
  * @param {Group} group
  * @returns {number[]}
  */
 const harm = (group) => [
+  !isProbe(group),
   !group.is_observed,
   group.producer_stops,
   group.collateral_records,

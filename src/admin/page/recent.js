@@ -1,7 +1,7 @@
 // The last hour's refusals, by topic, gate and client: what whoever is woken needs first.
 
 import { el, link, table } from "./dom.js";
-import { byHarm, cost } from "./harm.js";
+import { byHarm, cost, isProbe } from "./harm.js";
 import { whose } from "./replicas.js";
 import { ago, clock, count, isInvalidTicket, number, size } from "./words.js";
 
@@ -12,7 +12,7 @@ const gateOf = (group) => group.gate ?? "broker";
 const verb = (group) => (group.is_diverted ? "had records diverted" : group.is_observed ? "would have been refused" : group.refused_by === "broker" ? "refused by the broker" : "refused");
 const since = (at) => ago((Date.now() - new Date(at)) / 1000);
 const keyOf = (group) => `${group.topic} ${gateOf(group)} ${group.client_id} ${group.refused_by} ${group.is_observed} ${group.is_diverted}`;
-const severity = (group) => (group.is_observed || group.is_diverted ? "near" : "over");
+const severity = (group) => (group.is_observed || group.is_diverted || isProbe(group) ? "near" : "over");
 const client = (group) => el("bdi", {}, group.client_id || "(no client ID)");
 
 /** A link to the last refusal of the group. */

@@ -3,7 +3,9 @@
 use std::io::Read as _;
 
 use serde_json::{Value, json};
-use sizegate_policy::explain::{Diagnosis, NOT_RECOGNISED, Question, diagnose};
+use sizegate_policy::Library;
+use sizegate_policy::explain::{Diagnosis, NOT_RECOGNISED, Question, client_name, diagnose};
+use sizegate_protocol::text::paragraph;
 
 use super::source::{self, Failure, Reply};
 use super::{ExplainArgs, producer};
@@ -24,13 +26,44 @@ pub(super) fn run(args: &ExplainArgs, error: &str, given: &Question) -> Result<R
         read.map_err(|error| Failure::Other(FAILED, format!("standard input: {error}")))?;
     }
     let is_truncated = bytes.len() as u64 > MAX_INPUT_BYTES;
-    let Some(mut diagnosis) = diagnose(&String::from_utf8_lossy(&bytes), given) else {
-        let reason = if is_truncated {
-            TRUNCATED
-        } else {
-            NOT_RECOGNISED
-        };
-        return Err(Failure::Other(FAILED, reason.to_owned()));
+    let pasted = diagnose(&String::from_utf8_lossy(&bytes), given);
+    let latest = match &pasted {
+        // The user who names no topic asks only about the text, unless that leaves the cause open.
+        Some(known) if given.topic.is_empty() && !known.may_be_logged() => Ok(Latest::NotAsked),
+        _ => latest_refusal(args, given, pasted.as_ref()),
+    };
+    let (latest, looked_up) = match latest {
+        Err(failure) if pasted.is_none() => return Err(failure),
+        Err(failure) => (Latest::NotAsked, Err(failure)),
+        Ok(latest) => (latest, Ok(())),
+    };
+    let mut note = String::new();
+    let mut diagnosis = match (pasted, latest) {
+        (Some(known), Latest::Found(found)) if !known.may_be_logged() => {
+            // The text names its own cause, which another refusal must not replace.
+            if known.refused_by != found.refused_by {
+                note = format!("\n{}", paragraph("Note: ", &found.verdict));
+            }
+            known
+        }
+        (_, Latest::Found(found)) => *found,
+        (Some(mut known), Latest::Missing) if known.may_be_logged() => {
+            known.verdict = format!(
+                "The message does not say who refused the record, and this proxy remembers no refusal of such a client for {}. \
+                 Another replica may.",
+                known.question.topic
+            );
+            known
+        }
+        (Some(known), _) => known,
+        (None, _) => {
+            let reason = if is_truncated {
+                TRUNCATED
+            } else {
+                NOT_RECOGNISED
+            };
+            return Err(Failure::Other(FAILED, reason.to_owned()));
+        }
     };
     if is_truncated {
         eprintln!("sizegate: {TRUNCATED}");
@@ -38,7 +71,7 @@ pub(super) fn run(args: &ExplainArgs, error: &str, given: &Question) -> Result<R
     let has_cluster = args.proxy.is_some()
         || args.config.config.is_some()
         || args.config.bootstrap_servers.is_some();
-    let reply = look_up(args, &mut diagnosis).and_then(|()| {
+    let reply = looked_up.and_then(|()| {
         let ask = || {
             source::ask(
                 args,
@@ -53,6 +86,8 @@ pub(super) fn run(args: &ExplainArgs, error: &str, given: &Question) -> Result<R
     let (text, mut json, code) = match reply {
         Ok(None) => (diagnosis.text(), json!({}), FINDINGS),
         Ok(Some(reply)) => {
+            // The answer knows the topic and its rule, so it decides whether to advise diverting.
+            diagnosis.safest = None;
             // Otherwise, the settings have changed since, or the error depends on something that the question lacks.
             let is_reproduced = reply.code == FINDINGS
                 && diagnosis.refused_by == reply.json.get("refused_by").and_then(Value::as_str);
@@ -73,19 +108,27 @@ pub(super) fn run(args: &ExplainArgs, error: &str, given: &Question) -> Result<R
     if let Value::Object(fields) = &mut json {
         fields.insert("diagnosis".to_owned(), json!(diagnosis));
     }
-    let text = text + &diagnosis.next_step(has_cluster);
+    let text = text + &note + &diagnosis.next_step(has_cluster);
     Ok(Reply { text, json, code })
 }
 
-/// Replaces the diagnosis of a bare error with that of the topic's latest refusal, if the proxy remembers one.
-fn look_up(args: &ExplainArgs, diagnosis: &mut Diagnosis) -> Result<(), Failure> {
-    let topic = diagnosis.question.topic.clone();
-    let Some(url) = args
-        .proxy
-        .as_ref()
-        .filter(|_| source::is_topic_name(&topic) && diagnosis.may_be_logged())
-    else {
-        return Ok(());
+/// The result of asking the proxy for a topic's latest refusal.
+enum Latest {
+    NotAsked,
+    Missing,
+    Found(Box<Diagnosis>),
+}
+
+/// Diagnoses the latest refusal that the proxy remembers for the topic and for the library that wrote the pasted text.
+fn latest_refusal(
+    args: &ExplainArgs,
+    given: &Question,
+    pasted: Option<&Diagnosis>,
+) -> Result<Latest, Failure> {
+    let asked = pasted.map_or(given, |pasted| &pasted.question);
+    let topic = &asked.topic;
+    let Some(url) = args.proxy.as_ref().filter(|_| source::is_topic_name(topic)) else {
+        return Ok(Latest::NotAsked);
     };
     let list = source::request(
         args,
@@ -93,24 +136,47 @@ fn look_up(args: &ExplainArgs, diagnosis: &mut Diagnosis) -> Result<(), Failure>
         &format!("/api/v1/refusals?topic={topic}&limit=1000"),
         None,
     )?;
-    let refusals = list.get("refusals").and_then(Value::as_array);
-    let latest = refusals.into_iter().flatten().find_map(|refusal| {
+    let read = |refusal: &Value, is_same_library: Option<bool>| {
         let field = |name| Some(refusal.get(name)?.as_str()?.replace(char::is_control, ""));
-        let client_id = field("client_id").filter(|id| args.client_id.as_ref().is_none_or(|given| given == id))?;
-        let question = Question { client: diagnosis.question.client.clone(), client_id: Some(client_id.clone()), ..Question::default() };
-        let mut found = diagnose(&field("text")?, &question).filter(|found| found.refused_by.is_some())?;
-        (found.producer.principal, found.producer.software) = (field("principal"), field("software"));
-        let at = field("at")?;
-        found.verdict = format!("The latest refusal for {topic} was at {at}, for client {client_id}; check that it is yours. {}", found.verdict);
-        Some(found)
-    });
-    match latest {
-        Some(found) => *diagnosis = found,
-        None => {
-            diagnosis.verdict = format!(
-                "The message does not say who refused the record, and this proxy remembers no refusal for {topic}. Another replica may."
-            )
+        let client_id = field("client_id")
+            .filter(|id| given.client_id.as_ref().is_none_or(|given| given == id))?;
+        let software = field("software").filter(|software| !software.is_empty());
+        if pasted.and_then(|pasted| pasted.is_from(&client_id, software.as_deref()))
+            != is_same_library
+        {
+            return None;
         }
-    }
-    Ok(())
+        let recorded = client_name(&client_id, software.as_deref());
+        // The text can name a program, such as a log shipper, that the proxy knows only by its library.
+        let is_program = recorded.is_some_and(|name| Library::from_label(name).is_none());
+        let named = asked
+            .client
+            .clone()
+            .filter(|_| given.client.is_some() || !is_program);
+        let question = Question {
+            client: named.or(recorded.map(str::to_owned)),
+            client_id: Some(client_id.clone()),
+            ..Question::default()
+        };
+        let mut found =
+            diagnose(&field("text")?, &question).filter(|found| found.refused_by.is_some())?;
+        (found.producer.principal, found.producer.software) = (field("principal"), software);
+        found.verdict = format!(
+            "The latest refusal for {topic} was at {}, for client {client_id}; check that it is yours. {}",
+            field("at")?,
+            found.verdict
+        );
+        Some(Box::new(found))
+    };
+    let refusals = || {
+        list.get("refusals")
+            .and_then(Value::as_array)
+            .into_iter()
+            .flatten()
+    };
+    // A client of an unknown library may have written any text.
+    let latest = [Some(true), None]
+        .into_iter()
+        .find_map(|is_same| refusals().find_map(|refusal| read(refusal, is_same)));
+    Ok(latest.map_or(Latest::Missing, Latest::Found))
 }

@@ -7,10 +7,10 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use sizegate_cluster::{Cluster, TopicSelection};
 use sizegate_config::patterns::MAIN;
-use sizegate_config::{AdminToken, Config, ConfigErrors, MemoryLimit};
+use sizegate_config::{AdminToken, Config, ConfigErrors, MemoryLimit, TopicPattern};
 use sizegate_net::http::{Get, Scheme, Server};
 use sizegate_policy::Policy;
-use sizegate_policy::explain::{ExplainInputs, Producer, Question, answer_for};
+use sizegate_policy::explain::{CheckOutcome, ExplainInputs, Producer, Question, answer_for};
 use sizegate_policy::findings::{ClusterFacts, Commands, Comparison, TopicFacts};
 use sizegate_protocol::text::printable;
 
@@ -29,6 +29,21 @@ pub(super) struct Reply {
     pub text: String,
     pub json: Value,
     pub code: u8,
+}
+
+impl Reply {
+    /// Returns whether the answer says that the record goes to a side topic.
+    pub(super) fn is_diverted(&self) -> bool {
+        let mut checks = self
+            .json
+            .get("checks")
+            .and_then(Value::as_array)
+            .into_iter()
+            .flatten();
+        checks.any(|check| {
+            check.get("outcome").and_then(Value::as_str) == Some(CheckOutcome::Diverts.label())
+        })
+    }
 }
 
 /// The reason why there is no answer.
@@ -155,6 +170,9 @@ pub(super) fn read(args: &ExplainArgs, topic: &str) -> Result<(Config, ClusterFa
 /// Returns a cluster that has the topic and the family members that the configuration names, all with unknown settings.
 fn offline_facts(config: &Config, topic: &str) -> ClusterFacts {
     let mut names = BTreeSet::from([topic.to_owned()]);
+    // A member's pattern may match a topic that a rule names.
+    let patterns = config.rules.iter().flat_map(|rule| &rule.topics);
+    names.extend(patterns.map(TopicPattern::text));
     for family in &config.families.members {
         let members = || {
             family

@@ -1,11 +1,16 @@
 //! Parses size histograms in Prometheus' text format, from a running proxy's `/metrics` or from a saved copy.
 //!
 //! Invariant: unknown metrics are ignored; series that differ only in other labels (replicas: `instance`, `pod`) are
-//! combined.
+//! combined, in the buckets that all of them have.
 
 use std::collections::{BTreeMap, HashMap};
 
+use sizegate_protocol::count::Count as _;
 use sizegate_protocol::text::first_chars;
+
+const BATCH: &str = "sizegate_batch_wire_bytes_bucket";
+const RECORD: &str = "sizegate_record_bytes_bucket";
+const UNCOMPRESSED: &str = "sizegate_batch_uncompressed_bytes_bucket";
 
 /// The measured sizes of one topic.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -84,17 +89,14 @@ pub(super) fn read(text: &str) -> Result<BTreeMap<String, MeasuredTopic>, Malfor
     let mut topics: BTreeMap<String, MeasuredTopic> = BTreeMap::new();
     let mut unmeasured: HashMap<String, Unmeasured> = HashMap::new();
     let mut traffic: HashMap<String, Traffic> = HashMap::new();
+    let mut samples: HashMap<(String, &str), BTreeMap<Option<u64>, usize>> = HashMap::new();
     for (number, line) in (1..).zip(text.lines()) {
         let malformed = || MalformedSample {
             line: number,
             text: first_chars(line, 200).to_owned(),
         };
-        let histogram: fn(&mut MeasuredTopic) -> &mut Histogram = match line.split('{').next() {
-            Some("sizegate_batch_wire_bytes_bucket") => |measured| &mut measured.batch,
-            Some("sizegate_record_bytes_bucket") => |measured| &mut measured.record,
-            Some("sizegate_batch_uncompressed_bytes_bucket") => {
-                |measured| &mut measured.uncompressed
-            }
+        let name = match line.split('{').next() {
+            Some(name @ (BATCH | RECORD | UNCOMPRESSED)) => name,
             Some("sizegate_unmeasured_max_bytes") => {
                 let sample = sample(line, "gate").ok_or_else(malformed)?;
                 let bounds = unmeasured.entry(sample.topic).or_default();
@@ -127,11 +129,19 @@ pub(super) fn read(text: &str) -> Result<BTreeMap<String, MeasuredTopic>, Malfor
             _ => continue,
         };
         let bucket = bucket(line).ok_or_else(malformed)?;
-        let histogram = histogram(topics.entry(bucket.topic).or_default());
+        let seen = samples.entry((bucket.topic.clone(), name)).or_default();
+        seen.entry(bucket.bound).or_default().increment();
+        let histogram = topics.entry(bucket.topic).or_default().histogram(name);
         match bucket.bound {
             Some(bytes) => *histogram.at_most.entry(bytes).or_default() += bucket.count,
             None => histogram.count += bucket.count,
         }
+    }
+    // A bucket that only some series have counts only their sizes, while the total counts those of all.
+    for ((topic, name), seen) in samples {
+        let series = seen.values().max();
+        let buckets = &mut topics.entry(topic).or_default().histogram(name).at_most;
+        buckets.retain(|bound, _| seen.get(&Some(*bound)) == series);
     }
     for (name, measured) in &mut topics {
         measured.unmeasured = unmeasured.remove(name).unwrap_or_default();
@@ -204,6 +214,14 @@ pub(super) fn family_pairs(text: &str) -> impl Iterator<Item = (String, String)>
 }
 
 impl MeasuredTopic {
+    fn histogram(&mut self, name: &str) -> &mut Histogram {
+        match name {
+            BATCH => &mut self.batch,
+            RECORD => &mut self.record,
+            _ => &mut self.uncompressed,
+        }
+    }
+
     /// Bounds the unmeasured records by the largest batch, for metrics that state no bound themselves.
     fn infer_unmeasured(&mut self, traffic: &Traffic) {
         if self.unmeasured.record > 0.0 || traffic.records <= self.record.count {
@@ -324,6 +342,21 @@ go_goroutines 12
             }
         );
         assert_eq!(topics["a\"}\\ \n"].batch.at_most, [(1_048_576, 1.0)].into());
+    }
+
+    #[test]
+    fn scrapes_with_different_buckets_are_combined_in_their_common_ones() {
+        let text = r#"sizegate_record_bytes_bucket{pod="a",topic="t",le="512"} 10
+sizegate_record_bytes_bucket{pod="a",topic="t",le="1024"} 10
+sizegate_record_bytes_bucket{pod="a",topic="t",le="2048"} 10
+sizegate_record_bytes_bucket{pod="a",topic="t",le="+Inf"} 10
+sizegate_record_bytes_bucket{pod="b",topic="t",le="1024"} 10
+sizegate_record_bytes_bucket{pod="b",topic="t",le="+Inf"} 10"#;
+        let expected = Histogram {
+            at_most: [(1024, 20.0)].into(),
+            count: 20.0,
+        };
+        assert_eq!(read(text).unwrap()["t"].record, expected);
     }
 
     #[test]

@@ -17,6 +17,7 @@
 )]
 
 mod admin_access;
+mod advice;
 mod align;
 mod availability;
 mod check;

@@ -146,6 +146,11 @@ pub(super) fn known_facts(topic: &Topic, inherited: Option<TopicConfigs>) -> Top
             inherited.max_decompressed_message_bytes,
         ),
         compression_type: own.compression_type.map(codec),
-        kept: TopicRetention::default(),
+        kept: TopicRetention {
+            cleanup: topic
+                .cleanup()
+                .map(|cleanup| Setting::of(cleanup, SettingSource::Broker)),
+            ..TopicRetention::default()
+        },
     }
 }

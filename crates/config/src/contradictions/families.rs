@@ -2,17 +2,14 @@
 
 use std::collections::HashMap;
 
-use sizegate_protocol::vocabulary::Gate;
-
-use super::rule_index::{RuleIndex, kind_and_text};
+use super::rule_index::kind_and_text;
 use crate::families::{first_declaring, named_topics};
 use crate::mistakes::{Report, child_path};
 use crate::scalars::size_text;
-use crate::{BatchLimit, Config, Decode, FamilyConfig, TopicPattern};
+use crate::{Config, Decode, FamilyConfig};
 
-/// Reports cycles, duplicate main topics, topics that are their own members, and limits that the headroom uses up.
+/// Reports cycles, duplicate main topics, topics that are their own members, and writers that the headroom uses up.
 pub(super) fn find(config: &Config, report: &mut Report) {
-    let index = RuleIndex::for_all_clients(&config.rules);
     cycles(config, report);
     let mut mains = HashMap::new();
     for (i, family) in config.families.members.iter().enumerate() {
@@ -37,63 +34,9 @@ pub(super) fn find(config: &Config, report: &mut Report) {
                         &[&path],
                         format!("`{}` is the main topic itself", member.text()),
                     );
-                } else if family.enforce {
-                    headroom(config, &index, family, member, &path, report);
                 }
             }
         }
-    }
-}
-
-/// Checks that a member's limits exceed the headroom, because the difference becomes the main topic's limit.
-fn headroom(
-    config: &Config,
-    index: &RuleIndex<'_>,
-    family: &FamilyConfig,
-    member: &TopicPattern,
-    path: &str,
-    report: &mut Report,
-) {
-    const HEADROOM: &str = "families.headroom";
-    let headroom = config.families.headroom_bytes;
-    let governing = |topic: &TopicPattern| index.first_covering(topic, config.rules.len());
-    let Some((i, rule)) = governing(member).and_then(|i| Some((i, config.rules.get(i)?))) else {
-        return;
-    };
-    // The member then gets the main topic's limits plus the headroom.
-    if governing(&family.main) == Some(i) {
-        return;
-    }
-    let effective = rule.limits.with_base(&config.limits);
-    let batch = match effective.batch_bytes {
-        Some(BatchLimit::Bytes(bytes)) => Some((Gate::Batch, bytes)),
-        _ => None,
-    };
-    let inside = effective.inside();
-    let inside = inside.filter_map(|(gate, limit)| Some((gate, limit.number()?)));
-    for (gate, limit) in batch.into_iter().chain(inside) {
-        if !gate.grows() || limit > headroom {
-            continue;
-        }
-        let key = gate.limit_key();
-        let text = format!(
-            "rule `{}` gives `{}` {key}: {}, which leaves nothing after families.headroom ({}) for `{}`",
-            rule.name,
-            member.text(),
-            size_text(limit),
-            size_text(headroom),
-            family.main.text()
-        );
-        let own_limits = format!("rules[{i}].limits");
-        report.contradiction(
-            &[
-                path,
-                HEADROOM,
-                &child_path(&own_limits, key),
-                &child_path("limits", key),
-            ],
-            text,
-        );
     }
 }
 

@@ -40,7 +40,7 @@ impl<'a> RuleIndex<'a> {
     }
 
     /// Indexes the given rules, each with its position among all rules.
-    fn new(rules: impl IntoIterator<Item = (usize, &'a Rule)>) -> Self {
+    pub(super) fn new(rules: impl IntoIterator<Item = (usize, &'a Rule)>) -> Self {
         let mut index = Self {
             all: None,
             same: HashMap::new(),

@@ -49,7 +49,7 @@ pub struct ImpliedFamily {
 /// Returns the main topic and the purpose that the name of a retry or dead-letter topic implies. The main topic is the
 /// root of the chain (`orders` for `orders-retry-0-dlt`), exists, and differs from `topic`.
 pub fn infer_family(topic: &str, exists: &dyn Fn(&str) -> bool) -> Option<ImpliedFamily> {
-    let (_, kind) = parent_candidates(topic)?;
+    let (_, kind) = all_candidates(topic)?;
     let mut attempts_left = MAX_ATTEMPTS;
     let main = find_main(topic, exists, &mut attempts_left)?;
     Some(ImpliedFamily { main, kind })
@@ -61,11 +61,52 @@ fn find_main(
     attempts_left: &mut usize,
 ) -> Option<String> {
     *attempts_left = attempts_left.checked_sub(1)?;
-    let (candidates, _) = parent_candidates(name)?;
+    let (candidates, _) = all_candidates(name)?;
     candidates.into_iter().find_map(|candidate| {
-        let root = find_main(candidate, exists, attempts_left);
-        root.or_else(|| exists(candidate).then(|| candidate.to_owned()))
+        let root = find_main(&candidate, exists, attempts_left);
+        root.or_else(|| exists(&candidate).then_some(candidate))
     })
+}
+
+/// Returns the possible parent names by every convention, most likely first.
+fn all_candidates(name: &str) -> Option<(Vec<String>, MemberKind)> {
+    let (inner, inner_kind) = without_inner_word(name).unzip();
+    let (outer, outer_kind) = parent_candidates(name).unzip();
+    let kind = outer_kind.or(inner_kind)?;
+    Some((
+        outer
+            .into_iter()
+            .flatten()
+            .map(str::to_owned)
+            .chain(inner)
+            .collect(),
+        kind,
+    ))
+}
+
+/// Removes a word from the middle of a name (`payment-deadletter.v1.events`), or one that a capital letter sets off
+/// (`TopUpEventsDeadLetter`). `error` does not count here, because ordinary names contain it.
+fn without_inner_word(name: &str) -> Option<(String, MemberKind)> {
+    let dashed = name.to_ascii_lowercase().replace(SEPARATORS, "-");
+    let words = SUFFIXES
+        .into_iter()
+        .filter(|(word, _)| !word.starts_with("error"));
+    let occurrences = words.flat_map(|(word, kind)| {
+        dashed
+            .match_indices(word)
+            .map(move |(at, _)| (at, word.len(), kind))
+    });
+    let removed = occurrences.filter_map(|(at, length, kind)| {
+        let (before, rest) = name.split_at_checked(at)?;
+        let (word, after) = rest.split_at_checked(length)?;
+        let stem = before.trim_end_matches(SEPARATORS);
+        let is_capitalised =
+            word.starts_with(char::is_uppercase) && !before.ends_with(char::is_uppercase);
+        let is_word = (stem != before || is_capitalised)
+            && (after.is_empty() || after.starts_with(SEPARATORS));
+        (is_word && !stem.is_empty()).then(|| (format!("{stem}{after}"), kind))
+    });
+    removed.min_by_key(|(parent, _)| parent.len())
 }
 
 /// Removes one prefix or suffix from `name` and returns the possible parent names, most likely first. Returns `None` if
@@ -166,7 +207,7 @@ mod tests {
     const PATTERN: &str = r"(?i)^((dlq|dlt|retry)[.\-_].*|error\..*|dead-letter-topic-.*|.*[.\-_]+(dlt|dlq|dead[-_.]?letters?|dead[-_.]?letter[-_.]?queue|dead[-_.]letter[-_.]topic|errors?|parking[-_.]?lot|retry)([-_.]v?\d+(ms|s|m|h|d)?(-\d+(ms|s|m|h|d)?)?)?)$";
 
     /// Conventional names, each with its main topic and purpose.
-    const NAMES: [(&str, &str, MemberKind); 30] = [
+    const NAMES: [(&str, &str, MemberKind); 34] = [
         ("orders-dlt", "orders", MemberKind::DeadLetter),
         ("orders.DLT", "orders", MemberKind::DeadLetter),
         ("orders-retry", "orders", MemberKind::Retry),
@@ -198,6 +239,18 @@ mod tests {
         ("dlt_orders", "orders", MemberKind::DeadLetter),
         ("orders-parking-lot", "orders", MemberKind::DeadLetter),
         ("orders_parking_lot", "orders", MemberKind::DeadLetter),
+        (
+            "payment-deadletter.v1.events",
+            "payment.v1.events",
+            MemberKind::DeadLetter,
+        ),
+        ("eu.retry.orders", "eu.orders", MemberKind::Retry),
+        (
+            "TopUpEventsDeadLetter",
+            "TopUpEvents",
+            MemberKind::DeadLetter,
+        ),
+        ("ordersDLQ", "orders", MemberKind::DeadLetter),
     ];
 
     #[test]
@@ -235,6 +288,8 @@ mod tests {
             ("orders", None),
             ("orders-retries", None),
             ("ordersretry", None),
+            ("ordersRetrying", None),
+            ("ordersError", None),
             ("payments-dlt", None),
         ] {
             let found = infer_family(name, &exists).map(|relative| relative.main);

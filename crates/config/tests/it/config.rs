@@ -11,6 +11,7 @@ mod moves;
 mod network;
 mod reload;
 mod shipped;
+mod slips;
 
 use sizegate_config::{Config, Env, Overrides};
 use tempfile::TempDir;

@@ -6,7 +6,7 @@ use sizegate_protocol::text::{paragraph, pasted_block};
 use super::case::{Case, Producer};
 use super::changes::{Change, draft};
 use super::checks::{CheckOutcome, Party, predict};
-use super::{BadQuestion, ExplainInputs, Explanation, Question, limits, remedy, text};
+use super::{BadQuestion, ExplainInputs, Explanation, Question, divert, limits, remedy, text};
 use crate::Framework;
 use crate::findings::TopicFacts;
 
@@ -17,6 +17,9 @@ pub struct Answer {
     /// The limits, the checks and the verdict.
     #[serde(flatten)]
     pub explanation: Explanation,
+    /// The advice to divert the record instead of making the changes, if that is safer.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub safest: Option<String>,
     /// The changes, in the order in which to make them.
     pub changes: Vec<Change>,
     /// The things that the verdict and the changes do not cover, in a sentence or two each.
@@ -103,6 +106,7 @@ pub fn answer_for(
     }
     Ok(Answer {
         explanation,
+        safest: predicted.and_then(|found| divert::for_prediction(&case, found)),
         changes,
         notes,
     })
@@ -112,6 +116,7 @@ impl From<Explanation> for Answer {
     fn from(explanation: Explanation) -> Self {
         Self {
             explanation,
+            safest: None,
             changes: Vec::new(),
             notes: Vec::new(),
         }
@@ -162,6 +167,13 @@ impl Answer {
 
     fn verdict_and_changes(&self) -> String {
         let mut text = paragraph("", &self.explanation.verdict);
+        if let Some(safest) = &self.safest {
+            text.push('\n');
+            text.push_str(&paragraph(
+                "",
+                &format!("{safest} To deliver everything to the topic instead:"),
+            ));
+        }
         for (number, change) in (1_u32..).zip(&self.changes) {
             text.push('\n');
             text.push_str(&paragraph(&format!("{number}. "), &change.text));

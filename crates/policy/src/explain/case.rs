@@ -72,7 +72,7 @@ impl<'a> Case<'a> {
             question,
             producer,
             facts,
-            rule: facts.policy.rule_for_client(&question.topic, &client),
+            rule: facts.policy.rule_in_effect(&question.topic, &client),
             tightest: policy.tightest(own, member_limit),
             client,
             own,
@@ -117,6 +117,11 @@ impl<'a> Case<'a> {
                         && self.question.library().is_idempotent_by_default()
                 }
             })
+    }
+
+    /// Returns whether the topic is compacted, if that is known.
+    pub(super) fn is_compacted(&self) -> Option<bool> {
+        Some(self.facts.topic?.kept.cleanup.as_ref()?.value().compacts)
     }
 
     /// Returns the smallest `socket.request.max.bytes` of the brokers.

@@ -26,8 +26,8 @@ pub(super) const MAX_LIMIT_BYTES: u64 = i32::MAX as u64;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Change {
-    /// The place of the change: `brokers`, `topic`, `config`, `rule`, `new_rule`, `family`, `member_producer`, `producer`,
-    /// `members` or `consumer`.
+    /// The place of the change: `brokers`, `topic`, `source_topic`, `config`, `rule`, `new_rule`, `family`,
+    /// `member_producer`, `producer`, `members` or `consumer`.
     pub kind: &'static str,
     /// The topic, the rule, or the `main` of the family.
     pub name: Option<String>,
@@ -75,22 +75,23 @@ labelled! {
     }
 }
 
-/// A setting to raise. The order is that of the changes, so that each party is ready before it receives the record.
+/// A setting to raise. The order is that of the changes: a rule bounds the changes of its topics, and the producer sends the
+/// record only when every other party is ready.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Target {
     /// A setting in the brokers' `server.properties`.
     Brokers(&'static str),
-    /// The limit of a side topic that must be created.
-    NewTopic(String),
-    Topic(String, TopicKey),
-    /// The limit of the producer that writes this main topic's dead letters.
-    Writer(String),
     Frame,
     Budget,
     MemoryLimit,
     Rule(String, RuleKey),
     /// A limit in whichever rule applies to this topic.
     RuleFor(String, Gate),
+    /// The limit of a side topic that must be created.
+    NewTopic(String),
+    Topic(String, TopicKey),
+    /// The limit of the producer that writes this main topic's dead letters.
+    Writer(String),
     /// The producer's limit for one record.
     Producer,
     /// The producer's total buffer.

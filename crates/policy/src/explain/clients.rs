@@ -33,6 +33,32 @@ pub(super) fn label_of(name: &str) -> Option<&'static str> {
     known.or_else(|| Library::of(Some((name, name)), None).map(Library::label))
 }
 
+/// Returns the library that a client's id and software (`name/version`) show.
+pub(super) fn library_of(client_id: &str, software: Option<&str>) -> Option<Library> {
+    Library::of(
+        software.map(|name| name.split_once('/').unwrap_or((name, ""))),
+        Some(client_id),
+    )
+}
+
+/// Returns the framework or log shipper that a client id shows, unless the client's software contradicts it.
+pub(super) fn program_of(client_id: &str, software: Option<&str>) -> Option<&'static str> {
+    let library = library_of(client_id, software);
+    // Replicas often append a number or a host name to the id.
+    let is_named = |id: &&str| {
+        client_id
+            .strip_prefix(id)
+            .is_some_and(|rest| !rest.starts_with(char::is_alphabetic))
+    };
+    let mut named = PROFILES
+        .iter()
+        .filter(|profile| profile.client_ids.iter().any(is_named));
+    let shipper = named.find(|profile| library.is_none() || profile.library == library);
+    Framework::of(client_id)
+        .map(Framework::label)
+        .or(shipper.map(|profile| profile.label))
+}
+
 /// The size check that a producer makes before it sends anything.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ClientLimit {

@@ -16,7 +16,8 @@ use sizegate_protocol::vocabulary::{Gate, labelled};
 
 use self::reader::{Fact, Found};
 use self::table::Suspect;
-use super::{Change, Producer, Question};
+use super::{Change, Producer, Question, clients, divert};
+use crate::{Library, is_diverting_advisable};
 
 labelled! {
     /// The party that causes an error.
@@ -36,6 +37,9 @@ pub struct Diagnosis {
     pub verdict: String,
     /// `client`, `sizegate`, `broker`, `consumer` or `protocol`; `None` if the message is ambiguous or reports no refusal.
     pub refused_by: Option<&'static str>,
+    /// The advice to divert instead of making the changes, if that is safer.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub safest: Option<String>,
     /// The cause, or all possible causes.
     pub causes: Vec<Cause>,
     /// The topic, client and sizes, as far as they are known.
@@ -49,6 +53,9 @@ pub struct Diagnosis {
     /// The argument that supplies each missing part.
     #[serde(skip)]
     arguments: Vec<&'static str>,
+    /// The libraries that can have written the message; empty if any can.
+    #[serde(skip)]
+    libraries: Vec<Library>,
 }
 
 /// One possible cause of an error.
@@ -109,10 +116,18 @@ pub fn diagnose(text: &str, given: &Question) -> Option<Diagnosis> {
         .flatten()
         .filter(|_| is_about_record)
         .unzip();
-    let is_refused = ![Fact::Observed, Fact::Diverted, Fact::Delivered]
-        .into_iter()
-        .any(|fact| found.has(fact));
+    let is_refused = ![
+        Fact::Observed,
+        Fact::Diverted,
+        Fact::Delivered,
+        Fact::Misspelt,
+    ]
+    .into_iter()
+    .any(|fact| found.has(fact));
+    let given_library = given.client.as_deref().and_then(reader::library_behind);
     Some(Diagnosis {
+        safest: safest(&found, &question),
+        libraries: given_library.map_or_else(|| found.libraries.clone(), |library| vec![library]),
         verdict: verdict(&found, party),
         refused_by: party.filter(|_| is_refused).map(By::label),
         causes,
@@ -122,6 +137,19 @@ pub fn diagnose(text: &str, given: &Question) -> Option<Diagnosis> {
         producer,
         arguments,
     })
+}
+
+/// Returns the advice to divert, if sizegate's own message gives it or a log shipper's batch may have been refused.
+fn safest(found: &Found, question: &Question) -> Option<String> {
+    const RULE: &str = "the topic's rule";
+    if found.has(Fact::Divertible) {
+        return Some(divert::advice(RULE, &[]));
+    }
+    let is_shipper = !question.profile().place.is_empty();
+    let is_advisable = is_diverting_advisable(&question.topic, false, question.framework());
+    let exceptions = ["the producer is idempotent", "the topic is compacted"];
+    (is_shipper && is_advisable && found.suspects.contains(&Suspect::Batch))
+        .then(|| divert::advice(RULE, &exceptions))
 }
 
 fn verdict(found: &Found, party: Option<By>) -> String {
@@ -145,6 +173,9 @@ fn verdict(found: &Found, party: Option<By>) -> String {
         "refuse"
     };
     let start = match party {
+        _ if found.has(Fact::Misspelt) => {
+            "Nothing was refused: the client does not know one of its settings".to_owned()
+        }
         _ if found.has(Fact::Delivered) => {
             "Nothing was refused: sizegate sent the request in parts".to_owned()
         }
@@ -154,6 +185,9 @@ fn verdict(found: &Found, party: Option<By>) -> String {
         _ if found.has(Fact::Diverted) => format!(
             "sizegate diverted {subject} to a side topic, and told the producer that it was delivered"
         ),
+        Some(By::Sizegate) if found.has(Fact::SideFailed) => {
+            format!("The side topic could not take the record, so sizegate refused {subject}")
+        }
         Some(By::Sizegate) => format!("sizegate refused {subject}"),
         Some(By::Broker) => format!("The broker refused {subject}"),
         Some(By::Client) => "The producer refused the record before it sent anything".to_owned(),
@@ -197,6 +231,26 @@ impl Diagnosis {
         self.causes.iter().any(is_ours) && !self.causes.iter().all(is_ours)
     }
 
+    /// Returns whether a client with this id and software uses the library that wrote the message; `None` if either library
+    /// is unknown.
+    pub fn is_from(&self, client_id: &str, software: Option<&str>) -> Option<bool> {
+        let library =
+            clients::library_of(client_id, software).filter(|_| !self.libraries.is_empty())?;
+        // The Collector is recognised only by its default client id.
+        let base = |library| {
+            if library == Library::OtelCollector {
+                Library::FranzGo
+            } else {
+                library
+            }
+        };
+        Some(
+            self.libraries
+                .iter()
+                .any(|known| base(*known) == base(library)),
+        )
+    }
+
     /// Renders only the verdict, to precede a complete answer.
     pub fn headline(&self) -> String {
         paragraph("", &self.verdict)
@@ -205,6 +259,11 @@ impl Diagnosis {
     /// Renders the verdict, the causes and their changes within 80 columns.
     pub fn text(&self) -> String {
         let mut text = self.headline();
+        text.extend(
+            self.safest
+                .iter()
+                .map(|safest| format!("\n{}", paragraph("", safest))),
+        );
         for cause in &self.causes {
             let label = if self.causes.len() > 1 { "- " } else { "" };
             let instruction = cause.change.as_ref().map_or("", |change| &change.text);

@@ -324,7 +324,10 @@ fn divert(case: &Case<'_>, prediction: &mut Prediction, rows: &mut Vec<Row>) {
         ("the producer is idempotent".to_owned(), None)
     } else if case.is_idempotent() {
         (
-            format!("{} is idempotent by default", case.question.library()),
+            format!(
+                "{} is idempotent by default (assumed; see --idempotent)",
+                case.question.library()
+            ),
             None,
         )
     } else if let Some((max_bytes, cure)) = too_large_to_open(case, &record) {

@@ -137,7 +137,11 @@ fn frame_limit(own_bytes: u64, socket_bytes: Option<u64>) -> GateLimit {
 
 /// Describes the `config` gate: the bounds on the topic's own size settings.
 fn config_limit(case: &Case<'_>) -> Option<GateLimit> {
-    let rule = case.rule?;
+    // Family members do not inherit `topic_config`.
+    let rule = case
+        .facts
+        .policy
+        .rule_for_client(&case.question.topic, &case.client)?;
     let governed = rule.topic_config.as_ref()?;
     let mut chain = Vec::new();
     for (key, bounds) in [

@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use sizegate_config::Rule;
 use sizegate_config::families::{Family, Member};
 use sizegate_protocol::vocabulary::{Action, Gate, LIMITS, LimitSource};
 
@@ -44,19 +45,15 @@ impl Policy {
         path: &mut Vec<&'a str>,
     ) -> TopicPolicy {
         let resolve_rules = self.resolve_rules(topic, client);
-        let mains: Vec<&Family> = self
-            .families()
-            .of_member(topic)
-            .filter(|family| family.enforced().any(|member| &*member.topic == topic))
-            .collect();
-        if mains.is_empty() || path.contains(&topic) || self.has_own_rule(topic, client, &mains) {
+        let mains = self.inherited_from(topic, client);
+        if mains.is_empty() || path.contains(&topic) {
             return resolve_rules;
         }
         path.push(topic);
         let headroom = self.families().headroom_bytes();
         let widened = mains
             .iter()
-            .map(|family| with_headroom(self.resolve_base(&family.main, client, path), headroom))
+            .map(|main| with_headroom(self.resolve_base(main, client, path), headroom))
             .reduce(more_permissive);
         path.pop();
         let Some(mut inherited) = widened else {
@@ -81,16 +78,38 @@ impl Policy {
         inherited
     }
 
-    /// Returns whether a member's rule differs from those of its main topics. A shared rule does not count, because its
-    /// limits are meant for records that have not gained headers yet.
-    fn has_own_rule(&self, topic: &str, client: &ClientRules, mains: &[&Family]) -> bool {
-        let Some(own) = self.rule_for_client(topic, client) else {
-            return false;
-        };
-        !mains.iter().any(|family| {
-            self.rule_for_client(&family.main, client)
-                .is_some_and(|rule| rule.name == own.name)
-        })
+    /// Returns the main topics whose rules a topic inherits; none if it is no enforced member or has its own rule.
+    ///
+    /// A member's first matching rule is its own unless that rule also matches one of its main topics. The limits of such a
+    /// rule are meant for records that have not gained headers yet.
+    fn inherited_from(&self, topic: &str, client: &ClientRules) -> Vec<&str> {
+        let families = self.families().of_member(topic);
+        let enforced =
+            families.filter(|family| family.enforced().any(|member| &*member.topic == topic));
+        let mains: Vec<&str> = enforced.map(|family| &*family.main).collect();
+        let is_own = |rule: usize| !mains.iter().any(|main| self.rule_matches(rule, main));
+        if self.first_rule(topic, client).is_some_and(is_own) {
+            Vec::new()
+        } else {
+            mains
+        }
+    }
+
+    /// Returns the topic whose rule gives `topic` its action and limits: the topic itself, or a main topic of its family.
+    pub(crate) fn rule_owner<'a>(&'a self, topic: &'a str, client: &ClientRules) -> &'a str {
+        let (mut owner, mut path) = (topic, vec![topic]);
+        while let Some(&main) = self.inherited_from(owner, client).first()
+            && !path.contains(&main)
+        {
+            path.push(main);
+            owner = main;
+        }
+        owner
+    }
+
+    /// Returns the rule that gives a topic its action and limits. A member without its own rule has its main topic's.
+    pub fn rule_in_effect(&self, topic: &str, client: &ClientRules) -> Option<&Rule> {
+        self.rule_for_client(self.rule_owner(topic, client), client)
     }
 
     /// Lowers a main topic's limits so that its records fit every enforced member.

@@ -1,5 +1,7 @@
 //! Tests how families are resolved from the configuration and topic names, and how they affect limits.
 
+mod own_rule;
+
 use std::sync::Arc;
 
 use sizegate_config::families::*;

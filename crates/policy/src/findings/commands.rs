@@ -46,10 +46,10 @@ impl Commands {
         }
     }
 
-    /// Creates a builder for a cluster whose address is unknown.
-    pub(crate) fn for_unknown_cluster() -> Self {
+    /// Creates a builder for a cluster whose address is unknown, with a placeholder for it.
+    pub(crate) fn for_server(placeholder: &str) -> Self {
         Self {
-            kafka_args: "--bootstrap-server BROKER:9092".to_owned(),
+            kafka_args: format!("--bootstrap-server {placeholder}"),
             ..Self::default()
         }
     }

@@ -241,10 +241,7 @@ fn compacted_origin(origin: &TopicFacts) -> Option<Finding> {
     compacted(
         origin,
         why,
-        format!(
-            "Use action: reject for {}, without a divert section, or offload it with a claim check",
-            origin.name
-        ),
+        "Use action: reject for the topic, without a divert section, or offload it with a claim check".to_owned(),
     )
 }
 

@@ -13,6 +13,10 @@ use crate::{Limit, TopicPolicy};
 /// The topic limit that accepts every batch that clients build by default. It equals Kafka's default.
 const BATCHING_LIMIT_BYTES: u64 = BATCHING_BYTES + 12;
 
+/// The condition for ending a topic's recompression.
+const COMPRESS_FIRST: &str =
+    "First make every producer compress, or the stored data grows several times over. Then run: ";
+
 pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
     let side_topics = comparison.side_topics();
     for topic in &comparison.facts.topics {
@@ -196,7 +200,11 @@ fn recompressed(comparison: &Comparison<'_>, topic: &TopicFacts, found: &mut Vec
             "The broker checks each batch of this topic twice: as received and as stored. {grows}, so it can be \
              refused even though it was within the limit on the wire."
         ),
-        fix: comparison.commands().set_compression(&topic.name, "producer"),
+        fix: format!(
+            "{}{}",
+            if codec == Codec::None { "" } else { COMPRESS_FIRST },
+            comparison.commands().set_compression(&topic.name, "producer")
+        ),
         also: None,
     });
 }
@@ -303,8 +311,7 @@ pub(super) fn small_batch_warning(is_handled: bool) -> String {
     let large = match is_handled {
         true => "",
         false => {
-            " A large record still fails its batch, unless the client's own size limit (librdkafka: message.max.bytes) \
-             stops it first or the rule has action: divert or offload."
+            " A large record still fails its batch, unless the rule has action: divert or offload."
         }
     };
     format!(

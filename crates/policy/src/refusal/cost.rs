@@ -1,13 +1,35 @@
 //! Counts and describes the good records that a refusal takes with it, and advises how to protect them.
 
+use sizegate_config::SIDE_TOPIC;
 use sizegate_protocol::text::counted;
 use sizegate_protocol::vocabulary::{Action, Gate};
 
 use super::cause::{Cause, cause};
-use crate::{BatchFacts, Enforcement, Library, Violation};
+use crate::findings::internal_topic_owner;
+use crate::rules::side_topic;
+use crate::{BatchFacts, Enforcement, Framework, Library, Violation};
 
 /// The smallest `message.max.bytes` that librdkafka accepts.
 const MIN_CLIENT_LIMIT_BYTES: u64 = 1_000;
+
+/// The price of diverting, which all advice to divert states.
+pub(crate) const UNTIL_REDRIVEN: &str =
+    "Consumers do not see a diverted record until it is redriven.";
+
+/// Returns whether to advise `action: divert` for a producer without sequence numbers.
+///
+/// A diverted update leaves a compacted or internal topic with a stale value. Frameworks track what they have delivered:
+/// MirrorMaker 2, for example, would record wrong offsets.
+pub fn is_diverting_advisable(
+    topic: &str,
+    is_compacted: bool,
+    framework: Option<Framework>,
+) -> bool {
+    !is_compacted
+        && framework.is_none()
+        && internal_topic_owner(topic, false).is_none()
+        && side_topic(SIDE_TOPIC, topic).is_some()
+}
 
 /// Returns whether a single record is known to exceed the limit.
 pub fn is_record_at_fault(violation: &Violation, facts: &BatchFacts) -> bool {
@@ -34,8 +56,8 @@ pub fn collateral_records(violation: &Violation, facts: &BatchFacts) -> u64 {
     }
 }
 
-/// Describes `collateral` lost records. If one record is the cause, it advises how this client can keep the others.
-/// `action` is the action that would help, if there is one.
+/// Describes `collateral` lost records, and advises how to keep them, the safest way first. `action` is the action that
+/// would help, if there is one.
 pub fn describe_cost(
     enforcement: Enforcement,
     (violation, facts): (&Violation, &BatchFacts),
@@ -52,7 +74,15 @@ pub fn describe_cost(
         _ => "would fail",
     };
     if !is_record_at_fault(violation, facts) {
-        return format!("{client} {fails} the whole batch.");
+        let can_divide = action == Some(Action::Divert)
+            && matches!(violation.limit.gate, Gate::Batch | Gate::Uncompressed);
+        let advice = can_divide.then(|| {
+            format!(" To keep it, use action: divert, which divides the batch. {UNTIL_REDRIVEN}")
+        });
+        return format!(
+            "{client} {fails} the whole batch.{}",
+            advice.unwrap_or_default()
+        );
     }
     let limit_bytes = violation.limit.value;
     let setting = library
@@ -64,16 +94,22 @@ pub fn describe_cost(
             )
         })
         .filter(|_| limit_bytes >= MIN_CLIENT_LIMIT_BYTES)
-        .map(|setting| format!("set {setting}={limit_bytes} in the producer"));
-    let actions = action.map(|action| format!("use action: {action}"));
-    let advice = match setting
-        .into_iter()
-        .chain(actions)
-        .collect::<Vec<_>>()
-        .join(", or ")
-    {
-        advice if advice.is_empty() => advice,
-        advice => format!(" To protect the other records, {advice}."),
+        .map(|setting| {
+            format!(
+                "set {setting}={limit_bytes} in the producer, but only if the application skips a record that its library \
+                 rejects: some retry it forever."
+            )
+        });
+    let action = action.map(|action| match action {
+        Action::Divert => format!("use action: divert. {UNTIL_REDRIVEN}"),
+        Action::Offload => "use action: offload, which needs an object store.".to_owned(),
+        other => format!("use action: {other}."),
+    });
+    let ways: Vec<String> = action.into_iter().chain(setting).collect();
+    let advice = if ways.is_empty() {
+        String::new()
+    } else {
+        format!(" To protect the other records, {}", ways.join(" Or "))
     };
     format!(
         "{client} {fails} the whole batch, including {}.{advice}",

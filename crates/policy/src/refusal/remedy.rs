@@ -44,12 +44,24 @@ pub(super) fn default_remedy(
     }
 }
 
-/// Appends a sentence that says where the framework configures the settings that the remedy mentions.
-pub(super) fn with_framework_hint(remedy: String, framework: Option<Framework>) -> String {
-    match framework.and_then(|framework| framework.settings_hint(&remedy)) {
-        Some(places) => format!("{remedy} {places}"),
-        None => remedy,
+/// Appends a sentence that says where the framework configures the settings that the remedy mentions, and one if it would
+/// undo a change of the limit.
+pub(super) fn with_framework_hint(
+    mut remedy: String,
+    limit: &Limit,
+    framework: Option<Framework>,
+) -> String {
+    if let Some(places) = framework.and_then(|framework| framework.settings_hint(&remedy)) {
+        remedy = format!("{remedy} {places}");
     }
+    let is_topics_own = matches!(
+        limit.source,
+        LimitSource::Topic | LimitSource::Broker | LimitSource::Segment
+    );
+    if framework == Some(Framework::MirrorMaker) && limit.gate == Gate::Batch && is_topics_own {
+        remedy.push_str(" MirrorMaker 2 resets the topic's settings, so raise the limit of its source topic instead.");
+    }
+    remedy
 }
 
 /// Returns the remedy for a family limit that comes from the configuration rather than from the broker.

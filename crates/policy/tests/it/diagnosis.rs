@@ -1,5 +1,6 @@
 //! `explain --error` on the errors that `scripts/test/compatibility.sh --errors` provoked in real clients.
 
+mod evidence;
 mod own_messages;
 mod sentences;
 

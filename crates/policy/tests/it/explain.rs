@@ -1,5 +1,7 @@
 //! Explanations of why a record is refused or accepted, including twenty cases from public reports.
 
+mod safety;
+
 use std::sync::Arc;
 
 use sizegate_config::{Config, Overrides};

@@ -1,6 +1,8 @@
 //! Tests refusal messages on both sides of each size at which their wording changes.
 
-use sizegate_policy::{BatchFacts, Enforcement, Refusal, TopicPartition, Violation};
+use sizegate_policy::{
+    BatchFacts, Enforcement, Framework, Refusal, TopicPartition, Violation, is_diverting_advisable,
+};
 use sizegate_protocol::inspect::RecordSummary;
 use sizegate_protocol::vocabulary::{Codec, Gate, Limit, LimitSource, MemberLimit, Size};
 
@@ -84,7 +86,7 @@ fn a_record_is_blamed_only_if_it_would_exceed_the_batch_limit_alone() {
         assert_says(&text, "The largest record is number 1 of 2", is_blamed);
         assert_says(&text, "Send smaller records, enable compression", is_blamed);
         assert_says(&text, "No single record is too large", !is_blamed);
-        assert_says(&text, "Lower the producer's batch.size", !is_blamed);
+        assert_says(&text, "Lower the producer's batch size", !is_blamed);
     }
 }
 
@@ -93,7 +95,7 @@ fn batch_size_advice_for_an_unmeasured_batch_requires_several_records() {
     for records in [0, 1, 2] {
         let text = on_the_wire(batch(Codec::Gzip, records));
         assert_says(&text, "Not all records were measured", records == 2);
-        assert_says(&text, "batch.size", records == 2);
+        assert_says(&text, "batch size", records == 2);
         assert_says(&text, "the batch is 1,010 bytes", records == 0);
         assert_says(&text, "already compressed with gzip.", true);
     }
@@ -188,5 +190,24 @@ fn a_message_is_truncated_to_1024_bytes_and_keeps_its_trailing_fields() {
         assert_eq!(text.len(), 1_024);
         assert_says(&text, "r… [gate=batch", is_cut);
         assert!(text.ends_with(" id=1]"), "{text}");
+    }
+}
+
+#[test]
+fn diverting_is_not_advised_where_a_missing_record_corrupts_state() {
+    assert!(is_diverting_advisable("logs", false, None));
+    assert!(!is_diverting_advisable("logs", true, None));
+    assert!(!is_diverting_advisable(
+        "logs",
+        false,
+        Some(Framework::MirrorMaker)
+    ));
+    for topic in [
+        "__consumer_offsets",
+        "connect-offsets",
+        "app-store-changelog",
+        "logs.oversized",
+    ] {
+        assert!(!is_diverting_advisable(topic, false, None), "{topic}");
     }
 }

@@ -18,7 +18,8 @@ pub fn paragraph(label: &str, text: &str) -> String {
     format!("{label}{}\n", lines.join(&separator))
 }
 
-/// Formats a shell command after `label`. It is continued with a backslash before an option or `&&`, so it can be pasted.
+/// Formats a shell command after `label`. It is continued with a backslash before an option, before `&&` or within the list of
+/// a `for` loop, so it can be pasted.
 pub fn shell_command(label: &str, command: &str) -> String {
     let mut parts: Vec<String> = Vec::new();
     // A line break inside quotes would become part of the argument.
@@ -29,11 +30,12 @@ pub fn shell_command(label: &str, command: &str) -> String {
             .count()
             .is_multiple_of(2)
     };
+    let mut is_list = command.starts_with("for ");
     for word in command.split(' ') {
+        let may_break = is_list || word.starts_with("--") || word == "&&";
+        is_list &= word != "do";
         match parts.last_mut() {
-            Some(part) if is_open(part) || !(word.starts_with("--") || word == "&&") => {
-                part.extend([" ", word])
-            }
+            Some(part) if is_open(part) || !may_break => part.extend([" ", word]),
             _ => parts.push(word.to_owned()),
         }
     }

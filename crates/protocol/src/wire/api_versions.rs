@@ -20,6 +20,9 @@ pub struct ClientSoftware {
     pub version: String,
 }
 
+/// The highest API key of Apache Kafka 4.4.0. A later API might carry addresses or records that sizegate must handle.
+const LAST_KNOWN_API_KEY: i16 = 94;
+
 /// The length at which names and versions are truncated, because they become metric labels and log fields.
 const MAX_NAME_CHARS: usize = 64;
 
@@ -64,13 +67,19 @@ pub fn forwarded(frame: Bytes, version: i16) -> Bytes {
 
 /// Lowers `max_version` of the APIs that sizegate parses. `frame` is a whole response frame and is changed in place.
 pub fn clamp(frame: &mut [u8], version: i16) -> Result<(), Malformed> {
-    let mut patches = Vec::new();
+    clamp_and_find_unknown(frame, version).map(drop)
+}
+
+/// Like [`clamp`], and returns the first API key that is newer than sizegate, if the response has one.
+pub fn clamp_and_find_unknown(frame: &mut [u8], version: i16) -> Result<Option<i16>, Malformed> {
+    let (mut patches, mut unknown) = (Vec::new(), None);
     let r = &mut Reader::new(frame);
     r.take(8, "response_header")?;
     let error_code = r.int16("error_code")?;
     let flexible = version >= 3 && error_code != UNSUPPORTED_VERSION;
     for _ in 0..r.count(flexible, "api_keys")?.unwrap_or(0) {
         let api_key = r.int16("api_key")?;
+        unknown = unknown.or((api_key > LAST_KNOWN_API_KEY).then_some(api_key));
         r.int16("min_version")?;
         let at = r.position();
         let max_version = r.int16("max_version")?;
@@ -90,7 +99,7 @@ pub fn clamp(frame: &mut [u8], version: i16) -> Result<(), Malformed> {
             .map(|bytes| *bytes = highest.to_be_bytes())
             .ok_or(Malformed::new("max_version", MalformedReason::Truncated))?;
     }
-    Ok(())
+    Ok(unknown)
 }
 
 #[cfg(test)]

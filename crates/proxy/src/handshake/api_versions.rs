@@ -1,6 +1,7 @@
 //! Handles ApiVersions: learns the client's software from the request, and caps the versions in the response.
 
 use std::convert::Infallible;
+use std::sync::Once;
 
 use bytes::{Bytes, BytesMut};
 use sizegate_protocol::wire::{Malformed, api, api_versions};
@@ -44,9 +45,19 @@ pub(crate) fn on_request(
     Flow::Continue
 }
 
-/// Lowers the broker's maximum versions to those that sizegate can parse.
+/// Lowers the broker's maximum versions to those that sizegate can parse, and warns once about a broker that is newer.
 pub(crate) fn on_response(frame: Bytes, version: i16) -> Result<Bytes, Malformed> {
     let mut frame = BytesMut::from(frame);
-    api_versions::clamp(&mut frame, version)?;
+    if let Some(api_key) = api_versions::clamp_and_find_unknown(&mut frame, version)? {
+        static WARNING: Once = Once::new();
+        WARNING.call_once(|| {
+            tracing::warn!(
+                target: "sizegate::proxy::session::requests::frames",
+                api_key,
+                "a broker offers an API that this version of sizegate does not know, so its requests are forwarded unchecked; \
+                 upgrade sizegate before clients use it"
+            );
+        });
+    }
     Ok(frame.freeze())
 }

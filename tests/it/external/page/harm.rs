@@ -43,5 +43,5 @@ fn lost_records_rank_first_and_diverted_records_are_counted() {
         .arg("noisy", &noisy.name)
         .arg("lossy", &lossy.name)
         .arg("diverting", &logs.name);
-    assert_all_passed(&browser.limit(BROWSING).run(), 5);
+    assert_all_passed(&browser.limit(BROWSING).run(), 6);
 }

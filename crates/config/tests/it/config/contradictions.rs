@@ -127,12 +127,6 @@ fn contradictions_are_refused_at_the_key_that_has_to_change() {
             "families:\n  members:\n  - {main: a, retry: [b]}\n  - {main: a, dead_letter: [c]}",
             "F:5: families.members[1].main: `a` already has a family (F:4)",
         ),
-        (
-            "families: {members: [{main: a, dead_letter: [a-dlt]}]}\nrules: [{name: r, topics: ['*-dlt'], limits: \
-             {record_bytes: 64KiB}}]",
-            "F:2: families.members[0].dead_letter[0]: rule `r` gives `a-dlt` record_bytes: 64KiB, which leaves \
-             nothing after families.headroom (64KiB) for `a`",
-        ),
     ] {
         refused(text, &[expected]);
     }
@@ -436,9 +430,8 @@ fn valid_but_probably_unintended_settings_cause_advice() {
             "rules: [{name: a, topics: [t], limits: {batch_bytes: 64KiB}}]",
             vec![
                 "rule `a` has batch_bytes 64KiB: librdkafka, franz-go, kafka-go and sarama build batches of up to \
-                  about 1 MiB and lose the whole batch when it is refused; use record_bytes, and set the client's own \
-                  size limit (librdkafka: message.max.bytes) or action: offload so that a large record does not fail \
-                  its batch",
+                  about 1 MiB and lose the whole batch when it is refused; use record_bytes, with action: divert or \
+                  offload so that a large record does not fail its batch",
             ],
         ),
         ("limits: {batch_bytes: 1MiB}", vec![]),

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use sizegate_config::families::Family;
 use sizegate_config::{
     BatchLimit, Config, ConfiguredLimit, Limits, MemoryLimit, Rule, TopicPattern,
 };
@@ -13,12 +14,13 @@ use sizegate_protocol::vocabulary::{Action, Codec, ErrorCode, Gate, LIMITS};
 use super::{
     Change, Cure, Plan, REQUEST_MARGIN_BYTES, RuleKey, Step, Target, TopicKey, with_margin,
 };
-use crate::Policy;
 use crate::explain::case::{Case, Producer};
 use crate::explain::checks::CheckOutcome::{Diverts, MayRefuse, Offloads, Refuses, Unknown};
 use crate::explain::checks::{Party, Prediction, predict};
 use crate::explain::{EstimatedRecord, ExplainInputs, Question, members, text};
+use crate::families::gaps;
 use crate::findings::{Commands, Setting, SettingSource, TopicFacts};
+use crate::{ClientRules, LearnedBatchLimit, Policy};
 
 /// The maximum number of limits to raise. A family of ten topics with every gate needs fewer.
 const MAX_ROUNDS: usize = 128;
@@ -54,7 +56,13 @@ pub(in crate::explain) fn solve(
         let mut cures = obstacles
             .filter(|row| row.check.by != Party::Consumer)
             .filter_map(|row| row.cure.clone());
-        if !cures.any(|cure| draft.apply(cure, &prediction.record)) {
+        let record = &prediction.record;
+        if !cures.any(|cure| draft.apply(cure, record))
+            && !draft
+                .member_cures()
+                .into_iter()
+                .any(|cure| draft.apply(cure, record))
+        {
             break;
         }
     }
@@ -69,6 +77,18 @@ pub(in crate::explain) fn solve(
         let mut changes = draft
             .plan
             .changes(case.question, &Commands::new(case.facts.config));
+        // A member has fewer members than its main topic, and must be raised before it.
+        let members_of = |topic: &str| {
+            case.facts
+                .policy
+                .reachable_members(topic, |_, _| true)
+                .len()
+        };
+        for same_kind in
+            changes.chunk_by_mut(|first, second| first.kind == "topic" && second.kind == "topic")
+        {
+            same_kind.sort_by_key(|change| change.name.as_deref().map(members_of));
+        }
         let misfits = members::misfits(changed, &last);
         if !misfits.limits.is_empty() {
             let text = misfits.limits.join(" ")
@@ -184,6 +204,43 @@ impl Draft<'_> {
         Some(topic)
     }
 
+    /// Returns the cures that let the members of each raised topic keep up with it. sizegate refuses a topic's change that
+    /// widens a gap in an enforced family.
+    fn member_cures(&self) -> Vec<Cure> {
+        let learned = |name: &str| self.topic(name)?.batch_limit().map(LearnedBatchLimit::own);
+        self.inspect(|case| {
+            let policy = case.facts.policy;
+            let raised = self.plan.values.keys().filter_map(|target| match target {
+                Target::Topic(name, TopicKey::Message | TopicKey::Segment) => {
+                    policy.families().of_main(name)
+                }
+                _ => None,
+            });
+            let cures = |family: &Family| -> Vec<Cure> {
+                let cure = |member: &str| {
+                    let gaps = gaps(policy, &family.main, member, learned);
+                    let gap = gaps
+                        .iter()
+                        .find(|gap| gap.gate == Gate::Batch && gap.is_open())?;
+                    let mut own = policy.base_policy(member);
+                    own.inherits = true;
+                    let needed_bytes = gap.member_bytes.saturating_add(gap.missing_bytes?);
+                    Some(Cure::of_limit(
+                        &own.batch_limit(learned(member))?,
+                        member,
+                        needed_bytes,
+                        1,
+                    ))
+                };
+                family
+                    .enforced()
+                    .filter_map(|member| cure(&member.topic))
+                    .collect()
+            };
+            raised.flat_map(cures).collect()
+        })
+    }
+
     /// Applies a cure, and returns whether that has changed anything.
     fn apply(&mut self, cure: Cure, record: &EstimatedRecord) -> bool {
         let before = self.plan.clone();
@@ -253,13 +310,19 @@ impl Draft<'_> {
                 }
             }
             Target::Topic(name, key @ (TopicKey::Message | TopicKey::Segment)) => {
-                if let Some(rule) = self.original.facts.policy.rule_for(name) {
-                    self.set(Target::Rule(rule.name.clone(), RuleKey::Bound(*key)), value);
-                }
+                self.allow_for_topic(name, *key, value)
             }
+            Target::NewTopic(name) => self.allow_for_topic(name, TopicKey::Message, value),
             _ => {}
         }
         self.plan.set(target, value);
+    }
+
+    /// Raises the maximum in the `topic_config` that governs a topic.
+    fn allow_for_topic(&mut self, name: &str, key: TopicKey, value: u64) {
+        if let Some(rule) = self.original.facts.policy.rule_for(name) {
+            self.set(Target::Rule(rule.name.clone(), RuleKey::Bound(key)), value);
+        }
     }
 
     /// Lets a topic accept a batch of `size_bytes`. A segment must hold the largest batch that the topic accepts.
@@ -306,38 +369,30 @@ impl Draft<'_> {
 
     /// Returns the name of the rule that a topic's limits come from, after adding one if there is none.
     fn rule_for(&mut self, topic: &str) -> String {
-        let families = self.original.facts.policy.families();
         // The limits that members impose do not depend on the client.
-        let is_own = topic == self.question.topic;
-        let mut topic = topic;
-        for _ in 0..MAX_ROUNDS {
-            let name = self.inspect(|case| {
-                let rule = if is_own {
-                    case.facts.policy.rule_for_client(topic, &case.client)
-                } else {
-                    case.facts.policy.rule_for(topic)
-                };
-                rule.map(|rule| rule.name.clone())
-            });
-            // A rule of its own would end a member's inheritance of limits and headroom from its main topic.
-            let family = families
-                .of_member(topic)
-                .find(|family| family.enforced().any(|member| *member.topic == *topic));
-            match (name, family) {
-                (Some(name), _) => return name,
-                (None, Some(family)) => topic = &family.main,
-                (None, None) => break,
-            }
+        let client = if topic == self.question.topic {
+            self.original.client.clone()
+        } else {
+            ClientRules::default()
+        };
+        // A rule of its own would end a member's inheritance of limits and headroom from its main topic.
+        let (topic, known) = self.inspect(|case| {
+            let owner = case.facts.policy.rule_owner(topic, &client);
+            let rule = case.facts.policy.rule_for_client(owner, &client);
+            (owner.to_owned(), rule.map(|rule| rule.name.clone()))
+        });
+        if let Some(name) = known {
+            return name;
         }
         // A rule's name has at most 100 characters.
         let mut name: String = topic.chars().take(80).collect();
         while name == LIMITS || self.config.rules.iter().any(|rule| rule.name == name) {
             name.push_str("-large");
         }
-        self.plan.new_rules.insert(name.clone(), topic.to_owned());
+        self.plan.new_rules.insert(name.clone(), topic.clone());
         self.config.rules.push(Rule {
             name: name.clone(),
-            topics: vec![TopicPattern::Exact(topic.to_owned())],
+            topics: vec![TopicPattern::Exact(topic)],
             clients: None,
             limits: Limits::default(),
             topic_config: None,

@@ -6,6 +6,7 @@ use sizegate_config::size_text;
 use sizegate_protocol::vocabulary::{Codec, Gate};
 
 use super::{Change, Cure, MAX_LIMIT_BYTES, RuleKey, Step, Target, TopicKey, with_margin};
+use crate::Framework;
 use crate::explain::Question;
 use crate::findings::Commands;
 
@@ -120,6 +121,19 @@ impl Plan {
                         .iter()
                         .flat_map(|(target, bytes)| path(target).pop().zip(Some(*bytes)))
                         .collect();
+                    let is_own = question.topic.is_empty() || *topic == question.topic;
+                    if is_own && question.framework() == Some(Framework::MirrorMaker) {
+                        let paste = Commands::for_server("SOURCE_BROKER:9092")
+                            .set_topic("SOURCE_TOPIC", &configs);
+                        add(
+                            Step::Topic,
+                            "source_topic",
+                            None,
+                            &at_mirror_source(question, topic),
+                            paste,
+                        );
+                        continue;
+                    }
                     let step = if *topic == question.topic {
                         Step::Topic
                     } else {
@@ -192,6 +206,20 @@ impl Plan {
         changes.extend(self.consumer_change(question));
         changes
     }
+}
+
+/// Introduces the command that raises the source of a mirrored topic.
+fn at_mirror_source(question: &Question, topic: &str) -> String {
+    let compress = if question.compressed_bytes.is_none() {
+        "If the record fits its source topic only because it is compressed, set TARGET.producer.compression.type=zstd (or the \
+         source's codec) in mm2.properties. Otherwise, raise"
+    } else {
+        "Raise"
+    };
+    format!(
+        "Do not change {topic} itself: MirrorMaker 2 resets its settings to those of its source topic. {compress} the limit \
+         of the source topic, and restart MirrorMaker 2:"
+    )
 }
 
 /// Returns the keys of a setting within its topic, rule, family or file.

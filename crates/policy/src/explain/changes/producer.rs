@@ -22,7 +22,20 @@ impl Plan {
         let request_bytes = limit_bytes.map(|bytes| bytes.saturating_add(OTHER_PARTITIONS_BYTES));
         let request_bytes = request_bytes
             .filter(|bytes| *bytes > GO_REQUEST_BYTES && profile.request != profile.limit);
+        let smaller_request_bytes = self
+            .request_bytes
+            .filter(|bytes| *bytes >= profile.min_request_bytes);
         let (batch_bytes, records) = self.batches.unzip();
+        let batch_bytes = batch_bytes
+            .and_then(|bytes| bytes.saturating_mul(100).checked_div(profile.batch_percent));
+        // franz-go does not start if its limit for a batch exceeds that for a request.
+        let is_franz = matches!(
+            profile.library,
+            Some(Library::FranzGo | Library::OtelCollector)
+        );
+        let bounded_batch_bytes = smaller_request_bytes
+            .filter(|_| is_franz)
+            .map(|bytes| bytes.min(profile.default_bytes));
         let settings = [
             filled(
                 profile.limit,
@@ -33,9 +46,9 @@ impl Plan {
                 &profile
                     .batch
                     .replace("$R", &records.unwrap_or(1).to_string()),
-                batch_bytes,
+                batch_bytes.or(bounded_batch_bytes),
             ),
-            filled(profile.request, self.request_bytes.or(request_bytes)),
+            filled(profile.request, smaller_request_bytes.or(request_bytes)),
             self.codec.map(|codec| match profile.codec {
                 "" => producer_codec_setting(profile.label, codec),
                 template => template.replace("$C", codec.label()),
@@ -68,8 +81,16 @@ impl Plan {
             _ if profile.place.is_empty() => format!("Set this in the {} producer:", profile.label),
             _ => format!("Set this in {}:", profile.place),
         });
+        let caveats = [
+            (batch_bytes.is_some() && profile.batch_percent > 100)
+                .then_some("A chunk grows when it is encoded, so lower this value further if the output stalls."),
+            (batch_bytes.is_some() && !profile.batch.is_empty() && profile.batch == profile.limit)
+                .then_some("The setting below also limits a single record, so the client then rejects larger ones."),
+            bounded_batch_bytes.map(|_| "The client does not start if its batch limit exceeds its write limit."),
+        ];
         let text = by_hand
             .into_iter()
+            .chain(caveats.into_iter().flatten().map(str::to_owned))
             .chain(place)
             .reduce(|first, second| first + " " + &second)?;
         Some(Change::new(
@@ -79,6 +100,39 @@ impl Plan {
             &text,
             lines.join("\n"),
         ))
+    }
+
+    /// Describes the plan's client settings without naming an option, for a client that is not known.
+    pub(in crate::explain) fn client_change_in_words(&self) -> Option<Change> {
+        let bytes = |target| self.values.get(&target).copied();
+        let sizes = [
+            (
+                "the producer's limit for one record",
+                bytes(Target::Producer),
+            ),
+            ("the producer's total buffer", bytes(Target::Buffer)),
+            (
+                "the producer's batch size",
+                self.batches.map(|(bytes, _)| bytes),
+            ),
+            ("the producer's request size", self.request_bytes),
+            ("the consumer's fetch size", bytes(Target::Fetch)),
+        ];
+        let sizes = sizes
+            .into_iter()
+            .filter_map(|(what, bytes)| Some(format!("{what} to {} bytes", grouped(bytes?))));
+        let settings = sizes.chain(
+            self.codec
+                .map(|codec| format!("the producer's compression to {codec}")),
+        );
+        let text = format!(
+            "Set {}.",
+            settings.reduce(|first, second| first + " and " + &second)?
+        );
+        let (step, kind) = bytes(Target::Fetch).map_or((Step::Client, "producer"), |_| {
+            (Step::Consumers, "consumer")
+        });
+        Some(Change::new(step, kind, None, &text, String::new()))
     }
 
     pub(super) fn consumer_change(&self, question: &Question) -> Option<Change> {

@@ -13,7 +13,7 @@ use crate::explain::changes::{Cure, MAX_LIMIT_BYTES, Plan, Target, TopicKey};
 use crate::explain::clients::{buffer_bytes, client_limit, name_in};
 use crate::explain::{EstimatedRecord, Question};
 use crate::findings::Commands;
-use crate::{Limit, MemberLimit};
+use crate::{Library, Limit, MemberLimit};
 
 const SASL_LIMIT: &str = "sasl.server.max.receive.size";
 
@@ -37,6 +37,13 @@ pub(super) fn list(found: &Found, question: &Question) -> Vec<Cause> {
     };
     let causes = found.suspects.iter().filter(is_possible);
     let mut causes: Vec<Cause> = causes.map(|suspect| error.describe(*suspect)).collect();
+    // A higher limit would hold this batch, but not the producer's next one.
+    if found.has(Fact::Forwarded)
+        && found.is_total()
+        && found.number(Fact::Code) != u64::try_from(INVALID_RECORD).ok()
+    {
+        causes.insert(0, error.describe(Suspect::Batch));
+    }
     if found.gate() == Some(Gate::Frame) && error.record.is_none() {
         let is_batch_small = found
             .number(Fact::Batch)
@@ -64,9 +71,13 @@ impl Error<'_> {
     ) -> Cause {
         let mut plan = Plan::default();
         cures.into_iter().for_each(|cure| plan.add(cure));
-        let change = plan
-            .changes(self.question, &Commands::for_unknown_cluster())
-            .pop();
+        let in_words = plan
+            .client_change_in_words()
+            .filter(|_| self.question.known_profile().is_none());
+        let change = in_words.or_else(|| {
+            plan.changes(self.question, &Commands::for_server("BROKER:9092"))
+                .pop()
+        });
         let setting = (!setting.is_empty()).then(|| setting.to_owned());
         Cause {
             by: party.label(),
@@ -155,6 +166,23 @@ impl Error<'_> {
                 own_bytes,
                 profile.default_bytes,
             ),
+            Suspect::Program => {
+                let setting = self.found.setting.as_deref();
+                let named = setting.map(|setting| {
+                    format!(" The message names {setting}, so check that setting first.")
+                });
+                let text = format!(
+                    "The program has a size limit of its own, which it checks before it sends a record.{}",
+                    named.unwrap_or_default()
+                );
+                self.cause(By::Client, setting.unwrap_or_default(), &text, [])
+            }
+            Suspect::Overfetch => {
+                let text = "A response exceeds sarama's limit. Lower Consumer.Fetch.Default and Consumer.Fetch.Max, so that the \
+                            fetches of all partitions fit it together. A higher limit does not help, because older versions \
+                            then ask for larger responses.";
+                self.cause(By::Consumer, "Consumer.Fetch", text, [])
+            }
             Suspect::Buffer => self.exceeded(
                 By::Client,
                 producer(name(profile.buffer)),
@@ -225,13 +253,30 @@ impl Error<'_> {
                 self.cause(By::Broker, name(profile.batch), &text, [])
             }
             Suspect::Requests => {
+                let limit_bytes = self.found.number(Fact::Limit).unwrap_or(0);
+                let can_lower =
+                    !profile.request.is_empty() && limit_bytes >= profile.min_request_bytes;
+                let setting = name(if can_lower {
+                    profile.request
+                } else {
+                    profile.batch
+                });
+                let advice = match (
+                    self.question
+                        .known_profile()
+                        .and_then(|known| known.library),
+                    profile.place,
+                ) {
+                    (Some(library), "") => library.smaller_requests().to_owned(),
+                    _ if setting.is_empty() => Library::SMALLER_REQUESTS_ANY.to_owned(),
+                    (_, place) => format!("Lower {setting} in {place}"),
+                };
                 let text = format!(
-                    "A request holds the batches of several partitions, which may be too large only together. {}.",
-                    self.question.library().smaller_requests()
+                    "A request holds the batches of several partitions, which may be too large only together. {advice}."
                 );
                 self.cause(
                     By::Broker,
-                    name(profile.request),
+                    setting,
                     &text,
                     self.found.number(Fact::Limit).map(Cure::Requests),
                 )
@@ -311,6 +356,15 @@ impl Error<'_> {
                 "No single record is too large, but their batch is.",
                 Some(Cure::of_total(limit.value, record_bytes)),
             );
+        } else if let Some(record) = self
+            .record
+            .filter(|record| found.is_total() && record.single_batch_bytes <= limit.value)
+        {
+            return ours(
+                key,
+                "The batch is too large in total. Not all of its records were measured, so they are assumed to be of equal size.",
+                Some(Cure::of_total(limit.value, record.record_bytes)),
+            );
         }
         let size_bytes = found
             .number(Fact::Size)
@@ -365,7 +419,7 @@ impl Error<'_> {
     fn wrong_protocol(&self) -> Option<String> {
         let is_frame = matches!(
             self.found.suspects.first()?,
-            Suspect::Socket | Suspect::Sasl | Suspect::Response
+            Suspect::Socket | Suspect::Sasl | Suspect::Response | Suspect::Overfetch
         );
         let size: i32 = self
             .found

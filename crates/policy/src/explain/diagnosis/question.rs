@@ -33,13 +33,22 @@ pub(super) fn derive(found: &Found, given: &Question) -> (Question, Producer) {
         .or(found.number(Fact::Limit).filter(|_| is_suspect));
     let producer = Producer {
         compression: text(Fact::Codec),
-        idempotent: found.has(Fact::Diverted).then_some(false),
-        software: text(Fact::Software),
+        idempotent: is_idempotent(found),
+        software: found.software().map(str::to_owned),
         // Another party's error shows that the producer's limits are large enough, but not what they are.
         skips_own_limits: !is_suspect && given.max_request_size.is_none(),
         principal: None,
     };
     (question, producer)
+}
+
+/// Returns what sizegate's message shows about the producer. Sequence numbers are the first obstacle to diverting that it
+/// looks for, so any other reason rules them out.
+fn is_idempotent(found: &Found) -> Option<bool> {
+    let is_unsequenced = [Fact::Diverted, Fact::NotDiverted, Fact::Divertible]
+        .into_iter()
+        .any(|fact| found.has(fact));
+    (found.has(Fact::Sequenced) || is_unsequenced).then(|| found.has(Fact::Sequenced))
 }
 
 fn add_sizes(found: &Found, question: &mut Question) {
@@ -73,7 +82,7 @@ fn add_sizes(found: &Found, question: &mut Question) {
         .number(Fact::Uncompressed)
         .filter(|_| is_whole)
         .or(batch.filter(|_| !is_compressed));
-    if found.has(Fact::Many) || gate == Some(Gate::Codec) {
+    if found.is_total() || gate == Some(Gate::Codec) {
         question.records = u32::try_from(records).ok().filter(|records| *records > 1);
     }
     let fit = |bytes: Option<u64>, measure: &dyn Fn(&EstimatedRecord) -> u64| {

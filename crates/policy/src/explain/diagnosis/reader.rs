@@ -4,6 +4,7 @@
 //! for a log. `tests/data/errors` holds the messages of the real clients.
 
 use std::collections::HashMap;
+use std::ops::Range;
 use std::sync::LazyLock;
 
 use regex::bytes::{Captures, Regex};
@@ -12,12 +13,14 @@ use sizegate_protocol::vocabulary::{Gate, labelled};
 use super::table::{Means, Suspect, TABLE};
 use crate::Library;
 use crate::explain::Question;
+use crate::explain::clients::{library_of, program_of};
+use crate::refusal::MAX_TOPIC_NAME_BYTES;
 
 /// The maximum length of a message with its log fields.
 const MAX_MESSAGE_BYTES: usize = 2048;
 
 labelled! {
-    /// A named group of the table. The groups of the last two lines are flags.
+    /// A named group of the table. The groups of the last three lines are flags.
     #[allow(unreachable_pub, reason = "the macro declares it")]
     Fact {
         Topic = "topic", ClientId = "client_id", Software = "software", Code = "code", Codec = "codec", Allow = "allow",
@@ -27,6 +30,7 @@ labelled! {
         Record = "record", Key = "key", Value = "value",
         Observed = "observed", Diverted = "diverted", Offloaded = "offloaded", Forwarded = "forwarded", Delivered = "delivered", AtLeast = "at_least",
         Alone = "alone", Stored = "stored", Unreadable = "unreadable", Memory = "memory", SideFailed = "side_failed", Writer = "writer", OwnLimit = "own_limit",
+        Sequenced = "sequenced", NotDiverted = "not_diverted", Divertible = "divertible", Misspelt = "misspelt",
     }
 }
 
@@ -46,6 +50,10 @@ static COMPILED: LazyLock<Vec<(Regex, Means)>> = LazyLock::new(|| {
 pub(super) struct Found {
     pub suspects: &'static [Suspect],
     pub client: Option<&'static str>,
+    /// The libraries that can have written the error; empty if any can.
+    pub libraries: Vec<Library>,
+    /// The size setting that an unknown sentence names.
+    pub setting: Option<String>,
     facts: HashMap<Fact, String>,
 }
 
@@ -68,6 +76,59 @@ impl Found {
         self.text(Fact::Gate).and_then(Gate::from_label)
     }
 
+    /// Returns whether the sizes are those of several records, none of which is known to be too large.
+    pub(super) fn is_total(&self) -> bool {
+        let is_batch = matches!(self.gate(), None | Some(Gate::Batch | Gate::Uncompressed));
+        is_batch
+            && self.number(Fact::Records) > Some(1)
+            && !self.has(Fact::Alone)
+            && !self.has(Fact::Largest)
+    }
+
+    /// Returns the client's software, if sizegate has recorded it.
+    pub(super) fn software(&self) -> Option<&str> {
+        self.text(Fact::Software)
+            .filter(|software| !software.is_empty())
+    }
+
+    /// Identifies the client. What sizegate recorded about it outranks the signs in the text.
+    fn identify(&mut self, text: &[u8], libraries: &[Library], given_topic: &str) {
+        let (client_id, software) = (
+            self.text(Fact::ClientId).unwrap_or_default(),
+            self.software(),
+        );
+        let libraries = library_of(client_id, software)
+            .map_or_else(|| libraries.to_vec(), |library| vec![library]);
+        let names = [
+            Fact::Topic,
+            Fact::Rule,
+            Fact::Member,
+            Fact::MemberRule,
+            Fact::Side,
+        ];
+        let names: Vec<&str> = names
+            .into_iter()
+            .filter_map(|fact| self.text(fact))
+            .chain([given_topic])
+            .collect();
+        let by_sign = || {
+            COMPILED.iter().find_map(|(regex, means)| match means {
+                Means::Client(label) if can_write(label, &libraries) => {
+                    let mut signs = regex.find_iter(text);
+                    signs
+                        .any(|sign| !names.iter().any(|name| is_inside(text, sign.range(), name)))
+                        .then_some(*label)
+                }
+                _ => None,
+            })
+        };
+        let known = program_of(client_id, software).or_else(by_sign);
+        self.client = known.or(libraries.first().map(|library| library.label()));
+        self.libraries = known
+            .and_then(library_behind)
+            .map_or(libraries, |library| vec![library]);
+    }
+
     /// Adds the facts of a match. The first value of each counts.
     fn add(&mut self, regex: &Regex, groups: Option<&Captures<'_>>) {
         for name in regex.capture_names().flatten() {
@@ -83,7 +144,7 @@ impl Found {
 
 /// Finds the most specific kind of error in a text, and its largest occurrence. One about `topic` is preferred.
 pub(super) fn find(text: &str, topic: &str) -> Option<Found> {
-    let text = normalise(text).into_bytes();
+    let (original, text) = (text, normalise(text).into_bytes());
     let (error, suspects, libraries) = COMPILED.iter().find_map(|(regex, means)| match means {
         Means::Error(suspects, libraries) if regex.is_match(&text) => {
             Some((regex, *suspects, *libraries))
@@ -128,26 +189,43 @@ pub(super) fn find(text: &str, topic: &str) -> Option<Found> {
         )
     })?;
     for (regex, means) in COMPILED.iter() {
-        match means {
-            // A log names the topic before the exception, so the nearest earlier mention is the best.
-            Means::Context if !found.has(Fact::Topic) => {
-                let earlier = regex.captures_iter(text.get(..start)?).last();
-                found.add(regex, earlier.or_else(|| regex.captures(&text)).as_ref());
-            }
-            Means::Client(label)
-                if found.client.is_none()
-                    && can_write(label, libraries)
-                    && regex.is_match(&text) =>
-            {
-                found.client = Some(label)
-            }
-            _ => {}
+        // A log names the topic before the exception, so the nearest earlier mention is the best.
+        if matches!(means, Means::Context) && !found.has(Fact::Topic) {
+            let earlier = regex.captures_iter(text.get(..start)?).last();
+            found.add(regex, earlier.or_else(|| regex.captures(&text)).as_ref());
         }
     }
-    found.client = found
-        .client
-        .or(libraries.first().map(|library| library.label()));
+    found.identify(&text, libraries, topic);
+    if suspects.contains(&Suspect::Program) {
+        found.setting = size_setting(original);
+    }
     Some(found)
+}
+
+/// Returns whether a part of the text lies within an occurrence of a name. Users choose names, so those identify no program.
+fn is_inside(text: &[u8], part: Range<usize>, name: &str) -> bool {
+    let around =
+        part.end.saturating_sub(name.len())..part.start.saturating_add(name.len()).min(text.len());
+    let contains = |around: &[u8]| {
+        around
+            .windows(name.len())
+            .any(|window| window == name.as_bytes())
+    };
+    (1..=MAX_TOPIC_NAME_BYTES).contains(&name.len()) && text.get(around).is_some_and(contains)
+}
+
+/// Returns the first word that looks like the name of a size limit, such as `max-message-bytes` or `maxEventSize`.
+fn size_setting(text: &str) -> Option<String> {
+    let words = text.split(|c: char| !c.is_ascii_alphanumeric() && !"._-".contains(c));
+    let mut words = words
+        .map(|word| word.trim_matches(['.', '-']))
+        .filter(|word| word.len() <= 64);
+    let is_setting = |word: &&str| {
+        let word = word.to_ascii_lowercase();
+        let has = |parts: &[&str]| parts.iter().any(|part| word.contains(part));
+        has(&["max", "limit"]) && has(&["size", "bytes"]) && !has(&["exceed", "error", "exception"])
+    };
+    words.find(is_setting).map(str::to_owned)
 }
 
 /// Returns the length of a message without any later message of sizegate, whose fields are not its own.
@@ -158,16 +236,18 @@ fn own_bytes(message: &[u8]) -> usize {
     next.map_or(message.len(), |next| next.start())
 }
 
-fn can_write(client: &str, libraries: &[Library]) -> bool {
+/// Returns the library that a client uses, if it is known.
+pub(super) fn library_behind(client: &str) -> Option<Library> {
     let question = Question {
         client: Some(client.to_owned()),
         ..Question::default()
     };
+    question.profile().library
+}
+
+fn can_write(client: &str, libraries: &[Library]) -> bool {
     libraries.is_empty()
-        || question
-            .profile()
-            .library
-            .is_some_and(|library| libraries.contains(&library))
+        || library_behind(client).is_some_and(|library| libraries.contains(&library))
 }
 
 /// Removes colours, whitespace, escapes and a terminal's frames, and writes JSON members as `key=value`.
@@ -190,7 +270,7 @@ fn normalise(text: &str) -> String {
         (r"\", ""),
         ("\":", "="),
         ("\"", ""),
-        // sizegate's advice for an unknown client lists several, which are not signs of any.
+        // The advice of sizegate 0.4 for an unknown client lists several, which are not signs of any.
         (";librdkafka:message.max.bytes;", ""),
         ("kafkajs:splitthe", ""),
     ];

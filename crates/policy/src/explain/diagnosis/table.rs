@@ -4,7 +4,8 @@
 //! fact; see [`Fact`](super::reader::Fact). The sentences come from the source code of the clients and the broker.
 
 use self::Suspect::{
-    Batch, Buffer, Fetch, Fixed, Producer, Refusal, Requests, Response, Sasl, Socket, Topic,
+    Batch, Buffer, Fetch, Fixed, Overfetch, Producer, Program, Refusal, Requests, Response, Sasl,
+    Socket, Topic,
 };
 use super::By;
 use crate::Library::{
@@ -20,6 +21,8 @@ pub(super) enum Suspect {
     /// The producer's limit for one record, or its total buffer.
     Producer,
     Buffer,
+    /// The limit of a program whose sentence is not known.
+    Program,
     Topic(TopicKey),
     /// Records that are too large only together.
     Batch,
@@ -31,6 +34,8 @@ pub(super) enum Suspect {
     /// A consumer's limit for one response, or for one partition.
     Response,
     Fetch,
+    /// A sarama consumer that asks for more than its own limit for a response.
+    Overfetch,
     /// A cause without a size: its party, its setting if it has one, and its description.
     Fixed(By, &'static str, &'static str),
 }
@@ -74,8 +79,15 @@ const OFFSETS: Suspect = Fixed(
     "max.message.bytes",
     "A consumer group's metadata or offsets do not fit into __consumer_offsets. Raise max.message.bytes of that topic, and keep its segment.bytes larger. No producer setting helps.",
 );
+const NO_RECORD: Suspect = Fixed(
+    By::Consumer,
+    "",
+    "The fetch returned no usable record. Public reports point to compacted topics and old versions, so upgrade librdkafka \
+     first. A response above the consumer's size limit causes another error, \"Invalid response size\".",
+);
 const SERVER: &[Suspect] = &[MESSAGE, Batch, RULE];
 const ANYONE: &[Suspect] = &[Producer, MESSAGE, Batch, RULE];
+const UNKNOWN: &[Suspect] = &[Program, MESSAGE, Batch, RULE];
 const CLOSED: &[Suspect] = &[
     Fixed(
         By::Other,
@@ -133,7 +145,7 @@ pub(super) const TABLE: &[(&str, Means)] = &[
     (r"[^_]records=(?<records>#)", Fields),
     (r"key_bytes=(?<key>#)", Fields),
     (r"refused_by=broker ,? code=(?<code>#)", Fields),
-    (r"client_id=(?<client_id>.{1,200}?) ,? (software=(?<software>.{1,200}?) ,?)? address=", Fields),
+    (r"client_id=(?<client_id>.{0,200}?) ,? (software=(?<software>.{0,200}?) ,?)? address=", Fields),
     (r"action=((?<observed>observe)|(?<diverted>divert))", Fields),
     (r"No single record is too large \(the largest of # is (?<many>#)", Fields),
     (r"largest (record|measured) is number # of # \((?<largest>#) bytes", Fields),
@@ -141,16 +153,23 @@ pub(super) const TABLE: &[(&str, Means)] = &[
     (r"(?<memory>(within its|sizegate's|reason=|rule=) memory.limit|within the memory limit|not enough free memory)", Fields),
     (r"because the side topic (?<side>TOPIC) (does not exist|is too small: set its max.message.bytes to (?<side_bytes>#))", Fields),
     (r"diverted, because (?<side_failed>the side topic|sizegate has no login|the broker refused)", Fields),
+    (r"diverted, because (?<sequenced>the batch is idempotent)|(?<not_diverted>diverted, because)", Fields),
+    (r"(?<sequenced>This idempotent)|(?<divertible>use action: divert)", Fields),
     // Consumers
     (r"RecordTooLargeError.{0,400}? larger than the fetch size (?<limit>#)?", Error(&[Fetch], PYTHON)),
     (r"larger than the fetch size (?<limit>#)?", Error(&[Fetch], &[Java, KafkaPython, Aiokafka])),
-    (r"larger than the maximum fetch size of this consumer", Error(&[Fixed(By::Consumer, "fetch.message.max.bytes",
+    (r"kafka\.common\.MessageSizeTooLargeException:? Found a message", Error(&[Fixed(By::Consumer, "fetch.message.max.bytes",
         "A record exceeds the Scala consumer's fetch.message.max.bytes. Raise it to the topic's max.message.bytes.")], &[])),
+    (r"maximum fetch size of this consumer.{0,600}?kafka-node", Error(&[Fixed(By::Consumer, "fetchMaxBytes",
+        "A record exceeds kafka-node's fetchMaxBytes. Raise it to the topic's max.message.bytes.")], &[])),
+    (r"larger than the maximum fetch size of this consumer", Error(&[Fixed(By::Consumer, "",
+        "A record exceeds the consumer's fetch size. Raise that to the topic's max.message.bytes.")], &[])),
     (r"Invalid (response|message) size (?<size>-?#) \(0\.\.(?<limit>#)\)", Error(&[Response], &[Librdkafka])),
-    (r"might be too large to fetch|increase receive.message.max.bytes|consumption error: MessageSizeTooLarge", Error(&[Response], &[Librdkafka])),
-    (r"(ConsumeException|Consumer? error):? Broker: Message size too large", Error(&[Response], &[Librdkafka])),
+    (r"increase receive.message.max.bytes", Error(&[Response], &[Librdkafka])),
+    (r"might be too large to fetch|consumption error: MessageSizeTooLarge", Error(&[NO_RECORD], &[Librdkafka])),
+    (r"(ConsumeException|Consumer? error):? Broker: Message size too large", Error(&[NO_RECORD], &[Librdkafka])),
     (r"Invalid frame length: (?<size>-?#)", Error(&[Response], PYTHON)),
-    (r"message of length (?<size>-?#) too large or too small", Error(&[Response], SARAMA)),
+    (r"message of length (?<size>-?#) too large or too small", Error(&[Overfetch], SARAMA)),
     (r"message is larger than Consumer.Fetch.Max", Error(&[Fetch], SARAMA)),
     (r"invalid large response size (?<size>#) > limit (?<limit>#)", Error(&[Response], FRANZ)),
     (r"Message too large, limit is (?<limit>#) bytes but got (?<size>#)", Error(&[Response], &[Rskafka])),
@@ -160,6 +179,9 @@ pub(super) const TABLE: &[(&str, Means)] = &[
         "A decompressed batch is too large. Raise sarama's MaxDecompressedBatchSize or franz-go's MaxDecompressBatchBytes.")], &[])),
     (r"(fetch|receive.message).max.bytes.? must be >=", Error(&[Fixed(By::Consumer, "fetch.max.bytes",
         "librdkafka needs message.max.bytes <= fetch.max.bytes <= receive.message.max.bytes - 512. Raise the later settings.")], &[])),
+    (r"No such configuration property:? [a-z._-]{0,32}?(max|message|request)[a-z._-]{0,24}?(size|bytes)(?<misspelt>)",
+        Error(&[Fixed(By::Client, "message.max.bytes",
+        "librdkafka's limit for a record and for a request is called message.max.bytes. Set that instead.")], &[Librdkafka])),
     // A producer's own limit
     (r"(is (?<size>#))? bytes when serialized which is larger than the total [a-z]+ buffer_memory", Error(&[Buffer], PYTHON)),
     (r"(is (?<size>#))? bytes when serialized which is larger than the total memory", Error(&[Buffer], &[Java])),
@@ -207,6 +229,14 @@ pub(super) const TABLE: &[(&str, Means)] = &[
     (r"(?-i:Message [sS]ize [tT]oo [lL]arge|MESSAGE_TOO_LARGE|\WMessageTooLarge)|larger than the max message size", Error(ANYONE, &[])),
     (r"RecordBatchTooLarge", Error(&[SEGMENT, Batch, RULE], &[Java])),
     (r"(?-i:RecordTooLarge)", Error(&[Producer, MESSAGE, RULE, Fetch], &[Java])),
+    // Any other sentence about size, except for gRPC's
+    (r"grpc: (received|trying to send) message larger than max", Error(&[], &[])),
+    (r"(message|msg|record|event|row|batch|payload|request|line|entry|value|size)[a-z0-9_.:,=()'\[\]-]{0,48}? too_?(large|big)",
+        Error(UNKNOWN, &[])),
+    (r"(exceed(s|ed|ing)?|(larger|bigger|greater) than)[a-z0-9_.:,=()'-]{0,48}?(max|limit)[a-z0-9_.:,=()'-]{0,32}?(size|bytes)",
+        Error(UNKNOWN, &[])),
+    (r"(size|bytes)[a-z0-9_.:,=()'-]{0,48}?(exceed|(larger|bigger|greater) than)|oversized? (message|record|event)",
+        Error(UNKNOWN, &[])),
     // Errors that may have nothing to do with size
     (r"Invalid_?Record_?State|cannot accept message without key|Timestamp # of message|is corrupt|checksum|minimum record overhead", Error(&[], &[])),
     (r"Policy_?Violation|do not satisfy the configured policy", Error(&[

@@ -200,7 +200,9 @@ fn a_request_of_small_batches_needs_smaller_requests() {
         &[200_000],
     )
     .text;
-    assert!(!assert_says(&text, "max.request.size=900000").contains("socket.request.max.bytes="));
+    assert!(
+        !assert_says(&text, "request size to 900,000 bytes").contains("socket.request.max.bytes=")
+    );
     assert_eq!(diagnosed(&text).question.value_bytes, None);
 }
 

@@ -5,6 +5,8 @@ use sizegate_policy::explain::{Question, diagnose};
 use super::diagnosed;
 
 const JAVA: &str = "The message is 2000088 bytes when serialized which is larger than 1048576, which is the value of the max.request.size configuration.";
+const FETCH: &str =
+    "Found a message larger than the maximum fetch size of this consumer on topic a partition 0.";
 const CODE_10: &str =
     "The request included a message larger than the max message size the server will accept.";
 
@@ -17,7 +19,7 @@ const CASES: &[(&str, &str, &str, &str)] = &[
     ("$JAVA The message is 4600000 bytes when serialized which is larger than 1048576, which is the value of the max.request.size $JAVA", "client", "=5242880", "2359296"),
     ("RecordTooLargeException: There are some messages at [Partition=Offset]: {a-0=1} whose size is larger than the fetch size 262144 and", "consumer", "max.partition.fetch.bytes", "producer"),
     ("RecordTooLargeError: There are some messages at [Partition=Offset]: %s whose size is larger than the fetch size %s", "consumer", "max_partition_fetch_bytes", "producer"),
-    ("message of length 104861277 too large or too small", "consumer", "sarama.MaxResponseSize = 118489088", "producer"),
+    ("message of length 104861277 too large or too small", "consumer", "Lower Consumer.Fetch", "MaxResponseSize"),
     ("message of length 1213486160 too large or too small", "protocol", "HTTP", "MaxResponseSize"),
     ("invalid large response size 110000000 > limit 104857600", "consumer", "kgo.BrokerMaxReadBytes(", "producer"),
     ("kafka server: Message was too large, server rejected it to avoid allocation error", "", "Producer.MaxMessageBytes", "The broker refused"),
@@ -32,15 +34,31 @@ const CASES: &[(&str, &str, &str, &str)] = &[
     ("record size 2000000 exceeds max 1000000: MESSAGE_TOO_LARGE: $CODE_10", "client", "max_message_bytes: 2359296", "topic's"),
     ("record size 5000 exceeds max 1000000: MESSAGE_TOO_LARGE: $CODE_10", "", "too large together", "max_message_bytes:"),
     ("Invalid receive (size = 600000 larger than 524288)", "broker", "sasl.server.max.receive.size=720896", "socket.request"),
-    ("Invalid receive (size = 1600000 larger than 1000000)", "broker", "max.request.size=900000", "max.message.bytes"),
+    ("Invalid receive (size = 1600000 larger than 1000000)", "broker", "request size to 900,000 bytes", "max.message.bytes"),
     ("Appending metadata message for group g generation 3 failed due to org.apache.kafka.common.errors.RecordTooLargeException", "broker", "__consumer_offsets", "max.request.size"),
     ("on topic-partition a-0, retrying (2 attempts left). Error: NETWORK_EXCEPTION", "", "socket.request.max.bytes", "bytes="),
+    ("Confluent.Kafka.ConsumeException: Broker: Message size too large", "consumer", "no usable record",
+        "receive.message.max.bytes"),
+    ("Error: $FETCH", "consumer", "the consumer's fetch size", "fetch.message.max.bytes"),
+    ("Error: $FETCH at /app/node_modules/kafka-node/lib/protocol/protocol.js:1:2", "consumer", "fetchMaxBytes", "Scala"),
+    ("kafka.common.MessageSizeTooLargeException: $FETCH", "consumer", "fetch.message.max.bytes", "fetchMaxBytes"),
+    ("[CDC:ErrMessageTooLarge]message is too large", "", "a size limit of its own", "max.request.size"),
+    ("dropped: the row is too large for max-message-bytes=1048588", "", "names max-message-bytes", "max.request.size"),
+    ("Event of 2097152 bytes exceeds maxEventSize", "", "names maxEventSize", "batch.size"),
+    ("No such configuration property: \"max.request.bytes\"", "", "called message.max.bytes", "refused the record"),
+    ("No such configuration property: \"max.request.size\"", "", "called message.max.bytes", "refused the record"),
+    ("Invalid receive (size = 12000000 larger than 10485760)", "broker", "Lower the producer's request size", "max.request.size"),
 ];
 
 #[test]
 fn each_sentence_names_its_party_and_its_own_setting() {
     for (text, party, right, wrong) in CASES {
-        let found = diagnosed(&text.replace("$JAVA", JAVA).replace("$CODE_10", CODE_10));
+        let found = diagnosed(
+            &text
+                .replace("$JAVA", JAVA)
+                .replace("$CODE_10", CODE_10)
+                .replace("$FETCH", FETCH),
+        );
         let output = found
             .text()
             .split_whitespace()
@@ -63,6 +81,7 @@ fn similar_errors_are_not_taken_for_size_errors() {
     for text in [
         "InvalidRecordStateException: The record state is invalid.",
         "InvalidRecordException: Compacted topic cannot accept message without key",
+        "No such configuration property: \"bootstrap.server\"",
         "grpc: received message larger than max (5 vs. 4)",
     ] {
         assert_eq!(diagnose(text, &Question::default()), None);

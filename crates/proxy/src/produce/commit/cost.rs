@@ -66,7 +66,9 @@ impl Evaluator {
         let advised = match divert_obstacle(measured) {
             _ if policy.offload.is_some() || policy.side_topic.is_some() => None,
             Some(_) => Some(Action::Offload),
-            None => Some(Action::Divert),
+            None => topic
+                .is_diverting_advisable(client.framework())
+                .then_some(Action::Divert),
         };
         let note = if is_split {
             String::new()

@@ -229,7 +229,9 @@ fn cause(
             less(
                 sent,
                 library,
-                Some("set compression.type=producer on the topic"),
+                Some(
+                    "set compression.type=producer on the topic, which needs more storage unless producers compress",
+                ),
             ),
         ));
     }

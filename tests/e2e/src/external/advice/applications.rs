@@ -1,8 +1,10 @@
 //! Follows sizegate's advice with the real client or tool that it is meant for.
 
 mod debezium;
+mod mirror_maker;
 mod offloaded;
 pub mod small_records;
+mod syslog_ng;
 
 use serde_json::Value;
 use sizegate_test_support::{Kafka, command};

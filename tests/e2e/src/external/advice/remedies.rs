@@ -266,7 +266,7 @@ fn a_refusal_names_the_oversized_record_and_says_if_not_all_records_were_measure
         let text = produce(sizegate, &topic, "app", batch(records).codec(codec).build());
         assert!(text.contains("number 21 of 26 (1,100,0"), "{codec}: {text}");
         assert!(
-            text.contains("Send smaller records") && !text.contains("batch.size"),
+            text.contains("Send smaller records") && !text.contains("batch size"),
             "{text}"
         );
         // The batch is too large, no record is.
@@ -280,7 +280,7 @@ fn a_refusal_names_the_oversized_record_and_says_if_not_all_records_were_measure
             text.contains("No single record is too large (the largest of 1,300 is 91"),
             "{text}"
         );
-        assert!(text.contains("Lower the producer's batch.size"), "{text}");
+        assert!(text.contains("Lower the producer's batch size"), "{text}");
         // Far more than is looked at for a text.
         if codec != Codec::None {
             let text = produce(
@@ -291,7 +291,7 @@ fn a_refusal_names_the_oversized_record_and_says_if_not_all_records_were_measure
             );
             assert!(text.contains("Not all records were measured"), "{text}");
             assert!(
-                text.contains("Lower the producer's batch.size")
+                text.contains("Lower the producer's batch size")
                     && text.contains("shrink any record that is too large on its own"),
                 "{text}"
             );
@@ -352,7 +352,7 @@ fn a_remedy_uses_the_setting_names_of_the_clients_library() {
         ("kgo", "Lower the producer's ProducerBatchMaxBytes"),
         (
             "orders",
-            "Lower the producer's batch.size (kafkajs: split the messages over more send() calls)",
+            "Lower the producer's batch size, enable compression",
         ),
     ] {
         let text = produce(sizegate, &topic, client_id, many());

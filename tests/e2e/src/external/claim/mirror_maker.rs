@@ -17,19 +17,36 @@ const VALUE_BYTES: usize = 2_000_000;
 const SOURCE_KEY: &str = "{id: east-1, secret: 'the secret of the source cluster, 1'}";
 const TARGET_KEY: &str = "{id: west-1, secret: 'the secret of the target cluster, 1'}";
 
-/// MirrorMaker 2 in its dedicated mode, connected directly to the brokers of both clusters.
-struct MirrorMaker {
-    running: Running,
+/// MirrorMaker 2 in its dedicated mode.
+pub(crate) struct MirrorMaker {
+    pub(crate) running: Running,
     source: &'static Kafka,
     target: &'static Kafka,
     /// The source cluster's alias, which is the prefix of the copies' names.
-    east: String,
+    pub(crate) east: String,
     west: String,
 }
 
 impl MirrorMaker {
+    /// Starts it with direct connections to the brokers of both clusters.
     fn start(source: &'static Kafka, target: &'static Kafka, topics: &str) -> Self {
-        let (east, west) = (unique("east"), unique("west"));
+        Self::start_with(
+            source,
+            target,
+            topics,
+            [unique("east"), unique("west")],
+            &[],
+        )
+    }
+
+    /// Starts it with these aliases. `settings` override the others, and `TARGET` in them stands for the target's alias.
+    pub(crate) fn start_with(
+        source: &'static Kafka,
+        target: &'static Kafka,
+        topics: &str,
+        [east, west]: [String; 2],
+        settings: &[String],
+    ) -> Self {
         let mut lines = vec![
             format!("clusters={east},{west}"),
             format!("{east}.bootstrap.servers={}", source.bootstrap()),
@@ -53,6 +70,7 @@ impl MirrorMaker {
             "plugin.discovery=service_load",
         ];
         lines.extend(frugal.map(str::to_owned));
+        lines.extend(settings.iter().map(|line| line.replace("TARGET", &west)));
         let program = Program::mirror_maker(VERSION);
         let file = properties(program.dir(), "mm2", &lines);
         Self {
@@ -65,7 +83,7 @@ impl MirrorMaker {
     }
 
     /// Returns the copy of a topic, once it has as many records as the original.
-    fn copy_of(&self, topic: &Topic) -> Topic {
+    pub(crate) fn copy_of(&self, topic: &Topic) -> Topic {
         let name = format!("{}.{}", self.east, topic.name);
         let records = self.source.latest_offset(&topic.name, 0);
         eventually(PATIENCE, &format!("{name} is complete"), || {
@@ -82,7 +100,7 @@ impl MirrorMaker {
     }
 
     /// Stops MirrorMaker and returns a function that deletes the topics it created on the shared brokers.
-    fn stop(self) -> impl FnOnce() {
+    pub(crate) fn stop(self) -> impl FnOnce() {
         drop(self.running);
         move || {
             for kafka in [self.source, self.target] {

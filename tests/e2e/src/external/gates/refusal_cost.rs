@@ -52,8 +52,9 @@ fn librdkafka() -> Program {
 
 #[test]
 fn observe_mode_predicts_the_records_that_a_refusal_costs() {
-    let advice = "the whole batch, including 4 other records. To protect the other records, set \
-                  message.max.bytes=32768 in the producer, or use action: divert.";
+    let advice = "the whole batch, including 4 other records. To protect the other records, use action: divert. \
+                  Consumers do not see a diverted record until it is redriven. Or set message.max.bytes=32768 in the producer, \
+                  but only if the application skips a record that its library rejects";
     for (mode, failed, verb) in [("observe", 0, "would fail"), ("enforce", 5, "fails")] {
         let (lost, counts, text) = send(librdkafka(), mode);
         assert_eq!((lost, counts), (failed, [5.0, 4.0]), "{text}");
@@ -68,7 +69,10 @@ fn observe_mode_predicts_the_records_that_a_refusal_costs() {
 #[test]
 fn an_idempotent_producer_is_advised_to_offload() {
     let (_, _, text) = send(librdkafka().arg("idempotent", true), "observe");
-    assert!(text.contains("or use action: offload."), "{text}");
+    assert!(
+        text.contains("other records, use action: offload, "),
+        "{text}"
+    );
 }
 
 #[test]

@@ -25,8 +25,8 @@ fn advised(proxy: &Sizegate) -> (String, String) {
         let refusals = proxy.json("/api/v1/refusals?limit=1");
         refusals["refusals"][0]["text"].as_str().map(str::to_owned)
     });
-    assert!(text.contains("or use action: "), "{text}");
-    let (_, advice) = text.split_once("other records, set ").expect(&text);
+    assert!(text.contains("other records, use action: "), "{text}");
+    let (_, advice) = text.split_once(" Or set ").expect(&text);
     let (setting, value) = advice.split(' ').next().unwrap().split_once('=').unwrap();
     (setting.to_owned(), value.to_owned())
 }

@@ -1,9 +1,10 @@
-//! The advised changes are complete: after exactly those changes, a real client delivers the record and its dead
-//! letter. The proxy crate's `predictions` test has many more cases, without real clients.
+//! The advised changes work one at a time through the proxy, in their order, and are complete: after exactly those changes,
+//! a real client delivers the record and its dead letter. The proxy crate's `predictions` test has many more cases,
+//! without real clients.
 
 use serde_json::{Value, json};
 use sizegate_test_support::random::Random;
-use sizegate_test_support::{Kafka, Program, Sizegate, Topic, command};
+use sizegate_test_support::{Kafka, Program, Sizegate, Topic, admin, command};
 
 const CASES: usize = 10;
 
@@ -81,6 +82,31 @@ fn case(kafka: &Kafka, random: &mut Random, index: usize) -> Case {
     }
 }
 
+/// Returns a case whose family is aligned and whose rule bounds both topics, so that most orders of its changes are refused.
+fn aligned_family(kafka: &Kafka) -> Case {
+    let main = kafka.topic("advised", 1, &[]);
+    let member = kafka
+        .create_topic(
+            &format!("{}-dlt", main.name),
+            1,
+            1,
+            &[("max.message.bytes", "1114124")],
+        )
+        .name;
+    let config = json!({
+        "listener": {"frame_bytes": 100_000_000},
+        "rules": [{"name": "bounds", "topics": [main.name, member], "topic_config": {"max_message_bytes": {"max": "2MiB"}}}],
+        "families": {"members": [{"main": main.name, "dead_letter": [member], "alignment": "enforce"}]},
+    });
+    Case {
+        topic: main,
+        config,
+        client: CLIENTS[0],
+        value_bytes: 2_000_000,
+        writer_bytes: 1_048_576,
+    }
+}
+
 /// Sets the keys of pasted YAML in `section`.
 fn merge(section: &mut Value, yaml: &str) {
     let mut path: Vec<&str> = Vec::new();
@@ -103,17 +129,24 @@ fn entry<'a>(list: &'a mut Value, key: &str, name: &Value) -> &'a mut Value {
         .unwrap()
 }
 
-/// Makes the changes to the configuration and the client, and returns the commands for the broker.
-fn apply(case: &mut Case, changes: &[Value]) -> String {
-    let mut commands = String::new();
+/// Makes the changes one at a time. Each configuration on the way must start a proxy, and that must allow the topics' changes.
+fn apply(kafka: &Kafka, case: &mut Case, changes: &[Value]) {
     for change in changes {
+        let sizegate = start(kafka, case);
         let (paste, name, config) = (
             change["paste"].as_str().unwrap(),
             &change["name"],
             &mut case.config,
         );
         match change["kind"].as_str().unwrap() {
-            "topic" => commands += &format!("{paste}\n"),
+            "topic" => {
+                let (_, configs) = paste.split_once("--add-config ").unwrap();
+                let configs = configs
+                    .split(',')
+                    .map(|config| config.split_once('=').unwrap());
+                let configs: Vec<_> = configs.map(|(key, value)| (key, Some(value))).collect();
+                admin::alter_topic_config(&sizegate.bootstrap(), name.as_str().unwrap(), &configs);
+            }
             "config" => merge(config, paste),
             "rule" => merge(entry(&mut config["rules"], "name", name), paste),
             "family" => merge(
@@ -138,20 +171,23 @@ fn apply(case: &mut Case, changes: &[Value]) -> String {
             _ => panic!("{change}"),
         }
     }
-    commands
 }
 
-fn is_delivered(kafka: &Kafka, case: &Case) -> bool {
+fn start(kafka: &Kafka, case: &Case) -> Sizegate {
     let mut sections = case.config.as_object().unwrap().clone();
     let frame_bytes = sections.remove("listener").unwrap()["frame_bytes"].take();
     let yaml: String = sections
         .iter()
         .map(|(key, value)| format!("{key}: {value}\n"))
         .collect();
-    let sizegate = Sizegate::before(&kafka.bootstrap())
+    Sizegate::before(&kafka.bootstrap())
         .listener(&format!("frame_bytes: {frame_bytes}"))
         .yaml(&yaml)
-        .start();
+        .start()
+}
+
+fn is_delivered(kafka: &Kafka, case: &Case) -> bool {
+    let sizegate = start(kafka, case);
     let (client, limit, _) = case.client;
     let program = match client {
         "java" => Program::java("SendSizes", kafka.version()).arg("p.max.request.size", limit),
@@ -209,7 +245,8 @@ fn a_record_is_delivered_after_exactly_the_advised_changes() {
     let mut cases: Vec<Case> = (0..CASES)
         .map(|index| case(kafka, &mut random, index))
         .collect();
-    let (mut commands, mut kinds) = (String::new(), std::collections::BTreeSet::new());
+    cases.push(aligned_family(kafka));
+    let mut kinds = std::collections::BTreeSet::new();
     for case in &mut cases {
         let text = explain(case, "table").out;
         assert!(
@@ -220,14 +257,13 @@ fn a_record_is_delivered_after_exactly_the_advised_changes() {
         let changes = found["changes"].as_array().unwrap();
         assert_eq!(changes.is_empty(), found["passes"] == true, "{text}");
         kinds.extend(changes.iter().map(|change| change["kind"].to_string()));
-        commands += &apply(case, changes);
+        apply(kafka, case, changes);
     }
     assert_eq!(
         kinds.len(),
         7,
         "the cases need every kind of change: {kinds:?}"
     );
-    command::kafka_tool(&commands);
     for case in &cases {
         assert!(
             is_delivered(kafka, case),

@@ -1,0 +1,123 @@
+//! Reports the configured limits that a family keeps from taking effect.
+//!
+//! The limits come from the proxy's own policy. Without a cluster, a glob stands for the topics that it matches.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use sizegate_config::families::{Family, TopicIndex};
+use sizegate_config::{Config, MAIN, TopicPattern, size_text};
+use sizegate_policy::{Limit, MemberLimit, Policy, TopicPolicy};
+use sizegate_protocol::vocabulary::{Gate, LIMITS};
+
+/// Returns one sentence for each limit that a family lowers or cannot apply.
+pub(super) fn advice(config: &Config) -> Vec<String> {
+    if config.families.members.is_empty() {
+        return Vec::new();
+    }
+    let policy = Policy::compile(config).ok();
+    let Some(policy) = policy.and_then(|policy| policy.with_families_among(&named_topics(config)))
+    else {
+        return Vec::new();
+    };
+    let families = policy.families().all().iter();
+    families
+        .flat_map(|family| {
+            [
+                lowered(&policy, &family.main),
+                used_up(&policy, &family.main),
+            ]
+            .concat()
+        })
+        .collect()
+}
+
+/// Returns the names and globs of the rules and the families, with `{main}` replaced.
+fn named_topics(config: &Config) -> Vec<Arc<str>> {
+    let text = |pattern: &TopicPattern| {
+        (!matches!(pattern, TopicPattern::Regex(_))).then(|| pattern.text())
+    };
+    let (rules, families) = (config.rules.iter(), || config.families.members.iter());
+    let patterns = rules
+        .flat_map(|rule| &rule.topics)
+        .chain(families().map(|family| &family.main));
+    let mut names: BTreeSet<Arc<str>> = patterns.filter_map(text).map(Arc::from).collect();
+    let mains = names.clone();
+    let mains = TopicIndex::new(&mains);
+    for family in families() {
+        for main in mains.matching(&family.main, MAIN) {
+            let members = family
+                .retry
+                .iter()
+                .chain(&family.dead_letter)
+                .filter_map(text);
+            names.extend(members.map(|member| Arc::from(member.replace(MAIN, main))));
+        }
+    }
+    names.into_iter().collect()
+}
+
+fn limits(policy: &TopicPolicy) -> impl Iterator<Item = &Limit> {
+    policy.batch.iter().chain(policy.inside_limits())
+}
+
+fn setter(rule: Option<&str>) -> String {
+    match rule {
+        None | Some(LIMITS) => "`limits`".to_owned(),
+        Some(rule) => format!("rule `{rule}`"),
+    }
+}
+
+/// Describes the limits that a main topic takes from its members.
+fn lowered(policy: &Policy, main: &str) -> Vec<String> {
+    let own = policy.base_policy(main);
+    let bounds =
+        limits(&own).filter(|limit| !matches!(limit.gate, Gate::Key | Gate::Headers | Gate::Ratio));
+    let record_bytes = bounds.map(|limit| limit.value).min();
+    let describe = |limit: &Limit| {
+        let source = match limit.member_limit.as_ref()? {
+            MemberLimit::Rule(rule) => setter(Some(rule)),
+            // Every family has a writer, which matters here only if the main topic's own limits promise more.
+            MemberLimit::Writer if record_bytes? > limit.value => {
+                "writer_max_request_size".to_owned()
+            }
+            MemberLimit::Writer => return None,
+        };
+        let headroom = if limit.headroom_bytes > 0 {
+            ", minus families.headroom"
+        } else {
+            ""
+        };
+        Some(format!(
+            "the {} in effect for a record of `{main}` is {}: its family member `{}` gets {} from {source}{headroom}",
+            limit.gate.limit_key(),
+            size_text(limit.value),
+            limit.name.as_deref()?,
+            size_text(limit.value.saturating_add(limit.headroom_bytes)),
+        ))
+    };
+    limits(&policy.for_topic(main))
+        .filter_map(describe)
+        .collect()
+}
+
+/// Describes the members' limits that the headroom uses up.
+fn used_up(policy: &Policy, main: &str) -> Vec<String> {
+    let mut advice = Vec::new();
+    for reached in policy.reachable_members(main, Family::enforces) {
+        let own = policy.base_policy(&reached.member.topic);
+        let growing = limits(&own).filter(|limit| limit.gate != Gate::Ratio && limit.gate.grows());
+        advice.extend(growing.filter(|limit| limit.value <= reached.headroom_bytes).map(|limit| {
+            format!(
+                "{} gives `{}` {}: {}, which leaves nothing after families.headroom ({}), so failed records of `{main}` may \
+                 not fit; raise that limit or lower the headroom",
+                setter(limit.name.as_deref()),
+                reached.member.topic,
+                limit.gate.limit_key(),
+                size_text(limit.value),
+                size_text(reached.headroom_bytes),
+            )
+        }));
+    }
+    advice
+}

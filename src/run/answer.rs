@@ -1,0 +1,89 @@
+//! Answers the admin server's `explain` requests from the running proxy's state.
+
+use std::time::Duration;
+
+use sizegate_cluster::Lookup;
+use sizegate_config::Config;
+use sizegate_policy::explain;
+use sizegate_policy::explain::{Answer, BadQuestion, ExplainInputs, Producer, Question};
+use sizegate_policy::findings::UnreadFact;
+use sizegate_proxy::Shared;
+use tokio::runtime::Handle;
+
+/// The age up to which cached limits are used. The user may just have created or changed the topic.
+const MAX_AGE: Duration = Duration::from_secs(1);
+
+/// Answers a question. This waits for the cluster, so it must run on a blocking thread.
+pub(super) fn answer(
+    shared: &Shared,
+    config: &Config,
+    question: &Question,
+    producer: &Producer,
+) -> Result<Answer, BadQuestion> {
+    question.check()?;
+    if shared.cluster.is_up() {
+        Handle::current().block_on(read_limits(shared, &question.topic));
+    }
+    let topic_facts = |name: &str| Some(shared.cluster.known_facts(&*shared.cluster.topic(name)?));
+    let facts = topic_facts(&question.topic);
+    let mut unseen: Vec<UnreadFact> = Vec::new();
+    let status = shared.cluster.status();
+    // If all topics are visible, an unknown topic does not exist.
+    if facts.is_none() && status.is_up && status.missing_rights.is_none() {
+        return Err(BadQuestion::UnknownTopic(question.topic.clone()));
+    }
+    unseen.extend(
+        status
+            .missing_rights
+            .map(|what| UnreadFact { what, grant: None }),
+    );
+    unseen.extend(status.error.map(|error| UnreadFact {
+        what: format!("the control plane is down, so limits may have changed: {error}"),
+        grant: None,
+    }));
+    let unread = match &facts {
+        None => Some(format!(
+            "topic {} is unknown to the control plane",
+            question.topic
+        )),
+        Some(facts) if facts.batch_limit().is_none() => Some(format!(
+            "the limits of topic {} have not been read",
+            question.topic
+        )),
+        Some(_) => None,
+    };
+    unseen.extend(unread.map(|what| UnreadFact { what, grant: None }));
+    let known = ExplainInputs {
+        config,
+        policy: &shared.policy.load(),
+        topic: facts.as_ref(),
+        brokers: &shared.cluster.broker_facts(),
+        batch_limit_of: &|topic| Some(shared.cluster.topic(topic)?.batch_limit()?.0),
+        unseen,
+    };
+    explain::answer_for(question, producer, &known, &topic_facts)
+}
+
+/// Reads the limits of a topic, its side topics and its family's members, until the cluster fails to answer.
+async fn read_limits(shared: &Shared, topic: &str) {
+    let policy = shared.policy.load_full();
+    let members = policy.reachable_members(topic, |_, _| true).into_iter();
+    let members = members.map(|reached| reached.member.topic.to_string());
+    for name in std::iter::once(topic.to_owned())
+        .chain(policy.side_topics(topic))
+        .chain(members)
+    {
+        let is_answered = match shared.cluster.find_topic(&name).await {
+            Lookup::Found(found) => shared
+                .cluster
+                .read_limits(&found, None, MAX_AGE)
+                .await
+                .is_ok(),
+            Lookup::Absent | Lookup::Hidden => true,
+            Lookup::Unreachable => false,
+        };
+        if !is_answered {
+            return;
+        }
+    }
+}
