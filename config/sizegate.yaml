@@ -386,7 +386,7 @@ near_limit: 0.8
 # Memory use. When memory is short, connections wait.
 memory:
   # The total for the process, from which all other sizes are derived. `container` uses the limit of the container or
-  # systemd unit, if there is one. Allow at least 64 MiB, or 256 MiB with a claim check.
+  # systemd unit, if there is one. Allow at least 64 MiB, or 128 MiB with a claim check.
   limit: container
   # The part for buffered requests and responses. A claim check uses as much again. By default, it is derived from
   # `limit`, or is 512 MiB if there is none.

@@ -7,6 +7,7 @@ use clap::CommandFactory;
 use regex::{Captures, Regex};
 use sizegate::cli::Cli;
 use sizegate_test_support::certs::Certs;
+use sizegate_test_support::guide::is_abridged;
 use sizegate_test_support::programs;
 use sizegate_test_support::sizegate::program;
 
@@ -372,5 +373,13 @@ fn every_documented_repository_path_exists() {
                 document.name()
             );
         }
+    }
+}
+
+#[test]
+fn shown_output_may_differ_only_by_an_ellipsis_and_white_space() {
+    assert!(is_abridged("a  b\n…\nd …", "a b c d e"));
+    for shown in ["a b", "b … e", "a … d", "a … d … c …"] {
+        assert!(!is_abridged(shown, "a b c d e"), "{shown}");
     }
 }

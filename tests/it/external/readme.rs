@@ -1,12 +1,15 @@
-//! The commands of the getting-started guide, which the README repeats, and of the claim check tutorial work against a real broker.
+//! The commands of the guides work against a real broker, and print what the guides show. The README repeats the first ones.
 
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use sizegate_test_support::guide::Guide;
 use sizegate_test_support::process::{Supervised, new_dir};
 use sizegate_test_support::sizegate::program;
-use sizegate_test_support::{KAFKA_VERSIONS, Kafka, Sizegate, eventually, http, ports, programs};
+use sizegate_test_support::{
+    KAFKA_VERSIONS, Kafka, KafkaOptions, Sizegate, eventually, http, ports, programs,
+};
 
 use crate::readme::document;
 
@@ -112,6 +115,10 @@ fn each_client_of_the_quick_start_is_refused_by_sizegate_at_its_default_settings
             _ => "sizegate refused quickstart-0: ",
         };
         assert!(printed.contains(shown), "{line}\n{printed}");
+        if shown.starts_with("sizegate") {
+            Guide::read("docs/getting-started.md")
+                .assert_shows("kafka-console-producer.sh", &printed);
+        }
         let (_, refusals) = http::get(admin, "/api/v1/refusals?topic=quickstart").unwrap();
         let refusals: serde_json::Value = serde_json::from_str(&refusals).unwrap();
         let refusals = refusals["refusals"]
@@ -129,6 +136,59 @@ fn each_client_of_the_quick_start_is_refused_by_sizegate_at_its_default_settings
         );
     }
     assert_eq!(kafka.latest_offset("quickstart", 0), 0, "nothing is stored");
+
+    let (dir, guide) = (
+        new_dir("quick-start"),
+        Guide::read("docs/getting-started.md"),
+    );
+    let config = guide.block("rules:").replace(KAFKA, &kafka.bootstrap());
+    std::fs::write(dir.join("sizegate.yaml"), config).unwrap();
+    for (words, code) in [("sizegate check", 0), ("sizegate explain", 1)] {
+        guide.assert_shows(words, &printed_by(&guide.block(words), &dir, code));
+    }
+}
+
+/// Runs commands that must exit with `code`, and returns their standard output.
+fn printed_by(script: &str, dir: &Path, code: i32) -> String {
+    let output = shell(script).current_dir(dir).output().unwrap();
+    assert_eq!(output.status.code(), Some(code), "{script}: {output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+#[test]
+fn the_diverting_guide_diverts_a_line_and_brings_it_back() {
+    // `check` reports on the whole cluster.
+    let kafka = Kafka::start(KAFKA_VERSIONS[0], KafkaOptions::default());
+    kafka.create_topic("logs", 1, 1, &[("retention.ms", "604800000")]);
+    let (dir, guide) = (new_dir("diverting"), Guide::read("docs/diverting.md"));
+    let local = |words: &str| guide.block(words).replace(KAFKA, &kafka.bootstrap());
+    let file = dir.join("sizegate.yaml");
+    std::fs::write(&file, local("rules:")).unwrap();
+    printed_by(&local("--create"), &dir, 0);
+    let sizegate = Sizegate::before(&kafka.bootstrap()).file(file.to_str().unwrap());
+    let sizegate = sizegate.start();
+    for (words, code) in [
+        ("--cluster", 0),
+        ("kcat -P", 0),
+        ("divert list", 1),
+        ("divert redrive", 1),
+        ("--apply", 0),
+    ] {
+        let script = local(words).replace(SIZEGATE, &sizegate.bootstrap());
+        guide.assert_shows(words, &printed_by(&script, &dir, code));
+    }
+    let read = format!("kcat -C -b {} -t logs -e -q -f '%S '", kafka.bootstrap());
+    assert_eq!(printed_by(&read, &dir, 0), "5 4 300000 ");
+}
+
+#[test]
+fn the_guide_to_errors_shows_the_real_explanation() {
+    let (dir, guide) = (new_dir("explain"), Guide::read("docs/explain.md"));
+    let output = shell(&guide.block("--error")).current_dir(dir).output();
+    guide.assert_shows(
+        "--error",
+        &String::from_utf8(output.unwrap().stdout).unwrap(),
+    );
 }
 
 #[test]

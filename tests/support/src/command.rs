@@ -77,9 +77,9 @@ pub fn kafka_tool(line: &str) -> Ran {
     ran
 }
 
-/// Asserts that the guide to limits or to families quotes this output of a command exactly.
+/// Asserts that the guide to explaining errors or to families quotes this output of a command exactly.
 pub fn docs_show(output: &str) {
-    let guides = ["docs/limits.md", "docs/families.md"];
+    let guides = ["docs/explain.md", "docs/families.md"];
     let docs = guides.map(|path| std::fs::read_to_string(programs::repo().join(path)).unwrap());
     assert!(
         docs.iter().any(|text| text.contains(output.trim_end())),

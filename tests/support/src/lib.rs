@@ -26,6 +26,7 @@ pub mod claims;
 pub mod client;
 pub mod command;
 pub mod fixtures;
+pub mod guide;
 pub mod http;
 pub mod inspect;
 pub mod kafka;

@@ -5,22 +5,23 @@ use std::path::Path;
 use std::process::{Command, Output};
 use std::time::Duration;
 
+use sizegate_test_support::guide::Guide;
 use sizegate_test_support::process::new_dir;
 use sizegate_test_support::sizegate::program;
 use sizegate_test_support::stores::Store;
 use sizegate_test_support::{
-    Connection, Kafka, Part, Record, Sizegate, Topic, batch, eventually, programs,
+    Connection, Kafka, KafkaOptions, Part, Record, Sizegate, Topic, batch, eventually,
 };
 
 use crate::suggest::stdout;
 use crate::trust::claim_check;
 
-/// Returns the guide's first fenced block that contains these words.
+fn guide() -> Guide {
+    Guide::read("docs/rollout.md")
+}
+
 fn block(words: &str) -> String {
-    let guide = fs::read_to_string(programs::repo().join("docs/rollout.md")).unwrap();
-    let mut blocks = guide.split("```").skip(1).step_by(2);
-    let block = blocks.find(|block| block.contains(words)).expect(words);
-    block.split_once('\n').unwrap().1.to_owned()
+    guide().block(words)
 }
 
 fn shell(dir: &Path, script: &str) -> Output {
@@ -52,37 +53,46 @@ fn send_traffic(sizegate: &Sizegate, [main, retry, dead_letter]: &[Topic; 3]) {
 
 #[test]
 fn the_observed_traffic_passes_in_full_after_enforcing() {
-    let kafka = Kafka::shared("4.4.0");
     for source in ["sizegate suggest", "sizegate scan"] {
-        let main = kafka.topic("rollout", 1, &[]);
-        let member = |suffix| kafka.create_topic(&format!("{}-{suffix}", main.name), 1, 1, &[]);
-        let topics = [main.clone(), member("retry"), member("dlt")];
-        let local = |words| {
-            block(words)
-                .replace("orders", &main.name)
-                .replace("localhost:9092", &kafka.bootstrap())
-        };
+        // `check` reports on the whole cluster.
+        let kafka = Kafka::start("4.4.0", KafkaOptions::default());
+        let topics = ["orders", "orders-retry", "orders-dlt"]
+            .map(|name| kafka.create_topic(name, 1, 1, &[]));
+        let main = topics[0].clone();
         let dir = new_dir("rollout");
         let file = dir.join("sizegate.yaml");
-        let observing = local("mode: observe");
+        let observing = block("mode: observe").replace("localhost:9092", &kafka.bootstrap());
         fs::write(&file, &observing).unwrap();
+        let checked = shell(&dir, &block("--cluster"));
+        guide().assert_shows("--cluster", &String::from_utf8_lossy(&checked.stdout));
+        let families = block("families:");
+        fs::write(&file, format!("{observing}{families}")).unwrap();
         let sizegate = Sizegate::before(&kafka.bootstrap())
             .file(file.to_str().unwrap())
             .start();
         send_traffic(&sizegate, &topics);
+        let follow = |words: &str| {
+            // The test's records have a fixed timestamp.
+            let command = block(words)
+                .replace("--last 24h", "")
+                .replace("localhost:9644", &sizegate.admin().to_string());
+            let bind = format!("export SIZEGATE__LISTENER__BIND={}", sizegate.bootstrap());
+            let output = stdout(&shell(&dir, &format!("{bind}\n{command}")));
+            guide().assert_shows(words, &output);
+            output
+        };
 
-        // The test's records have a fixed timestamp.
-        let command = local(source)
-            .replace("--last 24h", "")
-            .replace("localhost:9644", &sizegate.admin().to_string());
-        let suggested = stdout(&shell(&dir, &command));
+        let suggested = follow(source);
         let rules = &suggested[suggested.find("\nrules:").unwrap()..];
         assert_eq!(rules.matches(" record_bytes: ").count(), 3, "{suggested}");
         let (base, _) = observing.split_once("inspection:").unwrap();
-        let config = format!("{base}{rules}{}", local("families:"));
-        fs::write(&file, &config).unwrap();
-        stdout(&shell(&dir, &local("sizegate align")));
-        fs::write(&file, config.replace("mode: observe", "mode: enforce")).unwrap();
+        let enforce = |rules: &str| {
+            let config = format!("{base}{rules}{families}");
+            fs::write(&file, &config).unwrap();
+            follow("sizegate align");
+            fs::write(&file, config.replace("mode: observe", "mode: enforce")).unwrap();
+        };
+        enforce(rules);
 
         let mut connection = Connection::open(sizegate.bootstrap());
         let mut code = |topic, record| {
@@ -102,6 +112,15 @@ fn the_observed_traffic_passes_in_full_after_enforcing() {
                 0
             );
         }
+
+        // The guide's own rule has a lower limit than the suggested one.
+        enforce(&block("remedy:"));
+        eventually(
+            Duration::from_secs(60),
+            "the guide's rule is enforced",
+            || (code(&main, Record::of_a(150_000)) == 10).then_some(()),
+        );
+        follow("sizegate probe");
     }
 }
 
