@@ -271,9 +271,10 @@ impl Client {
                 let taken = (wanted - self.head.len()).min(rest.len());
                 self.head.extend_from_slice(&rest[..taken]);
                 rest = &rest[taken..];
-                self.left = match self.head.len() == HEAD_BYTES {
-                    true => (4 + length(&self.head)).saturating_sub(HEAD_BYTES),
-                    false => 0,
+                self.left = if self.head.len() == HEAD_BYTES {
+                    (4 + length(&self.head)).saturating_sub(HEAD_BYTES)
+                } else {
+                    0
                 };
             }
             let is_over = self.left == 0 && !self.head.is_empty();

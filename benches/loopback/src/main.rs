@@ -256,9 +256,10 @@ fn run(args: RunArgs) -> io::Result<()> {
             Some(threads) => threads,
             None => thread::available_parallelism()?.get(),
         },
-        tls: match args.tls {
-            true => Some(Certificate::make(&args.directory)?),
-            false => None,
+        tls: if args.tls {
+            Some(Certificate::make(&args.directory)?)
+        } else {
+            None
         },
         directory: args.directory,
     };
@@ -286,9 +287,10 @@ fn run(args: RunArgs) -> io::Result<()> {
             process::threads(pid)?
         );
     }
-    let groups = match args.group.is_empty() {
-        true => Group::value_variants(),
-        false => &args.group,
+    let groups = if args.group.is_empty() {
+        Group::value_variants()
+    } else {
+        &args.group
     };
     let cases = cases::cases(groups, &args.only, plan.version, plan.content);
     let samples = rounds::run(&plan, &cases, &peers, &sink, |round| {

@@ -321,9 +321,10 @@ impl Report {
 
 /// Except for what has no proxy.
 fn unless_direct(cell: &Cell, text: String) -> String {
-    match cell.peer == Kind::Direct.label() {
-        true => "–".into(),
-        false => text,
+    if cell.peer == Kind::Direct.label() {
+        "–".into()
+    } else {
+        text
     }
 }
 

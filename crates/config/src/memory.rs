@@ -167,16 +167,17 @@ impl MemoryPlan {
     /// Returns a warning if the process can exceed its limit.
     pub fn warning(&self) -> Option<String> {
         let limit = self.limit_text().filter(|_| self.missing_bytes > 0)?;
-        Some(match self.is_derived {
-            true => format!(
+        Some(if self.is_derived {
+            format!(
                 "the memory limit of {limit} is too low, so the process can be killed under load: allow at least 64MiB, \
                  or 128MiB with a claim check"
-            ),
-            false => format!(
+            )
+        } else {
+            format!(
                 "memory.budget ({}) does not fit into the memory limit of {limit}, so the process can be killed under \
                  load: remove memory.budget to derive it from the limit",
                 size_text(self.budget_bytes)
-            ),
+            )
         })
     }
 
@@ -202,9 +203,10 @@ impl MemoryPlan {
     }
 
     fn limit_text(&self) -> Option<String> {
-        let origin = match self.is_container_limit {
-            true => "the container's limit",
-            false => "memory.limit",
+        let origin = if self.is_container_limit {
+            "the container's limit"
+        } else {
+            "memory.limit"
         };
         Some(format!("{} ({origin})", size_text(self.limit_bytes?)))
     }

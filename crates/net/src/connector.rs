@@ -134,13 +134,16 @@ impl Connector {
         let reachable = self.reachable_address(to);
         let tcp = connect_tcp(reachable, deadline, &self.own, self.socket_buffer_bytes)
             .await
-            .map_err(|error| match reachable == to {
-                true => with_context(to, "connect", error),
-                false => with_context(
-                    to,
-                    &format!("connect {reachable} (cluster.broker_addresses) for"),
-                    error,
-                ),
+            .map_err(|error| {
+                if reachable == to {
+                    with_context(to, "connect", error)
+                } else {
+                    with_context(
+                        to,
+                        &format!("connect {reachable} (cluster.broker_addresses) for"),
+                        error,
+                    )
+                }
             })?;
         let registration = self.own.opened(tcp.local_addr()?, tcp.peer_addr()?);
         let Some(tls) = &self.tls else {

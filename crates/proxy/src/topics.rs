@@ -116,9 +116,10 @@ impl TopicHandle {
         };
         Learned {
             own: self.own_limit(),
-            family: match self.members.is_empty() {
-                true => None,
-                false => self.policy.tightest(None, member_limit),
+            family: if self.members.is_empty() {
+                None
+            } else {
+                self.policy.tightest(None, member_limit)
             },
         }
     }

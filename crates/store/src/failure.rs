@@ -70,9 +70,10 @@ impl Failure {
 
     /// Returns the name used in metric labels, log fields and `x-claim-error`: `erased`, or that of the class.
     pub fn label(&self) -> &'static str {
-        match self.is_erased() {
-            true => fallback_record::ERASED,
-            false => self.class.label(),
+        if self.is_erased() {
+            fallback_record::ERASED
+        } else {
+            self.class.label()
         }
     }
 

@@ -104,9 +104,10 @@ impl Store {
             0 => Vec::new(),
             _ => serde_json::to_vec(&content).unwrap_or_default(),
         };
-        match may_replace {
-            true => self.put(marker, &content.into(), TOPIC_RENEWAL).await,
-            false => self.create(marker, &content.into()).await,
+        if may_replace {
+            self.put(marker, &content.into(), TOPIC_RENEWAL).await
+        } else {
+            self.create(marker, &content.into()).await
         }
     }
 }

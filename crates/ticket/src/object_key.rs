@@ -288,9 +288,12 @@ pub(crate) fn split_uri<'a>(
     };
     let (root, topic_segment) = prefix.rsplit_once('/')?;
     let (address, cluster_segment) = root.rsplit_once('/')?;
-    let name = |segment: &str, local: &str| match encoded(local) == segment {
-        true => Some(local.to_owned()),
-        false => decoded(segment),
+    let name = |segment: &str, local: &str| {
+        if encoded(local) == segment {
+            Some(local.to_owned())
+        } else {
+            decoded(segment)
+        }
     };
     let origin = Origin {
         cluster: name(cluster_segment, cluster)?,

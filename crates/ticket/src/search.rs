@@ -38,9 +38,10 @@ pub fn search(batch: &[u8], budget_bytes: &mut u64, decoders: &mut Decoders) -> 
         return SearchResult::Absent;
     };
     if codec == Codec::None {
-        return match has_header_name(payload) {
-            true => SearchResult::Found { decoded_bytes: 0 },
-            false => SearchResult::Absent,
+        return if has_header_name(payload) {
+            SearchResult::Found { decoded_bytes: 0 }
+        } else {
+            SearchResult::Absent
         };
     }
     let mut searcher = Searcher::default();

@@ -214,9 +214,10 @@ impl Verifier {
         if !self.trusts(cluster, topic, &origin) {
             return reject(RejectionCause::UntrustedOrigin(origin));
         }
-        let signed = match origin.cluster == cluster {
-            true => self.keys.verify(cluster, &origin.topic, ticket, signature),
-            false => self.keys.verify_under_any_id(&origin, ticket, signature),
+        let signed = if origin.cluster == cluster {
+            self.keys.verify(cluster, &origin.topic, ticket, signature)
+        } else {
+            self.keys.verify_under_any_id(&origin, ticket, signature)
         };
         let location = self
             .store_at(address)

@@ -204,9 +204,10 @@ fn text(
             .map(|advice| paragraph("advice: ", advice) + "\n"),
     );
     text.extend(facts.unseen.iter().map(|fact| describe_unread(fact) + "\n"));
-    let gaps = match facts.unseen.is_empty() && facts.omitted.is_empty() {
-        true => "",
-        false => " Some settings could not be read, so there may be more.",
+    let gaps = if facts.unseen.is_empty() && facts.omitted.is_empty() {
+        ""
+    } else {
+        " Some settings could not be read, so there may be more."
     };
     let acknowledged = match ignored.len() {
         0 => String::new(),

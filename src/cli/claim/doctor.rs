@@ -91,9 +91,10 @@ struct Check {
 impl Check {
     /// Returns the check's name in the text output.
     fn title(&self) -> String {
-        match self.store == Some(StoreKind::Reference.label()) {
-            true => format!("{} (reference store)", self.name),
-            false => self.name.to_owned(),
+        if self.store == Some(StoreKind::Reference.label()) {
+            format!("{} (reference store)", self.name)
+        } else {
+            self.name.to_owned()
         }
     }
 }

@@ -131,9 +131,10 @@ pub(super) fn run(args: &GcArgs) -> ExitCode {
             },
         };
         // Restoring is safe whatever the tickets say.
-        let mirrors = match args.restore {
-            true => &[],
-            false => context.claim.mirrors.as_slice(),
+        let mirrors = if args.restore {
+            &[]
+        } else {
+            context.claim.mirrors.as_slice()
         };
         let scope = (selection, mirrors);
         let read = References::read(scope, context, cluster, commands, &mut progress).await?;
@@ -235,9 +236,10 @@ impl GcPlan<'_> {
             .duration_since(object.written)
             .unwrap_or_default();
         let counts = self.counts.entry((topic.clone(), store)).or_default();
-        let counted = match own.is_trash {
-            true => &mut counts.in_trash,
-            false => &mut counts.objects,
+        let counted = if own.is_trash {
+            &mut counts.in_trash
+        } else {
+            &mut counts.objects
         };
         *counted = counted.saturating_add(1);
         let is_collectable = self.read.covers(store, own.place.key()) && !self.args.restore;

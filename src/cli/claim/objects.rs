@@ -56,9 +56,10 @@ impl ClaimContext<'_> {
         verified: &VerifiedTicket,
         missing: Failure,
     ) -> Result<Failure, Failure> {
-        Ok(match self.is_erased(verified).await? {
-            true => Failure::erased(),
-            false => missing,
+        Ok(if self.is_erased(verified).await? {
+            Failure::erased()
+        } else {
+            missing
         })
     }
 }

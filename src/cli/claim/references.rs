@@ -259,9 +259,12 @@ impl References {
 
     /// Names the topics that were read, in one line for each cluster.
     pub(super) fn describe(&self) -> String {
-        let names = |topics: &BTreeSet<String>| match topics.is_empty() {
-            true => "no topic".to_owned(),
-            false => Vec::from_iter(topics.iter().map(String::as_str)).join(" "),
+        let names = |topics: &BTreeSet<String>| {
+            if topics.is_empty() {
+                "no topic".to_owned()
+            } else {
+                Vec::from_iter(topics.iter().map(String::as_str)).join(" ")
+            }
         };
         let mirrors = self.mirror_topics.iter();
         let mirrors = mirrors.map(|(id, topics)| format!("In mirror {id}: {}.\n", names(topics)));

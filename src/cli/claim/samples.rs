@@ -60,11 +60,12 @@ pub(super) async fn sample(
             namespace,
             keys,
         };
-        let read = match tokio::time::Instant::now() < deadline {
-            true => tokio::time::timeout_at(deadline, sampler.read(cluster))
+        let read = if tokio::time::Instant::now() < deadline {
+            tokio::time::timeout_at(deadline, sampler.read(cluster))
                 .await
-                .ok(),
-            false => None,
+                .ok()
+        } else {
+            None
         };
         (topic, read)
     });

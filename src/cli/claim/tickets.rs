@@ -392,9 +392,12 @@ fn describe_object(
         return (text, about, FINDINGS);
     }
     let left = left.map_or_else(
-        || match expires {
-            true => "older than claim_check.retention".to_owned(),
-            false => "retained while a ticket references it".to_owned(),
+        || {
+            if expires {
+                "older than claim_check.retention".to_owned()
+            } else {
+                "retained while a ticket references it".to_owned()
+            }
         },
         |left| {
             format!(

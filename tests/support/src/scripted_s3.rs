@@ -253,10 +253,12 @@ impl S3 {
             _ => {}
         }
         if let Some(prefix) = path.strip_prefix("/bucket?").and_then(listed_prefix) {
-            return match bucket.denies_missing {
-                true => Response::error(403, "AccessDenied"),
-                false if path.contains("delimiter=") => bucket.list_folders(&prefix),
-                false => bucket.list(&prefix),
+            return if bucket.denies_missing {
+                Response::error(403, "AccessDenied")
+            } else if path.contains("delimiter=") {
+                bucket.list_folders(&prefix)
+            } else {
+                bucket.list(&prefix)
             };
         }
         let there = bucket.objects.get(path).cloned();

@@ -103,9 +103,10 @@ impl State {
                 Condition::Throttled(rate) => self.wait_for_link(bytes, rate),
                 Condition::Up | Condition::Stalled | Condition::Answers(..) => {}
             }
-            let counter = match is_request {
-                true => &self.sent_bytes,
-                false => &self.received_bytes,
+            let counter = if is_request {
+                &self.sent_bytes
+            } else {
+                &self.received_bytes
             };
             counter.fetch_add(bytes as u64, Relaxed);
             to.write_all(&buffer[..bytes])?;

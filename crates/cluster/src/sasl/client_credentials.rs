@@ -16,13 +16,14 @@ use super::token::{InvalidToken, Token, TokenError};
 pub(super) async fn request_token(client: &ClientCredentials) -> Result<Token, TokenError> {
     let secret = client.client_secret.expose();
     // Kafka does not URL-encode the id and the secret by default, and some servers do not decode them.
-    let basic = STANDARD.encode(match client.urlencode {
-        true => format!(
+    let basic = STANDARD.encode(if client.urlencode {
+        format!(
             "{}:{}",
             percent::encode(&client.client_id),
             percent::encode(secret)
-        ),
-        false => format!("{}:{secret}", client.client_id),
+        )
+    } else {
+        format!("{}:{secret}", client.client_id)
     });
     let mut form = vec![("grant_type", "client_credentials")];
     form.extend(client.scope.as_deref().map(|scope| ("scope", scope)));

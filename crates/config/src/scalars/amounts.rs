@@ -152,9 +152,10 @@ pub fn parse_size_or_zero(text: &str) -> Result<u64, String> {
 /// Removes the thousands separators from a number as sizegate prints it. Any other comma stays, and is an error.
 fn ungrouped(text: &str) -> String {
     let digits = text.replace(',', "");
-    match digits.parse().is_ok_and(|number| grouped(number) == text) {
-        true => digits,
-        false => text.to_owned(),
+    if digits.parse().is_ok_and(|number| grouped(number) == text) {
+        digits
+    } else {
+        text.to_owned()
     }
 }
 

@@ -148,9 +148,10 @@ impl Pipe {
     ) -> Poll<io::Result<usize>> {
         loop {
             ready!(to.poll_write_ready(cx))?;
-            let flags = match has_more {
-                true => FLAGS.union(SpliceFlags::MORE),
-                false => FLAGS,
+            let flags = if has_more {
+                FLAGS.union(SpliceFlags::MORE)
+            } else {
+                FLAGS
             };
             let ends = (&self.ends.reader, to);
             let drained = move_bytes(to, Interest::WRITABLE, ends, self.bytes, flags);

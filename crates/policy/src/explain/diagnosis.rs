@@ -288,12 +288,13 @@ impl Diagnosis {
         if arguments.is_empty() {
             return String::new();
         }
-        let missing = match self.missing.is_empty() {
-            true => String::new(),
-            false => format!(
+        let missing = if self.missing.is_empty() {
+            String::new()
+        } else {
+            format!(
                 "The message does not give the {}. ",
                 self.missing.join(" or the ")
-            ),
+            )
         };
         let note = format!(
             "{missing}Other limits may refuse the record too. To check all of them, add {}.",

@@ -308,11 +308,10 @@ fn record_limit(comparison: &Comparison<'_>, topic: &TopicFacts, bytes: u64) -> 
 
 /// Describes the harm of a small batch limit. `is_handled` says that the rule already diverts or offloads large records.
 pub(super) fn small_batch_warning(is_handled: bool) -> String {
-    let large = match is_handled {
-        true => "",
-        false => {
-            " A large record still fails its batch, unless the rule has action: divert or offload."
-        }
+    let large = if is_handled {
+        ""
+    } else {
+        " A large record still fails its batch, unless the rule has action: divert or offload."
     };
     format!(
         "librdkafka, franz-go, kafka-go and sarama collect up to about 1 MiB of small records in a batch and lose all of \

@@ -164,12 +164,13 @@ fn describe_headers(record: Option<RecordSummary>, violation: &Violation) -> Str
         violation.limit.gate,
         Gate::Batch | Gate::Uncompressed | Gate::Record | Gate::Estimate
     );
-    match includes_headers && (is_large || fits_without_headers(record, violation)) {
-        true => format!(
+    if includes_headers && (is_large || fits_without_headers(record, violation)) {
+        format!(
             " The record's headers account for {} bytes.",
             grouped(record.headers_bytes)
-        ),
-        false => String::new(),
+        )
+    } else {
+        String::new()
     }
 }
 

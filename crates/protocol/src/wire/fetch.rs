@@ -205,9 +205,10 @@ impl BatchScanner {
 
     /// Returns how many of the next bytes need not be read.
     fn opaque_bytes(&self) -> u64 {
-        match self.is_skipping {
-            true => u64::MAX,
-            false => self.remaining_bytes,
+        if self.is_skipping {
+            u64::MAX
+        } else {
+            self.remaining_bytes
         }
     }
 

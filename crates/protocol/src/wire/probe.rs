@@ -168,9 +168,10 @@ fn read_topic<'a>(
             r.take(nodes.saturating_mul(4), field)?;
         }
     }
-    let operations = match has_permissions {
-        true => r.int32("topic_authorized_operations")?,
-        false => NOT_REPORTED,
+    let operations = if has_permissions {
+        r.int32("topic_authorized_operations")?
+    } else {
+        NOT_REPORTED
     };
     let access = match error_code {
         TOPIC_AUTHORIZATION_FAILED => WriteAccess::Denied,

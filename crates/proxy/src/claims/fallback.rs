@@ -284,9 +284,10 @@ impl FallbackWriter {
             return;
         }
         let position = (&*id.topic, id.partition, id.offset);
-        match failure.is_erased() {
-            true => self.log.log_erased(position),
-            false => self.log.log_fallback(position, failure.log_fields()),
+        if failure.is_erased() {
+            self.log.log_erased(position)
+        } else {
+            self.log.log_fallback(position, failure.log_fields())
         }
         let _ = task.written_at.set(Instant::now());
         self.state.lock().remember(write.id);

@@ -148,14 +148,14 @@ fn commit(
             .unwrap_or_default()
             .to_vec();
         if answered.insert((resource.resource_type, name.clone())) {
-            let (error_code, message) = match exists {
+            let (error_code, message) = if exists {
                 // Answer as the broker would: the topic exists, so its configs do not matter.
-                true => (
-                    TOPIC_ALREADY_EXISTS,
-                    format!("Topic '{}' already exists.", printable(&name)),
-                ),
-                false if reported > MAX_REPORTED => (POLICY_VIOLATION, BRIEF_MESSAGE.to_owned()),
-                false => (POLICY_VIOLATION, found.refusal.text),
+                let message = format!("Topic '{}' already exists.", printable(&name));
+                (TOPIC_ALREADY_EXISTS, message)
+            } else if reported > MAX_REPORTED {
+                (POLICY_VIOLATION, BRIEF_MESSAGE.to_owned())
+            } else {
+                (POLICY_VIOLATION, found.refusal.text)
             };
             decision.refused.push(RefusedResource {
                 resource_type: resource.resource_type,

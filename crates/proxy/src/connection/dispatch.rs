@@ -178,9 +178,12 @@ pub(super) fn plan_response(
     {
         expected.awaited = Awaited::Stateless;
     }
-    let walk = |kind| match ResponseStream::is_walked(kind, expected.api_version) {
-        true => ResponsePlan::Walk(kind),
-        false => ResponsePlan::Stream,
+    let walk = |kind| {
+        if ResponseStream::is_walked(kind, expected.api_version) {
+            ResponsePlan::Walk(kind)
+        } else {
+            ResponsePlan::Stream
+        }
     };
     Ok(match expected.awaited {
         Awaited::Stateless => match Handler::of(expected.api_key) {

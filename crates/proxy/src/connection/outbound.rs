@@ -55,9 +55,10 @@ impl<S: Into<Awaited>> Outbox<S> for Outbound {
     }
 
     fn probe(&mut self, topics: &[&str], since: Instant, purpose: Probe) {
-        let request = match self.hides_permissions {
-            true => probe::request_without_permissions(topics),
-            false => probe::request(topics),
+        let request = if self.hides_permissions {
+            probe::request_without_permissions(topics)
+        } else {
+            probe::request(topics)
         };
         self.send_probe(request, since, purpose);
     }

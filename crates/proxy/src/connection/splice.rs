@@ -39,9 +39,10 @@ pub(super) fn poll_fill(
     is_memory_low: bool,
     cx: &mut Context<'_>,
 ) -> Option<Poll<io::Result<usize>>> {
-    let max_bytes = match is_memory_low {
-        true => max_bytes.min(LOW_MEMORY_SPLICE_BYTES),
-        false => max_bytes,
+    let max_bytes = if is_memory_low {
+        max_bytes.min(LOW_MEMORY_SPLICE_BYTES)
+    } else {
+        max_bytes
     };
     queue.poll_fill(from.plain()?, max_bytes, cx)
 }

@@ -251,9 +251,10 @@ async fn connect_to_node(
     // The broker may have moved, or another one may have taken over its port.
     let may_relearn =
         may_substitute && !asks_control_plane && !cluster.has_seen_brokers_within(FRESH_LIST_AGE);
-    let timeout = match may_relearn {
-        true => DOUBTFUL_ADDRESS_TIMEOUT,
-        false => CONNECT_TIMEOUT,
+    let timeout = if may_relearn {
+        DOUBTFUL_ADDRESS_TIMEOUT
+    } else {
+        CONNECT_TIMEOUT
     };
     match within(timeout, shared.connector.connect(&address)).await {
         Ok(stream) => Ok(Some(Connected::unused(stream, address))),

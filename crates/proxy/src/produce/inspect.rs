@@ -117,9 +117,10 @@ impl InspectScope {
 
     fn effort_within(self, budget_bytes: u64) -> InspectOptions {
         let effort = self.effort().decode_at_most(budget_bytes);
-        match self.can_defer {
-            true => effort.all_or_nothing(),
-            false => effort,
+        if self.can_defer {
+            effort.all_or_nothing()
+        } else {
+            effort
         }
     }
 }
@@ -298,13 +299,12 @@ fn inspect_compressed(
     if scope.samples {
         effort = effort.with_sizes_if_decoded();
     }
-    let (mut inspection, is_ticket_free) = match scope.searches {
-        true => {
-            let searcher = &mut Searcher::default();
-            let found = inspect_with_observer(header, records, limits, effort, scratch, searcher);
-            (found, found.records.is_some() && !searcher.is_found())
-        }
-        false => (inspect(header, records, limits, effort, scratch), false),
+    let (mut inspection, is_ticket_free) = if scope.searches {
+        let searcher = &mut Searcher::default();
+        let found = inspect_with_observer(header, records, limits, effort, scratch, searcher);
+        (found, found.records.is_some() && !searcher.is_found())
+    } else {
+        (inspect(header, records, limits, effort, scratch), false)
     };
     // An observed violation is reported as its refusal would be, although the check of all gates reads further.
     if let InspectVerdict::Over(over) = inspection.finding

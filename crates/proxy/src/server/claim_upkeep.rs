@@ -131,12 +131,13 @@ impl Upkeep {
             drop(shared);
             marked.retain(|topic| topics.contains(&namespace, &topic.name));
             for topic in marked {
-                let renewed = match rules
+                let renewed = if rules
                     .as_ref()
                     .is_some_and(|rules| rules.accepts_copies(&topic.name))
                 {
-                    true => topics.adopt(&namespace, &topic.name).await,
-                    false => topics.renew(&namespace, &topic.name).await,
+                    topics.adopt(&namespace, &topic.name).await
+                } else {
+                    topics.renew(&namespace, &topic.name).await
                 };
                 if let Err(failure) = renewed {
                     tracing::debug!(target: "sizegate::proxy::claims::upkeep", topic = &*topic.name, %failure, "could not renew the topic marker");

@@ -73,9 +73,10 @@ impl Store {
     /// Classifies a response of the wrong size. Any web server can answer 200 with a page of its own, so the object
     /// counts as corrupt only if the store's listing confirms that size.
     async fn size_mismatch(&self, path: &Path, found: u64, expected: usize) -> Failure {
-        let is_confirmed = match self.is_local() {
-            true => Ok(true),
-            false => self.listed_size(path).await.map(|size| size == Some(found)),
+        let is_confirmed = if self.is_local() {
+            Ok(true)
+        } else {
+            self.listed_size(path).await.map(|size| size == Some(found))
         };
         match is_confirmed {
             Ok(true) => Failure::new(

@@ -53,9 +53,10 @@ impl Store {
             renew_after,
             checks_first: AtomicBool::new(object.len() > MAX_BLIND_PUT_BYTES),
         };
-        let unobserved_bytes = match self.is_local() {
-            true => object.len(),
-            false => object.len().min(SOCKET_BUFFER_BYTES),
+        let unobserved_bytes = if self.is_local() {
+            object.len()
+        } else {
+            object.len().min(SOCKET_BUFFER_BYTES)
         };
         self.retry_policy
             .run(unobserved_bytes, || self.put_once(&put))

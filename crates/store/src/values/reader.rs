@@ -173,13 +173,14 @@ impl Reader {
                 return;
             }
             // A ticket from after the erasure has joined the read.
-            let failure = match failure.is_erased() {
-                true => Failure::new(
+            let failure = if failure.is_erased() {
+                Failure::new(
                     FailureClass::Missing,
                     "NotFound",
                     "the object does not exist",
-                ),
-                false => failure,
+                )
+            } else {
+                failure
             };
             let is_lost = match failure.class {
                 FailureClass::Corrupt => true,

@@ -58,9 +58,10 @@ pub(super) struct ErasureReport<'a> {
 impl ErasureReport<'_> {
     pub(super) fn outcome(&self) -> CommandOutput {
         let (record, location, copies) = (&self.args.record, &self.verified.location, &self.copies);
-        let is_erased = match self.args.apply {
-            true => !self.is_written_again,
-            false => self.before.is_erased(),
+        let is_erased = if self.args.apply {
+            !self.is_written_again
+        } else {
+            self.before.is_erased()
         };
         CommandOutput {
             text: self.text(),
@@ -142,13 +143,15 @@ impl ErasureReport<'_> {
 
     /// Lists what stays after the erasure.
     fn remaining(&self) -> Vec<String> {
+        let copies = if self.keeps_versions {
+            "old versions or soft-deleted copies of the object, which this store may keep: delete \
+             them with its own tools"
+        } else {
+            "backups and replicas of the store"
+        };
         let mut all = vec![
             "the record's key, headers and ticket in Kafka".to_owned(),
-            match self.keeps_versions {
-                true => "old versions or soft-deleted copies of the object, which this store may keep: delete them with its own tools",
-                false => "backups and replicas of the store",
-            }
-            .to_owned(),
+            copies.to_owned(),
         ];
         let others = self.in_other_stores().into_iter();
         all.extend(others.map(|uri| format!("the copy in another store, if it exists: {uri}")));

@@ -298,9 +298,10 @@ fn writer_too_small(
             "{{main: {main}, {key}: [{topic}], writer_max_request_size: {declared}}} in families.members of the configuration"
         )
     };
-    let accepts = match is_redeemed {
-        true => "offloads, so its consumers receive records",
-        false => "accepts records",
+    let accepts = if is_redeemed {
+        "offloads, so its consumers receive records"
+    } else {
+        "accepts records"
     };
     Finding {
         severity: Severity::Warning,

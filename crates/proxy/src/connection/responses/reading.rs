@@ -99,9 +99,10 @@ impl Responses {
             if let State::Buffering(partial) | State::BufferingBrokers(partial) = &mut self.state {
                 ready!(partial.poll_read(upstream, cx))?
             } else {
-                let max_bytes = match self.should_peek {
-                    true => PEEK_BYTES,
-                    false => buffers::read_bytes(is_memory_low),
+                let max_bytes = if self.should_peek {
+                    PEEK_BYTES
+                } else {
+                    buffers::read_bytes(is_memory_low)
                 };
                 self.input = ready!(buffers::poll_read_chunk(upstream, cx, max_bytes))?;
                 if is_memory_low {

@@ -83,9 +83,10 @@ fn deliverable_cut(partition: &ChosenPartition) -> Option<Cut> {
 
 /// Returns whether a partition delivers any requested record.
 pub(super) fn delivers_records(partition: &ChosenPartition) -> bool {
-    match partition.opened.requested.is_ordered() {
-        true => deliverable_cut(partition).is_some(),
-        false => partition.opened.has_ordinary || partition.tickets.iter().any(is_resolved),
+    if partition.opened.requested.is_ordered() {
+        deliverable_cut(partition).is_some()
+    } else {
+        partition.opened.has_ordinary || partition.tickets.iter().any(is_resolved)
     }
 }
 

@@ -121,9 +121,10 @@ pub(super) fn batches(
                     base_offset: header.base_offset,
                     fingerprint: Fingerprint::of(&header),
                 });
-                match ticket_free.contains(id) {
-                    true => TicketSign::Absent,
-                    false => TicketSign::Unsearched(id),
+                if ticket_free.contains(id) {
+                    TicketSign::Absent
+                } else {
+                    TicketSign::Unsearched(id)
                 }
             }
         };

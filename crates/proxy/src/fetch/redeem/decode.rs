@@ -113,9 +113,10 @@ impl<'a> BatchDecoder<'a> {
     /// Returns the result for a batch whose decode was given up, and therefore says nothing about it.
     fn given_up(&mut self) -> Option<Decoded> {
         self.decoders.shortage()?;
-        Some(match self.cpu.skip_if_never_fits(self.decoders) {
-            true => Decoded::TooLarge,
-            false => Decoded::Deferred,
+        Some(if self.cpu.skip_if_never_fits(self.decoders) {
+            Decoded::TooLarge
+        } else {
+            Decoded::Deferred
         })
     }
 

@@ -121,9 +121,10 @@ impl TrackedFetch {
     /// memory is free, so that many consumers take short turns.
     fn response_limit(&self, shared: &Shared) -> i32 {
         let queue = self.queue();
-        let max_bytes = match queue.is_empty() {
-            true => MAX_ORDINARY_BYTES,
-            false => MAX_REQUESTED_BYTES,
+        let max_bytes = if queue.is_empty() {
+            MAX_ORDINARY_BYTES
+        } else {
+            MAX_REQUESTED_BYTES
         };
         let bytes = (queue.response_bytes.saturating_mul(GROWTH_FACTOR))
             .min(shared.budget.free_response_bytes() / 2);

@@ -189,9 +189,10 @@ impl Opener<'_> {
                 return Some(opened);
             }
             let is_requested = is_requested(stored, &opened.requested);
-            let decoded = match is_requested {
-                true => self.decoder.decode(&opened.records, stored),
-                false => Decoded::Ordinary,
+            let decoded = if is_requested {
+                self.decoder.decode(&opened.records, stored)
+            } else {
+                Decoded::Ordinary
             };
             let with_tickets = match decoded {
                 Decoded::Deferred => return Some(opened),
@@ -249,9 +250,10 @@ impl Opener<'_> {
             }
         }
         let (first, last) = (*requested.first()?, *requested.last()?);
-        let max_tickets = match opened.requested.is_ordered() {
-            true => MAX_TICKETS,
-            false => usize::MAX,
+        let max_tickets = if opened.requested.is_ordered() {
+            MAX_TICKETS
+        } else {
+            usize::MAX
         };
         let statuses: Box<dyn Iterator<Item = _>> = match (&opened.topic, self.namespace) {
             (Some(topic), Some(namespace)) => {

@@ -65,9 +65,10 @@ impl TrackedShareFetch {
         topics: &mut TopicCache,
         now: Instant,
     ) -> bool {
-        let threshold = match shared.are_ticket_topics_in_doubt(now) {
-            true => Redemption::WhenInDoubt,
-            false => Redemption::Always,
+        let threshold = if shared.are_ticket_topics_in_doubt(now) {
+            Redemption::WhenInDoubt
+        } else {
+            Redemption::Always
         };
         self.empty_response_at.is_some()
             || self

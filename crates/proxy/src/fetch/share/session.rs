@@ -253,9 +253,10 @@ impl ShareSession {
             || ctx.shared.are_ticket_topics_in_doubt(ctx.now)
         {
             // The response is held in memory.
-            let max_bytes = match ctx.shared.budget.free_response_bytes() == 0 {
-                true => LOW_MEMORY_REQUESTED_BYTES,
-                false => MAX_REQUESTED_BYTES,
+            let max_bytes = if ctx.shared.budget.free_response_bytes() == 0 {
+                LOW_MEMORY_REQUESTED_BYTES
+            } else {
+                MAX_REQUESTED_BYTES
             };
             limits.max_bytes = asked.max_bytes.min(max_bytes);
             limits.min_bytes = asked.min_bytes.min(max_bytes);
@@ -342,13 +343,14 @@ fn refusal(id: TopicId, ctx: &mut Context) -> Option<ShareRefusal<'static>> {
         Err(unknown) => return Some(unknown),
     };
     let actions = [topic.rules.on_missing, topic.rules.on_corrupt];
-    let refusal = match actions.contains(&UnredeemedAction::Hold) {
-        true => HOLDS_LOST_VALUES,
-        false => match compaction(&topic, &ctx.shared) {
+    let refusal = if actions.contains(&UnredeemedAction::Hold) {
+        HOLDS_LOST_VALUES
+    } else {
+        match compaction(&topic, &ctx.shared) {
             Compaction::Enabled => COMPACTED,
             Compaction::Unknown => MAY_BE_COMPACTED,
             Compaction::Pending | Compaction::Disabled => return None,
-        },
+        }
     };
     // Clients show only the error code.
     topic.logs_share_refusal.call_once(|| {

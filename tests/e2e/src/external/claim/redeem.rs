@@ -382,9 +382,10 @@ fn five_events(
     let seed = u64::from(together) * 10;
     let events: Vec<Vec<u8>> = (1..=5).map(|n| value(307_206, seed + n)).collect();
     let record = |n: usize| Record::value(events[n].clone()).key(format!("event-{}", n + 1));
-    let sent = match together {
-        true => vec![batch((0..5).map(record)).build()],
-        false => (0..5).map(|n| batch([record(n)]).build()).collect(),
+    let sent = if together {
+        vec![batch((0..5).map(record)).build()]
+    } else {
+        (0..5).map(|n| batch([record(n)]).build()).collect()
     };
     let mut connection = Connection::open(sizegate.bootstrap());
     for batch in sent {

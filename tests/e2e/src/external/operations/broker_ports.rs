@@ -52,9 +52,10 @@ impl Fleet {
                 let mut logged_in = logged_in.lock().unwrap();
                 logged_in.extend(logs_in.then_some(request.connection));
                 (request.api_key == METADATA).then(|| {
-                    match logged_in.contains(&request.connection) {
-                        true => vec![Step::Send(request.response(&metadata(node_id, &live)))],
-                        false => vec![Step::Close],
+                    if logged_in.contains(&request.connection) {
+                        vec![Step::Send(request.response(&metadata(node_id, &live)))]
+                    } else {
+                        vec![Step::Close]
                     }
                 })
             }

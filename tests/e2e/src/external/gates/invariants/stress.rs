@@ -122,9 +122,12 @@ fn a_rule_is_enforced_while_topics_partitions_and_acls_change_and_brokers_pause(
         }
         let begun = Instant::now();
         // On a busy machine not everything may have happened by then.
-        let longest = || match world.counts.has_all() {
-            true => Duration::from_secs(seconds),
-            false => Duration::from_secs(seconds) + PATIENCE,
+        let longest = || {
+            if world.counts.has_all() {
+                Duration::from_secs(seconds)
+            } else {
+                Duration::from_secs(seconds) + PATIENCE
+            }
         };
         // An assertion that fails ends it for all.
         while begun.elapsed() < longest() && !world.is_over() {
