@@ -222,7 +222,7 @@ impl<T> LingerDetector<T> {
             && unexplained_ms >= wait_ms.saturating_sub(wait_ms.wrapping_div(5))
             && self.has_baseline();
         if is_candidate {
-            if wait_ms >= LONG_WAIT_MS || self.was_seen_before(wait_ms) {
+            if wait_ms >= LONG_WAIT_MS || self.is_recurring_wait(wait_ms) {
                 self.pending = Some(LingerSuspect {
                     of: of(),
                     lingered: Duration::from_millis(wait_ms.unsigned_abs()),
@@ -310,7 +310,7 @@ impl<T> LingerDetector<T> {
         newer.count() >= MIN_OVERTAKING_REQUESTS
     }
 
-    fn was_seen_before(&self, wait_ms: i64) -> bool {
+    fn is_recurring_wait(&self, wait_ms: i64) -> bool {
         let near_ms = wait_ms.wrapping_div(10).max(20);
         self.waits_ms
             .iter()

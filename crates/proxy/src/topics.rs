@@ -82,7 +82,7 @@ impl TopicHandle {
     }
 
     /// Returns the approximate memory in use.
-    pub(crate) fn remembered_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         let member_bytes = size_of::<Option<Arc<sizegate_cluster::Topic>>>();
         total([
             size_of::<Self>(),
@@ -332,7 +332,7 @@ impl TopicCache {
     }
 
     /// Returns the approximate memory in use.
-    pub(crate) const fn remembered_bytes(&self) -> usize {
+    pub(crate) const fn memory_bytes(&self) -> usize {
         self.bytes
     }
 
@@ -486,7 +486,7 @@ impl TopicCache {
 }
 
 fn entry_bytes(key: &[u8], handle: &TopicHandle) -> usize {
-    total([ENTRY_BYTES, key.len(), handle.remembered_bytes()])
+    total([ENTRY_BYTES, key.len(), handle.memory_bytes()])
 }
 
 /// Chooses the entry to evict for a new key: its predecessor, or else the last entry. A client with more topics than
@@ -576,6 +576,6 @@ mod tests {
         cache.release();
         assert_eq!(cache.by_name.len(), MAX_UNKNOWN_TOPICS);
         cache.clear();
-        assert_eq!(cache.remembered_bytes(), 0);
+        assert_eq!(cache.memory_bytes(), 0);
     }
 }

@@ -275,7 +275,7 @@ fn sample_by(line: &str, topic_name: &str, label_name: &str) -> Option<Sample> {
     let mut rest = rest.trim_start();
     while !rest.starts_with('}') {
         let (name, after) = rest.split_once("=\"")?;
-        let (value, after) = quoted(after)?;
+        let (value, after) = parse_label_value(after)?;
         if name.trim() == topic_name {
             topic = Some(value.clone());
         }
@@ -300,7 +300,7 @@ fn sample_by(line: &str, topic_name: &str, label_name: &str) -> Option<Sample> {
 }
 
 /// Parses a label value up to its closing quote. Returns the value and the remaining text.
-fn quoted(text: &str) -> Option<(String, &str)> {
+fn parse_label_value(text: &str) -> Option<(String, &str)> {
     let mut value = String::new();
     let mut chars = text.chars();
     while let Some(c) = chars.next() {

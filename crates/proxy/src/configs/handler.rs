@@ -213,7 +213,7 @@ impl ForwardedConfigs {
     }
 
     /// Estimates the memory that the refused entries use.
-    pub(crate) fn remembered_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         let bytes = |resource: &RefusedResource| {
             total([
                 size_of::<RefusedResource>(),

@@ -95,9 +95,9 @@ impl Awaited {
     #[inline]
     fn state_bytes(&self) -> usize {
         match self {
-            Self::Produce(state) => state.remembered_bytes(),
-            Self::Fetch(state) => state.remembered_bytes(),
-            Self::Configs(state) => state.remembered_bytes(),
+            Self::Produce(state) => state.memory_bytes(),
+            Self::Fetch(state) => state.memory_bytes(),
+            Self::Configs(state) => state.memory_bytes(),
             Self::Stateless
             | Self::Token
             | Self::Sasl(_)
@@ -170,7 +170,7 @@ impl InFlight {
     }
 
     /// Estimates the memory of the queue and its contents.
-    pub(super) fn remembered_bytes(&self) -> usize {
+    pub(super) fn memory_bytes(&self) -> usize {
         let entries = self.expected.len().saturating_mul(size_of::<Expected>());
         total([entries, self.state_bytes, self.reply_bytes])
     }
@@ -239,7 +239,7 @@ impl InFlight {
             ..
         }) = &mut self.expected.pop_front()
         {
-            self.state_bytes.decrease_by(forwarded.remembered_bytes());
+            self.state_bytes.decrease_by(forwarded.memory_bytes());
             stored.take(&mut forwarded.sent);
         }
         self.shrink();

@@ -157,7 +157,7 @@ impl Requests {
             || total([link.to_client.len(), in_flight.reply_bytes()]) > MAX_BACKLOG_BYTES
             || link.handlers.produce.is_sending_parts()
             || (link.ctx.shared.budget.is_short()
-                && in_flight.remembered_bytes() > Account::FREE_BYTES);
+                && in_flight.memory_bytes() > Account::FREE_BYTES);
         // A frame that holds memory is read to its end, so that it can give the memory back.
         !is_done && !self.turns.is_waiting() && (!is_backpressured || self.lease().is_some())
     }

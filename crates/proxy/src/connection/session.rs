@@ -60,7 +60,7 @@ impl Session {
         }
         let close = poll_fn(|cx| session.poll(cx)).await;
         let close = session.refine_close(close);
-        let awaits_responses = !session.link.handlers.produce.is_unacknowledged()
+        let awaits_responses = !session.link.handlers.produce.last_had_acks_0()
             && !matches!(close, Close::RefusedWithoutResponse);
         session.release(&close);
         let client = (session.link.client, &mut session.link.to_client);
@@ -132,15 +132,15 @@ impl Session {
     fn account(&mut self) {
         let link = &mut self.link;
         let (budget, topics) = (&link.ctx.shared.budget, &mut link.ctx.topics);
-        if topics.remembered_bytes() > Account::FREE_BYTES && budget.is_short() {
+        if topics.memory_bytes() > Account::FREE_BYTES && budget.is_short() {
             topics.clear();
         }
         let state_bytes = total([
-            topics.remembered_bytes(),
-            link.out.in_flight.remembered_bytes(),
-            self.requests.remembered_bytes(),
-            link.handlers.fetch.remembered_bytes(),
-            link.handlers.produce.remembered_bytes(),
+            topics.memory_bytes(),
+            link.out.in_flight.memory_bytes(),
+            self.requests.memory_bytes(),
+            link.handlers.fetch.memory_bytes(),
+            link.handlers.produce.memory_bytes(),
             self.responses.held_bytes(),
             link.to_client.uncovered_bytes(),
         ]);

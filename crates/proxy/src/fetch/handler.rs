@@ -280,10 +280,10 @@ impl FetchHandler {
     }
 
     /// Estimates the memory that the tracked partitions use.
-    pub(crate) fn remembered_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         total([
-            (self.consumer.as_ref()).map_or(0, |consumer| consumer.session.remembered_bytes()),
-            (self.share.as_ref()).map_or(0, |share| share.remembered_bytes()),
+            (self.consumer.as_ref()).map_or(0, |consumer| consumer.session.memory_bytes()),
+            (self.share.as_ref()).map_or(0, |share| share.memory_bytes()),
         ])
     }
 }
@@ -313,10 +313,10 @@ impl ForwardedFetch {
     }
 
     /// Estimates the memory that this state uses.
-    pub(crate) fn remembered_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         match self {
-            Self::Fetch(tracked) => tracked.remembered_bytes(),
-            Self::Share(tracked) => tracked.remembered_bytes(),
+            Self::Fetch(tracked) => tracked.memory_bytes(),
+            Self::Share(tracked) => tracked.memory_bytes(),
         }
     }
 }

@@ -226,11 +226,11 @@ impl<H: History> FetchSession<H> {
     }
 
     /// Returns the approximate memory in use.
-    pub(super) fn remembered_bytes(&self) -> usize {
+    pub(super) fn memory_bytes(&self) -> usize {
         // Up to half of a vector's capacity is unused.
         let slot_bytes = const { size_of::<H>() * 2 };
         let histories = self.histories.slots.len().saturating_mul(slot_bytes);
-        total([self.table.remembered_bytes(), histories])
+        total([self.table.memory_bytes(), histories])
     }
 }
 
@@ -263,7 +263,7 @@ impl PartitionTable {
     }
 
     /// Returns the approximate memory in use.
-    pub(super) fn remembered_bytes(&self) -> usize {
+    pub(super) fn memory_bytes(&self) -> usize {
         let topics = total([self.by_name.len(), self.by_id.len()]);
         total([
             topics.saturating_mul(TOPIC_BYTES),

@@ -45,7 +45,7 @@ pub(crate) struct ProduceHandler {
     /// The number of requests committed since the last read. Their latency is recorded together.
     untimed_requests: u32,
     /// Whether the last request had `acks=0`, in which case the client may not be reading at all.
-    is_unacknowledged: bool,
+    last_had_acks_0: bool,
     /// Whether any request had `acks=0`, in which case a close does not mean that the client has given up.
     has_acks_0: bool,
     /// The throttle time of the response that is being processed.
@@ -76,7 +76,7 @@ impl ProduceHandler {
             queue: Queue::default(),
             permissions: Permissions::default(),
             untimed_requests: 0,
-            is_unacknowledged: false,
+            last_had_acks_0: false,
             has_acks_0: false,
             throttle_ms: 0,
             throttled_until: None,
@@ -144,11 +144,11 @@ impl ProduceHandler {
     ) {
         ctx.count_unnamed_software();
         let arrival = self.arrival(request.started, ctx, out);
-        self.is_unacknowledged = !request.verdict.wants_response;
+        self.last_had_acks_0 = !request.verdict.wants_response;
         let sent = self
             .evaluator
             .commit_streamed(*request.verdict, &ctx.client, &arrival);
-        if !self.is_unacknowledged {
+        if !self.last_had_acks_0 {
             out.expect(&request.head, ctx.now, Some(ForwardedProduce::whole(sent)));
         }
         self.release(ctx);
@@ -186,7 +186,7 @@ impl ProduceHandler {
             Err(malformed) => Flow::Stop(Close::MalformedRequest(malformed)),
             Ok(Phase::Ready) if self.queue.is_empty() => self.commit(pending, ctx, out),
             Ok(phase) => {
-                self.is_unacknowledged = self.evaluator.layout().acks == 0;
+                self.last_had_acks_0 = self.evaluator.layout().acks == 0;
                 charge_while_queued(&mut pending, ctx);
                 self.release(ctx);
                 self.enqueue(self.queue.len(), phase, pending, ctx, out);
@@ -453,8 +453,8 @@ impl ProduceHandler {
     }
 
     /// Returns whether the last request had `acks=0`.
-    pub(crate) const fn is_unacknowledged(&self) -> bool {
-        self.is_unacknowledged
+    pub(crate) const fn last_had_acks_0(&self) -> bool {
+        self.last_had_acks_0
     }
 
     /// Records the `acks` of a request that has not arrived completely.
@@ -468,15 +468,12 @@ impl ProduceHandler {
     }
 
     /// Estimates the memory that is kept between requests.
-    pub(crate) fn remembered_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         let merged = self
             .merged
             .as_ref()
-            .map_or(0, |merged| merged.remembered_bytes());
-        self.evaluator
-            .failed
-            .remembered_bytes()
-            .saturating_add(merged)
+            .map_or(0, |merged| merged.memory_bytes());
+        self.evaluator.failed.memory_bytes().saturating_add(merged)
     }
 }
 

@@ -54,7 +54,7 @@ pub(crate) struct OversizedContents {
     pub partitions: Vec<(Arc<[u8]>, i32)>,
     /// The first bytes of their records, with which a producer's later batches are kept in order.
     headers: Vec<Vec<u8>>,
-    remembered_bytes: usize,
+    memory_bytes: usize,
 }
 
 impl OversizedFrame {
@@ -81,13 +81,13 @@ impl OversizedFrame {
     }
 
     /// Returns the memory used for the topics and partitions so far.
-    pub(crate) const fn remembered_bytes(&self) -> usize {
+    pub(crate) const fn memory_bytes(&self) -> usize {
         let headers_bytes = self
             .contents
             .headers
             .len()
             .saturating_mul(2 * BATCH_HEADER_BYTES);
-        self.contents.remembered_bytes.saturating_add(headers_bytes)
+        self.contents.memory_bytes.saturating_add(headers_bytes)
     }
 
     /// Reads the next bytes of the frame, at most [`OversizedFrame::left`] of them.
@@ -97,7 +97,7 @@ impl OversizedFrame {
         self.head_left.decrease_by(skipped);
         self.walker
             .advance(chunk.get(skipped..).unwrap_or_default(), &mut self.contents)?;
-        if self.contents.remembered_bytes > MAX_RETAINED_BYTES {
+        if self.contents.memory_bytes > MAX_RETAINED_BYTES {
             return Err(Malformed::new("partition_data", MalformedReason::TooLong));
         }
         if self.left == 0 && !self.walker.is_at_tail() {
@@ -148,9 +148,8 @@ impl Visitor for OversizedContents {
             "topic_id" => self.topic_key = bytes.into(),
             "index" => {
                 let index = bytes.first_chunk().map_or(0, |b| i32::from_be_bytes(*b));
-                self.remembered_bytes
-                    .increase_by(size_of::<(Arc<[u8]>, i32)>());
-                if self.remembered_bytes <= MAX_RETAINED_BYTES {
+                self.memory_bytes.increase_by(size_of::<(Arc<[u8]>, i32)>());
+                if self.memory_bytes <= MAX_RETAINED_BYTES {
                     self.partitions.push((Arc::clone(&self.topic_key), index));
                     self.headers
                         .resize(self.partitions.len().min(MAX_HEADERS), Vec::new());
@@ -166,7 +165,7 @@ impl Visitor for OversizedContents {
             "topic" => {
                 let mut w = Writer::part();
                 w.string(self.flexible, bytes);
-                self.remembered_bytes.increase_by(w.len());
+                self.memory_bytes.increase_by(w.len());
                 self.topic_key = w.into_part().into();
             }
             _ => {}

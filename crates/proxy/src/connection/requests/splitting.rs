@@ -45,7 +45,7 @@ impl Splitting {
     }
 
     /// Estimates the memory in use.
-    pub(super) fn remembered_bytes(&self) -> usize {
+    pub(super) fn memory_bytes(&self) -> usize {
         self.received.capacity().saturating_add(UNRESERVED_BYTES)
     }
 

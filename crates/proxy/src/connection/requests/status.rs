@@ -87,16 +87,16 @@ impl Requests {
     }
 
     /// Estimates the memory that is kept about a frame that is not buffered.
-    pub(in crate::connection) fn remembered_bytes(&self) -> usize {
+    pub(in crate::connection) fn memory_bytes(&self) -> usize {
         if let Some(splitting) = &self.input.splitting {
-            return splitting.remembered_bytes();
+            return splitting.memory_bytes();
         }
         match &self.state {
-            State::Discarding(oversized) => oversized.remembered_bytes(),
+            State::Discarding(oversized) => oversized.memory_bytes(),
             State::Passing {
                 frame: Passed::Streamed(request),
                 ..
-            } => request.verdict.remembered_bytes(),
+            } => request.verdict.memory_bytes(),
             _ => 0,
         }
     }

@@ -160,8 +160,8 @@ impl TrackedFetch {
     }
 
     /// Returns the approximate memory in use. A snapshot that several requests share is counted for each.
-    pub(crate) fn remembered_bytes(&self) -> usize {
-        total([size_of::<Self>(), self.partitions.remembered_bytes()])
+    pub(crate) fn memory_bytes(&self) -> usize {
+        total([size_of::<Self>(), self.partitions.memory_bytes()])
     }
 }
 

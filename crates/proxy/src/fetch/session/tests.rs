@@ -128,7 +128,7 @@ fn a_tracked_session_is_limited_and_a_full_request_frees_its_memory() {
     assert!(track(&mut session, (7, 2), 0, &[("c", vec![0])]).is_err());
     track(&mut session, (0, 0), 0, &[]).unwrap();
     assert_eq!(
-        session.table.remembered_bytes(),
+        session.table.memory_bytes(),
         TOPIC_BYTES + MAX_HISTORIES * PARTITION_BYTES
     );
 }

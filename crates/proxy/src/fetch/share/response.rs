@@ -50,7 +50,7 @@ struct Redeemed {
 
 impl TrackedShareFetch {
     /// Returns the approximate memory in use.
-    pub(crate) fn remembered_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         total([
             self.group.len(),
             size_of_val(self.forwarded.as_slice()),

@@ -96,7 +96,7 @@ struct Acquisition {
 
 impl ShareSession {
     /// Returns the approximate memory in use.
-    pub(crate) fn remembered_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         let partitions = self.topics.values().map(|topic| topic.partitions.len());
         total([
             self.topics.len().saturating_mul(TOPIC_BYTES),

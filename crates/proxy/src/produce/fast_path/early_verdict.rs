@@ -54,7 +54,7 @@ pub(crate) struct AcceptedRequest {
 
 impl AcceptedRequest {
     /// Returns the approximate memory in use.
-    pub(crate) fn remembered_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         self.parts
             .len()
             .saturating_mul(size_of::<(Measured, i32)>())

@@ -34,7 +34,7 @@ impl ProduceHandler {
             reply,
         } = verdict;
         sent.forget_unknown(MAX_UNKNOWN_SENT);
-        self.is_unacknowledged = self.evaluator.layout().acks == 0;
+        self.last_had_acks_0 = self.evaluator.layout().acks == 0;
         let is_forwarded = !matches!(forward, Forward::Nothing);
         match forward {
             Forward::Whole => out.send(frame),
@@ -42,7 +42,7 @@ impl ProduceHandler {
             Forward::Nothing => {}
         }
         match reply {
-            Some(mut reply) if self.is_unacknowledged => {
+            Some(mut reply) if self.last_had_acks_0 => {
                 while let Some((request, _sent)) = reply.next_request() {
                     request.into_iter().for_each(|piece| out.send(piece));
                 }
@@ -59,7 +59,7 @@ impl ProduceHandler {
                 }
                 confirm_stored(&ForwardedProduce::whole(sent), ctx, out);
             }
-            None if self.is_unacknowledged => {
+            None if self.last_had_acks_0 => {
                 confirm_stored(&ForwardedProduce::whole(sent), ctx, out)
             }
             Some(reply) if !is_forwarded => {

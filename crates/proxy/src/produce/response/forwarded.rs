@@ -26,13 +26,13 @@ impl ForwardedProduce {
     }
 
     /// Estimates the memory that this state uses.
-    pub(crate) fn remembered_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         match &self.reply {
-            None => self.sent.remembered_bytes(),
+            None => self.sent.memory_bytes(),
             Some(reply) => self
                 .sent
-                .remembered_bytes()
-                .saturating_add(reply.remembered_bytes()),
+                .memory_bytes()
+                .saturating_add(reply.memory_bytes()),
         }
     }
 

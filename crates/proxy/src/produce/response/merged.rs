@@ -21,7 +21,7 @@ pub(crate) struct RefusedPartition {
 
 impl RefusedPartition {
     /// Returns the approximate memory in use.
-    pub(crate) fn remembered_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         total([
             size_of::<Self>(),
             self.topic_key.len(),
@@ -122,7 +122,7 @@ impl MergedResponse {
     }
 
     /// Estimates the memory in use.
-    pub(crate) const fn remembered_bytes(&self) -> usize {
+    pub(crate) const fn memory_bytes(&self) -> usize {
         self.bytes
     }
 }

@@ -96,13 +96,13 @@ impl Reply {
     }
 
     /// Estimates the memory that the lease does not cover.
-    pub(super) fn remembered_bytes(&self) -> usize {
+    pub(super) fn memory_bytes(&self) -> usize {
         let rewritten = self
             .rewritten
             .iter()
             .map(|batch| size_of_val(batch).saturating_add(size_of_val(&*batch.removed)));
         rewritten
-            .chain(self.refused.iter().map(RefusedPartition::remembered_bytes))
+            .chain(self.refused.iter().map(RefusedPartition::memory_bytes))
             .sum()
     }
 }

@@ -47,9 +47,9 @@ pub(crate) struct SentBatch {
 impl SentBatch {
     /// Returns the approximate memory in use. Existing topics are shared and bounded by the cluster, so they are not
     /// counted. The handle of an invented topic may be kept alive by this batch alone.
-    fn remembered_bytes(&self) -> usize {
+    fn memory_bytes(&self) -> usize {
         let is_known = self.topic.known.is_some();
-        let topic = (!is_known).then(|| self.topic.remembered_bytes());
+        let topic = (!is_known).then(|| self.topic.memory_bytes());
         total([size_of::<Self>(), topic.unwrap_or_default()])
     }
 
@@ -119,8 +119,8 @@ impl SentBatches {
     }
 
     /// Returns the approximate memory in use.
-    pub(crate) fn remembered_bytes(&self) -> usize {
-        self.0.iter().map(SentBatch::remembered_bytes).sum()
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.0.iter().map(SentBatch::memory_bytes).sum()
     }
 
     /// Keeps at most `max` batches of topics that the control plane does not know. The others are counted immediately.

@@ -67,7 +67,7 @@ impl FailedBatches {
     }
 
     /// Returns the approximate memory in use.
-    pub(crate) fn remembered_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         self.batches.len().saturating_mul(ENTRY_BYTES)
     }
 
