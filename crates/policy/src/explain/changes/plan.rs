@@ -68,144 +68,149 @@ impl Plan {
             .iter()
             .map(|(target, value)| (target, *value))
             .collect();
-        let places = values.chunk_by(|(first, _), (second, _)| match (first, second) {
-            (Target::Topic(first, _), Target::Topic(second, _))
-            | (Target::Rule(first, _), Target::Rule(second, _)) => first == second,
-            _ => matches!(
-                (first, second),
-                (
-                    Target::Frame | Target::Budget,
-                    Target::Budget | Target::MemoryLimit
-                )
-            ),
-        });
-        let mut changes = Vec::new();
-        for values in places {
-            let Some((target, bytes)) = values.first() else {
-                continue;
-            };
-            let mut add = |step, kind, name: Option<&String>, text: &str, paste| {
-                changes.push(Change::new(
-                    step,
-                    kind,
-                    name.map(String::as_str),
-                    text,
-                    paste,
-                ));
-            };
-            match target {
-                Target::Brokers(key) => {
-                    let text =
-                        "Set this in each broker's server.properties, and restart the brokers:";
-                    add(
-                        Step::Broker,
-                        "brokers",
-                        None,
-                        text,
-                        format!("{key}={bytes}"),
-                    );
-                }
-                Target::NewTopic(topic) => {
-                    let paste = commands
-                        .create_topic(topic, &[(TopicKey::Message.label(), &bytes.to_string())]);
-                    add(
-                        Step::Members,
-                        "topic",
-                        Some(topic),
-                        "Create the side topic:",
-                        paste,
-                    );
-                }
-                Target::Topic(topic, _) => {
-                    let configs: Vec<_> = values
-                        .iter()
-                        .flat_map(|(target, bytes)| path(target).pop().zip(Some(*bytes)))
-                        .collect();
-                    let is_own = question.topic.is_empty() || *topic == question.topic;
-                    if is_own && question.framework() == Some(Framework::MirrorMaker) {
-                        let paste = Commands::for_server("SOURCE_BROKER:9092")
-                            .set_topic("SOURCE_TOPIC", &configs);
-                        add(
-                            Step::Topic,
-                            "source_topic",
-                            None,
-                            &at_mirror_source(question, topic),
-                            paste,
-                        );
-                        continue;
-                    }
-                    let step = if *topic == question.topic {
-                        Step::Topic
-                    } else {
-                        Step::Members
-                    };
-                    let text = format!("Raise the limit of topic {topic}:");
-                    add(
-                        step,
-                        "topic",
-                        Some(topic),
-                        &text,
-                        commands.set_topic(topic, &configs),
-                    );
-                }
-                Target::Writer(main) => {
-                    let text = format!(
-                        "Set this in the producer that writes the retries and dead letters of {main}:"
-                    );
-                    add(
-                        Step::Members,
-                        "member_producer",
-                        Some(main),
-                        &text,
-                        format!("max.request.size={bytes}"),
-                    );
-                    let text = format!(
-                        "Set this for the family of {main} in sizegate's families.members:"
-                    );
-                    add(Step::Members, "family", Some(main), &text, yaml(values));
-                }
-                Target::Frame | Target::Budget | Target::MemoryLimit => {
-                    let has_memory = values.iter().any(|(target, _)| **target != Target::Frame);
-                    let container = if has_memory {
-                        " give its container enough memory,"
-                    } else {
-                        ""
-                    };
-                    let text = format!(
-                        "Set this in sizegate's configuration,{container} and restart sizegate:"
-                    );
-                    add(Step::Topic, "config", None, &text, yaml(values));
-                }
-                Target::Rule(name, _) => {
-                    let (paste, text) = (
-                        yaml(values),
-                        format!("Set this in sizegate's rule \"{name}\":"),
-                    );
-                    let Some(topic) = self.new_rules.get(name) else {
-                        add(Step::Topic, "rule", Some(name), &text, paste);
-                        continue;
-                    };
-                    let paste = format!("- name: {name:?}\ntopics: [{topic:?}]\n{paste}")
-                        .replace('\n', "\n  ");
-                    add(
-                        Step::Topic,
-                        "new_rule",
-                        Some(name),
-                        "Add this to the end of sizegate's rules:",
-                        paste,
-                    );
-                }
-                Target::RuleFor(topic, _) => {
-                    let text = format!("Set this in sizegate's rule for {topic}:");
-                    add(Step::Topic, "rule", None, &text, yaml(values));
-                }
-                Target::Producer | Target::Buffer | Target::Response | Target::Fetch => {}
-            }
-        }
-        changes.extend(self.producer_change(question));
-        changes.extend(self.consumer_change(question));
-        changes
+        let places = values.chunk_by(|(first, _), (second, _)| is_same_place(first, second));
+        places
+            .flat_map(|values| self.place_changes(values, question, commands))
+            .chain(self.producer_change(question))
+            .chain(self.consumer_change(question))
+            .collect()
     }
+
+    /// Returns the changes that set these values, which are all in one place.
+    fn place_changes(
+        &self,
+        values: &[(&Target, u64)],
+        question: &Question,
+        commands: &Commands,
+    ) -> Vec<Change> {
+        let Some((target, bytes)) = values.first() else {
+            return Vec::new();
+        };
+        vec![match target {
+            Target::Brokers(key) => {
+                let text = "Set this in each broker's server.properties, and restart the brokers:";
+                Change::new(
+                    Step::Broker,
+                    "brokers",
+                    None,
+                    text,
+                    format!("{key}={bytes}"),
+                )
+            }
+            Target::NewTopic(topic) => {
+                let paste = commands
+                    .create_topic(topic, &[(TopicKey::Message.label(), &bytes.to_string())]);
+                Change::new(
+                    Step::Members,
+                    "topic",
+                    Some(topic),
+                    "Create the side topic:",
+                    paste,
+                )
+            }
+            Target::Topic(topic, _) => topic_change(topic, values, question, commands),
+            Target::Writer(main) => return writer_changes(main, *bytes, values),
+            Target::Frame | Target::Budget | Target::MemoryLimit => restart_change(values),
+            Target::Rule(name, _) => self.rule_change(name, values),
+            Target::RuleFor(topic, _) => {
+                let text = format!("Set this in sizegate's rule for {topic}:");
+                Change::new(Step::Topic, "rule", None, &text, yaml(values))
+            }
+            Target::Producer | Target::Buffer | Target::Response | Target::Fetch => {
+                return Vec::new();
+            }
+        }]
+    }
+
+    /// Returns the change that edits or adds a rule.
+    fn rule_change(&self, name: &str, values: &[(&Target, u64)]) -> Change {
+        let paste = yaml(values);
+        let Some(topic) = self.new_rules.get(name) else {
+            let text = format!("Set this in sizegate's rule \"{name}\":");
+            return Change::new(Step::Topic, "rule", Some(name), &text, paste);
+        };
+        let paste = format!("- name: {name:?}\ntopics: [{topic:?}]\n{paste}").replace('\n', "\n  ");
+        let text = "Add this to the end of sizegate's rules:";
+        Change::new(Step::Topic, "new_rule", Some(name), text, paste)
+    }
+}
+
+/// Returns whether one change can set both targets.
+fn is_same_place(first: &Target, second: &Target) -> bool {
+    match (first, second) {
+        (Target::Topic(first, _), Target::Topic(second, _))
+        | (Target::Rule(first, _), Target::Rule(second, _)) => first == second,
+        (Target::Frame | Target::Budget, Target::Budget | Target::MemoryLimit) => true,
+        _ => false,
+    }
+}
+
+/// Returns the change that raises a topic's limits, or those of its source if it is mirrored.
+fn topic_change(
+    topic: &str,
+    values: &[(&Target, u64)],
+    question: &Question,
+    commands: &Commands,
+) -> Change {
+    let configs: Vec<_> = values
+        .iter()
+        .flat_map(|(target, bytes)| path(target).pop().zip(Some(*bytes)))
+        .collect();
+    let is_own = question.topic.is_empty() || topic == question.topic;
+    if is_own && question.framework() == Some(Framework::MirrorMaker) {
+        let paste = Commands::for_server("SOURCE_BROKER:9092").set_topic("SOURCE_TOPIC", &configs);
+        let text = at_mirror_source(question, topic);
+        return Change::new(Step::Topic, "source_topic", None, &text, paste);
+    }
+    let step = if topic == question.topic {
+        Step::Topic
+    } else {
+        Step::Members
+    };
+    let text = format!("Raise the limit of topic {topic}:");
+    Change::new(
+        step,
+        "topic",
+        Some(topic),
+        &text,
+        commands.set_topic(topic, &configs),
+    )
+}
+
+/// Returns the changes that raise the limit of a family's producer, and then tell sizegate about it.
+fn writer_changes(main: &str, bytes: u64, values: &[(&Target, u64)]) -> Vec<Change> {
+    let in_producer =
+        format!("Set this in the producer that writes the retries and dead letters of {main}:");
+    let in_family = format!("Set this for the family of {main} in sizegate's families.members:");
+    let setting = format!("max.request.size={bytes}");
+    vec![
+        Change::new(
+            Step::Members,
+            "member_producer",
+            Some(main),
+            &in_producer,
+            setting,
+        ),
+        Change::new(
+            Step::Members,
+            "family",
+            Some(main),
+            &in_family,
+            yaml(values),
+        ),
+    ]
+}
+
+/// Returns the change for the settings that need a restart of sizegate.
+fn restart_change(values: &[(&Target, u64)]) -> Change {
+    let has_memory = values.iter().any(|(target, _)| **target != Target::Frame);
+    let container = if has_memory {
+        " give its container enough memory,"
+    } else {
+        ""
+    };
+    let text = format!("Set this in sizegate's configuration,{container} and restart sizegate:");
+    Change::new(Step::Topic, "config", None, &text, yaml(values))
 }
 
 /// Introduces the command that raises the source of a mirrored topic.
