@@ -14,6 +14,7 @@ use sizegate_protocol::wire::splice::Piece;
 use super::counting::may_linger;
 use super::refuse::measure_for_message;
 use super::rewritten::Place;
+use crate::client::ClientInfo;
 use crate::pipeline::Context;
 use crate::produce::evaluate::{FIRST_BATCH_VERSION, apply_frame_limit};
 use crate::produce::evaluator::Evaluator;
@@ -51,6 +52,22 @@ struct Kept {
     replacement: Option<Bytes>,
 }
 
+/// The result of committing one partition entry.
+enum Fate {
+    /// The entry is forwarded, with the part that replaces its batch.
+    Forward(Option<Bytes>),
+    Answer(PartitionResult),
+    /// The entry is neither forwarded nor answered, which only `acks=0` allows.
+    Drop,
+}
+
+/// The results that a request's partition entries add to.
+struct Totals {
+    verdict: Verdict,
+    forwarded: ForwardedTally,
+    request_bytes: u64,
+}
+
 impl Evaluator {
     /// Counts and reports the result of [`Evaluator::evaluate`], and decides what is forwarded and what is refused. If
     /// batches are rewritten, `head` gets the request's new size.
@@ -63,32 +80,20 @@ impl Evaluator {
         arrival: &RequestArrival,
     ) -> Verdict {
         let (client, topics) = (&ctx.client, &mut ctx.topics);
-        let mut request_bytes = progress.request_bytes(frame);
-        if let Some(settled) = progress.settled.take() {
-            request_bytes = self.apply_settled(*settled, request_bytes);
-            head.request_bytes = u32::try_from(request_bytes).unwrap_or(u32::MAX);
-        }
-        if let FrameLimit::Bytes(limit_bytes) = progress.frame_limit {
-            let reason = apply_frame_limit(
-                &self.layout,
-                &mut self.evaluated,
-                request_bytes,
-                limit_bytes,
-            );
-            if let Some(reason) = reason {
-                self.shared.metrics.frames_refused(reason);
-            }
-        }
+        let request_bytes = self.apply_progress(head, frame, progress);
         if !self.failed.is_empty() {
             self.hold_back_later_batches(frame, topics);
         }
         self.keep_shape(frame);
         let now = arrival.ended;
-        let mut verdict = Verdict {
-            sent: SentBatches::with_capacity(self.evaluated.len()),
-            ..Verdict::default()
+        let mut totals = Totals {
+            verdict: Verdict {
+                sent: SentBatches::with_capacity(self.evaluated.len()),
+                ..Verdict::default()
+            },
+            forwarded: ForwardedTally::default(),
+            request_bytes,
         };
-        let mut forwarded = ForwardedTally::default();
         let may_linger = may_linger(client);
         if may_linger {
             self.linger.request(arrival);
@@ -118,82 +123,16 @@ impl Evaluator {
             if let Some(measured) = outcome.measured().filter(|_| may_linger) {
                 self.watch_linger(measured, client);
             }
-            let mut replacement = None;
-            let result = match outcome {
-                Outcome::Rewritten(rewrite) => {
-                    let at = Place {
-                        head,
-                        frame,
-                        topic_entry,
-                        partition_entry,
-                        partition,
-                        now,
-                    };
-                    replacement = self.commit_rewritten(*rewrite, &at, &mut verdict, client);
-                    // The side topic has acknowledged every record.
-                    replacement.is_none().then(|| PartitionResult {
-                        error_message: None,
-                        ..PartitionResult::refused(partition, 0, String::new(), Vec::new())
-                    })
-                }
-                Outcome::Pass | Outcome::InvalidPartition | Outcome::InvalidRequest => None,
-                Outcome::Within(mut measured) => {
-                    self.count(&mut measured, batch, now);
-                    self.count_near(&measured, request_bytes);
-                    forwarded.add(&measured.topic);
-                    if let Some(attempt) = &measured.attempt
-                        && let Attempt::Inline(failure) = &**attempt
-                    {
-                        let log = &self.shared.offload_log;
-                        log.log_failure(
-                            &measured.topic.name,
-                            "forwarded unchanged",
-                            failure.log_fields(),
-                        );
-                    }
-                    verdict.sent.push(measured.sent(partition));
-                    None
-                }
-                Outcome::Over(mut measured, violation) => match measured.topic.policy.action {
-                    Action::Observe => {
-                        if measured.is_unmeasured {
-                            self.shared.metrics.skipped_measurements.inc();
-                        }
-                        self.count(&mut measured, batch, now);
-                        measure_for_message(&mut measured, batch);
-                        let also = std::mem::take(&mut measured.also);
-                        self.observe(&measured, violation, also, (partition, batch), client);
-                        verdict.sent.push(measured.sent(partition));
-                        None
-                    }
-                    Action::Reject | Action::Offload | Action::Redeem | Action::Divert => {
-                        measure_for_message(&mut measured, batch);
-                        Some(self.refuse(&measured, violation, (partition, batch), client, now))
-                    }
-                },
-                Outcome::OffloadError(topic, offload_error) => {
-                    let Some(result) =
-                        self.offload_error(&topic, offload_error, (partition, batch), client)
-                    else {
-                        continue;
-                    };
-                    Some(result)
-                }
-                Outcome::NoRecords(_) => Some(PartitionResult::refused(
-                    partition,
-                    INVALID_RECORD,
-                    "sizegate: the request holds no records for this partition".to_owned(),
-                    Vec::new(),
-                )),
-                Outcome::Error(code, text) => Some(PartitionResult::refused(
-                    partition,
-                    code,
-                    text.to_owned(),
-                    Vec::new(),
-                )),
+            let at = Place {
+                head,
+                frame,
+                topic_entry,
+                partition_entry,
+                partition,
+                now,
             };
-            match result {
-                Some(mut result) => {
+            match self.commit_outcome(outcome, &at, batch, &mut totals, client) {
+                Fate::Answer(mut result) => {
                     self.record_failure(
                         frame,
                         topics,
@@ -203,24 +142,132 @@ impl Evaluator {
                     );
                     client.fit(&mut result);
                     let topic_key = self.encoded_key(frame, topic_entry);
-                    let reply = verdict.reply.get_or_insert_with(|| Reply::new(*head));
+                    let reply = totals
+                        .verdict
+                        .reply
+                        .get_or_insert_with(|| Reply::new(*head));
                     reply.refused.push(RefusedPartition { topic_key, result });
                 }
-                None if !is_whole => kept.push(Kept {
+                Fate::Forward(replacement) if !is_whole => kept.push(Kept {
                     topic_entry,
                     partition_entry,
                     replacement,
                 }),
-                None => {}
+                Fate::Forward(_) | Fate::Drop => {}
             }
         }
         self.evaluated = evaluated;
-        verdict.forward = match (is_whole, kept.is_empty()) {
+        totals.verdict.forward = match (is_whole, kept.is_empty()) {
             (true, _) => Forward::Whole,
             (false, true) => Forward::Nothing,
             (false, false) => Forward::Spliced(self.splice(frame, &kept)),
         };
-        verdict
+        totals.verdict
+    }
+
+    /// Applies the finished rewrites and the broker's request limit to the outcomes. Returns the size of the request.
+    #[inline]
+    fn apply_progress(
+        &mut self,
+        head: &mut FrameHead,
+        frame: &Bytes,
+        progress: &mut Progress,
+    ) -> u64 {
+        let mut request_bytes = progress.request_bytes(frame);
+        if let Some(settled) = progress.settled.take() {
+            request_bytes = self.apply_settled(*settled, request_bytes);
+            head.request_bytes = u32::try_from(request_bytes).unwrap_or(u32::MAX);
+        }
+        if let FrameLimit::Bytes(limit_bytes) = progress.frame_limit {
+            let reason = apply_frame_limit(
+                &self.layout,
+                &mut self.evaluated,
+                request_bytes,
+                limit_bytes,
+            );
+            if let Some(reason) = reason {
+                self.shared.metrics.frames_refused(reason);
+            }
+        }
+        request_bytes
+    }
+
+    /// Counts and reports the outcome of one partition entry, whose records are `batch`.
+    #[inline]
+    fn commit_outcome(
+        &mut self,
+        outcome: Outcome,
+        at: &Place<'_>,
+        batch: &[u8],
+        totals: &mut Totals,
+        client: &ClientInfo,
+    ) -> Fate {
+        let (partition, now) = (at.partition, at.now);
+        let refused = |code, text: &str| {
+            Fate::Answer(PartitionResult::refused(
+                partition,
+                code,
+                text.to_owned(),
+                Vec::new(),
+            ))
+        };
+        match outcome {
+            Outcome::Rewritten(rewrite) => {
+                match self.commit_rewritten(*rewrite, at, &mut totals.verdict, client) {
+                    Some(replacement) => Fate::Forward(Some(replacement)),
+                    // The side topic has acknowledged every record.
+                    None => Fate::Answer(PartitionResult {
+                        error_message: None,
+                        ..PartitionResult::refused(partition, 0, String::new(), Vec::new())
+                    }),
+                }
+            }
+            Outcome::Pass | Outcome::InvalidPartition | Outcome::InvalidRequest => {
+                Fate::Forward(None)
+            }
+            Outcome::Within(mut measured) => {
+                self.count(&mut measured, batch, now);
+                self.count_near(&measured, totals.request_bytes);
+                totals.forwarded.add(&measured.topic);
+                if let Some(attempt) = &measured.attempt
+                    && let Attempt::Inline(failure) = &**attempt
+                {
+                    let log = &self.shared.offload_log;
+                    log.log_failure(
+                        &measured.topic.name,
+                        "forwarded unchanged",
+                        failure.log_fields(),
+                    );
+                }
+                totals.verdict.sent.push(measured.sent(partition));
+                Fate::Forward(None)
+            }
+            Outcome::Over(mut measured, violation) => match measured.topic.policy.action {
+                Action::Observe => {
+                    if measured.is_unmeasured {
+                        self.shared.metrics.skipped_measurements.inc();
+                    }
+                    self.count(&mut measured, batch, now);
+                    measure_for_message(&mut measured, batch);
+                    let also = std::mem::take(&mut measured.also);
+                    self.observe(&measured, violation, also, (partition, batch), client);
+                    totals.verdict.sent.push(measured.sent(partition));
+                    Fate::Forward(None)
+                }
+                Action::Reject | Action::Offload | Action::Redeem | Action::Divert => {
+                    measure_for_message(&mut measured, batch);
+                    Fate::Answer(self.refuse(&measured, violation, (partition, batch), client, now))
+                }
+            },
+            Outcome::OffloadError(topic, error) => self
+                .offload_error(&topic, error, (partition, batch), client)
+                .map_or(Fate::Drop, Fate::Answer),
+            Outcome::NoRecords(_) => refused(
+                INVALID_RECORD,
+                "sizegate: the request holds no records for this partition",
+            ),
+            Outcome::Error(code, text) => refused(code, text),
+        }
     }
 
     pub(super) fn encoded_key(&self, frame: &[u8], topic_entry: usize) -> Vec<u8> {
