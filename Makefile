@@ -64,8 +64,9 @@ compatibility: ## Test many client versions and update the table in docs/compati
 compat: ## Type-check the main.rs, tests and benches of earlier releases against the library
 	@scripts/compat.sh
 
-lint: ## Check the Rust code with rustfmt and Clippy
+lint: ## Check the Rust code with rustfmt and Clippy, and the length of its lines
 	cargo fmt --all --check
+	@scripts/lint/line-length.sh
 	cargo clippy --locked --workspace --all-targets -- -D warnings
 
 lint-fuzz: ## Check the fuzz targets with rustfmt and Clippy

@@ -84,7 +84,10 @@ async fn accept(listener: TcpListener, router: Router, shutdown: CancellationTok
                     && let Some(oldest) = open.pop_front()
                 {
                     oldest.abort();
-                    tracing::debug!(target: "sizegate::admin::server", "closed the oldest admin connection because the connection limit was reached");
+                    tracing::debug!(
+                        target: "sizegate::admin::server",
+                        "closed the oldest admin connection because the connection limit was reached"
+                    );
                 }
                 let served = serve_request(
                     stream,

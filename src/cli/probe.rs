@@ -255,7 +255,8 @@ async fn send_steps(
             Ok(response) => SendOutcome::Response(response),
             Err(error) if results.is_empty() => {
                 return Err(format!(
-                    "cannot reach the proxy, or the proxy cannot reach the broker (`sizegate check --cluster` tests that): {error}"
+                    "cannot reach the proxy, or the proxy cannot reach the broker (`sizegate \
+                     check --cluster` tests that): {error}"
                 ));
             }
             Err(error) => SendOutcome::Unreachable(error.to_string()),

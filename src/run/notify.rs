@@ -20,7 +20,12 @@ impl Notify {
         match open(&name) {
             Ok(socket) => Self(Some(socket)),
             Err(error) => {
-                tracing::warn!(target: "sizegate::run::notify", %error, socket = ?name, "cannot open NOTIFY_SOCKET; systemd notifications are disabled");
+                tracing::warn!(
+                    target: "sizegate::run::notify",
+                    %error,
+                    socket = ?name,
+                    "cannot open NOTIFY_SOCKET; systemd notifications are disabled"
+                );
                 Self::default()
             }
         }

@@ -270,7 +270,11 @@ impl ControlPlane {
         for to in self.connector.own().loops() {
             let deadline = deadline_in(PROBE_TIMEOUT);
             if let Err(error) = self.open(&to, deadline).await {
-                tracing::debug!(target: "sizegate::cluster::control_plane", %error, "cannot connect to an address that previously looped back");
+                tracing::debug!(
+                    target: "sizegate::cluster::control_plane",
+                    %error,
+                    "cannot connect to an address that previously looped back"
+                );
             }
         }
     }

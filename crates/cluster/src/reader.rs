@@ -217,7 +217,8 @@ impl TopicReader {
                 return Err(ReadError::Stuck {
                     place: self.place(partition, Some(end)),
                     why: format!(
-                        "the log ends at offset {log_end}, but the high watermark does not advance. Restore the partition's in-sync replicas"
+                        "the log ends at offset {log_end}, but the high watermark does not \
+                         advance. Restore the partition's in-sync replicas"
                     ),
                 });
             }

@@ -267,9 +267,19 @@ impl StatusTracker {
             .map(|cause| self.degradation_by(cause));
         logged.has_listed_features |= unlisted.is_some();
         if let Some(degradation) = unlisted.take_if(|_| is_login) {
-            tracing::warn!(target: "sizegate::cluster::status", error = text, kind = error.label(), "the control plane cannot log in; {degradation}");
+            tracing::warn!(
+                target: "sizegate::cluster::status",
+                error = text,
+                kind = error.label(),
+                "the control plane cannot log in; {degradation}"
+            );
         } else if is_login && (has_changed || has_new_reason) {
-            tracing::warn!(target: "sizegate::cluster::status", error = text, kind = error.label(), "the control plane cannot log in; retrying");
+            tracing::warn!(
+                target: "sizegate::cluster::status",
+                error = text,
+                kind = error.label(),
+                "the control plane cannot log in; retrying"
+            );
         } else if has_changed {
             tracing::warn!(
                 target: "sizegate::cluster::status",

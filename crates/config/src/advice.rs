@@ -111,13 +111,20 @@ impl Config {
             let names = client_lists(rule)
                 .flat_map(|it| [&it.client_ids, &it.principals, &it.software])
                 .flatten();
-            advice.extend(names.map(NamePattern::text).filter(|name| name.starts_with('!')).map(|name| {
-                format!(
-                    "rule `{}` has `{name}`, which matches only names that start with `!`, because patterns cannot be negated: \
-                     exclude producers with an earlier rule for them, and consumers with `redeem: {{except: {{client_ids: [ID]}}}}`",
-                    rule.name
-                )
-            }));
+            advice.extend(
+                names
+                    .map(NamePattern::text)
+                    .filter(|name| name.starts_with('!'))
+                    .map(|name| {
+                        format!(
+                            "rule `{}` has `{name}`, which matches only names that start with \
+                             `!`, because patterns cannot be negated: exclude producers with an \
+                             earlier rule for them, and consumers with `redeem: {{except: \
+                             {{client_ids: [ID]}}}}`",
+                            rule.name
+                        )
+                    }),
+            );
         }
     }
 

@@ -199,7 +199,14 @@ impl MemoryPlan {
 
     fn warning_for(&self, container_bytes: Option<u64>) -> Option<String> {
         let text = |bytes: Option<u64>| bytes.map_or_else(|| "none".to_owned(), size_text);
-        (container_bytes != self.limit_bytes).then(|| format!("the container's memory limit has changed from {} to {}: restart sizegate to apply it", text(self.limit_bytes), text(container_bytes)))
+        (container_bytes != self.limit_bytes).then(|| {
+            format!(
+                "the container's memory limit has changed from {} to {}: restart sizegate to \
+                 apply it",
+                text(self.limit_bytes),
+                text(container_bytes)
+            )
+        })
     }
 
     fn limit_text(&self) -> Option<String> {

@@ -1,5 +1,5 @@
-//! Bounded HTTP requests: requests to an admin server for `check --ready`, `suggest`, `explain` and the admin server's requests to other replicas, and a
-//! request for the control plane's credentials.
+//! Bounded HTTP requests: requests to an admin server for `check --ready`, `suggest`, `explain` and the admin server's
+//! requests to other replicas, and a request for the control plane's credentials.
 //!
 //! Invariants:
 //! * Whatever the server does, a request ends within its timeout and keeps a bounded part of the body. hyper bounds the

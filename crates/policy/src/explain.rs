@@ -100,7 +100,8 @@ pub fn client_name(client_id: &str, software: Option<&str>) -> Option<&'static s
         .or_else(|| clients::library_of(client_id, software).map(Library::label))
 }
 
-/// Returns the names of the libraries and log shippers whose limits are known, followed by the frameworks, which use the Java producer.
+/// Returns the names of the libraries and log shippers whose limits are known, followed by the frameworks, which use
+/// the Java producer.
 pub fn client_names() -> Vec<&'static str> {
     let libraries = clients::PROFILES.iter().map(|profile| profile.label);
     let frameworks = Framework::ALL.iter().map(|framework| framework.label());

@@ -6,8 +6,9 @@
 //! The pools bound the queue only as far as a job is proportionate to its frame. Jobs that expand much more have a share of
 //! half the threads, so that a few small requests cannot keep the holders of the pools waiting.
 //!
-//! Sizes are enforced, not trusted. A job that needs more memory or output than it has is given up, and queues again for more. It takes
-//! whatever the decoders lack from its request's [`Workspace`] first, so a thread never waits for memory.
+//! Sizes are enforced, not trusted. A job that needs more memory or output than it has is given up, and queues again
+//! for more. It takes whatever the decoders lack from its request's [`Workspace`] first, so a thread never waits for
+//! memory.
 
 mod inline;
 #[cfg(test)]

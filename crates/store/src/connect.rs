@@ -23,8 +23,8 @@ pub fn has_option(uri: &StoreUri, key: &str) -> bool {
     uri.has_option(key)
 }
 
-/// Defaults that `store_options` override. [`Patience`](crate::Patience) ends a transfer that stalls, so the total timeout must not end
-/// one that is merely slow.
+/// Defaults that `store_options` override. [`Patience`](crate::Patience) ends a transfer that stalls, so the total
+/// timeout must not end one that is merely slow.
 const CLIENT_OPTIONS: [(&str, &str); 2] =
     [("timeout", "24 hours"), ("connect_timeout", "3 seconds")];
 

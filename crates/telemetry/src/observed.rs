@@ -69,10 +69,13 @@ pub struct LingeringRecord {
 }
 
 /// The advice for lingering records.
-const LINGER_SUGGESTION: &str = "The record is larger than the usual batch.size, so no other record can join its batch, yet it arrived as late as if \
- it had waited for the full linger.ms (KAFKA-21068). If linger.ms is close to this delay, lower it, raise batch.size \
- above the record size, use a separate producer with linger.ms=0 for large records, or send the value by reference \
- (claim check). Otherwise the record did not wait: the application set its timestamp that long before sending it.";
+const LINGER_SUGGESTION: &str = "The record is larger than the usual batch.size, so no other \
+                                 record can join its batch, yet it arrived as late as if it had waited for \
+                                 the full linger.ms (KAFKA-21068). If linger.ms is close to this delay, \
+                                 lower it, raise batch.size above the record size, use a separate producer \
+                                 with linger.ms=0 for large records, or send the value by reference (claim \
+                                 check). Otherwise the record did not wait: the application set its \
+                                 timestamp that long before sending it.";
 
 impl LingeringRecord {
     /// Creates the observation for one record in a batch of `batch_bytes`.
@@ -174,9 +177,11 @@ pub struct OversizedFetch {
 }
 
 /// The explanation for a batch that exceeds a consumer's fetch settings.
-pub const OVERSIZED_NOTE: &str = "Kafka always returns the first batch of a response in full, regardless of the consumer's limit. The consumer must \
- hold the whole batch in its heap, together with the decompressed records: size the heap for the largest batch, not \
- for the fetch limit. In librdkafka, receive.message.max.bytes must also exceed the batch.";
+pub const OVERSIZED_NOTE: &str = "Kafka always returns the first batch of a response in full, \
+                                  regardless of the consumer's limit. The consumer must hold the whole \
+                                  batch in its heap, together with the decompressed records: size the heap \
+                                  for the largest batch, not for the fetch limit. In librdkafka, \
+                                  receive.message.max.bytes must also exceed the batch.";
 
 impl Observation for OversizedFetch {
     type Key = (String, String, String, &'static str);
@@ -217,7 +222,11 @@ impl Observation for OversizedFetch {
     }
 
     fn log_rest(count: u64) {
-        info!(target: "sizegate::fetch", count, "more batches exceeded consumers' fetch limits (too many topics and clients to list separately)");
+        info!(
+            target: "sizegate::fetch",
+            count,
+            "more batches exceeded consumers' fetch limits (too many topics and clients to list separately)"
+        );
     }
 }
 

@@ -89,7 +89,8 @@ impl OpenBatch {
         })
     }
 
-    /// Opens a batch whose `records` came from [`CompressedRecords::decompress`](sizegate_protocol::inspect::CompressedRecords::decompress).
+    /// Opens a batch whose `records` came from
+    /// [`CompressedRecords::decompress`](sizegate_protocol::inspect::CompressedRecords::decompress).
     ///
     /// # Errors
     /// See [`OpenBatchError`].

@@ -283,8 +283,9 @@ mod tests {
         let json = ticket().to_json();
         // sha256sum of `hello`.
         let sha = "2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c1fa7425e73043362938b9824";
+        let uri = format!("file:///tmp/mq11/objstore/{sha}.json");
         let expected = format!(
-            r#"{{"claimUri":"file:///tmp/mq11/objstore/{sha}.json","sha256":"{sha}","size":307206,"contentType":"application/json"}}"#
+            r#"{{"claimUri":"{uri}","sha256":"{sha}","size":307206,"contentType":"application/json"}}"#
         );
         assert_eq!(String::from_utf8(json.clone()).unwrap(), expected);
         assert_eq!(json.len(), 233);

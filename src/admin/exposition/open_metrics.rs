@@ -74,10 +74,11 @@ mod tests {
         let text = "# HELP x_total Times \"x\".\n# TYPE x_total counter\nx_total{topic=\"a,le=\\\"5\\\"\"} 3\n\
                     # HELP y Now.\n# TYPE y gauge\ny 1\n# HELP y_total Ever.\n# TYPE y_total counter\ny_total 9\n\
                     # TYPE z histogram\nz_bucket{topic=\"t\",le=\"256\"} 1\nz_bucket{le=\"0.5\"} 1\nz_bucket{le=\"+Inf\"} 2\n";
-        let expected = "# HELP x Times \\\"x\\\".\n# TYPE x counter\nx_total{topic=\"a,le=\\\"5\\\"\"} 3\n\
-                        # HELP y Now.\n# TYPE y gauge\ny 1\n# HELP y_total Ever.\n# TYPE y_total unknown\ny_total 9\n\
-                        # TYPE z histogram\nz_bucket{topic=\"t\",le=\"256.0\"} 1\nz_bucket{le=\"0.5\"} 1\nz_bucket{le=\"+Inf\"} 2\n\
-                        # EOF\n";
+        let expected = "# HELP x Times \\\"x\\\".\n# TYPE x counter\n\
+                        x_total{topic=\"a,le=\\\"5\\\"\"} 3\n# HELP y Now.\n# TYPE y gauge\ny 1\n\
+                        # HELP y_total Ever.\n# TYPE y_total unknown\ny_total 9\n# TYPE z \
+                        histogram\nz_bucket{topic=\"t\",le=\"256.0\"} 1\nz_bucket{le=\"0.5\"} 1\n\
+                        z_bucket{le=\"+Inf\"} 2\n# EOF\n";
         assert_eq!(convert(text), expected);
     }
 }

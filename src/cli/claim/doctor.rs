@@ -285,7 +285,10 @@ fn outcome(context: &ClaimContext<'_>, checks: &[Check]) -> CommandOutput {
         "\nThis command cannot read the store's lifecycle rules. Make sure that they retain objects for at least {}.\n",
         sizegate_config::duration_text(context.claim.retention)
     );
-    text.push_str("It does not look for lost objects. To find the cause of a blocked partition, run `sizegate claim verify TOPIC`.\n");
+    text.push_str(
+        "It does not look for lost objects. To find the cause of a blocked partition, run \
+         `sizegate claim verify TOPIC`.\n",
+    );
     let reference_store = context.rules.verifier.address(StoreKind::Reference);
     if let Some(address) = reference_store {
         let _ = writeln!(

@@ -59,10 +59,10 @@ object is deleted after it has been in the trash for --trash-for. Until then it 
 run restores it if a ticket references it.
 
 Tickets are read from the topics given as arguments, the topics that a rule offloads or redeems, the topics that \
-trust their tickets, the fallback, retry and dead-letter topics of all these, the dead-letter topics of share groups, and the topics \
-given with --also. Every topic of the clusters in claim_check.mirrors is read afterwards. Objects of other topics are \
-skipped. If a topic or cluster is hidden or unreadable, or if its tickets refer to an unknown store, the objects that it \
-could reference are skipped too, and the exit code is 2.
+trust their tickets, the fallback, retry and dead-letter topics of all these, the dead-letter topics of share \
+groups, and the topics given with --also. Every topic of the clusters in claim_check.mirrors is read afterwards. \
+Objects of other topics are skipped. If a topic or cluster is hidden or unreadable, or if its tickets refer to an \
+unknown store, the objects that it could reference are skipped too, and the exit code is 2.
 
 Exit codes:
   0   Nothing is left to do

@@ -35,8 +35,8 @@ Examples:
   sizegate claim verify scans --sizes-only --output json -c sizegate.yaml
 
 Unless --sizes-only is given, every object is downloaded and hashed, which incurs the store's read charges. Records \
-produced while the command runs are not checked. Erased values are counted, but are not a problem. The output also counts the tickets of each \
-signing key.
+produced while the command runs are not checked. Erased values are counted, but are not a problem. The output also \
+counts the tickets of each signing key.
 
 A ticket is `unknown_store` if it is genuine and its address is neither a current nor an earlier store. It is \
 `untrusted_origin` if it names another cluster or topic that the configuration does not trust here.

@@ -196,7 +196,8 @@ fn offline_facts(config: &Config, topic: &str) -> ClusterFacts {
     let names = names
         .into_iter()
         .filter(|name| name == topic || is_topic_name(name));
-    let omitted = "the settings of the topics and brokers, whether the topics exist, and family members that only a pattern names (--offline)";
+    let omitted = "the settings of the topics and brokers, whether the topics exist, and family \
+                   members that only a pattern names (--offline)";
     ClusterFacts {
         topics: names
             .map(|name| TopicFacts::unknown(name.into(), false))

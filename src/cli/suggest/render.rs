@@ -105,7 +105,8 @@ pub(super) fn yaml(
             line(
                 &mut out,
                 format_args!(
-                    "    # receives the failed records of {mains}: keep these limits at least {headroom} (families.headroom) higher"
+                    "    # receives the failed records of {mains}: keep these limits at least \
+                     {headroom} (families.headroom) higher"
                 ),
             );
         }

@@ -132,8 +132,14 @@ fn download(scheme: Scheme, rest: &str, token: Option<&Secret>) -> Result<String
     let response = get.send_blocking().map_err(|error| error.to_string())?;
     match response.status {
         200 => Ok(response.body),
-        401 if token.is_some() => Err("401 Unauthorized: the token in --token-file does not match the proxy's admin.token_file".to_owned()),
-        401 => Err("401 Unauthorized: pass the proxy's admin token with --token-file FILE".to_owned()),
+        401 if token.is_some() => Err(
+            "401 Unauthorized: the token in --token-file does not match the proxy's \
+             admin.token_file"
+                .to_owned(),
+        ),
+        401 => {
+            Err("401 Unauthorized: pass the proxy's admin token with --token-file FILE".to_owned())
+        }
         _ => Err(format!("unexpected response `{}`", response.status_line)),
     }
 }

@@ -186,7 +186,13 @@ impl PartitionWriter {
                 }
                 return Vec::new();
             }
-            tracing::debug!(target: "sizegate::cluster::producer::partition", topic = %self.leader_cache.topic, partition = self.partition, reason = %end, "the write will be retried");
+            tracing::debug!(
+                target: "sizegate::cluster::producer::partition",
+                topic = %self.leader_cache.topic,
+                partition = self.partition,
+                reason = %end,
+                "the write will be retried"
+            );
             sleep(backoff.next_delay()).await;
         }
     }

@@ -25,27 +25,55 @@ pub(super) struct Table<Facts: 'static>(&'static [Row<Facts>]);
 
 type Row<Facts> = (&'static str, fn(&mut Facts, &DescribeConfigsResourceResult));
 
-#[rustfmt::skip]
 pub(super) const TOPIC: Table<TopicFacts> = Table(&[
-    (MAX_MESSAGE_BYTES, |topic, config| topic.max_message_bytes = setting(config, number)),
-    (SEGMENT_BYTES, |topic, config| topic.segment_bytes = setting(config, number)),
-    (COMPRESSION_TYPE, |topic, config| topic.compression_type = setting(config, CompressionType::from_label)),
-    (MAX_DECOMPRESSED_MESSAGE_BYTES, |topic, config| topic.max_decompressed_message_bytes = setting(config, number)),
-    (RETENTION_MS, |topic, config| topic.kept.retention_ms = effective(config, number)),
-    (SEGMENT_MS, |topic, config| topic.kept.segment_ms = effective(config, number)),
-    (CLEANUP_POLICY, |topic, config| topic.kept.cleanup = effective(config, Cleanup::read)),
-    ("message.timestamp.type", |topic, config| topic.kept.uses_append_time = effective(config, |kind| Some(kind == "LogAppendTime"))),
+    (MAX_MESSAGE_BYTES, |topic, config| {
+        topic.max_message_bytes = setting(config, number)
+    }),
+    (SEGMENT_BYTES, |topic, config| {
+        topic.segment_bytes = setting(config, number)
+    }),
+    (COMPRESSION_TYPE, |topic, config| {
+        topic.compression_type = setting(config, CompressionType::from_label)
+    }),
+    (MAX_DECOMPRESSED_MESSAGE_BYTES, |topic, config| {
+        topic.max_decompressed_message_bytes = setting(config, number)
+    }),
+    (RETENTION_MS, |topic, config| {
+        topic.kept.retention_ms = effective(config, number)
+    }),
+    (SEGMENT_MS, |topic, config| {
+        topic.kept.segment_ms = effective(config, number)
+    }),
+    (CLEANUP_POLICY, |topic, config| {
+        topic.kept.cleanup = effective(config, Cleanup::read)
+    }),
+    ("message.timestamp.type", |topic, config| {
+        topic.kept.uses_append_time = effective(config, |kind| Some(kind == "LogAppendTime"))
+    }),
 ]);
 
-#[rustfmt::skip]
 pub(super) const BROKER: Table<BrokerFacts> = Table(&[
-    (MESSAGE_MAX_BYTES, |broker, config| broker.message_max_bytes = setting(config, number)),
-    ("log.segment.bytes", |broker, config| broker.log_segment_bytes = setting(config, number)),
-    (COMPRESSION_TYPE, |broker, config| broker.compression_type = setting(config, CompressionType::from_label)),
-    (SOCKET_REQUEST_MAX_BYTES, |broker, config| broker.socket_request_max_bytes = setting(config, number)),
-    ("replica.fetch.max.bytes", |broker, config| broker.replica_fetch_max_bytes = setting(config, number)),
-    ("replica.fetch.response.max.bytes", |broker, config| broker.replica_fetch_response_max_bytes = setting(config, number)),
-    ("fetch.max.bytes", |broker, config| broker.fetch_max_bytes = setting(config, number)),
+    (MESSAGE_MAX_BYTES, |broker, config| {
+        broker.message_max_bytes = setting(config, number)
+    }),
+    ("log.segment.bytes", |broker, config| {
+        broker.log_segment_bytes = setting(config, number)
+    }),
+    (COMPRESSION_TYPE, |broker, config| {
+        broker.compression_type = setting(config, CompressionType::from_label)
+    }),
+    (SOCKET_REQUEST_MAX_BYTES, |broker, config| {
+        broker.socket_request_max_bytes = setting(config, number)
+    }),
+    ("replica.fetch.max.bytes", |broker, config| {
+        broker.replica_fetch_max_bytes = setting(config, number)
+    }),
+    ("replica.fetch.response.max.bytes", |broker, config| {
+        broker.replica_fetch_response_max_bytes = setting(config, number)
+    }),
+    ("fetch.max.bytes", |broker, config| {
+        broker.fetch_max_bytes = setting(config, number)
+    }),
 ]);
 
 impl<Facts> Table<Facts> {

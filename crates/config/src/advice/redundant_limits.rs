@@ -197,7 +197,8 @@ mod tests {
     fn independently_reachable_limits_are_not_reported_as_redundant() {
         assert_eq!(
             redundant(
-                "{record_bytes: 64KiB, value_bytes: 60KiB, key_bytes: 1KiB, headers_bytes: 8KiB, uncompressed_bytes: 4MiB, estimate_bytes: 65600}"
+                "{record_bytes: 64KiB, value_bytes: 60KiB, key_bytes: 1KiB, headers_bytes: 8KiB, \
+                 uncompressed_bytes: 4MiB, estimate_bytes: 65600}"
             ),
             Vec::<String>::new()
         );

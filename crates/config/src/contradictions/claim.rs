@@ -23,7 +23,11 @@ pub(super) fn find(config: &Config, report: &mut Report) {
             if report.is_empty() {
                 report.contradiction(
                     &[action, SECTION],
-                    format!("`{}` needs the section `claim_check`, which configures the object store and the signing keys", rule.action),
+                    format!(
+                        "`{}` needs the section `claim_check`, which configures the object store \
+                         and the signing keys",
+                        rule.action
+                    ),
                 );
             }
             continue;

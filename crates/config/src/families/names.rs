@@ -204,7 +204,11 @@ mod tests {
     use super::*;
 
     /// The naming conventions of Spring, SmallRye, Uber and others as one regular expression.
-    const PATTERN: &str = r"(?i)^((dlq|dlt|retry)[.\-_].*|error\..*|dead-letter-topic-.*|.*[.\-_]+(dlt|dlq|dead[-_.]?letters?|dead[-_.]?letter[-_.]?queue|dead[-_.]letter[-_.]topic|errors?|parking[-_.]?lot|retry)([-_.]v?\d+(ms|s|m|h|d)?(-\d+(ms|s|m|h|d)?)?)?)$";
+    const PATTERN: &str = concat!(
+        r"(?i)^((dlq|dlt|retry)[.\-_].*|error\..*|dead-letter-topic-.*|.*[.\-_]+(dlt|dlq|dead[-_.]?letters?|",
+        r"dead[-_.]?letter[-_.]?queue|dead[-_.]letter[-_.]topic|errors?|parking[-_.]?lot|retry)([-_.]v?\d+(ms|s|",
+        r"m|h|d)?(-\d+(ms|s|m|h|d)?)?)?)$",
+    );
 
     /// Conventional names, each with its main topic and purpose.
     const NAMES: [(&str, &str, MemberKind); 34] = [
@@ -335,7 +339,11 @@ mod tests {
                 proptest::prop_assert!(pattern.is_match(&name), "{name}");
             } else if pattern.is_match(&name) {
                 let bare = Regex::new(
-                    r"(?i)^((dlq|dlt|retry)[.\-_]|error\.|dead-letter-topic-|[.\-_]*(dlt|dlq|dead[-_.]?letters?|dead[-_.]?letter[-_.]?queue|dead[-_.]letter[-_.]topic|errors?|parking[-_.]?lot|retry)([-_.]v?\d+(ms|s|m|h|d)?(-\d+(ms|s|m|h|d)?)?)?)$",
+                    concat!(
+                            r"(?i)^((dlq|dlt|retry)[.\-_]|error\.|dead-letter-topic-|[.\-_]*(dlt|dlq|",
+                            r"dead[-_.]?letters?|dead[-_.]?letter[-_.]?queue|dead[-_.]letter[-_.]topic|errors?|",
+                            r"parking[-_.]?lot|retry)([-_.]v?\d+(ms|s|m|h|d)?(-\d+(ms|s|m|h|d)?)?)?)$",
+                        ),
                 )?;
                 proptest::prop_assert!(bare.is_match(&name), "{name}");
             }

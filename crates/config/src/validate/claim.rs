@@ -194,7 +194,8 @@ fn secret(
     }
 }
 
-/// Validates the store options in `section`. A key that ends in `_file` and is unknown to the store names a file that holds the value.
+/// Validates the store options in `section`. A key that ends in `_file` and is unknown to the store names a file that
+/// holds the value.
 fn store_options(
     raw: RawOptions,
     section: &str,

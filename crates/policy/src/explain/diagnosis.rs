@@ -22,7 +22,8 @@ use crate::{Library, is_diverting_advisable};
 labelled! {
     /// The party that causes an error.
     #[allow(unreachable_pub, reason = "the macro declares it")]
-    By { Client = "client", Sizegate = "sizegate", Broker = "broker", Consumer = "consumer", Protocol = "protocol", Other = "other" }
+    By { Client = "client", Sizegate = "sizegate", Broker = "broker", Consumer = "consumer", Protocol = "protocol",
+        Other = "other" }
 }
 
 /// The message for a text that [`diagnose`] does not recognise.

@@ -59,7 +59,8 @@ pub(super) fn request_row(
             .is_none_or(|tickets| tickets.rule != TicketRule::Redeems)
         && !is_rewritten
  // A family's limit applies to each record, so the header of a larger batch does not decide.
- && (policy.judge_wire(&record.facts(), case.own, case.tightest).is_some() || policy.judge_batch(&record.facts(), case.tightest).is_none());
+ && (policy.judge_wire(&record.facts(), case.own, case.tightest).is_some() || policy.judge_batch(&record.facts(),
+ case.tightest).is_none());
     let (bytes, max_bytes) = (
         record.request_bytes.saturating_add(4),
         Ceiling::Buffering.bytes(case.facts.config),

@@ -55,7 +55,8 @@ fn members_are_matched_among_existing_topics_by_name_glob_placeholder_and_regex(
         [""; 0],
         "there is no main topic"
     );
-    let capture = "families: {detect: false, members: [{main: 'eu.*', retry: ['{main}-r?'], dead_letter: ['/{main}[.]d[0-9]+/']}]}";
+    let capture = "families: {detect: false, members: [{main: 'eu.*', retry: ['{main}-r?'], \
+                   dead_letter: ['/{main}[.]d[0-9]+/']}]}";
     assert_eq!(
         rendered(
             capture,
@@ -140,7 +141,8 @@ const ALL_GATES: &str = "
 rules:
   - name: orders
     topics: [orders]
-    limits: {batch_bytes: 1MiB, uncompressed_bytes: 2MiB, record_bytes: 512KiB, estimate_bytes: 600KiB, key_bytes: 1KiB, value_bytes: 500KiB, headers_bytes: 8KiB, ratio: 100}
+    limits: {batch_bytes: 1MiB, uncompressed_bytes: 2MiB, record_bytes: 512KiB, estimate_bytes: 600KiB,
+      key_bytes: 1KiB, value_bytes: 500KiB, headers_bytes: 8KiB, ratio: 100}
     action: reject
     error_code: POLICY_VIOLATION
     remedy: Ask us.

@@ -235,7 +235,8 @@ pub fn share_dead_letters(topics: Vec<String>) -> Option<Finding> {
         why: "With errors.deadletterqueue.copy.record.enable, the broker copies a rejected record's ticket here and replaces \
               its headers. Consumers of the copy receive the ticket instead of the value."
             .to_owned(),
-        fix: "Read the original record at the position in the copy's headers, with a consumer or `sizegate claim redeem`".to_owned(),
+        fix: "Read the original record at the position in the copy's headers, with a consumer or \
+              `sizegate claim redeem`".to_owned(),
         also: None,
     })
 }

@@ -79,7 +79,8 @@ fn capacity(comparison: &Comparison<'_>, limit_bytes: u64) -> String {
     );
     let decompressed = grouped(comparison.config.memory_plan().pools.max_rewritten_bytes);
     format!(
-        "records of up to {bytes} bytes, after any compression, can be diverted if their batch decompresses to at most {decompressed} bytes"
+        "records of up to {bytes} bytes, after any compression, can be diverted if their batch \
+         decompresses to at most {decompressed} bytes"
     )
 }
 

@@ -114,7 +114,8 @@ fn cycles(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
                  need a larger limit than the previous one.",
                 topics.join(" → ")
             ),
-            fix: "Choose one of them as the main topic in families.members, and remove it from the members of the others".to_owned(),
+            fix: "Choose one of them as the main topic in families.members, and remove it from \
+                  the members of the others".to_owned(),
             topics,
             also: None,
         });

@@ -129,7 +129,8 @@ fn rule_above_topic(comparison: &Comparison<'_>, topic: &TopicFacts, found: &mut
         severity: Severity::Warning,
         rule: FindingRule::RuleAboveTopic,
         topics: vec![topic.name.to_string()],
-        values: vec![ComparedValue::limit(&*topic.name, &limit), ComparedValue::setting(&*topic.name, MAX_MESSAGE_BYTES, setting)],
+        values: vec![ComparedValue::limit(&*topic.name, &limit),
+        ComparedValue::setting(&*topic.name, MAX_MESSAGE_BYTES, setting)],
         why: format!(
             "A rule cannot raise a topic's limit, so the broker still refuses batches above {} bytes.",
             grouped(setting.value())

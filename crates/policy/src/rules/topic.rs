@@ -257,7 +257,8 @@ impl TopicPolicy {
         self.batch.iter().chain(&self.inside_limits)
     }
 
-    /// Replaces the configured limits, except for the `ratio` gate's and the totals. `limits` must have at most one entry per gate.
+    /// Replaces the configured limits, except for the `ratio` gate's and the totals. `limits` must have at most one
+    /// entry per gate.
     pub(crate) fn set_configured(&mut self, limits: Vec<Limit>) {
         self.batch = None;
         self.inside_limits.retain(|limit| limit.gate == Gate::Ratio);

@@ -133,8 +133,8 @@ fn inflate<O: DecodeSink>(
     }
 }
 
-/// Bounds the decompressed size by inflating up to `max_bytes`, without verifying checksums or distances. Input that cannot be read
-/// counts at the maximum ratio. Returns `None` if the output or the declared size exceeds `max_bytes`.
+/// Bounds the decompressed size by inflating up to `max_bytes`, without verifying checksums or distances. Input that
+/// cannot be read counts at the maximum ratio. Returns `None` if the output or the declared size exceeds `max_bytes`.
 pub(super) fn scan(payload: &[u8], max_bytes: u64) -> Option<UpperBound> {
     if declared_bytes(payload) > max_bytes {
         return None;

@@ -107,7 +107,12 @@ impl CompactionCache {
             Err(_) if entry.is_logged => {}
             Err(error) => {
                 entry.is_logged = true;
-                tracing::warn!(target: "sizegate::redeem", topic = &*key.0, "share groups acquire nothing from the topic, and no lost value is skipped, until its cleanup.policy can be read: {error}");
+                tracing::warn!(
+                    target: "sizegate::redeem",
+                    topic = &*key.0,
+                    "share groups acquire nothing from the topic, and no lost value is skipped, until its \
+                     cleanup.policy can be read: {error}"
+                );
             }
         }
     }

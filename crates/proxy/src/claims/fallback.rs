@@ -368,8 +368,12 @@ impl FallbackWriter {
                 Ok(Err(error)) => error.to_string(),
                 Err(elapsed) => elapsed.to_string(),
             };
-            tracing::warn!(target: "sizegate::redeem", topic = &**topic, "the fallback topic cannot be read, so records that an earlier process wrote to it may be written \
-             again: {error}");
+            tracing::warn!(
+                target: "sizegate::redeem",
+                topic = &**topic,
+                "the fallback topic cannot be read, so records that an earlier process wrote to it may be written \
+                 again: {error}"
+            );
             HashSet::new()
         });
         read.await.contains(&write.id)

@@ -107,7 +107,13 @@ async fn read(shared: &Shared, lookup: &mut ConfigLookup) -> LookupResult {
             .cluster
             .survey(TopicSelection::Named(&names), &commands)
             .await;
-        let log_error = |error| tracing::debug!(target: "sizegate::proxy::governed", %error, "could not read the cluster's settings to evaluate a config request");
+        let log_error = |error| {
+            tracing::debug!(
+                target: "sizegate::proxy::governed",
+                %error,
+                "could not read the cluster's settings to evaluate a config request"
+            )
+        };
         Some((extended, cluster.map_err(log_error).ok()))
     };
     let (policy, cluster) = tokio::time::timeout(LOOKUP_TIMEOUT, read)

@@ -75,7 +75,11 @@ pub(super) async fn connect(
         Ok(connected) => {
             let to = &connected.address;
             if first.as_ref() != Some(to) {
-                tracing::debug!(target: "sizegate::proxy::session::bootstrap", broker = %to, "a bootstrap connection failed over to another broker");
+                tracing::debug!(
+                    target: "sizegate::proxy::session::bootstrap",
+                    broker = %to,
+                    "a bootstrap connection failed over to another broker"
+                );
                 shared.cluster.note_good_address(to);
             }
             return Ok(connected);

@@ -51,7 +51,12 @@ impl Drop for OpenConnection {
         let metrics = &self.shared.metrics;
         if std::thread::panicking() {
             metrics.connection_closed("internal_error");
-            tracing::error!(target: "sizegate::proxy::closed", client = %self.address, reason = "internal_error", "connection closed: its session panicked; see the preceding log lines for the location");
+            tracing::error!(
+                target: "sizegate::proxy::closed",
+                client = %self.address,
+                reason = "internal_error",
+                "connection closed: its session panicked; see the preceding log lines for the location"
+            );
         } else {
             // The session outlasted the drain timeout and was dropped with its worker.
             metrics.connection_closed(Close::Shutdown.label());
@@ -66,7 +71,14 @@ fn report(info: &ClientInfo, close: &Close, shared: &Shared) {
     count(close, shared);
     let Some(detail) = detail(close) else {
         // The close is either normal or not actionable.
-        tracing::debug!(target: "sizegate::proxy::closed", client = %info.address, client_id = info.client_id_text(), reason = close.label(), close = ?close, "connection closed");
+        tracing::debug!(
+            target: "sizegate::proxy::closed",
+            client = %info.address,
+            client_id = info.client_id_text(),
+            reason = close.label(),
+            close = ?close,
+            "connection closed"
+        );
         return;
     };
     // Leave incidental differences out of the key, so that they do not produce separate lines.
@@ -142,26 +154,75 @@ fn write(info: &ClientInfo, close: &Close, detail: &str, shared: &Shared) {
         | Close::PortReassigned
         | Close::AddressLearned => {}
         Close::MalformedRequest(malformed) => {
-            tracing::warn!(target: "sizegate::proxy::closed", %client, client_id, reason, field = malformed.field, problem = malformed.reason.label(), "connection closed: the request does not follow the Kafka protocol");
+            tracing::warn!(
+                target: "sizegate::proxy::closed",
+                %client,
+                client_id,
+                reason,
+                field = malformed.field,
+                problem = malformed.reason.label(),
+                "connection closed: the request does not follow the Kafka protocol"
+            );
         }
         Close::MalformedResponse(malformed) => {
-            tracing::error!(target: "sizegate::proxy::closed", %client, client_id, reason, field = malformed.field, problem = malformed.reason.label(), "connection closed: the broker's response does not match the request");
+            tracing::error!(
+                target: "sizegate::proxy::closed",
+                %client,
+                client_id,
+                reason,
+                field = malformed.field,
+                problem = malformed.reason.label(),
+                "connection closed: the broker's response does not match the request"
+            );
         }
         Close::Foreign(PROXY_PROTOCOL) | Close::Plaintext(PROXY_PROTOCOL) => {
-            tracing::warn!(target: "sizegate::proxy::closed", %client, reason, protocol = PROXY_PROTOCOL, "connection closed: it begins with a PROXY protocol header, but this peer is not in listener.proxy_protocol.trusted_networks; add the load balancer's network there, or turn the PROXY protocol off in the load balancer (send-proxy in HAProxy, proxy_protocol_v2 in an AWS target group)");
+            tracing::warn!(
+                target: "sizegate::proxy::closed",
+                %client,
+                reason,
+                protocol = PROXY_PROTOCOL,
+                "connection closed: it begins with a PROXY protocol header, but this peer is not in \
+                 listener.proxy_protocol.trusted_networks; add the load balancer's network there, or turn the PROXY \
+                 protocol off in the load balancer (send-proxy in HAProxy, proxy_protocol_v2 in an AWS target group)"
+            );
         }
         Close::ProxyHeader(why) => {
-            tracing::warn!(target: "sizegate::proxy::closed", %client, reason, "connection closed: cannot read the PROXY protocol header: {why}");
+            tracing::warn!(
+                target: "sizegate::proxy::closed",
+                %client,
+                reason,
+                "connection closed: cannot read the PROXY protocol header: {why}"
+            );
         }
         Close::Unauthenticated => {
-            tracing::warn!(target: "sizegate::proxy::closed", %client, client_id, reason, "connection closed: the broker did not accept it before its first request; if the broker requires SASL, the client has not logged in (security.protocol, sasl.mechanism)");
+            tracing::warn!(
+                target: "sizegate::proxy::closed",
+                %client,
+                client_id,
+                reason,
+                "connection closed: the broker did not accept it before its first request; if the broker requires \
+                 SASL, the client has not logged in (security.protocol, sasl.mechanism)"
+            );
         }
         Close::Foreign(protocol) => {
-            tracing::warn!(target: "sizegate::proxy::closed", %client, reason, protocol, "connection closed: the client speaks {protocol}, but this port expects the Kafka protocol without TLS");
+            tracing::warn!(
+                target: "sizegate::proxy::closed",
+                %client,
+                reason,
+                protocol,
+                "connection closed: the client speaks {protocol}, but this port expects the Kafka protocol without \
+                 TLS"
+            );
         }
         Close::Plaintext(protocol) => {
-            tracing::warn!(target: "sizegate::proxy::closed", %client, reason, protocol, "connection closed: the client does not use TLS, but this port requires it (listener.tls); a Kafka client \
-             needs security.protocol=SSL or SASL_SSL");
+            tracing::warn!(
+                target: "sizegate::proxy::closed",
+                %client,
+                reason,
+                protocol,
+                "connection closed: the client does not use TLS, but this port requires it (listener.tls); a Kafka \
+                 client needs security.protocol=SSL or SASL_SSL"
+            );
         }
         Close::NoTls(why) => {
             tracing::warn!(target: "sizegate::proxy::closed", %client, reason, "connection closed: TLS handshake failed: {why}");
@@ -170,23 +231,56 @@ fn write(info: &ClientInfo, close: &Close, detail: &str, shared: &Shared) {
             api_key,
             request_bytes,
         } => {
-            tracing::warn!(target: "sizegate::proxy::closed", %client, client_id, reason, api_key, request_bytes, limit_bytes = shared.frame_bytes, "connection closed: a request other than Produce exceeded listener.frame_bytes");
+            tracing::warn!(
+                target: "sizegate::proxy::closed",
+                %client,
+                client_id,
+                reason,
+                api_key,
+                request_bytes,
+                limit_bytes = shared.frame_bytes,
+                "connection closed: a request other than Produce exceeded listener.frame_bytes"
+            );
         }
         Close::RefusedWithoutResponse => {
-            tracing::info!(target: "sizegate::proxy::closed", %client, client_id, reason, "connection closed: a Produce request with acks=0 was refused, and closing the connection is the only way \
-             to report that");
+            tracing::info!(
+                target: "sizegate::proxy::closed",
+                %client,
+                client_id,
+                reason,
+                "connection closed: a Produce request with acks=0 was refused, and closing the connection is the only \
+                 way to report that"
+            );
         }
         Close::RetryOverdue => {
-            tracing::info!(target: "sizegate::proxy::closed", %client, client_id, reason, "connection closed: a failed batch was not retried on this connection, which happens when leadership \
-             moves; the producer continues in order on a new connection");
+            tracing::info!(
+                target: "sizegate::proxy::closed",
+                %client,
+                client_id,
+                reason,
+                "connection closed: a failed batch was not retried on this connection, which happens when leadership \
+                 moves; the producer continues in order on a new connection"
+            );
         }
         Close::Loop => {
-            tracing::error!(target: "sizegate::proxy::closed", %client, client_id, reason, "connection closed: the client is this sizegate itself. An address in cluster.bootstrap_servers or in a \
-             broker's advertised.listeners loops back to it");
+            tracing::error!(
+                target: "sizegate::proxy::closed",
+                %client,
+                client_id,
+                reason,
+                "connection closed: the client is this sizegate itself. An address in cluster.bootstrap_servers or in \
+                 a broker's advertised.listeners loops back to it"
+            );
         }
         Close::Stalled => {
-            tracing::warn!(target: "sizegate::proxy::closed", %client, client_id, reason, "connection closed: the client was too slow to send a request or to read a response, while holding \
-             memory that other connections needed");
+            tracing::warn!(
+                target: "sizegate::proxy::closed",
+                %client,
+                client_id,
+                reason,
+                "connection closed: the client was too slow to send a request or to read a response, while holding \
+                 memory that other connections needed"
+            );
         }
         Close::BrokerStalled => {
             tracing::warn!(target: "sizegate::proxy::closed", %client, client_id, reason,
@@ -199,21 +293,55 @@ fn write(info: &ClientInfo, close: &Close, detail: &str, shared: &Shared) {
                  blocked for longest: raise memory.limit, or lower memory.socket_buffer");
         }
         Close::NoMemory { frame_bytes } => {
-            tracing::error!(target: "sizegate::proxy::closed", %client, client_id, reason, frame_bytes, "connection closed: a message must be buffered, and is too large for the memory limit: raise memory.limit");
+            tracing::error!(
+                target: "sizegate::proxy::closed",
+                %client,
+                client_id,
+                reason,
+                frame_bytes,
+                "connection closed: a message must be buffered, and is too large for the memory limit: raise \
+                 memory.limit"
+            );
         }
         Close::HeadLate => {
-            tracing::warn!(target: "sizegate::proxy::closed", %client, client_id, reason, "connection closed: timed out waiting for the rest of a request header");
+            tracing::warn!(
+                target: "sizegate::proxy::closed",
+                %client,
+                client_id,
+                reason,
+                "connection closed: timed out waiting for the rest of a request header"
+            );
         }
         Close::Unreachable(error) => {
-            tracing::warn!(target: "sizegate::proxy::closed", %client, client_id, reason, %error, "connection closed: no broker is reachable");
+            tracing::warn!(
+                target: "sizegate::proxy::closed",
+                %client,
+                client_id,
+                reason,
+                %error,
+                "connection closed: no broker is reachable"
+            );
         }
         Close::ByBrokerOnLarge { request_bytes, .. } => {
-            tracing::warn!(target: "sizegate::proxy::closed", %client, client_id, reason, request_bytes, "connection closed: the broker disconnected instead of answering a Produce request of this size, which \
-             probably exceeds its socket.request.max.bytes; sizegate lacks permission to read that setting \
-             (DescribeConfigs on the cluster)");
+            tracing::warn!(
+                target: "sizegate::proxy::closed",
+                %client,
+                client_id,
+                reason,
+                request_bytes,
+                "connection closed: the broker disconnected instead of answering a Produce request of this size, \
+                 which probably exceeds its socket.request.max.bytes; sizegate lacks permission to read that setting \
+                 (DescribeConfigs on the cluster)"
+            );
         }
         Close::Downstream(_) | Close::Upstream(_) => {
-            tracing::warn!(target: "sizegate::proxy::closed", %client, client_id, reason, "connection closed: TLS error: {detail}");
+            tracing::warn!(
+                target: "sizegate::proxy::closed",
+                %client,
+                client_id,
+                reason,
+                "connection closed: TLS error: {detail}"
+            );
         }
     }
 }

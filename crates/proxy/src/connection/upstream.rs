@@ -259,7 +259,11 @@ async fn connect_to_node(
     match within(timeout, shared.connector.connect(&address)).await {
         Ok(stream) => Ok(Some(Connected::unused(stream, address))),
         Err(error) if may_relearn => {
-            tracing::debug!(target: "sizegate::proxy::session::upstream", %error, "cannot connect to a broker; asking another one for its address");
+            tracing::debug!(
+                target: "sizegate::proxy::session::upstream",
+                %error,
+                "cannot connect to a broker; asking another one for its address"
+            );
             Ok(None)
         }
         Err(error) => {

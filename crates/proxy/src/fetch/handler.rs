@@ -86,7 +86,12 @@ impl FetchHandler {
                 match parsed {
                     Ok(layout) => consumer.session.observe(&layout, &frame),
                     Err(malformed) => {
-                        tracing::debug!(target: "sizegate::proxy::fetches", client = %ctx.client.address, %malformed, "cannot parse a Fetch request");
+                        tracing::debug!(
+                            target: "sizegate::proxy::fetches",
+                            client = %ctx.client.address,
+                            %malformed,
+                            "cannot parse a Fetch request"
+                        );
                         consumer.session = FetchSession::default();
                     }
                 }

@@ -36,7 +36,12 @@ pub(crate) fn on_request(
         }
         // The broker answers an unreadable request itself, or closes the connection.
         Err(malformed) => {
-            tracing::debug!(target: "sizegate::proxy::session::requests::frames", client = %ctx.client.address, %malformed, "cannot parse an ApiVersions request");
+            tracing::debug!(
+                target: "sizegate::proxy::session::requests::frames",
+                client = %ctx.client.address,
+                %malformed,
+                "cannot parse an ApiVersions request"
+            );
         }
     }
     out.expect(&head, ctx.now, None);

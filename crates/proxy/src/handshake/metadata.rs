@@ -125,7 +125,11 @@ impl MetadataTap {
             _ => {}
         });
         if let Err(malformed) = read {
-            tracing::debug!(target: "sizegate::proxy::session::metadata_tap", %malformed, "cannot parse the end of a Metadata response");
+            tracing::debug!(
+                target: "sizegate::proxy::session::metadata_tap",
+                %malformed,
+                "cannot parse the end of a Metadata response"
+            );
             return false;
         }
         wants_more && !self.reader.is_finished()

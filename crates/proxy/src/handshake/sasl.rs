@@ -135,7 +135,12 @@ impl SaslHandler {
             }
         };
         let identity = identity.unwrap_or_else(|malformed| {
-            tracing::debug!(target: "sizegate::proxy::session::sasl", client = %ctx.client.address, %malformed, "cannot parse a SASL request");
+            tracing::debug!(
+                target: "sizegate::proxy::session::sasl",
+                client = %ctx.client.address,
+                %malformed,
+                "cannot parse a SASL request"
+            );
             None
         });
         self.is_waiting = matches!(
@@ -213,7 +218,12 @@ impl SaslHandler {
             Ok(false) => return Some(frame),
             Ok(true) => self.withheld = Some(frame),
             Err(malformed) => {
-                tracing::debug!(target: "sizegate::proxy::session::sasl", client = %ctx.client.address, %malformed, "cannot parse a SASL response");
+                tracing::debug!(
+                    target: "sizegate::proxy::session::sasl",
+                    client = %ctx.client.address,
+                    %malformed,
+                    "cannot parse a SASL response"
+                );
                 return Some(frame);
             }
         }
@@ -284,7 +294,14 @@ impl SaslHandler {
         ctx.shared.metrics.unnamed_logins.inc();
         let (client, client_id) = (ctx.client.address, ctx.client.client_id_text());
         ctx.shared.close_log.log_close(client, client_id, REASON, "", || {
-            tracing::warn!(target: "sizegate::proxy::session::sasl", %client, client_id, reason = REASON, "the client's login does not reveal its principal, so rules and redeem settings for principals do not apply to it: this happens with GSSAPI, AWS_MSK_IAM, delegation tokens and opaque OAuth tokens");
+            tracing::warn!(
+                target: "sizegate::proxy::session::sasl",
+                %client,
+                client_id,
+                reason = REASON,
+                "the client's login does not reveal its principal, so rules and redeem settings for principals do not \
+                 apply to it: this happens with GSSAPI, AWS_MSK_IAM, delegation tokens and opaque OAuth tokens"
+            );
         });
     }
 }

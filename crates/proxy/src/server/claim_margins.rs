@@ -106,7 +106,12 @@ async fn update(shared: &Shared, short: &mut BTreeSet<String>) -> Option<()> {
         .map(|(topic, _)| topic.clone());
     let now_short: BTreeSet<String> = now_short.collect();
     for topic in now_short.difference(short) {
-        tracing::warn!(target: "sizegate::redeem", topic, "the topic is compacted or keeps tickets longer than claim_check.retention, so values that expire by age can be lost: run `sizegate claim retention-check`");
+        tracing::warn!(
+            target: "sizegate::redeem",
+            topic,
+            "the topic is compacted or keeps tickets longer than claim_check.retention, so values that expire by age \
+             can be lost: run `sizegate claim retention-check`"
+        );
     }
     *short = now_short;
     shared.metrics.claims().set_margins(margins);

@@ -107,7 +107,14 @@ impl Upkeep {
             match (&failure, is_failing) {
                 (Some(failure), false) => {
                     let (class, code, text) = failure.log_fields();
-                    tracing::warn!(target: "sizegate::redeem", store, class, code, "cannot list the object store, so all topics are inspected for tickets, which costs CPU: {text}");
+                    tracing::warn!(
+                        target: "sizegate::redeem",
+                        store,
+                        class,
+                        code,
+                        "cannot list the object store, so all topics are inspected for tickets, which costs CPU: \
+                         {text}"
+                    );
                 }
                 (None, true) => {
                     tracing::info!(target: "sizegate::redeem", store, "the object store can be listed again");
@@ -140,7 +147,12 @@ impl Upkeep {
                     topics.renew(&namespace, &topic.name).await
                 };
                 if let Err(failure) = renewed {
-                    tracing::debug!(target: "sizegate::proxy::claims::upkeep", topic = &*topic.name, %failure, "could not renew the topic marker");
+                    tracing::debug!(
+                        target: "sizegate::proxy::claims::upkeep",
+                        topic = &*topic.name,
+                        %failure,
+                        "could not renew the topic marker"
+                    );
                 }
             }
             tokio::time::sleep(INTERVAL).await;
@@ -178,7 +190,13 @@ async fn check_fallback_topics(shared: Weak<Shared>) {
         let new: Vec<&str> = new.map(|(_, fallback)| fallback.as_str()).collect();
         if !new.is_empty() {
             let named = new.get(..MAX_NAMED_TOPICS).unwrap_or(&new);
-            tracing::warn!(target: "sizegate::redeem", count = new.len(), topics = named.join(","), "fallback topics are missing, so a lost object would block its partition: create them, and allow cluster.admin to describe, read and write them");
+            tracing::warn!(
+                target: "sizegate::redeem",
+                count = new.len(),
+                topics = named.join(","),
+                "fallback topics are missing, so a lost object would block its partition: create them, and allow \
+                 cluster.admin to describe, read and write them"
+            );
         }
         shared
             .metrics
@@ -202,10 +220,20 @@ fn log_listing(listing: TopicListing, store: &str) {
             tracing::info!(target: "sizegate::redeem", store, "inspection is again limited to topics that contain tickets");
         }
         TopicListing::Empty => {
-            tracing::warn!(target: "sizegate::redeem", store, "the object store is empty and no rule offloads, so all topics are inspected for tickets, which costs CPU; if values were offloaded before, check {store} and its volume");
+            tracing::warn!(
+                target: "sizegate::redeem",
+                store,
+                "the object store is empty and no rule offloads, so all topics are inspected for tickets, which costs \
+                 CPU; if values were offloaded before, check {store} and its volume"
+            );
         }
         TopicListing::Suspect => {
-            tracing::warn!(target: "sizegate::redeem", store, "the object store has no trace of a ticket and may be the wrong one, so all topics are inspected for tickets, which costs CPU");
+            tracing::warn!(
+                target: "sizegate::redeem",
+                store,
+                "the object store has no trace of a ticket and may be the wrong one, so all topics are inspected for \
+                 tickets, which costs CPU"
+            );
         }
     }
 }
@@ -229,10 +257,13 @@ fn warn_if_missing(
     };
     let message = match store {
         StoreKind::Age => format!(
-            "a key that signed tickets within claim_check.retention {problem}: partitions will stop at these tickets until the key is restored"
+            "a key that signed tickets within claim_check.retention {problem}: partitions will \
+             stop at these tickets until the key is restored"
         ),
         StoreKind::Reference => format!(
-            "a key that signed tickets of claim_check.reference_store {problem}: partitions will stop at these tickets until the key is restored. If `sizegate claim verify` shows that no ticket needs it, delete {}",
+            "a key that signed tickets of claim_check.reference_store {problem}: partitions will \
+             stop at these tickets until the key is restored. If `sizegate claim verify` shows \
+             that no ticket needs it, delete {}",
             namespace.uri(&namespace.key_marker(&used.id, &used.fingerprint))
         ),
     };

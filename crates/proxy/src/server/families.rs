@@ -219,7 +219,12 @@ impl MisalignmentLog {
         let is_resolved = |pair: &&(Arc<str>, Arc<str>)| !self.0.contains_key(*pair);
         let resolved: Vec<_> = before.keys().filter(is_resolved).collect();
         for (main, member) in resolved.iter().take(MAX_LOG_LINES) {
-            tracing::info!(target: "sizegate::run::families", %main, %member, "this family member is now aligned with its main topic");
+            tracing::info!(
+                target: "sizegate::run::families",
+                %main,
+                %member,
+                "this family member is now aligned with its main topic"
+            );
         }
         let untold = new.len().max(resolved.len()).saturating_sub(MAX_LOG_LINES);
         if untold > 0 {

@@ -50,7 +50,10 @@ pub(super) async fn finish_share_copies(shared: &Shared, remaining: Duration) {
         .await
         .is_err()
     {
-        tracing::error!(target: "sizegate::redeem", "the drain timeout expired before tickets that a share group may miss were copied to the fallback topic");
+        tracing::error!(
+            target: "sizegate::redeem",
+            "the drain timeout expired before tickets that a share group may miss were copied to the fallback topic"
+        );
     }
 }
 

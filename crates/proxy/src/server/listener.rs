@@ -115,7 +115,12 @@ async fn accept(
                 shared.metrics.connection_opened();
                 shared.metrics.connection_closed("too_many");
                 shared.close_log.log_close(address, "", "too_many", "", || {
-                    tracing::warn!(target: "sizegate::proxy::listener", client = %address, max_connections = bound.max_connections, "connection refused: reached listener.max_connections or the limit on open files");
+                    tracing::warn!(
+                        target: "sizegate::proxy::listener",
+                        client = %address,
+                        max_connections = bound.max_connections,
+                        "connection refused: reached listener.max_connections or the limit on open files"
+                    );
                 });
             }
             Ok((stream, address)) => {
@@ -156,7 +161,12 @@ async fn run(
     let mut stream = match stream.into_std().and_then(TcpStream::from_std) {
         Ok(stream) => stream,
         Err(error) => {
-            tracing::warn!(target: "sizegate::proxy::listener", client = %address, %error, "a connection could not be moved to its worker");
+            tracing::warn!(
+                target: "sizegate::proxy::listener",
+                client = %address,
+                %error,
+                "a connection could not be moved to its worker"
+            );
             return;
         }
     };

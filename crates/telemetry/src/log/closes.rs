@@ -61,7 +61,11 @@ impl CloseLog {
             );
         }
         if more > 0 {
-            warn!(target: "sizegate::close", count = more, "more connections closed (too many clients and reasons to list separately)");
+            warn!(
+                target: "sizegate::close",
+                count = more,
+                "more connections closed (too many clients and reasons to list separately)"
+            );
         }
     }
 }

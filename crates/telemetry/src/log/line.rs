@@ -218,7 +218,16 @@ mod tests {
     #[test]
     fn the_text_format_is_one_line_of_key_value_pairs() {
         let lines = logged(LogFormat::Text, "info", |_| {
-            warn!(target: "sizegate::x", topic = "orders", n = 3, share = 0.5, ok = true, missing = None::<&str>, empty = "", "two words");
+            warn!(
+                target: "sizegate::x",
+                topic = "orders",
+                n = 3,
+                share = 0.5,
+                ok = true,
+                missing = None::<&str>,
+                empty = "",
+                "two words"
+            );
         });
         assert_eq!(
             without_time(&lines),

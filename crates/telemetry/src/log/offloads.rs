@@ -51,7 +51,14 @@ impl OffloadLog {
             amount.bytes = amount.bytes.saturating_add(bytes);
         };
         if self.done.is_first(key, add) {
-            info!(target: "sizegate::offload", topic, client_id, records, bytes, "values were offloaded to the object store and replaced with tickets");
+            info!(
+                target: "sizegate::offload",
+                topic,
+                client_id,
+                records,
+                bytes,
+                "values were offloaded to the object store and replaced with tickets"
+            );
         }
     }
 
@@ -62,9 +69,14 @@ impl OffloadLog {
                 .too_large
                 .is_first(first_chars(topic, MAX_KEY_CHARS).into(), |()| ())
         {
-            warn!(target: "sizegate::offload", topic, bytes = value_bytes, "an offloaded value may be too large for consumers with default settings, which would get stuck on it: \
-             raise librdkafka's receive.message.max.bytes ({DEFAULT_RECEIVE_BYTES} by default), franz-go's \
-             BrokerMaxReadBytes or sarama's MaxResponseSize above the value's size");
+            warn!(
+                target: "sizegate::offload",
+                topic,
+                bytes = value_bytes,
+                "an offloaded value may be too large for consumers with default settings, which would get stuck on \
+                 it: raise librdkafka's receive.message.max.bytes ({DEFAULT_RECEIVE_BYTES} by default), franz-go's \
+                 BrokerMaxReadBytes or sarama's MaxResponseSize above the value's size"
+            );
         }
     }
 
@@ -101,7 +113,12 @@ impl OffloadLog {
             );
         }
         for (topic, count, ()) in self.too_large.summary().repeats {
-            warn!(target: "sizegate::offload", count, topic, "more offloaded values exceed the default of receive.message.max.bytes");
+            warn!(
+                target: "sizegate::offload",
+                count,
+                topic,
+                "more offloaded values exceed the default of receive.message.max.bytes"
+            );
         }
         let failed = self.failed.summary();
         for (key, count, ()) in failed.repeats {

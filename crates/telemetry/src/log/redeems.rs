@@ -41,8 +41,16 @@ impl RedeemLog {
         (class, code, text): (&str, &str, &str),
     ) {
         if self.lost.is_first(key(topic, code), |()| ()) {
-            error!(target: "sizegate::redeem", topic, partition, offset, class, code, "a record's value is lost: its ticket was written to the fallback topic, and consumers skip the record: \
-             {text}");
+            error!(
+                target: "sizegate::redeem",
+                topic,
+                partition,
+                offset,
+                class,
+                code,
+                "a record's value is lost: its ticket was written to the fallback topic, and consumers skip the \
+                 record: {text}"
+            );
         }
     }
 
@@ -50,7 +58,16 @@ impl RedeemLog {
     pub fn log_erased(&self, (topic, partition, offset): Position<'_>) {
         let (class, code) = ("erased", "Erased");
         if self.erased.is_first(key(topic, code), |()| ()) {
-            info!(target: "sizegate::redeem", topic, partition, offset, class, code, "a record's value was erased: its ticket was written to the fallback topic, and consumers skip the record");
+            info!(
+                target: "sizegate::redeem",
+                topic,
+                partition,
+                offset,
+                class,
+                code,
+                "a record's value was erased: its ticket was written to the fallback topic, and consumers skip the \
+                 record"
+            );
         }
     }
 
@@ -62,8 +79,16 @@ impl RedeemLog {
     ) {
         let (class, code) = ("erased", "FallbackNotWritten");
         if self.erased.is_first(key(topic, code), |()| ()) {
-            warn!(target: "sizegate::redeem", topic, partition, offset, class, code, "a record's value was erased, and consumers skip the record although it is not in the fallback topic yet: \
-             check that {fallback_topic} exists and that cluster.admin may write to it");
+            warn!(
+                target: "sizegate::redeem",
+                topic,
+                partition,
+                offset,
+                class,
+                code,
+                "a record's value was erased, and consumers skip the record although it is not in the fallback topic \
+                 yet: check that {fallback_topic} exists and that cluster.admin may write to it"
+            );
         }
     }
 
@@ -74,7 +99,15 @@ impl RedeemLog {
         (class, code, text): (&str, &str, &str),
     ) {
         if self.held.is_first(key(topic, code), |()| ()) {
-            warn!(target: "sizegate::redeem", topic, partition, offset, class, code, "consumers of the partition are waiting for a record's value: {text}");
+            warn!(
+                target: "sizegate::redeem",
+                topic,
+                partition,
+                offset,
+                class,
+                code,
+                "consumers of the partition are waiting for a record's value: {text}"
+            );
         }
     }
 
@@ -85,7 +118,15 @@ impl RedeemLog {
         (class, code, text): (&str, &str, &str),
     ) {
         if self.passed.is_first(key(topic, code), |()| ()) {
-            warn!(target: "sizegate::redeem", topic, partition, offset, class, code, "a consumer received a ticket with the header x-claim-error instead of a value: {text}");
+            warn!(
+                target: "sizegate::redeem",
+                topic,
+                partition,
+                offset,
+                class,
+                code,
+                "a consumer received a ticket with the header x-claim-error instead of a value: {text}"
+            );
         }
     }
 
@@ -93,8 +134,16 @@ impl RedeemLog {
     pub fn log_unopened(&self, (topic, partition, offset): Position<'_>) {
         let (class, code) = ("config", "BatchTooLarge");
         if self.passed.is_first(key(topic, code), |()| ()) {
-            error!(target: "sizegate::redeem", topic, partition, offset, class, code, "a share consumer receives a batch with its tickets instead of their values, because the broker may otherwise archive it: \
-             raise memory.budget to four times the batch's uncompressed size");
+            error!(
+                target: "sizegate::redeem",
+                topic,
+                partition,
+                offset,
+                class,
+                code,
+                "a share consumer receives a batch with its tickets instead of their values, because the broker may \
+                 otherwise archive it: raise memory.budget to four times the batch's uncompressed size"
+            );
         }
     }
 
@@ -107,26 +156,54 @@ impl RedeemLog {
     pub fn summarise(&self) {
         let lost = self.lost.summary();
         for (key, count, ()) in lost.repeats {
-            error!(target: "sizegate::redeem", count, topic = key.topic, code = key.code, "more tickets were written to the fallback topic");
+            error!(
+                target: "sizegate::redeem",
+                count,
+                topic = key.topic,
+                code = key.code,
+                "more tickets were written to the fallback topic"
+            );
         }
         let erased = self.erased.summary();
         for (key, count, ()) in erased.repeats {
-            info!(target: "sizegate::redeem", count, topic = key.topic, code = key.code, "more records with erased values were skipped");
+            info!(
+                target: "sizegate::redeem",
+                count,
+                topic = key.topic,
+                code = key.code,
+                "more records with erased values were skipped"
+            );
         }
         let Summary { repeats, more } = self.held.summary();
         for (key, count, ()) in repeats {
-            warn!(target: "sizegate::redeem", count, topic = key.topic, code = key.code, "more records that consumers are waiting for");
+            warn!(
+                target: "sizegate::redeem",
+                count,
+                topic = key.topic,
+                code = key.code,
+                "more records that consumers are waiting for"
+            );
         }
         let passed = self.passed.summary();
         for (key, count, ()) in passed.repeats {
-            warn!(target: "sizegate::redeem", count, topic = key.topic, code = key.code, "more tickets were passed with the header x-claim-error");
+            warn!(
+                target: "sizegate::redeem",
+                count,
+                topic = key.topic,
+                code = key.code,
+                "more tickets were passed with the header x-claim-error"
+            );
         }
         let more = more
             .saturating_add(lost.more)
             .saturating_add(passed.more)
             .saturating_add(erased.more);
         if more > 0 {
-            warn!(target: "sizegate::redeem", count = more, "more tickets cannot be redeemed (too many topics to list separately)");
+            warn!(
+                target: "sizegate::redeem",
+                count = more,
+                "more tickets cannot be redeemed (too many topics to list separately)"
+            );
         }
     }
 }

@@ -1,9 +1,9 @@
 //! Builds the JSON records for `refusals.topic`. Each refusal is one record with the fields of its log line; bursts are
 //! summarised as counts.
 //!
-//! Invariant: those of [`RepeatCounter`] apply, and at most [`MAX_BURST`] refusals per topic, gate and client get their own record
-//! between two summaries. No record content is included, except for a key in the form that `refusals.record_key`
-//! allows.
+//! Invariant: those of [`RepeatCounter`] apply, and at most [`MAX_BURST`] refusals per topic, gate and client get their
+//! own record between two summaries. No record content is included, except for a key in the form that
+//! `refusals.record_key` allows.
 
 use std::sync::Arc;
 use std::time::SystemTime;

@@ -150,12 +150,20 @@ async fn versioning(
 /// Checks that a second write of the same object finds the first one instead of uploading again.
 async fn rewrite(store: &Store, object_key: &ObjectKey, object: &Bytes, checks: &mut Checks) {
     match store.put(object_key, object, Duration::MAX).await {
-        Ok(PutOutcome::There) => checks.add("again", Diagnosis::Fine, "an existing object is not uploaded again"),
+        Ok(PutOutcome::There) => checks.add(
+            "again",
+            Diagnosis::Fine,
+            "an existing object is not uploaded again",
+        ),
         Ok(put) => checks.push(
             "again",
             Diagnosis::Warning,
             format!("an existing object was uploaded again ({})", put.label()),
-            Some("The store does not support conditional writes (If-None-Match), so duplicate values are uploaded again".to_owned()),
+            Some(
+                "The store does not support conditional writes (If-None-Match), so duplicate \
+                 values are uploaded again"
+                    .to_owned(),
+            ),
         ),
         Err(failure) => checks.failed("again", Diagnosis::Error, &failure, "s3:GetObject"),
     }

@@ -212,7 +212,8 @@ impl Error<'_> {
                 100 << 20,
             ),
             Suspect::Sasl => {
-                let text = "First check that the client's security.protocol uses SASL: a request before the login exceeds the broker's";
+                let text = "First check that the client's security.protocol uses SASL: a request \
+                            before the login exceeds the broker's";
                 self.exceeded(
                     By::Broker,
                     (text, SASL_LIMIT),
@@ -376,13 +377,39 @@ impl Error<'_> {
         let cure = size_bytes
             .map(|bytes| Cure::of_limit(&limit, &self.topic(), bytes, wire_bytes.unwrap_or(1)));
         let (setting, text) = match (&cure, limit.gate) {
-            (Some(Cure::Raise(Target::Writer(_), _)), _) => ("families", "The record is too large for the producer of its dead letters. Raise max.request.size there to the value below.".to_owned()),
-            _ if limit.source == LimitSource::Family => ("families", "The record would not fit as a retry or dead letter.".to_owned()),
-            (Some(Cure::Raise(Target::Topic(_, key), _)), _) => (key.label(), format!("The batch exceeds the topic's {key}.")),
-            (Some(Cure::Raise(Target::Brokers(key), _)), _) => (*key, format!("The request exceeds the broker's {key}.")),
-            (_, Gate::Frame) => ("listener.frame_bytes", "The request exceeds listener.frame_bytes. If memory.budget is set, keep it at least as large.".to_owned()),
-            (_, Gate::Batch) => (key, format!("The batch exceeds {key}. Keep listener.frame_bytes and any maximum in topic_config at least as large.")),
-            _ => (key, format!("The record exceeds {key} in sizegate's configuration.")),
+            (Some(Cure::Raise(Target::Writer(_), _)), _) => (
+                "families",
+                "The record is too large for the producer of its dead letters. Raise \
+                 max.request.size there to the value below."
+                    .to_owned(),
+            ),
+            _ if limit.source == LimitSource::Family => (
+                "families",
+                "The record would not fit as a retry or dead letter.".to_owned(),
+            ),
+            (Some(Cure::Raise(Target::Topic(_, key), _)), _) => {
+                (key.label(), format!("The batch exceeds the topic's {key}."))
+            }
+            (Some(Cure::Raise(Target::Brokers(key), _)), _) => {
+                (*key, format!("The request exceeds the broker's {key}."))
+            }
+            (_, Gate::Frame) => (
+                "listener.frame_bytes",
+                "The request exceeds listener.frame_bytes. If memory.budget is set, keep it at \
+                 least as large."
+                    .to_owned(),
+            ),
+            (_, Gate::Batch) => (
+                key,
+                format!(
+                    "The batch exceeds {key}. Keep listener.frame_bytes and any maximum in \
+                     topic_config at least as large."
+                ),
+            ),
+            _ => (
+                key,
+                format!("The record exceeds {key} in sizegate's configuration."),
+            ),
         };
         ours(setting, &text, cure)
     }
@@ -433,7 +460,8 @@ impl Error<'_> {
             .all(|byte| byte.is_ascii_graphic() || byte.is_ascii_whitespace());
         let advice = match (foreign_protocol(first), &first) {
             (_, [0x16, 0x03, ..]) => {
-                "a TLS handshake. Connect the client to a TLS listener, or set its security.protocol to PLAINTEXT or SASL_PLAINTEXT"
+                "a TLS handshake. Connect the client to a TLS listener, or set its \
+                 security.protocol to PLAINTEXT or SASL_PLAINTEXT"
             }
             (_, [0x15, 0x03, ..]) => {
                 "a TLS alert. Set the client's security.protocol to SSL or SASL_SSL"
@@ -442,10 +470,12 @@ impl Error<'_> {
                 "an HTTP response. Point bootstrap.servers at the Kafka port instead of an HTTP port"
             }
             (_, b"PROX" | b"\r\n\r\n") => {
-                "a PROXY protocol header. Turn that protocol off in the load balancer, or point it at sizegate and set listener.proxy_protocol"
+                "a PROXY protocol header. Turn that protocol off in the load balancer, or point \
+                 it at sizegate and set listener.proxy_protocol"
             }
             (Some(_), _) => {
-                "an HTTP request. Find the health check, metrics scraper or browser that connects to the Kafka port, and give it another address"
+                "an HTTP request. Find the health check, metrics scraper or browser that connects \
+                 to the Kafka port, and give it another address"
             }
             _ if is_text || size <= 4 => {
                 "another protocol. Check the peer's address, port and security.protocol"

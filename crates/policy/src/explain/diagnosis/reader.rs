@@ -28,8 +28,10 @@ labelled! {
         Size = "size", Limit = "limit", Headroom = "headroom", SideBytes = "side_bytes", Many = "many", Largest = "largest",
         Batch = "batch", Uncompressed = "uncompressed", Compressed = "compressed", Records = "records",
         Record = "record", Key = "key", Value = "value",
-        Observed = "observed", Diverted = "diverted", Offloaded = "offloaded", Forwarded = "forwarded", Delivered = "delivered", AtLeast = "at_least",
-        Alone = "alone", Stored = "stored", Unreadable = "unreadable", Memory = "memory", SideFailed = "side_failed", Writer = "writer", OwnLimit = "own_limit",
+        Observed = "observed", Diverted = "diverted", Offloaded = "offloaded", Forwarded = "forwarded",
+        Delivered = "delivered", AtLeast = "at_least",
+        Alone = "alone", Stored = "stored", Unreadable = "unreadable", Memory = "memory", SideFailed = "side_failed",
+        Writer = "writer", OwnLimit = "own_limit",
         Sequenced = "sequenced", NotDiverted = "not_diverted", Divertible = "divertible", Misspelt = "misspelt",
     }
 }

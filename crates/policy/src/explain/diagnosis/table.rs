@@ -72,12 +72,15 @@ const OLD_JAVA: Suspect = ours(
 );
 pub(super) const MEMORY: Suspect = ours(
     "memory.limit",
-    "sizegate lacks the memory for the batch. Raise memory.limit and the container's memory limit, and memory.budget if it is set. Or send smaller batches.",
+    "sizegate lacks the memory for the batch. Raise memory.limit and the container's memory \
+     limit, and memory.budget if it is set. Or send smaller batches.",
 );
 const OFFSETS: Suspect = Fixed(
     By::Broker,
     "max.message.bytes",
-    "A consumer group's metadata or offsets do not fit into __consumer_offsets. Raise max.message.bytes of that topic, and keep its segment.bytes larger. No producer setting helps.",
+    "A consumer group's metadata or offsets do not fit into __consumer_offsets. Raise \
+     max.message.bytes of that topic, and keep its segment.bytes larger. No producer setting \
+     helps.",
 );
 const NO_RECORD: Suspect = Fixed(
     By::Consumer,
@@ -105,38 +108,94 @@ pub(super) const TABLE: &[(&str, Means)] = &[
     // sizegate
     (r"sizegate refused (?<topic>TOPIC)-#:", Error(&[Refusal], &[])),
     (r"sizegate forwarded a batch for (?<topic>TOPIC)-#, but the broker refused it(?<forwarded>)", Error(&[Refusal], &[])),
-    (r"sizegate (refused|(?<observed>would refuse)) (the configs of|to create|this topic too)", Error(&[ours("topic_config",
-        "The change of a configuration violates a rule or a family. Test a value with sizegate explain TOPIC --set KEY=VALUE.")], &[])),
+    (
+        r"sizegate (refused|(?<observed>would refuse)) (the configs of|to create|this topic too)",
+        Error(&[ours("topic_config",
+            "The change of a configuration violates a rule or a family. Test a value with sizegate \
+             explain TOPIC --set KEY=VALUE.")], &[]),
+    ),
     (r"sizegate: there is not enough free memory|sizegate: the batch is too large to be checked", Error(&[MEMORY], &[])),
-    (r"a message must be buffered, and is too large for the memory limit|object store in time \(NoMemory\)", Error(&[MEMORY], &[])),
-    (r"its values could not be written to the object store|x-claim-check cannot be verified at the moment", Error(&[ours("claim_check",
-        "The claim check is unavailable, and the client may retry. Run sizegate claim doctor. No limit needs to change.")], &[])),
-    (r"has the header x-claim-check but is not a valid ticket", Error(&[ours("claim_check",
-        "A record has an invalid ticket. Remove its x-claim-check header, or trust its origin. No limit needs to change.")], &[])),
-    (r"sizegate: this (compacted)? topic keeps large values in an object store", Error(&[ours("claim_check",
-        "A share group may not read this topic's tickets. The message names the setting. No limit needs to change.")], &[])),
-    (r"sizegate: an earlier batch of this producer", Error(&[ours("",
-        "The batch waits for the retry of an earlier one. If that fails, explain its error.")], &[])),
-    (r"sizegate: the (topic's name|topic with this id) is not known|sizegate: the batch violates a rule, and the broker", Error(&[ours("",
-        "The topic or partition is not known yet, and the client may retry. Check that it exists, and see /readyz.")], &[])),
-    (r"sizegate: the request holds no records", Error(&[ours("", "The client sent a partition without records. No limit needs to change.")], &[])),
-    (r"a request other than Produce exceeded listener.frame_bytes", Error(&[ours("listener.frame_bytes",
-        "A request other than Produce is too large. Raise listener.frame_bytes, and keep any memory.budget at least as large.")], &[])),
-    (r"sizegate (?<observed>would (also)?)? (refuse|(?<offloaded>offload)|(?<diverted>divert(ed)? from)) (?<topic>TOPIC)-#:", Error(&[Refusal], &[])),
+    (
+        r"a message must be buffered, and is too large for the memory limit|object store in time \(NoMemory\)",
+        Error(&[MEMORY], &[]),
+    ),
+    (
+        r"its values could not be written to the object store|x-claim-check cannot be verified at the moment",
+        Error(&[ours("claim_check",
+            "The claim check is unavailable, and the client may retry. Run sizegate claim doctor. No \
+             limit needs to change.")], &[]),
+    ),
+    (
+        r"has the header x-claim-check but is not a valid ticket",
+        Error(&[ours("claim_check",
+            "A record has an invalid ticket. Remove its x-claim-check header, or trust its origin. No \
+             limit needs to change.")], &[]),
+    ),
+    (
+        r"sizegate: this (compacted)? topic keeps large values in an object store",
+        Error(&[ours("claim_check",
+            "A share group may not read this topic's tickets. The message names the setting. No limit \
+             needs to change.")], &[]),
+    ),
+    (
+        r"sizegate: an earlier batch of this producer",
+        Error(&[ours("", "The batch waits for the retry of an earlier one. If that fails, explain its error.")], &[]),
+    ),
+    (
+        r"sizegate: the (topic's name|topic with this id) is not known|sizegate: the batch violates a rule, and the broker",
+        Error(&[ours("",
+            "The topic or partition is not known yet, and the client may retry. Check that it exists, \
+             and see /readyz.")], &[]),
+    ),
+    (
+        r"sizegate: the request holds no records",
+        Error(&[ours("", "The client sent a partition without records. No limit needs to change.")], &[]),
+    ),
+    (
+        r"a request other than Produce exceeded listener.frame_bytes",
+        Error(&[ours("listener.frame_bytes",
+            "A request other than Produce is too large. Raise listener.frame_bytes, and keep any \
+             memory.budget at least as large.")], &[]),
+    ),
+    (
+        r"sizegate (?<observed>would (also)?)? (refuse|(?<offloaded>offload)|(?<diverted>divert(ed)? from)) (?<topic>TOPIC)-#:",
+        Error(&[Refusal], &[]),
+    ),
     (r"gate=[a-z]+? ,? (size|at_least)_bytes=", Error(&[Refusal], &[])),
-    (r"a Produce request with acks=0 was refused", Error(&[ours("", "A batch with acks=0 was refused. Explain the \"sizegate refused\" line before this one.")], &[])),
+    (
+        r"a Produce request with acks=0 was refused",
+        Error(&[ours("", "A batch with acks=0 was refused. Explain the \"sizegate refused\" line before this one.")], &[]),
+    ),
     (r"socket.request.max.bytes and was sent in parts(?<delivered>)", Error(&[Requests], &[])),
     (r"gate=(?<gate>batch|uncompressed|record|estimate|key|value|headers|ratio|frame|codec|config)", Fields),
     (r"[^_]size_bytes=(?<size>#)", Fields),
     (r"gate=[a-z]+? ,? at_least_bytes=(?<size>#)(?<at_least>)", Fields),
-    (r"(is|are) (?<at_least>at least)? (?<size>#) bytes [a-z']{0,32}, (at least)? # more than the (?<gate>[a-z]+?) limit of (?<limit>#)", Fields),
+    (
+        concat!(
+            r"(is|are) (?<at_least>at least)? (?<size>#) bytes [a-z']{0,32}, (at least)? # more than the (?<gate>[a-z]+?) ",
+            r"limit of (?<limit>#)",
+        ),
+        Fields,
+    ),
     (r"(limit_bytes=|its max.message.bytes of) (?<limit>#)", Fields),
     (r"source=(?<source>rule|topic|broker|segment|family)", Fields),
-    (r"(set by (the topic's)?|derived from|(inherits from|set by) the) (?<source>rule|segment|family|broker)|set by the (?<own_limit>topic's max)", Fields),
+    (
+        concat!(
+            r"(set by (the topic's)?|derived from|(inherits from|set by) the) (?<source>rule|segment|family|broker)|",
+            r"set by the (?<own_limit>topic's max)",
+        ),
+        Fields,
+    ),
     (r"rule=(?<rule>.{1,200}?) ,? (allow|action|topic)=", Fields),
     (r"member=(?<member>TOPIC) ,? (headroom_bytes|action)=", Fields),
     (r"(headroom_bytes=|headroom of|minus) (?<headroom>#)", Fields),
-    (r"derived from family member [^(]{1,160} \((rule (?<member_rule>.{1,200}?)|the configuration's (?<rule>limits)|(?<writer>max.request.size))\)", Fields),
+    (
+        concat!(
+            r"derived from family member [^(]{1,160} \((rule (?<member_rule>.{1,200}?)|the configuration's (?<rule>limits)|",
+            r"(?<writer>max.request.size))\)",
+        ),
+        Fields,
+    ),
     (r"(allow=|only these codecs:) (?<allow>none|gzip|snappy|lz4|zstd)", Fields),
     (r"topic=(?<topic>TOPIC) ,? partition=", Fields),
     (r"batch_bytes=(?<batch>#)", Fields),
@@ -151,19 +210,32 @@ pub(super) const TABLE: &[(&str, Means)] = &[
     (r"largest (record|measured) is number # of # \((?<largest>#) bytes", Fields),
     (r"(?<alone>as a batch of its own)|(?<stored>the topic stores batches)|(?<unreadable>cannot be decoded \(codec)", Fields),
     (r"(?<memory>(within its|sizegate's|reason=|rule=) memory.limit|within the memory limit|not enough free memory)", Fields),
-    (r"because the side topic (?<side>TOPIC) (does not exist|is too small: set its max.message.bytes to (?<side_bytes>#))", Fields),
+    (
+        r"because the side topic (?<side>TOPIC) (does not exist|is too small: set its max.message.bytes to (?<side_bytes>#))",
+        Fields,
+    ),
     (r"diverted, because (?<side_failed>the side topic|sizegate has no login|the broker refused)", Fields),
     (r"diverted, because (?<sequenced>the batch is idempotent)|(?<not_diverted>diverted, because)", Fields),
     (r"(?<sequenced>This idempotent)|(?<divertible>use action: divert)", Fields),
     // Consumers
     (r"RecordTooLargeError.{0,400}? larger than the fetch size (?<limit>#)?", Error(&[Fetch], PYTHON)),
     (r"larger than the fetch size (?<limit>#)?", Error(&[Fetch], &[Java, KafkaPython, Aiokafka])),
-    (r"kafka\.common\.MessageSizeTooLargeException:? Found a message", Error(&[Fixed(By::Consumer, "fetch.message.max.bytes",
-        "A record exceeds the Scala consumer's fetch.message.max.bytes. Raise it to the topic's max.message.bytes.")], &[])),
-    (r"maximum fetch size of this consumer.{0,600}?kafka-node", Error(&[Fixed(By::Consumer, "fetchMaxBytes",
-        "A record exceeds kafka-node's fetchMaxBytes. Raise it to the topic's max.message.bytes.")], &[])),
-    (r"larger than the maximum fetch size of this consumer", Error(&[Fixed(By::Consumer, "",
-        "A record exceeds the consumer's fetch size. Raise that to the topic's max.message.bytes.")], &[])),
+    (
+        r"kafka\.common\.MessageSizeTooLargeException:? Found a message",
+        Error(&[Fixed(By::Consumer, "fetch.message.max.bytes",
+            "A record exceeds the Scala consumer's fetch.message.max.bytes. Raise it to the topic's \
+             max.message.bytes.")], &[]),
+    ),
+    (
+        r"maximum fetch size of this consumer.{0,600}?kafka-node",
+        Error(&[Fixed(By::Consumer, "fetchMaxBytes",
+            "A record exceeds kafka-node's fetchMaxBytes. Raise it to the topic's max.message.bytes.")], &[]),
+    ),
+    (
+        r"larger than the maximum fetch size of this consumer",
+        Error(&[Fixed(By::Consumer, "",
+            "A record exceeds the consumer's fetch size. Raise that to the topic's max.message.bytes.")], &[]),
+    ),
     (r"Invalid (response|message) size (?<size>-?#) \(0\.\.(?<limit>#)\)", Error(&[Response], &[Librdkafka])),
     (r"increase receive.message.max.bytes", Error(&[Response], &[Librdkafka])),
     (r"might be too large to fetch|consumption error: MessageSizeTooLarge", Error(&[NO_RECORD], &[Librdkafka])),
@@ -175,83 +247,206 @@ pub(super) const TABLE: &[(&str, Means)] = &[
     (r"Message too large, limit is (?<limit>#) bytes but got (?<size>#)", Error(&[Response], &[Rskafka])),
     (r"RecordTooLargeError|ConsumerFetchSizeTooSmall", Error(&[Fetch], PYTHON)),
     (r"MessageTooLargeToRead", Error(&[Fetch], &[])),
-    (r"decompressed record batch is larger than the configured limit|(than|exceed) MaxDecompressBatchBytes", Error(&[Fixed(By::Consumer, "",
-        "A decompressed batch is too large. Raise sarama's MaxDecompressedBatchSize or franz-go's MaxDecompressBatchBytes.")], &[])),
-    (r"(fetch|receive.message).max.bytes.? must be >=", Error(&[Fixed(By::Consumer, "fetch.max.bytes",
-        "librdkafka needs message.max.bytes <= fetch.max.bytes <= receive.message.max.bytes - 512. Raise the later settings.")], &[])),
-    (r"No such configuration property:? [a-z._-]{0,32}?(max|message|request)[a-z._-]{0,24}?(size|bytes)(?<misspelt>)",
+    (
+        r"decompressed record batch is larger than the configured limit|(than|exceed) MaxDecompressBatchBytes",
+        Error(&[Fixed(By::Consumer, "",
+            "A decompressed batch is too large. Raise sarama's MaxDecompressedBatchSize or franz-go's \
+             MaxDecompressBatchBytes.")], &[]),
+    ),
+    (
+        r"(fetch|receive.message).max.bytes.? must be >=",
+        Error(&[Fixed(By::Consumer, "fetch.max.bytes",
+            "librdkafka needs message.max.bytes <= fetch.max.bytes <= receive.message.max.bytes - 512. \
+             Raise the later settings.")], &[]),
+    ),
+    (
+        r"No such configuration property:? [a-z._-]{0,32}?(max|message|request)[a-z._-]{0,24}?(size|bytes)(?<misspelt>)",
         Error(&[Fixed(By::Client, "message.max.bytes",
-        "librdkafka's limit for a record and for a request is called message.max.bytes. Set that instead.")], &[Librdkafka])),
+            "librdkafka's limit for a record and for a request is called message.max.bytes. Set that \
+             instead.")], &[Librdkafka]),
+    ),
     // A producer's own limit
     (r"(is (?<size>#))? bytes when serialized which is larger than the total [a-z]+ buffer_memory", Error(&[Buffer], PYTHON)),
     (r"(is (?<size>#))? bytes when serialized which is larger than the total memory", Error(&[Buffer], &[Java])),
     (r"Attempt to allocate (?<size>#) bytes, but there is a hard limit of (?<limit>#)", Error(&[Buffer], &[Java])),
     (r"(is (?<size>#))? bytes when serialized which is larger than [a-z]+ max_request_size", Error(&[Producer], PYTHON)),
-    (r"(is (?<size>#))? bytes when serialized which is larger than ((?<limit>#),)? .{0,64}? max\.request", Error(&[Producer], &[Java])),
-    (r"(is (?<size>#))? bytes when serialized ,? which is larger( than (?<limit>#)(,|$))?", Error(&[Producer], &[Java, KafkaPython, Aiokafka])),
+    (
+        r"(is (?<size>#))? bytes when serialized which is larger than ((?<limit>#),)? .{0,64}? max\.request",
+        Error(&[Producer], &[Java]),
+    ),
+    (
+        r"(is (?<size>#))? bytes when serialized ,? which is larger( than (?<limit>#)(,|$))?",
+        Error(&[Producer], &[Java, KafkaPython, Aiokafka]),
+    ),
     (r"(value of|configured with) the max.request.size configuration", Error(&[Producer], &[Java, KafkaPython, Aiokafka])),
-    (r"larger than configured Producer.MaxMessageBytes(: (?<size>#) > (?<limit>#))?|dropping message as it exceeds max_me", Error(&[Producer], SARAMA)),
+    (
+        r"larger than configured Producer.MaxMessageBytes(: (?<size>#) > (?<limit>#))?|dropping message as it exceeds max_me",
+        Error(&[Producer], SARAMA),
+    ),
     (r"will accept\.? \(uncompressed_bytes=(?<value>#)\)", Error(&[Producer], FRANZ)),
-    (r"(Unable to produce message|Failed to produce message \((?<value>#) bytes\)): Broker: Message size too large", Error(&[Producer], &[Librdkafka])),
-    (r"(%|omkafka:) Failed to produce to topic '?(?<topic>TOPIC)[:'].{0,100}? Broker: Message size too large", Error(&[Producer], &[Librdkafka])),
-    (r"invalid request size \(#\)", Error(&[Fixed(By::Client, "MaxRequestSize",
-        "The request exceeds sarama.MaxRequestSize. Raise it, up to the broker's socket.request.max.bytes.")], SARAMA)),
-    (r"record size exceeds max_send_limit_bytes", Error(&[Fixed(By::Client, "max_send_limit_bytes",
-        "Fluentd dropped an event above its max_send_limit_bytes. Raise that option, up to the topic's limit.")], &[])),
-    (r"too large for aggregator", Error(&[Fixed(By::Client, "max_batch_size", "Raise the max_batch_size of the RecordAggregator.")], &[Rskafka])),
+    (
+        r"(Unable to produce message|Failed to produce message \((?<value>#) bytes\)): Broker: Message size too large",
+        Error(&[Producer], &[Librdkafka]),
+    ),
+    (
+        r"(%|omkafka:) Failed to produce to topic '?(?<topic>TOPIC)[:'].{0,100}? Broker: Message size too large",
+        Error(&[Producer], &[Librdkafka]),
+    ),
+    (
+        r"invalid request size \(#\)",
+        Error(&[Fixed(By::Client, "MaxRequestSize",
+            "The request exceeds sarama.MaxRequestSize. Raise it, up to the broker's \
+             socket.request.max.bytes.")], SARAMA),
+    ),
+    (
+        r"record size exceeds max_send_limit_bytes",
+        Error(&[Fixed(By::Client, "max_send_limit_bytes",
+            "Fluentd dropped an event above its max_send_limit_bytes. Raise that option, up to the \
+             topic's limit.")], &[]),
+    ),
+    (
+        r"too large for aggregator",
+        Error(&[Fixed(By::Client, "max_batch_size", "Raise the max_batch_size of the RecordAggregator.")], &[Rskafka]),
+    ),
     // The broker
-    (r"Appending (metadata|offset) message for group .{0,400}? Record(Batch)?TooLarge|in the append to __consumer_offsets", Error(&[OFFSETS], &[])),
+    (
+        r"Appending (metadata|offset) message for group .{0,400}? Record(Batch)?TooLarge|in the append to __consumer_offsets",
+        Error(&[OFFSETS], &[]),
+    ),
     (r"INVALID_?COMMIT_?OFFSET_?SIZE|commit(ting)? offset data size is not valid", Error(&[OFFSETS], &[])),
-    (r"OFFSET_?METADATA_?(string)? TOO_?LARGE|metadata field of the offset request was too large", Error(&[Fixed(By::Broker,
-        "offset.metadata.max.bytes", "The metadata of a committed offset exceeds the broker's offset.metadata.max.bytes.")], &[])),
-    (r"message that is greater than replica.fetch.max.bytes", Error(&[Fixed(By::Broker, "replica.fetch.max.bytes",
-        "A follower cannot fetch a batch. Raise the brokers' replica.fetch.max.bytes to the topic's max.message.bytes.")], &[])),
-    (r"log contains a message larger than maximum allowable size", Error(&[Fixed(By::Broker, "max.message.bytes",
-        "The log cleaner cannot read a stored batch. Restore the topic's earlier max.message.bytes.")], &[])),
-    (r"(?<size>#) bytes (in append to partition (?<topic>TOPIC)-#,)? which exceeds the maximum configured segment size of (?<limit>#)", Error(&[SEGMENT], &[])),
-    (r"in the append to (?<topic>TOPIC)-# is (?<size>#) bytes which exceeds the maximum configured value of (?<limit>#)", Error(&[MESSAGE], &[])),
-    (r"(?<size>#) bytes (in append to partition (?<topic>TOPIC)-#)? which exceeds the maximum configured (message)? size of (?<limit>#)", Error(&[MESSAGE], &[])),
-    (r"MessageSizeTooLargeError: None|Kafka write errors .{0,32} Message Size Too Large: [a-z]+? this maximum\]", Error(&[MESSAGE, Batch], &[])),
+    (
+        r"OFFSET_?METADATA_?(string)? TOO_?LARGE|metadata field of the offset request was too large",
+        Error(&[Fixed(By::Broker, "offset.metadata.max.bytes",
+            "The metadata of a committed offset exceeds the broker's offset.metadata.max.bytes.")], &[]),
+    ),
+    (
+        r"message that is greater than replica.fetch.max.bytes",
+        Error(&[Fixed(By::Broker, "replica.fetch.max.bytes",
+            "A follower cannot fetch a batch. Raise the brokers' replica.fetch.max.bytes to the \
+             topic's max.message.bytes.")], &[]),
+    ),
+    (
+        r"log contains a message larger than maximum allowable size",
+        Error(&[Fixed(By::Broker, "max.message.bytes",
+            "The log cleaner cannot read a stored batch. Restore the topic's earlier \
+             max.message.bytes.")], &[]),
+    ),
+    (
+        concat!(
+            r"(?<size>#) bytes (in append to partition (?<topic>TOPIC)-#,)? which exceeds the maximum configured segment ",
+            r"size of (?<limit>#)",
+        ),
+        Error(&[SEGMENT], &[]),
+    ),
+    (
+        r"in the append to (?<topic>TOPIC)-# is (?<size>#) bytes which exceeds the maximum configured value of (?<limit>#)",
+        Error(&[MESSAGE], &[]),
+    ),
+    (
+        concat!(
+            r"(?<size>#) bytes (in append to partition (?<topic>TOPIC)-#)? which exceeds the maximum configured (message)? ",
+            r"size of (?<limit>#)",
+        ),
+        Error(&[MESSAGE], &[]),
+    ),
+    (
+        r"MessageSizeTooLargeError: None|Kafka write errors .{0,32} Message Size Too Large: [a-z]+? this maximum\]",
+        Error(&[MESSAGE, Batch], &[]),
+    ),
     (r"batch larger than (the )? configured (server )? segment size|Record_?List_?Too_?Large", Error(&[SEGMENT], &[])),
     (r"Invalid receive \(size = ((?<size>#)|.{0,24}?) larger than (?<limit>524288)\)", Error(&[Sasl], &[])),
     (r"Failing SASL authentication due to invalid receive size", Error(&[Sasl], &[])),
     (r"Invalid receive \(size = (?<size>-?#) (larger than (?<limit>#))?\)", Error(&[Socket, Requests], &[])),
     // An error code without a message
     (r"\(uncompressed_bytes=(?<record>#), compressed_bytes=(?<compressed>#)\)", Error(SERVER, FRANZ)),
-    (r"(record size|actual_message_bytes=) (?<value>#) (exceeds max|,? max_message_bytes=) (?<limit>#)", Error(ANYONE, &[OtelCollector])),
+    (
+        r"(record size|actual_message_bytes=) (?<value>#) (exceeds max|,? max_message_bytes=) (?<limit>#)",
+        Error(ANYONE, &[OtelCollector]),
+    ),
     (r"dropping too large message (of size (?<value>#))?", Error(ANYONE, &[Sarama])),
     (r"Message was too large, server rejected it", Error(ANYONE, SARAMA)),
     (r"(str=|Delivery failed (for message)?:) Broker: Message size too large", Error(SERVER, &[Librdkafka])),
     (r"RecordTooLargeException:? The request included a message larger", Error(&[MESSAGE, OLD_JAVA], &[Java])),
     (r"splitting (batch)? and retrying", Error(&[Batch, MESSAGE, RULE], &[Java, KafkaPython])),
-    (r"Server error MessageTooLarge|\[Error 10\] MessageSizeTooLargeError|Kafka::MessageSizeTooLarge|Kafka write errors .{0,32} Message Size Too", Error(SERVER, &[])),
+    (
+        concat!(
+            r"Server error MessageTooLarge|\[Error 10\] MessageSizeTooLargeError|Kafka::MessageSizeTooLarge|",
+            r"Kafka write errors .{0,32} Message Size Too",
+        ),
+        Error(SERVER, &[]),
+    ),
     (r"Broker: Message size too large|MSG_SIZE_TOO_LARGE", Error(ANYONE, &[Librdkafka])),
-    (r"(?-i:Message [sS]ize [tT]oo [lL]arge|MESSAGE_TOO_LARGE|\WMessageTooLarge)|larger than the max message size", Error(ANYONE, &[])),
+    (
+        r"(?-i:Message [sS]ize [tT]oo [lL]arge|MESSAGE_TOO_LARGE|\WMessageTooLarge)|larger than the max message size",
+        Error(ANYONE, &[]),
+    ),
     (r"RecordBatchTooLarge", Error(&[SEGMENT, Batch, RULE], &[Java])),
     (r"(?-i:RecordTooLarge)", Error(&[Producer, MESSAGE, RULE, Fetch], &[Java])),
     // Any other sentence about size, except for gRPC's
     (r"grpc: (received|trying to send) message larger than max", Error(&[], &[])),
-    (r"(message|msg|record|event|row|batch|payload|request|line|entry|value|size)[a-z0-9_.:,=()'\[\]-]{0,48}? too_?(large|big)",
-        Error(UNKNOWN, &[])),
-    (r"(exceed(s|ed|ing)?|(larger|bigger|greater) than)[a-z0-9_.:,=()'-]{0,48}?(max|limit)[a-z0-9_.:,=()'-]{0,32}?(size|bytes)",
-        Error(UNKNOWN, &[])),
-    (r"(size|bytes)[a-z0-9_.:,=()'-]{0,48}?(exceed|(larger|bigger|greater) than)|oversized? (message|record|event)",
-        Error(UNKNOWN, &[])),
+    (
+        concat!(
+            r"(message|msg|record|event|row|batch|payload|request|line|entry|value|",
+            r"size)[a-z0-9_.:,=()'\[\]-]{0,48}? too_?(large|big)",
+        ),
+        Error(UNKNOWN, &[]),
+    ),
+    (
+        concat!(
+            r"(exceed(s|ed|ing)?|(larger|bigger|greater) than)[a-z0-9_.:,=()'-]{0,48}?(max|",
+            r"limit)[a-z0-9_.:,=()'-]{0,32}?(size|bytes)",
+        ),
+        Error(UNKNOWN, &[]),
+    ),
+    (
+        r"(size|bytes)[a-z0-9_.:,=()'-]{0,48}?(exceed|(larger|bigger|greater) than)|oversized? (message|record|event)",
+        Error(UNKNOWN, &[]),
+    ),
     // Errors that may have nothing to do with size
-    (r"Invalid_?Record_?State|cannot accept message without key|Timestamp # of message|is corrupt|checksum|minimum record overhead", Error(&[], &[])),
-    (r"Policy_?Violation|do not satisfy the configured policy", Error(&[
-        ours("", "sizegate refused it, because a rule requires another codec or has error_code: POLICY_VIOLATION."),
-        Fixed(By::Other, "", "The broker or the managed service has a policy of its own.")], &[])),
-    (r"(?-i:InvalidRecord|INVALID_RECORD)|failed (the )? validation on (the )? broker|Broker failed to validate record", Error(&[
-        Fixed(By::Other, "", "The record is invalid, for example because it has no key and the topic is compacted."),
-        ours("", "sizegate refused it, because the client kept resending an oversized batch or a rule has error_code: INVALID_RECORD."),
-        Topic(TopicKey::Decompressed)], &[])),
-    (r"Expiring # record\(s\) for (?<topic>TOPIC)-#:|Message timed out|KafkaTimeoutError|KafkaConnectionError|records have timed out", Error(CLOSED, &[])),
-    (r"Network_?Exception|server disconnected before a response|broker disconnected instead of answering|ConnectionClosedError", Error(CLOSED, &[])),
+    (
+        concat!(
+            r"Invalid_?Record_?State|cannot accept message without key|Timestamp # of message|is corrupt|checksum|",
+            r"minimum record overhead",
+        ),
+        Error(&[], &[]),
+    ),
+    (
+        r"Policy_?Violation|do not satisfy the configured policy",
+        Error(&[ours("",
+            "sizegate refused it, because a rule requires another codec or has error_code: \
+             POLICY_VIOLATION."), Fixed(By::Other, "", "The broker or the managed service has a policy of its own.")], &[]),
+    ),
+    (
+        r"(?-i:InvalidRecord|INVALID_RECORD)|failed (the )? validation on (the )? broker|Broker failed to validate record",
+        Error(&[Fixed(By::Other, "",
+            "The record is invalid, for example because it has no key and the topic is compacted."), ours("",
+            "sizegate refused it, because the client kept resending an oversized batch or a rule has \
+             error_code: INVALID_RECORD."), Topic(TopicKey::Decompressed)], &[]),
+    ),
+    (
+        concat!(
+            r"Expiring # record\(s\) for (?<topic>TOPIC)-#:|Message timed out|KafkaTimeoutError|KafkaConnectionError|",
+            r"records have timed out",
+        ),
+        Error(CLOSED, &[]),
+    ),
+    (
+        concat!(
+            r"Network_?Exception|server disconnected before a response|broker disconnected instead of answering|",
+            r"ConnectionClosedError",
+        ),
+        Error(CLOSED, &[]),
+    ),
     (r"NetworkError: Connection closed|Produce: unexpected EOF|^EOF$|broken pipe|connection reset by peer", Error(CLOSED, &[])),
     // Topics
     (r"Dead-letter publication to (?<topic>TOPIC) failed", Context),
-    (r"((sending record|[')]) to topic|send record to|(produce( message)?|exporting) to topic) (?<topic>TOPIC) ([:=]|for task|due to|and partition)", Context),
+    (
+        concat!(
+            r"((sending record|[')]) to topic|send record to|(produce( message)?|exporting) to topic) (?<topic>TOPIC) ([:=]|",
+            r"for task|due to|and partition)",
+        ),
+        Context,
+    ),
     (r"(ProducerRecord|Kafka) \(topic=(?<topic>TOPIC)[,)]", Context),
     (r"on topic-partition (?<topic>TOPIC)-#,", Context),
     (r"Partition\((?<topic>TOPIC), #\)", Context),
@@ -259,11 +454,26 @@ pub(super) const TABLE: &[(&str, Means)] = &[
     // Log shippers, frameworks, and then the libraries that they use
     (r"(file|metric|winlog|lib)beat|Kafka \(topic=|dropping too large message|max_mesage_bytes", Client("filebeat")),
     (r"fluent-?bit|\[out_kafka\]|\[output:kafka:", Client("fluent-bit")),
-    (r"fluentd|error_class=|fluent-plugin|/fluent/|td-agent|Send exception occurred|failed to flush the buffer|\[warn\]:.0", Client("fluentd")),
-    (r"fluentd|error_class=|fluent-plugin|/fluent/|td-agent|Send exception occurred|failed to flush the buffer|\[warn\]:.0", Client("fluentd-rdkafka")),
+    (
+        r"fluentd|error_class=|fluent-plugin|/fluent/|td-agent|Send exception occurred|failed to flush the buffer|\[warn\]:.0",
+        Client("fluentd"),
+    ),
+    (
+        r"fluentd|error_class=|fluent-plugin|/fluent/|td-agent|Send exception occurred|failed to flush the buffer|\[warn\]:.0",
+        Client("fluentd-rdkafka"),
+    ),
     (r"component_type=kafka|vector(_common|_core)?::", Client("vector")),
-    (r"logstash\.(out|in)puts|logstash-(core|output|integration)|KafkaProducer.send\(\) failed|:exception=>|Java::OrgApacheKafka", Client("logstash")),
-    (r"otel-?col|kafkaexporter|exporterhelper|Exporting failed\.|Failed to deliver # messages due to|error exporting to topic", Client("otel-collector")),
+    (
+        concat!(
+            r"logstash\.(out|in)puts|logstash-(core|output|integration)|KafkaProducer.send\(\) failed|:exception=>|",
+            r"Java::OrgApacheKafka",
+        ),
+        Client("logstash"),
+    ),
+    (
+        r"otel-?col|kafkaexporter|exporterhelper|Exporting failed\.|Failed to deliver # messages due to|error exporting to topic",
+        Client("otel-collector"),
+    ),
     (r"MirrorSourceConnector|kafka\.connect\.mirror", Client("mirrormaker2")),
     (r"Kafka(Schema|Database)History|-schemahistory", Client("debezium-schema-history")),
     (r"io\.debezium", Client("debezium")),
@@ -271,7 +481,10 @@ pub(super) const TABLE: &[(&str, Means)] = &[
     (r"kafka\.streams\.|-StreamThread-", Client("streams")),
     (r"io\.confluent\.kafkarest", Client("rest-proxy")),
     (r"org\.springframework|o\.s\.k\.", Client("spring")),
-    (r"rdkafka|KafkaError\{|Broker: (Message|Policy|Broker)|Local: Message|confluent[_-]kafka|(?-i:Confluent\.Kafka)", Client("librdkafka")),
+    (
+        r"rdkafka|KafkaError\{|Broker: (Message|Policy|Broker)|Local: Message|confluent[_-]kafka|(?-i:Confluent\.Kafka)",
+        Client("librdkafka"),
+    ),
     (r"org\.apache\.kafka\.(clients|common\.errors)|apache-kafka-java", Client("java")),
     (r"aiokafka", Client("aiokafka")),
     (r"kafka\.errors\.|kafka-python|max_request_size", Client("kafka-python")),

@@ -227,7 +227,8 @@ fn the_refusal_text_states_the_limits_and_the_order_in_which_to_change_them() {
     let text = refusal_text(&lowered, ConfigRequestKind::Change).unwrap();
     assert!(
         text.contains(
-            "Set max.message.bytes to at least 1065536; or first lower max.message.bytes of orders to 999999, then repeat this change."
+            "Set max.message.bytes to at least 1065536; or first lower max.message.bytes of \
+             orders to 999999, then repeat this change."
         ),
         "{text}"
     );

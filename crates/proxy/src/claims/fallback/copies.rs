@@ -45,17 +45,30 @@ impl FallbackWriter {
         self.background.spawn(self.protecting.track_future(async move {
             let (_kept, name, count, first_error) = (kept, &*topic.name, records.len(), Once::new());
             let log = |error: String| first_error.call_once(|| {
-                tracing::error!(target: "sizegate::redeem", topic = name, partition, offset, "a share group acquired {count} of the partition's tickets repeatedly without receiving their values, and they \
-                 cannot be copied to the fallback topic yet: {error}");
+                tracing::error!(
+                    target: "sizegate::redeem",
+                    topic = name,
+                    partition,
+                    offset,
+                    "a share group acquired {count} of the partition's tickets repeatedly without receiving their \
+                     values, and they cannot be copied to the fallback topic yet: {error}"
+                );
             });
             let counted = (&**topic.counts(), FailureClass::Transient.label());
-            let writes = records.iter().map(|(_, record)| writer.retry(record, counted, log, || started.elapsed() >= COPY_TIMEOUT));
+            let writes = records.iter().map(|(_, record)| writer.retry(record, counted, log,
+            || started.elapsed() >= COPY_TIMEOUT));
             if join_all(writes).await.contains(&false) {
                 writer.state.lock().copied.clear();
                 return;
             }
-            tracing::warn!(target: "sizegate::redeem", topic = name, partition, offset, "a share group acquired {count} of the partition's tickets repeatedly without receiving their values, and the broker \
-             may archive them: they were copied to the fallback topic");
+            tracing::warn!(
+                target: "sizegate::redeem",
+                topic = name,
+                partition,
+                offset,
+                "a share group acquired {count} of the partition's tickets repeatedly without receiving their values, \
+                 and the broker may archive them: they were copied to the fallback topic"
+            );
         }));
     }
 }

@@ -354,7 +354,13 @@ fn refusal(id: TopicId, ctx: &mut Context) -> Option<ShareRefusal<'static>> {
     };
     // Clients show only the error code.
     topic.logs_share_refusal.call_once(|| {
-        tracing::warn!(target: "sizegate::redeem", topic = &*topic.name, client = %ctx.client.address, "refused a share consumer with TOPIC_AUTHORIZATION_FAILED (29): {}", refusal.text);
+        tracing::warn!(
+            target: "sizegate::redeem",
+            topic = &*topic.name,
+            client = %ctx.client.address,
+            "refused a share consumer with TOPIC_AUTHORIZATION_FAILED (29): {}",
+            refusal.text
+        );
     });
     Some(refusal)
 }

@@ -134,7 +134,14 @@ impl Drop for HostBoundLogin {
         let (client, client_id) = (self.client, self.client_id.as_str());
         let (mechanism, explanation) = (self.mechanism.name(), self.mechanism.explanation());
         let write = || {
-            tracing::warn!(target: "sizegate::proxy::session::sasl", %client, client_id, reason = REASON, mechanism, "a login with {mechanism} failed: {outcome}. {explanation}");
+            tracing::warn!(
+                target: "sizegate::proxy::session::sasl",
+                %client,
+                client_id,
+                reason = REASON,
+                mechanism,
+                "a login with {mechanism} failed: {outcome}. {explanation}"
+            );
         };
         (self.shared.close_log).log_close(client, client_id, REASON, mechanism, write);
     }

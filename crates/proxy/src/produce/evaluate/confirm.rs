@@ -29,7 +29,8 @@ const PARTITION_UNKNOWN: &str =
     "sizegate: the batch violates a rule, and the broker does not know the partition (yet)";
 
 /// The error text for null records on an unknown partition.
-pub(super) const NO_RECORDS: &str = "sizegate: the request holds no records for this partition, and the cluster has no such partition";
+pub(super) const NO_RECORDS: &str = "sizegate: the request holds no records for this partition, \
+                                     and the cluster has no such partition";
 
 /// Whether a violation justifies a refusal.
 enum ViolationStatus {

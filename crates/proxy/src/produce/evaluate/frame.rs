@@ -1,6 +1,6 @@
 //! Enforces the broker's `socket.request.max.bytes` as the `frame` gate. The broker would close the connection without
-//! a response, and the client would resend the request until it times out. A request with several partitions has been split before
-//! it gets here, so this refuses a batch that does not fit alone.
+//! a response, and the client would resend the request until it times out. A request with several partitions has been
+//! split before it gets here, so this refuses a batch that does not fit alone.
 //!
 //! The setting is static. Each request is compared with the smallest value of any broker, which takes one atomic load.
 //! Only a larger request causes a lookup at the connection's own broker.

@@ -65,9 +65,15 @@ impl ProduceHandler {
     pub(crate) fn report_split(&mut self, head: &FrameHead, limit_bytes: u64, ctx: &Context) {
         ctx.shared.metrics.split_request("broker_limit");
         if !std::mem::replace(&mut self.has_logged_split, true) {
-            tracing::warn!(target: "sizegate::proxy::split", client = %ctx.client.address, client_id = ctx.client.client_id_text(),
-                request_bytes = head.request_bytes, limit_bytes,
-                "a Produce request exceeded the broker's socket.request.max.bytes and was sent in parts: lower the producer's max.request.size");
+            tracing::warn!(
+                target: "sizegate::proxy::split",
+                client = %ctx.client.address,
+                client_id = ctx.client.client_id_text(),
+                request_bytes = head.request_bytes,
+                limit_bytes,
+                "a Produce request exceeded the broker's socket.request.max.bytes and was sent in parts: lower the \
+                 producer's max.request.size"
+            );
         }
     }
 

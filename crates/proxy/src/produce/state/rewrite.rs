@@ -58,6 +58,7 @@ pub(crate) struct Part {
 
 /// The data of the client's batch that no part holds.
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "a rewrite is boxed as a whole")]
 pub(crate) enum Moved {
     /// The batch is only divided.
     Nothing,
