@@ -5,10 +5,9 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicI32};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU8};
 use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
 use sizegate_policy::findings::Cleanup;
 use sizegate_protocol::vocabulary::{CompressionType, LimitSource};
 use uuid::Uuid;
@@ -18,6 +17,11 @@ use crate::clock;
 use crate::limits::{BatchLimitCell, Origin, TopicLimit};
 use crate::node::Node;
 use crate::topic_configs::{TopicConfigs, TopicConfigsCell};
+
+/// The flags of [`Topic::cleanup`], which fit into a byte that would otherwise be padding.
+const IS_KNOWN: u8 = 1;
+const DELETES: u8 = 2;
+const COMPACTS: u8 = 4;
 
 /// A topic of the cluster. Sessions hold a reference and check [`Topic::is_retired`] from time to time.
 #[derive(Debug)]
@@ -37,8 +41,8 @@ pub struct Topic {
     read_at: AtomicInstant,
     batch_limit: BatchLimitCell,
     settings: TopicConfigsCell,
-    /// Only advice depends on this, so no request takes the lock unless it is refused.
-    cleanup: Mutex<Option<Cleanup>>,
+    /// The flags of the `cleanup.policy`, or 0 if it is unknown.
+    cleanup: AtomicU8,
 }
 
 impl Topic {
@@ -54,7 +58,7 @@ impl Topic {
             read_at: AtomicInstant::default(),
             batch_limit: BatchLimitCell::default(),
             settings: TopicConfigsCell::default(),
-            cleanup: Mutex::new(None),
+            cleanup: AtomicU8::new(0),
         }
     }
 
@@ -96,11 +100,19 @@ impl Topic {
 
     /// Returns the `cleanup.policy` that was read last.
     pub fn cleanup(&self) -> Option<Cleanup> {
-        *self.cleanup.lock()
+        let flags = self.cleanup.load(Relaxed);
+        (flags != 0).then_some(Cleanup {
+            deletes: flags & DELETES != 0,
+            compacts: flags & COMPACTS != 0,
+        })
     }
 
     pub(crate) fn learn_cleanup(&self, cleanup: Option<Cleanup>) {
-        *self.cleanup.lock() = cleanup;
+        let flag = |is_set, flag| if is_set { flag } else { 0 };
+        let flags = cleanup.map_or(0, |cleanup| {
+            IS_KNOWN | flag(cleanup.deletes, DELETES) | flag(cleanup.compacts, COMPACTS)
+        });
+        self.cleanup.store(flags, Relaxed);
     }
 
     /// Returns the limits that were read last, from any broker, or `None` before the first response.

@@ -10,6 +10,9 @@ use sizegate_config::{Config, MAIN, TopicPattern, size_text};
 use sizegate_policy::{Limit, MemberLimit, Policy, TopicPolicy};
 use sizegate_protocol::vocabulary::{Gate, LIMITS};
 
+/// The longest chain of families that is followed. The work grows with the cube of a chain's length.
+const MAX_HOPS: usize = 16;
+
 /// Returns one sentence for each limit that a family lowers or cannot apply.
 pub(super) fn advice(config: &Config) -> Vec<String> {
     if config.families.members.is_empty() {
@@ -20,6 +23,11 @@ pub(super) fn advice(config: &Config) -> Vec<String> {
     else {
         return Vec::new();
     };
+    if has_long_chain(&policy) {
+        return vec![format!(
+            "the families form a cycle or a chain of more than {MAX_HOPS} topics, so the limits in effect are not listed"
+        )];
+    }
     let families = policy.families().all().iter();
     families
         .flat_map(|family| {
@@ -30,6 +38,18 @@ pub(super) fn advice(config: &Config) -> Vec<String> {
             .concat()
         })
         .collect()
+}
+
+/// Returns whether a record can pass through more than [`MAX_HOPS`] families.
+fn has_long_chain(policy: &Policy) -> bool {
+    let families = policy.families();
+    let mut mains: BTreeSet<&str> = families.all().iter().map(|family| &*family.main).collect();
+    for _ in 0..MAX_HOPS {
+        let reached = mains.into_iter().filter_map(|main| families.of_main(main));
+        let members = reached.flat_map(Family::enforced);
+        mains = members.map(|member| &*member.topic).collect();
+    }
+    !mains.is_empty()
 }
 
 /// Returns the names and globs of the rules and the families, with `{main}` replaced.

@@ -127,7 +127,8 @@ pub fn diagnose(text: &str, given: &Question) -> Option<Diagnosis> {
     .any(|fact| found.has(fact));
     let given_library = given.client.as_deref().and_then(reader::library_behind);
     Some(Diagnosis {
-        safest: safest(&found, &question),
+        // A record that the producer refuses never reaches sizegate.
+        safest: safest(&found, &question).filter(|_| party != Some(By::Client)),
         libraries: given_library.map_or_else(|| found.libraries.clone(), |library| vec![library]),
         verdict: verdict(&found, party),
         refused_by: party.filter(|_| is_refused).map(By::label),

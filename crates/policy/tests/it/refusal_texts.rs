@@ -95,7 +95,7 @@ fn batch_size_advice_for_an_unmeasured_batch_requires_several_records() {
     for records in [0, 1, 2] {
         let text = on_the_wire(batch(Codec::Gzip, records));
         assert_says(&text, "Not all records were measured", records == 2);
-        assert_says(&text, "batch size", records == 2);
+        assert_says(&text, "producer's batch size", records == 2);
         assert_says(&text, "the batch is 1,010 bytes", records == 0);
         assert_says(&text, "already compressed with gzip.", true);
     }

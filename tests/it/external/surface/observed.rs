@@ -533,6 +533,13 @@ fn json_fields_exit_codes_and_refusal_fields() {
         .start();
     store(&sizegate.node(1), 900);
     claims.make(&sizegate, 0);
+
+    let mut refusals = Entries::new();
+    refuse_batches(&kafka, &sizegate, &mut refusals);
+    for (case, topic) in [("record", "orders"), ("diverted", "logs")] {
+        let message = send_mixed_batch(&kafka, &sizegate, topic);
+        list_refusal(case, message.as_deref(), &mut refusals);
+    }
     // The second copy is a repeat, which the `divert` commands withhold.
     let logs = sizegate_test_support::Topic {
         name: "logs".to_owned(),
@@ -548,13 +555,6 @@ fn json_fields_exit_codes_and_refusal_fields() {
             Connection::open(sizegate.node(1)).produce(9, 1, &retried)[0].code,
             0
         );
-    }
-
-    let mut refusals = Entries::new();
-    refuse_batches(&kafka, &sizegate, &mut refusals);
-    for (case, topic) in [("record", "orders"), ("diverted", "logs")] {
-        let message = send_mixed_batch(&kafka, &sizegate, topic);
-        list_refusal(case, message.as_deref(), &mut refusals);
     }
     refuse_configs(&sizegate, &mut refusals);
 

@@ -243,7 +243,7 @@ fn every_error_without_a_limit_is_attributed_to_sizegate_and_changes_no_limit() 
 #[test]
 fn a_failure_of_the_side_topic_or_of_memory_does_not_loosen_the_rule() {
     let mut reasons = literals(
-        &repo().join("crates/proxy/src/produce/state/diversion.rs"),
+        &repo().join("crates/proxy/src/produce/state/rewrite.rs"),
         &Regex::new(r#"#\[error\(\s*"([^"]+)""#).unwrap(),
     );
     reasons.retain(|reason| {

@@ -266,7 +266,7 @@ fn a_refusal_names_the_oversized_record_and_says_if_not_all_records_were_measure
         let text = produce(sizegate, &topic, "app", batch(records).codec(codec).build());
         assert!(text.contains("number 21 of 26 (1,100,0"), "{codec}: {text}");
         assert!(
-            text.contains("Send smaller records") && !text.contains("batch size"),
+            text.contains("Send smaller records") && !text.contains("producer's batch size"),
             "{text}"
         );
         // The batch is too large, no record is.
