@@ -16,8 +16,11 @@ use super::scenario::{LOGS, Scenario};
 
 /// The seeds that always run: an arbitrary range, and those that have exposed a fault.
 const SEEDS: Range<u64> = 0..20;
-const REGRESSION_SEEDS: [u64; 13] = [21, 51, 59, 78, 162, 170, 213, 219, 236, 245, 292, 300, 319];
+const REGRESSION_SEEDS: [u64; 14] = [
+    21, 51, 59, 78, 162, 170, 213, 219, 236, 245, 292, 300, 319, 391,
+];
 const REWRITING_SEEDS: Range<u64> = 0..60;
+const REWRITING_REGRESSION_SEEDS: [u64; 1] = [260];
 /// The most runs at a time. Each can take a few hundred megabytes.
 const MAX_THREADS: usize = 4;
 
@@ -50,7 +53,11 @@ fn every_property_holds_in_generated_rewrites() {
         "in parts",
         "recompressed in parts",
     ];
-    check_seeds(generate_rewrites, REWRITING_SEEDS, &outcomes);
+    check_seeds(
+        generate_rewrites,
+        REWRITING_SEEDS.chain(REWRITING_REGRESSION_SEEDS),
+        &outcomes,
+    );
 }
 
 /// Checks the chosen seeds, or else the fixed ones, which must include the `expected` outcomes. A single run also prints its

@@ -1,7 +1,7 @@
 //! Packs the records that stay in their topic into parts that are within its limits.
 
 use bytes::Bytes;
-use sizegate_policy::Limit;
+use sizegate_policy::{LearnedBatchLimit, Limit};
 use sizegate_protocol::batch::BATCH_HEADER_BYTES;
 use sizegate_protocol::inspect::{RATIO_THRESHOLD_BYTES, Scratch, safe_alone_bytes};
 use sizegate_protocol::vocabulary::{Codec, CompressionType, Gate};
@@ -31,9 +31,12 @@ pub(super) fn converted(batch: &ToRewrite, compression: Option<CompressionType>)
 }
 
 /// Returns the codec to which the broker converts the batch, and the limit with which it compares the result.
-pub(super) fn stored_limit(batch: &ToRewrite) -> Option<(Codec, Limit)> {
+pub(super) fn stored_limit(
+    batch: &ToRewrite,
+    own: Option<LearnedBatchLimit>,
+) -> Option<(Codec, Limit)> {
     let codec = converted(batch, batch.topic.compression_type())?;
-    Some((codec, batch.topic.policy.learned_limit(batch.learned.own?)?))
+    Some((codec, batch.topic.policy.learned_limit(own?)?))
 }
 
 /// Returns the records other than `removed`, in their order and codec: as one part if that fits, and otherwise as several.
@@ -46,8 +49,10 @@ pub(super) fn divide(
     // The limits only suggest sizes to try. `pack` judges the results.
     let (batch, header_bytes) = (&job.batch, BATCH_HEADER_BYTES as u64);
     let (policy, facts) = (&batch.topic.policy, &batch.measured.facts);
+    // A limit that could not be confirmed refuses nothing, but the broker probably still applies it.
+    let own = batch.learned.own.or(batch.topic.learned().own);
     let wire_bytes = policy
-        .total_limit_bytes(batch.learned.own)
+        .total_limit_bytes(own)
         .unwrap_or(u64::MAX)
         .min(batch.max_sendable_bytes);
     let compression = open.records().len() as f64 / facts.wire_bytes as f64;
@@ -62,25 +67,34 @@ pub(super) fn divide(
         .unwrap_or(u64::MAX)
         .saturating_sub(header_bytes);
     // The broker's compressor may be worse than sizegate's, so a part must fit however badly it compresses.
-    let max_bytes = stored_limit(batch).map_or(max_bytes, |(codec, limit)| {
+    let max_bytes = stored_limit(batch, own).map_or(max_bytes, |(codec, limit)| {
         max_bytes.min(safe_alone_bytes(limit.value, codec))
     });
     // A part with all the records is known to be too large.
     let whole = (!removed.is_empty()).then_some(u64::MAX);
     for records_bytes in whole.into_iter().chain([likely_bytes, certain_bytes]) {
-        if let Some(parts) = pack(job, open, removed, records_bytes.min(max_bytes), scratch)? {
+        if let Some(parts) = pack(
+            job,
+            open,
+            removed,
+            records_bytes.min(max_bytes),
+            wire_bytes,
+            scratch,
+        )? {
             return Ok(parts);
         }
     }
     Err(DivertError::RestTooLarge.into())
 }
 
-/// Fills each part with up to `records_bytes` before compression. Returns `None` if one is too large.
+/// Fills each part with up to `records_bytes` before compression. Returns `None` if one is too large, or has several records
+/// and more than `wire_bytes`.
 fn pack(
     job: &Job,
     open: &OpenBatch,
     removed: &[u32],
     records_bytes: u64,
+    wire_bytes: u64,
     scratch: &mut Scratch,
 ) -> Result<Option<Parts>, Obstacle> {
     let mut kept = open
@@ -91,15 +105,20 @@ fn pack(
     while let Some((_, record)) = kept.next() {
         let mut subset = Subset::new(open);
         subset.push(&record, &[])?;
+        let first_bytes = subset.records_bytes();
         while let Some((_, next)) = kept.next_if(|(_, next)| {
             subset.records_bytes().saturating_add(next.record.len()) as u64 <= records_bytes
         }) {
             subset.push(&next, &[])?;
         }
+        let is_alone = subset.records_bytes() == first_bytes;
+        let max_bytes = if is_alone {
+            job.batch.max_sendable_bytes
+        } else {
+            wire_bytes
+        };
         let pieces = subset.finish()?.unwrap_or_default();
-        if chain_bytes(&pieces) as u64 > job.batch.max_sendable_bytes
-            || later.len() == MAX_PARTS.saturating_sub(1)
-        {
+        if chain_bytes(&pieces) as u64 > max_bytes || later.len() == MAX_PARTS.saturating_sub(1) {
             return Ok(None);
         }
         let batch = Bytes::from(pieces.concat());

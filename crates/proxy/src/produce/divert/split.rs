@@ -39,7 +39,7 @@ pub(crate) fn split(
         facts
             .codec
             .zip(policy.batch_limit(batch.learned.tightest(policy))),
-        stored_limit(batch),
+        stored_limit(batch, batch.learned.own),
     ];
     let (mut first, mut removed, mut copies) = (None, Vec::new(), None);
     for (index, parts) in open.parts() {

@@ -66,6 +66,8 @@ pub(super) fn is_close_reason_true(run: &Run<'_>, session: &Session) -> bool {
                 || has_broker_fault(FaultKind::Silence)
                 || run.was_rejected_by_broker(session)
         }
+        // A broker that dies before its first response looks like one that requires a login.
+        "unauthenticated" => has_broker_fault(FaultKind::Kill),
         "broker_unreachable" => run.has_lost_broker(session),
         // A new proxy that cannot reach the cluster learns the brokers' addresses through its clients.
         "address_learned" => has_any_fault(),
