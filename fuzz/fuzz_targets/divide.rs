@@ -32,11 +32,14 @@ impl Rule {
         let choose = |shift: u8, sizes: [u64; 4]| {
             Some(sizes[usize::from(number >> shift & 3)]).filter(|bytes| *bytes > 0)
         };
+        let uncompressed_bytes = choose(2, [0, 2_500, 10_000, 60_000]);
+        // The configuration rejects a codec rule that no batch can reach.
+        let is_reachable = |bytes: &u64| uncompressed_bytes.is_none_or(|limit| *bytes < limit);
         Self {
             batch_bytes: choose(0, [0, 2_500, 8_000, 40_000]),
-            uncompressed_bytes: choose(2, [0, 2_500, 10_000, 60_000]),
+            uncompressed_bytes,
             record_bytes: choose(4, [0, 200, 1_500, 20_000]),
-            codec_bytes: choose(6, [0, 0, 2_000, 20_000]),
+            codec_bytes: choose(6, [0, 0, 2_000, 20_000]).filter(is_reachable),
         }
     }
 }
