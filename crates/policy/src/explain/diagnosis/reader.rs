@@ -146,7 +146,7 @@ impl Found {
 
 /// Finds the most specific kind of error in a text, and its largest occurrence. One about `topic` is preferred.
 pub(super) fn find(text: &str, topic: &str) -> Option<Found> {
-    let (original, text) = (text, normalise(text).into_bytes());
+    let text = normalise(text).into_bytes();
     let (error, suspects, libraries) = COMPILED.iter().find_map(|(regex, means)| match means {
         Means::Error(suspects, libraries) if regex.is_match(&text) => {
             Some((regex, *suspects, *libraries))
@@ -199,7 +199,7 @@ pub(super) fn find(text: &str, topic: &str) -> Option<Found> {
     }
     found.identify(&text, libraries, topic);
     if suspects.contains(&Suspect::Program) {
-        found.setting = size_setting(original);
+        found.setting = size_setting(&text);
     }
     Some(found)
 }
@@ -216,18 +216,17 @@ fn is_inside(text: &[u8], part: Range<usize>, name: &str) -> bool {
     (1..=MAX_TOPIC_NAME_BYTES).contains(&name.len()) && text.get(around).is_some_and(contains)
 }
 
-/// Returns the first word that looks like the name of a size limit, such as `max-message-bytes` or `maxEventSize`.
-fn size_setting(text: &str) -> Option<String> {
-    let words = text.split(|c: char| !c.is_ascii_alphanumeric() && !"._-".contains(c));
-    let mut words = words
-        .map(|word| word.trim_matches(['.', '-']))
-        .filter(|word| word.len() <= 64);
-    let is_setting = |word: &&str| {
-        let word = word.to_ascii_lowercase();
-        let has = |parts: &[&str]| parts.iter().any(|part| word.contains(part));
-        has(&["max", "limit"]) && has(&["size", "bytes"]) && !has(&["exceed", "error", "exception"])
-    };
-    words.find(is_setting).map(str::to_owned)
+/// Returns the first name of a size limit, such as `max-message-bytes` or `maxEventSize`. The text has no whitespace, so only
+/// known words can begin a name.
+fn size_setting(text: &[u8]) -> Option<String> {
+    const PATTERN: &str = concat!(
+        r"((batch|buffer|chunk|event|fetch|message|record|request)[._-])?",
+        r"(max|limit)([._-][a-z]{1,16}){0,3}?[._-](bytes|size)|",
+        r"[mM]ax([A-Z][a-z]{1,16}){0,3}?(Bytes|Size)",
+    );
+    static SETTING: LazyLock<Option<Regex>> = LazyLock::new(|| Regex::new(PATTERN).ok());
+    let name = SETTING.as_ref()?.find(text)?;
+    Some(String::from_utf8_lossy(name.as_bytes()).into_owned())
 }
 
 /// Returns the length of a message without any later message of sizegate, whose fields are not its own.

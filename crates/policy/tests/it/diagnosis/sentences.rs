@@ -43,6 +43,7 @@ const CASES: &[(&str, &str, &str, &str)] = &[
     ("Error: $FETCH at /app/node_modules/kafka-node/lib/protocol/protocol.js:1:2", "consumer", "fetchMaxBytes", "Scala"),
     ("kafka.common.MessageSizeTooLargeException: $FETCH", "consumer", "fetch.message.max.bytes", "fetchMaxBytes"),
     ("[CDC:ErrMessageTooLarge]message is too large", "", "a size limit of its own", "max.request.size"),
+    ("dropped: the row is too large for maxEvent\n  Size", "", "names maxEventSize", "max.request.size"),
     ("dropped: the row is too large for max-message-bytes=1048588", "", "names max-message-bytes", "max.request.size"),
     ("Event of 2097152 bytes exceeds maxEventSize", "", "names maxEventSize", "batch.size"),
     ("No such configuration property: \"max.request.bytes\"", "", "called message.max.bytes", "refused the record"),
