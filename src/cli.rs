@@ -24,6 +24,7 @@ mod batches;
 pub mod check;
 pub mod claim;
 mod client_listener;
+mod clock;
 mod commands;
 pub mod completions;
 mod divert;

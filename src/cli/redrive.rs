@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 pub(super) use self::origin::{Identity, Origin, is_earlier_topic, timestamp_ms};
 pub(super) use self::report::{Redrivable, RedriveOutcome, abridged, report};
-pub(super) use self::scope::{Scope, now_ms};
+pub(super) use self::scope::Scope;
 pub(super) use self::withheld::{Omitted, Withheld};
 
 /// Runs `write` together with the control plane, which drives its producer. `write` must await each record before the next.

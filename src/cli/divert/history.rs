@@ -9,7 +9,8 @@ use uuid::Uuid;
 
 use super::copy::{DivertedRecord, RedrivenRecord};
 use super::selection::Selection;
-use crate::cli::redrive::{Identity, Origin, now_ms};
+use crate::cli::clock::now_ms;
+use crate::cli::redrive::{Identity, Origin};
 
 /// The time by which a producer's clock is assumed to be ahead at most. It covers a clock that is set to any local time.
 const MAX_CLOCK_SKEW_MS: i64 = 24 * 60 * 60 * 1000;

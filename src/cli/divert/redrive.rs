@@ -26,9 +26,8 @@ use super::side_topics::{SideTopics, read_again};
 use super::with_comparison;
 use crate::cli::batches::Source;
 use crate::cli::claim::Common;
-use crate::cli::redrive::{
-    Origin, Redrivable, RedriveOutcome, Withheld, now_ms, report, with_producer,
-};
+use crate::cli::clock::now_ms;
+use crate::cli::redrive::{Origin, Redrivable, RedriveOutcome, Withheld, report, with_producer};
 
 /// Arguments of `divert redrive`.
 #[derive(Debug, Args)]

@@ -10,6 +10,8 @@ use sizegate_protocol::vocabulary::{Codec, Gate, Limit, LimitSource};
 use sizegate_protocol::wire::record_batch::{ATTRIBUTES_AT, LOG_OVERHEAD_BYTES};
 use sizegate_proxy::Shared;
 
+use crate::cli::clock::now_ms;
+
 /// The largest limit that is probed, because each step is sent several times.
 const MAX_LIMIT_BYTES: u64 = 64 << 20;
 /// The gates whose limits a single record can meet exactly.
@@ -243,11 +245,6 @@ fn compressed(codec: Codec, plain: &[u8]) -> Option<Vec<u8>> {
     let mut encoder = Encoder::new(Encoding::of(codec, &[])).ok()?;
     encoder.write(plain).ok()?;
     encoder.finish().ok()
-}
-
-fn now_ms() -> i64 {
-    let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-    i64::try_from(since.unwrap_or_default().as_millis()).unwrap_or(i64::MAX)
 }
 
 fn int32(n: usize) -> i32 {

@@ -5,6 +5,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use clap::Args;
 use sizegate_protocol::text::rfc3339;
 
+use crate::cli::clock::epoch_ms;
+
 /// The arguments shared by the commands that list and redrive records.
 #[derive(Debug, Default, Args)]
 pub(in crate::cli) struct Scope {
@@ -52,16 +54,6 @@ impl Scope {
     }
 }
 
-/// Returns the current time in milliseconds since the Unix epoch.
-pub(in crate::cli) fn now_ms() -> i64 {
-    epoch_ms(SystemTime::now())
-}
-
-fn epoch_ms(time: SystemTime) -> i64 {
-    let since_epoch = time.duration_since(UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(since_epoch.as_millis()).unwrap_or(i64::MAX)
-}
-
 fn time_text(ms: i64) -> String {
     let time = UNIX_EPOCH.checked_add(Duration::from_millis(ms.unsigned_abs()));
     rfc3339(time.unwrap_or(UNIX_EPOCH))
@@ -80,6 +72,7 @@ fn parse_time_ms(text: &str) -> Result<i64, &'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cli::clock::now_ms;
 
     #[test]
     fn a_period_includes_its_start_and_excludes_its_end() {
