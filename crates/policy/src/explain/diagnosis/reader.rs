@@ -93,7 +93,7 @@ impl Found {
             .filter(|software| !software.is_empty())
     }
 
-    /// Identifies the client. What sizegate recorded about it outranks the signs in the text.
+    /// Identifies the client. The client id and software that sizegate recorded take precedence over hints in the text.
     fn identify(&mut self, text: &[u8], libraries: &[Library], given_topic: &str) {
         let (client_id, software) = (
             self.text(Fact::ClientId).unwrap_or_default(),

@@ -1,4 +1,4 @@
-//! What a message says about its client and its batch outranks every assumption, and the advice suits that client.
+//! Facts in a message about its client and its batch take precedence over assumptions, and the advice suits that client.
 
 use sizegate_policy::explain::{Diagnosis, Question, diagnose};
 
