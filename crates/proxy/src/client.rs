@@ -48,13 +48,6 @@ impl ClientInfo {
         Library::of(software, self.client_id.as_deref())
     }
 
-    /// Returns the library whose settings a remedy names. Only kafka-go sends neither a software name nor a client id by
-    /// default.
-    pub(crate) fn advised_library(&self) -> Option<Library> {
-        let is_anonymous = self.software.is_none() && self.client_id_text().is_empty();
-        self.library().or(is_anonymous.then_some(Library::KafkaGo))
-    }
-
     /// Returns whether the client is known to resend the other records of a batch that is refused as too large.
     pub(crate) fn splits_refused_batches(&self, is_idempotent: bool) -> bool {
         let version = self

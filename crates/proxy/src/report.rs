@@ -60,7 +60,7 @@ impl Shared {
                 .as_deref()
                 .or(topic.policy.remedy.as_deref())
                 .or(to_compress.as_deref()),
-            (client.advised_library(), client.framework()),
+            (client.library(), client.framework()),
         )
     }
 

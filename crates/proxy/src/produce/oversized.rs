@@ -235,7 +235,7 @@ pub(crate) fn refuse_oversized(
             violation,
             None,
             None,
-            (client.advised_library(), client.framework()),
+            (client.library(), client.framework()),
         );
         shared.report(&refusal, error_code, false, None, client);
         let mut result = PartitionResult::refused(partition, error_code, refusal.text, Vec::new());

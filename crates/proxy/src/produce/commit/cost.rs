@@ -132,7 +132,7 @@ impl Evaluator {
             violation.clone(),
             Some(*facts),
             topic.policy.remedy.as_deref().or(to_compress.as_deref()),
-            (client.advised_library(), client.framework()),
+            (client.library(), client.framework()),
         )
         .with_note(&note, ("diverted_records", records));
         let report = Report {
