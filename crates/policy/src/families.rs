@@ -12,6 +12,7 @@ mod records;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use gaps::own_limits;
 pub use gaps::{Gap, LimitOwner, decompression_gap, gaps, is_aligned};
 pub use limits::ReachableMember;
 pub use records::MemberRecords;

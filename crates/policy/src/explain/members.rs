@@ -1,15 +1,17 @@
-//! Checks whether the record would fit its topic's retry and dead-letter topics.
+//! Checks whether the record would fit its topic's retry and dead-letter topics, and keeps those in step with raised limits.
 
 use sizegate_config::Redeem;
-use sizegate_config::families::Membership;
+use sizegate_config::families::{Family, Membership};
 use sizegate_protocol::text::grouped;
-use sizegate_protocol::vocabulary::{Action, Gate};
+use sizegate_protocol::vocabulary::{Action, Gate, LimitSource};
 
 use super::case::Case;
+use super::changes::{Cure, Target};
 use super::checks::Prediction;
 use super::limits::setting_name;
-use crate::families::MemberRecords;
+use crate::families::{Gap, LimitOwner, MemberRecords, gaps, own_limits};
 use crate::findings::Commands;
+use crate::{ClientRules, LearnedBatchLimit};
 
 /// The ways in which a record does not fit the members of its family.
 #[derive(Default)]
@@ -101,4 +103,45 @@ pub(super) fn misfits(case: &Case<'_>, prediction: &Prediction) -> Misfits {
         }
     }
     found
+}
+
+/// Returns the cures that close an enforced family's gaps wherever `changed` lets its main topic accept larger records than
+/// `original`. Without them, sizegate would refuse the topic's change or lower its new limit, and `align` would fail.
+pub(super) fn cures(original: &Case<'_>, changed: &Case<'_>) -> Vec<Cure> {
+    let policy = changed.facts.policy;
+    // A member without a rule of its own is raised in the rule of its main topic.
+    let owner = policy.rule_owner(&changed.question.topic, &ClientRules::default());
+    let mut cures = Vec::new();
+    for reach in policy.reachable_members(owner, Family::enforces) {
+        let (main, member) = (&*reach.family.main, &*reach.member.topic);
+        let gaps_in =
+            |case: &Case<'_>| gaps(case.facts.policy, main, member, |name| learned(case, name));
+        let before = gaps_in(original);
+        let has_grown = |gap: &Gap| {
+            before.iter().any(|old| {
+                (old.gate, old.holder) == (gap.gate, gap.holder) && old.main_bytes < gap.main_bytes
+            })
+        };
+        let widened = gaps_in(changed)
+            .into_iter()
+            .filter(|gap| gap.is_open() && has_grown(gap));
+        cures.extend(widened.filter_map(|gap| close(changed, (main, member), &gap)));
+    }
+    cures
+}
+
+/// Returns the cure for one gap.
+fn close(case: &Case<'_>, (main, member): (&str, &str), gap: &Gap) -> Option<Cure> {
+    let needed_bytes = gap.member_bytes.saturating_add(gap.missing_bytes?);
+    if gap.holder == LimitOwner::Writer {
+        return Some(Cure::Raise(Target::Writer(main.to_owned()), needed_bytes));
+    }
+    let mut limits = own_limits(case.facts.policy, member, learned(case, member)).into_iter();
+    let limit = limits.find(|limit| limit.gate == gap.gate)?;
+    Some(Cure::of_limit(&limit, member, needed_bytes, 1))
+}
+
+fn learned(case: &Case<'_>, topic: &str) -> Option<LearnedBatchLimit> {
+    let bytes = (case.facts.batch_limit_of)(topic)?;
+    Some(LearnedBatchLimit::own((bytes, LimitSource::Topic)))
 }

@@ -57,6 +57,19 @@ pub fn is_aligned(records: MemberRecords, gaps: &[Gap]) -> Option<bool> {
         .then_some(true)
 }
 
+/// Returns a topic's limits before they are lowered for its members. `learned` is its limit at the broker, which applies
+/// regardless of the configuration.
+pub(crate) fn own_limits(
+    policy: &Policy,
+    topic: &str,
+    learned: Option<LearnedBatchLimit>,
+) -> Vec<Limit> {
+    let mut own = policy.base_policy(topic);
+    own.inherits = true;
+    let inside = own.inside_limits().iter().cloned();
+    own.batch_limit(learned).into_iter().chain(inside).collect()
+}
+
 /// Compares the own limits of a main topic and a member, gate by gate. Skips gates at which the member is unlimited or
 /// a limit is unknown. `learned` returns a topic's own limit at the broker.
 pub fn gaps(
@@ -66,14 +79,7 @@ pub fn gaps(
     learned: impl Fn(&str) -> Option<LearnedBatchLimit>,
 ) -> Vec<Gap> {
     let headroom = policy.families().headroom_bytes();
-    let limits_of = |topic: &str| {
-        let mut own = policy.base_policy(topic);
-        // The broker enforces the topic's limit regardless of the configuration.
-        own.inherits = true;
-        let batch = own.batch_limit(learned(topic));
-        let deep = own.inside_limits().iter().cloned();
-        batch.into_iter().chain(deep).collect::<Vec<_>>()
-    };
+    let limits_of = |topic: &str| own_limits(policy, topic, learned(topic));
     let of_main = limits_of(main);
     let largest_batch = policy.largest_failed_batch(main, member);
     let main_bytes = |gate: Gate| {

@@ -9,11 +9,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kafka_protocol::messages::{ApiKey, ProduceRequest};
 use serde_json::{Value, json};
+use sizegate_policy::LearnedBatchLimit;
 use sizegate_policy::explain::{
     Answer, Change, CheckOutcome, ExplainInputs, Party, Producer, Question, answer_for, diagnose,
 };
+use sizegate_policy::families::{Gap, gaps};
 use sizegate_protocol::error_code::{INVALID_RECORD, MESSAGE_TOO_LARGE, POLICY_VIOLATION};
-use sizegate_protocol::vocabulary::Codec;
+use sizegate_protocol::vocabulary::{Codec, LimitSource};
 use sizegate_test_support::inspect::make::text;
 use sizegate_test_support::scripted::Broker;
 use sizegate_test_support::{Part, Random, Record, batch};
@@ -349,6 +351,32 @@ impl Case {
         }
     }
 
+    /// Returns how far each limit of the dead-letter topic and of its producer falls short of the main topic's records.
+    fn missing_bytes(&self) -> BTreeMap<String, u64> {
+        if !self.topics.contains_key("orders-dlt") {
+            return BTreeMap::new();
+        }
+        let learned = |name: &str| {
+            Some(LearnedBatchLimit::own((
+                self.topics[name],
+                LimitSource::Topic,
+            )))
+        };
+        let all = gaps(
+            &self.start().proxy.shared.policy.load(),
+            "orders",
+            "orders-dlt",
+            learned,
+        );
+        let entry = |gap: Gap| {
+            (
+                format!("{} {}", gap.holder, gap.gate),
+                gap.missing_bytes.unwrap_or(u64::MAX),
+            )
+        };
+        all.into_iter().map(entry).collect()
+    }
+
     /// Checks the prediction and the advice. Returns the outcome, or `None` if an answer that admits its doubt was wrong.
     fn check(mut self) -> Option<Outcome> {
         let (answer, outcome, error) = self.run();
@@ -388,7 +416,14 @@ impl Case {
             );
         }
         if found.refused_by.is_some() {
+            let before = self.missing_bytes();
             answer.changes.iter().for_each(|change| self.apply(change));
+            for (gap, bytes) in self.missing_bytes() {
+                assert!(
+                    bytes <= before.get(&gap).copied().unwrap_or(0),
+                    "the advice has widened {gap}: {context}"
+                );
+            }
             if let (_, Outcome::Refused(party), error) = self.run() {
                 assert!(
                     context.contains("guessed"),

@@ -5,7 +5,6 @@
 
 use std::sync::Arc;
 
-use sizegate_config::families::Family;
 use sizegate_config::{
     BatchLimit, Config, ConfiguredLimit, Limits, MemoryLimit, Rule, TopicPattern,
 };
@@ -18,9 +17,8 @@ use crate::explain::case::{Case, Producer};
 use crate::explain::checks::CheckOutcome::{Diverts, MayRefuse, Offloads, Refuses, Unknown};
 use crate::explain::checks::{Party, Prediction, predict};
 use crate::explain::{EstimatedRecord, ExplainInputs, Question, members, text};
-use crate::families::gaps;
 use crate::findings::{Commands, Setting, SettingSource, TopicFacts};
-use crate::{ClientRules, LearnedBatchLimit, Policy};
+use crate::{ClientRules, Policy};
 
 /// The maximum number of limits to raise. A family of ten topics with every gate needs fewer.
 const MAX_ROUNDS: usize = 128;
@@ -59,7 +57,7 @@ pub(in crate::explain) fn solve(
         let record = &prediction.record;
         if !cures.any(|cure| draft.apply(cure, record))
             && !draft
-                .member_cures()
+                .inspect(|changed| members::cures(case, changed))
                 .into_iter()
                 .any(|cure| draft.apply(cure, record))
         {
@@ -202,43 +200,6 @@ impl Draft<'_> {
             *setting = planned(Target::Topic(name.to_owned(), key)).or(setting.take());
         }
         Some(topic)
-    }
-
-    /// Returns the cures that let the members of each raised topic keep up with it. sizegate refuses a topic's change that
-    /// widens a gap in an enforced family.
-    fn member_cures(&self) -> Vec<Cure> {
-        let learned = |name: &str| self.topic(name)?.batch_limit().map(LearnedBatchLimit::own);
-        self.inspect(|case| {
-            let policy = case.facts.policy;
-            let raised = self.plan.values.keys().filter_map(|target| match target {
-                Target::Topic(name, TopicKey::Message | TopicKey::Segment) => {
-                    policy.families().of_main(name)
-                }
-                _ => None,
-            });
-            let cures = |family: &Family| -> Vec<Cure> {
-                let cure = |member: &str| {
-                    let gaps = gaps(policy, &family.main, member, learned);
-                    let gap = gaps
-                        .iter()
-                        .find(|gap| gap.gate == Gate::Batch && gap.is_open())?;
-                    let mut own = policy.base_policy(member);
-                    own.inherits = true;
-                    let needed_bytes = gap.member_bytes.saturating_add(gap.missing_bytes?);
-                    Some(Cure::of_limit(
-                        &own.batch_limit(learned(member))?,
-                        member,
-                        needed_bytes,
-                        1,
-                    ))
-                };
-                family
-                    .enforced()
-                    .filter_map(|member| cure(&member.topic))
-                    .collect()
-            };
-            raised.flat_map(cures).collect()
-        })
     }
 
     /// Applies a cure, and returns whether that has changed anything.

@@ -1,6 +1,6 @@
 //! The advised changes work one at a time through the proxy, in their order, and are complete: after exactly those changes,
-//! a real client delivers the record and its dead letter. The proxy crate's `predictions` test has many more cases,
-//! without real clients.
+//! a real client delivers the record and its dead letter, and an aligned family is still aligned. The proxy crate's
+//! `predictions` test has many more cases, without real clients.
 
 use serde_json::{Value, json};
 use sizegate_test_support::random::Random;
@@ -83,7 +83,7 @@ fn case(kafka: &Kafka, random: &mut Random, index: usize) -> Case {
 }
 
 /// Returns a case whose family is aligned and whose rule bounds both topics, so that most orders of its changes are refused.
-fn aligned_family(kafka: &Kafka) -> Case {
+fn aligned_family(kafka: &Kafka, limits: &Value, writer_bytes: u64) -> Case {
     let main = kafka.topic("advised", 1, &[]);
     let member = kafka
         .create_topic(
@@ -95,15 +95,15 @@ fn aligned_family(kafka: &Kafka) -> Case {
         .name;
     let config = json!({
         "listener": {"frame_bytes": 100_000_000},
-        "rules": [{"name": "bounds", "topics": [main.name, member], "topic_config": {"max_message_bytes": {"max": "2MiB"}}}],
-        "families": {"members": [{"main": main.name, "dead_letter": [member], "alignment": "enforce"}]},
+        "rules": [{"name": "bounds", "topics": [main.name, member], "limits": limits, "topic_config": {"max_message_bytes": {"max": "2MiB"}}}],
+        "families": {"members": [{"main": main.name, "dead_letter": [member], "alignment": "enforce", "writer_max_request_size": writer_bytes}]},
     });
     Case {
         topic: main,
         config,
         client: CLIENTS[0],
         value_bytes: 2_000_000,
-        writer_bytes: 1_048_576,
+        writer_bytes,
     }
 }
 
@@ -220,13 +220,23 @@ fn is_delivered(kafka: &Kafka, case: &Case) -> bool {
     !sent.where_is("ok", true).is_empty() && kafka.latest_offset(&case.topic.name, 0) == 1
 }
 
+fn run(kafka: &Kafka, case: &Case, arguments: &[&str]) -> command::Ran {
+    let mut config = case.config.clone();
+    config["cluster"] = json!({"bootstrap_servers": [kafka.bootstrap()]});
+    command::sizegate(arguments, &config.to_string())
+}
+
+#[track_caller]
+fn assert_aligned(kafka: &Kafka, case: &Case) {
+    let ran = run(kafka, case, &["align"]);
+    assert_eq!(ran.code, 0, "{}: {ran:?}", case.config);
+}
+
 #[test]
 fn a_record_is_delivered_after_exactly_the_advised_changes() {
     let kafka = Kafka::shared("4.4.0");
     let mut random = Random(43);
     let explain = |case: &Case, output: &str| {
-        let mut config = case.config.clone();
-        config["cluster"] = json!({"bootstrap_servers": [kafka.bootstrap()]});
         let (value, limit) = (case.value_bytes.to_string(), case.client.1.to_string());
         let arguments = [
             "explain",
@@ -240,12 +250,20 @@ fn a_record_is_delivered_after_exactly_the_advised_changes() {
             "--output",
             output,
         ];
-        command::sizegate(&arguments, &config.to_string())
+        run(kafka, case, &arguments)
     };
     let mut cases: Vec<Case> = (0..CASES)
         .map(|index| case(kafka, &mut random, index))
         .collect();
-    cases.push(aligned_family(kafka));
+    cases.push(aligned_family(kafka, &json!({}), 1_200_000));
+    cases.push(aligned_family(
+        kafka,
+        &json!({"record_bytes": "256KiB"}),
+        1_048_576,
+    ));
+    cases[CASES..]
+        .iter()
+        .for_each(|case| assert_aligned(kafka, case));
     let mut kinds = std::collections::BTreeSet::new();
     for case in &mut cases {
         let text = explain(case, "table").out;
@@ -264,6 +282,9 @@ fn a_record_is_delivered_after_exactly_the_advised_changes() {
         7,
         "the cases need every kind of change: {kinds:?}"
     );
+    cases[CASES..]
+        .iter()
+        .for_each(|case| assert_aligned(kafka, case));
     for case in &cases {
         assert!(
             is_delivered(kafka, case),
