@@ -1,8 +1,8 @@
 //! Finds cluster settings that conflict with each other or with the configuration.
 //!
 //! [`facts`] holds the settings read from the cluster, each with the chain of values that it overrides. [`find`] runs
-//! the checks, which have one module per subject. [`acknowledge`] filters out accepted findings, and
-//! [`plan`](align::plan) computes the changes that align families. `check --cluster` and `align` print the results.
+//! the checks, which have one module per subject, and reports each cause once. [`acknowledge`] filters out accepted findings,
+//! and [`plan`](align::plan) computes the changes that align families. `check --cluster` and `align` print the results.
 //!
 //! Invariant: every finding names its subject (topic, broker or rule), the values and their sources, the consequence
 //! and the fix. A setting that could not be read is never assumed to be correct.
@@ -11,15 +11,16 @@ pub mod access;
 mod acknowledged;
 pub mod align;
 mod brokers;
+mod causes;
 pub mod claims;
 mod commands;
 mod configured;
 mod divert;
 pub mod facts;
 mod families;
+mod fix;
 pub mod governed;
 mod internal_topics;
-mod merged;
 mod prerequisites;
 #[cfg(test)]
 mod tests;
@@ -35,7 +36,6 @@ pub use facts::{
     TopicRetention, UnreadFact,
 };
 pub use internal_topics::{InternalTopicOwner, internal_topic_owner};
-pub use merged::merge_by_cause;
 use serde::Serialize;
 use sizegate_config::Config;
 use sizegate_protocol::vocabulary::{
@@ -44,6 +44,8 @@ use sizegate_protocol::vocabulary::{
     labelled,
 };
 
+use self::causes::{Occurrence, by_cause};
+use self::fix::Fix;
 use crate::{LearnedBatchLimit, Limit, Policy, TopicPolicy};
 
 labelled! {
@@ -235,23 +237,25 @@ impl<'a> Comparison<'a> {
     }
 }
 
-/// Returns all findings, sorted by severity (errors first), check and topic.
+/// Returns one finding for each cause, sorted by severity (errors first), check and topic.
 pub fn find(comparison: &Comparison<'_>) -> Vec<Finding> {
     find_with_access(comparison, &access::AccessFacts::default())
 }
 
 /// Returns the findings of [`find`] together with those about bootstrap servers and ACLs.
 pub fn find_with_access(comparison: &Comparison<'_>, facts: &access::AccessFacts) -> Vec<Finding> {
-    let mut found = Vec::new();
+    let mut occurrences = Vec::new();
+    families::find(comparison, &mut occurrences);
+    topics::find(comparison, &mut occurrences);
+    divert::find(comparison, facts, &mut occurrences);
+    governed::find(comparison, &mut occurrences);
+    claims::find(comparison, &mut occurrences);
+    let mut found = by_cause(occurrences, &comparison.config.ignore);
     access::find(comparison, facts, &mut found);
-    families::find(comparison, &mut found);
-    topics::find(comparison, &mut found);
+    families::find_in_declarations(comparison, &mut found);
     brokers::find(comparison, &mut found);
     configured::find(comparison, &mut found);
-    divert::find(comparison, facts, &mut found);
     internal_topics::find(comparison, &mut found);
-    governed::find(comparison, &mut found);
-    claims::find(comparison, &mut found);
     found.sort_by(|a, b| {
         let key = |finding: &Finding| (finding.severity, finding.rule);
         key(a).cmp(&key(b)).then_with(|| a.topics.cmp(&b.topics))

@@ -9,7 +9,7 @@ use sizegate_config::{Config, Ignore, TopicPattern};
 use sizegate_net::Connector;
 use sizegate_policy::findings::{
     Acknowledged, ClusterFacts, Commands, Comparison, Finding, Severity, acknowledge,
-    find_with_access, merge_by_cause,
+    find_with_access,
 };
 use sizegate_protocol::text::{counted, grouped, paragraph};
 
@@ -50,12 +50,7 @@ pub(super) fn run(config: &Config, fail_on: FailOn, output: Format) -> ExitCode 
                 .iter()
                 .map(|what| format!("not checked: {what}")),
         );
-        Ok((
-            merge_by_cause(findings),
-            merge_ignored(&ignored),
-            advice,
-            facts,
-        ))
+        Ok((findings, ignored, advice, facts))
     });
     let (findings, ignored, advice, facts) = match found {
         Ok(found) => found,
@@ -88,25 +83,6 @@ pub(super) fn run(config: &Config, fail_on: FailOn, output: Format) -> ExitCode 
         }
     }
     ExitCode::from(exit)
-}
-
-/// Merges the ignored findings that have one cause and one reason.
-fn merge_ignored(ignored: &[Acknowledged]) -> Vec<Acknowledged> {
-    let merge = |same: &[Acknowledged]| {
-        let reason = same
-            .first()
-            .map(|first| first.reason.clone())
-            .unwrap_or_default();
-        let findings = merge_by_cause(same.iter().map(|known| known.finding.clone()).collect());
-        findings.into_iter().map(move |finding| Acknowledged {
-            finding,
-            reason: reason.clone(),
-        })
-    };
-    ignored
-        .chunk_by(|first, second| first.reason == second.reason)
-        .flat_map(merge)
-        .collect()
 }
 
 /// Returns the topics that the configuration names exactly. Requesting them by name tells hidden topics from absent

@@ -8,7 +8,6 @@ mod fallback;
 mod holding;
 pub mod keys;
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use sizegate_config::{ClaimCheck, Lifetime};
@@ -18,35 +17,31 @@ pub use self::fallback::{DEFAULT_FALLBACK_SUFFIX, fallback_names};
 use self::fallback::{fallback_settings, missing_fallbacks};
 pub use self::holding::{HolderRole, TicketHolder, holders, redeem_settings, required_retention};
 use super::{
-    CLEANUP_POLICY, ComparedValue, Comparison, Finding, FindingRule, RETENTION_MS, Severity,
-    prerequisites,
+    CLEANUP_POLICY, ComparedValue, Comparison, Finding, FindingRule, Fix, Occurrence, RETENTION_MS,
+    Severity, prerequisites,
 };
 use crate::families::MemberRecords;
 
 /// Advises how to stop issuing tickets that expire, without stranding the existing ones.
-fn stop_expiring(claim: &ClaimCheck, topic: &str) -> String {
-    let store = prerequisites::reference_store(Some(claim));
-    format!(
-        "set `offload: {{lifetime: reference}}` in the rule that offloads {topic}{store}, or stop offloading {topic} with \
-         `action: redeem`. With either, produce its existing large values again before claim_check.retention ends if \
-         they are needed for longer"
+fn stop_expiring(claim: &ClaimCheck, topic: &str) -> Fix {
+    Fix::naming(
+        "set `offload: {lifetime: reference}` in the rule that offloads ",
+        &[topic],
+        &format!(
+            "{}, or stop offloading with `action: redeem`. With either, produce the existing large values again before \
+             claim_check.retention ends if they are needed for longer",
+            prerequisites::reference_store(Some(claim))
+        ),
     )
 }
 
-pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
+pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Occurrence>) {
     let Some(claim) = &comparison.config.claim_check else {
         return;
     };
     let held = holders(comparison, Duration::ZERO);
-    // Many topics may share a fallback topic.
-    let mut reported = BTreeSet::new();
     for holder in &held {
-        let findings = retention_findings(comparison, claim, holder);
-        if !findings.is_empty()
-            && (holder.role != HolderRole::Fallback || reported.insert(&holder.holder))
-        {
-            found.extend(findings);
-        }
+        found.extend(retention_findings(comparison, claim, holder));
     }
     found.extend(missing_fallbacks(comparison, claim, &held));
     inline_members(comparison, found);
@@ -57,7 +52,7 @@ fn retention_findings(
     comparison: &Comparison<'_>,
     claim: &ClaimCheck,
     holder: &TicketHolder<'_>,
-) -> Vec<Finding> {
+) -> Vec<Occurrence> {
     // No retention covers a topic that keeps records indefinitely. Such a topic is accepted once it receives no
     // further tickets that expire.
     let is_offloaded_by_age = comparison.policy.offloading_by_age(holder.topic).is_some();
@@ -76,28 +71,27 @@ fn retention_findings(
             && need.cover() == RetentionCoverage::Short
             && (is_offloaded_by_age || need.needed.is_some())
     });
-    let finding = |need| {
-        Finding {
-        also: (!is_offloaded_by_age).then(|| {
-            format!(
-                "If these tickets were issued with `lifetime: reference`, declare that in a rule for {} with `action: \
-                 redeem` and `offload: {{lifetime: reference}}`",
-                holder.topic
-            )
-        }).filter(|_| claim.reference_store.is_some()),
+    let declare = || {
+        Fix::naming(
+            "If these tickets were issued with `lifetime: reference`, declare that in a rule for ",
+            &[holder.topic],
+            " with `action: redeem` and `offload: {lifetime: reference}`",
+        )
+    };
+    let finding = |need| Occurrence {
+        also: (!is_offloaded_by_age && claim.reference_store.is_some()).then(declare),
         ..short_retention(claim, holder, &need)
-    }
     };
     short.map(finding).into_iter().collect()
 }
 
 /// Finds a compacted topic whose lost records would be skipped, which silently changes the latest value of their keys.
-fn compacted_fallback(claim: &ClaimCheck, holder: &TicketHolder<'_>) -> Option<Finding> {
+fn compacted_fallback(claim: &ClaimCheck, holder: &TicketHolder<'_>) -> Option<Occurrence> {
     let settings = fallback_settings(claim);
     if holder.role != HolderRole::Own || settings.is_empty() {
         return None;
     }
-    Some(Finding {
+    Some(Occurrence {
         severity: Severity::Error,
         rule: FindingRule::ClaimCompactedFallback,
         topics: vec![holder.holder.to_string()],
@@ -105,20 +99,13 @@ fn compacted_fallback(claim: &ClaimCheck, holder: &TicketHolder<'_>) -> Option<F
             .iter()
             .map(|key| ComparedValue::new("claim_check.fallback", key, "fallback", "config"))
             .collect(),
-        why: format!(
-            "If consumers of {} skipped a record whose object is lost, they would treat the key's previous value as \
-             its latest. sizegate therefore holds them at that record instead of using the fallback topic.",
-            holder.holder
-        ),
-        fix: format!(
-            "Set claim_check: {{fallback: {{{}}}}} (or pass), or {}",
-            settings
-                .iter()
-                .map(|key| format!("{key}: hold"))
-                .collect::<Vec<_>>()
-                .join(", "),
-            stop_expiring(claim, holder.topic)
-        ),
+        why: "If the topic's consumers skipped a record whose object is lost, they would treat the key's previous value as \
+              its latest. sizegate therefore holds them at that record instead of using the fallback topic."
+            .to_owned(),
+        fix: stop_expiring(claim, holder.topic).introduced_by(&format!(
+            "Set claim_check: {{fallback: {{{}}}}} (or pass), or ",
+            Vec::from_iter(settings.iter().map(|key| format!("{key}: hold"))).join(", "),
+        )),
         also: None,
     })
 }
@@ -127,20 +114,18 @@ fn compacted(
     comparison: &Comparison<'_>,
     claim: &ClaimCheck,
     holder: &TicketHolder<'_>,
-) -> Finding {
+) -> Occurrence {
     let why = match holder.role {
         HolderRole::Fallback => {
             "The fallback topic is compacted and keeps only the latest record of each key. If two values with the \
              same key are lost, only one is recorded."
-                .to_owned()
         }
-        _ => format!(
-            "A compacted topic keeps the latest record of each key indefinitely, but the objects of {} expire. The \
-             tickets of its oldest keys will refer to deleted objects.",
-            holder.topic
-        ),
+        _ => {
+            "A compacted topic keeps the latest record of each key indefinitely, but the objects of its tickets expire. The \
+             tickets of its oldest keys will refer to deleted objects."
+        }
     };
-    Finding {
+    Occurrence {
         severity: Severity::Error,
         rule: FindingRule::ClaimCompacted,
         topics: vec![holder.holder.to_string()],
@@ -150,17 +135,14 @@ fn compacted(
             "compact",
             "topic",
         )],
-        why,
+        why: why.to_owned(),
         fix: match holder.role {
-            HolderRole::Own => format!(
-                "Remove `compact` from the cleanup.policy of {}, or {}",
-                holder.topic,
-                stop_expiring(claim, holder.topic)
-            ),
-            _ => comparison.commands().set_cleanup(&holder.holder, "delete"),
+            HolderRole::Own => stop_expiring(claim, holder.topic)
+                .introduced_by("Remove `compact` from the topic's cleanup.policy, or "),
+            _ => comparison.stop_compacting(&holder.holder),
         },
         also: matches!(holder.role, HolderRole::Member(_) | HolderRole::Copy)
-            .then(|| format!("Alternatively, {}", stop_expiring(claim, holder.topic))),
+            .then(|| stop_expiring(claim, holder.topic).introduced_by("Alternatively, ")),
     }
 }
 
@@ -168,7 +150,7 @@ fn short_retention(
     claim: &ClaimCheck,
     holder: &TicketHolder<'_>,
     need: &RetentionRequirement,
-) -> Finding {
+) -> Occurrence {
     let retention = holder.kept.retention_ms.as_ref();
     let values = vec![
         ComparedValue::new(
@@ -189,32 +171,31 @@ fn short_retention(
             let needed = format_days(needed);
             (
                 format!(
-                    "A ticket can remain in {} for retention.ms plus segment.ms. With one day for clock skew, its \
+                    "A ticket can remain in the topic for retention.ms plus segment.ms. With one day for clock skew, its \
                      object is needed for {needed}, but is only guaranteed to be kept for {}.",
-                    holder.holder,
                     format_days(claim.retention)
                 ),
-                format!(
-                    "Set claim_check: {{retention: {needed}}}, and make the store's lifecycle expiry at least as long; \
-                     or offload {} with `lifetime: reference`{}",
-                    holder.topic,
-                    prerequisites::reference_store(Some(claim))
+                Fix::naming(
+                    &format!(
+                        "Set claim_check: {{retention: {needed}}}, and make the store's lifecycle expiry at least as long; \
+                         or offload "
+                    ),
+                    &[holder.topic],
+                    &format!(
+                        " with `lifetime: reference`{}",
+                        prerequisites::reference_store(Some(claim))
+                    ),
                 ),
             )
         }
         None => (
-            format!(
-                "{} keeps records indefinitely, but the objects of {} expire.",
-                holder.holder, holder.topic
-            ),
-            format!(
-                "Set a finite retention.ms on {}, or {}",
-                holder.holder,
-                stop_expiring(claim, holder.topic)
-            ),
+            "The topic keeps records indefinitely, but the objects of its tickets expire."
+                .to_owned(),
+            stop_expiring(claim, holder.topic)
+                .introduced_by("Set a finite retention.ms on the topic, or "),
         ),
     };
-    Finding {
+    Occurrence {
         severity: Severity::Error,
         rule: FindingRule::ClaimRetentionShort,
         topics: vec![holder.holder.to_string()],
@@ -247,7 +228,7 @@ pub fn format_days(time: Duration) -> String {
 }
 
 /// Finds family members that do not offload although their main topic does.
-fn inline_members(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
+fn inline_members(comparison: &Comparison<'_>, found: &mut Vec<Occurrence>) {
     for family in comparison.policy.families().all() {
         let Some(main) = comparison.policy.may_offload(&family.main) else {
             continue;
@@ -266,7 +247,7 @@ fn inline_members(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
         if inline.is_empty() {
             continue;
         }
-        found.push(Finding {
+        found.push(Occurrence {
             severity: Severity::Warning,
             rule: FindingRule::ClaimMemberInline,
             values: vec![ComparedValue::new(
@@ -275,16 +256,13 @@ fn inline_members(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
                 main.above_bytes,
                 "config",
             )],
-            why: format!(
-                "A consumer that receives an original value from {} writes it to the retry or dead-letter topic at \
-                 full size. That topic does not offload, so it either refuses the record or stores the whole value.",
-                family.main
-            ),
-            fix: format!(
-                "Add a first rule with `action: offload` for {}, like the rule for {}{}",
-                inline.join(" "),
-                family.main,
-                prerequisites::first_rule(comparison.config, &inline)
+            why: "A consumer that receives an original value from the main topic writes it to the retry or dead-letter topic at \
+                  full size. That topic does not offload, so it either refuses the record or stores the whole value."
+                .to_owned(),
+            fix: Fix::naming(
+                "Add a first rule with `action: offload` for ",
+                &inline,
+                &format!(", like the main topic's rule{}", prerequisites::first_rule(comparison.config, &inline)),
             ),
             topics: inline,
             also: None,

@@ -9,8 +9,8 @@ use sizegate_protocol::text::grouped;
 use super::access::AccessFacts;
 use super::brokers::REQUEST_OVERHEAD_BYTES;
 use super::{
-    AclResource, CLEANUP_POLICY, ComparedValue, Comparison, Finding, FindingRule,
-    MAX_MESSAGE_BYTES, SEGMENT_BYTES, Severity, TopicFacts,
+    AclResource, CLEANUP_POLICY, ComparedValue, Comparison, FindingRule, Fix, MAX_MESSAGE_BYTES,
+    Occurrence, SEGMENT_BYTES, Severity, TopicFacts,
 };
 
 /// The allowance for a batch header and for the headers that sizegate adds to a diverted record.
@@ -84,13 +84,13 @@ fn capacity(comparison: &Comparison<'_>, limit_bytes: u64) -> String {
     )
 }
 
-/// Returns the command that creates a side topic with this limit.
+/// Advises creating a side topic with this limit.
 fn create(
     comparison: &Comparison<'_>,
     side: &str,
     origins: &[&TopicFacts],
     limit_bytes: u64,
-) -> String {
+) -> Fix {
     let mut settings = vec![(MAX_MESSAGE_BYTES, limit_bytes.to_string())];
     let mut segments = comparison
         .facts
@@ -105,7 +105,9 @@ fn create(
         .iter()
         .map(|(key, value)| (*key, value.as_str()))
         .collect();
-    comparison.commands().create_topic(side, &settings)
+    Fix::command(side, |side| {
+        comparison.commands().create_topic(side, &settings)
+    })
 }
 
 fn origins_by_side_topic<'a>(comparison: &Comparison<'a>) -> BTreeMap<String, Vec<&'a TopicFacts>> {
@@ -118,7 +120,7 @@ fn origins_by_side_topic<'a>(comparison: &Comparison<'a>) -> BTreeMap<String, Ve
     origins
 }
 
-pub(super) fn find(comparison: &Comparison<'_>, access: &AccessFacts, found: &mut Vec<Finding>) {
+pub(super) fn find(comparison: &Comparison<'_>, access: &AccessFacts, found: &mut Vec<Occurrence>) {
     for (side, origins) in origins_by_side_topic(comparison) {
         found.extend(unusable(comparison, access, &side, &origins));
         found.extend(origins.iter().filter_map(|origin| compacted_origin(origin)));
@@ -135,7 +137,7 @@ fn unusable(
     access: &AccessFacts,
     side: &str,
     origins: &[&TopicFacts],
-) -> Option<Finding> {
+) -> Option<Occurrence> {
     let commands = comparison.commands();
     let origin_bytes = |origin: &&TopicFacts| origin.batch_limit().map(|(bytes, _)| bytes);
     let largest_bytes = origins.iter().filter_map(origin_bytes).max().unwrap_or(0);
@@ -165,7 +167,9 @@ fn unusable(
         _ if is_unwritable => (
             Severity::Error,
             "may not be written by cluster.admin".to_owned(),
-            commands.allow(&["Write", "DescribeConfigs"], AclResource::Topic(side)),
+            Fix::command(side, |side| {
+                commands.allow(&["Write", "DescribeConfigs"], AclResource::Topic(side))
+            }),
         ),
         None => (
             Severity::Error,
@@ -193,11 +197,11 @@ fn unusable(
             (
                 Severity::Warning,
                 format!("accepts only {} bytes", grouped(bytes)),
-                commands.set_topic(side, &raised),
+                comparison.set_topic(side, &raised),
             )
         }
     };
-    Some(Finding {
+    Some(Occurrence {
         severity,
         rule: FindingRule::DivertTopicUnusable,
         topics: origins
@@ -206,21 +210,21 @@ fn unusable(
             .collect(),
         values,
         why: format!(
-            "The side topic {side} {problem}. If a record cannot be diverted, its whole batch is refused."
+            "The side topic {problem}. If a record cannot be diverted, its whole batch is refused."
         ),
         fix,
         also: (!is_unwritable)
-            .then(|| format!("With this limit, {}", capacity(comparison, proposed_bytes))),
+            .then(|| format!("With this limit, {}", capacity(comparison, proposed_bytes)).into()),
     })
 }
 
-fn compacted(topic: &TopicFacts, why: &str, fix: String) -> Option<Finding> {
+fn compacted(topic: &TopicFacts, why: &str, fix: Fix) -> Option<Occurrence> {
     let cleanup = topic
         .kept
         .cleanup
         .as_ref()
         .filter(|cleanup| cleanup.value().compacts)?;
-    Some(Finding {
+    Some(Occurrence {
         severity: Severity::Warning,
         rule: FindingRule::DivertCompacted,
         topics: vec![topic.name.to_string()],
@@ -236,21 +240,17 @@ fn compacted(topic: &TopicFacts, why: &str, fix: String) -> Option<Finding> {
     })
 }
 
-fn compacted_origin(origin: &TopicFacts) -> Option<Finding> {
+fn compacted_origin(origin: &TopicFacts) -> Option<Occurrence> {
     let why = "The topic is compacted. If an update is diverted, the key keeps its old value although the producer is told \
                that the update was delivered.";
     compacted(
         origin,
         why,
-        "Use action: reject for the topic, without a divert section, or offload it with a claim check".to_owned(),
+        "Use action: reject for the topic, without a divert section, or offload it with a claim check".into(),
     )
 }
 
-fn compacted_side_topic(comparison: &Comparison<'_>, side: &TopicFacts) -> Option<Finding> {
+fn compacted_side_topic(comparison: &Comparison<'_>, side: &TopicFacts) -> Option<Occurrence> {
     let why = "The side topic is compacted, so it refuses records without a key and keeps only the last record of each key.";
-    compacted(
-        side,
-        why,
-        comparison.commands().set_cleanup(&side.name, "delete"),
-    )
+    compacted(side, why, comparison.stop_compacting(&side.name))
 }

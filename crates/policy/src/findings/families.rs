@@ -10,14 +10,13 @@ use sizegate_protocol::text::grouped;
 use sizegate_protocol::vocabulary::Codec;
 
 use super::{
-    COMPRESSION_TYPE, ComparedValue, Comparison, Finding, FindingRule, Severity, prerequisites,
+    COMPRESSION_TYPE, ComparedValue, Comparison, Finding, FindingRule, Fix, Occurrence, Severity,
+    by_cause, prerequisites,
 };
 use crate::families::MemberRecords;
 
-pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
-    cycles(comparison, found);
-    let families = comparison.policy.families().all();
-    for family in families {
+pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Occurrence>) {
+    for family in comparison.policy.families().all() {
         let mut of_family = Vec::new();
         for member in &family.members {
             of_family.extend(open_gaps::find(comparison, family, member));
@@ -25,22 +24,42 @@ pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
             uncompressed_too_large(comparison, family, member, &mut of_family);
         }
         found.extend(merge::into_one(of_family, &comparison.config.ignore));
-        for absent in &family.absent {
-            found.push(Finding {
-severity: Severity::Warning,
-rule: FindingRule::FamilyMemberAbsent,
-topics: vec![family.main.to_string()],
-values: vec![ComparedValue::new("families.members", "member", absent.as_str(), "config")],
-why: format!(
-                    "The configuration lists {absent} in the family of {}, but the topic does not exist. If it is \
-                     created automatically, it gets the broker's default limit.",
-                    family.main
-                ),
-                fix: format!("Create {absent} with the limits of {} plus headroom, or correct its name", family.main),
-                also: None,
-            });
-        }
+        found.extend(
+            family
+                .absent
+                .iter()
+                .map(|absent| absent_member(family, absent)),
+        );
     }
+}
+
+fn absent_member(family: &Family, absent: &str) -> Occurrence {
+    let why = "The configuration lists a member of this topic's family that does not exist. If the member is created \
+               automatically, it gets the broker's default limit.";
+    Occurrence {
+        severity: Severity::Warning,
+        rule: FindingRule::FamilyMemberAbsent,
+        topics: vec![family.main.to_string()],
+        values: vec![ComparedValue::new(
+            "families.members",
+            "member",
+            absent,
+            "config",
+        )],
+        why: why.to_owned(),
+        fix: Fix::naming(
+            "Create ",
+            &[absent],
+            " with the main topic's limits plus headroom, or correct the name",
+        ),
+        also: None,
+    }
+}
+
+/// Finds the entries of `families.members` that form a cycle or name no topic.
+pub(super) fn find_in_declarations(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
+    cycles(comparison, found);
+    let families = comparison.policy.families().all();
     let is_reported = |name: &String| families.iter().any(|family| family.absent.contains(name));
     let missing = missing_topics(comparison).into_iter();
     found.extend(missing.filter(|name| !is_reported(name)).map(|name| Finding {
@@ -78,7 +97,7 @@ pub(super) fn missing_topics(comparison: &Comparison<'_>) -> Vec<String> {
     missing
 }
 
-/// Returns one finding for each family with an open gap at one of the members that `is_included` selects.
+/// Reports the open gaps of the members that `is_included` selects.
 pub(super) fn misaligned(
     comparison: &Comparison<'_>,
     is_included: impl Fn(&Member) -> bool,
@@ -92,13 +111,10 @@ pub(super) fn misaligned(
             &[],
         )
     };
-    comparison
-        .policy
-        .families()
-        .all()
-        .iter()
-        .flat_map(of_family)
-        .collect()
+    let families = comparison.policy.families().all().iter();
+    let mut found = by_cause(families.flat_map(of_family), &[]);
+    found.sort_by(|first, second| first.topics.cmp(&second.topics));
+    found
 }
 
 /// Finds cycles of families, in which each topic would need a larger limit than the next.
@@ -135,7 +151,7 @@ fn codec_differs(
     comparison: &Comparison<'_>,
     family: &Family,
     member: &Member,
-    found: &mut Vec<Finding>,
+    found: &mut Vec<Occurrence>,
 ) {
     let (Some(main), Some(own)) = (
         compression_labels(comparison, &family.main),
@@ -149,15 +165,13 @@ fn codec_differs(
     let value = |topic: &str, (label, source): (&'static str, &str)| {
         ComparedValue::new(topic, COMPRESSION_TYPE, label, source)
     };
-    found.push(Finding {
+    found.push(Occurrence {
         severity: Severity::Warning,
         rule: FindingRule::FamilyCodec,
         topics: vec![member.topic.to_string()],
         values: vec![value(&family.main, main), value(&member.topic, own)],
-        why: format!(
-            "The same record has a different stored size in {} than in {}, so it may fit one topic but not the other.",
-            member.topic, family.main
-        ),
+        why: "The same record has a different stored size in the member than in its main topic, so it may fit only one of them."
+            .to_owned(),
         fix: same_codec(comparison, family, member, main.0),
         also: None,
     });
@@ -169,7 +183,7 @@ fn uncompressed_too_large(
     comparison: &Comparison<'_>,
     family: &Family,
     member: &Member,
-    found: &mut Vec<Finding>,
+    found: &mut Vec<Occurrence>,
 ) {
     let is_uncompressed = comparison
         .topic(&family.main)
@@ -199,7 +213,7 @@ fn uncompressed_too_large(
     {
         return;
     }
-    found.push(Finding {
+    found.push(Occurrence {
         severity: Severity::Warning,
         rule: FindingRule::FamilyUncompressed,
         topics: vec![member.topic.to_string()],
@@ -208,18 +222,18 @@ fn uncompressed_too_large(
             ComparedValue::limit(&*member.topic, &own),
         ],
         why: format!(
-            "The limit of {} applies to the compressed size. Dead letters come from a separate producer, which often \
-             does not compress, so a record of more than {} bytes uncompressed may fit {} but not {}. Setting a codec \
-             on the topic does not help, because the broker checks the batch as it arrives.",
-            family.main,
+            "The main topic's limit applies to the compressed size. Dead letters come from a separate producer, which often \
+             does not compress, so a record of more than {} bytes uncompressed may fit the main topic but not this member. \
+             Setting a codec on the topic does not help, because the broker checks the batch as it arrives.",
             grouped(max_bytes),
-            family.main,
-            member.topic
         ),
-        fix: format!(
-            "Set record_bytes: {record_bytes} for {} in the configuration{}, or set compression.type in the producer \
-             that writes to {}",
-            family.main, prerequisites::decoding(comparison.config), member.topic
+        fix: Fix::naming(
+            &format!("Set record_bytes: {record_bytes} for "),
+            &[&family.main],
+            &format!(
+                " in the configuration{}, or set compression.type in the producer that writes the retries and dead letters",
+                prerequisites::decoding(comparison.config)
+            ),
         ),
         also: None,
     });
@@ -227,19 +241,11 @@ fn uncompressed_too_large(
 
 /// Returns the commands that set `compression.type=producer` on both topics. Any other value would trigger the finding
 /// about recompression, because the broker then checks each batch twice.
-fn same_codec(
-    comparison: &Comparison<'_>,
-    family: &Family,
-    member: &Member,
-    of_main: &str,
-) -> String {
+fn same_codec(comparison: &Comparison<'_>, family: &Family, member: &Member, of_main: &str) -> Fix {
     const PRODUCER: &str = "producer";
-    let commands = comparison.commands();
-    let member = commands.set_compression(&member.topic, PRODUCER);
-    if of_main == PRODUCER {
-        member
-    } else {
-        let main = commands.set_compression(&family.main, PRODUCER);
-        format!("{main} && {member}")
+    let mut fix = comparison.set_compression(&member.topic, PRODUCER);
+    if of_main != PRODUCER {
+        fix.merge(comparison.set_compression(&family.main, PRODUCER));
     }
+    fix
 }

@@ -5,8 +5,8 @@
 use sizegate_protocol::vocabulary::{Codec, CompressionType, LimitSource};
 
 use super::{
-    BrokerFacts, ClusterFacts, Comparison, Finding, FindingRule, Setting, SettingSource, Severity,
-    TopicFacts,
+    BrokerFacts, ClusterFacts, Comparison, FindingRule, Occurrence, Setting, SettingSource,
+    Severity, TopicFacts,
 };
 use crate::families::opening::{BatchSettings, TopicChange};
 use crate::topic_config::{
@@ -16,7 +16,7 @@ use crate::topic_config::{
 use crate::{ConfigChange, ConfigRequestKind, ConfigValue, GovernedKey};
 
 /// Finds topics whose configs violate their rule, because they predate it or were set bypassing sizegate.
-pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
+pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Occurrence>) {
     for topic in &comparison.facts.topics {
         let Some(rule) = comparison.policy.rule_for(&topic.name) else {
             continue;
@@ -49,23 +49,22 @@ fn breach_finding(
     topic: &TopicFacts,
     rule: &str,
     breach: &Breach,
-) -> Option<Finding> {
+) -> Option<Occurrence> {
     let key = breach.key.label();
-    let commands = comparison.commands();
     let (bound, fix) = match &breach.fault {
         BreachKind::Above(max_bytes) => (
             super::ComparedValue::new(format!("rule {rule}"), "max", *max_bytes, "config"),
-            commands.set_topic(&topic.name, &[(key, *max_bytes)]),
+            comparison.set_topic(&topic.name, &[(key, *max_bytes)]),
         ),
         BreachKind::Below(min_bytes) => (
             super::ComparedValue::new(format!("rule {rule}"), "min", *min_bytes, "config"),
-            commands.set_topic(&topic.name, &[(key, *min_bytes)]),
+            comparison.set_topic(&topic.name, &[(key, *min_bytes)]),
         ),
         BreachKind::NotAmong(words) => {
             let first = words.split(", ").next().unwrap_or_default();
             (
                 super::ComparedValue::new(format!("rule {rule}"), key, words.as_str(), "config"),
-                commands.set_compression(&topic.name, first),
+                comparison.set_compression(&topic.name, first),
             )
         }
         BreachKind::Unread | BreachKind::Illegible => return None,
@@ -79,7 +78,7 @@ fn breach_finding(
         ConfigValue::Bytes(bytes) => bytes.into(),
         ConfigValue::Word(word) => word.into(),
     };
-    Some(Finding {
+    Some(Occurrence {
         severity: Severity::Warning,
         rule: FindingRule::TopicConfigBroken,
         topics: vec![topic.name.to_string()],

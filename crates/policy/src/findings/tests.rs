@@ -1,5 +1,7 @@
 //! Findings name the real cause, agree with `align`, and advise only configurations that load.
 
+mod causes;
+
 use super::*;
 use crate::families::{gaps, is_aligned};
 use crate::testing::config;
@@ -73,11 +75,11 @@ fn align_and_check_report_exactly_the_members_that_are_not_aligned() {
 fn a_family_that_is_only_observed_is_not_described_as_enforced() {
     let facts = cluster(&[("a", 2 * MIB), ("a-dlt", MIB)]);
     for (yaml, words) in [
-        ("", "sizegate lowers the limit"),
-        ("mode: observe", "only observes a,"),
+        ("", "sizegate lowers the main topic's limit"),
+        ("mode: observe", "only observes the main topic,"),
         (
             "rules: [{name: a, topics: [a], action: observe}]",
-            "only observes a,",
+            "only observes the main topic,",
         ),
     ] {
         let finding = first(
@@ -191,66 +193,4 @@ fn an_advised_rule_names_the_rules_that_it_would_shadow() {
             "{fix}"
         );
     }
-}
-
-#[test]
-fn one_cause_is_one_finding_whose_fix_covers_every_topic() {
-    use sizegate_protocol::vocabulary::{Codec, CompressionType};
-    for count in [1, 5, 6, 286] {
-        let topic = |number: usize| TopicFacts {
-            compression_type: Some(Setting::of(
-                CompressionType::Stored(Codec::Zstd),
-                SettingSource::Topic,
-            )),
-            ..TopicFacts::unknown(format!("t{number:03}").into(), false)
-        };
-        let facts = ClusterFacts {
-            topics: (0..count).map(topic).collect(),
-            ..ClusterFacts::default()
-        };
-        let found = merge_by_cause(find(&Comparison::new(&config(""), &facts).unwrap()));
-        assert_eq!(
-            (found.len(), found[0].topics.len(), found[0].values.len()),
-            (1, count, count)
-        );
-        let (condition, commands) = found[0].fix.split_once("Then run: ").unwrap();
-        assert!(condition.contains("every producer compress"), "{condition}");
-        let script = format!(
-            "kafka-configs.sh() {{ echo \"$7\"; }}\n{}",
-            sizegate_protocol::text::shell_command("", commands)
-        );
-        assert!(script.lines().all(|line| line.len() <= 80), "{script}");
-        let output = std::process::Command::new("bash")
-            .args(["-c", &script])
-            .output()
-            .unwrap();
-        assert_eq!(
-            Vec::from_iter(String::from_utf8(output.stdout).unwrap().lines()),
-            found[0].topics
-        );
-    }
-}
-
-#[test]
-fn missing_side_topics_are_one_finding_and_different_limits_are_not() {
-    let facts = cluster(&[("a", MIB), ("b", MIB), ("c", 1_000), ("d", 1_000)]);
-    let config = config(
-        "rules: [{name: all, topics: [a, b], limits: {record_bytes: 64KiB}, action: divert},\n\
-                         {name: c, topics: [c], limits: {batch_bytes: 2MiB}},\n\
-                         {name: d, topics: [d], limits: {batch_bytes: 3MiB}}]",
-    );
-    let found = merge_by_cause(find(&Comparison::new(&config, &facts).unwrap()));
-    let of = |rule| Vec::from_iter(found.iter().filter(|finding| finding.rule == rule));
-    assert_eq!(of(FindingRule::RuleAboveTopic).len(), 2);
-    let [missing] = of(FindingRule::DivertTopicUnusable).try_into().unwrap();
-    assert_eq!(missing.topics, ["a", "b"]);
-    assert!(
-        missing.why.starts_with("The side topic does not exist"),
-        "{missing:?}"
-    );
-    let commands = missing
-        .fix
-        .split(" && ")
-        .map(|command| command.split(' ').nth(5).unwrap());
-    assert_eq!(Vec::from_iter(commands), ["a.oversized", "b.oversized"]);
 }

@@ -4,9 +4,9 @@ use sizegate_protocol::text::grouped;
 use sizegate_protocol::vocabulary::{BATCHING_BYTES, Codec, Gate, LIMITS, LimitSource};
 
 use super::{
-    COMPRESSION_TYPE, ComparedValue, Comparison, Finding, FindingRule,
-    MAX_DECOMPRESSED_MESSAGE_BYTES, MAX_MESSAGE_BYTES, MESSAGE_MAX_BYTES, SEGMENT_BYTES, Severity,
-    TopicFacts, prerequisites,
+    COMPRESSION_TYPE, ComparedValue, Comparison, FindingRule, Fix, MAX_DECOMPRESSED_MESSAGE_BYTES,
+    MAX_MESSAGE_BYTES, MESSAGE_MAX_BYTES, Occurrence, SEGMENT_BYTES, Severity, TopicFacts,
+    prerequisites,
 };
 use crate::{Limit, TopicPolicy};
 
@@ -17,7 +17,7 @@ const BATCHING_LIMIT_BYTES: u64 = BATCHING_BYTES + 12;
 const COMPRESS_FIRST: &str =
     "First make every producer compress, or the stored data grows several times over. Then run: ";
 
-pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
+pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Occurrence>) {
     let side_topics = comparison.side_topics();
     for topic in &comparison.facts.topics {
         // A side topic needs its high limit.
@@ -39,7 +39,7 @@ pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
 fn override_above_broker(
     comparison: &Comparison<'_>,
     topic: &TopicFacts,
-    found: &mut Vec<Finding>,
+    found: &mut Vec<Occurrence>,
 ) {
     let Some(setting) = topic
         .max_message_bytes
@@ -68,12 +68,14 @@ fn override_above_broker(
         return;
     }
     let commands = comparison.commands();
-    let revert = if needed > inherited.value {
-        commands.set_topic(&topic.name, &[(MAX_MESSAGE_BYTES, needed)])
-    } else {
-        commands.unset_topic(&topic.name, MAX_MESSAGE_BYTES)
-    };
-    found.push(Finding {
+    let revert = Fix::command(&topic.name, |topic| {
+        if needed > inherited.value {
+            commands.set_topic(topic, &[(MAX_MESSAGE_BYTES, needed)])
+        } else {
+            commands.unset_topic(topic, MAX_MESSAGE_BYTES)
+        }
+    });
+    found.push(Occurrence {
         severity: Severity::Warning,
         rule: FindingRule::OverrideAboveBroker,
         topics: vec![topic.name.to_string()],
@@ -86,9 +88,7 @@ fn override_above_broker(
              dead-letter topics are usually sized for the default.",
             grouped(setting.value())
         ),
-        fix: format!(
-            "Keep the override and size the consumers' memory for it, or revert it: {revert}"
-        ),
+        fix: revert.introduced_by("Keep the override and size the consumers' memory for it, or revert it: "),
         also: None,
     });
 }
@@ -102,7 +102,7 @@ fn rule_batch_limit(comparison: &Comparison<'_>, topic: &TopicFacts) -> Option<L
         .cloned()
 }
 
-fn rule_above_topic(comparison: &Comparison<'_>, topic: &TopicFacts, found: &mut Vec<Finding>) {
+fn rule_above_topic(comparison: &Comparison<'_>, topic: &TopicFacts, found: &mut Vec<Occurrence>) {
     let (Some(limit), Some(setting)) = (
         rule_batch_limit(comparison, topic),
         &topic.max_message_bytes,
@@ -125,7 +125,7 @@ fn rule_above_topic(comparison: &Comparison<'_>, topic: &TopicFacts, found: &mut
         .flatten()
         .map(|key| (key, limit.value))
         .collect();
-    found.push(Finding {
+    found.push(Occurrence {
         severity: Severity::Warning,
         rule: FindingRule::RuleAboveTopic,
         topics: vec![topic.name.to_string()],
@@ -135,19 +135,23 @@ fn rule_above_topic(comparison: &Comparison<'_>, topic: &TopicFacts, found: &mut
             "A rule cannot raise a topic's limit, so the broker still refuses batches above {} bytes.",
             grouped(setting.value())
         ),
-        fix: comparison.commands().set_topic(&topic.name, &configs),
-        also: Some("or remove batch_bytes from the rule".to_owned()),
+        fix: comparison.set_topic(&topic.name, &configs),
+        also: Some("or remove batch_bytes from the rule".into()),
     });
 }
 
-fn segment_below_limit(comparison: &Comparison<'_>, topic: &TopicFacts, found: &mut Vec<Finding>) {
+fn segment_below_limit(
+    comparison: &Comparison<'_>,
+    topic: &TopicFacts,
+    found: &mut Vec<Occurrence>,
+) {
     let (Some(limit), Some(segment)) = (&topic.max_message_bytes, &topic.segment_bytes) else {
         return;
     };
     if segment.value() >= limit.value() {
         return;
     }
-    found.push(Finding {
+    found.push(Occurrence {
         severity: Severity::Error,
         rule: FindingRule::SegmentBelowLimit,
         topics: vec![topic.name.to_string()],
@@ -161,14 +165,12 @@ fn segment_below_limit(comparison: &Comparison<'_>, topic: &TopicFacts, found: &
              some retry indefinitely. sizegate refuses these batches with MESSAGE_TOO_LARGE (10) and source=segment.",
             grouped(segment.value())
         ),
-        fix: comparison
-            .commands()
-            .set_topic(&topic.name, &[(SEGMENT_BYTES, limit.value())]),
+        fix: comparison.set_topic(&topic.name, &[(SEGMENT_BYTES, limit.value())]),
         also: None,
     });
 }
 
-fn recompressed(comparison: &Comparison<'_>, topic: &TopicFacts, found: &mut Vec<Finding>) {
+fn recompressed(comparison: &Comparison<'_>, topic: &TopicFacts, found: &mut Vec<Occurrence>) {
     let Some(codec) = topic.stored_codec() else {
         return;
     };
@@ -192,7 +194,7 @@ fn recompressed(comparison: &Comparison<'_>, topic: &TopicFacts, found: &mut Vec
             .as_ref()
             .map(|limit| ComparedValue::setting(&*topic.name, MAX_MESSAGE_BYTES, limit)),
     );
-    found.push(Finding {
+    found.push(Occurrence {
         severity: Severity::Warning,
         rule: FindingRule::Recompressed,
         topics: vec![topic.name.to_string()],
@@ -201,11 +203,9 @@ fn recompressed(comparison: &Comparison<'_>, topic: &TopicFacts, found: &mut Vec
             "The broker checks each batch of this topic twice: as received and as stored. {grows}, so it can be \
              refused even though it was within the limit on the wire."
         ),
-        fix: format!(
-            "{}{}",
-            if codec == Codec::None { "" } else { COMPRESS_FIRST },
-            comparison.commands().set_compression(&topic.name, "producer")
-        ),
+        fix: comparison
+            .set_compression(&topic.name, "producer")
+            .introduced_by(if codec == Codec::None { "" } else { COMPRESS_FIRST }),
         also: None,
     });
 }
@@ -216,7 +216,7 @@ fn decompressed_below_limit(
     comparison: &Comparison<'_>,
     topic: &TopicFacts,
     policy: &TopicPolicy,
-    found: &mut Vec<Finding>,
+    found: &mut Vec<Occurrence>,
 ) {
     let Some(setting) = &topic.max_decompressed_message_bytes else {
         return;
@@ -236,7 +236,7 @@ fn decompressed_below_limit(
     else {
         return;
     };
-    found.push(Finding {
+    found.push(Occurrence {
         severity: Severity::Error,
         rule: FindingRule::DecompressedBelowLimit,
         topics: vec![topic.name.to_string()],
@@ -251,10 +251,8 @@ fn decompressed_below_limit(
             limit.gate,
             grouped(limit.value)
         ),
-        fix: comparison
-            .commands()
-            .set_topic(&topic.name, &[(MAX_DECOMPRESSED_MESSAGE_BYTES, limit.value)]),
-        also: record_limit(comparison, topic, setting.value()).map(|advice| format!("or {advice}")),
+        fix: comparison.set_topic(&topic.name, &[(MAX_DECOMPRESSED_MESSAGE_BYTES, limit.value)]),
+        also: record_limit(comparison, topic, setting.value()).map(|advice| format!("or {advice}").into()),
     });
 }
 
@@ -264,7 +262,7 @@ fn small_limit(
     comparison: &Comparison<'_>,
     topic: &TopicFacts,
     policy: &TopicPolicy,
-    found: &mut Vec<Finding>,
+    found: &mut Vec<Occurrence>,
 ) {
     let Some(limit) = policy.total_limit(comparison.learned(&topic.name)) else {
         return;
@@ -284,16 +282,15 @@ fn small_limit(
     // A retry or dead-letter topic may need more; the family findings report that separately.
     let by_families = comparison.needed_by_families(&topic.name).unwrap_or(0);
     let needed = by_families.max(BATCHING_LIMIT_BYTES);
-    found.push(Finding {
+    found.push(Occurrence {
         severity: Severity::Warning,
         rule: FindingRule::SmallBatchLimit,
         topics: vec![topic.name.to_string()],
         values: vec![ComparedValue::limit(&*topic.name, &limit)],
         why: small_batch_warning(policy.offload.is_some() || policy.side_topic.is_some()),
-        fix: comparison
-            .commands()
-            .set_topic(&topic.name, &[(key, needed)]),
-        also: record_limit(comparison, topic, limit.value).map(|advice| format!("and {advice}")),
+        fix: comparison.set_topic(&topic.name, &[(key, needed)]),
+        also: record_limit(comparison, topic, limit.value)
+            .map(|advice| format!("and {advice}").into()),
     });
 }
 

@@ -30,10 +30,11 @@ pub fn shell_command(label: &str, command: &str) -> String {
             .count()
             .is_multiple_of(2)
     };
-    let mut is_list = command.starts_with("for ");
+    let (mut is_list, mut starts_command) = (false, true);
     for word in command.split(' ') {
         let may_break = is_list || word.starts_with("--") || word == "&&";
-        is_list &= word != "do";
+        is_list = starts_command && word == "for" || is_list && word != "do";
+        starts_command = word == "&&";
         match parts.last_mut() {
             Some(part) if is_open(part) || !may_break => part.extend([" ", word]),
             _ => parts.push(word.to_owned()),

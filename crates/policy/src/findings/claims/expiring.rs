@@ -9,9 +9,11 @@ use sizegate_ticket::{RetentionCoverage, StoreUri, Ticket};
 
 use super::holding::{HolderRole, TicketHolder, holders, is_trusted_copy};
 use super::keys::SeenTicket;
-use crate::findings::{ComparedValue, Comparison, Finding, FindingRule, Severity};
+use crate::findings::{
+    ComparedValue, Comparison, Finding, FindingRule, Occurrence, Severity, by_cause,
+};
 
-/// Reports each topic in which one of these sampled tickets can outlive its object.
+/// Reports the topics in which one of these sampled tickets can outlive its object.
 pub fn find_in_tickets<'a>(
     comparison: &Comparison<'_>,
     tickets: impl Iterator<Item = (&'a SeenTicket, &'a Ticket)>,
@@ -33,7 +35,7 @@ pub fn find_in_tickets<'a>(
         let example = examples.remove(&*holder.holder)?;
         Some(finding(claim, holder, example))
     });
-    findings.collect()
+    by_cause(findings, &comparison.config.ignore)
 }
 
 /// Returns whether a verified ticket's object is outside the reference store.
@@ -72,10 +74,10 @@ fn outlives_unnoticed(
             || ((need.needed.is_none() || holder.is_compacted()) && is_copy()))
 }
 
-fn finding(claim: &ClaimCheck, holder: &TicketHolder<'_>, example: &SeenTicket) -> Finding {
+fn finding(claim: &ClaimCheck, holder: &TicketHolder<'_>, example: &SeenTicket) -> Occurrence {
     let position = example.position();
     let retention = duration_text(claim.retention);
-    Finding {
+    Occurrence {
         severity: Severity::Error,
         rule: if holder.is_compacted() {
             FindingRule::ClaimCompacted
@@ -88,16 +90,16 @@ fn finding(claim: &ClaimCheck, holder: &TicketHolder<'_>, example: &SeenTicket) 
             ComparedValue::new("claim_check", "retention", retention.as_str(), "config"),
         ],
         why: format!(
-            "The ticket in {position} was issued with lifetime by age. Its object is kept for only {retention}, but the \
-             topic can keep the ticket for longer. A rule's lifetime applies only to new tickets."
+            "The topic holds a ticket that was issued with lifetime by age. Its object is kept for only {retention}, \
+             but the topic can keep the ticket for longer. A rule's lifetime applies only to new tickets."
         ),
         fix: "Produce these values again under a rule with `lifetime: reference` before their objects expire. The \
               finding remains until the old tickets have been compacted or deleted"
-            .to_owned(),
+            .into(),
         also: Some(
             "Alternatively, exclude these objects from the store's lifecycle rule. `sizegate claim gc` keeps every \
              object that a ticket refers to"
-                .to_owned(),
+                .into(),
         ),
     }
 }

@@ -7,7 +7,7 @@ use sizegate_config::{ClaimCheck, Lifetime, Redeem, UnredeemedAction};
 
 use super::holding::{HolderRole, TicketHolder, redeem_settings};
 use crate::findings::{
-    CLEANUP_POLICY, ComparedValue, Comparison, Finding, FindingRule, InternalTopicOwner,
+    CLEANUP_POLICY, ComparedValue, Comparison, FindingRule, Fix, InternalTopicOwner, Occurrence,
     RETENTION_MS, Severity, internal_topic_owner,
 };
 use crate::lifetime::RetentionKey;
@@ -52,7 +52,7 @@ pub(super) fn missing_fallbacks(
     comparison: &Comparison<'_>,
     claim: &ClaimCheck,
     held: &[TicketHolder<'_>],
-) -> Vec<Finding> {
+) -> Vec<Occurrence> {
     if fallback_settings(claim).is_empty() {
         return Vec::new();
     }
@@ -88,12 +88,8 @@ fn missing_fallback(
     claim: &ClaimCheck,
     fallback: &str,
     holders: &[&TicketHolder<'_>],
-) -> Finding {
+) -> Occurrence {
     let topics: BTreeSet<&str> = holders.iter().map(|holder| &*holder.holder).collect();
-    let subject = match topics.first() {
-        Some(topic) if topics.len() == 1 => format!("{topic}: its fallback topic"),
-        _ => "The shared fallback topic".to_owned(),
-    };
     let retention = if holders
         .iter()
         .any(|holder| holder.lifetime == Lifetime::Age)
@@ -106,27 +102,26 @@ fn missing_fallback(
     let is_streams_topic =
         |topic: &&str| internal_topic_owner(topic, false) == Some(InternalTopicOwner::Streams);
     let suggests_sharing = claim.fallback.topic != fallback && topics.iter().any(is_streams_topic);
-    Finding {
+    let [retention_ms, segment_ms] =
+        [retention, FALLBACK_SEGMENT].map(|time| time.as_millis().to_string());
+    let configs = [
+        (CLEANUP_POLICY, "delete"),
+        (RETENTION_MS, &retention_ms),
+        (RetentionKey::SegmentMs.label(), &segment_ms),
+    ];
+    Occurrence {
         severity: Severity::Error,
         rule: FindingRule::ClaimFallbackMissing,
         topics: topics.into_iter().map(str::to_owned).collect(),
         values: vec![ComparedValue::new("claim_check.fallback", "topic", claim.fallback.topic.as_str(), "config")],
-        why: format!(
-            "{subject} {fallback} does not exist or is not visible to cluster.admin. A record whose object is lost \
-             blocks its consumers."
-        ),
-        fix: comparison.commands().create_topic(
-            fallback,
-            &[
-                (CLEANUP_POLICY, "delete"),
-                (RETENTION_MS, &retention.as_millis().to_string()),
-                (RetentionKey::SegmentMs.label(), &FALLBACK_SEGMENT.as_millis().to_string()),
-            ],
-        ),
+        why: "The topic's fallback topic does not exist or is not visible to cluster.admin. A record whose object is lost \
+              blocks its consumers."
+            .to_owned(),
+        fix: Fix::command(fallback, |fallback| comparison.commands().create_topic(fallback, &configs)),
         also: suggests_sharing.then(|| {
             "Kafka Streams adds internal topics as its topology changes. To cover them all with one fallback topic, set \
              claim_check: {fallback: {topic: claim.missing}} and create that topic"
-                .to_owned()
+                .into()
         }),
     }
 }

@@ -1,7 +1,7 @@
 //! Checks that a side topic keeps a diverted record for as long as its origin would have.
 
 use crate::findings::{
-    ComparedValue, Comparison, Finding, FindingRule, MaxRecordAge, RETENTION_MS, Severity,
+    ComparedValue, Comparison, FindingRule, Fix, MaxRecordAge, Occurrence, RETENTION_MS, Severity,
     TopicFacts,
 };
 
@@ -45,7 +45,7 @@ pub(super) fn too_short(
     comparison: &Comparison<'_>,
     side: &TopicFacts,
     origins: &[&TopicFacts],
-) -> Option<Finding> {
+) -> Option<Occurrence> {
     let limit @ MaxRecordAge::AtMost(_) = side.kept.time_limit()? else {
         return None;
     };
@@ -84,15 +84,16 @@ pub(super) fn too_short(
     }
     let why =
         "The side topic can delete an acknowledged record earlier than its original topic would.";
-    (!settings.is_empty()).then(|| Finding {
+    (!settings.is_empty()).then(|| Occurrence {
         severity: Severity::Warning,
         rule: FindingRule::DivertRetentionShort,
         topics: vec![side.name.to_string()],
         values,
         why: format!("{why} {}", reasons.join(" ")),
-        fix: comparison
-            .commands()
-            .alter_topic(&side.name, &format!("--add-config {}", settings.join(","))),
+        fix: Fix::command(&side.name, |side| {
+            let change = format!("--add-config {}", settings.join(","));
+            comparison.commands().alter_topic(side, &change)
+        }),
         also: None,
     })
 }

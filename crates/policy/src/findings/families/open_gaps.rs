@@ -7,13 +7,17 @@ use sizegate_protocol::text::grouped;
 use sizegate_protocol::vocabulary::{Action, DEFAULT_MAX_REQUEST_SIZE, Gate, LIMITS, LimitSource};
 
 use crate::Limit;
-use crate::families::{Gap, LimitOwner, gaps};
+use crate::families::{Gap, LimitOwner, gaps, own_limits};
 use crate::findings::{
-    ComparedValue, Comparison, Finding, FindingRule, MAX_DECOMPRESSED_MESSAGE_BYTES,
-    MAX_MESSAGE_BYTES, SEGMENT_BYTES, Severity, prerequisites,
+    ComparedValue, Comparison, FindingRule, Fix, MAX_DECOMPRESSED_MESSAGE_BYTES, MAX_MESSAGE_BYTES,
+    Occurrence, SEGMENT_BYTES, Severity, prerequisites,
 };
 
-pub(super) fn find(comparison: &Comparison<'_>, family: &Family, member: &Member) -> Vec<Finding> {
+pub(super) fn find(
+    comparison: &Comparison<'_>,
+    family: &Family,
+    member: &Member,
+) -> Vec<Occurrence> {
     let all = gaps(&comparison.policy, &family.main, &member.topic, |topic| {
         comparison.learned(topic)
     });
@@ -34,7 +38,7 @@ fn decompression_too_small(
     comparison: &Comparison<'_>,
     family: &Family,
     member: &Member,
-) -> Option<Finding> {
+) -> Option<Occurrence> {
     const KEY: &str = MAX_DECOMPRESSED_MESSAGE_BYTES;
     let (main, topic) = (&*family.main, &*member.topic);
     let (_, needed) = comparison.decompression_gap(main, topic)?;
@@ -50,15 +54,13 @@ fn decompression_too_small(
             setting.source().label(),
         ))
     };
-    Some(Finding {
+    Some(Occurrence {
         severity: Severity::Warning,
         rule: FindingRule::FamilyMemberTooSmall,
         topics: vec![topic.to_owned()],
         values: vec![value(main)?, value(topic)?],
-        why: format!(
-            "The broker can accept a record in {main} and refuse its compressed copy in {topic}."
-        ),
-        fix: comparison.commands().set_topic(topic, &[(KEY, needed)]),
+        why: "The broker can accept a record in the main topic and refuse its compressed copy in this member.".to_owned(),
+        fix: comparison.set_topic(topic, &[(KEY, needed)]),
         also: None,
     })
 }
@@ -68,7 +70,7 @@ fn too_small(
     family: &Family,
     member: &Member,
     gap: &Gap,
-) -> Option<Finding> {
+) -> Option<Occurrence> {
     let own = limit(comparison, &member.topic, gap.gate)?;
     let main = match (limit(comparison, &family.main, gap.gate), gap.main_bytes) {
         (Some(main), Some(bytes)) if main.value == bytes => {
@@ -79,7 +81,7 @@ fn too_small(
     };
     // A limit that only the member has may be meant to bound the main topic.
     let is_certain = gap.main_bytes.is_some() || is_used_up(gap);
-    Some(Finding {
+    Some(Occurrence {
         severity: if member.membership == Membership::Configured && is_certain {
             Severity::Error
         } else {
@@ -94,11 +96,11 @@ fn too_small(
         ],
         why: format!(
             "{} {}",
-            shortfall(family, member, gap),
+            shortfall(member, gap),
             consequence(comparison, family, member, gap, &own)
         ),
         fix: match gap.main_bytes {
-            Some(_) => fix_too_small(comparison, family, member, gap, &own),
+            Some(_) => fix_too_small(comparison, member, gap, &own),
             None => fix_unlimited(family, member, gap),
         },
         also: None,
@@ -114,8 +116,8 @@ fn observes(comparison: &Comparison<'_>, topic: &str) -> bool {
     comparison.policy.base_policy(topic).action == Action::Observe
 }
 
-fn shortfall(family: &Family, member: &Member, gap: &Gap) -> String {
-    let (main, topic, gate) = (&family.main, &member.topic, gap.gate);
+fn shortfall(member: &Member, gap: &Gap) -> String {
+    let gate = gap.gate;
     let by = match member.membership {
         Membership::Configured => "",
         Membership::Detected => {
@@ -124,10 +126,12 @@ fn shortfall(family: &Family, member: &Member, gap: &Gap) -> String {
     };
     match gap.missing_bytes.map(grouped) {
         Some(missing) => format!(
-            "A dead letter is the original record with additional headers. At the {gate} gate, the limit of {topic} is \
-             {missing} bytes too small for the records of {main} plus headroom{by}."
+            "A dead letter is the original record with additional headers. At the {gate} gate, this member's limit is \
+             {missing} bytes too small for its main topic's records plus headroom{by}."
         ),
-        None => format!("At the {gate} gate, {topic} has a limit and {main} has none{by}."),
+        None => {
+            format!("At the {gate} gate, this member has a limit and its main topic has none{by}.")
+        }
     }
 }
 
@@ -143,42 +147,30 @@ fn consequence(
     let (main, topic) = (&family.main, &member.topic);
     if family.enforces(member) && is_used_up(gap) {
         format!(
-            "The limit leaves nothing after the headroom, so sizegate cannot apply it to {main}. {UNPROTECTED}"
+            "The limit leaves nothing after the headroom, so sizegate cannot apply it to the main topic. {UNPROTECTED}"
         )
     } else if own.source == LimitSource::Rule && observes(comparison, topic) {
-        format!(
-            "sizegate only observes {topic}, so this limit refuses nothing until it is enforced."
-        )
+        "sizegate only observes the member, so this limit refuses nothing until it is enforced."
+            .to_owned()
     } else if !family.enforces(member) {
         UNPROTECTED.to_owned()
     } else if observes(comparison, main) {
         format!(
-            "sizegate only observes {main}, so it does not refuse such records there. {UNPROTECTED}"
+            "sizegate only observes the main topic, so it does not refuse such records there. {UNPROTECTED}"
         )
     } else {
-        format!(
-            "Until this is fixed, sizegate lowers the limit of {main} to fit {topic}, so larger records are refused below \
-             the main topic's own limit."
-        )
+        "Until this is fixed, sizegate lowers the main topic's limit to fit the member, so it refuses some records that are \
+         within the main topic's own limit."
+            .to_owned()
     }
 }
 
 fn limit(comparison: &Comparison<'_>, topic: &str, gate: Gate) -> Option<Limit> {
-    if gate == Gate::Batch {
-        return comparison.accepted_batch_limit(topic);
-    }
-    let policy = comparison.policy.base_policy(topic);
-    let mut limits = policy.inside_limits().iter();
-    limits.find(|limit| limit.gate == gate).cloned()
+    let limits = own_limits(&comparison.policy, topic, comparison.learned(topic));
+    limits.into_iter().find(|limit| limit.gate == gate)
 }
 
-fn fix_too_small(
-    comparison: &Comparison<'_>,
-    family: &Family,
-    member: &Member,
-    gap: &Gap,
-    own: &Limit,
-) -> String {
+fn fix_too_small(comparison: &Comparison<'_>, member: &Member, gap: &Gap, own: &Limit) -> Fix {
     let needed = gap
         .main_bytes
         .unwrap_or(0)
@@ -187,11 +179,12 @@ fn fix_too_small(
     if gap.gate != Gate::Batch || is_configured {
         let rule = own.name.as_deref().unwrap_or(LIMITS);
         let further = prerequisites::raised_limit(comparison.config, rule, gap.gate, needed);
-        return format!(
-            "Set {}: {needed} for {} in the configuration (\"{rule}\"){further}, or lower the limit of {}",
-            gap.gate.limit_key(),
-            member.topic,
-            family.main
+        return Fix::naming(
+            &format!("Set {}: {needed} for ", gap.gate.limit_key()),
+            &[&member.topic],
+            &format!(
+                " in the configuration (\"{rule}\"){further}, or lower the main topic's limit"
+            ),
         );
     }
     let mut configs = Vec::new();
@@ -208,11 +201,11 @@ fn fix_too_small(
             }
         }
     }
-    comparison.commands().set_topic(&member.topic, &configs)
+    comparison.set_topic(&member.topic, &configs)
 }
 
 /// Advises on a limit of the member at a gate where the main topic has none.
-fn fix_unlimited(family: &Family, member: &Member, gap: &Gap) -> String {
+fn fix_unlimited(family: &Family, member: &Member, gap: &Gap) -> Fix {
     let room_bytes = gap.member_bytes.saturating_sub(gap.headroom_bytes);
     // `uncompressed_bytes` would also limit the sum of a batch's records.
     let (gate, bytes) = match gap.gate {
@@ -222,18 +215,18 @@ fn fix_unlimited(family: &Family, member: &Member, gap: &Gap) -> String {
         ),
         gate => (gate, room_bytes),
     };
-    let lifted = format!(
-        "{}: none for {} in the configuration",
-        gap.gate.limit_key(),
-        member.topic
-    );
+    let key = gap.gate.limit_key();
     if gate.grows() && bytes < prerequisites::MIN_LIMIT_BYTES {
-        return format!("Set {lifted}, or lower families.headroom");
+        return Fix::naming(
+            &format!("Set {key}: none for "),
+            &[&member.topic],
+            " in the configuration, or lower families.headroom",
+        );
     }
-    format!(
-        "Set {}: {bytes} for {}, or {lifted}",
-        gate.limit_key(),
-        family.main
+    Fix::naming(
+        &format!("Set {}: {bytes} for ", gate.limit_key()),
+        &[&family.main],
+        &format!(" in the configuration, or {key}: none for the member"),
     )
 }
 
@@ -245,7 +238,7 @@ fn writer_too_small(
     member: &Member,
     gap: &Gap,
     missing: u64,
-) -> Finding {
+) -> Occurrence {
     let (main, topic) = (&family.main, &member.topic);
     let is_redeemed = comparison.policy.redeems_originals(main);
     // No limit of the main topic bounds an original value, so only the operator knows what the producer needs.
@@ -279,49 +272,68 @@ fn writer_too_small(
         ComparedValue::new("families", "headroom", gap.headroom_bytes, "config"),
     ]);
     let consequence = if family.enforces(member) && !is_redeemed && !observes(comparison, main) {
-        format!("sizegate therefore lowers the limit for records of {main} to match.")
+        "sizegate therefore lowers the limit for the main topic's records to match."
     } else {
         "Spring then redelivers the record indefinitely, which blocks its partition; Connect drops the record."
-            .to_owned()
     };
-    let entry = if member.membership == Membership::Configured {
-        let or_none = if is_redeemed { "" } else { " (or none)" };
-        format!(
-            "writer_max_request_size: {declared}{or_none} in the family of {main} in families.members"
-        )
-    } else {
-        let key = match member.kind {
-            MemberKind::Retry => "retry",
-            MemberKind::DeadLetter => "dead_letter",
-        };
-        format!(
-            "{{main: {main}, {key}: [{topic}], writer_max_request_size: {declared}}} in families.members of the configuration"
-        )
+    let after = format!(", after raising that producer's max.request.size to {needed}");
+    let fix = match declaration(family) {
+        Some(entry) => Fix::showing(
+            "Declare each affected family in families.members, as in ",
+            format!("{{{entry}, writer_max_request_size: {declared}}}"),
+            &after,
+        ),
+        None => {
+            let or_none = if is_redeemed { "" } else { " (or none)" };
+            Fix::naming(
+                &format!("Set writer_max_request_size: {declared}{or_none} in the family of "),
+                &[main],
+                &format!(" in families.members{after}"),
+            )
+        }
     };
     let accepts = if is_redeemed {
         "offloads, so its consumers receive records"
     } else {
         "accepts records"
     };
-    Finding {
+    Occurrence {
         severity: Severity::Warning,
         rule: FindingRule::FamilyWriterTooSmall,
         topics: vec![topic.to_string()],
         values,
         why: format!(
-            "Retries and dead letters are written by a separate producer with its own max.request.size of {}. {main} \
-             {accepts} of up to {} bytes (estimated, uncompressed). With {} bytes of added headers, that \
-             producer refuses such a record, regardless of the limit of {topic}. {consequence}",
+            "Retries and dead letters are written by a separate producer with its own max.request.size of {}. The main \
+             topic {accepts} of up to {} bytes (estimated, uncompressed). With {} bytes of added headers, that \
+             producer refuses such a record, regardless of the member's limit. {consequence}",
             grouped(gap.member_bytes),
             grouped(gap.main_bytes.unwrap_or(0)),
             grouped(gap.headroom_bytes),
         ),
-        fix: format!("Set {entry}, after raising that producer's max.request.size to {needed}"),
+        fix,
         also: Some(
             "In Spring Boot, set spring.kafka.producer.properties.max.request.size (or max.request.size in the ProducerFactory \
              of the recoverer's KafkaTemplate). In Connect, set producer.override.max.request.size in the connector's \
              configuration"
-                .to_owned(),
+                .into(),
         ),
     }
+}
+
+/// Returns the keys that would declare a detected family in `families.members`; `None` if the family is declared.
+fn declaration(family: &Family) -> Option<String> {
+    let members = || family.members.iter();
+    let list = |key: &str, kind: MemberKind| {
+        let of_kind = members().filter(|member| member.kind == kind);
+        let topics = Vec::from_iter(of_kind.map(|member| &*member.topic)).join(", ");
+        (!topics.is_empty()).then(|| format!("{key}: [{topics}]"))
+    };
+    let keys = [
+        Some(format!("main: {}", family.main)),
+        list("retry", MemberKind::Retry),
+        list("dead_letter", MemberKind::DeadLetter),
+    ];
+    let is_detected = family.absent.is_empty()
+        && members().all(|member| member.membership == Membership::Detected);
+    is_detected.then(|| Vec::from_iter(keys.into_iter().flatten()).join(", "))
 }

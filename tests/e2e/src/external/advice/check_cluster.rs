@@ -2,6 +2,7 @@
 //! the suggested commands work.
 
 mod causes;
+mod many_topics;
 
 use serde_json::Value;
 use sizegate_test_support::command::{Ran, kafka_tool};

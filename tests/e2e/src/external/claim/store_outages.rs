@@ -170,7 +170,8 @@ fn a_lost_value_holds_a_compacted_topic_and_check_reports_the_risk() {
     let of = |rule: &str, topic: &Topic| {
         let findings = check["findings"].as_array().unwrap();
         let about = findings.iter().filter(|finding| {
-            finding["rule"] == rule && finding["topics"][0] == topic.name.as_str()
+            let topics = finding["topics"].as_array().unwrap();
+            finding["rule"] == rule && topics.iter().any(|name| *name == topic.name)
         });
         about
             .map(|finding| finding["fix"].as_str().unwrap().to_owned())
@@ -182,7 +183,9 @@ fn a_lost_value_holds_a_compacted_topic_and_check_reports_the_risk() {
         "{fix:?}"
     );
     assert_eq!(of("claim_fallback_missing", &topic).len(), 0);
-    assert!(of("claim_fallback_missing", &bare)[0].contains(".claim.missing"));
+    assert!(
+        of("claim_fallback_missing", &bare)[0].contains(&format!("{}.claim.missing", bare.name))
+    );
     assert_eq!(of("claim_compacted_fallback", &bare).len(), 0);
 }
 

@@ -184,7 +184,10 @@ fn a_missing_main_or_dead_letter_topic_is_named() {
         let found = findings(main, &yaml);
         assert_eq!(found.len(), 1, "{found:?}");
         assert!(
-            found[0]["why"].as_str().unwrap().contains(&missing),
+            found[0]["fix"]
+                .as_str()
+                .unwrap()
+                .starts_with(&format!("Create {missing}")),
             "{found:?}"
         );
     }
@@ -199,10 +202,9 @@ fn a_family_has_one_finding_and_only_if_a_record_could_be_lost() {
     }
     let found = findings(&main, "");
     assert_eq!(found.len(), 1, "{found:#?}");
-    assert_eq!(
-        found[0]["topics"],
-        json!([format!("{main}-dlt"), format!("{main}-retry")])
-    );
+    let mut topics: Vec<String> = serde_json::from_value(found[0]["topics"].clone()).unwrap();
+    topics.retain(|topic| topic.starts_with(&main));
+    assert_eq!(topics, [format!("{main}-dlt"), format!("{main}-retry")]);
     assert!(
         found[0]["also"]
             .as_str()

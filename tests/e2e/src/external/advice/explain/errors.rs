@@ -161,7 +161,7 @@ fn the_fix_for_a_rule_above_its_topic_leaves_no_finding() {
         let mut found =
             command::sizegate(&["check", "--cluster", "--output", "json"], &yaml).json();
         let mut findings = std::mem::take(found["findings"].as_array_mut().unwrap());
-        findings.retain(|finding| finding["topics"][0] == *topic.name);
+        findings.retain(|finding| finding["topics"].to_string().contains(&topic.name));
         findings
     };
     let found = findings();

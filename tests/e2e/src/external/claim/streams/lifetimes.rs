@@ -172,9 +172,10 @@ fn tickets_from_before_a_switch_to_reference_are_reported_until_they_are_gone() 
         [format!("claim_retention_short {}", topic.name)]
     );
     let why = findings[0]["why"].as_str().unwrap();
-    assert!(
-        why.contains("at offset 0 was issued with lifetime by age"),
-        "{why}"
+    assert!(why.contains("was issued with lifetime by age"), "{why}");
+    assert_eq!(
+        findings[0]["values"][0]["of"],
+        format!("{}-0 at offset 0", topic.name)
     );
 
     delete_records(&kafka.bootstrap(), &topic.name, 1);
@@ -246,15 +247,14 @@ fn the_advice_for_the_topics_of_kafka_streams_leads_to_a_clean_check() {
     assert_eq!(
         summary(&findings),
         [
-            format!("claim_fallback_missing {changelog}"),
-            format!("claim_fallback_missing {repartition}"),
+            format!("claim_fallback_missing {both}"),
             format!("internal_topic {both}"),
         ]
     );
     let also = findings[0]["also"].to_string();
     assert!(also.contains("fallback: {topic: claim.missing}"), "{also}");
     assert_eq!(
-        findings[2]["fix"],
+        findings[1]["fix"],
         "Set key_bytes: none in the limits of rule app"
     );
 

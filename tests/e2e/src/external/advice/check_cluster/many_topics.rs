@@ -1,0 +1,44 @@
+//! A cause that affects many topics is one finding, and its printed fix corrects all of them.
+
+use std::time::Duration;
+
+use sizegate_test_support::command::kafka_tool;
+use sizegate_test_support::{Kafka, eventually, unique};
+
+use super::{check, findings, of};
+
+/// One more than the number of topics for which a fix repeats its command.
+const FAMILIES: usize = 6;
+
+#[test]
+fn many_small_dead_letter_topics_are_one_finding_whose_printed_loop_raises_them() {
+    let (kafka, stem) = (Kafka::shared("4.4.0"), unique("many"));
+    let members = Vec::from_iter((0..FAMILIES).map(|number| format!("{stem}-{number}-dlt")));
+    for member in &members {
+        kafka.create_topic(member.trim_end_matches("-dlt"), 1, 1, &[]);
+        kafka.create_topic(member, 1, 1, &[]);
+    }
+    let config = format!(
+        "families: {{detect: false, members: [{{main: '/{stem}-[0-9]/', dead_letter: ['{{main}}-dlt']}}]}}"
+    );
+    let printed = check(kafka, &config, &[]).out;
+    crate::check::assert_fits_terminal(&printed);
+    let [_, finding] = Vec::from_iter(printed.split("error   family_member_too_small"))
+        .try_into()
+        .unwrap();
+    let (_, fix) = finding.split_once("\n  fix ").unwrap();
+    kafka_tool(fix.split_once("\n  also ").unwrap().0);
+
+    // Only the writer's limit remains, which is one cause as well.
+    let found = eventually(Duration::from_secs(60), "no member is too small", || {
+        let found = findings(&check(kafka, &config, &["--output=json"]));
+        let is_fixed = found
+            .iter()
+            .all(|finding| finding["rule"] != "family_member_too_small");
+        is_fixed.then_some(found)
+    });
+    let [writer] = of(&found, "family_writer_too_small", &members[0])
+        .try_into()
+        .unwrap();
+    assert_eq!(writer["topics"], serde_json::json!(members));
+}
