@@ -195,7 +195,8 @@ fn fetch_below_limit(
                  suggests."
                     .to_owned(),
                 fix: format!(
-                    "Set {key}={} in each broker's server.properties and do a rolling restart, or leave it unchanged",
+                    "Set {key}={} in each broker's server.properties and do a rolling restart, or acknowledge this finding with \
+                     `ignore`",
                     largest.bytes
                 ),
                 also: None,

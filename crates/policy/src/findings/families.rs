@@ -2,28 +2,33 @@
 
 mod merge;
 mod open_gaps;
+mod uncompressed;
 
 use sizegate_config::families::{Family, Member, TopicIndex};
 use sizegate_config::{MAIN, TopicPattern};
-use sizegate_protocol::batch::BATCH_HEADER_BYTES;
-use sizegate_protocol::text::grouped;
-use sizegate_protocol::vocabulary::Codec;
 
 use super::{
     COMPRESSION_TYPE, ComparedValue, Comparison, Finding, FindingRule, Fix, Occurrence, Severity,
-    by_cause, prerequisites,
+    by_cause,
 };
-use crate::families::MemberRecords;
 
 pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Occurrence>) {
+    let ignore = &comparison.config.ignore;
     for family in comparison.policy.families().all() {
         let mut of_family = Vec::new();
         for member in &family.members {
             of_family.extend(open_gaps::find(comparison, family, member));
             codec_differs(comparison, family, member, &mut of_family);
-            uncompressed_too_large(comparison, family, member, &mut of_family);
         }
-        found.extend(merge::into_one(of_family, &comparison.config.ignore));
+        // The room for an uncompressed record is known only when no member's limit is about to be raised.
+        let is_to_be_raised = |problem: &Occurrence| {
+            problem.rule == FindingRule::FamilyMemberTooSmall
+                && problem.accepted_by(ignore).contains(&None)
+        };
+        if !of_family.iter().any(is_to_be_raised) {
+            of_family.extend(uncompressed::find(comparison, family));
+        }
+        found.extend(merge::into_one(of_family, ignore));
         found.extend(
             family
                 .absent
@@ -173,68 +178,6 @@ fn codec_differs(
         why: "The same record has a different stored size in the member than in its main topic, so it may fit only one of them."
             .to_owned(),
         fix: same_codec(comparison, family, member, main.0),
-        also: None,
-    });
-}
-
-/// Finds members that are too small for uncompressed records. Dead letters come from a different producer, which rarely
-/// compresses. Only a limit on the main topic's uncompressed records protects against that.
-fn uncompressed_too_large(
-    comparison: &Comparison<'_>,
-    family: &Family,
-    member: &Member,
-    found: &mut Vec<Occurrence>,
-) {
-    let is_uncompressed = comparison
-        .topic(&family.main)
-        .is_some_and(|main| main.stored_codec() == Some(Codec::None));
-    let (Some(main), Some(own)) = (
-        comparison.own_batch_limit(&family.main),
-        comparison.own_batch_limit(&member.topic),
-    ) else {
-        return;
-    };
-    let headroom = comparison.policy.families().headroom_bytes();
-    let max_bytes = own.value.saturating_sub(headroom);
-    let bounds = comparison.policy.for_topic(&family.main);
-    let largest = comparison.policy.largest_batch(&bounds, None);
-    let is_bounded = largest.is_some_and(|bytes| bytes <= max_bytes);
-    let record_bytes = max_bytes.saturating_sub(BATCH_HEADER_BYTES as u64);
-    // Offloading bounds the stored size, and members that receive originals have their own finding.
-    let is_offloaded = comparison
-        .policy
-        .member_records(&family.main, &member.topic)
-        != MemberRecords::AsStored;
-    // A member without room for any record has its own finding too.
-    if is_uncompressed
-        || is_bounded
-        || is_offloaded
-        || record_bytes < prerequisites::MIN_LIMIT_BYTES
-    {
-        return;
-    }
-    found.push(Occurrence {
-        severity: Severity::Warning,
-        rule: FindingRule::FamilyUncompressed,
-        topics: vec![member.topic.to_string()],
-        values: vec![
-            ComparedValue::limit(&*family.main, &main),
-            ComparedValue::limit(&*member.topic, &own),
-        ],
-        why: format!(
-            "The main topic's limit applies to the compressed size. Dead letters come from a separate producer, which often \
-             does not compress, so a record of more than {} bytes uncompressed may fit the main topic but not this member. \
-             Setting a codec on the topic does not help, because the broker checks the batch as it arrives.",
-            grouped(max_bytes),
-        ),
-        fix: Fix::naming(
-            &format!("Set record_bytes: {record_bytes} for "),
-            &[&family.main],
-            &format!(
-                " in the configuration{}, or set compression.type in the producer that writes the retries and dead letters",
-                prerequisites::decoding(comparison.config)
-            ),
-        ),
         also: None,
     });
 }

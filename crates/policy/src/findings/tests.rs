@@ -194,3 +194,54 @@ fn an_advised_rule_names_the_rules_that_it_would_shadow() {
         );
     }
 }
+
+#[test]
+fn a_record_limit_is_advised_only_for_the_members_final_limits_and_suits_the_smallest() {
+    let family = FAMILY.replace("dead_letter", "retry: [a-retry], dead_letter");
+    let advice = |retry_bytes| {
+        let facts = cluster(&[("a", 5 * MIB), ("a-dlt", 7 * MIB), ("a-retry", retry_bytes)]);
+        let found = find(&Comparison::new(&config(&family), &facts).unwrap());
+        serde_json::to_string(&found).unwrap()
+    };
+    let before = advice(MIB);
+    assert!(
+        before.contains("max.message.bytes=5308416") && !before.contains("record_bytes"),
+        "{before}"
+    );
+    // The record is the main topic's limit minus the batch header.
+    let after = advice(5_308_416);
+    assert_eq!(
+        Vec::from_iter(
+            after
+                .split("Set record_bytes: ")
+                .skip(1)
+                .map(|rest| &rest[..8])
+        ),
+        ["5242819 "]
+    );
+}
+
+#[test]
+fn an_override_is_reported_only_above_the_margin_for_the_records_that_its_rule_allows() {
+    let finding = |yaml: &str, bytes: u64| {
+        let mut facts = cluster(&[("a", bytes)]);
+        let chain = [(bytes, SettingSource::Topic), (MIB, SettingSource::Default)];
+        facts.topics[0].max_message_bytes = Setting::new(
+            chain
+                .map(|(value, source)| Synonym { value, source })
+                .into(),
+        );
+        first(FindingRule::OverrideAboveBroker, yaml, &facts)
+    };
+    let rule = "rules: [{name: a, topics: [a], limits: {record_bytes: 2MiB}}]";
+    assert_eq!(finding(rule, 2_304 * 1_024), None);
+    let fix = finding(rule, 2_304 * 1_024 + 1).unwrap().fix;
+    assert!(
+        fix.ends_with("--add-config max.message.bytes=2098176"),
+        "{fix}"
+    );
+    let fix = finding("limits: {record_bytes: 2MiB}", 2 * MIB)
+        .unwrap()
+        .fix;
+    assert!(fix.ends_with("--delete-config max.message.bytes"), "{fix}");
+}

@@ -3,11 +3,13 @@
 use sizegate_protocol::text::grouped;
 use sizegate_protocol::vocabulary::{BATCHING_BYTES, Codec, Gate, LIMITS, LimitSource};
 
+use super::brokers::REQUEST_OVERHEAD_BYTES;
 use super::{
     COMPRESSION_TYPE, ComparedValue, Comparison, FindingRule, Fix, MAX_DECOMPRESSED_MESSAGE_BYTES,
     MAX_MESSAGE_BYTES, MESSAGE_MAX_BYTES, Occurrence, SEGMENT_BYTES, Severity, TopicFacts,
     prerequisites,
 };
+use crate::explain::with_margin;
 use crate::{Limit, TopicPolicy};
 
 /// The topic limit that accepts every batch that clients build by default. It equals Kafka's default.
@@ -63,8 +65,9 @@ fn override_above_broker(
     };
     let needed = by_families
         .max(by_clients)
-        .max(rule_batch_limit(comparison, topic).map_or(0, |limit| limit.value));
-    if setting.value() <= needed {
+        .max(needed_by_rule(comparison, topic));
+    // `explain` advises limits with this margin.
+    if setting.value() <= with_margin(needed) {
         return;
     }
     let commands = comparison.commands();
@@ -88,18 +91,39 @@ fn override_above_broker(
              dead-letter topics are usually sized for the default.",
             grouped(setting.value())
         ),
-        fix: revert.introduced_by("Keep the override and size the consumers' memory for it, or revert it: "),
+        fix: revert.introduced_by(
+            "If producers need the override, size the consumers' memory for it, and acknowledge this finding with `ignore`. \
+             Otherwise run this command, after which the topic refuses some batches that it accepts now: ",
+        ),
         also: None,
     });
 }
 
-/// Returns the `batch_bytes` that a rule sets for the topic. A value in `limits` is a ceiling for all topics instead.
+/// Returns whether a rule sets this limit for its topics. A value in `limits` is a ceiling for all topics instead.
+fn is_set_by_rule(limit: &Limit) -> bool {
+    limit.name.as_deref() != Some(LIMITS) && limit.headroom_bytes == 0
+}
+
+/// Returns the `batch_bytes` that a rule sets for the topic.
 fn rule_batch_limit(comparison: &Comparison<'_>, topic: &TopicFacts) -> Option<Limit> {
     let policy = comparison.policy.base_policy(&topic.name);
     policy
         .total(Gate::Batch)
-        .filter(|limit| limit.name.as_deref() != Some(LIMITS) && limit.headroom_bytes == 0)
+        .filter(|limit| is_set_by_rule(limit))
         .cloned()
+}
+
+/// Returns the topic limit that the batches and records need which the topic's rule allows explicitly.
+fn needed_by_rule(comparison: &Comparison<'_>, topic: &TopicFacts) -> u64 {
+    let policy = comparison.policy.base_policy(&topic.name);
+    let of_records = policy.inside_limits().iter().filter(|limit| {
+        is_set_by_rule(limit) && matches!(limit.gate, Gate::Record | Gate::Estimate | Gate::Value)
+    });
+    let record_bytes = of_records
+        .map(|limit| limit.value.saturating_add(REQUEST_OVERHEAD_BYTES))
+        .min();
+    let batch_bytes = rule_batch_limit(comparison, topic).map(|limit| limit.value);
+    batch_bytes.or(record_bytes).unwrap_or(0)
 }
 
 fn rule_above_topic(comparison: &Comparison<'_>, topic: &TopicFacts, found: &mut Vec<Occurrence>) {

@@ -18,8 +18,8 @@ pub fn paragraph(label: &str, text: &str) -> String {
     format!("{label}{}\n", lines.join(&separator))
 }
 
-/// Formats a shell command after `label`. It is continued with a backslash before an option, before `&&` or within the list of
-/// a `for` loop, so it can be pasted.
+/// Formats a shell command after `label`. It is continued with a backslash before each `&&` and, if it is too long, before an
+/// option or within the list of a `for` loop, so it can be pasted.
 pub fn shell_command(label: &str, command: &str) -> String {
     let mut parts: Vec<String> = Vec::new();
     // A line break inside quotes would become part of the argument.
@@ -44,7 +44,9 @@ pub fn shell_command(label: &str, command: &str) -> String {
     let room = COLUMNS
         .saturating_sub(indent.len())
         .saturating_sub(" \\".len());
-    let lines = fill(parts.iter().map(String::as_str), room);
+    let commands = parts.chunk_by(|_, next| !next.starts_with("&& "));
+    let lines =
+        Vec::from_iter(commands.flat_map(|parts| fill(parts.iter().map(String::as_str), room)));
     format!("{label}{}\n", lines.join(&format!(" \\\n{indent}")))
 }
 

@@ -167,7 +167,7 @@ impl Shared {
             Some(key) => {
                 let is_detected = member.membership == Membership::Detected;
                 FixView {
-                    text: format!("raise {topic}'s {key} to {needed}"),
+                    text: format!("raise {topic}'s {key} to at least {needed}"),
                     command: Some(self.commands.align(is_detected)),
                 }
             }

@@ -31,7 +31,10 @@ fn merge(mut first: Occurrence, other: Occurrence) -> Occurrence {
         first.why = format!("{} {}", first.why, summary(other.rule));
     }
     first.values.extend(other.values);
-    for fix in [other.fix].into_iter().chain(other.also) {
+    for fix in [other.fix.introduced_by("In addition: ")]
+        .into_iter()
+        .chain(other.also)
+    {
         first.also.get_or_insert_default().merge(fix);
     }
     first

@@ -7,7 +7,7 @@ use sizegate_protocol::text::grouped;
 use sizegate_protocol::vocabulary::{Action, DEFAULT_MAX_REQUEST_SIZE, Gate, LIMITS, LimitSource};
 
 use crate::Limit;
-use crate::families::{Gap, LimitOwner, gaps, own_limits};
+use crate::families::{Gap, LimitOwner, MemberRecords, gaps, own_limits};
 use crate::findings::{
     ComparedValue, Comparison, FindingRule, Fix, MAX_DECOMPRESSED_MESSAGE_BYTES, MAX_MESSAGE_BYTES,
     Occurrence, SEGMENT_BYTES, Severity, prerequisites,
@@ -81,6 +81,11 @@ fn too_small(
     };
     // A limit that only the member has may be meant to bound the main topic.
     let is_certain = gap.main_bytes.is_some() || is_used_up(gap);
+    let is_raised_by_align = is_set_at_broker(&own)
+        && comparison
+            .policy
+            .member_records(&family.main, &member.topic)
+            != MemberRecords::Originals;
     Some(Occurrence {
         severity: if member.membership == Membership::Configured && is_certain {
             Severity::Error
@@ -103,7 +108,11 @@ fn too_small(
             Some(_) => fix_too_small(comparison, member, gap, &own),
             None => fix_unlimited(family, member, gap),
         },
-        also: None,
+        also: is_raised_by_align.then(|| {
+            let is_detected = member.membership == Membership::Detected;
+            let flag = if is_detected { " --detected" } else { "" };
+            format!("Alternatively, `sizegate align{flag} --apply` makes this change for all families at once").into()
+        }),
     })
 }
 
@@ -170,13 +179,16 @@ fn limit(comparison: &Comparison<'_>, topic: &str, gate: Gate) -> Option<Limit> 
     limits.into_iter().find(|limit| limit.gate == gate)
 }
 
+fn is_set_at_broker(limit: &Limit) -> bool {
+    limit.gate == Gate::Batch && !matches!(limit.source, LimitSource::Rule | LimitSource::Family)
+}
+
 fn fix_too_small(comparison: &Comparison<'_>, member: &Member, gap: &Gap, own: &Limit) -> Fix {
     let needed = gap
         .main_bytes
         .unwrap_or(0)
         .saturating_add(gap.headroom_bytes);
-    let is_configured = own.source == LimitSource::Rule || own.source == LimitSource::Family;
-    if gap.gate != Gate::Batch || is_configured {
+    if !is_set_at_broker(own) {
         let rule = own.name.as_deref().unwrap_or(LIMITS);
         let further = prerequisites::raised_limit(comparison.config, rule, gap.gate, needed);
         return Fix::naming(

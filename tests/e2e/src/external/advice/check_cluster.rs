@@ -201,7 +201,9 @@ fn check_finds_misconfigured_topics_and_its_commands_fix_them() {
     );
     let also = dead_letter["also"].as_str().unwrap();
     assert!(
-        also.contains("compression.type=producer") && also.contains("record_bytes: 982991"),
+        also.contains("compression.type=producer")
+            && also.contains("sizegate align --")
+            && !also.contains("record_bytes"),
         "{also}"
     );
     let remaining = |ignored: &str| {

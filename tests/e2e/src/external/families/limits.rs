@@ -90,7 +90,7 @@ fn a_batch_too_large_for_the_dead_letter_topic_is_refused_at_the_main_topic() {
             .iter_mut()
             .map(|gap| gap["fix"].take())
             .collect();
-        let raise = format!("raise {}'s max.message.bytes to 1114124", dlt.name);
+        let raise = format!("raise {}'s max.message.bytes to at least 1114124", dlt.name);
         assert_eq!(fixes[0]["text"], raise.as_str());
         assert!(
             fixes[0]["command"]

@@ -285,6 +285,15 @@ fn a_record_is_delivered_after_exactly_the_advised_changes() {
     cases[CASES..]
         .iter()
         .for_each(|case| assert_aligned(kafka, case));
+    // With a rule that allows the record, `check` objects to none of the new limits.
+    let ruled = cases.last().unwrap();
+    let found = run(kafka, ruled, &["check", "--cluster", "--output=json"]).json();
+    for finding in found["findings"].as_array().unwrap() {
+        assert!(
+            !finding["topics"].to_string().contains(&ruled.topic.name),
+            "{finding:#}"
+        );
+    }
     for case in &cases {
         assert!(
             is_delivered(kafka, case),
