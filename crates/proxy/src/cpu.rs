@@ -6,8 +6,8 @@
 //! The pools bound the queue only as far as a job is proportionate to its frame. Jobs that expand much more have a share of
 //! half the threads, so that a few small requests cannot keep the holders of the pools waiting.
 //!
-//! Sizes are enforced, not trusted. A job that needs more memory or output than it has is given up, and queues again
-//! for more. It takes whatever the decoders lack from its request's [`Workspace`] first, so a thread never waits for
+//! Sizes are enforced, not trusted. A job that needs more memory or output than it has is given up, and starts again
+//! with more. It takes whatever the decoders lack from its request's [`Workspace`] first, so a thread never waits for
 //! memory.
 
 mod inline;
@@ -118,7 +118,13 @@ pub(crate) struct Grant {
     scratch: Scratch,
     pub memory_bytes: usize,
     _workspace: Lease,
-    _permits: [Option<OwnedSemaphorePermit>; 3],
+    _permits: [Option<OwnedSemaphorePermit>; 2],
+    place: Option<Place>,
+}
+
+/// The head of the queue. A job that starts again for a larger window keeps it, so that it does not wait twice.
+struct Place {
+    _share: Option<OwnedSemaphorePermit>,
     _turn: OwnedMutexGuard<()>,
 }
 
@@ -157,9 +163,10 @@ impl CpuShare {
         }
     }
 
-    /// Waits for a thread whose decoders may use `needed_bytes`.
-    pub(crate) async fn acquire(
+    /// Waits for a thread whose decoders may use `needed_bytes`. A job without a `place` queues for one.
+    async fn acquire(
         &self,
+        mut place: Option<Place>,
         needed_bytes: usize,
         is_expanding: bool,
     ) -> Result<Grant, NoMemory> {
@@ -167,16 +174,22 @@ impl CpuShare {
         let mut slots = needed_bytes.div_ceil(SLOT_BYTES).max(1);
         let (mut workspace, mut workspace_bytes) = (Lease::default(), 0);
         if slots > cpu.slot_count {
+            // The holders of the large pool may be waiting in the queue.
+            drop(place.take());
             (slots, workspace_bytes) = (MIN_SLOTS, cpu.workspace_bytes(needed_bytes));
             let reserving = cpu.budget.reserve_work(self.workspace, workspace_bytes);
             workspace = tokio::time::timeout(MEMORY_TIMEOUT, reserving)
                 .await
                 .map_err(|_| NoMemory::Unavailable)??;
         }
-        let turn = Arc::clone(&self.turn).lock_owned().await;
-        let share = Arc::clone(&cpu.expanding)
-            .acquire_many_owned(is_expanding.into())
-            .await;
+        if place.is_none() {
+            let turn = Arc::clone(&self.turn).lock_owned().await;
+            let share = Arc::clone(&cpu.expanding).acquire_many_owned(is_expanding.into());
+            place = Some(Place {
+                _share: share.await.ok(),
+                _turn: turn,
+            });
+        }
         let memory = Arc::clone(&cpu.slots)
             .acquire_many_owned(slots as u32)
             .await;
@@ -192,8 +205,8 @@ impl CpuShare {
                 .saturating_mul(SLOT_BYTES)
                 .saturating_add(workspace_bytes),
             _workspace: workspace,
-            _permits: [share.ok(), memory.ok(), thread.ok()],
-            _turn: turn,
+            _permits: [memory.ok(), thread.ok()],
+            place,
         })
     }
 
@@ -222,9 +235,10 @@ impl CpuShare {
             Role::Consumer => u64::MAX,
         };
         let (mut needed_bytes, mut is_expanding) = (0, bytes > proportionate_bytes);
+        let mut place = None;
         // The bound ends a job with ever larger windows.
         for _ in 0..=MAX_WINDOW_SLOTS {
-            let mut grant = self.acquire(needed_bytes, is_expanding).await?;
+            let mut grant = self.acquire(place, needed_bytes, is_expanding).await?;
             let memory_bytes = grant.memory_bytes;
             let output_bytes = if is_expanding {
                 u64::MAX
@@ -237,15 +251,18 @@ impl CpuShare {
                 grant.scratch.decoders().allow(allowance);
                 let result = work(&mut grant.scratch);
                 let shortage = grant.scratch.decoders().shortage();
+                let place = grant
+                    .place
+                    .take_if(|_| matches!(shortage, Some(Shortage::Memory(_))));
                 drop(grant);
-                shortage.map_or(Ok(result), |shortage| Err((shortage, work)))
+                shortage.map_or(Ok(result), |shortage| Err((shortage, place, work)))
             });
-            (needed_bytes, is_expanding, work) = match running.await {
+            (needed_bytes, is_expanding, place, work) = match running.await {
                 Ok(Ok(result)) => return Ok(result),
-                Ok(Err((Shortage::Memory(bytes), work))) if bytes > memory_bytes => {
-                    (bytes, is_expanding, work)
+                Ok(Err((Shortage::Memory(bytes), place, work))) if bytes > memory_bytes => {
+                    (bytes, is_expanding, place, work)
                 }
-                Ok(Err((Shortage::Output, work))) => (needed_bytes, true, work),
+                Ok(Err((Shortage::Output, _, work))) => (needed_bytes, true, None, work),
                 // The job has panicked or was cancelled.
                 _ => break,
             };

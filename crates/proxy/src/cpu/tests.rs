@@ -104,6 +104,23 @@ async fn work_that_understates_its_size_waits_for_the_share() {
 }
 
 #[tokio::test]
+async fn a_job_keeps_its_place_for_a_larger_window_unless_it_needs_the_large_pool() {
+    for (window_log, expected) in [(23, ["window", "later"]), (24, ["later", "window"])] {
+        let cpu = cpu();
+        let running = occupy(CpuShare::new(&cpu)).await;
+        let (first, second) = (CpuShare::new(&cpu), CpuShare::new(&cpu));
+        let (completed, order) = mpsc::channel();
+        let (later, frame) = (completed.clone(), zeros(window_log, 32 * MIB));
+        let window = first.run(Role::Producer, LONG, move |scratch| {
+            decode(scratch, &frame, || ()).then(|| completed.send("window"))
+        });
+        let later = second.run_once(Role::Producer, LONG, move || later.send("later"));
+        let _ = tokio::join!(biased; window, later, async { drop(running) });
+        assert_eq!(Vec::from_iter(order.try_iter()), expected);
+    }
+}
+
+#[tokio::test]
 async fn only_a_window_above_8_mib_needs_the_large_pool() {
     let cpu = cpu();
     let run = async |window_log| {
