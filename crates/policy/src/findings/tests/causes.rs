@@ -120,7 +120,8 @@ fn more_topics_with_the_same_problems_add_no_finding() {
     ];
     let family = "families: {members: [{main: '/t[0-9]+/', retry: ['{main}-retry'], dead_letter: ['{main}-dlt']}]}\n";
     let rule = |rest: &str| format!("rules: [{{name: main, topics: ['/t[0-9]+/'], {rest}}}]\n");
-    let claim = "claim_check: {store: 'file:///tmp/objects', retention: 7d, keys: [{id: k, secret: 0123456789abcdef0123456789abcdef}]}\n";
+    let claim = "claim_check: {store: 'file:///tmp/objects', retention: 7d, \
+                 keys: [{id: k, secret: 0123456789abcdef0123456789abcdef}]}\n";
     let configs = [
         String::new(),
         "ignore: [{finding: family_member_too_small, reason: unused}]".to_owned(),

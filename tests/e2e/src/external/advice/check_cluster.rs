@@ -267,7 +267,7 @@ fn check_finds_misconfigured_topics_and_its_commands_fix_them() {
         "{pasted}"
     );
 
-    // What is said to mend it is pasted into a shell.
+    // The fixes are pasted into a shell.
     let found = [found.clone(), vec![codec.clone()]].concat();
     let commands: Vec<String> = [
         ("segment_below_limit", "segment"),
@@ -285,7 +285,7 @@ fn check_finds_misconfigured_topics_and_its_commands_fix_them() {
         let from = fix
             .find("kafka-configs.sh")
             .unwrap_or_else(|| panic!("{rule}: {fix}"));
-        // Advice beside a command stands behind three spaces.
+        // Three spaces separate a command from further advice.
         fix[from..].split("   ").next().unwrap().to_owned()
     })
     .collect();
@@ -374,7 +374,7 @@ fn applying_the_fixes_from_check_repeatedly_converges_without_reverting_any() {
             .filter(|command| command.contains("--entity-name "))
             .collect();
         if commands.is_empty() {
-            assert!(round > 0, "there was something to mend: {found:#?}");
+            assert!(round > 0, "there was something to fix: {found:#?}");
             let own = ["bills", "notes-dlt", "wide"];
             let topics = found
                 .iter()
@@ -649,7 +649,7 @@ fn check_reports_misconfigured_inconsistent_and_unreachable_brokers() {
     let unseen = ran.json()["unseen"].clone();
     let what = unseen[0]["what"].as_str().unwrap_or_default();
     assert!(what.contains("broker 2 could not be reached"), "{unseen:#}");
-    // What the other one says is compared all the same.
+    // The other broker's settings are still compared.
     only(&findings(&ran), "socket_below_limit", "");
     let table = check(&kafka, "", &[]);
     assert_eq!(table.code, EXIT_FAILED, "{table:?}");
