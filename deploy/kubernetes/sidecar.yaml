@@ -55,7 +55,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       initContainers:
         - name: sizegate
-          image: sizegate:0.5.0
+          image: sizegate:0.6.0
           restartPolicy: Always
           env:
             - {name: SIZEGATE_CONFIG, value: /etc/sizegate/sizegate.yaml}
