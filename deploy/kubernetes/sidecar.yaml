@@ -22,7 +22,8 @@ data:
       bind: 127.0.0.1:19092
       advertised_host: localhost
       node_ports: {first: 19093, count: 32}
-      max_connections: 500
+      # As many consumers as the limit of 128Mi holds. Raise the limit by 1Mi for each further connection.
+      max_connections: 150
     admin: {bind: 0.0.0.0:9644}
     mode: observe
     rules:

@@ -27,14 +27,20 @@ const SUFFICIENT_OVERHEAD_BYTES: u64 = 256 * MIB;
 /// The smallest derived budget, which holds several requests of Kafka's default maximum size.
 const MIN_BUDGET_BYTES: u64 = 8 * MIB;
 
-/// Socket buffers are bounded by default if the limit is below this.
-const MIN_UNBOUNDED_SOCKETS_BYTES: u64 = 256 * MIB;
+/// Socket buffers are bounded by default if the limit is below this. From here on, it holds as many consumers with the kernel's
+/// buffers as a sidecar does with bounded ones.
+const MIN_UNBOUNDED_SOCKETS_BYTES: u64 = 768 * MIB;
+/// Below this limit, a few dozen of the kernel's buffers can fill it.
+const LOW_LIMIT_BYTES: u64 = 256 * MIB;
 /// The default bound, which is the most that Linux grants by default (`net.core.rmem_max`). With 128 KiB, a connection with a
 /// round trip of 2 ms stays below 40 MB/s on Linux 6.1.
 const SOCKET_BUFFER_BYTES: u64 = 208 * 1024;
-/// The bound below a sidecar's limit. With the default, 50 backlogged connections and a full budget would exceed 64 MiB.
+/// The lowest bound. With the default, 50 backlogged connections and a full budget would exceed 64 MiB.
 const SMALL_SOCKET_BUFFER_BYTES: u64 = 128 * 1024;
+/// Up to this limit, the bound grows in proportion to it, so that a higher limit never holds fewer connections.
 const SIDECAR_BYTES: u64 = 128 * MIB;
+/// The memory of a backlogged connection besides its receive buffer: its send buffer, and the bytes in transit between the two.
+const BACKLOGGED_EXTRA_BYTES: u64 = 224 * 1024;
 
 /// The container's limit when the process started. The pools are not resized, so this is the one in effect.
 static CONTAINER_BYTES: LazyLock<Option<u64>> = LazyLock::new(cgroup::limit_bytes);
@@ -108,11 +114,12 @@ impl MemoryPlan {
         let mut plan = Self {
             pools: MemoryPools::without_limit(config.memory_budget_bytes, frame_bytes),
             socket_buffer_bytes: match config.socket_buffer {
-                SocketBuffer::Auto => match limit_bytes {
-                    Some(..SIDECAR_BYTES) => Some(SMALL_SOCKET_BUFFER_BYTES),
-                    Some(SIDECAR_BYTES..MIN_UNBOUNDED_SOCKETS_BYTES) => Some(SOCKET_BUFFER_BYTES),
-                    _ => None,
-                },
+                SocketBuffer::Auto => (limit_bytes
+                    .filter(|bytes| *bytes < MIN_UNBOUNDED_SOCKETS_BYTES))
+                .map(|bytes| {
+                    let share_bytes = bytes.saturating_mul(SOCKET_BUFFER_BYTES) / SIDECAR_BYTES;
+                    share_bytes.clamp(SMALL_SOCKET_BUFFER_BYTES, SOCKET_BUFFER_BYTES)
+                }),
                 SocketBuffer::System => None,
                 SocketBuffer::Bytes(bytes) => Some(bytes),
             },
@@ -151,8 +158,22 @@ impl MemoryPlan {
         let eighth = plan.working_bytes.unwrap_or(0) / 8;
         let decoder_eighths = if config.claim_check.is_some() { 2 } else { 3 };
         plan.pools = MemoryPools::new(plan.budget_bytes, frame_bytes, eighth.saturating_mul(2))
-            .limited(eighth.saturating_mul(decoder_eighths), plan.unused_bytes);
+            .limited(
+                eighth.saturating_mul(decoder_eighths),
+                plan.unused_bytes,
+                config.claim_check.is_some(),
+            );
         plan
+    }
+
+    /// Returns the number of consumer connections whose sockets fit into the limit, if both are bounded.
+    pub fn max_consumers(&self) -> Option<u64> {
+        // Linux doubles the size of a receive buffer.
+        let buffer_bytes = self
+            .limit_bytes
+            .and(self.socket_buffer_bytes)?
+            .saturating_mul(2);
+        (self.pools.total_bytes()).checked_div(buffer_bytes.saturating_add(BACKLOGGED_EXTRA_BYTES))
     }
 
     /// Describes the limit and the budget in one line.
@@ -183,7 +204,7 @@ impl MemoryPlan {
 
     /// Returns a warning if a few sockets can fill the limit.
     pub(crate) fn socket_warning(&self) -> Option<String> {
-        let is_low = self.limit_bytes? < MIN_UNBOUNDED_SOCKETS_BYTES;
+        let is_low = self.limit_bytes? < LOW_LIMIT_BYTES;
         let limit = (self.limit_text()).filter(|_| is_low && self.socket_buffer_bytes.is_none())?;
         Some(format!(
             "memory.socket_buffer is `system`, so each consumer that stops reading can hold over 10 MiB of the memory \
@@ -244,12 +265,13 @@ mod tests {
     }
 
     #[test]
-    fn socket_buffers_are_bounded_below_256_mib_unless_the_setting_overrides_that() {
+    fn socket_buffers_are_bounded_below_768_mib_unless_the_setting_overrides_that() {
         for (setting, limit_mib, expected) in [
-            ("auto", Some(127), Some(131_072)),
+            ("auto", Some(64), Some(131_072)),
+            ("auto", Some(96), Some(159_744)),
             ("auto", Some(128), Some(212_992)),
-            ("auto", Some(255), Some(212_992)),
-            ("auto", Some(256), None),
+            ("auto", Some(767), Some(212_992)),
+            ("auto", Some(768), None),
             ("auto", None, None),
             ("system", Some(64), None),
             ("200KiB", None, Some(204_800)),
@@ -259,6 +281,19 @@ mod tests {
                 plan.socket_buffer_bytes, expected,
                 "{setting} {limit_mib:?}"
             );
+        }
+    }
+
+    #[test]
+    fn below_768_mib_more_memory_never_serves_fewer_consumers() {
+        for yaml in ["", CLAIM_CHECK] {
+            let limits_mib = (64..768)
+                .step_by(4)
+                .filter(|mib| yaml.is_empty() || *mib >= 128);
+            let consumers = Vec::from_iter(
+                limits_mib.map(|mib| plan(yaml, Some(mib)).max_consumers().unwrap()),
+            );
+            assert!(consumers.is_sorted(), "{consumers:?}");
         }
     }
 

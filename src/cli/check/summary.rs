@@ -86,10 +86,15 @@ fn addresses(config: &Config) -> Vec<Vec<String>> {
     let proxy_protocol = (config.listener.proxy_protocol.as_ref())
         .map_or("", |_| ", PROXY protocol from trusted networks");
     let tls = |present: bool| if present { " (TLS)" } else { "" };
-    let ceilings = config
-        .memory_plan()
-        .pools
-        .ceilings(config.listener.frame_bytes.into());
+    let memory = config.memory_plan();
+    let mut ceilings = memory.pools.ceilings(config.listener.frame_bytes.into());
+    let consumers = memory
+        .max_consumers()
+        .filter(|count| *count < config.listener.max_connections as u64);
+    ceilings
+        .extend(consumers.map(|count| {
+            format!("holds the sockets of {count} consumers; more can get it killed")
+        }));
     let ceilings = ceilings.iter().map(|ceiling| row(["", ceiling]));
     [
         row([

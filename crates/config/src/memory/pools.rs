@@ -12,6 +12,10 @@ const MIN_ORDINARY_BYTES: u64 = 3 * MIB;
 /// The part of the program's memory that goes to sockets. It holds about 40 of a sidecar's backlogged connections.
 const SOCKET_BYTES: u64 = 20 * MIB;
 
+/// The total below which no connection is closed for its sockets. It leaves a quarter of the lowest advised limit to the program,
+/// as the pools do in a sidecar. A full budget with 50 slow consumers needs more than the pools of that limit.
+const MIN_TOTAL_BYTES: u64 = 48 * MIB;
+
 /// The sizes of the memory pools. With a memory limit, their sum is within it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
@@ -58,13 +62,43 @@ impl MemoryPools {
     }
 
     /// Applies a memory limit that has this much for decoders, and leaves this much unused.
-    pub(super) fn limited(self, decoder_bytes: u64, unused_bytes: u64) -> Self {
+    ///
+    /// With a claim check, responses wait for the large pool while their bytes are in sockets, and would crowd themselves out.
+    /// Sockets then share the memory of the decoders and of the claim check's pools, which equal the large pool in size.
+    pub(super) fn limited(
+        self,
+        decoder_bytes: u64,
+        unused_bytes: u64,
+        has_claim_check: bool,
+    ) -> Self {
+        let decoder_bytes = decoder_bytes.max(MIN_DECODER_BYTES);
+        let shared_bytes = if has_claim_check {
+            self.large_bytes.saturating_add(decoder_bytes)
+        } else {
+            0
+        };
         Self {
-            socket_bytes: SOCKET_BYTES.saturating_add(unused_bytes),
-            decoder_bytes: decoder_bytes.max(MIN_DECODER_BYTES),
+            socket_bytes: SOCKET_BYTES
+                .saturating_add(unused_bytes)
+                .saturating_add(shared_bytes),
+            decoder_bytes,
             max_buffered_bytes: self.large_bytes.saturating_add(unused_bytes),
             ..self
         }
+    }
+
+    /// Returns the most that frames, the backlog and sockets may hold together.
+    pub fn total_bytes(&self) -> u64 {
+        let pools = [
+            self.ordinary_bytes,
+            self.large_bytes,
+            self.backlog_bytes,
+            self.socket_bytes,
+        ];
+        pools
+            .into_iter()
+            .fold(0, u64::saturating_add)
+            .max(MIN_TOTAL_BYTES)
     }
 
     /// Describes the largest work that fits, with one phrase for each ceiling that a request of `frame_bytes` can reach.

@@ -8,16 +8,12 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::Context;
 
-use sizegate_protocol::count::{Count as _, total};
+use sizegate_protocol::count::Count as _;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::Budget;
 use crate::pool::to_usize;
-
-/// The total below which nothing is evicted. It leaves a quarter of the lowest advised limit to the program, as the pools do
-/// in a sidecar. A full budget with 50 slow consumers needs more than the pools of that limit.
-const MIN_TOTAL_BYTES: usize = 48 * 1024 * 1024;
 
 /// The peer for which a connection waits, in the order in which connections are evicted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -59,35 +55,28 @@ impl Sockets {
 impl Budget {
     /// Changes the sockets' accounts, and passes their excess on to the large pool.
     fn update_sockets(&self, change: impl FnOnce(&mut Sockets)) {
-        let allowance_bytes = self.socket_allowance_bytes();
+        let allowance_bytes = to_usize(self.sizes.socket_bytes);
         let mut sockets = self.sockets.lock();
         let old_excess_bytes = sockets.total_bytes.saturating_sub(allowance_bytes);
         change(&mut sockets);
+        debug_assert_eq!(
+            sockets
+                .connections
+                .values()
+                .map(|(bytes, _)| bytes)
+                .sum::<usize>(),
+            sockets.total_bytes,
+            "the total counts each connection once"
+        );
         let excess_bytes = sockets.total_bytes.saturating_sub(allowance_bytes);
         if excess_bytes != old_excess_bytes {
             self.large.set_socket_bytes(excess_bytes);
         }
     }
 
-    /// Returns the memory that sockets may hold before they take from the large pool.
-    ///
-    /// With a claim check, responses wait for the large pool while their bytes are in sockets, and would crowd themselves out.
-    /// Sockets then share the memory of the decoders and of the claim check's pools, which equal the large pool in size.
-    fn socket_allowance_bytes(&self) -> usize {
-        let shared_bytes = if self.has_claim_check {
-            (self.sizes.large_bytes).saturating_add(self.sizes.decoder_bytes)
-        } else {
-            0
-        };
-        to_usize(self.sizes.socket_bytes.saturating_add(shared_bytes))
-    }
-
     /// Returns the most that frames, the backlog and sockets may hold together.
     pub(super) fn total_bytes(&self) -> usize {
-        let sizes = &self.sizes;
-        let pools = [sizes.ordinary_bytes, sizes.large_bytes, sizes.backlog_bytes];
-        let bytes = total(pools.map(to_usize)).saturating_add(self.socket_allowance_bytes());
-        bytes.max(MIN_TOTAL_BYTES)
+        to_usize(self.sizes.total_bytes())
     }
 }
 
