@@ -44,7 +44,8 @@ pub(crate) async fn run(control_plane: Arc<ControlPlane>) {
     }
 }
 
-/// Reads the limit of one broker. The limit becomes unknown if the broker denies the request or does not respond.
+/// Reads the limit of one broker. The cached limit becomes unknown if the broker denies the request, and stays if the broker
+/// does not respond.
 async fn read(control_plane: &ControlPlane, node_id: i32) -> Option<u64> {
     if control_plane.status.is_degraded() {
         return None;
@@ -56,7 +57,12 @@ async fn read(control_plane: &ControlPlane, node_id: i32) -> Option<u64> {
         let mut link = control_plane.open(&node.address, deadline).await?;
         survey::read_socket_limit(&mut link, node_id, deadline).await
     };
-    let bytes = request.await.ok().flatten();
+    let Ok(bytes) = request.await else {
+        if node.frame.is_due() {
+            node.frame.set(node.frame.get(), started);
+        }
+        return None;
+    };
     node.frame.set(bytes, started);
     control_plane.registry.update_min_frame_limit();
     bytes
@@ -69,12 +75,10 @@ impl Cluster {
         self.0.control_plane.registry.least_frame_limit()
     }
 
-    /// Returns the cached request size limit of a broker, or the smallest one if the broker is unidentified.
+    /// Returns the cached request size limit of a broker, or the smallest one if the broker or its limit is unknown.
     pub fn cached_frame_limit(&self, node_id: Option<i32>) -> u64 {
-        match node_id.and_then(|node_id| self.node(node_id)) {
-            Some(node) => node.frame.get().unwrap_or(u64::MAX),
-            None => self.min_frame_limit(),
-        }
+        let own = node_id.and_then(|node_id| self.node(node_id)?.frame.get());
+        own.unwrap_or_else(|| self.min_frame_limit())
     }
 
     /// Returns a broker's current request size limit, or `None` if it cannot be read. If the broker is unidentified

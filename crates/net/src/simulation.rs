@@ -89,6 +89,9 @@ pub trait Socket: AsyncRead + AsyncWrite + fmt::Debug + Send + Sync + Unpin {
     /// Returns the bytes in the receive buffer (`FIONREAD`).
     fn unread_bytes(&self) -> usize;
 
+    /// Returns the size of the receive buffer (`SO_RCVBUF`).
+    fn receive_buffer_bytes(&self) -> usize;
+
     /// Returns the written bytes that the peer's host has not received (`SIOCOUTQ`).
     fn unsent_bytes(&self) -> usize;
 

@@ -18,15 +18,25 @@ impl Stream {
         ready.is_some_and(|ready| ready.is_ok_and(|ready| ready.is_read_closed()))
     }
 
-    /// Estimates the bytes in the kernel's buffers. The send buffer counts only if `is_write_blocked`, which means it is full.
+    /// Returns the bytes that have arrived and have not been read from the socket, or 0 if the system does not tell.
+    pub fn unread_bytes(&self) -> usize {
+        #[cfg(feature = "simulation")]
+        if let Some(socket) = self.tcp().simulated() {
+            return socket.unread_bytes();
+        }
+        tcp::kernel(self.tcp()).and_then(unread_bytes).unwrap_or(0)
+    }
+
+    /// Estimates the memory of the kernel's buffers. The send buffer counts only if `is_write_blocked`, which means it is full.
     pub fn socket_bytes(&self, is_write_blocked: bool) -> usize {
         #[cfg(feature = "simulation")]
         if let Some(socket) = self.tcp().simulated() {
             let unsent_bytes = is_write_blocked.then(|| socket.unsent_bytes());
-            return (socket.unread_bytes()).saturating_add(unsent_bytes.unwrap_or(0));
+            let received =
+                received_bytes(Some(socket.unread_bytes()), socket.receive_buffer_bytes());
+            return received.saturating_add(unsent_bytes.unwrap_or(0));
         }
-        let bytes = tcp::kernel(self.tcp()).and_then(|tcp| kernel_bytes(tcp, is_write_blocked));
-        bytes.unwrap_or(0)
+        tcp::kernel(self.tcp()).map_or(0, |tcp| kernel_bytes(tcp, is_write_blocked))
     }
 
     /// Returns the bytes that a TLS stream has read from its socket, including those of an incomplete record. It is 0 for a
@@ -40,27 +50,55 @@ impl Stream {
     }
 }
 
+/// Returns the memory of a receive buffer. Linux charges the whole buffer of each packet, which can be a page for 1,448 bytes.
+#[cfg(any(target_os = "linux", feature = "simulation"))]
+fn received_bytes(unread_bytes: Option<usize>, buffer_bytes: usize) -> usize {
+    unread_bytes.map_or(buffer_bytes, |bytes| {
+        bytes.saturating_mul(3).min(buffer_bytes)
+    })
+}
+
+/// Returns the memory of a full send buffer. `limit_bytes` is `TCP_NOTSENT_LOWAT`, which gVisor does not report.
 #[cfg(target_os = "linux")]
-fn kernel_bytes(tcp: &TcpStream, is_write_blocked: bool) -> Option<usize> {
+fn unsent_bytes(limit_bytes: Option<u32>, buffer_bytes: usize) -> usize {
     /// The last write exceeds the limit on unsent data by half a segment on average.
     const OVERSHOOT_BYTES: usize = 32 * 1024;
-    let unread_bytes = usize::try_from(rustix::io::ioctl_fionread(tcp).ok()?).ok()?;
-    if !is_write_blocked {
-        return Some(unread_bytes);
+    match limit_bytes {
+        None | Some(0) => buffer_bytes,
+        Some(bytes) => buffer_bytes.min((bytes as usize).saturating_add(OVERSHOOT_BYTES)),
     }
+}
+
+#[cfg(target_os = "linux")]
+fn unread_bytes(tcp: &TcpStream) -> Option<usize> {
+    usize::try_from(rustix::io::ioctl_fionread(tcp).ok()?).ok()
+}
+
+#[cfg(target_os = "linux")]
+fn kernel_bytes(tcp: &TcpStream, is_write_blocked: bool) -> usize {
     let socket = socket2::SockRef::from(tcp);
-    let buffer_bytes = socket.send_buffer_size().ok()?;
-    let unsent_bytes = match socket.tcp_notsent_lowat().ok()? as usize {
-        0 => buffer_bytes,
-        limit_bytes => buffer_bytes.min(limit_bytes.saturating_add(OVERSHOOT_BYTES)),
+    let received = match unread_bytes(tcp) {
+        Some(0) => 0,
+        unread => received_bytes(unread, socket.recv_buffer_size().unwrap_or(0)),
     };
-    Some(unread_bytes.saturating_add(unsent_bytes))
+    let unsent = is_write_blocked.then(|| {
+        unsent_bytes(
+            socket.tcp_notsent_lowat().ok(),
+            socket.send_buffer_size().unwrap_or(0),
+        )
+    });
+    received.saturating_add(unsent.unwrap_or(0))
+}
+
+#[cfg(not(target_os = "linux"))]
+const fn unread_bytes(_: &TcpStream) -> Option<usize> {
+    None
 }
 
 /// Only Linux has containers whose memory limit includes sockets.
 #[cfg(not(target_os = "linux"))]
-const fn kernel_bytes(_: &TcpStream, _: bool) -> Option<usize> {
-    None
+const fn kernel_bytes(_: &TcpStream, _: bool) -> usize {
+    0
 }
 
 #[cfg(all(test, target_os = "linux"))]
@@ -87,6 +125,22 @@ mod tests {
         };
         let patience = std::time::Duration::from_secs(60);
         tokio::time::timeout(patience, closed).await.unwrap();
-        assert_eq!(stream.socket_bytes(false), 1_000);
+        assert_eq!(
+            (stream.unread_bytes(), stream.socket_bytes(false)),
+            (1_000, 3_000)
+        );
+    }
+
+    #[test]
+    fn a_receive_buffer_that_small_packets_have_filled_counts_as_a_whole() {
+        // 104 packets of 1,448 bytes fill 416 KiB if each has a page.
+        assert_eq!(received_bytes(Some(104 * 1448), 425_984), 425_984);
+    }
+
+    #[test]
+    fn the_sizes_of_the_buffers_count_if_the_system_reports_nothing_else() {
+        assert_eq!(received_bytes(None, 425_984), 425_984);
+        assert_eq!(unsent_bytes(None, 1_048_576), 1_048_576);
+        assert_eq!(unsent_bytes(Some(65_536), 1_048_576), 98_304);
     }
 }

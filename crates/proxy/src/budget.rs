@@ -17,10 +17,10 @@
 //! in small steps. Bytes that wait in sockets are counted by [`sockets`].
 
 mod account;
+mod growth;
 mod lease;
 mod ledger;
 mod sockets;
-mod stall;
 #[cfg(test)]
 mod tests;
 
@@ -34,11 +34,11 @@ use sizegate_config::MemoryPools;
 use sizegate_protocol::count::total;
 
 pub(crate) use self::account::Account;
+pub(crate) use self::growth::Growth;
 pub(crate) use self::lease::{Admission, Lease, Workspace};
 use self::ledger::{Ledger, Need, Party, Share};
 use self::sockets::Sockets;
 pub(crate) use self::sockets::{Blocker, SocketCharge};
-pub(crate) use self::stall::{STALL_CHECK_INTERVAL, StallWatch};
 use crate::pool::to_usize;
 
 /// The part of a frame that arrives before anything is reserved, so that a declared length alone holds nothing.
@@ -74,6 +74,8 @@ pub struct Budget {
     ordinary: Arc<Ledger>,
     large: Arc<Ledger>,
     backlog_bytes: AtomicUsize,
+    /// The sum of all [`Growth`].
+    growth_bytes: AtomicUsize,
     sockets: Mutex<Sockets>,
     waits: IntCounter,
 }
@@ -91,6 +93,7 @@ impl Budget {
             ordinary: Ledger::new(to_usize(sizes.ordinary_bytes)),
             large: Ledger::new(to_usize(sizes.large_bytes)),
             backlog_bytes: AtomicUsize::new(0),
+            growth_bytes: AtomicUsize::new(0),
             sockets: Mutex::default(),
             waits,
         })
@@ -136,11 +139,6 @@ impl Budget {
         to_usize(self.sizes.max_rewritten_bytes).saturating_mul(2)
     }
 
-    /// Returns the memory that buffered responses could still get.
-    pub(crate) fn free_response_bytes(&self) -> usize {
-        self.large.free_bytes(self.half(Party::Responses))
-    }
-
     /// Adds bytes that are already in memory to the backlog.
     pub fn charge(self: &Arc<Self>, bytes: usize) -> Lease {
         Lease::of_backlog(self, bytes)
@@ -167,6 +165,10 @@ impl Budget {
 
     /// Joins the queue for a frame of at most [`Budget::max_frame_bytes`].
     pub(crate) fn reserve(&self, purpose: Purpose, bytes: usize, work_bytes: usize) -> Admission {
+        debug_assert!(
+            bytes <= self.max_frame_bytes(),
+            "a frame must fit the limit"
+        );
         if let Some(lease) = self.try_reserve(purpose, bytes, work_bytes) {
             return Admission::granted(lease);
         }

@@ -4,6 +4,7 @@
 //! without locks. [`dispatch`] maps API keys to handlers. Bytes are read into buffers that belong to the worker thread, and
 //! leave as slices of them, so an idle session holds no buffer.
 
+mod blocked;
 mod bootstrap;
 mod buffers;
 pub(crate) mod close_report;
@@ -16,7 +17,6 @@ mod requests;
 mod responses;
 mod session;
 mod splice;
-mod stalls;
 mod timers;
 mod upstream;
 mod write_queue;

@@ -20,6 +20,8 @@ pub const OFFSET_FETCH: i16 = 9;
 pub const FIND_COORDINATOR: i16 = 10;
 /// The API key of JoinGroup.
 pub const JOIN_GROUP: i16 = 11;
+/// The API key of SyncGroup.
+pub const SYNC_GROUP: i16 = 14;
 /// The API key of SaslHandshake.
 pub const SASL_HANDSHAKE: i16 = 17;
 /// The API key of ApiVersions.

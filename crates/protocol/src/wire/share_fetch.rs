@@ -153,6 +153,15 @@ impl ShareRequest {
         })
     }
 
+    /// Returns whether any partition entry has more than its index, which means acknowledgements or unknown tags.
+    pub fn has_acknowledgements(&self) -> bool {
+        /// An index, an empty array and empty tags.
+        const EMPTY_ENTRY_BYTES: usize = 6;
+        self.entries
+            .iter()
+            .any(|entry| entry.len() > EMPTY_ENTRY_BYTES)
+    }
+
     /// Returns the frame with other limits and a changed session, or `None` if nothing changes.
     pub fn rewrite(
         &self,

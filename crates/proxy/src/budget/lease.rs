@@ -19,7 +19,8 @@ struct Backlog {
 
 impl Drop for Backlog {
     fn drop(&mut self) {
-        self.budget.backlog_bytes.fetch_sub(self.bytes, Relaxed);
+        let held_bytes = self.budget.backlog_bytes.fetch_sub(self.bytes, Relaxed);
+        debug_assert!(self.bytes <= held_bytes, "only charged bytes are released");
     }
 }
 

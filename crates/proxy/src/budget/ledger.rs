@@ -154,7 +154,34 @@ impl Accounts {
         }
     }
 
+    /// Checks the invariants of the accounts.
+    fn debug_check(&self) {
+        debug_assert!(
+            self.party_bytes.values().sum::<usize>() <= self.frame_bytes,
+            "the parties hold only frames"
+        );
+        debug_assert_eq!(
+            self.waiters.is_empty(),
+            self.shortages.is_empty(),
+            "every waiter lacks something"
+        );
+        debug_assert!(
+            self.waiters.is_empty() || self.held_bytes() > 0,
+            "nobody waits for an empty pool"
+        );
+    }
+
     fn remove(&mut self, need: Need) {
+        let held_bytes = if need.is_work {
+            self.work_bytes
+        } else {
+            self.frame_bytes
+        };
+        debug_assert!(need.bytes <= held_bytes, "only held memory is released");
+        debug_assert!(
+            need.announced_bytes == 0 || self.announced.contains_key(&need.announced_bytes),
+            "only announced work is withdrawn"
+        );
         if need.is_work {
             self.work_bytes.decrease_by(need.bytes);
         } else {
@@ -288,6 +315,7 @@ impl Ledger {
             let wakers = accounts.admit_waiters(self.capacity_bytes);
             let has_waiters = !accounts.waiters.is_empty();
             self.has_waiters.store(has_waiters, Relaxed);
+            accounts.debug_check();
             drop(accounts);
             wakers.into_iter().for_each(Waker::wake);
         }
@@ -328,6 +356,7 @@ impl Ticket {
 
     /// Gives back the part of an admitted ticket that is above these amounts.
     pub(super) fn shrink(&mut self, max_bytes: usize, max_announced_bytes: usize) {
+        debug_assert!(self.waiter.is_none(), "only an admitted ticket shrinks");
         let old = self.need;
         self.need.bytes = old.bytes.min(max_bytes);
         self.need.announced_bytes = old.announced_bytes.min(max_announced_bytes);

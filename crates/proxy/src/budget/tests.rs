@@ -210,18 +210,6 @@ fn above_the_limit_the_clients_that_have_not_read_for_longest_are_evicted_first(
 }
 
 #[test]
-fn silence_stalls_after_a_second_a_trickle_after_ten_and_anything_after_a_minute() {
-    for (bytes_per_check, millis) in [(0, 900), (1, 10_100), (10_000, 60_000)] {
-        let mut watch = StallWatch::default();
-        let checks = (1..).find(|check| watch.check(UNRESERVED_BYTES + check * bytes_per_check));
-        assert_eq!(
-            STALL_CHECK_INTERVAL.as_millis() as usize * checks.unwrap(),
-            millis
-        );
-    }
-}
-
-#[test]
 fn session_memory_is_charged_in_steps_and_released_on_drop() {
     let budget = budget();
     let mut account = Account::default();

@@ -243,13 +243,13 @@ fn write(info: &ClientInfo, close: &Close, detail: &str, shared: &Shared) {
             );
         }
         Close::RefusedWithoutResponse => {
-            tracing::info!(
+            tracing::warn!(
                 target: "sizegate::proxy::closed",
                 %client,
                 client_id,
                 reason,
-                "connection closed: a Produce request with acks=0 was refused, and closing the connection is the only \
-                 way to report that"
+                "connection closed: a Produce request with acks=0 was refused for a reason other than a limit, such as an \
+                 unknown topic, a former leader or a missing permission; the records that followed it may be lost"
             );
         }
         Close::RetryOverdue => {

@@ -16,14 +16,14 @@ use super::write_queue::WriteQueue;
 use crate::pipeline::Close;
 
 /// The time allowed for the last bytes to leave.
-const LINGER: Duration = Duration::from_secs(10);
+pub(super) const LINGER: Duration = Duration::from_secs(10);
 /// The time for which a client may keep sending after its side was shut down.
 const CLIENT_LINGER: Duration = Duration::from_secs(2);
 
 /// A socket and its unsent bytes.
 type Side<'a> = (Stream, &'a mut WriteQueue);
 
-/// Flushes both queues, then closes both sockets. `broker` is `None` if no broker was connected.
+/// Flushes both queues for up to `linger`, then closes both sockets. `broker` is `None` if no broker was connected.
 ///
 /// A client that `awaits_responses` may keep sending briefly. One that produces with `acks=0` notices the end only
 /// when a write fails, so its socket is closed at once: every record that it sends until then is lost.
@@ -31,6 +31,7 @@ pub(super) async fn finish(
     close: &Close,
     (mut client, to_client): Side<'_>,
     awaits_responses: bool,
+    linger: Duration,
     mut broker: Option<Side<'_>>,
 ) {
     if matches!(close, Close::Downstream(_)) {
@@ -79,7 +80,7 @@ pub(super) async fn finish(
         };
         join(from_client, from_broker).await;
     };
-    let _ = timeout(LINGER, flush).await;
+    let _ = timeout(linger, flush).await;
 }
 
 /// Reads and drops everything up to the end of the stream.

@@ -5,6 +5,7 @@ use std::task::{self, Poll};
 use bytes::Bytes;
 use sizegate_protocol::wire::addresses::{self, TailKind};
 use sizegate_protocol::wire::api::{self, FrameHead};
+use sizegate_protocol::wire::share_fetch::ShareRequest;
 use sizegate_protocol::wire::{Malformed, MalformedReason, probe};
 
 use super::in_flight::{Awaited, Expected};
@@ -72,6 +73,14 @@ impl Handler {
     /// Returns whether this handler acts for the client, so that the broker must have accepted its login.
     pub(super) const fn needs_login(self) -> bool {
         !matches!(self, Self::ApiVersions | Self::Sasl)
+    }
+
+    /// Returns whether no producer uses this handler's APIs.
+    pub(super) const fn rules_out_producer(self) -> bool {
+        matches!(
+            self,
+            Self::Fetch | Self::ShareFetch | Self::Position | Self::Configs
+        )
     }
 
     /// Returns the kind of response that carries records, if this API has one.
@@ -156,8 +165,7 @@ pub(super) fn plan_request(
             let unsupported = Malformed::new("api_version", MalformedReason::UnsupportedVersion);
             return Err(Close::MalformedRequest(unsupported));
         }
-        Handler::Produce | Handler::Fetch => true,
-        Handler::ShareFetch => ctx.shared.claims.is_some(),
+        Handler::Produce | Handler::Fetch | Handler::ShareFetch => true,
         Handler::Configs => configs::is_governed(head, ctx),
         _ => false,
     };
@@ -227,7 +235,17 @@ impl Handlers {
         let flow = match handler {
             Handler::Produce => return self.produce.on_request(request, ctx, out),
             Handler::Fetch => self.fetch.on_fetch(request, ctx, out),
-            Handler::ShareFetch => self.fetch.on_share_fetch(request, ctx, out),
+            Handler::ShareFetch => {
+                let parsed = ShareRequest::read(&request.frame, request.head.api_version);
+                let is_repeatable = parsed
+                    .as_ref()
+                    .is_ok_and(|parsed| !parsed.has_acknowledgements());
+                let flow = self.fetch.on_share_fetch(request, parsed, ctx, out);
+                if is_repeatable && matches!(flow, Flow::Continue) {
+                    out.in_flight.set_last_repeatable();
+                }
+                flow
+            }
             Handler::Configs => self.configs.on_request(request, ctx, out),
             Handler::ApiVersions => api_versions::on_request(request, ctx, out),
             Handler::Sasl => self.sasl.on_request(request, ctx, out),
@@ -288,7 +306,7 @@ impl Handlers {
             Awaited::Stateless
             | Awaited::Token
             | Awaited::Reply(_)
-            | Awaited::PartsStart
+            | Awaited::PartsStart { .. }
             | Awaited::PartsEnd => match Handler::of(api_key) {
                 Handler::ApiVersions => api_versions::on_response(frame, version)?,
                 _ => addresses::rewrite(&frame, api_key, version, &ctx.shared.advertised)?.into(),
@@ -304,8 +322,9 @@ impl Handlers {
                 self.end_response(expected, ctx);
                 self.produce.unless_merging(response, expected.api_version)
             }
-            Awaited::PartsStart => {
-                self.produce.start_merging(expected.correlation_id);
+            Awaited::PartsStart { wants_response } => {
+                self.produce
+                    .start_merging(expected.correlation_id, wants_response);
                 None
             }
             _ => self.produce.finish_merging(expected.api_version),
@@ -330,7 +349,7 @@ impl Handlers {
             }
             Probe::WriteAccess(waiter) => {
                 let answer = probe::read_result(frame, version)?;
-                // The request may have timed out.
+                // The request may have been dropped.
                 let _ = waiter.send(self.produce.on_write_access(&answer.topics));
             }
             Probe::Stored(_) => {}

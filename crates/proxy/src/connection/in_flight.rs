@@ -3,7 +3,7 @@
 //! A broker answers one connection's requests in order, so a response that sizegate generates waits behind earlier ones.
 //!
 //! Invariant: there is exactly one entry per request that gets a response. A Produce request with `acks=0` has none.
-//! A split request has one for each part, between two markers.
+//! A split request has one for each part, between two markers, whatever its `acks`.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -11,7 +11,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use sizegate_protocol::count::{Count as _, total};
-use sizegate_protocol::wire::api::FrameHead;
+use sizegate_protocol::wire::api::{self, FrameHead};
 use sizegate_protocol::wire::{Malformed, MalformedReason};
 
 use crate::configs::ForwardedConfigs;
@@ -43,6 +43,8 @@ pub(super) struct Expected {
     /// The time at which the request was read.
     pub since: Instant,
     pub awaited: Awaited,
+    /// Whether the client loses nothing if it gets no response, because it repeats the request on its next connection.
+    pub is_repeatable: bool,
 }
 
 impl Expected {
@@ -64,6 +66,8 @@ impl Expected {
             api_version: head.api_version,
             request_bytes: head.request_bytes,
             since,
+            is_repeatable: matches!(head.api_key, api::FETCH | api::JOIN_GROUP | api::SYNC_GROUP)
+                || matches!(awaited, Awaited::Probe(_)),
             awaited,
         }
     }
@@ -83,8 +87,10 @@ pub(super) enum Awaited {
     /// A response that sizegate has generated. The broker sends none.
     Reply(Bytes),
     /// The start of the responses to the parts of a split Produce request. The broker sends nothing for it.
-    PartsStart,
-    /// Their end, at which the client gets one response.
+    PartsStart {
+        wants_response: bool,
+    },
+    /// Their end, at which the client gets one response if it wants one.
     PartsEnd,
     /// The response to sizegate's own request. The client does not see it.
     Probe(Box<Probe>),
@@ -102,7 +108,7 @@ impl Awaited {
             | Self::Token
             | Self::Sasl(_)
             | Self::Reply(_)
-            | Self::PartsStart
+            | Self::PartsStart { .. }
             | Self::PartsEnd
             | Self::Probe(_) => 0,
         }
@@ -196,6 +202,23 @@ impl InFlight {
             })
     }
 
+    /// Returns whether one of sizegate's own requests is unanswered.
+    pub(super) fn has_probe(&self) -> bool {
+        (self.expected.iter()).any(|expected| matches!(expected.awaited, Awaited::Probe(_)))
+    }
+
+    /// Returns whether the client can repeat every request.
+    pub(super) fn is_repeatable(&self) -> bool {
+        self.expected.iter().all(|expected| expected.is_repeatable)
+    }
+
+    /// Records that the client can repeat the last request.
+    pub(super) fn set_last_repeatable(&mut self) {
+        if let Some(last) = self.expected.back_mut() {
+            last.is_repeatable = true;
+        }
+    }
+
     /// Lists the new objects of the requests that the broker has not answered.
     pub(super) fn unanswered_objects(&self) -> Orphans {
         let mut objects = Orphans::new();
@@ -222,7 +245,11 @@ impl InFlight {
 
     /// Removes the last request, a streamed one that was truncated and will not be answered.
     pub(super) fn abandon_last(&mut self) {
-        self.expected.pop_back();
+        let last = self.expected.pop_back();
+        debug_assert!(
+            last.is_none_or(|last| matches!(last.awaited, Awaited::Stateless | Awaited::Token)),
+            "no request follows a truncated one"
+        );
     }
 
     /// Returns the next request if it is a Produce request that was forwarded completely.
@@ -250,7 +277,7 @@ impl InFlight {
     pub(super) fn pop_reply(&mut self) -> Option<Expected> {
         match &self.expected.front()?.awaited {
             Awaited::Reply(bytes) => self.reply_bytes.decrease_by(bytes.len()),
-            Awaited::PartsStart | Awaited::PartsEnd => {}
+            Awaited::PartsStart { .. } | Awaited::PartsEnd => {}
             _ => return None,
         }
         let expected = self.expected.pop_front();
@@ -263,7 +290,9 @@ impl InFlight {
         let next = self.expected.front().ok_or(UNEXPECTED)?;
         match next.awaited {
             _ if next.is_token() => {}
-            Awaited::Reply(_) | Awaited::PartsStart | Awaited::PartsEnd => return Err(UNEXPECTED),
+            Awaited::Reply(_) | Awaited::PartsStart { .. } | Awaited::PartsEnd => {
+                return Err(UNEXPECTED);
+            }
             _ if next.correlation_id != correlation_id => {
                 return Err(Malformed::new(
                     "correlation_id",
@@ -280,6 +309,10 @@ impl InFlight {
 
     /// Frees the memory of a burst once the connection is idle.
     fn shrink(&mut self) {
+        debug_assert!(
+            !self.expected.is_empty() || (self.reply_bytes, self.state_bytes) == (0, 0),
+            "an empty queue counts no bytes"
+        );
         if self.expected.is_empty() && self.expected.capacity() > IDLE_CAPACITY {
             self.expected = VecDeque::new();
         }

@@ -10,7 +10,16 @@ use super::timers::Timers;
 use super::upstream::Upstream;
 use super::write_queue::WriteQueue;
 use crate::clock;
-use crate::pipeline::{Close, Context};
+use crate::pipeline::{Acks, Close, Context};
+
+/// Whether the client has given up its connection. An orderly close looks like a half-close until a response causes a reset.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum ClientState {
+    #[default]
+    Open,
+    Closed,
+    Reset,
+}
 
 /// A client connection paired with its broker connection.
 pub(super) struct Link {
@@ -36,22 +45,23 @@ impl Link {
             .or_else(|| self.upstream.node_id(&self.ctx.shared))
     }
 
-    /// Fails if the client has reset the connection, so that the work on its requests stops. An orderly close looks like a
-    /// half-close until a response causes a reset. Records with `acks=0` are delivered in any case.
-    pub(super) fn check_client(&self) -> Result<(), Close> {
-        if self.handlers.produce.has_acks_0() {
-            return Ok(());
+    /// Returns the state of the client's connection. It counts as open while it may hold requests with `acks=0`, which are
+    /// delivered in any case. `has_input` tells whether bytes have been read and not processed.
+    pub(super) fn client_state(&self, has_input: bool) -> ClientState {
+        let may_hold_records = match self.ctx.acks {
+            Acks::Unknown => has_input || self.client.unread_bytes() > 0,
+            Acks::Awaited => false,
+            Acks::Unawaited => true,
+        };
+        if may_hold_records {
+            ClientState::Open
+        } else if self.client.tcp().peer_addr().is_err() {
+            ClientState::Reset
+        } else if self.client.has_peer_closed() {
+            ClientState::Closed
+        } else {
+            ClientState::Open
         }
-        self.client
-            .tcp()
-            .peer_addr()
-            .map(drop)
-            .map_err(Close::Downstream)
-    }
-
-    /// Returns whether the client has closed the connection, and will resend the requests that are not answered.
-    pub(super) fn has_client_given_up(&self) -> bool {
-        !self.handlers.produce.has_acks_0() && self.client.has_peer_closed()
     }
 
     /// Returns whether bytes can be spliced between the two sockets.

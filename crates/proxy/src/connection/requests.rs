@@ -16,14 +16,16 @@ mod too_large;
 use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use sizegate_protocol::count::{Count as _, total};
 use sizegate_protocol::wire::api::FrameHead;
 
-use self::drain::Drain;
+use self::drain::{Drain, finish_reason};
 use self::framing::{FrameStart, Framing};
 use self::input::Input;
 use self::state::{Passed, State};
+use super::blocked::{Blocked, verdict};
 use super::buffers::MAX_POOLED_BYTES;
 use super::dispatch::{self, Handler, RequestPlan};
 use super::in_flight::Awaited;
@@ -32,7 +34,7 @@ use super::splice::{self, MIN_REQUEST_SPLICE_BYTES};
 use super::timers::CHECK_INTERVAL;
 use crate::budget::{Account, Lease};
 use crate::cpu::Turns;
-use crate::pipeline::{Close, Flow, Login, LoginCheck, Request};
+use crate::pipeline::{Acks, Close, Flow, Login, LoginCheck, Request};
 use crate::produce::{OversizedFrame, ProduceFlow};
 
 /// The amount of unsent responses at which the client is no longer read.
@@ -110,11 +112,14 @@ impl Requests {
                 };
                 let (frame_bytes, started, early) = (*frame_bytes, *started, *early);
                 link.timers.on_activity();
-                if link.has_client_given_up() {
-                    self.stop(Close::ByClient, link);
-                } else {
-                    self.start_buffering(frame_bytes, started, early, lease, link);
-                }
+                // The client may have given up since the last check.
+                let waited = Blocked {
+                    awaits_memory: true,
+                    client: link.client_state(true),
+                    ..Blocked::default()
+                };
+                self.start_buffering(frame_bytes, started, early, lease, link);
+                self.follow(verdict(&waited, Duration::MAX).widen(), link)?;
                 return Ok(true);
             }
             State::AwaitingSasl if link.handlers.sasl.is_waiting() => return Ok(false),
@@ -152,7 +157,7 @@ impl Requests {
     /// its last request. While memory is low, a client with much in flight waits for responses first.
     fn can_read(&self, link: &Link) -> bool {
         let in_flight = &link.out.in_flight;
-        let is_done = self.is_stopped() || (self.is_drained(link) && !self.is_inside_frame());
+        let is_done = self.is_stopped() || (self.is_finished(link) && !self.is_inside_frame());
         let is_backpressured = in_flight.is_full()
             || total([link.to_client.len(), in_flight.reply_bytes()]) > MAX_BACKLOG_BYTES
             || link.handlers.produce.is_sending_parts()
@@ -184,16 +189,7 @@ impl Requests {
                 self.trim_input(link, is_memory_low);
                 return Ok(false);
             }
-            // Queued requests with `acks=0` must still reach the broker.
-            Poll::Ready(Err(close @ Close::Downstream(_)))
-                if !(link.handlers.produce.has_queued() && link.handlers.produce.has_acks_0()) =>
-            {
-                return Err(close);
-            }
-            Poll::Ready(Err(close)) => {
-                self.stop(close, link);
-                return Ok(true);
-            }
+            Poll::Ready(Err(close)) => return self.on_read_error(close, link).map(|()| true),
             Poll::Ready(Ok(0))
                 if self
                     .input
@@ -201,7 +197,7 @@ impl Requests {
                     .as_ref()
                     .is_some_and(|splitting| splitting.is_finished()) =>
             {
-                self.finish_splitting(link)?;
+                self.finish_splitting(link);
             }
             Poll::Ready(Ok(0)) => {
                 self.stop(Close::ByClient, link);
@@ -212,6 +208,16 @@ impl Requests {
         self.process(link)?;
         self.flush(cx, link, is_memory_low)?;
         Ok(true)
+    }
+
+    /// Ends the connection at once if its socket has failed, unless requests with `acks=0` must still reach the broker.
+    #[cold]
+    fn on_read_error(&mut self, close: Close, link: &mut Link) -> Result<(), Close> {
+        if matches!(close, Close::Downstream(_)) && link.ctx.acks != Acks::Unawaited {
+            return Err(close);
+        }
+        self.stop(close, link);
+        Ok(())
     }
 
     #[inline]
@@ -285,7 +291,11 @@ impl Requests {
                 self.input.is_exhausted = true;
                 return Ok(Some(false));
             }
-            Some(Poll::Ready(Err(error))) => return Err(Close::Downstream(error)),
+            Some(Poll::Ready(Err(error))) => {
+                return self
+                    .on_read_error(Close::Downstream(error), link)
+                    .map(|()| Some(true));
+            }
             Some(Poll::Ready(Ok(0))) => {
                 self.stop(Close::ByClient, link);
                 return Ok(Some(true));
@@ -310,7 +320,9 @@ impl Requests {
     fn process(&mut self, link: &mut Link) -> Result<(), Close> {
         while !self.input.bytes.is_empty() {
             match self.state {
-                State::Head { .. } if self.is_drained(link) => self.stop(Close::Shutdown, link),
+                State::Head { .. } if self.is_finished(link) => {
+                    self.stop(finish_reason(link), link)
+                }
                 State::Head { .. } | State::Peeking { .. } | State::Buffering(_) => {
                     if !self.forward_same_shape(link) && !self.start_frame(link)? {
                         break;
@@ -334,7 +346,7 @@ impl Requests {
                     }
                     self.on_passed(bytes, link)?;
                 }
-                State::Discarding(_) => self.discard(link)?,
+                State::Discarding(_) => self.discard(link),
                 _ => break,
             }
         }
@@ -405,6 +417,9 @@ impl Requests {
             && let Some(has_started) = self.start_too_large(head, link)
         {
             return Ok(has_started);
+        }
+        if handler.rules_out_producer() {
+            link.ctx.acks.note(true);
         }
         let frame_bytes = head.frame_bytes();
         match plan {
@@ -490,9 +505,9 @@ impl Requests {
     }
 
     /// Reads the next part of an oversized Produce request. In observe mode, the part is also forwarded.
-    fn discard(&mut self, link: &mut Link) -> Result<(), Close> {
+    fn discard(&mut self, link: &mut Link) {
         let State::Discarding(oversized) = &mut self.state else {
-            return Ok(());
+            return;
         };
         let chunk = self.input.take(oversized.left());
         if oversized.is_forwarded {
@@ -503,16 +518,13 @@ impl Requests {
         } else if oversized.left() == 0
             && let State::Discarding(oversized) = std::mem::take(&mut self.state)
         {
-            let flow =
-                (link.handlers.produce).on_oversized(*oversized, &mut link.ctx, &mut link.out);
-            self.follow(flow, link)?;
+            (link.handlers.produce).on_oversized(*oversized, &mut link.ctx, &mut link.out);
         }
-        Ok(())
     }
 
-    /// Carries out a handler's instruction.
+    /// Carries out the instruction of a handler or of a verdict on a blocked connection.
     #[inline]
-    fn follow(&mut self, flow: ProduceFlow, link: &mut Link) -> Result<(), Close> {
+    pub(super) fn follow(&mut self, flow: ProduceFlow, link: &mut Link) -> Result<(), Close> {
         match flow {
             Flow::Continue => {}
             // The client may have closed while its request waited for the verdict.

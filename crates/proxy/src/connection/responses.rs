@@ -124,6 +124,7 @@ impl Responses {
             let histogram = link.ctx.shared.metrics.request_seconds(api::PRODUCE);
             histogram.observe_times(latency, count);
             link.to_client.push(self.input.split_to(bytes));
+            link.to_client.mark();
             self.send_replies(link);
         }
         count > 0
@@ -341,6 +342,9 @@ impl Responses {
 
     /// Completes a response that is fully queued, and sends the generated responses behind it.
     fn finish(&self, expected: &Expected, link: &mut Link) {
+        if !expected.is_repeatable {
+            link.to_client.mark();
+        }
         link.handlers.end_response(expected, &mut link.ctx);
         self.send_replies(link);
     }
@@ -352,6 +356,9 @@ impl Responses {
         {
             let response = link.handlers.on_reply(&mut expected, &mut link.ctx);
             link.to_client.push(response.unwrap_or_default());
+            if !expected.is_repeatable {
+                link.to_client.mark();
+            }
         }
     }
 }
@@ -361,6 +368,21 @@ impl Responses {
     /// Returns whether a response has started and is not finished. Its request may no longer be listed as in flight.
     pub(super) fn is_busy(&self) -> bool {
         !matches!(&self.state, State::Head(partial) if partial.is_empty())
+    }
+
+    /// Returns whether the client can repeat every request whose response has not been written to its end. The other responses
+    /// are marked in the client's queue.
+    pub(super) fn are_repeatable(&self, link: &Link) -> bool {
+        let current = match &self.state {
+            State::Head(_) => None,
+            State::Forwarding { expected, .. }
+            | State::Walking { expected, .. }
+            | State::Redeeming { expected, .. } => Some(expected),
+            State::Buffering(partial) | State::BufferingBrokers(partial) => Some(&partial.expected),
+        };
+        current.is_none_or(|expected| expected.is_repeatable)
+            && link.out.in_flight.is_repeatable()
+            && !link.to_client.has_marked()
     }
 
     /// Returns whether the current response waits for its original values.

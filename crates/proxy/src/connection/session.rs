@@ -11,6 +11,7 @@ use sizegate_net::Stream;
 use sizegate_protocol::count::total;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
+use super::blocked::{self, Blocked, Peers, REPEATABLE_TIMEOUT, verdict};
 use super::buffers::trim_idle_read_buffers;
 use super::closing;
 use super::dispatch::Handlers;
@@ -19,15 +20,14 @@ use super::link::Link;
 use super::outbound::Outbound;
 use super::requests::Requests;
 use super::responses::Responses;
-use super::stalls::{self, Stalls};
-use super::timers::{CHECK_INTERVAL, Timers, WaitingOn};
+use super::timers::{CHECK_INTERVAL, STALL_CHECK_INTERVAL, Timers, WaitingOn};
 use super::upstream::Upstream;
 use super::write_queue::WriteQueue;
 use crate::advertised::{PortWatch, Route};
-use crate::budget::{Account, STALL_CHECK_INTERVAL};
+use crate::budget::Account;
 use crate::client::ClientInfo;
 use crate::handshake::login;
-use crate::pipeline::{Close, Context};
+use crate::pipeline::{Acks, Close, Context, Flow};
 use crate::shared::Shared;
 
 /// A client connection that is being served.
@@ -40,7 +40,7 @@ pub(crate) struct Session {
     /// Wakes this task at shutdown. [`Shared::is_draining`] is the flag that is read.
     shutdown: Pin<Box<WaitForCancellationFutureOwned>>,
     port_watch: Option<PortWatch>,
-    stalls: Stalls,
+    peers: Peers,
 }
 
 impl Session {
@@ -60,13 +60,16 @@ impl Session {
         }
         let close = poll_fn(|cx| session.poll(cx)).await;
         let close = session.refine_close(close);
-        let awaits_responses = !session.link.handlers.produce.last_had_acks_0()
-            && !matches!(close, Close::RefusedWithoutResponse);
+        let awaits_responses = session.link.ctx.acks != Acks::Unawaited;
+        let linger = match session.requests.repeatable_time() {
+            Some(time) if awaits_responses => REPEATABLE_TIMEOUT.saturating_sub(time),
+            _ => closing::LINGER,
+        };
         session.release(&close);
         let client = (session.link.client, &mut session.link.to_client);
         let broker = session.link.upstream.into_stream();
         let broker = broker.map(|stream| (stream, &mut session.link.out.to_broker));
-        closing::finish(&close, client, awaits_responses, broker).await;
+        closing::finish(&close, client, awaits_responses, linger, broker).await;
         trim_idle_read_buffers();
         (session.link.ctx.client, close)
     }
@@ -94,7 +97,7 @@ impl Session {
             account: Account::default(),
             shutdown: Box::pin(shutdown.cancelled_owned()),
             port_watch: None,
-            stalls: Stalls::default(),
+            peers: Peers::default(),
         }
     }
 
@@ -123,7 +126,7 @@ impl Session {
         }
         // A client that has half-closed and a drain both wait until every response is written to its last byte.
         if self.requests.is_ending(&self.link) && self.waiting_on() == WaitingOn::Nothing {
-            return Poll::Ready(self.requests.take_close().unwrap_or(Close::Shutdown));
+            return Poll::Ready(self.requests.take_close(&self.link));
         }
         self.poll_timers(cx)
     }
@@ -151,9 +154,11 @@ impl Session {
     /// is cut off between two of its pieces.
     fn waiting_on(&self) -> WaitingOn {
         let Link { out, handlers, .. } = &self.link;
-        // A request behind a blocked write can wait for as long as the broker does, so the broker's timeout must apply.
+        // A request behind a blocked write or a probe can wait for as long as the broker does, so the broker's timeout must apply.
         let is_working = self.requests.is_waiting() || handlers.produce.is_working();
-        if (is_working && out.to_broker.is_empty()) || self.responses.is_waiting() {
+        if (is_working && out.to_broker.is_empty() && !out.in_flight.has_probe())
+            || self.responses.is_waiting()
+        {
             WaitingOn::Proxy
         } else if !self.link.to_client.is_empty() {
             WaitingOn::Client
@@ -174,7 +179,7 @@ impl Session {
             || self.link.handlers.produce.has_queued()
             || self.requests.is_waiting()
             || self.responses.is_waiting()
-            || stalls::is_filling(&self.link, &self.responses)
+            || blocked::is_filling(&self.link, &self.responses)
     }
 
     /// Returns the interval at which a blocked connection is checked. Within a limit, its sockets are measured each time.
@@ -183,52 +188,78 @@ impl Session {
         limit_bytes.map_or(CHECK_INTERVAL, |_| STALL_CHECK_INTERVAL)
     }
 
+    /// Returns whether closing now could cost the client more than repeating a request.
+    fn is_needed(&self) -> bool {
+        self.link.ctx.acks == Acks::Unawaited
+            || self.requests.is_inside_frame()
+            || self.requests.is_waiting()
+            || self.link.handlers.produce.has_queued()
+            || !self.responses.are_repeatable(&self.link)
+    }
+
     fn poll_timers(&mut self, cx: &mut task::Context<'_>) -> Poll<Close> {
         let is_blocked = self.is_blocked();
         if is_blocked {
             self.link.timers.watch(self.blocked_interval());
-            self.stalls.on_blocked(&mut self.link, &self.responses);
+            self.peers.on_blocked(&mut self.link, &self.responses);
         }
-        while self.link.timers.is_due(cx) {
+        if self.requests.is_draining() {
+            self.link.timers.watch(STALL_CHECK_INTERVAL);
+        }
+        while self.link.timers.is_due(cx) || self.peers.is_evicted(cx) {
             if let Err(close) = self.check(cx, is_blocked) {
                 return Poll::Ready(close);
             }
         }
-        if self.stalls.is_evicted(cx) {
-            return Poll::Ready(Close::Backlogged);
-        }
         Poll::Pending
     }
 
-    /// Checks the timeouts, and sets the timer for the next check.
+    /// Observes the connection, follows the verdict, and sets the timer for the next check.
     #[cold]
-    fn check(&mut self, cx: &task::Context<'_>, is_blocked: bool) -> Result<(), Close> {
+    fn check(&mut self, cx: &mut task::Context<'_>, is_blocked: bool) -> Result<(), Close> {
         trim_idle_read_buffers();
-        (self.stalls).check(&mut self.link, &self.requests, &self.responses, is_blocked)?;
-        let (waiting_on, blocked_interval) = (self.waiting_on(), self.blocked_interval());
+        let blocked = self.observe(cx, is_blocked);
+        let idle_timeout = self.link.ctx.shared.idle_timeout;
+        let flow = verdict(&blocked, idle_timeout);
+        if !matches!(flow, Flow::Continue) || self.requests.is_draining() {
+            // The next poll closes the connection if it is ending and no response is outstanding.
+            cx.waker().wake_by_ref();
+        }
+        self.requests.follow(flow.widen(), &mut self.link)?;
+        let interval = if self.requests.lease().is_some() || self.requests.is_draining() {
+            Some(STALL_CHECK_INTERVAL)
+        } else if is_blocked {
+            Some(self.blocked_interval())
+        } else {
+            self.requests.is_inside_frame().then_some(CHECK_INTERVAL)
+        };
+        (self.link.timers).rearm(blocked.idle_time_left(idle_timeout), interval);
+        Ok(())
+    }
+
+    fn observe(&mut self, cx: &mut task::Context<'_>, is_blocked: bool) -> Blocked {
+        let mut blocked = Blocked {
+            waiting_on: self.waiting_on(),
+            is_evicted: self.peers.is_evicted(cx),
+            ..Blocked::default()
+        };
+        if self.requests.is_draining() {
+            self.requests.check_drain(&self.link, self.is_needed());
+        }
         let link = &mut self.link;
         if self.requests.is_inside_frame() {
             link.timers.on_encrypted(link.client.encrypted_bytes());
         }
         let queues = [&link.to_client, &link.out.to_broker];
-        let remaining = link.timers.time_left(waiting_on, link.ctx.now, queues);
-        let remaining = remaining.ok_or(Close::Idle)?;
-        if self.requests.is_head_late(link) {
-            return Err(Close::HeadLate);
-        }
-        if self.requests.stop_if_stalled(link) {
-            // The next poll closes the connection if no response is outstanding.
-            cx.waker().wake_by_ref();
-        }
-        let interval = if self.requests.lease().is_some() {
-            Some(STALL_CHECK_INTERVAL)
-        } else if is_blocked {
-            Some(blocked_interval)
-        } else {
-            self.requests.is_inside_frame().then_some(CHECK_INTERVAL)
-        };
-        link.timers.rearm(remaining, interval);
-        Ok(())
+        blocked.inactive = link.timers.inactive_for(link.ctx.now, queues);
+        self.requests.observe(&mut blocked, link);
+        (self.peers).observe(
+            &mut blocked,
+            link,
+            (&self.requests, &self.responses),
+            is_blocked,
+        );
+        blocked
     }
 
     /// Names the likely cause if the broker closed the connection: a missing login, or a large Produce request. If the
@@ -259,7 +290,7 @@ impl Session {
                 counts.orphans.inc_by(objects);
             }
         }
-        self.stalls = Stalls::default();
+        self.peers = Peers::default();
         self.requests = Requests::default();
         self.responses = Responses::default();
         *handlers = Handlers::new(ctx);

@@ -1,4 +1,4 @@
-//! A session's timeouts, and the single timer that checks them.
+//! The single timer at which a session is checked, and the time since its last activity.
 //!
 //! Invariant: whenever the session waits, the timer is set no later than its timeout. The timer is not reset for each
 //! message. When it fires, it is set again for the remaining time.
@@ -16,17 +16,14 @@ use crate::clock;
 
 /// The interval at which an incomplete head is checked, and a blocked connection in a process without a memory limit.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The time allowed for a frame's first twelve bytes. They fit into one segment, and no client has a reason to split
-/// them.
-pub(super) const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
-/// The minimum time that a broker has for a response or for its next part, however short the idle timeout is. It equals
-/// the default `request.timeout.ms` of Kafka's clients.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
+/// The interval of the checks during an upload or a drain, and of a blocked connection within a memory limit.
+pub(super) const STALL_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The party that must act next for a session to make progress.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum WaitingOn {
     /// Every request is answered, and no frame has started.
+    #[default]
     Nothing,
     /// The client has to read its responses, or to send the rest of a frame.
     Client,
@@ -86,25 +83,12 @@ impl Timers {
         self.timer.as_mut().poll(cx).is_ready()
     }
 
-    /// Returns how much longer the session may stay inactive, or `None` if it has timed out.
-    pub(super) fn time_left(
+    /// Returns the time since the last read, write or other activity.
+    pub(super) fn inactive_for(
         &mut self,
-        waiting_on: WaitingOn,
         last_read: Instant,
         queues: [&WriteQueue; 2],
-    ) -> Option<Duration> {
-        let timeout = match waiting_on {
-            // Each of the proxy's own waits has its own timeout.
-            WaitingOn::Proxy => Duration::MAX,
-            WaitingOn::Broker => self.idle_timeout.max(RESPONSE_TIMEOUT),
-            WaitingOn::Client | WaitingOn::Nothing => self.idle_timeout,
-        };
-        let remaining = timeout.saturating_sub(self.inactive_for(last_read, queues));
-        (!remaining.is_zero()).then_some(remaining)
-    }
-
-    /// Returns the time since the last read, write or other activity.
-    fn inactive_for(&mut self, last_read: Instant, queues: [&WriteQueue; 2]) -> Duration {
+    ) -> Duration {
         let written = queues.iter().map(|queue| queue.written());
         let written = written.fold(0, u64::saturating_add);
         let has_queued = queues.iter().any(|queue| !queue.is_empty());
@@ -136,36 +120,5 @@ impl Timers {
     fn set_timer(&mut self, after: Duration) {
         self.timer.as_mut().reset(deadline_in(after));
         self.is_timer_set = false;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const IDLE: Duration = Duration::from_secs(20);
-
-    /// Returns whether a session that has been inactive for this long stays open.
-    fn stays_open(inactive: Duration, waiting_on: WaitingOn) -> bool {
-        let mut timers = Timers::start(IDLE);
-        let since = clock::now().checked_sub(inactive).unwrap();
-        timers.last_activity = since;
-        let (to_client, to_broker) = Default::default();
-        let remaining = timers.time_left(waiting_on, since, [&to_client, &to_broker]);
-        remaining.is_some()
-    }
-
-    #[tokio::test]
-    async fn idle_and_broker_timeouts_apply_separately_and_proxy_work_never_times_out() {
-        let second = Duration::from_secs(1);
-        for (waiting_on, timeout) in [
-            (WaitingOn::Nothing, IDLE),
-            (WaitingOn::Client, IDLE),
-            (WaitingOn::Broker, RESPONSE_TIMEOUT),
-        ] {
-            assert!(stays_open(timeout - second, waiting_on), "{waiting_on:?}");
-            assert!(!stays_open(timeout, waiting_on), "{waiting_on:?}");
-        }
-        assert!(stays_open(RESPONSE_TIMEOUT * 10, WaitingOn::Proxy));
     }
 }

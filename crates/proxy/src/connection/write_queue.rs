@@ -2,7 +2,7 @@
 //!
 //! The queue of a client that does not read is bounded: its session stops reading requests above a backlog limit, and
 //! reads no more from the broker until the queue is written. If the client accepts no byte for `listener.idle_timeout`,
-//! its connection is closed. [`super::stalls`] closes it earlier if memory is short.
+//! its connection is closed. [`super::blocked`] closes it earlier if memory is short.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -32,6 +32,8 @@ pub(super) struct WriteQueue {
     has_more: bool,
     /// The total number of bytes written.
     written: u64,
+    /// The value of `written` once the bytes before the last [`WriteQueue::mark`] have left.
+    marked: u64,
     /// Whether a TLS stream may still be buffering bytes that were written to it.
     is_flushing: bool,
     lease: Lease,
@@ -51,6 +53,17 @@ impl WriteQueue {
     /// Returns the total number of bytes written.
     pub(super) const fn written(&self) -> u64 {
         self.written
+    }
+
+    /// Marks the bytes that are queued now.
+    #[inline]
+    pub(super) const fn mark(&mut self) {
+        self.marked = self.written.saturating_add(self.bytes as u64);
+    }
+
+    /// Returns whether any marked byte has not been written.
+    pub(super) const fn has_marked(&self) -> bool {
+        self.written < self.marked
     }
 
     /// Returns the number of queued bytes for which no budget is held.
@@ -176,6 +189,7 @@ impl WriteQueue {
             self.is_flushing = true;
         }
         ready!(Pin::new(&mut *to).poll_flush(cx))?;
+        debug_assert!(self.bytes == 0, "a queue without pieces counts no bytes");
         self.is_flushing = false;
         if self.pieces.capacity() > MAX_IO_SLICES {
             self.pieces = VecDeque::new();

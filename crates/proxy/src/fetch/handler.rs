@@ -132,21 +132,27 @@ impl FetchHandler {
         Ok(Some(tracked))
     }
 
-    /// Forwards a ShareFetch request. It limits or pauses the partitions whose records may be tickets.
+    /// Forwards a ShareFetch request. With a claim check, it limits or pauses the partitions whose records may be tickets.
     pub(crate) fn on_share_fetch(
         &mut self,
         request: Request,
+        parsed: Result<ShareRequest, Malformed>,
         ctx: &mut Context,
         out: &mut impl Outbox<ForwardedFetch>,
     ) -> Flow {
         let Request {
             head, frame, lease, ..
         } = request;
+        if ctx.shared.claims.is_none() {
+            out.expect(&head, ctx.now, None);
+            out.send(frame);
+            out.hold(lease);
+            return Flow::Continue;
+        }
         ctx.client.learn_client_id(api::frame_client_id(&frame));
         ctx.refresh_topics();
         let session = self.share.get_or_insert_default();
-        let tracked = ShareRequest::read(&frame, head.api_version)
-            .and_then(|request| session.track(&request, &frame, ctx));
+        let tracked = parsed.and_then(|request| session.track(&request, &frame, ctx));
         topic_lookup::before_fetch(ctx, out);
         match tracked {
             Err(malformed) => return Flow::Stop(Close::MalformedRequest(malformed)),

@@ -40,6 +40,4 @@ pub(crate) use self::encode::Codecs;
 pub(crate) use self::fetched::redeem_fetched;
 pub(crate) use self::job::{Job, Redeeming, Rewrite};
 pub(crate) use self::offsets::AcquiredOffsets;
-pub(crate) use self::request::{
-    LOW_MEMORY_REQUESTED_BYTES, MAX_REQUESTED_BYTES, RedeemState, TrackedFetch,
-};
+pub(crate) use self::request::{MAX_REQUESTED_BYTES, RedeemState, TrackedFetch};

@@ -8,7 +8,6 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use sizegate_cluster::LOOKUP_TIMEOUT;
 use tokio::sync::oneshot;
 use uuid::Uuid;
 
@@ -67,8 +66,8 @@ pub(crate) fn after<T: 'static>(
         return work;
     };
     Box::pin(async move {
-        // Without an answer, the topics stay unknown.
-        let _ = tokio::time::timeout(LOOKUP_TIMEOUT, answer).await;
+        // The lookup is a request in flight, so the connection's timeouts apply.
+        let _ = answer.await;
         work.await
     })
 }

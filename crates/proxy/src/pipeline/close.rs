@@ -29,7 +29,8 @@ pub(crate) enum Close {
     ProxyHeader(String),
     /// A request above `frame_bytes` cannot be answered with an error per partition.
     FrameTooLarge { api_key: i16, request_bytes: u32 },
-    /// A Produce request with `acks=0` was refused, and closing is the only way to tell the client.
+    /// A Produce request with `acks=0` has failed for a reason other than a limit. As at a broker, the close makes the client refresh
+    /// its metadata.
     RefusedWithoutResponse,
     /// A producer continued without resending a batch that failed on this connection.
     RetryOverdue,
@@ -53,7 +54,7 @@ pub(crate) enum Close {
     Backlogged,
     /// A request or response that must be buffered exceeds the memory limit.
     NoMemory { frame_bytes: usize },
-    /// The proxy is shutting down, and all requests in flight are answered.
+    /// The proxy is shutting down, and the client can repeat every request that is not answered.
     Shutdown,
     /// The client's socket failed.
     Downstream(io::Error),

@@ -22,7 +22,6 @@ use tokio::time::timeout_at;
 use self::destination::destination;
 use self::split::split;
 use self::trailer::{Attribution, COPY_OVERHEAD_BYTES};
-use super::permissions::ACCESS_UNKNOWN;
 use super::rewrite::plan::{Effect, Obstacle, Plan};
 use super::rewrite::{Rewriter, Turn};
 use super::state::{DivertError, Moved, Rewrite, ToRewrite};
@@ -97,7 +96,6 @@ async fn reserve_and_split(
     let (shared, facts) = (&rewriter.shared, &batch.measured.facts);
     let to = match turn.diverter.failures.get(&batch.topic.policy.side_topic) {
         Some(error) => Err(error.clone()),
-        None if batch.is_access_unknown => Err(DivertError::Transient(ACCESS_UNKNOWN.to_owned())),
         None => destination(rewriter, batch).await,
     };
     let (mut cpu, mut last_error) = (turn.cpu.clone(), None);

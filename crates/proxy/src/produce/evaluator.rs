@@ -39,6 +39,8 @@ pub(crate) struct Evaluator {
     pub(super) failed: FailedBatches,
     /// The sizes of the request's only batch, if the caller has measured it. Only a dry run sets this.
     pub(super) measures: Option<BatchMaxima>,
+    /// The requests are the parts of one with `acks=0`, although they have `acks=1`.
+    pub(super) has_unawaited_parts: bool,
 }
 
 impl Evaluator {
@@ -56,12 +58,18 @@ impl Evaluator {
             ticket_topics: Vec::new(),
             failed: FailedBatches::default(),
             measures: None,
+            has_unawaited_parts: false,
         }
     }
 
     /// Returns the layout of the request last evaluated.
     pub(crate) const fn layout(&self) -> &ProduceLayout {
         &self.layout
+    }
+
+    /// Returns whether the client has sent the request last evaluated with `acks=0`.
+    pub(super) const fn is_unawaited(&self) -> bool {
+        self.layout.acks == 0 || self.has_unawaited_parts
     }
 
     /// Returns the `client_id` of the request last evaluated.

@@ -44,19 +44,16 @@ pub(crate) struct ProduceHandler {
     permissions: Permissions,
     /// The number of requests committed since the last read. Their latency is recorded together.
     untimed_requests: u32,
-    /// Whether the last request had `acks=0`, in which case the client may not be reading at all.
-    last_had_acks_0: bool,
-    /// Whether any request had `acks=0`, in which case a close does not mean that the client has given up.
-    has_acks_0: bool,
     /// The throttle time of the response that is being processed.
     throttle_ms: i32,
     /// The end of the last throttle time, until which the broker does not read this connection.
     throttled_until: Option<Instant>,
-    /// The responses to the parts of a split request.
+    /// The responses to the parts of a split request, and whether its client wants the result.
     merged: Option<Box<MergedResponse>>,
+    is_merged_wanted: bool,
     has_logged_split: bool,
-    /// While a request is split: whether a part with `acks=0` has been refused.
-    is_part_refused: Option<bool>,
+    /// Whether a part of a request with `acks=0` has failed for a reason other than a limit.
+    has_failed_part: bool,
 }
 
 /// A request that was accepted from its batch headers, and is forwarded as it arrives.
@@ -76,13 +73,12 @@ impl ProduceHandler {
             queue: Queue::default(),
             permissions: Permissions::default(),
             untimed_requests: 0,
-            last_had_acks_0: false,
-            has_acks_0: false,
+            is_merged_wanted: false,
             throttle_ms: 0,
             throttled_until: None,
             merged: None,
             has_logged_split: false,
-            is_part_refused: None,
+            has_failed_part: false,
         }
     }
 
@@ -144,11 +140,11 @@ impl ProduceHandler {
     ) {
         ctx.count_unnamed_software();
         let arrival = self.arrival(request.started, ctx, out);
-        self.last_had_acks_0 = !request.verdict.wants_response;
+        let wants_response = request.verdict.wants_response;
         let sent = self
             .evaluator
             .commit_streamed(*request.verdict, &ctx.client, &arrival);
-        if !self.last_had_acks_0 {
+        if wants_response {
             out.expect(&request.head, ctx.now, Some(ForwardedProduce::whole(sent)));
         }
         self.release(ctx);
@@ -186,7 +182,6 @@ impl ProduceHandler {
             Err(malformed) => Flow::Stop(Close::MalformedRequest(malformed)),
             Ok(Phase::Ready) if self.queue.is_empty() => self.commit(pending, ctx, out),
             Ok(phase) => {
-                self.last_had_acks_0 = self.evaluator.layout().acks == 0;
                 charge_while_queued(&mut pending, ctx);
                 self.release(ctx);
                 self.enqueue(self.queue.len(), phase, pending, ctx, out);
@@ -202,7 +197,7 @@ impl ProduceHandler {
         request: OversizedFrame,
         ctx: &mut Context,
         out: &mut impl Outbox<ForwardedProduce>,
-    ) -> ProduceFlow {
+    ) {
         let (head, is_forwarded) = (request.head, request.is_forwarded);
         let contents = request.into_contents();
         ctx.client.learn_client_id(contents.client_id.as_deref());
@@ -217,11 +212,13 @@ impl ProduceHandler {
                 );
             }
         }
-        match refuse_oversized(&ctx.shared, &ctx.client, &head, is_forwarded, contents) {
+        let refused = refuse_oversized(&ctx.shared, &ctx.client, &head, is_forwarded, contents);
+        ctx.acks.note(refused.is_some());
+        match refused {
+            None => {}
             Some(_) if is_forwarded => {
                 out.expect(&head, ctx.now, Some(ForwardedProduce::default()))
             }
-            None if is_forwarded => {}
             Some(refused) => {
                 let mut reply = Reply::new(head);
                 reply.refused = refused;
@@ -231,9 +228,7 @@ impl ProduceHandler {
                     reply.finish().encode(head.api_version).into(),
                 );
             }
-            None => return Flow::Stop(Close::RefusedWithoutResponse),
         }
-        Flow::Continue
     }
 
     /// Advances the queued requests, and commits those whose turn has come. `can_send` is false while the broker has not
@@ -318,7 +313,7 @@ impl ProduceHandler {
                 phase => break phase,
             }
         };
-        self.has_acks_0 |= self.evaluator.layout().acks == 0;
+        ctx.acks.note(self.evaluator.layout().acks != 0);
         let waits = !matches!(phase, Phase::Ready) || !self.queue.is_empty();
         if waits && pending.policy.is_none() {
             pending.policy = Some(Arc::clone(policy));
@@ -364,6 +359,10 @@ impl ProduceHandler {
             policy,
             mut progress,
         } = pending;
+        debug_assert!(
+            !self.queue.is_held(),
+            "no request is committed before the parts of an earlier one"
+        );
         lease.end_work();
         ctx.count_unnamed_software();
         let mut verdict = self
@@ -450,21 +449,6 @@ impl ProduceHandler {
     /// Returns whether another request may start behind the queued ones. None may while memory is low.
     pub(crate) fn can_queue(&self, ctx: &Context) -> bool {
         self.queue.has_room() && !ctx.shared.budget.is_short() && !ctx.shared.budget.has_waiters()
-    }
-
-    /// Returns whether the last request had `acks=0`.
-    pub(crate) const fn last_had_acks_0(&self) -> bool {
-        self.last_had_acks_0
-    }
-
-    /// Records the `acks` of a request that has not arrived completely.
-    pub(crate) const fn note_acks(&mut self, wants_response: bool) {
-        self.has_acks_0 |= !wants_response;
-    }
-
-    /// Returns whether any request has had `acks=0`.
-    pub(crate) const fn has_acks_0(&self) -> bool {
-        self.has_acks_0
     }
 
     /// Estimates the memory that is kept between requests.

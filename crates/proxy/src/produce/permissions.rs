@@ -10,7 +10,6 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use parking_lot::Mutex;
 use sizegate_protocol::count::Count as _;
@@ -28,11 +27,6 @@ use crate::produce::state::{Access, Evaluated, PendingProduce, Progress, Running
 
 /// The number of requests per topic that one check covers.
 const REQUESTS_PER_CHECK: usize = 16;
-/// The timeout for a check. It is below the 30 s request timeout of most clients.
-const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
-/// The failure of a request whose check timed out.
-pub(crate) const ACCESS_UNKNOWN: &str =
-    "the broker did not report the client's permissions in time";
 /// The maximum number of topics per connection. Above it, all are forgotten and every later request is checked first.
 const MAX_TOPICS: usize = 256;
 
@@ -145,6 +139,9 @@ impl Permissions {
 }
 
 /// Asks the broker whether the client may write to these topics. The future adds the answer to the request.
+///
+/// The check has no timeout of its own. It waits behind the client's earlier requests, for as long as a quota delays them, and no
+/// later response could overtake it.
 pub(crate) fn authorize(
     topics: Vec<Arc<str>>,
     mut pending: PendingProduce,
@@ -155,14 +152,13 @@ pub(crate) fn authorize(
     let names: Vec<&str> = topics.iter().map(|topic| &**topic).collect();
     out.probe(&names, ctx.now, Probe::WriteAccess(waiter));
     Box::pin(async move {
-        let denials = tokio::time::timeout(CHECK_TIMEOUT, check).await;
+        // Only a connection that is ending drops its probes.
+        let Ok(denials) = check.await else {
+            return std::future::pending().await;
+        };
         for topic in topics {
-            let access = match &denials {
-                Ok(Ok(denials)) => denials
-                    .get(&topic)
-                    .map_or(Access::Granted, |code| Access::Denied(*code)),
-                Ok(Err(_)) | Err(_) => Access::Unknown,
-            };
+            let access =
+                (denials.get(&topic)).map_or(Access::Granted, |code| Access::Denied(*code));
             pending.progress.set_access(topic, access);
         }
         pending

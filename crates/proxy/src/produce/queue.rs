@@ -57,17 +57,25 @@ impl Queue {
 
     /// Inserts a request whose next step is running.
     pub(super) fn insert_running(&mut self, index: usize, step: RunningStep) {
-        self.requests.insert(index, Waiter::Running(step));
+        self.insert(index, Waiter::Running(step));
     }
 
     /// Inserts a request that continues once it is the first.
     pub(super) fn insert_ready(&mut self, index: usize, pending: PendingProduce) {
-        self.requests
-            .insert(index, Waiter::Ready(Box::new(pending)));
+        self.insert(index, Waiter::Ready(Box::new(pending)));
+    }
+
+    fn insert(&mut self, index: usize, waiter: Waiter) {
+        debug_assert!(
+            index > 0 || !self.is_held(),
+            "no request overtakes the parts of a divided batch"
+        );
+        self.requests.insert(index, waiter);
     }
 
     /// Holds back all requests while the parts of the one that was just committed are sent.
     pub(super) fn hold(&mut self) {
+        debug_assert!(!self.is_held(), "one request sends its parts at a time");
         self.requests.push_front(Waiter::Sending);
     }
 

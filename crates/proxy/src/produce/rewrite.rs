@@ -68,8 +68,8 @@ impl Rewriter {
         if batches.iter().all(is_observed) {
             deadline = deadline.min(after(MAX_OBSERVING_TIME));
         }
-        if !batches.iter().all(ToRewrite::is_diverted) {
-            offload::confirm_cluster(&self.shared, deadline).await;
+        if let Some(offloaded) = batches.iter().find(|batch| !batch.is_diverted()) {
+            offload::confirm_cluster(&self.shared, offloaded.node_id, deadline).await;
         }
         let diverter = Diverter::new(self.frame.len());
         let turn = Mutex::new(Turn {
@@ -155,7 +155,7 @@ impl Rewriter {
         let offload = batch.topic.policy.offload.as_ref();
         let on_failure = offload.map(|offload| offload.on_store_failure);
         // With `acks=0`, the client cannot be told to retry.
-        let may_inline = on_failure == Some(StoreFailureAction::InlineIfFits) || batch.acks == 0;
+        let may_inline = on_failure == Some(StoreFailureAction::InlineIfFits) || batch.is_unawaited;
         let attempt = match obstacle {
             Obstacle::Over(refusal) => return *refusal,
             Obstacle::Divert(error) => return over(batch, Attempt::NotDiverted(error)),

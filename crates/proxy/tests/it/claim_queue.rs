@@ -432,21 +432,18 @@ fn a_drain_waits_for_all_queued_requests() {
 }
 
 #[test]
-fn requests_queued_after_a_refused_acks_0_request_are_not_forwarded() {
+fn requests_queued_after_a_refused_acks_0_request_are_forwarded_in_order() {
     let setting = setting();
     let mut connection = setting.connect("closes");
     let first = setting.send(&mut connection, [setting.large(1)])[0];
     connection.send_produce(9, 0, &[setting.refused(1)]);
-    setting.send(&mut connection, [setting.large(2), setting.plain(100)]);
+    let later = setting.send(&mut connection, [setting.large(2), setting.plain(100)]);
     setting.store.wait_until_held(1..=2);
     setting.store.release([2, 1]);
-    assert_eq!(next_code(&mut connection, first), 0);
-    assert_closed(&mut connection);
-    setting.proxy.log_line(
-        &connection,
-        &["connection closed", "refused_without_response"],
-    );
-    assert_eq!(setting.forwarded("closes"), [(first, false)]);
+    let ids = [first, later[0], later[1]];
+    assert_eq!(ids.map(|id| next_code(&mut connection, id)), [0; 3]);
+    let forwarded = setting.forwarded("closes");
+    assert_eq!(Vec::from_iter(forwarded.iter().map(|(id, _)| *id)), ids);
     setting.proxy.wait_until_nothing_is_held();
 }
 

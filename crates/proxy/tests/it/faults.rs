@@ -552,7 +552,7 @@ fn long_to_decode() -> bytes::Bytes {
 }
 
 #[test]
-fn a_refusal_with_acks_0_forwards_the_valid_partitions_and_closes_the_connection() {
+fn a_refusal_with_acks_0_forwards_the_valid_partitions_and_keeps_the_connection() {
     let broker = Broker::sound(&topics());
     let proxy = Inside::start(&broker, &[], "");
     let mut connection = proxy.connect();
@@ -567,14 +567,28 @@ fn a_refusal_with_acks_0_forwards_the_valid_partitions_and_closes_the_connection
         ],
     );
     assert_eq!(connection.receive_produce(9).unwrap().0, before);
-    assert_closed(&mut connection);
-    proxy.log_line(&connection, &["acks=0"]);
-    let forwarded = sizegate_test_support::eventually(PATIENCE, "forwarded", || {
-        Some(broker.received_of(ApiKey::Produce)).filter(|all| all.len() == 2)
-    });
+    assert_eq!(
+        connection.produce(9, -1, &[part(&broker, "orders", 0, 400)])[0].code,
+        0
+    );
+    proxy.wait_for_metric("produce_batches_total", &[("verdict", "refused")], 1.0);
+    let forwarded = broker.received_of(ApiKey::Produce);
+    assert_eq!(forwarded.len(), 3);
     let asked: ProduceRequest = forwarded[1].decode();
     assert_eq!((asked.acks, asked.topic_data.len()), (0, 1));
     assert_eq!(asked.topic_data[0].name.as_str(), "orders");
+}
+
+#[test]
+fn a_request_with_acks_0_for_an_unknown_topic_id_closes_the_connection_as_the_broker_does() {
+    let broker = Broker::sound(&topics());
+    let proxy = Inside::start(&broker, &[], "limits: {record_bytes: 64KiB}");
+    let mut connection = proxy.connect();
+    let mut deleted = part(&broker, "orders", 0, 300);
+    deleted.topic.id = uuid::Uuid::from_u128(77);
+    connection.send_produce(13, 0, &[deleted]);
+    assert_closed(&mut connection);
+    proxy.log_line(&connection, &["refused_without_response", "unknown topic"]);
 }
 
 #[test]

@@ -647,13 +647,17 @@ fn a_truncated_oversized_produce_releases_its_connection_and_memory() {
 }
 
 #[test]
-fn an_oversized_acks_0_produce_or_non_produce_request_closes_the_connection() {
+fn an_oversized_acks_0_request_is_dropped_and_one_of_another_api_closes_the_connection() {
     let broker = Broker::sound(&topics());
     let proxy = Inside::start(&broker, &["frame_bytes: 1MiB"], "");
     let mut connection = proxy.connect();
     connection.send_produce(9, 0, &[part(&broker, "wide", 0, 3_000_000)]);
-    assert_closed(&mut connection);
-    proxy.log_line(&connection, &["acks=0"]);
+    assert_eq!(
+        connection.produce(9, -1, &[part(&broker, "wide", 0, 300)])[0].code,
+        0
+    );
+    assert_eq!(broker.received_of(ApiKey::Produce).len(), 1);
+    proxy.wait_for_metric("frames_refused_total", &[], 1.0);
     let mut connection = proxy.connect();
     let names = vec![
         kafka_protocol::messages::metadata_request::MetadataRequestTopic::default()

@@ -4,8 +4,11 @@
 
 use std::fs;
 use std::path::PathBuf;
+use std::time::Duration;
 
-use kafka_protocol::messages::share_fetch_request::{FetchPartition, FetchTopic};
+use kafka_protocol::messages::share_fetch_request::{
+    AcknowledgementBatch, FetchPartition, FetchTopic,
+};
 use kafka_protocol::messages::{ApiKey, GroupId, ShareFetchRequest, ShareFetchResponse};
 use sizegate_test_support::client::text;
 use sizegate_test_support::fixtures::tickets::{Issued, PATIENCE, TOPIC, values};
@@ -108,4 +111,32 @@ fn a_withheld_record_arrives_with_the_time_that_remains_of_its_lock() {
         blocked.proxy.metric("claim_fallback_records_total", &[]),
         0.0
     );
+}
+
+#[test]
+fn a_drain_waits_for_a_share_fetch_only_if_it_has_acknowledgements() {
+    let answered = tokio_util::sync::CancellationToken::new();
+    let held = answered.clone();
+    let broker = Broker::start(&[(TOPIC, 1, 1 << 20)], move |request, _| {
+        let response = || Step::Send(request.response(&ShareFetchResponse::default()));
+        (request.api_key == ApiKey::ShareFetch as i16)
+            .then(|| vec![Step::Until(held.clone()), response()])
+    });
+    let proxy = Inside::start(&broker, &[], "");
+    let accepted = AcknowledgementBatch::default().with_acknowledge_types(vec![1]);
+    let [mut fetching, mut acknowledging] = [vec![], vec![accepted]].map(|batches| {
+        let partition = FetchPartition::default().with_acknowledgement_batches(batches);
+        let topic = FetchTopic::default().with_partitions(vec![partition]);
+        let mut connection = proxy.connect();
+        connection.send(&ShareFetchRequest::default().with_topics(vec![topic]), 1);
+        connection
+    });
+    eventually(PATIENCE, "both are forwarded", || {
+        (broker.received_of(ApiKey::ShareFetch).len() == 2).then_some(())
+    });
+    proxy.drain();
+    assert!(fetching.is_closed_within(PATIENCE));
+    assert!(!acknowledging.is_closed_within(Duration::from_millis(500)));
+    answered.cancel();
+    assert!(acknowledging.read_frame_within(PATIENCE).is_ok());
 }

@@ -9,3 +9,4 @@ pub(crate) mod libraries;
 pub(crate) mod neighbours;
 pub(crate) mod refusals;
 pub(crate) mod transparency;
+pub(crate) mod without_acks;

@@ -138,6 +138,10 @@ pub(super) const TABLE: &[(&str, Means)] = &[
              needs to change.")], &[]),
     ),
     (
+        r"sizegate: the request exceeds the broker's socket.request.max.bytes; retry",
+        Error(&[ours("", "The client's retry is sent in parts. No limit needs to change.")], &[]),
+    ),
+    (
         r"sizegate: an earlier batch of this producer",
         Error(&[ours("", "The batch waits for the retry of an earlier one. If that fails, explain its error.")], &[]),
     ),
@@ -164,7 +168,8 @@ pub(super) const TABLE: &[(&str, Means)] = &[
     (r"gate=[a-z]+? ,? (size|at_least)_bytes=", Error(&[Refusal], &[])),
     (
         r"a Produce request with acks=0 was refused",
-        Error(&[ours("", "A batch with acks=0 was refused. Explain the \"sizegate refused\" line before this one.")], &[]),
+        Error(&[ours("", "A batch with acks=0 has failed. If a \"sizegate refused\" line precedes this one, explain \
+             that line. Otherwise, check that the topic exists and that the client may write to it.")], &[]),
     ),
     (r"socket.request.max.bytes and was sent in parts(?<delivered>)", Error(&[Requests], &[])),
     (r"gate=(?<gate>batch|uncompressed|record|estimate|key|value|headers|ratio|frame|codec|config)", Fields),

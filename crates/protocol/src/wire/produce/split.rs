@@ -34,7 +34,7 @@ pub struct RequestStart {
     pub has_one_topic: bool,
     /// Whether the client expects a response.
     pub wants_response: bool,
-    /// The position of the first topic's encoded name or id.
+    /// The position of the encoded name or id of the first partition's topic.
     pub key: Range<usize>,
     /// The position of the first records, which may not have arrived completely.
     pub records: Range<usize>,
@@ -44,21 +44,29 @@ pub struct RequestStart {
 }
 
 impl RequestStart {
-    /// Parses the beginning of a frame. Returns `None` if it is too short or malformed, or starts without a partition.
+    /// Parses the beginning of a frame. Returns `None` if it is too short or malformed, or has no partition.
     pub fn read(input: &[u8], head: &FrameHead) -> Option<Self> {
         let flexible = head.api_version >= FIRST_FLEXIBLE_VERSION;
         let (mut layout, r) = (ProduceLayout::default(), &mut Reader::new(input));
         layout.read_start(r, head.api_version).ok()?;
         let topics = r.length(flexible, "topic_data").ok()??;
-        let key_at = r.position();
-        read_key(r, head.api_version).ok()?;
-        let key = key_at..r.position();
-        let partitions = r.length(flexible, "partition_data").ok()??;
+        let mut left = 0..topics;
+        let (key, partitions) = loop {
+            left.next()?;
+            let key_at = r.position();
+            read_key(r, head.api_version).ok()?;
+            let key = key_at..r.position();
+            match r.length(flexible, "partition_data").ok()?? {
+                0 if flexible => drop(r.skip_tags("tagged_fields").ok()?),
+                0 => {}
+                partitions => break (key, partitions),
+            }
+        };
         r.int32("index").ok()?;
         let length_at = r.position();
         let bytes = r.length(flexible, "records").ok()?.unwrap_or(0);
         let records = r.position()..r.position().saturating_add(bytes);
-        (topics > 0 && partitions > 0 && records.end <= head.frame_bytes()).then_some(Self {
+        (records.end <= head.frame_bytes()).then_some(Self {
             is_single: topics == 1 && partitions == 1,
             has_one_topic: topics == 1,
             wants_response: layout.acks != 0,
@@ -142,6 +150,14 @@ impl Splitter {
             key: Vec::new(),
             held: Vec::new(),
             held_bytes: 0,
+        }
+    }
+
+    /// Gives every part `acks=1`. With `acks=0`, a broker closes the connection after a part with an error, which loses the others.
+    pub fn request_responses(&mut self) {
+        // The header ends with `acks` and `timeout_ms`.
+        if let Some([high, low, ..]) = self.header.last_chunk_mut::<6>() {
+            [*high, *low] = 1i16.to_be_bytes();
         }
     }
 

@@ -8,10 +8,12 @@ use sizegate_protocol::wire::produce::RequestStart;
 
 use super::Requests;
 use super::state::{EarlyVerdict, PartialFrame, Passed, State};
-use crate::budget::{Lease, Purpose, STALL_CHECK_INTERVAL, StallWatch, UNRESERVED_BYTES};
+use crate::budget::{Lease, Purpose, UNRESERVED_BYTES};
+use crate::connection::blocked::Sending;
 use crate::connection::dispatch::Handler;
 use crate::connection::link::Link;
 use crate::connection::splice::MIN_REQUEST_SPLICE_BYTES;
+use crate::connection::timers::STALL_CHECK_INTERVAL;
 use crate::pipeline::Close;
 use crate::produce::{HeaderVerdict, StreamedProduce, workspace_bytes};
 
@@ -81,7 +83,7 @@ impl Requests {
         let can_splice = link.can_splice() && self.input.splitting.is_none();
         self.input.expected_bytes = 0;
         self.input.should_peek = can_splice;
-        (link.handlers.produce).note_acks(request.verdict.wants_response);
+        link.ctx.acks.note(request.verdict.wants_response);
         self.state = State::Passing {
             frame: Passed::Streamed(request),
             remaining_bytes,
@@ -114,7 +116,7 @@ impl Requests {
         let start = (handler == Handler::Produce).then(|| RequestStart::read(input, &head));
         let start = start.flatten();
         if let Some(start) = &start {
-            produce.note_acks(start.wants_response);
+            link.ctx.acks.note(start.wants_response);
         }
         if let Some(lease) = shared.budget.try_reserve_ordinary(purpose, frame_bytes) {
             self.start_buffering(frame_bytes, started, early, lease, link);
@@ -169,7 +171,7 @@ impl Requests {
             lease,
             early,
             started,
-            stall: StallWatch::default(),
+            progress: Sending::default(),
         });
         link.timers.watch(STALL_CHECK_INTERVAL);
     }

@@ -13,8 +13,7 @@ use crate::pipeline::Close;
 
 /// A request that is being split.
 pub(super) struct Splitting {
-    /// The request's head, if the client expects a response.
-    pub awaited: Option<FrameHead>,
+    pub head: FrameHead,
     splitter: Splitter,
     /// The client's bytes that the splitter has not consumed. In the end, they belong to the next requests.
     pub received: BytesMut,
@@ -31,9 +30,13 @@ impl Splitting {
         max_request_bytes: usize,
     ) -> Box<Self> {
         let mut received = BytesMut::from(input);
+        let mut splitter = Splitter::new(start, &mut received, max_request_bytes);
+        if !start.wants_response {
+            splitter.request_responses();
+        }
         Box::new(Self {
-            awaited: start.wants_response.then_some(head),
-            splitter: Splitter::new(start, &mut received, max_request_bytes),
+            head,
+            splitter,
             received,
             ready: Bytes::new(),
         })

@@ -2,7 +2,8 @@
 
 use std::time::Instant;
 
-use crate::budget::{Admission, Lease, StallWatch};
+use crate::budget::{Admission, Lease};
+use crate::connection::blocked::Sending;
 use crate::pipeline::Close;
 use crate::produce::{OversizedFrame, StreamedProduce, UnbufferedProduce};
 
@@ -86,7 +87,7 @@ pub(super) struct PartialFrame {
     pub early: EarlyVerdict,
     /// The time at which the first bytes were read.
     pub started: Instant,
-    pub stall: StallWatch,
+    pub progress: Sending,
 }
 
 /// The progress of deciding a partial frame from its batch headers.

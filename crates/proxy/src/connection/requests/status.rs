@@ -1,11 +1,12 @@
-//! Reports the state of the request side to the session's timers and accounting, and stops a request that has stalled.
+//! Reports the state of the request side to the session's timers and accounting.
 
 use super::Requests;
+use super::drain::finish_reason;
 use super::state::{Passed, State};
 use crate::budget::Lease;
 use crate::clock;
+use crate::connection::blocked::Blocked;
 use crate::connection::link::Link;
-use crate::connection::timers::HEAD_TIMEOUT;
 use crate::pipeline::Close;
 
 impl Requests {
@@ -14,10 +15,10 @@ impl Requests {
     }
 
     /// Takes the reason for which no more requests are read.
-    pub(in crate::connection) fn take_close(&mut self) -> Option<Close> {
+    pub(in crate::connection) fn take_close(&mut self, link: &Link) -> Close {
         match std::mem::take(&mut self.state) {
-            State::Stopped(close) => Some(close),
-            _ => None,
+            State::Stopped(close) => close,
+            _ => finish_reason(link),
         }
     }
 
@@ -49,11 +50,9 @@ impl Requests {
         }
     }
 
-    /// Returns whether a frame's head is overdue, and only the client is to blame.
-    pub(in crate::connection) fn is_head_late(&self, link: &Link) -> bool {
-        matches!(self.state, State::Head { since: Some(since) } if clock::since(since) >= HEAD_TIMEOUT)
-            && link.out.to_broker.is_empty()
-            && self.can_read(link)
+    /// Returns whether the client's next bytes would be read at once, so that only the client is to blame for a pause.
+    pub(super) fn is_reading(&self, link: &Link) -> bool {
+        link.out.to_broker.is_empty() && !self.state.is_blocked() && self.can_read(link)
     }
 
     /// Returns the memory of the frame that is being buffered.
@@ -64,26 +63,22 @@ impl Requests {
         }
     }
 
-    /// Drops an incomplete request if its client has stalled while others wait for its memory, or has given up waiting for
-    /// memory itself. Returns whether it did. Earlier requests are still answered.
-    pub(in crate::connection) fn stop_if_stalled(&mut self, link: &mut Link) -> bool {
-        let is_reading = link.out.to_broker.is_empty() && self.can_read(link);
-        let close = match &mut self.state {
-            State::AwaitingMemory { .. } if link.has_client_given_up() => Close::ByClient,
+    /// Makes a check of the frame that is arriving, and adds its state to `blocked`.
+    pub(in crate::connection) fn observe(&mut self, blocked: &mut Blocked, link: &Link) {
+        let is_reading = self.is_reading(link);
+        blocked.is_upload_contended = self.lease().is_some_and(Lease::is_contended);
+        blocked.repeatable = self.repeatable_time().unwrap_or_default();
+        match &mut self.state {
+            State::Head { since: Some(since) } if is_reading => blocked.head = clock::since(*since),
+            State::AwaitingMemory { .. } => blocked.awaits_memory = true,
             State::Buffering(partial) if is_reading => {
-                let arrived_bytes = match link.client.encrypted_bytes() {
+                blocked.upload = partial.progress.check(match link.client.encrypted_bytes() {
                     0 => self.input.bytes.len(),
                     bytes => bytes,
-                };
-                if !(partial.stall.check(arrived_bytes) && partial.lease.is_contended()) {
-                    return false;
-                }
-                Close::Stalled
+                });
             }
-            _ => return false,
-        };
-        self.stop(close, link);
-        true
+            _ => {}
+        }
     }
 
     /// Estimates the memory that is kept about a frame that is not buffered.

@@ -1,7 +1,8 @@
 //! Handles a Produce request that is too large to buffer, or too large for the broker.
 //!
-//! A request with several partitions is split, and the responses to its parts are merged. A single batch that is too large to
-//! buffer is evaluated by its header, and then forwarded or skipped.
+//! A request with several partitions is split, and the responses to its parts are merged. The parts of a request with
+//! `acks=0` have responses too, which its client does not see. A single batch that is too large to buffer is evaluated by its
+//! header, and then forwarded or skipped.
 
 use sizegate_protocol::wire::api::{FrameHead, frame_client_id};
 use sizegate_protocol::wire::produce::RequestStart;
@@ -65,12 +66,12 @@ impl Requests {
         } else {
             shared.metrics.split_request("memory_limit");
         }
-        link.handlers.produce.note_acks(start.wants_response);
-        if start.wants_response {
-            link.out.expect(&head, link.ctx.now, Awaited::PartsStart);
-        }
+        let wants_response = start.wants_response;
+        link.ctx.acks.note(wants_response);
+        link.out
+            .expect(&head, link.ctx.now, Awaited::PartsStart { wants_response });
         self.input.splitting = Some(Splitting::new(head, &start, input, to_usize(limit_bytes)));
-        link.handlers.produce.start_split();
+        link.handlers.produce.set_unawaited_parts(!wants_response);
         self.input.bytes.clear();
         (self.input.is_exhausted, self.state) = (false, State::default());
         Some(true)
@@ -78,21 +79,20 @@ impl Requests {
 
     /// Returns to the client's own bytes once the last part is committed.
     #[cold]
-    pub(super) fn finish_splitting(&mut self, link: &mut Link) -> Result<(), Close> {
+    pub(super) fn finish_splitting(&mut self, link: &mut Link) {
         let Some(splitting) = self
             .input
             .splitting
             .take_if(|_| !link.handlers.produce.has_queued())
         else {
             self.state = State::AwaitingQueue;
-            return Ok(());
+            return;
         };
-        if let Some(head) = &splitting.awaited {
-            link.out.expect(head, link.ctx.now, Awaited::PartsEnd);
-        }
+        link.out
+            .expect(&splitting.head, link.ctx.now, Awaited::PartsEnd);
         self.input.allocated_bytes = splitting.received.capacity();
         self.input.bytes = splitting.received;
-        self.follow(link.handlers.produce.end_split(), link)
+        link.handlers.produce.set_unawaited_parts(false);
     }
 
     /// Submits the batch header of a request that is too large to buffer.

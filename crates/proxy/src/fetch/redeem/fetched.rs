@@ -41,6 +41,7 @@ pub(crate) fn redeem_fetched(
     let mut job = Job {
         shared: Arc::clone(&ctx.shared),
         cpu: ctx.cpu.clone(),
+        node_id: ctx.node_id,
         max_bytes: request.max_bytes,
         codecs: Codecs::of(&ctx.client, version),
         candidates,

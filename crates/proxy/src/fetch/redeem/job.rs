@@ -50,6 +50,8 @@ pub(crate) type Redeeming = Pin<Box<dyn Future<Output = Result<Vec<Bytes>, Malfo
 pub(crate) struct Job {
     pub shared: Arc<Shared>,
     pub cpu: CpuShare,
+    /// The broker that has sent the response.
+    pub node_id: Option<i32>,
     /// The client's own limit for the response.
     pub max_bytes: i32,
     /// The codecs that the client can read.

@@ -13,6 +13,7 @@ use sizegate_protocol::wire::{Malformed, MalformedReason};
 
 use super::queue::PartitionQueue;
 
+use crate::budget::Growth;
 use crate::claims::Redemption;
 use crate::fetch::session::PartitionTable;
 use crate::shared::Shared;
@@ -28,8 +29,6 @@ pub(crate) const MAX_REQUESTED_BYTES: i32 = 8 * 1024 * 1024;
 const MAX_ORDINARY_BYTES: i32 = 50 * 1024 * 1024;
 /// A consumer may get this many times its latest response.
 const GROWTH_FACTOR: usize = 8;
-/// The maximum requested for an inspected response at first, and while the memory budget is short.
-pub(crate) const LOW_MEMORY_REQUESTED_BYTES: i32 = 1024 * 1024;
 
 /// The strictest [`Redemption`] among some topics, and the state that it was computed from.
 #[derive(Debug, Clone, Copy, Default)]
@@ -86,6 +85,7 @@ pub(crate) struct TrackedFetch {
     version: i16,
     classification: Classification,
     queue: Arc<Mutex<PartitionQueue>>,
+    growth: Option<Growth>,
 }
 
 impl TrackedFetch {
@@ -118,27 +118,29 @@ impl TrackedFetch {
     }
 
     /// Returns the limit for a response that will be inspected. It grows for a consumer that is reading a backlog, as far as
-    /// memory is free, so that many consumers take short turns.
-    fn response_limit(&self, shared: &Shared) -> i32 {
+    /// that leaves memory for other consumers.
+    fn response_limit(&mut self, layout: &FetchRequestLayout, shared: &Shared) -> i32 {
         let queue = self.queue();
         let max_bytes = if queue.is_empty() {
             MAX_ORDINARY_BYTES
         } else {
             MAX_REQUESTED_BYTES
         };
-        let bytes = (queue.response_bytes.saturating_mul(GROWTH_FACTOR))
-            .min(shared.budget.free_response_bytes() / 2);
-        (i32::try_from(bytes).unwrap_or(i32::MAX)).clamp(LOW_MEMORY_REQUESTED_BYTES, max_bytes)
+        let wanted =
+            i32::try_from(queue.response_bytes.saturating_mul(GROWTH_FACTOR)).unwrap_or(i32::MAX);
+        drop(queue);
+        let growth = Growth::take(&shared.budget, wanted.min(max_bytes).min(layout.max_bytes));
+        self.growth.insert(growth).response_bytes()
     }
 
     /// Lowers the limits in `frame`, the request itself, for a response that will be inspected.
     pub(crate) fn lower_limits(
-        &self,
+        &mut self,
         layout: &FetchRequestLayout,
         frame: &mut [u8],
         shared: &Shared,
     ) {
-        let response_bytes = self.response_limit(shared);
+        let response_bytes = self.response_limit(layout, shared);
         layout.lower_max_bytes(frame, response_bytes);
         let queue = self.queue();
         if queue.is_empty() {
@@ -190,6 +192,7 @@ impl RedeemState {
             version,
             classification: self.classification,
             queue: Arc::clone(&self.queue),
+            growth: None,
         })
     }
 }

@@ -59,7 +59,7 @@ async fn resolve_topic_ids(job: &mut Job) {
     }
     let lookups = ids.iter().map(|id| {
         let name = TopicName::Id(Uuid::from_bytes(*id));
-        job.shared.cluster.find_topic_at(name, None)
+        job.shared.cluster.find_topic_at(name, job.node_id)
     });
     let Ok(found) = tokio::time::timeout(TOPIC_LOOKUP_TIMEOUT, join_all(lookups)).await else {
         return;

@@ -39,6 +39,7 @@ pub(super) async fn protect(
         loop {
             let candidate = acquired.candidate(0, (partition, Some(pause.topic())), claims);
             let is_deliverable = check_acquired(Job {
+                node_id: None,
                 shared: Arc::clone(&shared),
                 cpu: cpu.clone(),
                 max_bytes: i32::MAX,

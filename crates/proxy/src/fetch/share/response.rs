@@ -38,6 +38,7 @@ pub(crate) struct TrackedShareFetch {
     /// immediately to an empty session, and the client would repeat its request in a tight loop.
     pub(super) empty_response_at: Option<Instant>,
     pub(super) backlog: SharedBacklog,
+    pub(super) growth: Option<crate::budget::Growth>,
 }
 
 /// A partition of the response whose records are redeemed.
@@ -137,6 +138,7 @@ impl TrackedShareFetch {
         let mut job = Job {
             shared: Arc::clone(&ctx.shared),
             cpu: ctx.cpu.clone(),
+            node_id: ctx.node_id,
             max_bytes: self.max_bytes.unwrap_or(0),
             codecs: Codecs::All,
             candidates: Vec::new(),

@@ -22,8 +22,9 @@ use uuid::Uuid;
 
 use super::backlog::SharedBacklog;
 use super::response::TrackedShareFetch;
+use crate::budget::Growth;
 use crate::claims::{ClaimTopic, Compaction};
-use crate::fetch::redeem::{LOW_MEMORY_REQUESTED_BYTES, MAX_REQUESTED_BYTES};
+use crate::fetch::redeem::MAX_REQUESTED_BYTES;
 use crate::pipeline::Context;
 use crate::shared::Shared;
 use crate::topics::Resolved;
@@ -139,7 +140,7 @@ impl ShareSession {
         self.look_up_unknown(&ctx.shared);
 
         let acquisition = self.acquisition(&tracked.group, request.epoch == INITIAL_EPOCH, ctx);
-        let limits = self.limits(request.limits, &acquisition, ctx);
+        let limits = self.limits(request.limits, &acquisition, &mut tracked.growth, ctx);
         if !(acquisition.paused.is_empty() && tracked.refused.is_empty()) {
             let wait = u64::try_from(request.limits.max_wait_ms).unwrap_or(0);
             let delay = Duration::from_millis(wait).min(MAX_EMPTY_DELAY);
@@ -238,8 +239,14 @@ impl ShareSession {
         acquisition
     }
 
-    /// Returns the limits for the broker.
-    fn limits(&self, asked: ShareLimits, acquisition: &Acquisition, ctx: &Context) -> ShareLimits {
+    /// Returns the limits for the broker. A response that will be held in memory gets its `growth`.
+    fn limits(
+        &self,
+        asked: ShareLimits,
+        acquisition: &Acquisition,
+        growth: &mut Option<Growth>,
+        ctx: &Context,
+    ) -> ShareLimits {
         let mut limits = asked;
         if !asked.wants_records() {
             return limits;
@@ -252,12 +259,10 @@ impl ShareSession {
             || !acquisition.paused.is_empty()
             || ctx.shared.are_ticket_topics_in_doubt(ctx.now)
         {
-            // The response is held in memory.
-            let max_bytes = if ctx.shared.budget.free_response_bytes() == 0 {
-                LOW_MEMORY_REQUESTED_BYTES
-            } else {
-                MAX_REQUESTED_BYTES
-            };
+            let wanted_bytes = asked.max_bytes.min(MAX_REQUESTED_BYTES);
+            let max_bytes = growth
+                .insert(Growth::take(&ctx.shared.budget, wanted_bytes))
+                .response_bytes();
             limits.max_bytes = asked.max_bytes.min(max_bytes);
             limits.min_bytes = asked.min_bytes.min(max_bytes);
         }

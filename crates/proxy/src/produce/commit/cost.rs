@@ -37,10 +37,10 @@ impl Evaluator {
             header,
             ..
         } = measured;
-        if self.layout.acks != 0 && is_retriable(error_code) {
+        if !self.is_unawaited() && is_retriable(error_code) {
             return (refusal, 0);
         }
-        let may_split = self.layout.acks != 0 && error_code == MESSAGE_TOO_LARGE;
+        let may_split = !self.is_unawaited() && error_code == MESSAGE_TOO_LARGE;
         let violation = &refusal.violation;
         // An idempotent kafka-python 3 splits the batch, but delivers only the records before the oversized one.
         let is_split = may_split && client.splits_refused_batches(false);

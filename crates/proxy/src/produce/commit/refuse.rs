@@ -167,15 +167,14 @@ impl Evaluator {
         }
     }
 
-    /// Reports a batch that could not be offloaded and returns its error. Returns `None` if the client expects no
-    /// response, in which case the batch is dropped.
+    /// Reports a batch that could not be offloaded and returns its error.
     pub(super) fn offload_error(
         &self,
         topic: &TopicHandle,
         offload_error: OffloadError,
         (partition, batch): (i32, &[u8]),
         client: &ClientInfo,
-    ) -> Option<PartitionResult> {
+    ) -> PartitionResult {
         topic.refusal_metrics(&self.shared).refused.inc();
         let log = &self.shared.offload_log;
         match offload_error {
@@ -205,38 +204,21 @@ impl Evaluator {
                 self.shared
                     .report_invalid_ticket(topic, at, batch, &text, client);
                 let flagged = vec![i32::try_from(record).unwrap_or(0)];
-                Some(PartitionResult::refused(
-                    partition,
-                    INVALID_RECORD,
-                    text,
-                    flagged,
-                ))
+                PartitionResult::refused(partition, INVALID_RECORD, text, flagged)
             }
             OffloadError::Failed(failure) => {
-                if self.layout.acks == 0 {
-                    log.log_failure(
-                        &topic.name,
-                        "dropped: acks=0 has no response",
-                        failure.log_fields(),
-                    );
-                    return None;
-                }
-                log.log_failure(
-                    &topic.name,
-                    "refused with NOT_ENOUGH_REPLICAS (19)",
-                    failure.log_fields(),
-                );
+                let outcome = if self.is_unawaited() {
+                    "dropped: acks=0 has no response"
+                } else {
+                    "refused with NOT_ENOUGH_REPLICAS (19)"
+                };
+                log.log_failure(&topic.name, outcome, failure.log_fields());
                 let text = format!(
                     "sizegate: the batch is too large to store in Kafka, and its values could not be written to the \
                      object store in time ({}); retry the request",
                     failure.code
                 );
-                Some(PartitionResult::refused(
-                    partition,
-                    NOT_ENOUGH_REPLICAS,
-                    text,
-                    Vec::new(),
-                ))
+                PartitionResult::refused(partition, NOT_ENOUGH_REPLICAS, text, Vec::new())
             }
         }
     }

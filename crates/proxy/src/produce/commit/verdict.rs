@@ -30,6 +30,8 @@ pub(crate) struct Verdict {
     pub sent: SentBatches,
     /// Present if the broker's response is not the client's.
     pub reply: Option<Box<Reply>>,
+    /// A batch has an error that is not a refusal, so only the response reports it.
+    pub has_unreported_error: bool,
 }
 
 /// The part of a request that is forwarded to the broker.
@@ -57,8 +59,6 @@ enum Fate {
     /// The entry is forwarded, with the part that replaces its batch.
     Forward(Option<Bytes>),
     Answer(PartitionResult),
-    /// The entry is neither forwarded nor answered, which only `acks=0` allows.
-    Drop,
 }
 
 /// The results that a request's partition entries add to.
@@ -153,15 +153,21 @@ impl Evaluator {
                     partition_entry,
                     replacement,
                 }),
-                Fate::Forward(_) | Fate::Drop => {}
+                Fate::Forward(_) => {}
             }
         }
         self.evaluated = evaluated;
-        totals.verdict.forward = match (is_whole, kept.is_empty()) {
-            (true, _) => Forward::Whole,
-            (false, true) => Forward::Nothing,
-            (false, false) => Forward::Spliced(self.splice(frame, &kept)),
+        totals.verdict.forward = match (kept.is_empty(), &totals.verdict.reply) {
+            (true, None) => Forward::Whole,
+            (true, Some(_)) => Forward::Nothing,
+            (false, _) => Forward::Spliced(self.splice(frame, &kept)),
         };
+        debug_assert!(
+            is_whole
+                || self.layout.partitions.is_empty()
+                || !matches!(totals.verdict.forward, Forward::Whole),
+            "every partition is forwarded or answered"
+        );
         totals.verdict
     }
 
@@ -259,14 +265,17 @@ impl Evaluator {
                     Fate::Answer(self.refuse(&measured, violation, (partition, batch), client, now))
                 }
             },
-            Outcome::OffloadError(topic, error) => self
-                .offload_error(&topic, error, (partition, batch), client)
-                .map_or(Fate::Drop, Fate::Answer),
+            Outcome::OffloadError(topic, error) => {
+                Fate::Answer(self.offload_error(&topic, error, (partition, batch), client))
+            }
             Outcome::NoRecords(_) => refused(
                 INVALID_RECORD,
                 "sizegate: the request holds no records for this partition",
             ),
-            Outcome::Error(code, text) => refused(code, text),
+            Outcome::Error(code, text) => {
+                totals.verdict.has_unreported_error = true;
+                refused(code, text)
+            }
         }
     }
 

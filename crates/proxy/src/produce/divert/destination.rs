@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use sizegate_cluster::{LimitsError, Lookup};
+use sizegate_cluster::{LimitsError, Lookup, TopicName};
 use sizegate_protocol::vocabulary::{Action, CompressionType};
 
 use crate::produce::rewrite::Rewriter;
@@ -39,13 +39,19 @@ pub(super) async fn destination(
     if cluster.is_degraded() {
         return Err(unreachable());
     }
-    let topic = match cluster.find_topic(&name).await {
+    let topic = match cluster
+        .find_topic_at(TopicName::Name(&name), batch.node_id)
+        .await
+    {
         Lookup::Found(topic) => topic,
         Lookup::Absent => return Err(DivertError::Missing(name)),
         Lookup::Hidden => return Err(DivertError::NoLogin(name)),
         Lookup::Unreachable => return Err(unreachable()),
     };
-    let limits = match cluster.read_limits(&topic, None, MAX_LIMIT_AGE).await {
+    let limits = match cluster
+        .read_limits(&topic, batch.node_id, MAX_LIMIT_AGE)
+        .await
+    {
         Ok(limits) => Some(limits),
         Err(LimitsError::Gone) => return Err(DivertError::Missing(name)),
         // The broker will enforce the limit.

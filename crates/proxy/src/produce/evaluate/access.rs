@@ -21,7 +21,7 @@ pub(super) fn to_authorize(outcomes: &mut [Evaluated], progress: &Progress) -> V
             Some(Access::Denied(error_code)) => {
                 evaluated.outcome = Outcome::Error(error_code, UNAUTHORIZED)
             }
-            Some(Access::Granted | Access::Unknown) => {}
+            Some(Access::Granted) => {}
             None => drop(
                 unchecked
                     .get_or_insert_default()

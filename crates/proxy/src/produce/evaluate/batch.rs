@@ -395,7 +395,11 @@ impl<'a> BatchEvaluator<'a> {
         }
         let (contents, was_decoded) =
             self.inspect_contents(&measured, partition_entry, records, bytes, false);
-        if contents.error == Some(NoMemory::Unavailable) && topic.policy.action != Action::Observe {
+        // A producer with `acks=0` cannot retry, so its batch is reported as one that could not be measured.
+        if contents.error == Some(NoMemory::Unavailable)
+            && topic.policy.action != Action::Observe
+            && self.layout.acks != 0
+        {
             return NO_MEMORY;
         }
         let (inspection, unfinished_reason) = (contents.inspection, contents.unfinished_reason());

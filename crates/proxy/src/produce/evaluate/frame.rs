@@ -1,15 +1,22 @@
 //! Enforces the broker's `socket.request.max.bytes` as the `frame` gate. The broker would close the connection without
 //! a response, and the client would resend the request until it times out. A request with several partitions has been
-//! split before it gets here, so this refuses a batch that does not fit alone.
+//! split before it gets here, so this refuses a batch that does not fit alone. If the limit was learned only while such a request
+//! arrived, its batches get a retriable error instead, and the retry is split.
 //!
 //! The setting is static. Each request is compared with the smallest value of any broker, which takes one atomic load.
 //! Only a larger request causes a lookup at the connection's own broker.
 
 use sizegate_policy::{Limit, Size, Violation};
+use sizegate_protocol::error_code::NOT_ENOUGH_REPLICAS;
 use sizegate_protocol::vocabulary::{Gate, LimitSource};
 use sizegate_protocol::wire::produce::ProduceLayout;
 
 use crate::produce::state::{Evaluated, Outcome};
+
+const NOT_SPLIT: Outcome = Outcome::Error(
+    NOT_ENOUGH_REPLICAS,
+    "sizegate: the request exceeds the broker's socket.request.max.bytes; retry it, and it will be sent in parts",
+);
 
 /// Refuses the batches that the other gates let through, if the request is still too large for the broker. Returns
 /// the label under which the request is counted.
@@ -43,7 +50,8 @@ pub(crate) fn apply_frame_limit(
         } else {
             reason = reason.or(Some("observed"));
         }
-        evaluated.outcome = over;
+        let can_retry = over.is_refused() && layout.partitions.len() > 1 && layout.acks != 0;
+        evaluated.outcome = if can_retry { NOT_SPLIT } else { over };
     }
     reason
 }

@@ -9,7 +9,7 @@ use super::batch::{BatchEvaluator, FIRST_BATCH_VERSION};
 use crate::produce::evaluator::Evaluator;
 use crate::produce::inspect::inspect_deferred;
 use crate::produce::state::{
-    Access, DivertError, Evaluated, FrameLimit, Measured, Outcome, Phase, Progress, ToRewrite,
+    DivertError, Evaluated, FrameLimit, Measured, Outcome, Phase, Progress, ToRewrite,
 };
 use crate::shared::Shared;
 
@@ -74,9 +74,9 @@ impl Evaluator {
                 learned: progress.learned(topic),
                 max_sendable_bytes: limit_bytes
                     .min(measured.facts.wire_bytes.saturating_add(growth_bytes)),
-                is_access_unknown: progress.access(&topic.name) == Some(Access::Unknown),
+                node_id: self.node_id,
                 decode: self.decode,
-                acks: layout.acks,
+                is_unawaited: self.is_unawaited(),
                 timeout_ms: layout.timeout_ms,
             })
         };

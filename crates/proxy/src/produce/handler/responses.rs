@@ -11,7 +11,7 @@ use super::{ProduceFlow, ProduceHandler};
 use crate::pipeline::{Close, Context, Flow, Outbox};
 use crate::produce::commit::{Forward, Verdict};
 use crate::produce::permissions::confirm_stored;
-use crate::produce::response::{Explainer, ForwardedProduce, Reply};
+use crate::produce::response::{Explainer, ForwardedProduce, Reply, is_refusal};
 
 /// The maximum number of partitions of unknown topics that are remembered per request to explain the broker's errors. A
 /// client that invents thousands of topic names receives the broker's response unchanged.
@@ -32,35 +32,28 @@ impl ProduceHandler {
             forward,
             mut sent,
             reply,
+            has_unreported_error,
         } = verdict;
         sent.forget_unknown(MAX_UNKNOWN_SENT);
-        self.last_had_acks_0 = self.evaluator.layout().acks == 0;
         let is_forwarded = !matches!(forward, Forward::Nothing);
         match forward {
             Forward::Whole => out.send(frame),
             Forward::Spliced(pieces) => out.send_pieces(&frame, pieces),
             Forward::Nothing => {}
         }
+        self.has_failed_part |= has_unreported_error && self.evaluator.has_unawaited_parts;
         match reply {
-            Some(mut reply) if self.last_had_acks_0 => {
-                while let Some((request, _sent)) = reply.next_request() {
+            mut reply if self.evaluator.layout().acks == 0 => {
+                while let Some((request, _sent)) =
+                    reply.as_mut().and_then(|reply| reply.next_request())
+                {
                     request.into_iter().for_each(|piece| out.send(piece));
                 }
-                // The broker also stores the valid partitions of an `acks=0` request and then closes the connection.
-                if reply
-                    .refused
-                    .iter()
-                    .any(|refused| refused.result.error_code != 0)
-                {
-                    match &mut self.is_part_refused {
-                        Some(is_refused) => *is_refused = true,
-                        None => return Flow::Stop(Close::RefusedWithoutResponse),
-                    }
+                // A refusal keeps the connection, because a close would lose the requests behind it and tell the client nothing.
+                if has_unreported_error {
+                    return Flow::Stop(Close::RefusedWithoutResponse);
                 }
                 confirm_stored(&ForwardedProduce::whole(sent), ctx, out);
-            }
-            None if self.last_had_acks_0 => {
-                confirm_stored(&ForwardedProduce::whole(sent), ctx, out)
             }
             Some(reply) if !is_forwarded => {
                 out.reply(head, since, reply.finish().encode(head.api_version).into())
@@ -98,6 +91,11 @@ impl ProduceHandler {
         };
         explainer.explain_broker_refusals(&mut response, version, sent)?;
         response.rewrite_addresses(&ctx.shared.advertised)?;
+        if self.is_merging() && !self.is_merged_wanted {
+            let mut results = response.topics.iter().flat_map(|topic| &topic.partitions);
+            self.has_failed_part |=
+                results.any(|result| result.error_code != 0 && !is_refusal(result.error_code));
+        }
         let response = match forwarded.reply {
             Some(reply) => self.continue_reply(reply, response, ctx, out),
             None => Some(response),

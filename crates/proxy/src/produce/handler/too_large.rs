@@ -5,7 +5,7 @@ use sizegate_protocol::wire::api::{FrameHead, PREFIX_BYTES};
 use sizegate_protocol::wire::produce_response::ProduceResponse;
 
 use super::{ProduceFlow, ProduceHandler};
-use crate::pipeline::{Close, Context, Flow, Outbox, Request};
+use crate::pipeline::{Context, Outbox, Request};
 use crate::produce::commit::{Forward, Verdict};
 use crate::produce::response::{ForwardedProduce, MergedResponse};
 use crate::produce::state::Unbuffered;
@@ -24,7 +24,7 @@ impl UnbufferedProduce {
 
 impl ProduceHandler {
     /// Evaluates a request whose frame holds only the header of a batch of `records_bytes`. No request may be queued.
-    /// The verdict is a [`Flow::Pass`], either now or from the queue.
+    /// The verdict is a [`Flow::Pass`](crate::pipeline::Flow::Pass), either now or from the queue.
     pub(crate) fn on_header(
         &mut self,
         request: Request,
@@ -77,22 +77,24 @@ impl ProduceHandler {
         }
     }
 
-    /// Notes that the next requests are the parts of one, so that refusing one of them does not lose the others.
-    pub(crate) const fn start_split(&mut self) {
-        self.is_part_refused = Some(false);
+    /// Sets whether the next requests are the parts of one with `acks=0`.
+    pub(crate) const fn set_unawaited_parts(&mut self, has_unawaited_parts: bool) {
+        self.evaluator.has_unawaited_parts = has_unawaited_parts;
     }
 
-    /// Ends [`ProduceHandler::start_split`] after the last part is committed.
-    pub(crate) const fn end_split(&mut self) -> ProduceFlow {
-        match self.is_part_refused.take() {
-            Some(true) => Flow::Stop(Close::RefusedWithoutResponse),
-            _ => Flow::Continue,
-        }
+    /// Returns whether the connection must end after the current request, because a part with `acks=0` has failed.
+    pub(crate) const fn has_failed_part(&self) -> bool {
+        self.has_failed_part
     }
 
     /// Starts collecting the responses to the parts of a request.
-    pub(crate) fn start_merging(&mut self, correlation_id: i32) {
+    pub(crate) fn start_merging(&mut self, correlation_id: i32, wants_response: bool) {
+        debug_assert!(
+            self.merged.is_none(),
+            "the parts of two requests do not interleave"
+        );
         self.merged = Some(Box::new(MergedResponse::new(correlation_id)));
+        self.is_merged_wanted = wants_response;
     }
 
     pub(crate) const fn is_merging(&self) -> bool {
@@ -109,8 +111,9 @@ impl ProduceHandler {
         None
     }
 
-    /// Returns the one response to all parts.
+    /// Returns the one response to all parts, if the client wants one.
     pub(crate) fn finish_merging(&mut self, version: i16) -> Option<Bytes> {
-        Some(self.merged.take()?.response.encode(version).into())
+        let merged = self.merged.take().filter(|_| self.is_merged_wanted)?;
+        Some(merged.response.encode(version).into())
     }
 }

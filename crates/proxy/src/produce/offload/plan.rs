@@ -17,7 +17,6 @@ use super::upload::Upload;
 use crate::budget::NoMemory;
 use crate::claims::{Claims, Compaction};
 use crate::cpu::Role;
-use crate::produce::permissions::ACCESS_UNKNOWN;
 use crate::produce::rewrite::plan::{Effect, Job, Obstacle, Plan};
 use crate::produce::rewrite::{Rewriter, Turn};
 use crate::produce::state::{Moved, Offloaded, Outcome, Part, Rewrite, ToRewrite};
@@ -34,8 +33,10 @@ pub(crate) struct Selection {
 }
 
 /// Confirms the cluster id. After the cluster has been replaced, a producer can reconnect and send without asking for metadata.
-pub(crate) async fn confirm_cluster(shared: &Shared, deadline: Instant) {
-    let confirming = shared.cluster.confirm_cluster_id(None, MAX_CLUSTER_ID_AGE);
+pub(crate) async fn confirm_cluster(shared: &Shared, node_id: Option<i32>, deadline: Instant) {
+    let confirming = shared
+        .cluster
+        .confirm_cluster_id(node_id, MAX_CLUSTER_ID_AGE);
     let _ = timeout_at(deadline.into(), confirming).await;
 }
 
@@ -46,9 +47,6 @@ pub(in crate::produce) async fn plan(
     batch: &Arc<ToRewrite>,
 ) -> Result<Plan, Obstacle> {
     let shared = &rewriter.shared;
-    if batch.is_access_unknown {
-        return Err(transient("PermissionUnknown", ACCESS_UNKNOWN));
-    }
     let claims = shared.claims.as_ref();
     let Some((claims, namespace)) =
         claims.and_then(|claims| Some((claims, claims.namespace(&shared.cluster)?)))

@@ -27,6 +27,14 @@ pub(crate) struct Explainer<'a> {
     pub node_id: Option<i32>,
 }
 
+/// Returns whether a broker's error is about the batch itself, in which case it is counted and explained.
+pub(crate) const fn is_refusal(error_code: i16) -> bool {
+    matches!(
+        error_code,
+        MESSAGE_TOO_LARGE | RECORD_LIST_TOO_LARGE | INVALID_RECORD
+    )
+}
+
 impl Explainer<'_> {
     /// Adds the measured sizes, the most likely limit and a remedy to each refusal for size.
     pub(crate) fn explain_broker_refusals(
@@ -53,10 +61,7 @@ impl Explainer<'_> {
                     continue;
                 };
                 self.count_orphans(result.error_code, sent);
-                if !matches!(
-                    result.error_code,
-                    MESSAGE_TOO_LARGE | RECORD_LIST_TOO_LARGE | INVALID_RECORD
-                ) {
+                if !is_refusal(result.error_code) {
                     continue;
                 }
                 let metrics = sent.topic.refusal_metrics(self.shared);

@@ -105,8 +105,6 @@ pub(crate) enum Access {
     Granted,
     /// The broker denies it with this error code.
     Denied(i16),
-    /// The broker did not answer in time.
-    Unknown,
 }
 
 /// The broker's answer about one topic.

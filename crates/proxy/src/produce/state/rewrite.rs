@@ -26,10 +26,11 @@ pub(crate) struct ToRewrite {
     pub learned: Learned,
     /// The largest part with which the request stays within the broker's limit.
     pub max_sendable_bytes: u64,
-    /// The broker did not report the client's permission in time.
-    pub is_access_unknown: bool,
+    /// The broker of the client's connection. It answers the lookups, because any other one may be down.
+    pub node_id: Option<i32>,
     pub decode: Decode,
-    pub acks: i16,
+    /// The client has sent the batch with `acks=0`.
+    pub is_unawaited: bool,
     pub timeout_ms: i32,
 }
 

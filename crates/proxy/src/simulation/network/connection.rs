@@ -554,6 +554,10 @@ impl Socket for Endpoint {
         self.with(|end| end.unread.len())
     }
 
+    fn receive_buffer_bytes(&self) -> usize {
+        self.with(|end| end.host.receive_bytes)
+    }
+
     fn unsent_bytes(&self) -> usize {
         self.with(|end| end.unsent_bytes())
     }

@@ -87,7 +87,7 @@ fn a_batch_above_the_threshold_must_use_an_allowed_codec() {
 }
 
 #[test]
-fn the_neighbours_of_a_refused_batch_are_stored_and_acks_0_closes() {
+fn the_neighbours_of_a_refused_batch_are_stored_with_and_without_acks() {
     let kafka = Kafka::shared(LATEST_KAFKA);
     let sizegate = Sizegate::start(kafka, &rule(""));
     let (governed, free) = (kafka.topic("codec", 3, &[]), kafka.topic("free", 1, &[]));
@@ -107,7 +107,7 @@ fn the_neighbours_of_a_refused_batch_are_stored_and_acks_0_closes() {
     assert_eq!((responses.len(), refused.len()), (4, 1), "{responses:?}");
     assert_eq!((refused[0].partition, refused[0].code), (1, 44));
     connection.send_produce(13, 0, &parts);
-    assert!(connection.is_closed_within(PATIENCE));
+    connection.api_versions("still-open", "1");
     let stored = |topic: &Topic, partition| kafka.latest_offset(&topic.name, partition);
     sizegate_test_support::eventually(PATIENCE, "what may pass is stored", || {
         let all = [stored(&governed, 0), stored(&governed, 2), stored(&free, 0)];

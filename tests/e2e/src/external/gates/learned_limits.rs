@@ -497,7 +497,7 @@ fn a_broker_refusal_says_why_sizegate_knew_no_limit() {
 }
 
 #[test]
-fn with_acks_0_a_refusal_closes_the_connection_but_a_stale_limit_does_not() {
+fn with_acks_0_a_current_limit_drops_only_its_batch_and_a_stale_limit_drops_nothing() {
     for kafka in KAFKA_VERSIONS.map(Kafka::shared) {
         let sizegate = Sizegate::start(kafka, "");
         let topic = kafka.topic("silent", 1, &[("max.message.bytes", "2000")]);
@@ -507,11 +507,13 @@ fn with_acks_0_a_refusal_closes_the_connection_but_a_stale_limit_does_not() {
             connection
         };
         for version in [3, 8, 13] {
-            assert!(
-                send(version, 2_001).is_closed_within(PATIENCE),
+            assert_eq!(
+                produce(&mut send(version, 2_001), version, &topic, 100).code,
+                0,
                 "v{version}"
             );
         }
+        assert_eq!(kafka.latest_offset(&topic.name, 0), 3);
         kafka.alter_topic_config(&topic.name, &[("max.message.bytes", Some("3000"))]);
         applies(kafka, &topic, 3_000);
         // Let the cached limit grow older than `MAX_LIMIT_AGE`. Waiting until the proxy has the new limit would not

@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kafka_protocol::messages::{ProduceResponse, ResponseHeader};
 use kafka_protocol::protocol::{Decodable, HeaderVersion};
+use sizegate_protocol::wire::produce::{PartitionEntry, ProduceLayout};
 use sizegate_test_support::client::responses;
 use sizegate_test_support::{Connection, ErrorKind, Kafka, Response, Sizegate, Topic, lock};
 
@@ -138,7 +139,8 @@ impl Ways {
         let proxied = talk(&self.sizegate.bootstrap(), &[frame(&topics[1])], PATIENCE);
         let version = i16::from_be_bytes(frame(&topics[0])[6..8].try_into().unwrap());
         let direct = produced(&direct, version, &topics[0], case);
-        let proxied = produced(&proxied, version, &topics[1], case);
+        let mut proxied = produced(&proxied, version, &topics[1], case);
+        self.close_after_dropping(&frame(&topics[1]), &topics[1], &direct, &mut proxied);
         match intended {
             Intended::TextOnly => assert_same_but_for_text(version, case, &direct, &proxied),
             Intended::AnsweredInsteadOfSilence => {
@@ -158,6 +160,40 @@ impl Ways {
         proxied.0
     }
 
+    /// Accounts for one intended difference: after refusing a batch with `acks=0`, the broker closes and sizegate does not.
+    fn close_after_dropping(
+        &self,
+        frame: &[u8],
+        topics: &[Topic],
+        direct: &Produced,
+        proxied: &mut Produced,
+    ) {
+        let (mut layout, version) = (
+            ProduceLayout::default(),
+            i16::from_be_bytes([frame[6], frame[7]]),
+        );
+        if (direct.1, proxied.1) != (End::Closed, End::Alive)
+            || layout.read(frame, version).is_err()
+            || layout.acks != 0
+        {
+            return;
+        }
+        let refusals = self.sizegate.get("/api/v1/refusals?limit=1000").1;
+        let is_reported = |entry: &PartitionEntry| {
+            let bytes = format!(
+                "batch_bytes={}",
+                entry.records.as_ref().map_or(0, ExactSizeIterator::len)
+            );
+            let mut texts = refusals.split("sizegate refused ");
+            texts.any(|text| {
+                text.contains(&bytes) && topics.iter().any(|topic| text.starts_with(&topic.name))
+            })
+        };
+        if layout.partitions.iter().any(is_reported) {
+            proxied.1 = End::Closed;
+        }
+    }
+
     /// As [`Self::compare`] with a frame for each way; through sizegate it is sent in `pieces`.
     pub fn compare_in_pieces(
         &self,
@@ -175,9 +211,10 @@ impl Ways {
             connection.send_bytes(&proxied[piece.clone()]);
             std::thread::sleep(Duration::from_micros(300));
         }
-        let proxied = hear(connection, PATIENCE);
+        let (frame, proxied) = (proxied, hear(connection, PATIENCE));
         let mut direct = produced(&direct, version, &topics[0], case);
         let mut proxied = produced(&proxied, version, &topics[1], case);
+        self.close_after_dropping(frame, &topics[1], &direct, &mut proxied);
         // What a name becomes that is broken on the way differs.
         for response in direct.0.iter_mut().chain(&mut proxied.0) {
             if !response.topic.starts_with("topic ") {

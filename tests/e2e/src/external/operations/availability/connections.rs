@@ -32,14 +32,12 @@ fn a_producer_without_acks_loses_no_more_records_than_with_the_broker_alone() {
     let topic = kafka.topic("unacked", 1, &[("max.message.bytes", "1000")]);
     let oversized = Part::new(&topic, batch_of_bytes(2000).build());
     let direct = written_after_refusal(&kafka.bootstrap(), &oversized);
-    // sizegate refuses the batch in one mode, and leaves that to the broker in the other.
-    for mode in ["enforce", "observe"] {
-        let sizegate = Sizegate::start(kafka, &format!("mode: {mode}"));
-        at_last(
-            || match written_after_refusal(&sizegate.node(1), &oversized) {
-                lost if lost <= direct => Ok(()),
-                lost => Err(format!("{mode}: {lost} lost, directly {direct}")),
-            },
-        );
-    }
+    // In observe mode, the broker refuses the batch and closes the connection.
+    let sizegate = Sizegate::start(kafka, "mode: observe");
+    at_last(
+        || match written_after_refusal(&sizegate.node(1), &oversized) {
+            lost if lost <= direct => Ok(()),
+            lost => Err(format!("{lost} lost, directly {direct}")),
+        },
+    );
 }

@@ -127,13 +127,11 @@ fn the_parts_of_a_request_are_judged_one_by_one_and_keep_their_place_in_the_pipe
     }
     assert_eq!(kafka.latest_offset(&free.name, 0), 6);
 
-    // With `acks=0`, a refusal closes the connection only after the last part.
+    // With `acks=0`, a refusal costs neither the other part nor the connection, and the parts' responses stay hidden.
     let mut connection = Connection::open(proxy.node(1));
     connection.send_produce(9, 0, &[parts[5].clone(), parts[2].clone()]);
-    assert!(connection.is_closed_within(PATIENCE));
-    eventually(PATIENCE, "the other batch is stored", || {
-        (kafka.latest_offset(&free.name, 0) == 7).then_some(())
-    });
+    connection.api_versions("still-open", "1");
+    assert_eq!(kafka.latest_offset(&free.name, 0), 7);
 }
 
 #[test]

@@ -1,0 +1,125 @@
+//! Observes a connection that waits for one of its peers, for [`verdict()`], and counts the bytes in its sockets meanwhile.
+
+mod progress;
+mod verdict;
+
+use std::task::Context;
+use std::time::Duration;
+
+use sizegate_protocol::count::total;
+use tokio::time::Instant;
+
+use self::progress::Reading;
+pub(super) use self::progress::Sending;
+pub(super) use self::verdict::{Blocked, REPEATABLE_TIMEOUT, verdict};
+use super::link::Link;
+use super::requests::Requests;
+use super::responses::Responses;
+use crate::budget::{Blocker, SocketCharge, UNRESERVED_BYTES};
+use crate::pool::to_usize;
+
+/// The progress of one connection's peers, and the charge for its sockets.
+#[derive(Default)]
+pub(super) struct Peers {
+    client: Reading,
+    broker: Reading,
+    sockets: Option<SocketCharge>,
+}
+
+impl Peers {
+    /// Charges the sockets as soon as a response waits, because many consumers can fill theirs between two checks.
+    #[inline]
+    pub(super) fn on_blocked(&mut self, link: &mut Link, responses: &Responses) {
+        if self.sockets.is_none() && (!link.to_client.is_empty() || is_filling(link, responses)) {
+            self.charge_sockets(link, responses, None);
+        }
+    }
+
+    /// Returns whether the budget has selected the connection to free its sockets. Otherwise, the task is woken when it does.
+    #[inline]
+    pub(super) fn is_evicted(&mut self, cx: &mut Context<'_>) -> bool {
+        (self.sockets.as_mut()).is_some_and(|sockets| sockets.is_evicted(cx))
+    }
+
+    /// Measures both peers, and adds their state to `blocked`.
+    pub(super) fn observe(
+        &mut self,
+        blocked: &mut Blocked,
+        link: &mut Link,
+        (requests, responses): (&Requests, &Responses),
+        is_blocked: bool,
+    ) {
+        let (now, to_client, out) = (Instant::now(), &link.to_client, &link.out);
+        let client = (self.client).stalled_since(!to_client.is_empty(), to_client.written(), now);
+        // A broker reads no request while it sends a response, so a response is progress too.
+        let produce = &link.handlers.produce;
+        let broker = self.broker.stalled_since(
+            !out.to_broker.is_empty()
+                || produce.is_sending_parts()
+                || (produce.has_queued() && out.in_flight.has_probe()),
+            out.to_broker.written().saturating_add(to_client.written()),
+            now,
+        );
+        if !is_blocked {
+            self.sockets = None;
+            return;
+        }
+        let elapsed = |since: Option<Instant>| {
+            since.map_or(Duration::ZERO, |since| now.saturating_duration_since(since))
+        };
+        (blocked.unread, blocked.reads_in_bursts) = (elapsed(client), self.client.has_bursts);
+        blocked.unaccepted = elapsed(broker.filter(|_| link.upstream.stream().is_some()));
+        let unthrottled = produce
+            .throttled_until()
+            .map(|until| elapsed(Some(until.into())));
+        blocked.unaccepted_unthrottled =
+            blocked.unaccepted.min(unthrottled.unwrap_or(Duration::MAX));
+        blocked.client = link.client_state(requests.is_inside_frame());
+        blocked.is_queue_contended = produce.holds_contended_memory(&link.ctx.shared.budget);
+        blocked.is_contended = blocked.is_upload_contended
+            || blocked.is_queue_contended
+            || holds_contended_output(link);
+        let blocker = (client.map(Blocker::Client)).or(broker.map(Blocker::Broker));
+        self.charge_sockets(link, responses, blocker);
+    }
+
+    /// Measures the sockets. `stalled` is the peer that has made no progress since the last check.
+    fn charge_sockets(&mut self, link: &mut Link, responses: &Responses, stalled: Option<Blocker>) {
+        let shared = &link.ctx.shared;
+        if shared.memory.limit_bytes.is_none() {
+            return;
+        }
+        let is_client_blocking = !link.to_client.is_empty();
+        let client_bytes = link.client.socket_bytes(is_client_blocking);
+        let mut broker_bytes = (link.upstream.stream()).map_or(0, |broker| {
+            broker.socket_bytes(!link.out.to_broker.is_empty())
+        });
+        let mut blocker = stalled.unwrap_or(Blocker::Neither);
+        if let Some(buffer_bytes) = shared.memory.socket_buffer_bytes
+            && stalled.is_none()
+        {
+            // The rest of the response is about to fill the receive buffer, whose size Linux doubles.
+            let buffer_bytes = to_usize(buffer_bytes).saturating_mul(2);
+            broker_bytes = broker_bytes.max(responses.unread_bytes().min(buffer_bytes));
+            if is_client_blocking {
+                blocker = Blocker::RecentClient;
+            }
+        }
+        let sockets = (self.sockets).get_or_insert_with(|| SocketCharge::new(&shared.budget));
+        sockets.update(total([broker_bytes, client_bytes]), blocker);
+    }
+}
+
+/// Returns whether a long response is arriving in a bounded socket. On a busy CPU, it fills the socket before it is read.
+#[inline]
+pub(super) fn is_filling(link: &Link, responses: &Responses) -> bool {
+    responses.unread_bytes() > UNRESERVED_BYTES
+        && link.ctx.shared.memory.socket_buffer_bytes.is_some()
+}
+
+/// Returns whether others wait for the memory of the bytes that this connection has yet to send.
+fn holds_contended_output(link: &Link) -> bool {
+    (link.to_client.has_paid_pieces() && link.ctx.shared.budget.are_responses_contended())
+        || link.out.in_flight.holds_contended_memory()
+        || link.out.to_broker.is_contended()
+}
