@@ -12,7 +12,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kafka_protocol::messages::{
-    ApiKey, InitProducerIdResponse, ProducerId, RequestHeader, ResponseHeader,
+    ApiKey, InitProducerIdResponse, JoinGroupRequest, JoinGroupResponse, ProducerId, RequestHeader,
+    ResponseHeader,
 };
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion};
 use parking_lot::Mutex;
@@ -26,8 +27,10 @@ use super::scenario::{FAULTS_END, Fault, FaultKind, Service};
 use super::time::{seconds, sleep};
 use super::world::{World, broker_address};
 
-/// The longest throttle time. It is below the clients' request timeout.
-const MAX_THROTTLE_MS: u64 = 20_000;
+/// The longest time for which a slow broker handles one request. It is below the clients' request timeout.
+const MAX_HANDLING_MS: u64 = 20_000;
+/// The longest throttle time. A client adds it to its request timeout.
+const MAX_THROTTLE_MS: u64 = 45_000;
 /// The rate at which all brokers together send Fetch responses: 1 GB/s.
 const UPLINK_BYTES_PER_US: u64 = 1000;
 
@@ -55,6 +58,12 @@ struct Received {
 }
 
 impl Received {
+    /// Returns the client's attempt that the request belongs to.
+    fn attempt(&self) -> Option<usize> {
+        let api = ApiKey::try_from(self.header.request_api_key).unwrap();
+        let is_attempt = matches!(api, ApiKey::Produce | ApiKey::Fetch | ApiKey::JoinGroup);
+        (self.client.filter(|_| is_attempt)).map(|_| self.header.correlation_id as usize)
+    }
     fn decode<T: Decodable>(&self) -> T {
         let mut body = self.body.clone();
         let request = T::decode(&mut body, self.header.request_api_version);
@@ -183,6 +192,10 @@ impl Cluster {
             };
             let request = self.receive(broker, frame, &socket);
             let (delay_ms, throttle_ms) = self.delays(&request);
+            if let Some(attempt) = request.attempt() {
+                let attempt = &mut self.world.history.lock().attempts[attempt];
+                attempt.throttle_ms = attempt.throttle_ms.max(throttle_ms);
+            }
             sleep(delay_ms).await;
             let Some(response) = self.handle(&request, throttle_ms) else {
                 break "a request with acks=0 failed";
@@ -226,29 +239,35 @@ impl Cluster {
             (header.client_id.as_ref()).and_then(|id| id.strip_prefix("client-")?.parse().ok());
         if let Some(client) = client {
             socket.connection().set_client(client);
-            if matches!(api, ApiKey::Produce | ApiKey::Fetch) {
-                let id = header.correlation_id;
-                self.world.note(
-                    Some(client),
-                    format!("broker {broker} has read {frame_bytes} bytes of #{id}"),
-                );
-                let attempt = &mut self.world.history.lock().attempts[id as usize];
-                attempt.forwarded_bytes += frame_bytes;
-                attempt.forwarded_at = self.world.now();
-            }
         }
-        Received {
+        let request = Received {
             broker,
             header,
             body,
             frame_bytes,
             client,
+        };
+        if let Some(id) = request.attempt() {
+            self.world.note(
+                client,
+                format!("broker {broker} has read {frame_bytes} bytes of #{id}"),
+            );
+            let attempt = &mut self.world.history.lock().attempts[id];
+            attempt.forwarded_bytes += frame_bytes;
+            attempt.forwarded_at = self.world.now();
         }
+        request
     }
 
     /// Returns the time until a request is handled, and the time for which its connection is muted afterwards.
     fn delays(&self, request: &Received) -> (u64, u64) {
         let api = ApiKey::try_from(request.header.request_api_key).unwrap();
+        if api == ApiKey::JoinGroup {
+            return (
+                request.decode::<JoinGroupRequest>().rebalance_timeout_ms as u64,
+                0,
+            );
+        }
         if !matches!(api, ApiKey::Produce | ApiKey::Fetch) {
             return (0, 0);
         }
@@ -257,15 +276,19 @@ impl Cluster {
             _ => 0,
         });
         let delay_ms = delays.max().unwrap_or(0);
-        let max_ms = MAX_THROTTLE_MS.min(FAULTS_END.saturating_sub(self.world.now()));
-        let time_at = |rate: usize| max_ms.min((request.frame_bytes * 1000 / rate) as u64);
+        let left_ms = FAULTS_END.saturating_sub(self.world.now());
+        let time_at = |rate: usize| left_ms.min((request.frame_bytes * 1000 / rate) as u64);
         match request
             .client
             .map(|client| self.world.scenario.clients[client].service)
         {
             None | Some(Service::Normal) => (delay_ms, 0),
-            Some(Service::Slow { bytes_per_second }) => (delay_ms + time_at(bytes_per_second), 0),
-            Some(Service::Quota { bytes_per_second }) => (delay_ms, time_at(bytes_per_second)),
+            Some(Service::Slow { bytes_per_second }) => {
+                (delay_ms + time_at(bytes_per_second).min(MAX_HANDLING_MS), 0)
+            }
+            Some(Service::Quota { bytes_per_second }) => {
+                (delay_ms, time_at(bytes_per_second).min(MAX_THROTTLE_MS))
+            }
         }
     }
 
@@ -275,6 +298,7 @@ impl Cluster {
             match ApiKey::try_from(request.header.request_api_key).unwrap() {
                 ApiKey::Produce => return self.produce(request, throttle_ms),
                 ApiKey::Fetch => request.respond(&self.fetch(request.broker, &request.decode())),
+                ApiKey::JoinGroup => request.respond(&JoinGroupResponse::default()),
                 ApiKey::ApiVersions => request.respond(&metadata::api_versions()),
                 ApiKey::Metadata => request.respond(&self.metadata(&request.decode())),
                 ApiKey::DescribeConfigs => {

@@ -1,13 +1,15 @@
 //! Checks a run against its own history. To add a property, write a function like those in [`CHECKS`] and list it there.
 //!
-//! No check asks the proxy what it decided or why. The facts that excuse a delay or a loss come from the scenario and the peers.
+//! The facts that excuse a delay or a loss come from the scenario and the peers. The proxy's own reports are only checked.
 
 mod accounting;
 mod bounds;
+mod enforcement;
 mod isolation;
 mod pressure;
 mod progress;
 mod rewriting;
+mod without_acks;
 
 use std::fmt::Write as _;
 use std::ops::RangeInclusive;
@@ -20,7 +22,7 @@ use super::time::{Time, overlap};
 /// A property, which reports each of its violations.
 type Check = fn(&Run<'_>, &mut Vec<Finding>);
 
-const CHECKS: [(&str, Check); 16] = [
+const CHECKS: [(&str, Check); 20] = [
     ("accounting: protocol", accounting::peers_see_valid_messages),
     (
         "accounting: acknowledged",
@@ -28,8 +30,9 @@ const CHECKS: [(&str, Check); 16] = [
     ),
     (
         "accounting: acks=0",
-        accounting::complete_requests_without_acks_are_stored,
+        without_acks::written_batches_are_stored,
     ),
+    ("accounting: unreported", without_acks::refusals_are_counted),
     (
         "accounting: refusals",
         accounting::only_oversized_batches_are_refused,
@@ -38,6 +41,11 @@ const CHECKS: [(&str, Check); 16] = [
         "accounting: order",
         accounting::only_retries_duplicate_or_reorder,
     ),
+    (
+        "enforcement",
+        enforcement::stored_batches_keep_the_enforced_limits,
+    ),
+    ("rewriting: gaps", rewriting::no_part_follows_a_failed_one),
     (
         "rewriting: refusals write nothing",
         rewriting::refused_batches_write_nothing,
@@ -64,6 +72,10 @@ const CHECKS: [(&str, Check); 16] = [
         progress::forwarded_requests_are_answered,
     ),
     ("progress: drain", progress::drains_stop_between_requests),
+    (
+        "progress: consumers in a drain",
+        progress::drains_do_not_wait_for_consumers,
+    ),
 ];
 
 /// The number of timeline lines that a report shows.

@@ -10,8 +10,8 @@ use bytes::{Buf as _, Bytes, BytesMut};
 
 use self::link::Link;
 use self::messages::{Messages, Retry, Sent};
-use super::scenario::{Acks, ClientPlan, Exit, FAULTS_END, Habit};
-use super::time::{NEVER, Time, seconds, sleep};
+use super::scenario::{ClientPlan, Exit, FAULTS_END, Habit};
+use super::time::{NEVER, Time, seconds};
 use super::world::World;
 
 /// The time without progress after which a client closes its connection. It is the default `request.timeout.ms`.
@@ -31,10 +31,11 @@ pub(super) async fn run(world: Arc<World>, index: usize) {
         backoff_ms: MIN_BACKOFF_MS,
         written_bytes: 0,
         paused_until: 0,
+        unread_period: (NEVER, NEVER),
         timeouts: 0,
     };
     if let Habit::StopReading { at, duration_ms } = plan.habit {
-        client.record_lapse(at, at + duration_ms);
+        client.stop_reading(at, duration_ms);
     }
     while world.now() < client.vanishes_at() {
         if let Some(link) = Link::to_leader(&world, index).await
@@ -42,7 +43,7 @@ pub(super) async fn run(world: Arc<World>, index: usize) {
         {
             break;
         }
-        sleep(client.next_backoff()).await;
+        world.clock.sleep_until(client.back_off()).await;
     }
     world.note(Some(index), "finished");
     world.history.lock().clients[index].finished_at = world.now();
@@ -57,6 +58,8 @@ struct Client<'a> {
     /// The bytes of requests on all connections so far.
     written_bytes: usize,
     paused_until: Time,
+    /// The start and the end of the latest period in which the client does not read.
+    unread_period: (Time, Time),
     timeouts: u32,
 }
 
@@ -104,7 +107,7 @@ impl Client<'_> {
                 self.start(&mut pipeline, &mut link);
                 continue;
             }
-            let (stops_reading_at, reads_again_at) = self.unread_period();
+            let (stops_reading_at, reads_again_at) = self.unread_period;
             // A client that expects no response notices a close only between requests, or when a write fails.
             let is_writing_only = pipeline.in_flight.is_empty()
                 && pipeline.outgoing.is_some()
@@ -169,9 +172,7 @@ impl Client<'_> {
         if pipeline.is_empty() {
             match std::mem::take(&mut pipeline.retry) {
                 Retry::None => {}
-                Retry::Here => {
-                    (pipeline.next, pipeline.resumes_at) = (0, now + self.next_backoff())
-                }
+                Retry::Here => (pipeline.next, pipeline.resumes_at) = (0, self.back_off()),
                 Retry::AtLeader => return Some(End::Reconnect),
             }
         }
@@ -196,7 +197,7 @@ impl Client<'_> {
             pipeline.waiting_since = pipeline.waiting_since.max(self.world.now());
         }
         let (sent, frame) = self.messages.start(pipeline.next, link);
-        if self.plan.acks != Acks::None || sent.is_fetch() {
+        if sent.expects_response {
             pipeline.in_flight.push_back(sent.clone());
         }
         pipeline.outgoing = Some((sent, frame));
@@ -248,6 +249,11 @@ impl Client<'_> {
             if pipeline.retry == Retry::None {
                 self.backoff_ms = MIN_BACKOFF_MS;
             }
+            if let Habit::Prefetch { processing_ms } = self.plan.habit
+                && now < FAULTS_END
+            {
+                self.stop_reading(now, processing_ms);
+            }
         }
     }
 
@@ -264,7 +270,7 @@ impl Client<'_> {
             }
             _ => REQUEST_TIMEOUT_MS,
         };
-        let (stops_reading_at, reads_again_at) = self.unread_period();
+        let (stops_reading_at, reads_again_at) = self.unread_period;
         let lapse_end = if self.world.now() >= stops_reading_at {
             reads_again_at
         } else {
@@ -284,11 +290,9 @@ impl Client<'_> {
         }
     }
 
-    const fn unread_period(&self) -> (Time, Time) {
-        match self.plan.habit {
-            Habit::StopReading { at, duration_ms } => (at, at + duration_ms),
-            _ => (NEVER, NEVER),
-        }
+    fn stop_reading(&mut self, at: Time, duration_ms: u64) {
+        self.unread_period = (at, at + duration_ms);
+        self.record_lapse(at, at + duration_ms);
     }
 
     const fn vanishes_at(&self) -> Time {
@@ -304,9 +308,14 @@ impl Client<'_> {
             .push(from..=to);
     }
 
-    fn next_backoff(&mut self) -> u64 {
-        let backoff_ms = self.backoff_ms;
-        self.backoff_ms = MAX_BACKOFF_MS.min(2 * backoff_ms);
-        backoff_ms
+    /// Starts a backoff, and returns its end.
+    fn back_off(&mut self) -> Time {
+        let now = self.world.now();
+        let end = now + self.backoff_ms;
+        self.backoff_ms = MAX_BACKOFF_MS.min(2 * self.backoff_ms);
+        self.world.history.lock().clients[self.index]
+            .backoffs
+            .push(now..end);
+        end
     }
 }

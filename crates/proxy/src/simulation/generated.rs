@@ -13,14 +13,11 @@ use super::generator::{generate, generate_rewrites};
 use super::history::History;
 use super::run::run;
 use super::scenario::{LOGS, Scenario};
+use super::time::NEVER;
 
-/// The seeds that always run: an arbitrary range, and those that have exposed a fault.
-const SEEDS: Range<u64> = 0..20;
-const REGRESSION_SEEDS: [u64; 14] = [
-    21, 51, 59, 78, 162, 170, 213, 219, 236, 245, 292, 300, 319, 391,
-];
+/// The seeds that always run. They must reach the outcomes that each test lists, and `scripted` has the rarer ones.
+const SEEDS: Range<u64> = 0..36;
 const REWRITING_SEEDS: Range<u64> = 0..60;
-const REWRITING_REGRESSION_SEEDS: [u64; 1] = [260];
 /// The most runs at a time. Each can take a few hundred megabytes.
 const MAX_THREADS: usize = 4;
 
@@ -40,8 +37,13 @@ fn every_property_holds_in_generated_runs() {
         "in parts",
         "shutdown",
         "broker_closed",
+        "waited for memory",
+        "throttled for over 30 s",
+        "refused with acks=0",
+        "drained while a consumer waits",
+        "without partitions",
     ];
-    check_seeds(generate, SEEDS.chain(REGRESSION_SEEDS), &outcomes);
+    check_seeds(generate, SEEDS, &outcomes);
 }
 
 #[test]
@@ -52,12 +54,10 @@ fn every_property_holds_in_generated_rewrites() {
         "refused for its codec",
         "in parts",
         "recompressed in parts",
+        "failed copy",
+        "failed part",
     ];
-    check_seeds(
-        generate_rewrites,
-        REWRITING_SEEDS.chain(REWRITING_REGRESSION_SEEDS),
-        &outcomes,
-    );
+    check_seeds(generate_rewrites, REWRITING_SEEDS, &outcomes);
 }
 
 /// Checks the chosen seeds, or else the fixed ones, which must include the `expected` outcomes. A single run also prints its
@@ -118,7 +118,62 @@ fn check_seeds(generate: fn(u64) -> Scenario, fixed: impl Iterator<Item = u64>, 
 /// Returns the kinds of things that happened to a run's requests, and the reasons for its closes.
 fn outcomes(history: &History) -> impl Iterator<Item = &'static str> {
     let (batches, attempts) = (&history.batches, &history.attempts);
+    let failed = || {
+        history
+            .appends
+            .iter()
+            .filter(|append| append.error_code != 0)
+    };
     let kinds = [
+        ("waited for memory", history.memory_waits > 0),
+        (
+            "throttled for over 30 s",
+            attempts.iter().any(|attempt| attempt.throttle_ms > 30_000),
+        ),
+        (
+            "refused with acks=0",
+            attempts.iter().any(|attempt| {
+                let is_served = history.sessions[attempt.session].close_reason == "client_closed";
+                is_served
+                    && !attempt.expects_response
+                    && attempt.written_at != NEVER
+                    && attempt.forwarded_at == NEVER
+            }),
+        ),
+        (
+            "drained while a consumer waits",
+            attempts.iter().any(|attempt| {
+                let is_drained = history.sessions[attempt.session].close_reason == "shutdown";
+                is_drained
+                    && !attempt.is_produce
+                    && attempt.forwarded_at != NEVER
+                    && attempt.answered_at == NEVER
+            }),
+        ),
+        (
+            "without partitions",
+            history.requests.iter().any(|request| {
+                let mut own = request.attempts.iter().map(|id| &attempts[*id]);
+                request.batches.is_empty()
+                    && own.any(|attempt| attempt.is_produce && attempt.expects_response)
+            }),
+        ),
+        (
+            "failed copy",
+            failed().any(|append| append.attempt.is_none())
+                && (history.errors.iter()).any(|error| {
+                    error
+                        .message
+                        .contains("the side topic could not be written")
+                }),
+        ),
+        (
+            "failed part",
+            failed().any(|append| {
+                let last = append.records[append.records.len() - 1];
+                append.attempt.is_some() && last.index + 3 < batches[last.batch].plan.values.len()
+            }),
+        ),
         (
             "diverted",
             history

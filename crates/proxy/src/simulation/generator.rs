@@ -13,8 +13,8 @@ use self::workload::Workload;
 use super::network::Path;
 use super::rules::{Limits, Rule, Rules};
 use super::scenario::{
-    Acks, ClientPlan, Exit, FAULTS_END, Fault, FaultKind, Habit, KIB, MIB, Operation, Scenario,
-    Service, TOPICS,
+    Acks, ClientPlan, Exit, FAULTS_END, Fault, FaultKind, Habit, KIB, MIB, Operation, RequestPlan,
+    Scenario, Service, TOPICS,
 };
 use super::time::Time;
 
@@ -22,12 +22,23 @@ use super::time::Time;
 const LAST_START: Time = 20_000;
 /// The most that one crowd sends, which bounds the real time of a run.
 const MAX_CROWD_BYTES: usize = 32 * MIB;
+/// The memory limits. A crowd can fill only the smallest one.
+const LIMITS_MIB: [Option<usize>; 8] = [
+    Some(64),
+    Some(64),
+    Some(64),
+    Some(64),
+    Some(128),
+    Some(128),
+    Some(256),
+    None,
+];
 
 pub(super) fn generate(seed: u64) -> Scenario {
     // Neighbouring seeds of a linear congruential generator start with similar numbers.
     let mut random = Random(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15));
     let scenario = Scenario {
-        memory_limit_mib: random.of(&[Some(64), Some(128), Some(128), Some(128), Some(256), None]),
+        memory_limit_mib: random.of(&LIMITS_MIB),
         brokers: random.between(2, 3),
         max_request_bytes: random.of(&[8 * MIB, 100 * MIB, 100 * MIB, 100 * MIB]),
         ..Scenario::sidecar()
@@ -49,6 +60,9 @@ pub(super) fn generate(seed: u64) -> Scenario {
     }
     for _ in 0..generator.random.between(3, 4) {
         generator.add_healthy_client();
+    }
+    if generator.random.one_in(3) {
+        generator.add_group_member();
     }
     generator.scenario.operations.sort_by_key(|(at, _)| *at);
     generator.scenario
@@ -130,6 +144,7 @@ impl Generator {
             produce_version: self.random.of(&[7, 9, 12, 13]),
             max_in_flight: self.random.of(&[1, 3, 5, 5]),
             timeout_ms: 30_000,
+            has_odd_requests: self.random.one_in(8),
             path: Path::LOCAL,
             service: Service::Normal,
             habit: Habit::None,
@@ -163,7 +178,26 @@ impl Generator {
                 at,
                 workload.request(&mut self.random, episode.group, self.scenario.brokers),
             ));
+            if client.has_odd_requests && !is_consumer {
+                client.requests.push((at, RequestPlan::Produce(Vec::new())));
+            }
         }
+        self.scenario.clients.push(client);
+    }
+
+    /// Adds a consumer that is waiting for its group or processing its records during an episode.
+    fn add_group_member(&mut self) {
+        let Episode { at, group, .. } = self.episode();
+        let mut client = self.client(group);
+        let (held_ms, processing_ms) = (
+            self.random.of(&[0, 3000, 20_000]),
+            self.random.of(&[500, 4000, 15_000]),
+        );
+        let max_bytes = self.random.of(&[1_000_000, 4_000_000]);
+        (client.connects_at, client.max_in_flight) = (at - 1000, 1);
+        client.habit = Habit::Prefetch { processing_ms };
+        client.requests = vec![(at - 500, RequestPlan::Fetch { max_bytes }); 3];
+        client.requests[0].1 = RequestPlan::JoinGroup { held_ms };
         self.scenario.clients.push(client);
     }
 

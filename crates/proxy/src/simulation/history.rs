@@ -21,14 +21,18 @@ pub(super) struct History {
     pub attempts: Vec<Attempt>,
     pub sessions: Vec<Session>,
     pub errors: Vec<BatchError>,
-    /// The time and the records of each batch that a broker refused for its size.
-    pub too_large: Vec<(Time, Vec<RecordId>)>,
+    /// The batches that brokers have stored or failed, in their order.
+    pub appends: Vec<Append>,
     /// The records of each topic and partition, in their order.
     pub logs: BTreeMap<(String, usize), Vec<RecordId>>,
     pub drains: Vec<Drain>,
     pub samples: Vec<Sample>,
     /// The size of the proxy's memory budget.
     pub budget_bytes: usize,
+    /// The number of waits for memory in the proxy's metrics.
+    pub memory_waits: u64,
+    /// The number of refused batches in the proxy's metrics.
+    pub reported_refusals: u64,
     /// The messages of the tasks that panicked. A peer panics when it receives something that Kafka's protocol forbids.
     pub panics: Vec<(Time, String)>,
 }
@@ -60,6 +64,7 @@ impl History {
                 requests: first_request..history.requests.len(),
                 finished_at: NEVER,
                 lapses: Vec::new(),
+                backoffs: Vec::new(),
                 closed_by_broker_at: Vec::new(),
             });
         }
@@ -91,6 +96,8 @@ pub(super) struct Client {
     pub finished_at: Time,
     /// The periods in which it did not write or did not read.
     pub lapses: Vec<RangeInclusive<Time>>,
+    /// The periods in which it waited before a retry.
+    pub backoffs: Vec<Range<Time>>,
     /// The times at which a broker closed its connection because of a request.
     pub closed_by_broker_at: Vec<Time>,
 }
@@ -98,7 +105,7 @@ pub(super) struct Client {
 /// A planned request.
 #[derive(Debug, Clone)]
 pub(super) struct Request {
-    /// The batches, of which a Fetch request has none.
+    /// The batches of a Produce request.
     pub batches: Range<usize>,
     pub attempts: Vec<usize>,
     /// The time at which the client stopped retrying. With `acks=0`, this is when it had written the request.
@@ -113,6 +120,18 @@ pub(super) struct Batch {
     pub attempts: Vec<usize>,
     /// The final answer, which is 0 for an acknowledgement.
     pub error_code: Option<i16>,
+}
+
+/// A batch as a broker has received it: a client's whole batch, a part of one, or copies for a side topic.
+#[derive(Debug, Clone)]
+pub(super) struct Append {
+    pub at: Time,
+    /// `None` for the proxy's own writes.
+    pub attempt: Option<usize>,
+    pub records: Vec<RecordId>,
+    pub wire_bytes: usize,
+    /// The broker's answer, which is 0 for an acknowledgement.
+    pub error_code: i16,
 }
 
 /// An error with which a batch was answered.
@@ -136,6 +155,7 @@ pub(super) struct Attempt {
     pub decompressed_bytes: usize,
     /// Whether the request has a response, unlike a Produce request with `acks=0`.
     pub expects_response: bool,
+    pub is_produce: bool,
     pub started_at: Time,
     pub written_at: Time,
     /// The total size of the complete frames that a broker has read for it.
@@ -145,6 +165,8 @@ pub(super) struct Attempt {
     pub answered_at: Time,
     /// Whether the response had an error for any partition.
     pub has_error: bool,
+    /// The time for which the broker has muted the connection after the request.
+    pub throttle_ms: u64,
 }
 
 /// A client's connection to the proxy.

@@ -55,14 +55,24 @@ impl Operator {
             .sum()
     }
 
+    /// Adds up the series of a metric that contain `label`, over all proxies.
+    pub(super) fn metric(&self, name: &str, label: &str) -> u64 {
+        let sum = |shared: &Arc<Shared>| -> u64 {
+            let metrics = shared.metrics.render().unwrap();
+            let series =
+                (metrics.lines()).filter(|line| line.starts_with(name) && line.contains(label));
+            series
+                .map(|line| line.rsplit_once(' ').unwrap().1.parse::<u64>().unwrap())
+                .sum()
+        };
+        self.proxies.lock().iter().map(sum).sum()
+    }
+
     /// Returns whether a session or the control plane has panicked.
     pub(super) fn has_seen_panic(&self) -> bool {
-        self.proxies.lock().iter().any(|shared| {
-            let metrics = shared.metrics.render().unwrap();
-            let has_failed =
-                |line: &str| line.contains("reason=\"internal_error\"") && !line.ends_with(" 0");
-            shared.is_control_plane_lost.load(Relaxed) || metrics.lines().any(has_failed)
-        })
+        let is_lost = |shared: &Arc<Shared>| shared.is_control_plane_lost.load(Relaxed);
+        self.metric("sizegate_connections_closed_total", "internal_error") > 0
+            || self.proxies.lock().iter().any(is_lost)
     }
 
     async fn run(self: Arc<Self>) {

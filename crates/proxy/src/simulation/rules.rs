@@ -1,6 +1,7 @@
 //! The reloadable part of a scenario's configuration, and its YAML.
 //!
-//! To add a gate, give [`Limits`] a field, print it, and make [`Limits::allow`] reject every batch that might violate it.
+//! To add a gate, give [`Limits`] a field, print it, make [`Limits::allow`] reject every batch that might violate it, and compare it
+//! with the stored batches in `checks/enforcement.rs`.
 
 use std::fmt;
 
@@ -42,15 +43,49 @@ impl Rules {
     /// ignores the mode, the actions and the precedence of rules.
     pub(super) fn allow(&self, batch: &BatchPlan) -> bool {
         let mut rules = self.rules.iter().filter(|rule| rule.topic == batch.topic);
-        let allows =
-            |codecs: Codecs| codecs.allow == batch.codec || batch.max_bytes() <= codecs.above_bytes;
         self.limits.allow(batch)
-            && rules.all(|rule| rule.limits.allow(batch) && rule.codecs.is_none_or(allows))
+            && rules.all(|rule| rule.limits.allow(batch))
+            && !self.may_refuse_codec(batch)
+    }
+
+    fn rule(&self, topic: Topic) -> Option<&Rule> {
+        self.rules.iter().find(|rule| rule.topic == topic)
+    }
+
+    /// Returns the action for a topic's oversized records.
+    pub(super) fn action(&self, topic: Topic) -> &'static str {
+        match self.rule(topic) {
+            _ if self.is_observing => "observe",
+            Some(rule) => rule.action,
+            None => "reject",
+        }
+    }
+
+    /// Returns the limits that a topic's stored batches must keep.
+    pub(super) fn enforced(&self, topic: Topic) -> Limits {
+        if self.action(topic) == "observe" {
+            return Limits::default();
+        }
+        let (own, defaults) = (self.rule(topic).map(|rule| rule.limits), self.limits);
+        let own = own.unwrap_or_default();
+        Limits {
+            record_bytes: own.record_bytes.or(defaults.record_bytes),
+            batch_bytes: own.batch_bytes.or(defaults.batch_bytes),
+            uncompressed_bytes: own.uncompressed_bytes.or(defaults.uncompressed_bytes),
+        }
+    }
+
+    /// Returns whether a codec rule may refuse the batch.
+    pub(super) fn may_refuse_codec(&self, batch: &BatchPlan) -> bool {
+        let codecs = self.rule(batch.topic).and_then(|rule| rule.codecs);
+        codecs.is_some_and(|codecs| {
+            codecs.allow != batch.codec && batch.max_bytes() > codecs.above_bytes
+        })
     }
 }
 
 impl Limits {
-    fn allow(self, batch: &BatchPlan) -> bool {
+    pub(super) fn allow(self, batch: &BatchPlan) -> bool {
         let record_bytes =
             batch.values.iter().max().unwrap_or(&0) + BatchPlan::RECORD_OVERHEAD_BYTES;
         self.record_bytes.is_none_or(|limit| record_bytes <= limit)

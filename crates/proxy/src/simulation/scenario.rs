@@ -9,7 +9,7 @@ use sizegate_protocol::vocabulary::Codec;
 
 use super::network::Path;
 use super::rules::Rules;
-use super::time::{Time, seconds};
+use super::time::{NEVER, Time, seconds};
 
 pub(super) const KIB: usize = 1024;
 pub(super) const MIB: usize = 1024 * KIB;
@@ -87,21 +87,28 @@ impl Scenario {
         }
     }
 
+    /// Returns the rules that are in force at any time of a period.
+    pub(super) fn rules_during(&self, period: RangeInclusive<Time>) -> Vec<&Rules> {
+        let mut all = vec![&self.rules];
+        for (at, operation) in &self.operations {
+            if let Operation::Reload(rules) = operation {
+                if at < period.start() {
+                    all.clear();
+                }
+                if at <= period.end() {
+                    all.push(rules);
+                }
+            }
+        }
+        all
+    }
+
     /// Returns whether a batch is so small that no limit of this run can apply to it, whatever the mode and the action.
     pub(super) fn is_within_limits(&self, batch: &BatchPlan) -> bool {
         /// Below the smallest request limit of a broker, and the smallest ceiling of the memory limit.
         const MAX_BYTES: usize = 4 * MIB;
-        let reloaded = self
-            .operations
-            .iter()
-            .filter_map(|(_, operation)| match operation {
-                Operation::Reload(rules) => Some(rules),
-                Operation::Restart { .. } => None,
-            });
         batch.max_bytes() <= batch.topic.max_message_bytes.min(MAX_BYTES)
-            && reloaded
-                .chain([&self.rules])
-                .all(|rules| rules.allow(batch))
+            && (self.rules_during(0..=NEVER).iter()).all(|rules| rules.allow(batch))
     }
 }
 
@@ -175,6 +182,8 @@ pub(super) struct ClientPlan {
     pub max_in_flight: usize,
     /// The `timeout_ms` of its Produce requests.
     pub timeout_ms: i32,
+    /// Whether its Produce requests repeat the topic for each partition, and also list topics without partitions.
+    pub has_odd_requests: bool,
     pub path: Path,
     pub service: Service,
     pub habit: Habit,
@@ -192,6 +201,7 @@ impl ClientPlan {
             produce_version: 9,
             max_in_flight: 5,
             timeout_ms: 30_000,
+            has_odd_requests: false,
             path: Path::LOCAL,
             service: Service::Normal,
             habit: Habit::None,
@@ -263,6 +273,10 @@ pub(super) enum Habit {
         at: Time,
         duration_ms: u64,
     },
+    /// Sends its next request after each response, and then reads nothing while it processes the records.
+    Prefetch {
+        processing_ms: u64,
+    },
     /// Uses this request timeout for its first two retries.
     GiveUp {
         timeout_ms: u64,
@@ -288,6 +302,10 @@ pub(super) enum RequestPlan {
     Fetch {
         max_bytes: usize,
     },
+    /// A request that the broker holds until the other members have joined.
+    JoinGroup {
+        held_ms: u64,
+    },
 }
 
 impl RequestPlan {
@@ -296,14 +314,19 @@ impl RequestPlan {
         match self {
             Self::Produce(batches) => batches.iter().map(BatchPlan::value_bytes).sum(),
             Self::Fetch { max_bytes } => *max_bytes,
+            Self::JoinGroup { .. } => 0,
         }
     }
 
     pub(super) fn batches(&self) -> &[BatchPlan] {
         match self {
             Self::Produce(batches) => batches,
-            Self::Fetch { .. } => &[],
+            Self::Fetch { .. } | Self::JoinGroup { .. } => &[],
         }
+    }
+
+    pub(super) const fn is_produce(&self) -> bool {
+        matches!(self, Self::Produce(_))
     }
 }
 

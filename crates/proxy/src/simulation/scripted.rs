@@ -1,5 +1,10 @@
 //! Tests with scenarios that are written by hand. Each must pass all checks, and most assert something more.
 
+mod closing;
+mod draining;
+mod without_acks;
+
+use sizegate_protocol::error_code::{MESSAGE_TOO_LARGE, NOT_ENOUGH_REPLICAS};
 use sizegate_protocol::vocabulary::Codec;
 
 use super::checks::check;
@@ -9,7 +14,7 @@ use super::records::RecordId;
 use super::rules::{Limits, Rule};
 use super::run::run;
 use super::scenario::{
-    Acks, BatchPlan, ClientPlan, Exit, Fault, FaultKind, Habit, KIB, LOGS, Operation,
+    Acks, BatchPlan, ClientPlan, Exit, Fault, FaultKind, Habit, KIB, LOGS, MIB,
     RECOMPRESSING_TOPICS, RequestPlan, Scenario, Service,
 };
 use super::time::{NEVER, Time};
@@ -27,6 +32,14 @@ fn produce(bytes: usize, partitions: usize) -> RequestPlan {
         values: vec![1000; bytes / partitions / 1000],
     });
     RequestPlan::Produce(batches.collect())
+}
+
+/// Adds a record to the first batch that exceeds the limit of [`with_rule`].
+fn with_oversized(mut request: RequestPlan) -> RequestPlan {
+    if let RequestPlan::Produce(batches) = &mut request {
+        batches[0].values.push(100_000);
+    }
+    request
 }
 
 /// Returns a healthy client that sends `count` such requests at once.
@@ -158,36 +171,6 @@ fn dead_broker_connections_do_not_delay_a_new_request_and_release_their_memory()
 }
 
 #[test]
-fn a_silent_broker_is_given_up_after_thirty_seconds_only_if_others_wait_for_its_memory() {
-    // The clients never close, because their host dies too.
-    let crowd = ClientPlan {
-        habit: Habit::Vanish {
-            at: START + 1000,
-            exit: Exit::Silence,
-        },
-        ..client(START, 1, produce(1_000_000, 4))
-    };
-    for (size, is_contended) in [(2, false), (14, true)] {
-        let last = client(START + 3000, 1, produce(1_000_000, 4));
-        let mut scenario = with_rule("reject", sidecar(size, crowd.clone(), last));
-        scenario.memory_limit_mib = Some(64);
-        let history = passes(&with_fault(
-            FaultKind::Silence,
-            START - 10..=START - 10,
-            scenario,
-        ));
-        let given_up =
-            (history.sessions.iter()).filter(|session| session.close_reason == "broker_stalled");
-        let first_at = given_up.map(|session| session.closed_at).min();
-        assert_eq!(first_at.is_some(), is_contended, "{size}");
-        assert!(
-            first_at.is_none_or(|at| (START + 30_000..START + 33_000).contains(&at)),
-            "{first_at:?}"
-        );
-    }
-}
-
-#[test]
 fn the_timeout_of_a_divided_batch_starts_with_its_turn() {
     let pipelining = ClientPlan {
         max_in_flight: 6,
@@ -294,27 +277,6 @@ fn a_producer_without_acks_that_pauses_while_memory_is_free_loses_nothing() {
 }
 
 #[test]
-fn a_drain_stops_a_full_pipeline_between_two_requests_and_duplicates_nothing() {
-    let mut scenario = alone(ClientPlan {
-        max_in_flight: 250,
-        service: Service::Slow {
-            bytes_per_second: 1_000_000,
-        },
-        ..client(START, 1000, produce(16_000, 1))
-    });
-    scenario.memory_limit_mib = None;
-    scenario.operations.push((
-        START + 1000,
-        Operation::Restart {
-            drain_timeout_ms: 10_000,
-        },
-    ));
-    let history = passes(&scenario);
-    assert_eq!(close_reasons(&history, 0), ["shutdown", "client_closed"]);
-    assert_eq!(stored_records(&history, 0), 16_000);
-}
-
-#[test]
 fn a_broker_that_refuses_connections_for_five_seconds_costs_a_client_one_connection() {
     let scenario = with_fault(
         FaultKind::Refuse,
@@ -322,72 +284,6 @@ fn a_broker_that_refuses_connections_for_five_seconds_costs_a_client_one_connect
         alone(client(START, 1, produce(1000, 1))),
     );
     assert_eq!(close_reasons(&passes(&scenario), 0), ["client_closed"]);
-}
-
-#[test]
-fn a_request_whose_client_gave_up_while_it_waited_for_memory_is_not_forwarded() {
-    let uploading = with_link(85_000, client(START, 1, produce(1_000_000, 4)));
-    let impatient = ClientPlan {
-        habit: Habit::GiveUp { timeout_ms: 1000 },
-        ..client(START + 2000, 1, produce(400_000, 4))
-    };
-    let mut scenario = with_rule("reject", sidecar(30, uploading, impatient));
-    scenario.memory_limit_mib = Some(64);
-    let history = passes(&scenario);
-    assert!(
-        history.requests[30].attempts.len() > 1,
-        "the request did not wait"
-    );
-    assert_eq!(stored_records(&history, 30), 400);
-}
-
-#[test]
-fn a_request_whose_client_gave_up_while_it_waited_to_be_diverted_is_not_forwarded() {
-    let request = RequestPlan::Produce(vec![BatchPlan {
-        topic: LOGS,
-        partition: 0,
-        codec: Codec::Lz4,
-        is_compressible: false,
-        values: vec![1000, 1_000_000],
-    }]);
-    let impatient = ClientPlan {
-        habit: Habit::GiveUp { timeout_ms: 1000 },
-        ..client(START + 500, 1, request.clone())
-    };
-    // Five diversions that wait for slow brokers leave room for the impatient client's frame, but not for its work.
-    let mut scenario = with_rule("divert", sidecar(5, client(START, 1, request), impatient));
-    scenario.memory_limit_mib = Some(64);
-    scenario.faults.extend((0..2).map(|broker| Fault {
-        broker,
-        kind: FaultKind::Slow { delay_ms: 4000 },
-        period: START..=START + 1000,
-    }));
-    let history = passes(&scenario);
-    assert_eq!(history.requests[5].attempts.len(), 3);
-    assert_eq!(stored_records(&history, 5), 2);
-}
-
-#[test]
-fn a_stalled_client_receives_its_outstanding_responses_before_it_is_disconnected() {
-    let stalling = ClientPlan {
-        service: Service::Slow {
-            bytes_per_second: 5000,
-        },
-        habit: Habit::Pause {
-            after_bytes: 500_000,
-            duration_ms: 25_000,
-        },
-        ..ClientPlan::healthy(vec![
-            (START, produce(25_000, 1)),
-            (START, produce(1_000_000, 4)),
-        ])
-    };
-    let uploading = with_link(85_000, client(START + 500, 1, produce(1_000_000, 4)));
-    let mut scenario = with_rule("reject", sidecar(30, uploading, stalling));
-    scenario.memory_limit_mib = Some(64);
-    let history = passes(&scenario);
-    assert_eq!(close_reasons(&history, 30)[0], "stalled");
-    assert_eq!(stored_records(&history, 30), 1025);
 }
 
 #[test]
@@ -414,78 +310,93 @@ fn a_broker_that_dies_in_the_middle_of_a_response_is_reported_as_closed() {
 }
 
 #[test]
-fn consumers_that_stop_reading_cannot_exceed_the_limit() {
-    let consumer = ClientPlan {
-        habit: Habit::StopReading {
-            at: START - 10,
-            duration_ms: 20_000,
-        },
-        ..client(START, 1, RequestPlan::Fetch { max_bytes: 800_000 })
-    };
-    let mut scenario = sidecar(250, consumer, client(START + 5000, 1, produce(800_000, 4)));
-    scenario.memory_limit_mib = Some(64);
-    passes(&scenario);
-}
-
-#[test]
-fn time_spent_waiting_for_memory_does_not_count_against_a_client() {
-    let uploading = with_link(400_000, client(START, 1, produce(1_000_000, 4)));
-    let mut scenario = with_rule(
-        "reject",
-        sidecar(24, uploading, client(START + 500, 1, produce(1_000_000, 4))),
-    );
+fn an_enforced_rule_holds_while_memory_is_short() {
+    let uploading = with_link(85_000, client(START, 1, produce(1_000_000, 4)));
+    let oversized = client(START + 2000, 1, with_oversized(produce(500_000, 1)));
+    let mut scenario = with_rule("reject", sidecar(30, uploading, oversized));
     scenario.memory_limit_mib = Some(64);
     let history = passes(&scenario);
     assert!(
-        history.requests[24].finished_at > START + 2000,
+        history.requests[30].finished_at > START + 4000,
         "the request did not wait"
     );
-    (0..=24).for_each(|client| assert_eq!(close_reasons(&history, client), ["client_closed"]));
+    assert_eq!(
+        history.batches.last().unwrap().error_code,
+        Some(MESSAGE_TOO_LARGE)
+    );
 }
 
 #[test]
-fn the_header_timeout_applies_neither_to_a_slow_body_nor_to_an_idle_connection() {
-    for (after_bytes, reason) in [
-        (11, "head_late"),
-        (12, "client_closed"),
-        (13, "client_closed"),
-    ] {
-        let scenario = alone(ClientPlan {
-            habit: Habit::Pause {
-                after_bytes,
-                duration_ms: 20_000,
-            },
-            ..ClientPlan::healthy(vec![
-                (START, produce(1000, 1)),
-                (START + 50_000, produce(1000, 1)),
-            ])
-        });
+fn a_divided_batch_stops_at_its_first_failed_part() {
+    let slow = ClientPlan {
+        service: Service::Slow {
+            bytes_per_second: 500_000,
+        },
+        ..client(START, 1, produce(500_000, 1))
+    };
+    let errors = FaultKind::Errors {
+        after_append: false,
+    };
+    let mut scenario = with_fault(
+        errors,
+        START + 300..=START + 450,
+        with_rule("divert", alone(slow)),
+    );
+    scenario.rules.rules[0].limits.batch_bytes = Some(64 * KIB);
+    let history = passes(&scenario);
+    let first = history
+        .appends
+        .iter()
+        .filter(|append| append.attempt == Some(0));
+    let codes: Vec<i16> = first.map(|append| append.error_code).collect();
+    assert_eq!(codes, [0, 0, NOT_ENOUGH_REPLICAS]);
+}
+
+#[test]
+fn a_request_that_lists_a_topic_twice_without_partitions_is_answered() {
+    let odd = ClientPlan {
+        has_odd_requests: true,
+        ..client(START, 1, RequestPlan::Produce(Vec::new()))
+    };
+    assert_eq!(passes(&alone(odd)).attempts.len(), 1);
+}
+
+#[test]
+fn a_request_is_split_for_a_limit_that_could_not_be_read_while_its_broker_was_down() {
+    for acks in [Acks::All, Acks::None] {
+        let large = ClientPlan {
+            acks,
+            ..client(START + 5000, 1, produce(12_000_000, 6))
+        };
+        let mut scenario = with_fault(FaultKind::Refuse, 0..=START, alone(large));
+        scenario.max_request_bytes = 8 * MIB;
+        let history = passes(&scenario);
         assert_eq!(
-            close_reasons(&passes(&scenario), 0)[0],
-            reason,
-            "{after_bytes}"
+            (history.attempts.len(), stored_records(&history, 0)),
+            (1, 12_000)
         );
     }
 }
 
 #[test]
-fn a_close_and_a_reset_by_an_idle_client_are_told_apart() {
-    for (exit, reason) in [
-        (Exit::Close, "client_closed"),
-        (Exit::Reset, "client_error"),
-    ] {
-        let scenario = alone(ClientPlan {
-            habit: Habit::Vanish {
-                at: START + 1000,
-                exit,
-            },
-            ..ClientPlan::healthy(vec![
-                (START, produce(1000, 1)),
-                (START + 5000, produce(1000, 1)),
-            ])
-        });
-        assert_eq!(close_reasons(&passes(&scenario), 0), [reason]);
-    }
+fn a_frozen_bootstrap_server_does_not_delay_a_diversion_between_other_brokers() {
+    let RequestPlan::Produce(mut batches) = with_oversized(produce(10_000, 1)) else {
+        unreachable!();
+    };
+    batches[0].partition = 1;
+    let mut producer = ClientPlan {
+        group: 1,
+        ..client(START + 1000, 2, RequestPlan::Produce(batches))
+    };
+    // The first diversion of a process also obtains a producer id, from any broker.
+    (producer.connects_at, producer.requests[0].0) = (500, 1000);
+    let mut scenario = with_fault(
+        FaultKind::Silence,
+        START..=START + 30_000,
+        with_rule("divert", alone(producer)),
+    );
+    scenario.brokers = 3;
+    assert_last_client_is_not_delayed(&passes(&scenario));
 }
 
 #[test]

@@ -11,7 +11,8 @@ use sizegate_protocol::error_code::{
 
 use super::metadata::{stored_codec, topic_id, topics};
 use super::{Cluster, Received};
-use crate::simulation::records;
+use crate::simulation::history::Append;
+use crate::simulation::records::{self, RecordId};
 use crate::simulation::scenario::FaultKind;
 
 impl Cluster {
@@ -29,7 +30,16 @@ impl Cluster {
                 .with_topic_id(data.topic_id);
             for partition in data.partition_data {
                 let batch = partition.records.expect("a broker received null records");
-                let appended = self.append(received.broker, &topic, partition.index, &batch);
+                let records = records::read_ids(&batch, &mut self.decoders.lock());
+                let appended =
+                    self.append(received.broker, &topic, partition.index, &batch, &records);
+                self.world.history.lock().appends.push(Append {
+                    at: self.world.now(),
+                    attempt: received.attempt(),
+                    records,
+                    wire_bytes: batch.len(),
+                    error_code: appended.err().unwrap_or(0),
+                });
                 has_error |= appended.is_err();
                 let answer = PartitionProduceResponse::default()
                     .with_index(partition.index)
@@ -52,17 +62,12 @@ impl Cluster {
         (topic, max_bytes): &(String, usize),
         partition: i32,
         batch: &Bytes,
+        ids: &[RecordId],
     ) -> Result<i64, i16> {
         let stored_bytes = stored_codec(topic).map_or(0, |codec| {
             records::stored_bytes(batch, codec, &mut self.decoders.lock())
         });
         if batch.len().max(stored_bytes) > *max_bytes {
-            let ids = records::read_ids(batch, &mut self.decoders.lock());
-            self.world
-                .history
-                .lock()
-                .too_large
-                .push((self.world.now(), ids));
             return Err(MESSAGE_TOO_LARGE);
         }
         let header = BatchHeader::read(batch).expect("a broker received a truncated batch");
@@ -86,7 +91,7 @@ impl Cluster {
         let next_offset = log.len() as i64;
         let offset = producers.admit(&key, &header, next_offset)?;
         if offset == next_offset {
-            log.extend(records::read_ids(batch, &mut self.decoders.lock()));
+            log.extend(ids);
         }
         if has_errors(true) {
             Err(REQUEST_TIMED_OUT)

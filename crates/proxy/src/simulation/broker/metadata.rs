@@ -61,6 +61,7 @@ pub(super) fn api_versions() -> ApiVersionsResponse {
         (ApiKey::Produce, 3, 13),
         (ApiKey::Fetch, 4, 12),
         (ApiKey::Metadata, 0, 13),
+        (ApiKey::JoinGroup, 2, 9),
         (ApiKey::ApiVersions, 0, 4),
         (ApiKey::InitProducerId, 0, 4),
         (ApiKey::DescribeConfigs, 1, 4),

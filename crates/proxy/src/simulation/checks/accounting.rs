@@ -2,12 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use super::{Finding, Run, progress};
+use super::{Finding, Run};
 use crate::simulation::broker::side_topic;
 use crate::simulation::history::{Attempt, Batch};
 use crate::simulation::records::RecordId;
-use crate::simulation::scenario::{Acks, Exit, FaultKind, Habit, Service};
-use crate::simulation::time::NEVER;
+use crate::simulation::scenario::Acks;
 
 /// Peers validate every message as they read it, for example that a response names exactly the requested partitions.
 pub(super) fn peers_see_valid_messages(run: &Run<'_>, findings: &mut Vec<Finding>) {
@@ -41,7 +40,7 @@ pub(super) fn count_copies(run: &Run<'_>) -> Vec<Vec<usize>> {
 }
 
 /// Returns each batch that was sent and has a missing record, with its last attempt and a description.
-fn incomplete_batches<'a>(
+pub(super) fn incomplete_batches<'a>(
     run: &'a Run<'_>,
 ) -> impl Iterator<Item = (&'a Batch, &'a Attempt, String)> {
     run.history
@@ -70,63 +69,6 @@ pub(super) fn acknowledged_records_are_stored(run: &Run<'_>, findings: &mut Vec<
     }
 }
 
-pub(super) fn complete_requests_without_acks_are_stored(
-    run: &Run<'_>,
-    findings: &mut Vec<Finding>,
-) {
-    for (batch, attempt, text) in incomplete_batches(run) {
-        if !attempt.expects_response
-            && attempt.written_at != NEVER
-            && !is_loss_excused(run, attempt)
-        {
-            findings.push(Finding::new(
-                run.session(attempt).closed_at.max(attempt.written_at),
-                batch.client,
-                text,
-            ));
-        }
-    }
-}
-
-/// Returns whether a refusal or an injected fault explains the loss of a request with `acks=0`.
-fn is_loss_excused(run: &Run<'_>, attempt: &Attempt) -> bool {
-    let session = run.session(attempt);
-    let read_at = session.connection.proxy_read_at(attempt.frame.end);
-    // A slow broker may read its last requests long after the proxy has closed.
-    let is_broker_slow = run.plan(attempt.client).service != Service::Normal
-        || run
-            .faults(session.broker, session.period())
-            .any(|fault| matches!(fault, FaultKind::Slow { .. }));
-    let period = session.opened_at..=session.closed_at.saturating_add(if is_broker_slow {
-        NEVER
-    } else {
-        1000
-    });
-    let is_rejected_by_broker = run.history.clients[attempt.client]
-        .closed_by_broker_at
-        .iter()
-        .any(|at| period.contains(at));
-    let has_broker_failed = run
-        .faults(session.broker, period)
-        .any(FaultKind::loses_connections);
-    let is_aborted =
-        matches!(run.plan(attempt.client).habit, Habit::Vanish { exit, .. } if exit != Exit::Close);
-    // A client without responses cannot learn of a drain, and a drain that times out drops everything.
-    let is_drained = run.drain_of(session).is_some_and(|drain| {
-        read_at >= *drain.period.start()
-            || session.closed_at >= drain.period.start() + drain.timeout_ms
-    });
-    let is_closed_with_cause = matches!(
-        session.close_reason,
-        "refused_without_response" | "stalled" | "head_late" | "broker_stalled"
-    ) && progress::is_close_reason_true(run, session);
-    is_rejected_by_broker
-        || has_broker_failed
-        || (is_aborted && read_at == NEVER)
-        || is_drained
-        || is_closed_with_cause
-}
-
 pub(super) fn only_oversized_batches_are_refused(run: &Run<'_>, findings: &mut Vec<Finding>) {
     for batch in &run.history.batches {
         if let Some(code) = batch.error_code.filter(|code| *code != 0)
@@ -146,7 +88,7 @@ pub(super) fn only_oversized_batches_are_refused(run: &Run<'_>, findings: &mut V
 }
 
 /// A batch with sequence numbers is stored once and in order. Any other is stored at most once per attempt, and is in order
-/// unless it was retried.
+/// unless it was retried. Even then, the records of one connection reach the broker in the order in which they were sent.
 pub(super) fn only_retries_duplicate_or_reorder(run: &Run<'_>, findings: &mut Vec<Finding>) {
     let history = run.history;
     let is_idempotent = |batch: &Batch| run.plan(batch.client).acks == Acks::Idempotent;
@@ -163,6 +105,23 @@ pub(super) fn only_retries_duplicate_or_reorder(run: &Run<'_>, findings: &mut Ve
         };
         if let Some(copies) = copies.into_iter().find(|copies| *copies > max_copies) {
             report(batch, format!("is stored {copies} times"));
+        }
+    }
+    let mut latest = BTreeMap::new();
+    for append in &history.appends {
+        let Some(attempt) = append.attempt else {
+            continue;
+        };
+        let (first, last) = (append.records[0], append.records[append.records.len() - 1]);
+        let batch = &history.batches[first.batch];
+        let stream = (
+            history.attempts[attempt].session,
+            batch.plan.topic,
+            batch.plan.partition,
+        );
+        let previous = latest.insert(stream, (attempt, last));
+        if previous.is_some_and(|previous| previous >= (attempt, first)) {
+            report(batch, "has reached the broker after a later one".to_owned());
         }
     }
     for ((topic, partition), log) in &history.logs {

@@ -1,14 +1,15 @@
 //! Isolation: the proxy adds at most a second to a healthy client's request whose brokers are healthy, unless memory is short.
 //!
 //! A request's time runs from its first attempt until its final answer, so a retriable error hides no delay. It starts no earlier
-//! than the end of the client's previous request. Only the time in which memory is not short counts.
+//! than the end of the client's previous request. Only the time in which memory is not short, and the client is not in
+//! a backoff of its own, counts.
 
 use std::ops::RangeInclusive;
 
 use super::{Finding, Run, megabytes};
 use crate::simulation::history::{Attempt, Request};
 use crate::simulation::run::{CLIENTS_DEADLINE, SAMPLE_INTERVAL_MS};
-use crate::simulation::scenario::{FaultKind, MIB};
+use crate::simulation::scenario::{FaultKind, MIB, RequestPlan};
 use crate::simulation::time::{NEVER, Time, overlap, seconds};
 
 const MAX_ADDED_MS: u64 = 1000;
@@ -44,7 +45,8 @@ pub(super) fn healthy_requests_are_not_delayed(run: &Run<'_>, findings: &mut Vec
                 .collect();
             // A larger request is checked too if it needs no rewriting, but its own bytes can make memory short.
             let is_small = attempts[0].frame.len() <= MIB;
-            if !is_small && !is_within_limits {
+            if (!is_small && !is_within_limits) || matches!(planned, RequestPlan::JoinGroup { .. })
+            {
                 continue;
             }
             // If a fault affects only the retries, the first attempt is checked alone.
@@ -59,8 +61,7 @@ pub(super) fn healthy_requests_are_not_delayed(run: &Run<'_>, findings: &mut Vec
                 are_peers_healthy(run, attempts, is_within_limits, period)
             });
             if let Some((_, period)) = healthy
-                && let Some(delay) =
-                    describe_delay(run, &period, planned.bytes(), is_small.then_some(client))
+                && let Some(delay) = describe_delay(run, client, &period, planned.bytes(), is_small)
             {
                 let text = format!("request {index} of {} {delay}", megabytes(planned.bytes()));
                 findings.push(Finding::new(*period.end(), client, text));
@@ -69,14 +70,22 @@ pub(super) fn healthy_requests_are_not_delayed(run: &Run<'_>, findings: &mut Vec
     }
 }
 
-/// Returns a description if a request of `bytes` took too long while the clients other than `except` left memory free.
+/// Returns a description if a request of `bytes` took too long while memory was free. A small request's own client does not count.
 fn describe_delay(
     run: &Run<'_>,
+    client: usize,
     period: &RangeInclusive<Time>,
     bytes: usize,
-    except: Option<usize>,
+    is_small: bool,
 ) -> Option<String> {
-    let max_ms = MAX_ADDED_MS + (bytes / DIRECT_BYTES_PER_MS) as u64;
+    let except = is_small.then_some(client);
+    let backoffs = run.history.clients[client].backoffs.iter();
+    let backoff_ms: u64 = backoffs
+        .map(|backoff| {
+            (backoff.end.min(*period.end())).saturating_sub(backoff.start.max(*period.start()))
+        })
+        .sum();
+    let max_ms = MAX_ADDED_MS + backoff_ms + (bytes / DIRECT_BYTES_PER_MS) as u64;
     let total_ms = period
         .end()
         .checked_sub(*period.start())

@@ -1,7 +1,7 @@
 //! Progress: every client finishes, every disconnection has a true reason, and forwarded requests are answered.
 
 use super::{Finding, Run, megabytes};
-use crate::simulation::history::Session;
+use crate::simulation::history::{Attempt, Session};
 use crate::simulation::run::{CLIENTS_DEADLINE, SAMPLE_INTERVAL_MS};
 use crate::simulation::scenario::{Acks, FaultKind, Habit, Service};
 use crate::simulation::time::{NEVER, Time, seconds};
@@ -12,6 +12,10 @@ const IDLE_TIMEOUT_MS: u64 = 600_000;
 const REPORT_DELAY_MS: u64 = 11_000;
 /// The time beyond `--drain-timeout` within which the manual promises that the process exits.
 const EXIT_MS: u64 = 5000;
+/// The time for which the manual says that a drain waits for a consumer, and some time for the checks and the network.
+const CONSUMER_DRAIN_MS: u64 = 2000 + 300;
+/// The time for which a broker may accept nothing beyond the throttle time that it has announced.
+const BROKER_TIMEOUT_MS: u64 = 30_000;
 
 pub(super) fn every_client_finishes(run: &Run<'_>, findings: &mut Vec<Finding>) {
     for (index, client) in run.history.clients.iter().enumerate() {
@@ -57,6 +61,8 @@ pub(super) fn is_close_reason_true(run: &Run<'_>, session: &Session) -> bool {
         run.faults(session.broker, session.period())
             .any(|fault| fault == kind)
     };
+    let attempts =
+        || (run.history.attempts.iter()).filter(|attempt| attempt.client == session.client);
     match session.close_reason {
         "client_closed" | "client_error" => {
             session.left_at <= session.closed_at && !session.was_disconnected
@@ -90,15 +96,17 @@ pub(super) fn is_close_reason_true(run: &Run<'_>, session: &Session) -> bool {
                     .is_some();
             (run.was_client_slow(session) || is_broker_slow) && is_memory_short()
         }
-        // Only a silent broker accepts nothing for 30 seconds.
-        "broker_stalled" => has_broker_fault(FaultKind::Silence) && is_memory_short(),
-        "refused_without_response" => {
-            plan.acks == Acks::None && !run.stays_within_limits(session.client)
+        "broker_stalled" => {
+            // With `acks=0`, a broker cannot announce its throttle time.
+            let is_muted = attempts().any(|attempt| {
+                !attempt.expects_response && attempt.throttle_ms >= BROKER_TIMEOUT_MS
+            });
+            (has_broker_fault(FaultKind::Silence) || is_muted) && is_memory_short()
         }
+        // A broker would have closed the connection too. A refusal for size is no reason.
+        "refused_without_response" => plan.acks == Acks::None && has_any_fault(),
         "retry_overdue" => {
-            let mut attempts = run.history.attempts.iter();
-            plan.acks == Acks::Idempotent
-                && attempts.any(|attempt| attempt.client == session.client && attempt.has_error)
+            plan.acks == Acks::Idempotent && attempts().any(|attempt| attempt.has_error)
         }
         // No simulated peer is malformed, speaks another protocol, needs a login or exceeds a limit on connections.
         _ => false,
@@ -125,15 +133,19 @@ pub(super) fn forwarded_requests_are_answered(run: &Run<'_>, findings: &mut Vec<
             .all(|fault| fault == FaultKind::MoveLeaders)
             && !run.was_rejected_by_broker(session)
             && !matches!(plan.service, Service::Quota { .. });
-        let is_reading = !matches!(plan.habit, Habit::StopReading { .. })
-            && plan.path.bytes_per_second.is_none();
+        let is_reading = !matches!(
+            plan.habit,
+            Habit::StopReading { .. } | Habit::Prefetch { .. }
+        ) && plan.path.bytes_per_second.is_none();
         // The first parts of a split request are forwarded while the client may still stall in a later one.
         let is_complete =
             attempt.forwarded_bytes >= attempt.frame.len() || !run.was_client_slow(session);
         // A broker that is slow enough makes any drain time out.
-        let has_time = run
-            .drain_of(session)
-            .is_none_or(|drain| backlog_ms(run, attempt.client) < drain.timeout_ms / 2);
+        let has_time = run.drain_of(session).is_none_or(|drain| {
+            let is_abandoned =
+                !attempt.is_produce && session.closed_at >= drain.period.start() + 2000;
+            !is_abandoned && backlog_ms(run, attempt.client) < drain.timeout_ms / 2
+        });
         if is_broker_healthy && is_reading && is_complete && has_time {
             let text = format!(
                 "#{id} was forwarded, but its connection closed without a response: {}",
@@ -163,7 +175,8 @@ fn backlog_ms(run: &Run<'_>, client: usize) -> Time {
     (largest_bytes * plan.max_in_flight.min(plan.requests.len()) * 1000 / bytes_per_second) as Time
 }
 
-/// A drain ends in time, and forwards no request that a client starts to send after its first second.
+/// A drain ends in time, and forwards no request that a client starts to send after its first second. The exception is a producer
+/// with `acks=0`, whose requests are read ahead.
 pub(super) fn drains_stop_between_requests(run: &Run<'_>, findings: &mut Vec<Finding>) {
     for drain in &run.history.drains {
         let (started_at, ended_at) = (*drain.period.start(), *drain.period.end());
@@ -177,13 +190,42 @@ pub(super) fn drains_stop_between_requests(run: &Run<'_>, findings: &mut Vec<Fin
         for (id, attempt) in run.history.attempts.iter().enumerate() {
             let is_late = run.session(attempt).opened_at <= started_at
                 && attempt.started_at > started_at + 1000;
-            if is_late && attempt.forwarded_at != NEVER {
+            if is_late && attempt.forwarded_at != NEVER && !is_without_acks(run, attempt) {
                 let text = format!(
                     "#{id} began {} into a drain, and was forwarded",
                     seconds(attempt.started_at - started_at)
                 );
                 findings.push(Finding::new(attempt.forwarded_at, attempt.client, text));
             }
+        }
+    }
+}
+
+fn is_without_acks(run: &Run<'_>, attempt: &Attempt) -> bool {
+    let plan = run.plan(attempt.client);
+    plan.acks == Acks::None
+        && plan
+            .requests
+            .iter()
+            .any(|(_, request)| request.is_produce())
+}
+
+/// A consumer repeats its Fetch and JoinGroup requests on its next connection, so a drain does not wait long for them.
+pub(super) fn drains_do_not_wait_for_consumers(run: &Run<'_>, findings: &mut Vec<Finding>) {
+    for attempt in &run.history.attempts {
+        let (session, requests) = (run.session(attempt), &run.plan(attempt.client).requests);
+        if let Some(drain) = run.drain_of(session)
+            && !requests.iter().any(|(_, request)| request.is_produce())
+            && attempt.forwarded_at < *drain.period.start()
+            && let waited_ms @ CONSUMER_DRAIN_MS.. = session.closed_at - drain.period.start()
+            // The proxy cannot know the API of a request whose first bytes are late.
+            && !matches!(run.plan(attempt.client).habit, Habit::Pause { .. })
+        {
+            let text = format!(
+                "a drain has waited {} for its connection",
+                seconds(waited_ms)
+            );
+            findings.push(Finding::new(session.closed_at, attempt.client, text));
         }
     }
 }

@@ -1,10 +1,12 @@
 //! Rewriting: a batch is either rewritten completely, or refused as the client sent it.
 
-use sizegate_protocol::error_code::NOT_ENOUGH_REPLICAS;
+use std::collections::BTreeSet;
+
+use sizegate_protocol::error_code::{MESSAGE_TOO_LARGE, NOT_ENOUGH_REPLICAS};
 
 use super::accounting::count_copies;
 use super::{Finding, Run};
-use crate::simulation::history::BatchError;
+use crate::simulation::history::{Append, BatchError};
 
 fn finding(run: &Run<'_>, error: &BatchError, problem: &str) -> Finding {
     let (attempt, BatchError { code, message, .. }) = (&run.history.attempts[error.attempt], error);
@@ -52,7 +54,10 @@ pub(super) fn refusals_describe_the_clients_batch(run: &Run<'_>, findings: &mut 
 }
 
 pub(super) fn brokers_accept_the_size_of_every_part(run: &Run<'_>, findings: &mut Vec<Finding>) {
-    for (at, records) in &run.history.too_large {
+    let appends = run.history.appends.iter();
+    for Append { at, records, .. } in
+        appends.filter(|append| append.error_code == MESSAGE_TOO_LARGE)
+    {
         let batch = &run.history.batches[records[0].batch];
         let (count, total) = (records.len(), batch.plan.values.len());
         if count < total {
@@ -61,6 +66,27 @@ pub(super) fn brokers_accept_the_size_of_every_part(run: &Run<'_>, findings: &mu
                 batch.plan.topic.name
             );
             findings.push(Finding::new(*at, batch.client, text));
+        }
+    }
+}
+
+/// A part that is stored behind a failed one would leave a gap in its partition.
+pub(super) fn no_part_follows_a_failed_one(run: &Run<'_>, findings: &mut Vec<Finding>) {
+    let mut failed = BTreeSet::new();
+    for append in &run.history.appends {
+        let (Some(attempt), batch) = (append.attempt, append.records[0].batch) else {
+            continue;
+        };
+        if failed.contains(&(attempt, batch)) {
+            let text = format!("a part of #{attempt} was sent after an earlier part had failed");
+            findings.push(Finding::new(
+                append.at,
+                run.history.batches[batch].client,
+                text,
+            ));
+        }
+        if append.error_code != 0 {
+            failed.insert((attempt, batch));
         }
     }
 }

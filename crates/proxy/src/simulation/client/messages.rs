@@ -7,7 +7,11 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
-use kafka_protocol::messages::{FetchRequest, FetchResponse, ProduceResponse, TopicName};
+use kafka_protocol::messages::produce_request::TopicProduceData;
+use kafka_protocol::messages::{
+    FetchRequest, FetchResponse, JoinGroupRequest, JoinGroupResponse, ProduceRequest,
+    ProduceResponse, TopicName,
+};
 use sizegate_protocol::error_code::{
     NOT_LEADER_OR_FOLLOWER, OUT_OF_ORDER_SEQUENCE_NUMBER, is_retriable,
 };
@@ -19,12 +23,13 @@ use super::link::{Link, decode};
 use crate::simulation::broker::{BACKLOG_TOPIC, topic_id};
 use crate::simulation::history::{Attempt, BatchError, History};
 use crate::simulation::records::{self, Sequence};
-use crate::simulation::scenario::{Acks, BatchPlan, ClientPlan, RequestPlan, Topic};
+use crate::simulation::scenario::{Acks, BatchPlan, ClientPlan, LOGS, RequestPlan, Topic};
 use crate::simulation::time::NEVER;
 use crate::simulation::world::World;
 
 const FETCH_VERSION: i16 = 12;
-/// The number of attempts for a request with a batch that exceeds the brokers' limit on requests.
+const JOIN_GROUP_VERSION: i16 = 9;
+/// The number of attempts for a request that exceeds the brokers' limit on requests.
 const MAX_HOPELESS_ATTEMPTS: usize = 3;
 
 /// The reaction to a response, from the mildest to the strongest.
@@ -43,12 +48,7 @@ pub(super) struct Sent {
     request: usize,
     attempt: usize,
     batches: Vec<usize>,
-}
-
-impl Sent {
-    pub(super) const fn is_fetch(&self) -> bool {
-        self.batches.is_empty()
-    }
+    pub expects_response: bool,
 }
 
 pub(super) struct Messages<'a> {
@@ -105,45 +105,42 @@ impl<'a> Messages<'a> {
                 decompressed_bytes += batch.plan.value_bytes();
             }
         }
-        // A broker closes the connection for such a batch every time, so a real client ends with a delivery timeout.
-        let is_too_large =
-            |part: &Part| part.records.as_ref().unwrap().len() > world.scenario.max_request_bytes;
+        let (plan, id) = (&self.plan.requests[request].1, attempt as i32);
+        let (frame, position) = match *plan {
+            RequestPlan::Produce(_) => {
+                link.encode(&self.produce_request(&parts), self.plan.produce_version, id)
+            }
+            RequestPlan::Fetch { max_bytes } => {
+                link.encode(&self.fetch_request(request, max_bytes), FETCH_VERSION, id)
+            }
+            RequestPlan::JoinGroup { held_ms } => {
+                let request = JoinGroupRequest::default().with_rebalance_timeout_ms(held_ms as i32);
+                link.encode(&request, JOIN_GROUP_VERSION, id)
+            }
+        };
+        // Without a proxy, a broker closes the connection for such a request every time, until the client's delivery timeout.
         let entry = &mut history.requests[self.first_request + request];
-        if entry.attempts.len() == MAX_HOPELESS_ATTEMPTS && parts.iter().any(is_too_large) {
+        if entry.attempts.len() == MAX_HOPELESS_ATTEMPTS
+            && frame.len() > world.scenario.max_request_bytes
+        {
             entry.finished_at = world.now();
             self.unanswered.retain(|id, _| !batches.contains(id));
         }
-        let (frame, position) = match self.plan.requests[request].1 {
-            RequestPlan::Fetch { max_bytes } => link.encode(
-                &self.fetch_request(request, max_bytes),
-                FETCH_VERSION,
-                attempt as i32,
-            ),
-            RequestPlan::Produce(_) => {
-                let acks = match self.plan.acks {
-                    Acks::None => 0,
-                    Acks::Leader => 1,
-                    Acks::All | Acks::Idempotent => -1,
-                };
-                link.encode(
-                    &produce_request(None, acks, &parts).with_timeout_ms(self.plan.timeout_ms),
-                    self.plan.produce_version,
-                    attempt as i32,
-                )
-            }
-        };
+        let expects_response = self.plan.acks != Acks::None || !plan.is_produce();
         history.attempts.push(Attempt {
             client: self.client,
             session: link.session,
             frame: position..position + frame.len(),
             decompressed_bytes,
-            expects_response: self.plan.acks != Acks::None || batches.is_empty(),
+            expects_response,
+            is_produce: plan.is_produce(),
             started_at: world.now(),
             written_at: NEVER,
             forwarded_bytes: 0,
             forwarded_at: NEVER,
             answered_at: NEVER,
             has_error: false,
+            throttle_ms: 0,
         });
         drop(history);
         let (count, bytes) = (batches.len(), frame.len());
@@ -156,9 +153,32 @@ impl<'a> Messages<'a> {
                 request,
                 attempt,
                 batches,
+                expects_response,
             },
             frame,
         )
+    }
+
+    fn produce_request(&self, parts: &[Part]) -> ProduceRequest {
+        let acks = match self.plan.acks {
+            Acks::None => 0,
+            Acks::Leader => 1,
+            Acks::All | Acks::Idempotent => -1,
+        };
+        let mut request = produce_request(None, acks, parts).with_timeout_ms(self.plan.timeout_ms);
+        if self.plan.has_odd_requests {
+            let empty = TopicProduceData::default()
+                .with_name(TopicName(text(LOGS.name)))
+                .with_topic_id(topic_id(LOGS.name));
+            let repeated =
+                (parts.chunks(1)).flat_map(|part| produce_request(None, acks, part).topic_data);
+            request.topic_data = [empty.clone()]
+                .into_iter()
+                .chain(repeated)
+                .chain([empty])
+                .collect();
+        }
+        request
     }
 
     /// Returns a batch as it was last sent, unless it needs a sequence number in a new epoch.
@@ -214,7 +234,7 @@ impl<'a> Messages<'a> {
     pub(super) fn on_written(&mut self, sent: &Sent) {
         let (mut history, now) = (self.world.history.lock(), self.world.now());
         history.attempts[sent.attempt].written_at = now;
-        if self.plan.acks == Acks::None && !sent.is_fetch() {
+        if !sent.expects_response {
             history.requests[self.first_request + sent.request].finished_at = now;
             self.unanswered.clear();
         }
@@ -224,12 +244,20 @@ impl<'a> Messages<'a> {
     pub(super) fn on_response(&mut self, sent: &Sent, frame: Bytes) -> (Retry, u64) {
         let world = self.world;
         let mut history = world.history.lock();
-        let (codes, throttle_ms) = if sent.is_fetch() {
-            (vec![self.read_fetch(sent, frame)], 0)
-        } else {
-            self.read_produce(sent, frame, &mut history)
+        let (codes, throttle_ms) = match self.plan.requests[sent.request].1 {
+            RequestPlan::Produce(_) => self.read_produce(sent, frame, &mut history),
+            RequestPlan::Fetch { .. } => (vec![self.read_fetch(sent, frame)], 0),
+            RequestPlan::JoinGroup { .. } => {
+                let response: JoinGroupResponse =
+                    decode(frame, JOIN_GROUP_VERSION, sent.attempt as i32);
+                (vec![response.error_code], 0)
+            }
         };
-        let retry = codes.iter().map(|code| retry_after(*code)).max().unwrap();
+        let retry = codes
+            .iter()
+            .map(|code| retry_after(*code))
+            .max()
+            .unwrap_or_default();
         let mut errors: Vec<i16> = codes.into_iter().filter(|code| *code != 0).collect();
         errors.dedup();
         let attempt = &mut history.attempts[sent.attempt];

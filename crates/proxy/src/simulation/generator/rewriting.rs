@@ -8,7 +8,8 @@ use super::workload::Workload;
 use super::{Episode, Generator};
 use crate::simulation::rules::{Codecs, Limits, Rule, Rules};
 use crate::simulation::scenario::{
-    AUDIT, Acks, BatchPlan, EVENTS, KIB, LOGS, Operation, RequestPlan, Scenario, Service, Topic,
+    AUDIT, Acks, BatchPlan, EVENTS, Fault, FaultKind, KIB, LOGS, Operation, RequestPlan, Scenario,
+    Service, Topic,
 };
 use crate::simulation::time::Time;
 
@@ -36,6 +37,9 @@ pub(in crate::simulation) fn generate_rewrites(seed: u64) -> Scenario {
     }
     if generator.random.one_in(4) {
         generator.add_fault();
+    }
+    if generator.random.one_in(3) {
+        generator.add_errors();
     }
     if generator.random.one_in(4) {
         let reload = Operation::Reload(rules(&mut generator.random));
@@ -67,6 +71,18 @@ fn rules(random: &mut Random) -> Rules {
 }
 
 impl Generator {
+    /// Makes a broker fail every batch for a while. The second broker leads the side topics.
+    fn add_errors(&mut self) {
+        let from = START + self.time(0, 40);
+        let fault = Fault {
+            broker: self.random.place(2),
+            kind: FaultKind::Errors {
+                after_append: self.random.one_in(4),
+            },
+            period: from..=from + self.random.of(&[5, 500, 6000, 6000]),
+        };
+        self.scenario.faults.push(fault);
+    }
     /// Adds a client that pipelines all its requests. Together, they may take longer than their timeout.
     fn add_rewritten_client(&mut self) {
         let mut client = self.client(0);

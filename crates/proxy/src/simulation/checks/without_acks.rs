@@ -1,0 +1,102 @@
+//! Accounting for `acks=0`: a batch that its client has completely written is stored, unless one of these applies.
+//!
+//! * The batch itself is refused. The metrics then count it.
+//! * Its connection suffers an injected fault, or a broker closes it.
+//! * The proxy closes its connection for a reason that the manual lists.
+//! * It was written after a drain had begun, or had not arrived within a second of that, or the drain timed out.
+
+use super::accounting::incomplete_batches;
+use super::{Finding, Run, progress};
+use crate::simulation::history::{Attempt, Batch};
+use crate::simulation::rules::Rules;
+use crate::simulation::scenario::{Exit, FaultKind, Habit, MIB, Service};
+use crate::simulation::time::NEVER;
+
+/// The smallest ceiling of any memory limit: the decompressed size of a batch that can be diverted within 64 MiB.
+const MIN_CEILING_BYTES: usize = 3 * MIB;
+
+/// Returns the written batches that are incomplete, although their connection does not explain that.
+fn lost_batches<'a>(run: &'a Run<'_>) -> impl Iterator<Item = (&'a Batch, &'a Attempt, String)> {
+    incomplete_batches(run).filter(|(_, attempt, _)| {
+        !attempt.expects_response
+            && attempt.written_at != NEVER
+            && !has_lost_connection(run, attempt)
+    })
+}
+
+fn finding(run: &Run<'_>, attempt: &Attempt, text: String) -> Finding {
+    let at = run.session(attempt).closed_at.max(attempt.written_at);
+    Finding::new(at, attempt.client, text)
+}
+
+pub(super) fn written_batches_are_stored(run: &Run<'_>, findings: &mut Vec<Finding>) {
+    for (batch, attempt, text) in lost_batches(run) {
+        if !may_be_refused(run, batch, attempt) {
+            findings.push(finding(run, attempt, text));
+        }
+    }
+}
+
+/// The client learns nothing of a refusal, so the operator must.
+pub(super) fn refusals_are_counted(run: &Run<'_>, findings: &mut Vec<Finding>) {
+    let appends = &run.history.appends;
+    let is_refused_by_broker = |batch: &Batch| {
+        let mut failed = appends.iter().filter(|append| append.error_code != 0);
+        failed.any(|append| std::ptr::eq(&run.history.batches[append.records[0].batch], batch))
+    };
+    let mut refused = lost_batches(run).filter(|(batch, ..)| !is_refused_by_broker(batch));
+    let count = run.history.reported_refusals;
+    if let Some((_, attempt, text)) = refused.nth(count as usize) {
+        findings.push(finding(
+            run,
+            attempt,
+            format!("{text}, but the metrics count only {count} refusals"),
+        ));
+    }
+}
+
+fn may_be_refused(run: &Run<'_>, Batch { plan, .. }: &Batch, attempt: &Attempt) -> bool {
+    let closed_at = run.session(attempt).closed_at;
+    let can_divert = run.faults(None, 0..=closed_at).next().is_none()
+        && !(run.pressure).is_short(run.pressure.peak(attempt.started_at..=closed_at));
+    let may_refuse = |rules: &&Rules| {
+        let fits = rules.enforced(plan.topic).allow(plan)
+            && plan.max_bytes() <= plan.topic.max_message_bytes;
+        rules.may_refuse_codec(plan)
+            || !(fits || (rules.action(plan.topic) == "divert" && can_divert))
+    };
+    let rules = run.scenario.rules_during(attempt.started_at..=closed_at);
+    !run.scenario.is_within_limits(plan)
+        && (plan.max_bytes() > MIN_CEILING_BYTES || rules.iter().any(may_refuse))
+}
+
+fn has_lost_connection(run: &Run<'_>, attempt: &Attempt) -> bool {
+    let (session, plan) = (run.session(attempt), run.plan(attempt.client));
+    let read_at = session.connection.proxy_read_at(attempt.frame.end);
+    // A slow broker may read its last requests long after the proxy has closed.
+    let is_broker_slow = plan.service != Service::Normal
+        || (run.faults(session.broker, session.period()))
+            .any(|fault| matches!(fault, FaultKind::Slow { .. }));
+    let delay_ms = if is_broker_slow { NEVER } else { 1000 };
+    let period = session.opened_at..=session.closed_at.saturating_add(delay_ms);
+    let mut closes = run.history.clients[attempt.client]
+        .closed_by_broker_at
+        .iter();
+    let is_closed_by_broker = closes.any(|at| period.contains(at));
+    let has_broker_failed = (run.faults(session.broker, period)).any(FaultKind::loses_connections);
+    let is_aborted =
+        matches!(plan.habit, Habit::Vanish { exit, .. } if exit != Exit::Close) && read_at == NEVER;
+    let is_drained = run.drain_of(session).is_some_and(|drain| {
+        let started_at = *drain.period.start();
+        // Only a slow link leaves the proxy's socket empty while written bytes are on their way.
+        let is_late = plan.path.bytes_per_second.is_some() && read_at >= started_at + 1000;
+        attempt.written_at >= started_at
+            || is_late
+            || session.closed_at >= started_at + drain.timeout_ms
+    });
+    let is_closed_with_cause = matches!(
+        session.close_reason,
+        "refused_without_response" | "stalled" | "head_late" | "broker_stalled" | "backlogged"
+    ) && progress::is_close_reason_true(run, session);
+    is_closed_by_broker || has_broker_failed || is_aborted || is_drained || is_closed_with_cause
+}
