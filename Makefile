@@ -40,16 +40,7 @@ update-fuzz-lock: ## Give the fuzz targets the versions in Cargo.lock, after a c
 	cargo update --quiet --workspace --manifest-path fuzz/Cargo.toml
 
 stress: ## Run the long randomised tests of flow control, rules, memory and the claim check
-	@scripts/install/setup-tests.sh
-	cargo test --locked --workspace --no-run
-	SIZEGATE_SIMULATION_SEED=$${SIZEGATE_SIMULATION_SEED:-$$(date +%s)} SIZEGATE_SIMULATION_RUNS=$${SIZEGATE_SIMULATION_RUNS:-2000} \
-	  cargo test --locked --workspace --lib -- --nocapture simulation::generated::
-	SIZEGATE_STRESS_SECONDS=$${SIZEGATE_STRESS_SECONDS:-120} cargo test --locked --workspace --test e2e -- --nocapture invariants::stress::
-	for workers in 0 64; do SIZEGATE_STRESS_WORKERS=$$workers SIZEGATE_STRESS_SEED=$${SIZEGATE_STRESS_SEED:-$$(date +%s)} \
-	  SIZEGATE_STRESS_SECONDS=$${SIZEGATE_STRESS_SECONDS:-120} \
-	  cargo test --locked --workspace --test e2e -- --nocapture --test-threads 1 memory::stress:: || exit; done
-	SIZEGATE_MODEL_SEED=$${SIZEGATE_MODEL_SEED:-$$(date +%s)} SIZEGATE_MODEL_ROUNDS=$${SIZEGATE_MODEL_ROUNDS:-12} \
-	  cargo test --locked --workspace --test e2e -- --nocapture claim::delivery::lifecycle::
+	@scripts/test/stress.sh
 
 soak: ## Run clients for an hour while brokers and proxies fail and limits change
 	@scripts/test/soak.sh

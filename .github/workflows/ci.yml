@@ -49,6 +49,7 @@ jobs:
           init-shell: none
       - uses: Swatinem/rust-cache@v2
         with:
+          shared-key: ci
           save-if: ${{ github.event_name == 'push' }}
       - name: Cache brokers, clients and tools
         uses: actions/cache@v4

@@ -18,7 +18,7 @@ pub fn ordinary(codec: Codec, bytes: usize) -> Bytes {
     make::batch(codec, &records.collect::<Vec<_>>()).into()
 }
 
-/// Returns valid batches of up to 1 MiB, in every codec.
+/// Returns valid batches of up to 1 MiB, in every codec. None expands to more than 16 times its size and more than 4.5 MiB.
 pub fn valid() -> Vec<Bytes> {
     let random: Vec<_> = (0..16).map(|seed| value(noise(seed, 60_000))).collect();
     let batches = COMPRESSED.into_iter().flat_map(|codec| {
@@ -28,13 +28,13 @@ pub fn valid() -> Vec<Bytes> {
             make::batch(codec, &random).into(),
         ]
     });
-    let unusual = [
-        ordinary(Codec::None, 900_000),
-        zstd_window(23, 12),
-        zstd_large_window(900_000),
-        raw_snappy(),
-    ];
+    let unusual = [ordinary(Codec::None, 900_000), zstd_large_window(900_000)];
     batches.chain(unusual).collect()
+}
+
+/// Returns valid batches that expand so much that they share a thread with decompression bombs.
+pub fn expanding() -> Vec<Bytes> {
+    vec![zstd_window(23, 12), raw_snappy()]
 }
 
 fn zeros(mib: usize) -> (Vec<u8>, i32) {

@@ -1,5 +1,7 @@
 //! All kinds of load at once: the process stays within its memory limit, sockets included, and every valid load succeeds.
 //!
+//! Every request has a deadline, except for batches that expand as much as decompression bombs. Those must be answered in turn.
+//!
 //! `SIZEGATE_STRESS_SECONDS` sets the duration, `SIZEGATE_STRESS_SEED` the seed and `SIZEGATE_STRESS_WORKERS` the workers.
 //! These tests need the CPU for themselves, so `scripts/test.sh` runs them one at a time after all others.
 
@@ -7,7 +9,7 @@ use std::collections::HashMap;
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, TcpStream};
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::thread::{ThreadId, scope, sleep};
 use std::time::{Duration, Instant};
 
@@ -26,9 +28,23 @@ use super::{PATIENCE, fetch, offloading};
 
 /// The default `request.timeout.ms` of Kafka's clients. `scripts/bench.sh contention` measures the latency.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-const ACCEPTED: [i16; 1] = [0];
+const ACCEPTED: (&[i16], Wait) = (&[0], Wait::Deadline);
 /// MESSAGE_TOO_LARGE (10), and INVALID_RECORD (87) for a client that keeps resending a refused batch.
-const REFUSED: [i16; 2] = [10, 87];
+const REFUSED: (&[i16], Wait) = (&[10, 87], Wait::Deadline);
+
+/// The producers of bombs, and of valid batches that expand as much.
+const BOMB_PRODUCERS: u64 = 16;
+const EXPANDING_PRODUCERS: u64 = 4;
+/// Each of those has one request in flight. A request joins a queue for its frame's memory, for its first decode, and for the
+/// decode that expands, so each other producer can be ahead of it three times.
+const MAX_OVERTAKING: usize = 3 * (BOMB_PRODUCERS + EXPANDING_PRODUCERS) as usize;
+
+/// The requirement on a producer's waits.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Wait {
+    Deadline,
+    InTurn,
+}
 
 /// A running load, which ends by closing its connections.
 struct Load {
@@ -37,6 +53,8 @@ struct Load {
     streams: Mutex<Vec<TcpStream>>,
     /// The producers and consumers that have not had a success yet.
     unserved: Mutex<HashMap<ThreadId, String>>,
+    /// The number of responses to the producers that wait in turn.
+    turns: AtomicUsize,
 }
 
 impl Load {
@@ -71,14 +89,47 @@ impl Load {
         move || drop(self.unserved.lock().unwrap().remove(&id))
     }
 
+    /// Waits until a response arrives, for as long as the queue moves and no request overtakes this one.
+    fn await_turn(&self, stream: &TcpStream) {
+        let (first, mut moved) = (self.turns.load(Relaxed), (0, Instant::now()));
+        stream
+            .set_read_timeout(Some(Duration::from_millis(200)))
+            .unwrap();
+        while stream.peek(&mut [0]).is_err() && self.runs() {
+            let turns = self.turns.load(Relaxed) - first;
+            if turns > moved.0 {
+                moved = (turns, Instant::now());
+            }
+            let waited = moved.1.elapsed();
+            assert!(
+                waited < REQUEST_TIMEOUT,
+                "no expanding batch was answered for {waited:?}"
+            );
+            assert!(
+                turns <= MAX_OVERTAKING,
+                "{turns} later requests were answered first"
+            );
+        }
+        self.turns.fetch_add(1, Relaxed);
+    }
+
     /// Sends batches one at a time on one connection. Each must get one of the error codes.
-    fn produce(&self, topic: &Topic, batches: &[Bytes], codes: &[i16], mut random: Random) {
+    fn produce(
+        &self,
+        topic: &Topic,
+        batches: &[Bytes],
+        (codes, wait): (&[i16], Wait),
+        mut random: Random,
+    ) {
         let (succeed, mut connection) = (self.expect_success("producer", topic), self.connect());
         // As with a real client, the broker's handshake is over before the first Produce request's timeout begins.
         connection.api_versions("stress", "1");
         while self.runs() {
             let request = request(topic, &batches[random.place(batches.len())]);
             let _ = connection.stream().write_all(&request);
+            if wait == Wait::InTurn {
+                self.await_turn(connection.stream());
+            }
             match connection.receive_produce(9) {
                 Ok((_, responses)) => assert!(codes.contains(&responses[0].code), "{responses:?}"),
                 Err(error) => assert!(
@@ -187,6 +238,7 @@ fn stress(limit_mib: usize, store: Option<S3>) {
         is_over: AtomicBool::new(false),
         streams: Mutex::default(),
         unserved: Mutex::default(),
+        turns: AtomicUsize::new(0),
     };
     let mut client = load.connect();
     let mut send = |topic, partition, batch: &Bytes| {
@@ -208,7 +260,7 @@ fn stress(limit_mib: usize, store: Option<S3>) {
         large.iter().for_each(|batch| send(&values, 0, batch));
         store.always("PUT", Some(Fault::Late));
     }
-    let valid = batches::valid();
+    let (valid, expanding) = (batches::valid(), &batches::expanding());
     let mixed = &[Codec::None, Codec::Lz4].map(|codec| {
         batch([Record::of_a(100), Record::of_random(700_000, 1)])
             .codec(codec)
@@ -246,14 +298,31 @@ fn stress(limit_mib: usize, store: Option<S3>) {
             }
         });
         for index in 0..24 {
-            scope.spawn(move || load.produce(checked, valid, &ACCEPTED, random(index)));
+            scope.spawn(move || load.produce(checked, valid, ACCEPTED, random(index)));
         }
-        for index in 0..16 {
-            scope.spawn(move || load.produce(checked, expensive, &REFUSED, random(100 + index)));
+        for index in 0..EXPANDING_PRODUCERS {
+            scope.spawn(move || {
+                load.produce(
+                    checked,
+                    expanding,
+                    (ACCEPTED.0, Wait::InTurn),
+                    random(50 + index),
+                )
+            });
+        }
+        for index in 0..BOMB_PRODUCERS {
+            scope.spawn(move || {
+                load.produce(
+                    checked,
+                    expensive,
+                    (REFUSED.0, Wait::InTurn),
+                    random(100 + index),
+                )
+            });
         }
         for index in 0..4 {
-            scope.spawn(move || load.produce(checked, large, &REFUSED, random(200 + index)));
-            scope.spawn(move || load.produce(diverted, mixed, &ACCEPTED, random(400 + index)));
+            scope.spawn(move || load.produce(checked, large, REFUSED, random(200 + index)));
+            scope.spawn(move || load.produce(diverted, mixed, ACCEPTED, random(400 + index)));
             scope.spawn(move || {
                 load.connect()
                     .stream()
@@ -279,7 +348,7 @@ fn stress(limit_mib: usize, store: Option<S3>) {
             });
         }
         for index in (0..8).filter(|_| store.is_some()) {
-            scope.spawn(move || load.produce(values, large, &ACCEPTED, random(500 + index)));
+            scope.spawn(move || load.produce(values, large, ACCEPTED, random(500 + index)));
             scope.spawn(move || {
                 load.consume(
                     values,

@@ -1,0 +1,48 @@
+# Runs `make stress` with new seeds every week. The summary at the end of the log names the seed of each step.
+name: stress
+
+on:
+  schedule:
+    - cron: "17 3 * * 1"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  stress:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    # The environment is that of ci.yml, whose caches this workflow restores.
+    container:
+      image: rust:1.95-bookworm
+      options: --init --shm-size 1g
+    env:
+      CARGO_INCREMENTAL: "0"
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - name: Install the toolchains
+        run: |
+          git config --global --add safe.directory "$GITHUB_WORKSPACE"
+          apt-get update
+          apt-get install -y --no-install-recommends default-jdk-headless maven python3-venv zstd
+      - uses: actions/setup-go@v6
+        with:
+          go-version-file: tests/clients/go/go.mod
+          cache: false
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 20
+      - uses: Swatinem/rust-cache@v2
+        with:
+          shared-key: ci
+          save-if: false
+      - name: Cache brokers, clients and tools
+        uses: actions/cache/restore@v4
+        with:
+          path: .cache
+          key: tools-${{ runner.arch }}-${{ hashFiles('scripts/**', 'tests/**/go.sum', 'tests/**/package-lock.json', 'tests/**/*.txt') }}
+          restore-keys: tools-${{ runner.arch }}-
+      - run: make stress

@@ -1,0 +1,38 @@
+#!/usr/bin/env bash
+# stress.sh   runs the long randomised tests. Every step runs even if an earlier one fails, and a summary follows.
+#
+# Environment: SIZEGATE_SIMULATION_RUNS (2000), SIZEGATE_STRESS_SECONDS (120) and SIZEGATE_MODEL_ROUNDS (12) set the lengths.
+# SIZEGATE_SIMULATION_SEED, SIZEGATE_STRESS_SEED and SIZEGATE_MODEL_SEED repeat a run; they default to the current time.
+set -euo pipefail
+cd "$(dirname "$0")/../.."
+# shellcheck source=scripts/lib.sh
+. scripts/lib.sh
+need_rust
+scripts/install/setup-tests.sh
+cargo test --locked --workspace --no-run
+
+now=$(date +%s)
+export SIZEGATE_SIMULATION_SEED=${SIZEGATE_SIMULATION_SEED:-$now} SIZEGATE_SIMULATION_RUNS=${SIZEGATE_SIMULATION_RUNS:-2000}
+export SIZEGATE_STRESS_SEED=${SIZEGATE_STRESS_SEED:-$now} SIZEGATE_STRESS_SECONDS=${SIZEGATE_STRESS_SECONDS:-120}
+export SIZEGATE_MODEL_SEED=${SIZEGATE_MODEL_SEED:-$now} SIZEGATE_MODEL_ROUNDS=${SIZEGATE_MODEL_ROUNDS:-12}
+summary=() status=0
+
+# step NAME CARGO_TEST_ARGUMENTS...
+step() {
+  local started=$SECONDS verdict=ok
+  printf '\n== %s\n' "$1"
+  cargo test --locked --workspace --no-fail-fast "${@:2}" </dev/null || verdict=FAILED status=1
+  summary+=("$(printf '%-7s %5d s  %s' $verdict $((SECONDS - started)) "$1")")
+}
+
+step "simulation, seed $SIZEGATE_SIMULATION_SEED" --lib -- --nocapture simulation::generated::
+step "rules under concurrent changes" --test e2e -- --nocapture invariants::stress::
+for workers in 0 64; do
+  SIZEGATE_STRESS_WORKERS=$workers step "memory limits, ${workers/#0/default} workers, seed $SIZEGATE_STRESS_SEED" \
+    --test e2e -- --nocapture --test-threads 1 memory::stress::
+done
+step "claim check life cycle, seed $SIZEGATE_MODEL_SEED" --test e2e -- --nocapture claim::delivery::lifecycle::
+
+printf '\n== Summary\n'
+printf '%s\n' "${summary[@]}"
+exit $status
