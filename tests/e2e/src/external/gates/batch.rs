@@ -86,10 +86,7 @@ fn a_batch_one_byte_over_is_refused_and_its_neighbours_are_stored_byte_for_byte(
             let mut connection = Connection::open(sizegate.bootstrap());
             if acks == 0 {
                 connection.send_produce(version, acks, &sent);
-                assert!(
-                    connection.is_closed_within(PATIENCE),
-                    "v{version}: closing is the only answer"
-                );
+                connection.api_versions("still-open", "1");
                 continue;
             }
             let responses = connection.produce(version, acks, &sent);

@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kafka_protocol::messages::{ProduceResponse, ResponseHeader};
 use kafka_protocol::protocol::{Decodable, HeaderVersion};
+use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::wire::produce::{PartitionEntry, ProduceLayout};
 use sizegate_test_support::client::responses;
 use sizegate_test_support::{Connection, ErrorKind, Kafka, Response, Sizegate, Topic, lock};
@@ -180,10 +181,11 @@ impl Ways {
         }
         let refusals = self.sizegate.get("/api/v1/refusals?limit=1000").1;
         let is_reported = |entry: &PartitionEntry| {
-            let bytes = format!(
-                "batch_bytes={}",
-                entry.records.as_ref().map_or(0, ExactSizeIterator::len)
-            );
+            let records = &frame[entry.records.clone().unwrap_or_default()];
+            let Ok(header) = BatchHeader::read(records) else {
+                return false;
+            };
+            let bytes = format!("batch_bytes={}", header.wire_bytes());
             let mut texts = refusals.split("sizegate refused ");
             texts.any(|text| {
                 text.contains(&bytes) && topics.iter().any(|topic| text.starts_with(&topic.name))

@@ -150,7 +150,7 @@ impl Scene {
                 name: "over a rule, acks=0",
                 send: Box::new(without_acks),
                 unauthorized: None,
-                authorized: Some(CLOSED),
+                authorized: None,
             },
         ]
     }
