@@ -204,7 +204,7 @@ limits:
       # Matches the `client.id`.
       #client_ids: ["checkout-*"]
       # Matches the user name (PLAIN, SCRAM) or token subject (OAUTHBEARER) of a login that the broker has accepted, or
-      # else the subject of a verified client certificate, such as `CN=billing,O=Example`. Omit `User:`.
+      # else the subject of a verified client certificate, such as `CN=billing,O=Example`. The prefix `User:` is optional.
       #principals: ["billing"]
       # Matches the library name and version that the client reports, such as `apache-kafka-java/4.3.0`.
       #software: ["apache-kafka-java/*"]
@@ -281,7 +281,8 @@ limits:
       # The side topic, which must exist. `{topic}` stands for the record's topic.
       #topic: "{topic}.oversized"
     # The error code of this rule's refusals. `auto` uses `MESSAGE_TOO_LARGE (10)` for sizes, `POLICY_VIOLATION (44)`
-    # for the `codec` gate, and `INVALID_RECORD (87)` when a client would otherwise resend the batch indefinitely.
+    # for the `codec` gate, and `INVALID_RECORD (87)` when a client would otherwise resend the batch indefinitely,
+    # or return from `flush()` before it notices the failure.
     #error_code: auto
     # Advice for the producer's owner. Every refusal message of this rule includes it.
     #remedy: "Put the note in the object store: https://wiki.example/notes"

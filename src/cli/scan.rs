@@ -112,10 +112,7 @@ pub fn run(args: ScanArgs) -> ExitCode {
         gaps.extend(args.topic.iter().filter(is_unread).map(|topic| {
             format!("the limits of topic {topic} could not be read, so they were not checked")
         }));
-        let families = suggest::Memberships::of(
-            shared.policy.load().families(),
-            config.families.headroom_bytes,
-        );
+        let families = suggest::Memberships::of(shared.policy.load().families());
         Ok((tallies, gaps, families))
     });
     let (tallies, gaps, families) = match scanned {

@@ -35,7 +35,7 @@ Examples:
   sizegate suggest --from metrics.txt --topic orders --keep p99.9 --margin 50
 
 The command never suggests a record limit below 16 KiB or a batch limit below 1 MiB, and it skips internal topics. \
-Retry and dead-letter topics get at least the limits of their main topic plus families.headroom. \
+Retry and dead-letter topics get no rule, because it could block a dead letter. \
 The broker addresses in the output come from the running proxy. If they are unavailable, as with a metrics file, the \
 output has a marked placeholder.
 
@@ -120,8 +120,7 @@ fn suggested(args: &SuggestArgs) -> Result<String, String> {
     }
     let config = source::config(&args.from, token.as_ref().map(|token| &token.secret));
     let brokers = config.as_ref().and_then(source::brokers);
-    let headroom_bytes = config.as_ref().and_then(source::headroom_bytes);
-    let families = Memberships::new(exposition::family_pairs(&text), headroom_bytes);
+    let families = Memberships::new(exposition::family_pairs(&text));
     let found = suggest_all(args, topics, families, has_other, brokers.as_deref());
     Ok(match args.output {
         RulesFormat::Yaml => found.yaml,
@@ -183,20 +182,19 @@ fn suggest_all(
     let is_wanted = |name: &String| args.topic.is_empty() || args.topic.contains(name);
     let skipped: Vec<String> = skipped.into_keys().filter(is_wanted).collect();
     let own_limits = |(name, measured): (&String, &MeasuredTopic)| {
-        let mut target = target;
-        // A member's few records must fit too, and its main topic's measurements keep the limit from being too low.
-        if families.mains_of(name).next().is_some() {
-            target.min_measured = 1.0;
-        }
-        (name.clone(), limits::suggest(measured, &target))
+        let limits = match families.mains_of(name).next() {
+            Some(_) => families::withheld(measured),
+            None => limits::suggest(measured, &target),
+        };
+        (name.clone(), limits)
     };
-    let mut limits: BTreeMap<_, _> = ours.iter().map(own_limits).collect();
-    families.fit(&mut limits, &ours);
+    let limits: BTreeMap<_, _> = ours.iter().map(own_limits).collect();
     let found = |(name, limits): (String, TopicLimits)| {
         let measured = ours.get(&name).filter(|_| is_wanted(&name))?;
         let found = TopicSuggestions {
             limits,
-            gain: offload::gain(&measured.record, target.min_measured),
+            gain: offload::gain(&measured.record, target.min_measured)
+                .filter(|_| families.mains_of(&name).next().is_none()),
             excluded: measured.excluded,
             mains: families.mains_of(&name).cloned().collect(),
         };
@@ -204,14 +202,7 @@ fn suggest_all(
     };
     let found: BTreeMap<_, _> = limits.into_iter().filter_map(found).collect();
     Suggested {
-        yaml: render::yaml(
-            args,
-            &found,
-            &skipped,
-            has_other,
-            brokers,
-            families.headroom_bytes,
-        ),
+        yaml: render::yaml(args, &found, &skipped, has_other, brokers),
         json: render::to_json(args, &found, &skipped),
     }
 }

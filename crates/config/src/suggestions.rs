@@ -32,6 +32,15 @@ pub(crate) fn unknown_key_message(
     } else {
         format!("in this section: {allowed}")
     };
+    // YAML reads `{record_bytes: 300,095}` as two entries.
+    if key.starts_with(|c: char| c.is_ascii_digit()) {
+        return "unknown key; a comma ends a value inside braces, so write decimals with a point (`1.5`) and group digits with \
+                underscores (`1_000_000`)"
+            .to_owned();
+    }
+    if key == "mode" && fields.contains(&"action") {
+        return "unknown key; write `action: observe` to observe one rule, or set `mode` at the top level for all".to_owned();
+    }
     if let Some(near) = equivalent(key, fields).or_else(|| nearest(key, fields.iter().copied())) {
         return format!("unknown key; did you mean `{near}`? Keys allowed {allowed}");
     }

@@ -111,16 +111,16 @@ impl ClientMatchers {
 
 impl Matcher {
     fn compile(clients: &Clients) -> Result<Self, String> {
-        let set = |patterns: &[NamePattern]| match patterns {
+        let set = |patterns: &[NamePattern], to_regex: fn(&NamePattern) -> String| match patterns {
             [] => Ok(None),
-            patterns => RegexSet::new(patterns.iter().map(NamePattern::to_regex))
+            patterns => RegexSet::new(patterns.iter().map(to_regex))
                 .map(Some)
                 .map_err(|error| error.to_string()),
         };
         Ok(Self {
-            client_ids: set(&clients.client_ids)?,
-            principals: set(&clients.principals)?,
-            software: set(&clients.software)?,
+            client_ids: set(&clients.client_ids, NamePattern::to_regex)?,
+            principals: set(&clients.principals, principal_regex)?,
+            software: set(&clients.software, NamePattern::to_regex)?,
         })
     }
 
@@ -134,6 +134,15 @@ impl Matcher {
             && matches_name(&self.principals, client.principal)
             && matches_name(&self.software, client.software)
     }
+}
+
+/// Returns the regular expression for a principal. Kafka's ACLs write `User:bob` for the name `bob`, so that prefix is optional.
+fn principal_regex(pattern: &NamePattern) -> String {
+    ["(?:", "^", "|"]
+        .iter()
+        .fold(pattern.to_regex(), |regex, start| {
+            regex.replace(&format!("{start}User:"), &format!("{start}(?:User:)?"))
+        })
 }
 
 #[cfg(test)]
@@ -163,6 +172,37 @@ mod tests {
             let rules = policy.rules_for_some_clients(topic);
             let names: Vec<&str> = rules.map(|rule| rule.name.as_str()).collect();
             assert_eq!(names, expected, "{topic}");
+        }
+    }
+
+    #[test]
+    fn a_principal_may_be_written_as_in_kafkas_acls() {
+        for pattern in [
+            "User:bob",
+            "User:b*",
+            "/User:b.b/",
+            "/User:eve|User:bob/",
+            "/(?:User:bob)/",
+        ] {
+            let policy = policy(&format!(
+                "- {{name: r, topics: [t], clients: {{principals: ['{pattern}']}}}}\n"
+            ));
+            for (principal, matches) in [
+                ("bob", true),
+                ("User:bob", true),
+                ("alice", false),
+                ("", false),
+            ] {
+                let client = policy.client_rules(Client {
+                    principal: Some(principal),
+                    ..Client::default()
+                });
+                assert_eq!(
+                    policy.rule_for_client("t", &client).is_some(),
+                    matches,
+                    "{pattern} {principal}"
+                );
+            }
         }
     }
 

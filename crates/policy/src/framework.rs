@@ -22,6 +22,8 @@ labelled! {
         RestProxy = "rest-proxy",
         /// The producer of Debezium's schema history, which ignores the connector's producer settings.
         DebeziumHistory = "debezium-schema-history",
+        /// Spark's Kafka sink, which ignores producer settings without its prefix.
+        Spark = "spark",
     }
 }
 
@@ -72,10 +74,11 @@ impl Framework {
             Self::Streams | Self::RestProxy => "producer.",
             Self::Spring => "spring.kafka.producer.properties.",
             Self::DebeziumHistory => HISTORY_PREFIX,
+            Self::Spark => "kafka.",
         }
     }
 
-    /// Recognises a framework by its client id. Spring, Debezium and the REST Proxy cannot be recognised, because the
+    /// Recognises a framework by its client id. Spring, Debezium, Spark and the REST Proxy cannot be recognised, because the
     /// user chooses their client ids.
     ///
     /// Connect: `connector-producer-NAME-TASK`, `connector-dlq-producer-NAME-TASK` (`Worker`, `ConnectorTaskId`).
@@ -123,6 +126,7 @@ impl Framework {
             Self::DebeziumHistory => format!(
                 "For Debezium's schema history, set {HISTORY_PREFIX}{setting} in the connector's configuration"
             ),
+            Self::Spark => format!("In Spark, set the writer's option kafka.{setting}"),
             Self::RestProxy => {
                 format!("In the REST Proxy, set producer.{setting} in kafka-rest.properties")
             }

@@ -41,6 +41,7 @@ pub mod explain;
 pub mod families;
 pub mod findings;
 mod framework;
+pub mod java;
 mod library;
 pub mod lifetime;
 mod linger;
@@ -64,8 +65,8 @@ pub use linger::{LingerDetector, LingerSuspect, RequestArrival, SentBatch};
 pub use loops::{LoopDetector, ResendKey};
 pub use refusal::{
     Enforcement, MEMORY_LIMIT, Refusal, TopicPartition, collateral_records, describe_batch,
-    describe_cost, describe_other_limits, is_diverting_advisable, is_record_at_fault,
-    too_large_to_offload,
+    describe_cost, describe_loss, describe_other_limits, is_diverting_advisable,
+    is_record_at_fault, too_large_to_offload,
 };
 pub use rules::{
     ClaimRules, LearnedBatchLimit, MemberBound, OffloadPolicy, Policy, TicketRule, TopicPolicy,
@@ -78,3 +79,7 @@ pub use stuck::{
 };
 pub use topic_config::{ConfigChange, ConfigOp, ConfigRequestKind, ConfigValue, GovernedKey};
 pub use violation::{BatchFacts, Violation};
+
+/// The explanation for a batch that exceeds only a limit which its topic inherits.
+pub const EXEMPT_MEMBER: &str =
+    "A family member accepts records above the limits that it inherits, so no change is needed.";

@@ -8,6 +8,8 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
+use crate::java::{SOFTWARE_NAME, apache_version};
+
 /// The identity of a batch, used to recognise a resend.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ResendKey {
@@ -50,21 +52,14 @@ impl LoopDetector {
 
     /// Returns whether the client is a Java client older than 4.2, which splits a batch into an identical one.
     pub fn is_old_java(software_name: &str, software_version: &str) -> bool {
-        let mut parts = software_version
-            .split('.')
-            .map(|part| part.parse::<u32>().unwrap_or(0));
-        let version = (parts.next().unwrap_or(0), parts.next().unwrap_or(0));
-        software_name == JAVA && version < (4, 2)
+        apache_version(software_name, software_version).is_some_and(|version| version < (4, 2, 0))
     }
 
     /// Returns whether the client is a Java client of any version.
     pub fn is_java(software_name: &str) -> bool {
-        software_name == JAVA
+        software_name == SOFTWARE_NAME
     }
 }
-
-/// The software name of the Java client (KIP-511).
-const JAVA: &str = "apache-kafka-java";
 
 #[cfg(test)]
 mod tests {

@@ -215,8 +215,21 @@ impl Policy {
     /// Resolves a topic's policy for a client, including the topic's families.
     pub fn for_client(&self, topic: &str, client: &ClientRules) -> TopicPolicy {
         let (name, topic) = (topic, policy_name(topic));
-        let mut policy = self.base_policy_for(topic, client);
+        let base = self.base_policy_for(topic, client);
+        let has_inherited =
+            base.is_exempt && base.configured().any(|limit| limit.gate != Gate::Ratio);
+        let inherited = has_inherited.then(|| TopicPolicy {
+            action: Action::Observe,
+            offload: None,
+            side_topic: None,
+            ..base.clone()
+        });
+        let mut policy = base.without_inherited_limits();
         self.lower_for_members(topic, &mut policy);
+        policy.inherited = inherited.map(|mut inherited| {
+            self.lower_for_members(topic, &mut inherited);
+            Box::new(inherited)
+        });
         // The test records of a scratch topic must not reach a real side topic.
         let template = policy.side_topic.take().filter(|_| name == topic);
         policy.side_topic = template
@@ -293,6 +306,8 @@ impl Policy {
             near_limit: self.near_limit,
             members: Vec::new(),
             codecs: None,
+            is_exempt: false,
+            inherited: None,
         }
     }
 }

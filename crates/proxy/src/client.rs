@@ -27,6 +27,13 @@ pub struct ClientInfo {
 }
 
 impl ClientInfo {
+    /// Returns whether the client is a Java client whose `flush()` can miss the failure of a batch that it has split.
+    pub(crate) fn flushes_early(&self) -> bool {
+        let software = self.software.as_ref();
+        software.is_some_and(|software| {
+            sizegate_policy::java::flushes_early(&software.name, &software.version)
+        })
+    }
     /// Returns the client id, or an empty string if the client sent none.
     pub(crate) fn client_id_text(&self) -> &str {
         self.client_id.as_deref().unwrap_or_default()

@@ -46,6 +46,8 @@ pub(crate) struct TopicHandle {
     pub name: Arc<str>,
     /// The configured policy for this topic and client.
     pub policy: TopicPolicy,
+    /// The same topic under [`TopicPolicy::inherited`].
+    pub inherited: Option<Arc<Self>>,
     /// The topic's counters.
     pub metrics: Arc<TopicMetrics>,
     /// The [`TopicMetrics::epoch`] at which `metrics` was resolved.
@@ -88,6 +90,9 @@ impl TopicHandle {
             size_of::<Self>(),
             self.name.len(),
             self.policy.remembered_bytes(),
+            self.inherited
+                .as_ref()
+                .map_or(0, |handle| handle.memory_bytes()),
             self.members.len().saturating_mul(member_bytes),
         ])
     }
@@ -177,12 +182,13 @@ impl TopicHandle {
         self.policy.inherits && (self.known.is_none() || !self.was_looked_up.load(Relaxed))
     }
 
-    /// Returns whether a batch's header can be enough for its verdict: the topic needs no lookup, codec check,
+    /// Returns whether a batch's header can be enough for its verdict: the topic needs no lookup, codec check, inherited limit,
     /// offloading or ticket verification.
     pub(crate) fn allows_fast_path(&self) -> bool {
         self.known.is_some()
             && !self.needs_lookup()
             && self.policy.codecs.is_none()
+            && self.inherited.is_none()
             && self.policy.offload.is_none()
             && !self.verifies_tickets
     }
@@ -461,27 +467,35 @@ impl TopicCache {
         );
         let node = self.node_id.and_then(|id| shared.cluster.node(id));
         let members = policy.members.iter();
-        let members = members.map(|bound| shared.cluster.topic(&bound.topic));
+        let members: Box<[_]> = members
+            .map(|bound| shared.cluster.topic(&bound.topic))
+            .collect();
         let is_read = known
             .as_ref()
             .is_some_and(|known| known.limits_age().is_some())
             && node.as_ref().is_none_or(|node| node.is_read());
         let generation = shared.ticket_generation();
         let holds_tickets = shared.holds_tickets(name);
-        Arc::new(TopicHandle {
+        let handle = |policy: TopicPolicy, inherited| TopicHandle {
             verifies_tickets: verifies_produced(&policy, holds_tickets),
             redemption: Redemption::of(&policy, holds_tickets),
             without_tickets_at: (policy.tickets.is_some() && !holds_tickets).then_some(generation),
             name: name.into(),
-            members: members.collect(),
+            members: members.clone(),
             policy,
-            metrics,
+            inherited,
+            metrics: Arc::clone(&metrics),
             metrics_epoch,
-            known,
-            node,
+            known: known.clone(),
+            node: node.clone(),
             node_id: self.node_id,
             was_looked_up: AtomicBool::new(is_read),
-        })
+        };
+        let inherited = policy.inherited.as_deref().map(|policy| TopicHandle {
+            verifies_tickets: false,
+            ..handle(policy.clone(), None)
+        });
+        Arc::new(handle(policy, inherited.map(Arc::new)))
     }
 }
 

@@ -55,10 +55,10 @@ export function byHarm(a, b) {
  * @returns {string}
  */
 export function cost(group) {
-  const [failed, stops] = group.is_observed ? ["would have failed", "would stop"] : ["failed", "stops"];
+  const [failed, fails] = group.is_observed ? ["would have failed", "would fail"] : ["failed", "fails"];
   return [
     group.diverted_records && `${count(group.diverted_records, "record")} diverted to the side topic`,
     group.collateral_records && `${count(group.collateral_records, "other record")} ${failed} too`,
-    group.producer_stops && `this producer ${stops} after a refusal, so the counts are a lower bound`,
+    group.producer_stops && `this producer also ${fails} later records, so the counts are a lower bound`,
   ].filter(Boolean).join("; ");
 }

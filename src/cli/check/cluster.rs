@@ -42,6 +42,11 @@ pub(super) fn run(config: &Config, fail_on: FailOn, output: Format) -> ExitCode 
         findings.sort_by_key(|finding| (finding.severity, finding.rule));
         let ignored = acknowledge(&mut findings, &config.ignore);
         let mut advice = advice(config, &ignored);
+        advice.extend(super::families::exemption_advice(
+            config,
+            &comparison.policy,
+        ));
+        let exempt = super::families::exempt_topics(&comparison.policy);
         advice.extend(tickets.notes);
         advice.extend(comparison.side_topic_notes());
         advice.extend(
@@ -50,9 +55,9 @@ pub(super) fn run(config: &Config, fail_on: FailOn, output: Format) -> ExitCode 
                 .iter()
                 .map(|what| format!("not checked: {what}")),
         );
-        Ok((findings, ignored, advice, facts))
+        Ok((findings, ignored, advice, exempt, facts))
     });
-    let (findings, ignored, advice, facts) = match found {
+    let (findings, ignored, advice, exempt, facts) = match found {
         Ok(found) => found,
         Err(error) => {
             let text = format!("the cluster could not be read: {error}");
@@ -76,9 +81,9 @@ pub(super) fn run(config: &Config, fail_on: FailOn, output: Format) -> ExitCode 
         FINE
     };
     match output {
-        Format::Table => print(&text(&advice, &facts, &findings, &ignored)),
+        Format::Table => print(&text(&advice, &exempt, &facts, &findings, &ignored)),
         Format::Json => {
-            let found = as_json(&advice, &facts, &findings, &ignored, exit);
+            let found = as_json(&advice, &exempt, &facts, &findings, &ignored, exit);
             print(&format!("{found:#}\n"));
         }
     }
@@ -106,6 +111,7 @@ fn names(config: &Config) -> Vec<String> {
 
 fn as_json(
     advice: &[String],
+    exempt: &[String],
     facts: &ClusterFacts,
     findings: &[Finding],
     ignored: &[Acknowledged],
@@ -119,6 +125,7 @@ fn as_json(
         "cluster": {"brokers": brokers, "topics": facts.topics.len()},
         "findings": findings,
         "ignored": ignored,
+        "exempt_topics": exempt,
         "unseen": facts.unseen,
     })
 }
@@ -159,6 +166,7 @@ fn advice(config: &Config, ignored: &[Acknowledged]) -> Vec<String> {
 
 fn text(
     advice: &[String],
+    exempt: &[String],
     facts: &ClusterFacts,
     findings: &[Finding],
     ignored: &[Acknowledged],
@@ -179,6 +187,13 @@ fn text(
             .iter()
             .map(|advice| paragraph("advice: ", advice) + "\n"),
     );
+    if !exempt.is_empty() {
+        let list = format!(
+            "these family members report the size limits that they inherit, but do not enforce them: {}",
+            exempt.join(" ")
+        );
+        text += &(paragraph("exempt: ", &list) + "\n");
+    }
     text.extend(facts.unseen.iter().map(|fact| describe_unread(fact) + "\n"));
     let gaps = if facts.unseen.is_empty() && facts.omitted.is_empty() {
         ""

@@ -1,28 +1,26 @@
-//! Reports the configured limits that a family keeps from taking effect.
+//! Reports the configured limits that a family keeps from taking effect, and those that can block a dead letter.
 //!
 //! The limits come from the proxy's own policy. Without a cluster, a glob stands for the topics that it matches.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use sizegate_config::families::{Family, TopicIndex};
-use sizegate_config::{Config, MAIN, TopicPattern, size_text};
+use sizegate_config::{Config, ConfiguredLimit, FamilyConfig, MAIN, TopicPattern, size_text};
 use sizegate_policy::{Limit, MemberLimit, Policy, TopicPolicy};
-use sizegate_protocol::vocabulary::{Gate, LIMITS};
+use sizegate_protocol::vocabulary::{Action, Gate, LIMITS};
 
 /// The longest chain of families that is followed. The work grows with the cube of a chain's length.
 const MAX_HOPS: usize = 16;
 
 /// Returns one sentence for each limit that a family lowers or cannot apply.
 pub(super) fn advice(config: &Config) -> Vec<String> {
-    if config.families.members.is_empty() {
-        return Vec::new();
-    }
-    let policy = Policy::compile(config).ok();
-    let Some(policy) = policy.and_then(|policy| policy.with_families_among(&named_topics(config)))
-    else {
+    let Ok(policy) = Policy::compile(config) else {
         return Vec::new();
     };
+    let policy = policy
+        .with_families_among(&named_topics(config))
+        .unwrap_or(policy);
     if has_long_chain(&policy) {
         return vec![format!(
             "the families form a cycle or a chain of more than {MAX_HOPS} topics, so the limits in effect are not listed"
@@ -37,7 +35,65 @@ pub(super) fn advice(config: &Config) -> Vec<String> {
             ]
             .concat()
         })
+        .chain(exemption_advice(config, &policy))
         .collect()
+}
+
+/// Returns the members that do not enforce the size limits which they inherit.
+pub(super) fn exempt_topics(policy: &Policy) -> Vec<String> {
+    let members = policy.families().all().iter().flat_map(Family::enforced);
+    let members: BTreeSet<&str> = members.map(|member| &*member.topic).collect();
+    let exempt = members
+        .into_iter()
+        .filter(|topic| policy.for_topic(topic).inherited.is_some());
+    exempt.map(str::to_owned).collect()
+}
+
+/// Returns advice on a family that exempts too many topics, and on rules that end the exemption.
+pub(super) fn exemption_advice(config: &Config, policy: &Policy) -> Vec<String> {
+    let is_for_every_topic = |family: &&FamilyConfig| {
+        family.enforce && ["*", "/.*/", "/.+/"].contains(&&*family.main.text())
+    };
+    let wide = config.families.members.iter().find(is_for_every_topic).map(|family| {
+        format!(
+            "the family with `main: \"{}\"` exempts the retry and dead-letter topics of every topic from the size limits that \
+             they inherit, so a producer can avoid a limit by choosing such a name; list the main topics instead",
+            family.main.text()
+        )
+    });
+    let mut by_rule = BTreeMap::new();
+    for family in policy.families().all() {
+        for member in &family.members {
+            if let Some(rule) = policy.rule_for(&member.topic)
+                && let Some(bytes) = rule.limits.record_bytes.and_then(ConfiguredLimit::number)
+                && matches!(
+                    rule.action,
+                    Action::Reject | Action::Divert | Action::Redeem
+                )
+                && policy
+                    .rule_for(&family.main)
+                    .is_none_or(|main| main.name != rule.name)
+                && !policy.base_policy(&member.topic).is_exempt
+            {
+                let declare = if family.enforces(member) {
+                    ""
+                } else {
+                    " and declare the family in families.members"
+                };
+                by_rule.entry(&rule.name).or_insert_with(|| {
+                    format!(
+                        "rule `{}` gives the family member `{}` its own record_bytes of {}, which blocks the dead letter of any \
+                         larger record that `{}` already holds; remove the member from that rule{declare}",
+                        rule.name,
+                        member.topic,
+                        size_text(bytes),
+                        family.main
+                    )
+                });
+            }
+        }
+    }
+    wide.into_iter().chain(by_rule.into_values()).collect()
 }
 
 /// Returns whether a record can pass through more than [`MAX_HOPS`] families.
@@ -125,7 +181,7 @@ fn lowered(policy: &Policy, main: &str) -> Vec<String> {
 fn used_up(policy: &Policy, main: &str) -> Vec<String> {
     let mut advice = Vec::new();
     for reached in policy.reachable_members(main, Family::enforces) {
-        let own = policy.base_policy(&reached.member.topic);
+        let own = policy.member_policy(&reached.member.topic);
         let growing = limits(&own).filter(|limit| limit.gate != Gate::Ratio && limit.gate.grows());
         advice.extend(growing.filter(|limit| limit.value <= reached.headroom_bytes).map(|limit| {
             format!(

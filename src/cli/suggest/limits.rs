@@ -61,22 +61,13 @@ pub(super) enum WithheldReason {
     Compressed,
     /// Tickets were measured instead of the original values.
     Offloaded,
-    /// The topic receives the failed records of a main topic that gets no such limit.
-    MainTopic,
-}
-
-/// The reason why a limit is higher than the topic's measured sizes require.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Floor {
-    /// The topic receives the failed records of a main topic.
-    MainTopic,
-    /// Producers already exceed the current limits.
-    CurrentLimit,
+    /// The topic receives the failed records of a main topic, which it must never refuse.
+    FamilyMember,
 }
 
 impl Proposal {
-    /// Raises a proposed limit to at least `bytes`.
-    pub(super) fn raise(&mut self, bytes: u64, histogram: &Histogram, floor: Floor) {
+    /// Raises a proposed limit to the current limit of `bytes`.
+    fn raise(&mut self, bytes: u64, histogram: &Histogram) {
         let Self::Limit(found) = self else {
             return;
         };
@@ -84,7 +75,7 @@ impl Proposal {
         if found.bytes < bytes {
             found.bytes = bytes;
             found.refuses = refused(histogram, bytes);
-            found.floor = Some(floor);
+            found.is_current = true;
         }
     }
 }
@@ -102,8 +93,8 @@ pub(super) struct Suggestion {
     pub tighter: Option<(u64, f64)>,
     /// The upper bound on unmeasured sizes, if it raised the limit.
     pub raised_for: Option<u64>,
-    /// Any other reason why the limit was raised.
-    pub floor: Option<Floor>,
+    /// Whether the limit was raised to the current one, because producers already exceed that.
+    pub is_current: bool,
 }
 
 /// The options that determine how much traffic a limit must accept.
@@ -160,7 +151,7 @@ pub(super) fn suggest(measured: &MeasuredTopic, target: &Target) -> TopicLimits 
                 excluded.batch_limit_bytes,
             ),
         ] {
-            proposal.raise(bytes, histogram, Floor::CurrentLimit);
+            proposal.raise(bytes, histogram);
         }
     }
     limits
@@ -235,7 +226,7 @@ fn propose_limit(histogram: &Histogram, target: &Target, floor: u64, inherits: b
         refuses: refused(histogram, bytes),
         tighter,
         raised_for: None,
-        floor: None,
+        is_current: false,
     })
 }
 
@@ -348,7 +339,7 @@ mod tests {
                 refuses: 0.0,
                 tighter: Some((16_384, 10.0)),
                 raised_for: None,
-                floor: None,
+                is_current: false,
             })
         );
         let tight = Target {
@@ -363,7 +354,7 @@ mod tests {
                 refuses: 10.0,
                 tighter: None,
                 raised_for: None,
-                floor: None,
+                is_current: false,
             })
         );
     }

@@ -10,7 +10,7 @@ use sizegate_protocol::text::pluralize;
 use sizegate_protocol::vocabulary::BATCHING_BYTES;
 
 use super::exposition::Excluded;
-use super::limits::{Floor, Proposal, TopicLimits, WithheldReason};
+use super::limits::{Proposal, TopicLimits, WithheldReason};
 use super::offload::Gain;
 use super::{Keep, SuggestArgs, TopicSuggestions};
 use crate::version;
@@ -22,7 +22,6 @@ pub(super) fn yaml(
     skipped: &[String],
     has_other: bool,
     brokers: Option<&[HostPort]>,
-    headroom_bytes: u64,
 ) -> String {
     let mut out = String::new();
     let passes = match args.keep {
@@ -100,16 +99,6 @@ pub(super) fn yaml(
         let name = Value::from(name.as_str());
         line(&mut out, format_args!("  - name: {name}"));
         line(&mut out, format_args!("    topics: [{name}]"));
-        if !found.mains.is_empty() {
-            let (mains, headroom) = (one_line(&found.mains.join(", ")), size_text(headroom_bytes));
-            line(
-                &mut out,
-                format_args!(
-                    "    # receives the failed records of {mains}: keep these limits at least \
-                     {headroom} (families.headroom) higher"
-                ),
-            );
-        }
         if let Some(excluded) = describe_excluded(&found.excluded) {
             line(&mut out, format_args!("    # {excluded}"));
         }
@@ -181,10 +170,10 @@ fn entry(out: &mut String, args: &SuggestArgs, key: &str, what: &str, finding: &
                     size_text(bytes)
                 )
             });
-            let floor = match found.floor {
-                Some(Floor::MainTopic) => "; raised to fit the main topic",
-                Some(Floor::CurrentLimit) => " that were forwarded; kept at the current limit",
-                None => "",
+            let floor = if found.is_current {
+                " that were forwarded; kept at the current limit"
+            } else {
+                ""
             };
             let raised = found.raised_for.map_or(String::new(), |bytes| {
                 format!("; raised because unmeasured batches may hold up to {bytes} bytes")
@@ -313,7 +302,7 @@ impl WithheldReason {
         match self {
             Self::Compressed => "compressed_batches_unmeasured",
             Self::Offloaded => "offloaded",
-            Self::MainTopic => "main_topic_unlimited",
+            Self::FamilyMember => "family_member",
         }
     }
 
@@ -323,8 +312,9 @@ impl WithheldReason {
                 "some compressed batches were not measured and may hold records of any size. Restart the proxy with \
                  `inspection: {decode: always}` and collect traffic again, or run `sizegate scan` without --sample"
             }
-            Self::MainTopic => {
-                "the topic receives the failed records of a main topic for which no such limit is suggested"
+            Self::FamilyMember => {
+                "the topic receives the failed records of a main topic, and a limit of its own could block them. Declare \
+                 the family in families.members (docs/families.md)"
             }
             Self::Offloaded => {
                 "the topic's values are offloaded, so tickets were measured instead of what producers send"

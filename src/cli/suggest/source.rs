@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use serde_json::Value;
-use sizegate_config::{HostPort, Secret, parse_size_or_zero, size_text};
+use sizegate_config::{HostPort, Secret, size_text};
 use sizegate_net::http::{Get, Scheme, Server};
 
 /// The longest time that a proxy may stay silent.
@@ -169,11 +169,6 @@ pub(super) fn config(from: &str, token: Option<&Secret>) -> Option<Value> {
         .ok()
         .filter(|response| response.status == 200)?;
     serde_json::from_str(&response.body).ok()
-}
-
-/// Returns `families.headroom` from a proxy's configuration.
-pub(super) fn headroom_bytes(config: &Value) -> Option<u64> {
-    parse_size_or_zero(config.pointer("/families/headroom")?.as_str()?).ok()
 }
 
 /// Returns the bootstrap servers from a proxy's configuration.

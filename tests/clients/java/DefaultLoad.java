@@ -6,7 +6,8 @@ import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
 
 /**
- * Sends small records with the producer's default settings and prints how many failed.
+ * Sends small records with the producer's default settings and prints how many failed, and how many were
+ * unanswered when {@code flush()} returned.
  *
  * <p>{@code bootstrap= topic= records= bytes= [large=INDEX,INDEX large_bytes=]}. Each value starts with its index
  * in eight digits.
@@ -15,6 +16,8 @@ public final class DefaultLoad {
     public static void main(String[] args) {
         Cli cli = new Cli(args);
         AtomicInteger failed = new AtomicInteger();
+        AtomicInteger unanswered = new AtomicInteger(cli.getInt("records", 1));
+        int unansweredAtFlush;
         List<String> large = List.of(cli.get("large", "").split(","));
         try (var producer = new KafkaProducer<>(cli.client(), new ByteArraySerializer(), new ByteArraySerializer())) {
             for (int i = 0; i < cli.getInt("records", 1); i++) {
@@ -25,9 +28,12 @@ public final class DefaultLoad {
                     if (failure != null) {
                         failed.incrementAndGet();
                     }
+                    unanswered.decrementAndGet();
                 });
             }
+            producer.flush();
+            unansweredAtFlush = unanswered.get();
         }
-        Cli.line("failed", failed.get());
+        Cli.line("failed", failed.get(), "unanswered_at_flush", unansweredAtFlush);
     }
 }

@@ -89,6 +89,25 @@ fn a_bootstrap_server_is_a_loop_only_if_its_mapped_address_is_the_proxy() {
 }
 
 #[test]
+fn a_family_for_every_topic_and_a_members_own_record_limit_cause_advice() {
+    let advice = |main: &str, rule_topics: &str| {
+        let yaml = format!(
+            "cluster: {{bootstrap_servers: ['localhost:9092']}}\n\
+             rules: [{{name: r, topics: [{rule_topics}], limits: {{record_bytes: 512KiB}}}}]\n\
+             families: {{members: [{{main: '{main}', dead_letter: ['{{main}}-dlt']}}]}}"
+        );
+        let ran = sizegate(&["check", "--output", "json"], &yaml);
+        assert_eq!(ran.code, 0, "{ran:?}");
+        ran.json()["advice"].to_string()
+    };
+    assert!(advice("*", "orders").contains("list the main topics instead"));
+    assert!(advice("orders", "orders-dlt").contains("remove the member from that rule"));
+    for rule_topics in ["orders", "'orders*'"] {
+        assert_eq!(advice("orders", rule_topics), "[]");
+    }
+}
+
+#[test]
 fn socket_buffers_that_are_unbounded_or_capped_by_the_kernel_cause_a_warning() {
     let warnings = |socket_buffer: &str| {
         let yaml = format!(

@@ -208,7 +208,7 @@ fn an_unreadable_metrics_source_is_reported_with_advice() {
 }
 
 #[test]
-fn a_members_limit_covers_its_main_topics_or_is_withheld() {
+fn a_member_gets_no_rule() {
     let dir = tempfile::tempdir().unwrap();
     let mut text = histogram("record_bytes", "orders", &[(65_536, 100)]);
     for topic in [
@@ -232,9 +232,9 @@ fn a_members_limit_covers_its_main_topics_or_is_withheld() {
     let from = written(dir.path(), &text);
     for (topic, expected) in [
         ("orders", Some("128KiB")),
-        ("orders-dlt", Some("256KiB")),
-        ("parked", Some("512KiB")),
-        ("orders-retry", Some("2MiB")),
+        ("orders-dlt", None),
+        ("parked", None),
+        ("orders-retry", None),
         ("of-unmeasured", None),
         ("cycle-b", None),
     ] {

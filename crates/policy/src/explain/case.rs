@@ -80,6 +80,15 @@ impl<'a> Case<'a> {
         }
     }
 
+    /// Returns the same question under another policy.
+    pub(super) fn with_policy(&self, policy: TopicPolicy) -> Self {
+        Self {
+            client: self.client.clone(),
+            policy,
+            ..*self
+        }
+    }
+
     /// Returns the rules that match clients by a name which the question does not give.
     pub(super) fn undecided_rules(&self) -> Vec<String> {
         let is_undecided = |rule: &&Rule| {

@@ -1,4 +1,4 @@
-//! Advises `action: divert` where it is safer than changing a limit or the producer.
+//! Advises `action: divert` where it keeps a producer's other records without a change to a limit or to the producer.
 
 use sizegate_config::Decode;
 use sizegate_protocol::vocabulary::Gate;
@@ -49,7 +49,8 @@ pub(super) fn advice(rule: &str, exceptions: &[&str]) -> String {
         format!(", unless {}", exceptions.join(" or "))
     };
     format!(
-        "The safest remedy is action: divert in {rule}{unless}. The producer needs no change, and its other records are \
-         delivered. {UNTIL_REDRIVEN} sizegate check --cluster prints the command that creates the side topic."
+        "If the topic can do without this record for a while, use action: divert in {rule}{unless}. The producer needs no \
+         change, and its other records are delivered. It is told that the diverted record was delivered too. {UNTIL_REDRIVEN} \
+         sizegate check --cluster prints the command that creates the side topic."
     )
 }

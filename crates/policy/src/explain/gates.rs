@@ -16,13 +16,62 @@ use super::memory::Ceiling;
 use super::record::BATCH_HEADER_BYTES;
 use super::{EstimatedRecord, GateLimit, offloaded};
 use crate::findings::TopicFacts;
-use crate::{Limit, Size, Violation, error_code};
+use crate::{Limit, Size, TopicPolicy, Violation, error_code};
 
 /// The least and the most that sizegate's headers add to a diverted record.
 const TRAILER_BYTES: std::ops::RangeInclusive<u64> = 128..=1_152;
 
 /// Adds sizegate's checks to a prediction.
 pub(super) fn predict(case: &Case<'_>, prediction: &mut Prediction) {
+    let Some(inherited) = &case.policy.inherited else {
+        return predict_under(case, prediction);
+    };
+    let (record, first_row) = (prediction.record, prediction.rows.len());
+    let mut inheriting = case.with_policy(TopicPolicy::clone(inherited));
+    let mut observed = limit_rows(&inheriting, &record);
+    let mut unchanged = case.with_policy(case.policy.clone());
+    if case.policy.offload.is_some() && case.policy.action != Action::Observe {
+        // The inherited limits decide what is offloaded. If that cannot meet them, the batch stays unchanged if it may.
+        (inheriting.policy.action, inheriting.policy.offload) =
+            (case.policy.action, case.policy.offload.clone());
+        predict_under(&inheriting, prediction);
+        if !prediction
+            .rows
+            .iter()
+            .skip(first_row)
+            .any(|row| row.is(Refuses))
+        {
+            return;
+        }
+        prediction.rows.truncate(first_row);
+        (
+            prediction.offloaded,
+            prediction.forwarded,
+            prediction.remark,
+        ) = (None, Some(record), None);
+        if !limit_rows(case, &record).iter().any(|row| row.is(Refuses)) {
+            unchanged.policy.offload = None;
+        }
+    }
+    predict_under(&unchanged, prediction);
+    let enforced = prediction.rows.get(first_row..).unwrap_or_default();
+    if prediction.forwarded != Some(record) || enforced.iter().any(|row| row.is(Refuses)) {
+        return;
+    }
+    let is_enforced = |row: &Row| {
+        (enforced.iter())
+            .any(|other| (other.gate, other.check.limit_bytes) == (row.gate, row.check.limit_bytes))
+    };
+    observed.retain(|row| !is_enforced(row) && !row.is(Unknown));
+    observed.iter_mut().for_each(|row| row.resolve(Observes));
+    if observed.iter().any(|row| row.is(Observes)) {
+        prediction.remark = Some(crate::EXEMPT_MEMBER.to_owned());
+    }
+    prediction.rows.extend(observed);
+}
+
+/// Adds the checks of the case's policy, without the limits that it only inherits.
+fn predict_under(case: &Case<'_>, prediction: &mut Prediction) {
     let (record, policy) = (prediction.record, &case.policy);
     let mut frame = frame_row(
         case,

@@ -72,7 +72,7 @@ pub(super) fn misfits(case: &Case<'_>, prediction: &Prediction) -> Misfits {
                 too_large(Gate::Uncompressed)
             ));
         }
-        let own = policy.base_policy(member);
+        let own = policy.member_policy(member);
         let refuses = matches!(own.action, Action::Reject | Action::Divert);
         for limit in own.configured().filter(|limit| {
             refuses && limit.gate != Gate::Ratio && needed(limit.gate) > limit.value
@@ -136,7 +136,11 @@ fn close(case: &Case<'_>, (main, member): (&str, &str), gap: &Gap) -> Option<Cur
     if gap.holder == LimitOwner::Writer {
         return Some(Cure::Raise(Target::Writer(main.to_owned()), needed_bytes));
     }
-    let mut limits = own_limits(case.facts.policy, member, learned(case, member)).into_iter();
+    let mut limits = own_limits(
+        case.facts.policy.member_policy(member),
+        learned(case, member),
+    )
+    .into_iter();
     let limit = limits.find(|limit| limit.gate == gap.gate)?;
     Some(Cure::of_limit(&limit, member, needed_bytes, 1))
 }

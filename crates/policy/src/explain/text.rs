@@ -17,7 +17,7 @@ pub(super) fn verdict(case: &Case<'_>, prediction: &Prediction) -> String {
         records => format!("the batch of {}", counted(records.into(), "record")),
     };
     let mut text = if let Some(first) = prediction.refusal() {
-        refusal(prediction, first, &what)
+        refusal(case, prediction, first, &what)
     } else if let Some(row) = prediction.with(CheckOutcome::Diverts).next() {
         format!(
             "sizegate diverts {what}: it {}, so it is written to {} instead of {topic}. The producer is told that it \
@@ -68,7 +68,7 @@ fn excess(check: &Check) -> String {
     )
 }
 
-fn refusal(prediction: &Prediction, first: &Row, what: &str) -> String {
+fn refusal(case: &Case<'_>, prediction: &Prediction, first: &Row, what: &str) -> String {
     let (record, party) = (&prediction.record, party_name(first.check.by));
     let ticket = record
         .value_bytes
@@ -86,6 +86,12 @@ fn refusal(prediction: &Prediction, first: &Row, what: &str) -> String {
     );
     let _ = match first.cure {
         Some(Cure::Codec(_)) => write!(text, " The size is allowed, but {}.", first.check.note),
+        // The sizes come from an error about a whole batch, which does not show that its records are alike.
+        Some(Cure::Batches(..)) if !first.has_ticket && case.producer.skips_own_limits => write!(
+            text,
+            " This assumes {} bytes for each record, which is their average. A single one may be much larger.",
+            grouped(record.record_bytes)
+        ),
         Some(Cure::Batches(..)) if !first.has_ticket => write!(
             text,
             " No single record is too large ({} bytes each), but their batch is.",

@@ -4,7 +4,7 @@ use sizegate_protocol::batch::{BATCH_HEADER_BYTES, estimate, varint_bytes};
 use sizegate_protocol::vocabulary::{Gate, labelled};
 
 use super::MemberRecords;
-use crate::{LearnedBatchLimit, Limit, Policy};
+use crate::{LearnedBatchLimit, Limit, Policy, TopicPolicy};
 
 /// The minimum overhead of a record: one byte each for its attributes, timestamp delta and offset delta.
 const MIN_RECORD_OVERHEAD_BYTES: u64 = 3;
@@ -57,14 +57,9 @@ pub fn is_aligned(records: MemberRecords, gaps: &[Gap]) -> Option<bool> {
         .then_some(true)
 }
 
-/// Returns a topic's limits before they are lowered for its members. `learned` is its limit at the broker, which applies
-/// regardless of the configuration.
-pub(crate) fn own_limits(
-    policy: &Policy,
-    topic: &str,
-    learned: Option<LearnedBatchLimit>,
-) -> Vec<Limit> {
-    let mut own = policy.base_policy(topic);
+/// Returns the limits of a topic's [`Policy::base_policy`] or [`Policy::member_policy`]. `learned` is its limit at the broker,
+/// which applies regardless of the configuration.
+pub(crate) fn own_limits(mut own: TopicPolicy, learned: Option<LearnedBatchLimit>) -> Vec<Limit> {
     own.inherits = true;
     let inside = own.inside_limits().iter().cloned();
     own.batch_limit(learned).into_iter().chain(inside).collect()
@@ -79,8 +74,7 @@ pub fn gaps(
     learned: impl Fn(&str) -> Option<LearnedBatchLimit>,
 ) -> Vec<Gap> {
     let headroom = policy.families().headroom_bytes();
-    let limits_of = |topic: &str| own_limits(policy, topic, learned(topic));
-    let of_main = limits_of(main);
+    let of_main = own_limits(policy.base_policy(main), learned(main));
     let largest_batch = policy.largest_failed_batch(main, member);
     let main_bytes = |gate: Gate| {
         let own = of_main.iter().find(|limit| limit.gate == gate);
@@ -123,7 +117,9 @@ pub fn gaps(
         .and_then(|family| family.writer_max_bytes)
         .zip(written_bytes)
         .map(|(writer, main)| gap(Gate::Estimate, LimitOwner::Writer, Some(main), writer));
-    let own = limits_of(member).into_iter().filter_map(of_member);
+    let own = own_limits(policy.member_policy(member), learned(member))
+        .into_iter()
+        .filter_map(of_member);
     own.chain(writer_gap).collect()
 }
 

@@ -1,6 +1,9 @@
 //! Derives limits across a family: a member inherits its main topic's limits plus headroom, and a main topic's limits
 //! are lowered to what its members and their producer accept.
 //!
+//! A member reports the size limits that it inherits, but is exempt from them. Its main topic can hold larger records, such as
+//! older ones, and refusing their dead letters would only block a consumer. Inherited limits therefore lower nothing either.
+//!
 //! Invariant: only configured members of enforcing families change a limit. A member's limit that the headroom uses up
 //! changes nothing, because the main topic would refuse every record.
 
@@ -29,6 +32,11 @@ impl Policy {
     /// inherits its main topic's rule limits plus headroom, or the largest such limits if it has several main topics.
     pub fn base_policy(&self, topic: &str) -> TopicPolicy {
         self.base_policy_for(topic, &ClientRules::default())
+    }
+
+    /// Returns the part of [`Policy::base_policy`] that can refuse a dead letter.
+    pub fn member_policy(&self, topic: &str) -> TopicPolicy {
+        self.base_policy(topic).without_inherited_limits()
     }
 
     /// Like [`Policy::base_policy`], for a specific client.
@@ -75,6 +83,7 @@ impl Policy {
         };
         inherited.totals = resolve_rules.totals.iter().filter_map(larger).collect();
         inherited.set_configured(inherited.configured().cloned().collect());
+        inherited.is_exempt = true;
         inherited
     }
 
@@ -127,7 +136,7 @@ impl Policy {
             headroom_bytes,
         } in reached
         {
-            let own = self.base_policy(&member.topic);
+            let own = self.member_policy(&member.topic);
             // A member that only observes or offloads does not refuse, so its rule does not constrain the main topic.
             if self.observes() || matches!(own.action, Action::Reject | Action::Divert) {
                 for limit in own.configured() {

@@ -1,5 +1,6 @@
 //! Tests how families are resolved from the configuration and topic names, and how they affect limits.
 
+mod exemption;
 mod own_rule;
 
 use std::sync::Arc;
@@ -137,6 +138,11 @@ fn limit(policy: &TopicPolicy, gate: Gate) -> Option<(u64, LimitSource, Option<&
     Some((limit.value, limit.source, limit.name.as_deref()))
 }
 
+/// Returns the policy with a topic's limits, including those that it only reports.
+fn reported(policy: &Policy, topic: &str) -> TopicPolicy {
+    policy.for_topic(topic).for_offloading().clone()
+}
+
 const ALL_GATES: &str = "
 rules:
   - name: orders
@@ -154,7 +160,7 @@ fn a_member_without_a_rule_inherits_the_main_topics_limits_plus_headroom() {
         &format!("{ALL_GATES}families: {{members: [{{main: orders, dead_letter: [orders-dlt]}}]}}"),
         "orders orders-dlt",
     );
-    let member = enforced.for_topic("orders-dlt");
+    let member = reported(&enforced, "orders-dlt");
     let rule = |value| Some((value, LimitSource::Rule, Some("orders")));
     assert_eq!(limit(&member, Gate::Batch), rule(1088 * KIB));
     assert_eq!(limit(&member, Gate::Uncompressed), rule(2112 * KIB));
@@ -187,7 +193,7 @@ fn a_member_without_a_rule_inherits_the_main_topics_limits_plus_headroom() {
         );
         assert_eq!(limit(&detected.for_topic("orders-dlt"), Gate::Record), None);
         let is_enforced = alignment.ends_with("enforce");
-        let record = limit(&warned.for_topic("orders-dlt"), Gate::Record).is_some();
+        let record = limit(&reported(&warned, "orders-dlt"), Gate::Record).is_some();
         assert_eq!(record, is_enforced, "{alignment}");
         assert_eq!(!warned.for_topic("orders").members.is_empty(), is_enforced);
     }
@@ -202,7 +208,7 @@ fn a_member_of_several_main_topics_inherits_the_most_permissive_limit_per_gate()
 families: {members: [{main: a, dead_letter: [dlt]}, {main: b, dead_letter: [dlt]}]}",
         "a b dlt",
     );
-    let member = policy.for_topic("dlt");
+    let member = reported(&policy, "dlt");
     let rule = |value, name| Some((value, LimitSource::Rule, Some(name)));
     assert_eq!(limit(&member, Gate::Key), rule(200, "b"));
     assert_eq!(limit(&member, Gate::Value), rule(2_000, "a"));
@@ -217,7 +223,7 @@ families: {members: [{main: orders, dead_letter: [orders-dlt]}]}",
         "orders orders-dlt other",
     );
     assert_eq!(
-        limit(&policy.for_topic("orders-dlt"), Gate::Record),
+        limit(&reported(&policy, "orders-dlt"), Gate::Record),
         Some((128 * KIB, LimitSource::Rule, Some("all")))
     );
     for topic in ["orders", "other"] {
@@ -350,7 +356,7 @@ families: {headroom: 100, members: [{main: 'a*', retry: ['b*']}, {main: 'b*', re
     let circles = policy.families().cycles();
     assert_eq!(circles, [topics("a1 b1")], "one, told once");
     for topic in ["a1", "b1"] {
-        assert!(limit(&policy.for_topic(topic), Gate::Record).is_some());
+        assert!(limit(&reported(&policy, topic), Gate::Record).is_some());
     }
 }
 

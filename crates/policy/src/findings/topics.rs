@@ -106,7 +106,7 @@ fn is_set_by_rule(limit: &Limit) -> bool {
 
 /// Returns the `batch_bytes` that a rule sets for the topic.
 fn rule_batch_limit(comparison: &Comparison<'_>, topic: &TopicFacts) -> Option<Limit> {
-    let policy = comparison.policy.base_policy(&topic.name);
+    let policy = comparison.policy.member_policy(&topic.name);
     policy
         .total(Gate::Batch)
         .filter(|limit| is_set_by_rule(limit))
@@ -115,7 +115,7 @@ fn rule_batch_limit(comparison: &Comparison<'_>, topic: &TopicFacts) -> Option<L
 
 /// Returns the topic limit that the batches and records need which the topic's rule allows explicitly.
 fn needed_by_rule(comparison: &Comparison<'_>, topic: &TopicFacts) -> u64 {
-    let policy = comparison.policy.base_policy(&topic.name);
+    let policy = comparison.policy.member_policy(&topic.name);
     let of_records = policy.inside_limits().iter().filter(|limit| {
         is_set_by_rule(limit) && matches!(limit.gate, Gate::Record | Gate::Estimate | Gate::Value)
     });

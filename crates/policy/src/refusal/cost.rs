@@ -56,6 +56,30 @@ pub fn collateral_records(violation: &Violation, facts: &BatchFacts) -> u64 {
     }
 }
 
+/// Describes `collateral` lost records, without advice.
+pub fn describe_loss(
+    enforcement: Enforcement,
+    (violation, facts): (&Violation, &BatchFacts),
+    collateral: u64,
+    library: Option<Library>,
+) -> String {
+    let client = library.map_or("The client", Library::label);
+    let fails = match enforcement {
+        Enforcement::Refused => "fails",
+        _ => "would fail",
+    };
+    if collateral == 0 {
+        String::new()
+    } else if is_record_at_fault(violation, facts) {
+        format!(
+            "{client} {fails} the whole batch, including {}.",
+            counted(collateral, "other record")
+        )
+    } else {
+        format!("{client} {fails} the whole batch.")
+    }
+}
+
 /// Describes `collateral` lost records, and advises how to keep them, the safest way first. `action` is the action that
 /// would help, if there is one.
 pub fn describe_cost(
@@ -68,21 +92,14 @@ pub fn describe_cost(
     if collateral == 0 {
         return String::new();
     }
-    let client = library.map_or("The client", Library::label);
-    let fails = match enforcement {
-        Enforcement::Refused => "fails",
-        _ => "would fail",
-    };
+    let loss = describe_loss(enforcement, (violation, facts), collateral, library);
     if !is_record_at_fault(violation, facts) {
         let can_divide = action == Some(Action::Divert)
             && matches!(violation.limit.gate, Gate::Batch | Gate::Uncompressed);
         let advice = can_divide.then(|| {
             format!(" To keep it, use action: divert, which divides the batch. {UNTIL_REDRIVEN}")
         });
-        return format!(
-            "{client} {fails} the whole batch.{}",
-            advice.unwrap_or_default()
-        );
+        return format!("{loss}{}", advice.unwrap_or_default());
     }
     let limit_bytes = violation.limit.value;
     let setting = library
@@ -111,8 +128,5 @@ pub fn describe_cost(
     } else {
         format!(" To protect the other records, {}", ways.join(" Or "))
     };
-    format!(
-        "{client} {fails} the whole batch, including {}.{advice}",
-        counted(collateral, "other record")
-    )
+    format!("{loss}{advice}")
 }

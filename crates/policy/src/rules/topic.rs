@@ -53,6 +53,10 @@ pub struct TopicPolicy {
     pub members: Vec<MemberBound>,
     /// The codecs that large batches must use.
     pub codecs: Option<Arc<CodecRule>>,
+    /// The family member's inherited size limits are not enforced, because a dead letter is already in Kafka.
+    pub is_exempt: bool,
+    /// An observing policy with those limits, if this policy omits any.
+    pub inherited: Option<Box<TopicPolicy>>,
 }
 
 /// A family member whose own limit constrains its main topic.
@@ -283,6 +287,30 @@ impl TopicPolicy {
         };
     }
 
+    /// Removes the size limits that an exempt member inherits.
+    pub(crate) fn without_inherited_limits(mut self) -> Self {
+        if self.is_exempt {
+            self.totals.clear();
+            self.set_configured(Vec::new());
+        }
+        self
+    }
+
+    /// Returns whether a violation of this policy would never refuse a batch, because the topic only inherits the limit.
+    pub fn is_inherited(&self, violation: &Violation) -> bool {
+        let limit = &violation.limit;
+        let is_size = !matches!(limit.gate, Gate::Ratio | Gate::Codec | Gate::Frame);
+        self.is_exempt
+            && limit.source == LimitSource::Rule
+            && is_size
+            && !self.would_offload(violation)
+    }
+
+    /// Returns the policy whose limits decide which values are offloaded. An exempt member offloads as its main topic does.
+    pub fn for_offloading(&self) -> &Self {
+        self.inherited.as_deref().unwrap_or(self)
+    }
+
     /// Returns the smallest learned limit: the topic's own, or a member's minus headroom. `member_limit` returns a
     /// member's own limit by its index in [`TopicPolicy::members`].
     #[inline]
@@ -422,6 +450,9 @@ impl TopicPolicy {
         limits
             .saturating_add(names.sum())
             .saturating_add(members.sum())
+            .saturating_add((self.inherited.as_ref()).map_or(0, |policy| {
+                size_of::<Self>().saturating_add(policy.remembered_bytes())
+            }))
             .saturating_add(
                 self.codecs
                     .as_ref()

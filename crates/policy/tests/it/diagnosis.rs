@@ -142,6 +142,18 @@ fn a_setting_is_written_for_its_framework_and_has_a_margin() {
 }
 
 #[test]
+fn sparks_setting_has_its_prefix() {
+    let error = "ERROR TaskSetManager: Task 0 in stage 0.0 failed 1 times\n\
+                 org.apache.kafka.common.errors.RecordTooLargeException: The message is 2000088 bytes when serialized which is \
+                 larger than 1048576, which is the value of the max.request.size configuration.";
+    let found = diagnosed(error);
+    assert_eq!(
+        found.causes[0].change.as_ref().unwrap().paste,
+        "kafka.max.request.size=2359296"
+    );
+}
+
+#[test]
 fn other_text_is_not_recognised_and_absurd_numbers_are_ignored() {
     for text in ["", "java.lang.NullPointerException", "\0\u{feff}\\"] {
         assert_eq!(diagnose(text, &Question::default()), None);

@@ -19,4 +19,4 @@ mod unbuffered;
 pub(crate) use self::access::UNAUTHORIZED;
 pub(crate) use self::batch::{FIRST_BATCH_VERSION, NO_MEMORY, is_checked_for_size};
 pub(crate) use self::frame::apply_frame_limit;
-pub(crate) use self::rewrite::{divert_obstacle, judge};
+pub(crate) use self::rewrite::{Limits, divert_obstacle, judge};

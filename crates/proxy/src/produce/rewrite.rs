@@ -171,10 +171,12 @@ impl Rewriter {
         let (job, turn) = (self.job(batch), turn.lock().await);
         let (cpu, bytes) = (&turn.cpu, job.records.len() as u64);
         let judging = cpu.run(Role::Producer, bytes, move |scratch| {
-            job.judge(&job.records, scratch)
+            job.judge_reported(&job.records, scratch)
         });
         match (judging.await.unwrap_or(NO_MEMORY), attempt) {
-            (Outcome::Over(..), Some(Attempt::Inline(failure))) => {
+            (outcome @ Outcome::Over(..), Some(Attempt::Inline(failure)))
+                if outcome.is_refused() =>
+            {
                 offload_error(OffloadError::Failed(failure))
             }
             (mut outcome, attempt) => {

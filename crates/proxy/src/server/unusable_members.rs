@@ -27,7 +27,7 @@ pub(super) fn find(shared: &Shared) -> BTreeSet<UnusableMember> {
     for family in policy.families().all() {
         for reached in policy.reachable_members(&family.main, Family::enforces) {
             let member = &reached.member.topic;
-            let mut own = policy.base_policy(member);
+            let mut own = policy.member_policy(member);
             // The broker enforces the topic's limit regardless of the configuration.
             own.inherits = true;
             let learned = shared

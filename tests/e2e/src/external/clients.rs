@@ -3,6 +3,7 @@
 pub(crate) mod broker_errors;
 pub(crate) mod defaults;
 pub(crate) mod differential;
+pub(crate) mod early_flush;
 pub(crate) mod example;
 pub(crate) mod java;
 pub(crate) mod libraries;

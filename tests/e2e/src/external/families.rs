@@ -2,6 +2,7 @@
 
 pub(crate) mod align;
 pub(crate) mod connect_dead_letters;
+pub(crate) mod exemption;
 pub(crate) mod limits;
 pub(crate) mod records;
 pub(crate) mod spring_chain;

@@ -29,6 +29,18 @@ fn unknown_keys_are_rejected_with_a_suggestion_and_duplicates_with_both_lines() 
 }
 
 #[test]
+fn a_mode_in_a_rule_and_a_comma_in_a_number_are_explained() {
+    refused(
+        "limits: {record_bytes: 300,095}\nrules: [{name: a, topics: [t], mode: observe}]\n",
+        &[
+            "F:2: limits.095: unknown key; a comma ends a value inside braces, so write decimals with a point (`1.5`) and group \
+             digits with underscores (`1_000_000`)",
+            "F:3: rules[0].mode: unknown key; write `action: observe` to observe one rule, or set `mode` at the top level for all",
+        ],
+    );
+}
+
+#[test]
 fn empty_or_invalid_client_selectors_are_rejected() {
     refused(
         "rules:\n- {name: a, topics: [t], clients: {}}\n- {name: b, topics: [u], clients: {client_ids: []}}\n\

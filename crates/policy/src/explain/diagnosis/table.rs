@@ -484,6 +484,7 @@ pub(super) const TABLE: &[(&str, Means)] = &[
     (r"io\.debezium", Client("debezium")),
     (r"kafka\.connect\.|connector-(dlq-)?producer-|WorkerSourceTask", Client("connect")),
     (r"kafka\.streams\.|-StreamThread-", Client("streams")),
+    (r"org\.apache\.spark|SparkException|pyspark|TaskSetManager", Client("spark")),
     (r"io\.confluent\.kafkarest", Client("rest-proxy")),
     (r"org\.springframework|o\.s\.k\.", Client("spring")),
     (

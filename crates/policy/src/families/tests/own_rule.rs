@@ -4,7 +4,7 @@ use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use sizegate_protocol::vocabulary::Gate;
 
-use super::{KIB, limit, policy};
+use super::{KIB, limit, policy, reported};
 
 const TOPICS: [&str; 4] = ["pay", "pay-dlt", "pay-eu", "other"];
 
@@ -34,7 +34,7 @@ fn limits(rules: &[String], top_level: &str, member: &str) -> [Option<u64>; 4] {
         rules.join(", ")
     );
     let policy = policy(&text, &TOPICS.join(" "));
-    TOPICS.map(|topic| Some(limit(&policy.for_topic(topic), Gate::Record)?.0))
+    TOPICS.map(|topic| Some(limit(&reported(&policy, topic), Gate::Record)?.0))
 }
 
 fn rule(index: usize, topics: &str, kib: u64) -> String {

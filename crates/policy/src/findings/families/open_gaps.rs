@@ -71,7 +71,11 @@ fn too_small(
     member: &Member,
     gap: &Gap,
 ) -> Option<Occurrence> {
-    let own = limit(comparison, &member.topic, gap.gate)?;
+    let own = own_limits(
+        comparison.policy.member_policy(&member.topic),
+        comparison.learned(&member.topic),
+    );
+    let own = own.into_iter().find(|limit| limit.gate == gap.gate)?;
     let main = match (limit(comparison, &family.main, gap.gate), gap.main_bytes) {
         (Some(main), Some(bytes)) if main.value == bytes => {
             ComparedValue::limit(&*family.main, &main)
@@ -175,7 +179,10 @@ fn consequence(
 }
 
 fn limit(comparison: &Comparison<'_>, topic: &str, gate: Gate) -> Option<Limit> {
-    let limits = own_limits(&comparison.policy, topic, comparison.learned(topic));
+    let limits = own_limits(
+        comparison.policy.base_policy(topic),
+        comparison.learned(topic),
+    );
     limits.into_iter().find(|limit| limit.gate == gate)
 }
 

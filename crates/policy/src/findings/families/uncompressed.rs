@@ -70,7 +70,9 @@ pub(super) fn find(comparison: &Comparison<'_>, family: &Family) -> Vec<Occurren
 /// Returns a member's batch limit if an uncompressed record of its main topic may exceed it.
 fn small_limit(comparison: &Comparison<'_>, family: &Family, member: &Member) -> Option<Limit> {
     let policy = &comparison.policy;
-    let own = comparison.own_batch_limit(&member.topic)?;
+    let own = policy
+        .member_policy(&member.topic)
+        .batch_limit(comparison.learned(&member.topic))?;
     let max_bytes = room_bytes(comparison, &own);
     let largest = policy.largest_batch(&policy.for_topic(&family.main), None);
     let is_bounded = largest.is_some_and(|bytes| bytes <= max_bytes);

@@ -69,6 +69,11 @@ fn the_reason_for_not_diverting_shows_whether_the_producer_is_idempotent() {
             note.contains("use action"),
             "{note}"
         );
+        let is_honest = |advice: &String| {
+            advice.contains("told that the diverted record was delivered")
+                && !advice.contains("safest")
+        };
+        assert!(found.safest.iter().all(is_honest), "{:?}", found.safest);
     }
 }
 

@@ -144,8 +144,8 @@ fn a_member_is_explained_with_the_rule_that_it_inherits() {
         &question,
     );
     assert_eq!(answer.explanation.rule.as_deref(), Some("main"));
-    assert_eq!(
-        Vec::from_iter(answer.changes.iter().map(|change| change.name.as_deref())),
-        [Some("main")]
+    assert!(
+        answer.changes.is_empty(),
+        "an inherited limit refuses nothing"
     );
 }

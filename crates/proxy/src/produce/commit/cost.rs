@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use sizegate_policy::{
     Enforcement, Library, Refusal, TopicPartition, collateral_records, describe_cost,
-    is_record_at_fault,
+    describe_loss, is_record_at_fault, java,
 };
 use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::error_code::{MESSAGE_TOO_LARGE, is_retriable};
@@ -62,16 +62,26 @@ impl Evaluator {
             .refusal_metrics(&self.shared)
             .refused_records(action, records, collateral);
         let policy = &topic.policy;
-        // A rule that already diverts or offloads needs no advice to do so.
+        // A rule that already offloads needs no advice to do so.
         let advised = match divert_obstacle(measured) {
-            _ if policy.offload.is_some() || policy.side_topic.is_some() => None,
+            _ if policy.offload.is_some() => None,
             Some(_) => Some(Action::Offload),
             None => topic
                 .is_diverting_advisable(client.framework())
                 .then_some(Action::Divert),
         };
-        let note = if is_split {
+        let note = if is_split && client.flushes_early() && java::causes_split(violation, facts) {
+            java::EARLY_FLUSH_WARNING.to_owned()
+        } else if is_split {
             String::new()
+        } else if policy.side_topic.is_some() {
+            // The refusal says why nothing was diverted, which is the one thing to fix.
+            describe_loss(
+                enforcement,
+                (violation, facts),
+                collateral,
+                client.library(),
+            )
         } else {
             describe_cost(
                 enforcement,
@@ -82,7 +92,8 @@ impl Evaluator {
             )
         };
         let is_final = error_code != MESSAGE_TOO_LARGE || is_record_at_fault(violation, facts);
-        let stop = describe_stop(enforcement, header, client).filter(|_| is_final);
+        let stop = describe_stop(enforcement, header, client)
+            .filter(|_| (is_final || !is_split) && !self.is_unawaited());
         (
             refusal
                 .with_note(
@@ -162,13 +173,18 @@ fn describe_stop(
     header: &BatchHeader,
     client: &ClientInfo,
 ) -> Option<String> {
-    let library = client.library().filter(|_| header.producer_id >= 0)?;
-    let stops = if enforcement == Enforcement::Refused {
-        "stops"
+    let (library, is_refused) = (client.library()?, enforcement == Enforcement::Refused);
+    let (stops, fails) = if is_refused {
+        ("stops", "fails")
     } else {
-        "would stop"
+        ("would stop", "would fail")
     };
-    matches!(library, Library::KafkaPython | Library::Aiokafka).then(|| {
+    if library == Library::FranzGo {
+        return Some(format!(
+            "{library} also {fails} the records that wait behind this batch, so the counts of lost records are a lower bound."
+        ));
+    }
+    (header.producer_id >= 0 && matches!(library, Library::KafkaPython | Library::Aiokafka)).then(|| {
         format!(
             "This idempotent {library} producer {stops}: its later sends can fail too, so the counts of lost records are a \
              lower bound. Disable its idempotence, or use action: offload."

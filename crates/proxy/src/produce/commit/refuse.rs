@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use sizegate_policy::{
-    CodecRule, Enforcement, LoopDetector, Refusal, RefusedCodec, ResendKey, Size, TopicPartition,
-    Violation, describe_other_limits, is_record_at_fault, producer_codec_setting,
-    too_large_to_offload,
+    CodecRule, EXEMPT_MEMBER, Enforcement, LoopDetector, Refusal, RefusedCodec, ResendKey, Size,
+    TopicPartition, Violation, describe_other_limits, is_record_at_fault, java,
+    producer_codec_setting, too_large_to_offload,
 };
 use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::error_code::{INVALID_RECORD, NOT_ENOUGH_REPLICAS};
@@ -56,7 +56,7 @@ impl Evaluator {
         let error_code = if is_transient {
             NOT_ENOUGH_REPLICAS
         } else {
-            error_code_of(measured, &violation, is_loop)
+            error_code_of(measured, &violation, is_loop, client)
         };
         let flagged = flagged_records(error_code, is_loop, header, &violation, client);
         let metrics = topic.refusal_metrics(&self.shared);
@@ -112,7 +112,9 @@ impl Evaluator {
         let topic = &measured.topic;
         let metrics = topic.refusal_metrics(&self.shared);
         metrics.observed.inc();
+        let is_inherited = topic.policy.is_inherited(&violation);
         let (would_divert, note) = match (obstacle(measured), measured.attempt.as_deref()) {
+            _ if is_inherited => (false, EXEMPT_MEMBER.to_owned()),
             (None, Some(Attempt::Observed { has_copies: true })) => (true, String::new()),
             (None, Some(Attempt::Observed { has_copies: false })) => (
                 true,
@@ -143,7 +145,7 @@ impl Evaluator {
             let limit = &violation.limit;
             metrics.violation(limit.gate, limit.source, Action::Observe);
             let key = self.key_of_record(measured, &violation, batch);
-            let error_code = error_code_of(measured, &violation, false);
+            let error_code = error_code_of(measured, &violation, false, client);
             let refusal = self.refusal(measured, violation, partition, enforcement, client);
             if is_additional {
                 self.shared.report_additional(&refusal, key, client);
@@ -151,7 +153,7 @@ impl Evaluator {
             }
             let refusal = refusal.with_note(&note, NO_FIELD);
             let (refusal, collateral) = match enforcement {
-                Enforcement::Observed => {
+                Enforcement::Observed if !is_inherited => {
                     self.add_cost(refusal, measured, (enforcement, error_code), client)
                 }
                 _ => (refusal, 0),
@@ -348,7 +350,14 @@ impl Evaluator {
     }
 }
 
-fn error_code_of(measured: &Measured, violation: &Violation, is_loop: bool) -> i16 {
+fn error_code_of(
+    measured: &Measured,
+    violation: &Violation,
+    is_loop: bool,
+    client: &ClientInfo,
+) -> i16 {
+    let is_loop =
+        is_loop || (client.flushes_early() && java::is_split_futile(violation, &measured.facts));
     let (setting, gate) = (measured.topic.policy.error_code, violation.limit.gate);
     sizegate_policy::error_code(setting, gate, violation.unreadable.is_some(), is_loop)
 }

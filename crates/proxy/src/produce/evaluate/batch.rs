@@ -43,6 +43,8 @@ pub(crate) const FIRST_BATCH_VERSION: i16 = 3;
 const CODEC_PASS: usize = 1;
 const ALONE_PASS: usize = 2;
 const SAMPLE_PASS: usize = 3;
+/// The first of the passes for inherited limits, which repeat the others.
+const INHERITED_PASS: usize = 4;
 
 pub(crate) const NO_MEMORY: Outcome = Outcome::Error(
     NOT_ENOUGH_REPLICAS,
@@ -114,6 +116,54 @@ impl<'a> BatchEvaluator<'a> {
     /// Evaluates the batch of one partition entry.
     #[inline]
     pub(super) fn evaluate(
+        &mut self,
+        topic: &Arc<TopicHandle>,
+        partition_entry: usize,
+        records: Range<usize>,
+    ) -> Outcome {
+        if topic.policy.is_exempt {
+            return self.evaluate_member(topic, partition_entry, records);
+        }
+        self.evaluate_under(topic, partition_entry, records)
+    }
+
+    /// Evaluates a family member's batch: first against the limits that it enforces, and then against those that it only reports.
+    #[cold]
+    fn evaluate_member(
+        &mut self,
+        topic: &Arc<TopicHandle>,
+        partition_entry: usize,
+        records: Range<usize>,
+    ) -> Outcome {
+        let can_offload = self.has_threshold
+            && self.layout.version >= FIRST_BATCH_VERSION
+            && !self.layout.has_many_tags
+            && self.inspector.progress.unbuffered.is_none();
+        let has_threshold = std::mem::replace(&mut self.has_threshold, can_offload);
+        let outcome = self.evaluate_under(topic, partition_entry, records.clone());
+        self.has_threshold = has_threshold;
+        let (Some(inherited), Outcome::Within(_) | Outcome::Pass) = (&topic.inherited, &outcome)
+        else {
+            return outcome;
+        };
+        match self.evaluate_under(
+            inherited,
+            Self::decode_key(partition_entry, INHERITED_PASS),
+            records,
+        ) {
+            Outcome::Over(mut measured, violation) => {
+                if can_offload && topic.policy.would_offload(&violation) {
+                    measured.topic = Arc::clone(topic);
+                }
+                Outcome::Over(measured, violation)
+            }
+            within @ Outcome::Within(_) => within,
+            _ => outcome,
+        }
+    }
+
+    #[inline]
+    pub(super) fn evaluate_under(
         &mut self,
         topic: &Arc<TopicHandle>,
         partition_entry: usize,

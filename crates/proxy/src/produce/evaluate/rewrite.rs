@@ -84,10 +84,19 @@ impl Evaluator {
     }
 }
 
+/// The limits against which a batch is judged.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Limits {
+    Enforced,
+    /// Those, and the ones that a family member only inherits.
+    Reported,
+}
+
 /// Evaluates `records` as if the client had sent them in place of `batch`. Decodes on the calling thread.
 pub(crate) fn judge(
     batch: &ToRewrite,
     records: &[u8],
+    limits: Limits,
     shared: &Shared,
     scratch: &mut Scratch,
 ) -> Outcome {
@@ -97,7 +106,10 @@ pub(crate) fn judge(
     loop {
         let mut batches =
             BatchEvaluator::new(records, &layout, batch.decode, &progress).in_place_of(batch);
-        let outcome = batches.evaluate(&batch.topic, 0, 0..records.len());
+        let outcome = match limits {
+            Limits::Enforced => batches.evaluate_under(&batch.topic, 0, 0..records.len()),
+            Limits::Reported => batches.evaluate(&batch.topic, 0, 0..records.len()),
+        };
         let next = batches
             .into_decodes()
             .and_then(|decodes| decodes.settle(&mut progress));

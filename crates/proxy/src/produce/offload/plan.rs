@@ -177,7 +177,7 @@ pub(crate) fn select_values(
         keys: Arc::clone(&offloading.claims.keys),
         layout: offloading.claims.layout,
     });
-    let limits = topic.policy.offload_limits(
+    let limits = topic.policy.for_offloading().offload_limits(
         &measured.facts,
         learned.own,
         learned.tightest(&topic.policy),
@@ -204,6 +204,13 @@ impl Selection {
         let pieces =
             offload(&self.open, &self.values, tickets).map_err(|_| Obstacle::NothingToOffload)?;
         let batch = Bytes::from(pieces.concat());
+        // A family member keeps a batch unchanged if tickets cannot bring it within the inherited limits, and nothing requires them.
+        if job.batch.topic.inherited.is_some()
+            && job.judge_reported(&batch, scratch).violation().is_some()
+            && matches!(job.judge(&job.records, scratch), Outcome::Within(_))
+        {
+            return Err(Obstacle::NothingToOffload);
+        }
         match job.judge(&batch, scratch) {
             Outcome::Within(measured) if batch.len() as u64 <= job.batch.max_sendable_bytes => {
                 Ok(Rewrite {

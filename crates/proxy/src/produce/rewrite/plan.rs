@@ -14,7 +14,7 @@ use sizegate_ticket::{OpenBatch, OpenBatchError, TicketVerifyError};
 use crate::budget::{Lease, NoMemory};
 use crate::cpu::{CpuShare, Role};
 use crate::produce::divert::Copies;
-use crate::produce::evaluate::judge;
+use crate::produce::evaluate::{Limits, judge};
 use crate::produce::offload::Upload;
 use crate::produce::state::{Attempt, DivertError, Measured, Outcome, Rewrite, ToRewrite};
 use crate::shared::Shared;
@@ -106,7 +106,24 @@ impl Job {
 
     /// Evaluates `records` as if the client had sent them.
     pub(crate) fn judge(&self, records: &[u8], scratch: &mut Scratch) -> Outcome {
-        judge(&self.batch, records, &self.shared, scratch)
+        judge(
+            &self.batch,
+            records,
+            Limits::Enforced,
+            &self.shared,
+            scratch,
+        )
+    }
+
+    /// Like [`Job::judge`], and also with the limits that a family member only inherits.
+    pub(crate) fn judge_reported(&self, records: &[u8], scratch: &mut Scratch) -> Outcome {
+        judge(
+            &self.batch,
+            records,
+            Limits::Reported,
+            &self.shared,
+            scratch,
+        )
     }
 
     /// Refuses the client's batch at the limit that its `part` violates, with the client's own sizes. If the violation names a

@@ -139,7 +139,9 @@ pub(crate) enum DivertError {
     NoMemory,
     #[error("the oversized record has the header x-claim-check")]
     Ticket,
-    #[error("the side topic {0} does not exist")]
+    #[error(
+        "the side topic {0} does not exist: create it with the command that sizegate check --cluster prints"
+    )]
     Missing(Arc<str>),
     #[error(
         "the side topic {topic} is too small: set its max.message.bytes to {needed_bytes} or more"

@@ -654,6 +654,44 @@ fn applying_the_settings_that_explain_advises_gets_the_record_accepted() {
     assert_eq!(step["command"], "batch.size=9000", "{step}");
 }
 
+#[test]
+fn explain_does_not_vouch_for_records_that_a_refusal_did_not_measure() {
+    use sizegate_test_support::{Record, batch, command};
+    let kafka = Kafka::shared(sizegate_test_support::LATEST_KAFKA);
+    let topic = kafka.topic("unmeasured", 1, &[]);
+    let limits = "limits: {uncompressed_bytes: 1MiB}";
+    let sizegate = Sizegate::start(kafka, limits);
+    let records = std::iter::repeat_n(400, 12_000)
+        .chain([3_000_000])
+        .map(Record::of_a);
+    let part = Part::new(
+        &topic,
+        batch(records)
+            .codec(sizegate_protocol::vocabulary::Codec::Lz4)
+            .build(),
+    );
+    let refusal = Connection::open(sizegate.node(1))
+        .produce(9, -1, &[part])
+        .remove(0)
+        .text
+        .unwrap();
+    assert!(
+        refusal.contains("Not all records were measured"),
+        "{refusal}"
+    );
+    let yaml = format!(
+        "cluster: {{bootstrap_servers: ['{}']}}\n{limits}",
+        kafka.bootstrap()
+    );
+    let answer =
+        command::sizegate(&["explain", "--error", &refusal, "--output", "json"], &yaml).json();
+    assert!(
+        !answer.to_string().contains("No single record")
+            && answer.to_string().contains("may be much larger"),
+        "{answer:#}"
+    );
+}
+
 /// sizegate lacks permission to read the broker's settings here, so it does not know `socket.request.max.bytes`.
 #[test]
 fn a_broker_disconnect_on_a_large_produce_is_logged_once_with_the_request_size() {

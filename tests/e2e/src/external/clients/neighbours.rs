@@ -110,7 +110,8 @@ impl Outcome {
         let is_true = match cell.trim_matches('*') {
             "Stored" => missing.is_empty(),
             "Diverted" | "Fails alone" => *missing == [large],
-            "Its batch fails" => {
+            // These records fit into one batch.
+            "Its batch fails" | "Its batch and those waiting fail" => {
                 let first = large + 1 - refusal["record"].as_u64().unwrap() as usize;
                 let records = refusal["records"].as_u64().unwrap() as usize;
                 missing.iter().copied().eq(first..first + records)
@@ -178,6 +179,29 @@ fn clients_that_give_up_on_a_batch_continue_after_it() {
             );
         }
     }
+}
+
+#[test]
+fn the_count_of_franz_gos_lost_records_is_marked_as_a_lower_bound() {
+    let (kafka, store) = (Kafka::shared(VERSION), Store::folder());
+    let (sizegate, topic) = (proxy(&store), kafka.topic("reject", 1, &[]).name);
+    let program = program("franz-go")
+        .arg("bootstrap", sizegate.bootstrap())
+        .arg("topic", &topic);
+    let output = program
+        .arg("records", 9_021)
+        .arg("bytes", 1_000)
+        .arg("large", 20)
+        .run();
+    let group = &sizegate.json("/api/v1/refusals/recent")["groups"][0];
+    assert!(
+        output.lines[0]["failed"].as_u64()
+            > group["collateral_records"]
+                .as_u64()
+                .map(|counted| counted + 1),
+        "{group}"
+    );
+    assert_eq!(group["producer_stops"], true, "{group}");
 }
 
 #[test]

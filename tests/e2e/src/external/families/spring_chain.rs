@@ -8,7 +8,8 @@ use serde_json::Value;
 use sizegate_test_support::programs::Running;
 use sizegate_test_support::sizegate::program;
 use sizegate_test_support::{
-    KAFKA_VERSIONS, Kafka, KafkaOptions, Program, Sizegate, eventually, unique,
+    Connection, KAFKA_VERSIONS, Kafka, KafkaOptions, Part, Program, Record, Sizegate, batch,
+    eventually, unique,
 };
 
 const PATIENCE: Duration = Duration::from_secs(300);
@@ -202,6 +203,33 @@ fn a_dead_letter_that_outgrows_its_topic_blocks_the_partition_until_it_is_aligne
         };
         members.iter().all(fits).then_some(())
     });
+}
+
+#[test]
+fn a_record_from_before_the_limit_reaches_its_dead_letter_topic() {
+    let chain = Chain::new();
+    let old = [(LARGE, 200_000), (SMALL, 10)]
+        .map(|(key, bytes)| Record::of_a(bytes).key(key.as_bytes().to_vec()));
+    let main = sizegate_test_support::Topic {
+        name: chain.main.clone(),
+        id: Default::default(),
+    };
+    let stored = Connection::open(chain.kafka.bootstrap()).produce(
+        9,
+        -1,
+        &[Part::new(&main, batch(old).build())],
+    );
+    assert_eq!(stored[0].code, 0);
+    let rules = format!(
+        "rules: [{{name: r, topics: [{}], limits: {{record_bytes: 128KiB}}}}]\n",
+        chain.main
+    );
+    let sizegate = Sizegate::start(chain.kafka, &(rules + &chain.family()));
+    known(&sizegate, &chain);
+    // The application's own record is as large as the old one, so the main topic refuses it.
+    let application = chain.application(&sizegate, &[("bytes", "200000")]);
+    assert_eq!(both_arrive(&application, &chain)["value_bytes"], 200_000);
+    application.line("the limit applies", |line| is(line, "told", LARGE));
 }
 
 /// The recoverer's producer is as Spring makes it.

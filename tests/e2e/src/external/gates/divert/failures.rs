@@ -54,6 +54,8 @@ fn the_fix_for_a_missing_or_small_side_topic_lets_the_batch_pass() {
             "{text}"
         );
 
+        assert!(!text.contains("To protect the other records"), "{text}");
+
         let found = findings(kafka, &main.name);
         assert_eq!(found.len(), 1, "{found:?}");
         assert_eq!(
