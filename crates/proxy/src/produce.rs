@@ -5,7 +5,7 @@
 //! 1. `fast_path` accepts the request from its batch headers if it can. The request then skips to stage 5.
 //! 2. `evaluate` compares each batch with its limits, and selects the request's `Phase`, which may need stage 3 or 4.
 //! 3. `lookups` asks the cluster about topics and limits, and `permissions` asks the broker about the client.
-//! 4. `rewrite` plans and then executes an action: `divert` moves oversized records to a side topic, and `offload` moves large
+//! 4. `rewrite` plans and then executes an action: its `divert` moves oversized records to a side topic, and its `offload` large
 //!    values to the object store. This outcome is final, and the client's frame stays unchanged.
 //! 5. `commit` decides what is forwarded and what is refused, and counts and reports it.
 //! 6. `response` merges the refusals into the broker's response.
@@ -17,7 +17,6 @@
 
 mod commit;
 mod deadline;
-mod divert;
 mod dry_run;
 mod evaluate;
 mod evaluator;
@@ -25,7 +24,6 @@ mod fast_path;
 mod handler;
 mod inspect;
 mod lookups;
-mod offload;
 mod oversized;
 mod permissions;
 mod queue;
@@ -38,11 +36,11 @@ mod steps;
 mod tests;
 mod workspace;
 
-#[cfg(feature = "fuzzing")]
-pub use self::divert::fuzzing;
 pub use self::dry_run::{ConfirmationCache, DryRun, DryRunResult, PredictedVerdict};
 pub(crate) use self::fast_path::HeaderVerdict;
 pub(crate) use self::handler::{ProduceFlow, ProduceHandler, StreamedProduce, UnbufferedProduce};
 pub(crate) use self::oversized::OversizedFrame;
 pub(crate) use self::response::{ForwardedProduce, StoredTally};
+#[cfg(feature = "fuzzing")]
+pub use self::rewrite::fuzzing;
 pub(crate) use self::workspace::{rewriting_bytes, workspace_bytes};

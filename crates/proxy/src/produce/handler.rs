@@ -26,7 +26,7 @@ use super::oversized::{OversizedFrame, refuse_oversized};
 use super::permissions::Permissions;
 use super::queue::Queue;
 use super::response::{ForwardedProduce, MergedResponse, Reply};
-use super::state::{PendingProduce, Phase, Progress, ToRewrite, Unbuffered};
+use super::state::{PendingProduce, Phase, Progress, Unbuffered};
 use super::steps::start_step;
 use crate::budget::Budget;
 use crate::clock;
@@ -333,7 +333,7 @@ impl ProduceHandler {
             Phase::Ready => self.queue.insert_ready(index, pending),
             // Copies are written in the order of their requests.
             Phase::Rewriting(batches)
-                if index > 0 && batches.iter().any(ToRewrite::is_diverted) =>
+                if index > 0 && batches.iter().any(|batch| batch.kind.is_ordered()) =>
             {
                 self.queue.insert_ready(index, pending)
             }

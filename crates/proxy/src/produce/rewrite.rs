@@ -8,6 +8,8 @@
 //! Invariants: planning writes nothing, and judges every part as it would a client's batch. Only a complete plan is executed,
 //! and its parts are forwarded only after its effect is acknowledged. Observe mode and dry runs stop after planning.
 
+mod divert;
+mod offload;
 pub(super) mod plan;
 
 use std::sync::Arc;
@@ -20,13 +22,17 @@ use sizegate_config::StoreFailureAction;
 use sizegate_protocol::vocabulary::Action;
 use tokio::sync::{Mutex, MutexGuard};
 
+use self::divert::Diverter;
+#[cfg(feature = "fuzzing")]
+pub use self::divert::fuzzing;
+#[cfg(test)]
+pub(super) use self::offload::select_values;
+pub(super) use self::offload::verify;
 use self::plan::{Effect, Job, Obstacle};
 use super::deadline::{after, deadline};
-use super::divert::{self, Diverter};
 use super::evaluate::{NO_MEMORY, UNAUTHORIZED};
-use super::offload;
 use super::permissions::Permissions;
-use super::state::{Attempt, Moved, OffloadError, Outcome, Progress, ToRewrite};
+use super::state::{Attempt, Moved, OffloadError, Outcome, Progress, RewriteKind, ToRewrite};
 use crate::budget::Lease;
 use crate::client::ClientInfo;
 use crate::cpu::{CpuShare, Role};
@@ -49,7 +55,7 @@ pub(crate) struct Rewriter {
 }
 
 /// The right to have a batch open. One batch has it at a time, so a request needs no more memory than its largest batch.
-pub(super) struct Turn {
+struct Turn {
     pub cpu: CpuShare,
     pub deadline: Instant,
     pub diverter: Diverter,
@@ -68,7 +74,10 @@ impl Rewriter {
         if batches.iter().all(is_observed) {
             deadline = deadline.min(after(MAX_OBSERVING_TIME));
         }
-        if let Some(offloaded) = batches.iter().find(|batch| !batch.is_diverted()) {
+        if let Some(offloaded) = batches
+            .iter()
+            .find(|batch| batch.kind == RewriteKind::Offload)
+        {
             offload::confirm_cluster(&self.shared, offloaded.node_id, deadline).await;
         }
         let diverter = Diverter::new(self.frame.len());
@@ -110,10 +119,9 @@ impl Rewriter {
         batch: &Arc<ToRewrite>,
         mut turn: MutexGuard<'_, Turn>,
     ) -> Result<(Outcome, Lease), Obstacle> {
-        let plan = if batch.is_diverted() {
-            divert::plan(self, &mut turn, batch).await?
-        } else {
-            offload::plan(self, &turn, batch).await?
+        let plan = match batch.kind {
+            RewriteKind::Divert => divert::plan(self, &mut turn, batch).await?,
+            RewriteKind::Offload => offload::plan(self, &turn, batch).await?,
         };
         let mut rewrite = plan.rewrite;
         if batch.topic.policy.action == Action::Observe {

@@ -18,5 +18,6 @@ pub(crate) use self::progress::{
     Verifications,
 };
 pub(crate) use self::rewrite::{
-    Attempt, DivertError, Diverted, Moved, OffloadError, Offloaded, Part, Rewrite, ToRewrite,
+    Attempt, DivertError, Diverted, Moved, OffloadError, Offloaded, Part, Rewrite, RewriteKind,
+    ToRewrite,
 };

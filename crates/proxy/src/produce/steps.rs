@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use super::inspect::{DeferredDecode, inspect_deferred};
 use super::lookups::{confirm_all, resolve_ids, resolve_names};
-use super::offload::verify;
 use super::permissions::{Permissions, authorize};
 use super::response::ForwardedProduce;
 use super::rewrite::Rewriter;
+use super::rewrite::verify;
 use super::state::{FrameLimit, PendingProduce, Phase, Resolution, RunningStep};
 use super::workspace::is_trial;
 use crate::cpu::{CpuShare, Role};

@@ -20,8 +20,8 @@ use sizegate_ticket::{Namespace, StoreKind};
 
 use super::evaluator::Evaluator;
 use super::inspect::inspect_deferred;
-use super::offload::select_values;
 use super::rewrite::plan::Job;
+use super::rewrite::select_values;
 use super::state::{Confirmation, FrameLimit, Outcome, Phase, Progress};
 use crate::client::ClientInfo;
 use crate::cpu::{MAX_INLINE_BYTES, with_scratch};

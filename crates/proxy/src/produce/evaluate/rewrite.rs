@@ -9,7 +9,7 @@ use super::batch::{BatchEvaluator, FIRST_BATCH_VERSION};
 use crate::produce::evaluator::Evaluator;
 use crate::produce::inspect::inspect_deferred;
 use crate::produce::state::{
-    DivertError, Evaluated, FrameLimit, Measured, Outcome, Phase, Progress, ToRewrite,
+    DivertError, Evaluated, FrameLimit, Measured, Outcome, Phase, Progress, RewriteKind, ToRewrite,
 };
 use crate::shared::Shared;
 
@@ -54,8 +54,11 @@ impl Evaluator {
         let candidate = |evaluated: &Evaluated| {
             let (measured, violation) = evaluated.outcome.violation()?;
             let (topic, partition_entry) = (&measured.topic, evaluated.partition_entry);
-            let is_fixable = topic.policy.offloads(violation)
-                || (topic.policy.diverts(violation) && divert_obstacle(measured).is_none());
+            let kind = RewriteKind::of(&topic.policy, violation)?;
+            let is_fixable = match kind {
+                RewriteKind::Divert => divert_obstacle(measured).is_none(),
+                RewriteKind::Offload => true,
+            };
             let verification = progress
                 .verified
                 .as_ref()
@@ -65,6 +68,7 @@ impl Evaluator {
             }
             let entry = layout.partitions.get(partition_entry)?;
             Some(ToRewrite {
+                kind,
                 partition_entry,
                 partition: entry.index,
                 records: entry.records.clone()?,

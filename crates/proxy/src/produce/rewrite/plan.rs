@@ -11,12 +11,14 @@ use sizegate_protocol::vocabulary::{Codec, Gate};
 use sizegate_store::Failure;
 use sizegate_ticket::{OpenBatch, OpenBatchError, TicketVerifyError};
 
+use super::divert::Copies;
+use super::offload::Upload;
 use crate::budget::{Lease, NoMemory};
 use crate::cpu::{CpuShare, Role};
-use crate::produce::divert::Copies;
 use crate::produce::evaluate::{Limits, judge};
-use crate::produce::offload::Upload;
-use crate::produce::state::{Attempt, DivertError, Measured, Outcome, Rewrite, ToRewrite};
+use crate::produce::state::{
+    Attempt, DivertError, Measured, Outcome, Rewrite, RewriteKind, ToRewrite,
+};
 use crate::shared::Shared;
 
 /// The largest compression ratio at which an inexact bound is reserved. A looser bound would waste the pool.
@@ -30,7 +32,7 @@ pub(crate) struct Plan {
 
 pub(crate) enum Effect {
     Copy(Copies),
-    /// The plan's part has placeholders for its tickets, so uploading replaces it.
+    /// The plan's part has dummy tickets, so uploading replaces it.
     Upload(Box<Upload>),
 }
 
@@ -158,8 +160,11 @@ impl Job {
                 .violations([limit], &measured.facts, (index, &record.sizes))
                 .next()
         });
-        if restated.is_none() && !self.batch.is_diverted() {
-            measured.attempt = Some(Box::new(Attempt::TooLargeWithTickets));
+        match self.batch.kind {
+            RewriteKind::Offload if restated.is_none() => {
+                measured.attempt = Some(Box::new(Attempt::TooLargeWithTickets))
+            }
+            RewriteKind::Offload | RewriteKind::Divert => {}
         }
         let violation = restated.unwrap_or(violation);
         measured.also.insert(0, self.batch.violation.clone());

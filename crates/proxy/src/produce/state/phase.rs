@@ -13,8 +13,10 @@ use crate::topics::TopicHandle;
 ///
 /// ```text
 /// ResolvingIds ─► ResolvingNames ─► Decoding ─► Authorizing ─► Confirming ─► Verifying ─► ReadingFrameLimit
-///                                      ▲                           │                             │
-///                                      └─── other limits apply ────┘                 Ready ◄─ Rewriting
+///                                      ▲                         │    ▲                             │
+///                                      └── other limits apply ───┘    │                             ▼
+///                                                                     └─ a plan fails at an ─── Rewriting ─► Ready
+///                                                                        unconfirmed limit
 /// ```
 ///
 /// A request skips every phase that has no work for it, so most requests are `Ready` at once. `evaluate::phases` selects

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use sizegate_policy::LearnedBatchLimit;
+use sizegate_policy::{LearnedBatchLimit, Violation};
 
 use super::outcome::{Measured, Outcome};
-use super::rewrite::ToRewrite;
+use super::rewrite::{RewriteKind, ToRewrite};
 use crate::claims::{Verified, VerifyError};
 use crate::produce::inspect::Decoded;
 use crate::topics::{Learned, TopicHandle};
@@ -133,9 +133,12 @@ impl Progress {
         self.confirmations = None;
         if let Some(settled) = &mut self.settled {
             // A diversion is planned only in its turn, and may have written copies.
-            let diverts = |measured: &Measured| measured.topic.policy.side_topic.is_some();
+            let is_ordered = |(measured, violation): (&Measured, &Violation)| {
+                RewriteKind::of(&measured.topic.policy, violation)
+                    .is_some_and(RewriteKind::is_ordered)
+            };
             settled.retain(|_, outcome| {
-                outcome.learned_limit().is_none() || outcome.measured().is_some_and(diverts)
+                outcome.learned_limit().is_none() || outcome.violation().is_some_and(is_ordered)
             });
         }
     }

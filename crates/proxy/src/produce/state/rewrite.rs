@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use sizegate_config::Decode;
-use sizegate_policy::{BatchFacts, Violation};
+use sizegate_policy::{BatchFacts, TopicPolicy, Violation};
 use sizegate_store::{Failure, NewObject};
 use sizegate_ticket::TicketVerifyError;
 
@@ -15,6 +15,7 @@ use crate::topics::{Learned, TopicHandle};
 /// A batch whose rule may fix its violation by diverting or offloading.
 #[derive(Debug)]
 pub(crate) struct ToRewrite {
+    pub kind: RewriteKind,
     /// The index in the layout's `partitions`.
     pub partition_entry: usize,
     pub partition: i32,
@@ -34,9 +35,26 @@ pub(crate) struct ToRewrite {
     pub timeout_ms: i32,
 }
 
-impl ToRewrite {
-    pub(crate) fn is_diverted(&self) -> bool {
-        self.topic.policy.side_topic.is_some()
+/// The action that rewrites a batch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RewriteKind {
+    Divert,
+    Offload,
+}
+
+impl RewriteKind {
+    /// Returns the action that may fix a violation of this policy. In observe mode, a diversion is planned too.
+    pub(crate) fn of(policy: &TopicPolicy, violation: &Violation) -> Option<Self> {
+        let offload = policy.offloads(violation).then_some(Self::Offload);
+        offload.or_else(|| policy.diverts(violation).then_some(Self::Divert))
+    }
+
+    /// Returns whether the action's writes must follow the order of the requests, and must not be repeated.
+    pub(crate) const fn is_ordered(self) -> bool {
+        match self {
+            Self::Divert => true,
+            Self::Offload => false,
+        }
     }
 }
 

@@ -22,12 +22,12 @@ use tokio::time::timeout_at;
 use self::destination::destination;
 use self::split::split;
 use self::trailer::{Attribution, COPY_OVERHEAD_BYTES};
-use super::rewrite::plan::{Effect, Obstacle, Plan};
-use super::rewrite::{Rewriter, Turn};
-use super::state::{DivertError, Moved, Rewrite, ToRewrite};
+use super::plan::{Effect, Obstacle, Plan};
+use super::{Rewriter, Turn};
 use crate::budget::{Lease, NoMemory, UNRESERVED_BYTES};
 use crate::cpu::Role;
 use crate::pool::to_usize;
+use crate::produce::state::{DivertError, Moved, Rewrite, ToRewrite};
 
 /// The batches for a side topic, and the memory of the whole plan.
 pub(crate) struct Copies {
