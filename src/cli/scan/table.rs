@@ -63,11 +63,7 @@ pub(super) fn text(topic: &str, tally: &TopicTally) -> String {
             ),
         );
     } else if !tally.refuses() && tally.batches > 0 {
-        let is_observed = tally
-            .found
-            .iter()
-            .any(|(finding, _)| finding.kind == FindingKind::Observed);
-        let conclusion = match (is_observed, tally.unevaluated_batches) {
+        let conclusion = match (tally.enforceable_batches > 0, tally.unevaluated_batches) {
             (true, _) => {
                 "nothing is refused while observing, but enforcing would act on the batches that are over a limit"
             }

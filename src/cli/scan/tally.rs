@@ -87,6 +87,8 @@ pub(super) struct TopicTally {
     pub(super) control_batches: u64,
     /// The batches not evaluated: in a legacy format, corrupt, or left for the broker to decide.
     pub(super) unevaluated_batches: u64,
+    /// The observed batches that enforcing would act on.
+    pub(super) enforceable_batches: u64,
     /// The batches whose records could not be measured.
     pub(super) unmeasured_batches: u64,
     /// The offsets that retention deleted during the scan, before they were read.
@@ -190,6 +192,7 @@ impl TopicTally {
             (&mut self.bytes, other.bytes),
             (&mut self.control_batches, other.control_batches),
             (&mut self.unevaluated_batches, other.unevaluated_batches),
+            (&mut self.enforceable_batches, other.enforceable_batches),
             (&mut self.unmeasured_batches, other.unmeasured_batches),
             (&mut self.deleted_offsets, other.deleted_offsets),
             (&mut self.offloaded_records, other.offloaded_records),
@@ -228,6 +231,9 @@ impl TopicTally {
                 return;
             }
         };
+        if kind == Some(FindingKind::Observed) && !evaluation.is_exempt {
+            self.enforceable_batches.increment();
+        }
         let count = self.verdicts.entry(label).or_default();
         count.increment();
         if let Some(kind) = kind {

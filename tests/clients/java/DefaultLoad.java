@@ -9,7 +9,7 @@ import org.apache.kafka.common.serialization.ByteArraySerializer;
  * Sends small records with the producer's default settings and prints how many failed, and how many were
  * unanswered when {@code flush()} returned.
  *
- * <p>{@code bootstrap= topic= records= bytes= [large=INDEX,INDEX large_bytes=]}. Each value starts with its index
+ * <p>{@code bootstrap= topic= records= bytes= [large=INDEX,INDEX large_bytes=] [content=]}. Each value starts with its index
  * in eight digits.
  */
 public final class DefaultLoad {
@@ -22,7 +22,7 @@ public final class DefaultLoad {
         try (var producer = new KafkaProducer<>(cli.client(), new ByteArraySerializer(), new ByteArraySerializer())) {
             for (int i = 0; i < cli.getInt("records", 1); i++) {
                 int bytes = cli.getInt(large.contains(String.valueOf(i)) ? "large_bytes" : "bytes", 500);
-                byte[] value = Cli.value("random", bytes, 1);
+                byte[] value = Cli.value(cli.get("content", "random"), bytes, 1);
                 System.arraycopy(String.valueOf(100_000_000 + i).getBytes(StandardCharsets.US_ASCII), 1, value, 0, 8);
                 producer.send(new ProducerRecord<>(cli.get("topic"), value), (metadata, failure) -> {
                     if (failure != null) {

@@ -63,6 +63,8 @@ pub struct DryRunResult {
     pub offloaded_records: u64,
     /// The total size of those values.
     pub offloaded_bytes: u64,
+    /// Whether the batch is observed because its topic only inherits the limit, so that enforcing would forward it too.
+    pub is_exempt: bool,
 }
 
 impl DryRunResult {
@@ -73,6 +75,7 @@ impl DryRunResult {
             near: Vec::new(),
             offloaded_records: 0,
             offloaded_bytes: 0,
+            is_exempt: false,
         }
     }
 }
@@ -230,6 +233,7 @@ fn predict(outcome: &Outcome) -> DryRunResult {
         Outcome::Within(measured) => result.near = measured.near_gates().collect(),
         Outcome::Over(measured, violation) if measured.topic.policy.action == Action::Observe => {
             result.fate = PredictedVerdict::Observed;
+            result.is_exempt = measured.topic.policy.is_inherited(violation);
             result.over = [violation]
                 .into_iter()
                 .chain(&measured.also)

@@ -21,7 +21,7 @@ const GATES: [Gate; 7] = [
 const FAMILIES: &str = "families: {members: [{main: pay, retry: [pay-retry]}, {main: pay-retry, dead_letter: [pay-dlt]}]}";
 
 /// Patterns that match the main topic, so that a rule with them is no member's own.
-const PATTERNS: [&str; 4] = ["pay", "'pay*'", "'*'", "pay, pay-retry, pay-dlt"];
+const PATTERNS: [&str; 4] = ["pay", "'pay*'", "'/p.*/'", "pay, pay-retry, pay-dlt"];
 
 fn limits() -> impl Strategy<Value = String> {
     let limit = |(gate, kib): (&usize, &u64)| format!("{}_bytes: {kib}KiB", GATES[*gate]);

@@ -58,7 +58,8 @@ impl Evaluator {
         } else {
             error_code_of(measured, &violation, is_loop, client)
         };
-        let flagged = flagged_records(error_code, is_loop, header, &violation, client);
+        let fails_whole = is_loop || is_noticed_too_late(measured, &violation, client);
+        let flagged = flagged_records(error_code, fails_whole, header, &violation, client);
         let metrics = topic.refusal_metrics(&self.shared);
         metrics.refused.inc();
         if is_loop {
@@ -356,10 +357,14 @@ fn error_code_of(
     is_loop: bool,
     client: &ClientInfo,
 ) -> i16 {
-    let is_loop =
-        is_loop || (client.flushes_early() && java::is_split_futile(violation, &measured.facts));
+    let is_loop = is_loop || is_noticed_too_late(measured, violation, client);
     let (setting, gate) = (measured.topic.policy.error_code, violation.limit.gate);
     sizegate_policy::error_code(setting, gate, violation.unreadable.is_some(), is_loop)
+}
+
+/// Returns whether the client would split the batch in vain, and fail it only after its `flush()` has returned.
+fn is_noticed_too_late(measured: &Measured, violation: &Violation, client: &ClientInfo) -> bool {
+    client.flushes_early() && java::is_split_futile(violation, &measured.facts)
 }
 
 /// Returns the reason why a rule that diverts did not divert this batch.

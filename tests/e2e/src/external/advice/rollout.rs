@@ -84,7 +84,7 @@ fn the_observed_traffic_passes_in_full_after_enforcing() {
 
         let suggested = follow(source);
         let rules = &suggested[suggested.find("\nrules:").unwrap()..];
-        assert_eq!(rules.matches(" record_bytes: ").count(), 3, "{suggested}");
+        assert_eq!(rules.matches(" record_bytes: ").count(), 1, "{suggested}");
         let (base, _) = observing.split_once("inspection:").unwrap();
         let enforce = |rules: &str| {
             let config = format!("{base}{rules}{families}");
@@ -120,6 +120,8 @@ fn the_observed_traffic_passes_in_full_after_enforcing() {
             "the guide's rule is enforced",
             || (code(&main, Record::of_a(150_000)) == 10).then_some(()),
         );
+        // A record from before that rule can still fail.
+        assert_eq!(code(&topics[2], Record::of_a(250_000)), 0);
         follow("sizegate probe");
     }
 }

@@ -42,8 +42,9 @@ fn send(version: &str, rule: &str, settings: &[(&str, &str)]) -> (Value, Value, 
 }
 
 const LIMIT: &str = "limits: {record_bytes: 256KiB}";
-/// The default `batch.size`, and a first record that is above a limit which is above that size.
-const SPLIT_HELPS: [(&str, &str); 5] = [
+/// The default `batch.size`, and a first record that compresses so well that others join its batch.
+const SPLIT_HELPS: [(&str, &str); 6] = [
+    ("content", "a"),
     ("p.batch.size", "16384"),
     ("p.compression.type", "lz4"),
     ("large", "0"),

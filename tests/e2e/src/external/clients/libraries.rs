@@ -142,10 +142,27 @@ fn all_say_only(output: &Output, exception: &str, words: &str) {
 }
 
 #[test]
-fn java_3_9s_batch_splitting_loop_is_ended_at_the_second_refusal() {
+fn java_3_9_gets_a_final_error_at_once_if_splitting_cannot_help() {
     for ((stem, values), gate) in BOTH.into_iter().zip(["gate=record", "gate=batch"]) {
         let topic = topic(&format!("{stem}-java39"));
         let output = java("3.9.1", &topic, values);
+        assert_eq!(fates(&output, &topic), "-----+");
+        for (class, text) in failures(&output) {
+            assert_eq!(class, "InvalidRecordException");
+            assert!(
+                text.starts_with(&our_text(&topic)) && text.contains(gate),
+                "{text}"
+            );
+        }
+        assert_eq!((refused(&topic), loops(&topic)), (1.0, 0.0));
+    }
+}
+
+#[test]
+fn java_4_1s_batch_splitting_loop_is_ended_at_the_second_refusal() {
+    for ((stem, values), gate) in BOTH.into_iter().zip(["gate=record", "gate=batch"]) {
+        let topic = topic(&format!("{stem}-java41"));
+        let output = java("4.1.1", &topic, values);
         // It cannot be helped: it never makes the batch smaller.
         assert_eq!(fates(&output, &topic), "-----+");
         for (class, text) in failures(&output) {

@@ -461,18 +461,15 @@ fn members_without_a_rule_inherit_the_main_topics_limits_plus_headroom() {
     assert!(text(&refused).contains("more than the record limit of 20,480 set by rule \"notes\"."));
     // The same record with a stack trace is welcome at the dead-letter topic.
     assert_eq!(send(&dlt, "k", 20_000, 60_000).code, 0);
-    let refused = send(&dlt, "k", 20_000, 70_000);
+    // The inherited limits are only reported.
+    assert_eq!(send(&dlt, "k", 20_000, 70_000).code, 0);
     let told = "more than the record limit of 86,016 set by rule \"notes\" for its main topic, including 65,536 of headroom.";
-    assert!(text(&refused).contains(told), "{refused:?}");
-    assert!(
-        text(&refused).contains(" Ask. [gate=record "),
-        "{refused:?}"
-    );
-    let refused = send(&dlt, "123456789", 10, 10);
-    assert!(
-        text(&refused).contains(", 1 more than the key limit of 8 set by rule \"notes\"."),
-        "{refused:?}"
-    );
+    sizegate.log_line(&[&dlt.name, told, "no change is needed"]);
+    assert_eq!(send(&dlt, "123456789", 10, 10).code, 0);
+    sizegate.log_line(&[
+        &dlt.name,
+        ", 1 more than the key limit of 8 set by rule \"notes\".",
+    ]);
 }
 
 #[test]

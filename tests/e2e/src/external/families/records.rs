@@ -126,7 +126,13 @@ fn a_member_inherits_its_main_topics_batch_limit_for_each_record() {
         0
     );
     let large = among_small(Some(Record::of_a(200_000)));
-    assert_eq!(send(&sizegate, &member, batch(large).build()).code, 10);
+    assert_eq!(send(&sizegate, &member, batch(large).build()).code, 0);
+    let observed = [
+        ("topic", &*member.name),
+        ("gate", "batch"),
+        ("action", "observe"),
+    ];
+    assert_eq!(sizegate.metrics().sum("violations_total", &observed), 1.0);
 }
 
 #[test]

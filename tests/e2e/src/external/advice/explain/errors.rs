@@ -220,7 +220,11 @@ rules:
         ("orders --value-bytes 1000", 0, "No known limit"),
         ("orders --value-bytes 70000", 1, "were not checked: \"etl\""),
         ("orders --value-bytes 1000 --principal etl", 1, "(rule etl)"),
-        ("orders-dlt --value-bytes 140000", 1, "which allows 131,072"),
+        (
+            "orders-dlt --value-bytes 140000",
+            0,
+            "accepts records above the limits that it inherits",
+        ),
         (
             "orders --set max.message.bytes=3000000",
             1,

@@ -43,7 +43,8 @@ const MAX_OVERTAKING: usize = 3 * (BOMB_PRODUCERS + EXPANDING_PRODUCERS) as usiz
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Wait {
     Deadline,
-    InTurn,
+    /// The batches from this index on expand so much that they wait in a queue of their own. The others have the deadline.
+    InTurnFrom(usize),
 }
 
 /// A running load, which ends by closing its connections.
@@ -125,9 +126,10 @@ impl Load {
         // As with a real client, the broker's handshake is over before the first Produce request's timeout begins.
         connection.api_versions("stress", "1");
         while self.runs() {
-            let request = request(topic, &batches[random.place(batches.len())]);
+            let index = random.place(batches.len());
+            let request = request(topic, &batches[index]);
             let _ = connection.stream().write_all(&request);
-            if wait == Wait::InTurn {
+            if matches!(wait, Wait::InTurnFrom(first) if index >= first) {
                 self.await_turn(connection.stream());
             }
             match connection.receive_produce(9) {
@@ -305,7 +307,7 @@ fn stress(limit_mib: usize, store: Option<S3>) {
                 load.produce(
                     checked,
                     expanding,
-                    (ACCEPTED.0, Wait::InTurn),
+                    (ACCEPTED.0, Wait::InTurnFrom(0)),
                     random(50 + index),
                 )
             });
@@ -315,7 +317,7 @@ fn stress(limit_mib: usize, store: Option<S3>) {
                 load.produce(
                     checked,
                     expensive,
-                    (REFUSED.0, Wait::InTurn),
+                    (REFUSED.0, Wait::InTurnFrom(2)),
                     random(100 + index),
                 )
             });
