@@ -278,8 +278,11 @@ limits:
           #software: ["librdkafka/*"]
     # Settings for the action `divert` only.
     #divert:
-      # The side topic, which must exist. `{topic}` stands for the record's topic.
+      # The side topic, which must exist. `{topic}` stands for the record's topic. Several topics can share a side topic.
       #topic: "{topic}.oversized"
+      # The value of a placeholder that takes each diverted record's position, which lets the rule divert from idempotent
+      # producers. Consumers must tolerate it. Without this key, the record is removed from its batch.
+      #placeholder: "{}"
     # The error code of this rule's refusals. `auto` uses `MESSAGE_TOO_LARGE (10)` for sizes, `POLICY_VIOLATION (44)`
     # for the `codec` gate, and `INVALID_RECORD (87)` when a client would otherwise resend the batch indefinitely,
     # or return from `flush()` before it notices the failure.

@@ -12,7 +12,7 @@ use sizegate_protocol::batch::Headers;
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_proxy::DryRun;
 use sizegate_proxy::fuzzing::plan_diversion;
-use sizegate_ticket::{OpenBatch, Subset, restamp};
+use sizegate_ticket::{OpenBatch, Replacement, Subset, restamp};
 
 thread_local! {
     static PROXY: RefCell<DryRun> = RefCell::new(proxy());
@@ -136,6 +136,26 @@ fn check_copies(open: &OpenBatch, original: &Batch, removed: &[u32]) {
     assert_eq!(expected.next(), None, "a copy was lost");
 }
 
+/// Replaces every record with a placeholder, which keeps a different part of each.
+fn check_placeholders(open: &OpenBatch, original: &Batch) {
+    let (mut subset, mut expected) = (Subset::new(open), Vec::new());
+    for ((index, parts), record) in open.parts().zip(&original.records) {
+        let (mut replacement, mut record) = (Replacement::of(b"{}"), record.clone());
+        record.value = Some(b"{}".to_vec());
+        if index % 3 > 0 {
+            (replacement, record.headers) = (replacement.without_headers(), Vec::new());
+        }
+        if index % 3 > 1 {
+            (replacement, record.key) = (replacement.without_key(), None);
+        }
+        subset.push_replaced(&parts, replacement, &[ADDED]).unwrap();
+        expected.push(with_added_header(&record));
+    }
+    if let Some(pieces) = subset.finish().unwrap() {
+        check_part(&Batch::decode(&pieces), original.header, &mut expected.into_iter());
+    }
+}
+
 /// Builds the batch with which a record is produced again.
 fn check_redrive(open: &OpenBatch, original: &Batch, index: usize) {
     let (_, parts) = open.parts().nth(index).unwrap();
@@ -230,6 +250,7 @@ fuzz_target!(|input: (u8, u8, &[u8])| {
         .filter(is_removed)
         .collect();
     check_copies(&open, &original, &removed);
+    check_placeholders(&open, &original);
     if let Some(index) = removed.last() {
         check_redrive(&open, &original, *index as usize);
     }

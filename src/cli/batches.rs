@@ -33,6 +33,11 @@ impl<'a> Source<'a> {
         read_error(error, self.commands)
     }
 
+    /// Waits until the rate limit allows reading this many more bytes.
+    pub(super) async fn pace(&self, bytes: usize) {
+        self.rate.pace(bytes).await;
+    }
+
     pub(super) async fn reader(&self, topic: &str) -> Result<TopicReader, String> {
         let reader = self.cluster.reader(topic).await;
         reader.map_err(|error| self.describe(&error))
@@ -81,7 +86,7 @@ impl OpenBatches<'_> {
         let describe_error = |error| self.source.describe(&error);
         while let Some(batch) = self.scan.next().await.map_err(describe_error)? {
             self.progress.update(|| self.scan.progress());
-            self.source.rate.pace(batch.stored.bytes.len()).await;
+            self.source.pace(batch.stored.bytes.len()).await;
             let (partition, offset) = (batch.partition, batch.stored.base_offset);
             match batch.opened {
                 Ok(opened) => return Ok(Some((partition, opened))),

@@ -7,6 +7,7 @@
 mod origin;
 mod report;
 mod scope;
+mod transactions;
 mod withheld;
 
 use sizegate_cluster::{Cluster, Producer};

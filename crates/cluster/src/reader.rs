@@ -27,10 +27,12 @@ use kafka_protocol::protocol::StrBytes;
 use sizegate_config::HostPort;
 use sizegate_net::deadline_in;
 use sizegate_protocol::backoff::Backoff;
+use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::error_code::{
     LEADER_NOT_AVAILABLE, OFFSET_OUT_OF_RANGE, TOPIC_AUTHORIZATION_FAILED,
     UNKNOWN_TOPIC_OR_PARTITION,
 };
+use sizegate_protocol::wire::api::STORED_RECORDS_CLIENT_ID;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
@@ -89,7 +91,8 @@ pub enum Position {
     Start,
     /// The high watermark, just after the last record.
     End,
-    /// The first record at or after this time, in milliseconds since the Unix epoch, or the end if there is none.
+    /// The first record at or after this time, in milliseconds since the Unix epoch, or the end if there is none. It is the
+    /// start if the broker finds none although the last batch is that recent.
     Time(i64),
 }
 
@@ -232,13 +235,27 @@ impl TopicReader {
         partition: i32,
         at: Position,
     ) -> Result<i64, ReadError> {
-        match self.list_offset(replica, partition, at).await? {
-            // No record is that recent.
-            ..0 if matches!(at, Position::Time(_)) => {
-                self.list_offset(replica, partition, Position::End).await
-            }
-            offset => Ok(offset),
+        let offset = self.list_offset(replica, partition, at).await?;
+        let (..0, Position::Time(ms)) = (offset, at) else {
+            return Ok(offset);
+        };
+        // The broker also finds nothing if the first segment with such a record has deleted it, which the last batch can show.
+        let start = self
+            .list_offset(replica, partition, Position::Start)
+            .await?;
+        let end = self.list_offset(replica, partition, Position::End).await?;
+        if start == 0 || start >= end {
+            return Ok(end);
         }
+        let last = Box::pin(self.batches(partition, end.saturating_sub(1), end).next()).await?;
+        let header = last.and_then(|batch| BatchHeader::read(&batch.bytes).ok());
+        Ok(
+            if header.is_some_and(|header| header.max_timestamp_ms >= ms) {
+                start
+            } else {
+                end
+            },
+        )
     }
 
     async fn list_offset(
@@ -485,6 +502,29 @@ enum LeaderError {
     Call(CallError),
 }
 
+/// The kind of a successful or recoverable Fetch response.
+enum FetchAnswer {
+    InRange,
+    Throttled,
+    OutOfRange,
+}
+
+impl FetchAnswer {
+    /// Explains why responses of this kind have no records, although the log had some before the offset `end`.
+    fn describe_idle(&self, end: i64) -> String {
+        match self {
+            Self::InRange => format!(
+                "the broker returned no data, although the log had records up to offset {end}"
+            ),
+            Self::Throttled => format!(
+                "the broker returned no data and throttled the request. Raise the quota consumer_byte_rate of sizegate's user, \
+                 or of the client id {STORED_RECORDS_CLIENT_ID}"
+            ),
+            Self::OutOfRange => format!("the log ends there instead of at offset {end}"),
+        }
+    }
+}
+
 /// A cursor over the batches of one partition.
 pub struct Batches<'a> {
     reader: &'a mut TopicReader,
@@ -513,13 +553,13 @@ impl Batches<'_> {
                 return Ok(Some(batch));
             }
             let before = self.next;
-            self.fetch().await?;
+            let answer = self.fetch().await?;
             if self.next != before || !self.buffered.is_empty() {
                 idle_since = Instant::now();
             } else if idle_since.elapsed() >= self.reader.patience {
                 return Err(ReadError::Stuck {
                     place: self.reader.place(self.partition, Some(self.next)),
-                    why: format!("the log ends there instead of at offset {}", self.end),
+                    why: answer.describe_idle(self.end),
                 });
             }
         }
@@ -537,7 +577,7 @@ impl Batches<'_> {
         self.deleted
     }
 
-    async fn fetch(&mut self) -> Result<(), ReadError> {
+    async fn fetch(&mut self) -> Result<FetchAnswer, ReadError> {
         match self.reader.fetch(self.partition, self.next).await? {
             Ok(fetched) => {
                 let batches = fetched.batches(self.next).map_err(|what| {
@@ -548,9 +588,16 @@ impl Batches<'_> {
                     ReadError::Stuck { place, why }
                 })?;
                 self.buffered = batches;
-                Ok(())
+                Ok(if fetched.is_throttled {
+                    FetchAnswer::Throttled
+                } else {
+                    FetchAnswer::InRange
+                })
             }
-            Err(OFFSET_OUT_OF_RANGE) => self.skip_to_log_start().await,
+            Err(OFFSET_OUT_OF_RANGE) => self
+                .skip_to_log_start()
+                .await
+                .map(|()| FetchAnswer::OutOfRange),
             Err(code) => Err(self.reader.stuck(self.partition, Some(self.next), code)),
         }
     }

@@ -4,6 +4,7 @@
 
 mod claim;
 mod families;
+mod placeholders;
 mod rule_index;
 
 use std::collections::BTreeMap;
@@ -29,6 +30,7 @@ pub(crate) fn find(config: &Config, report: &mut Report) {
     codecs(config, report);
     topic_configs(config, report);
     rules(config, report);
+    placeholders::find(config, report);
     families::find(config, report);
     claim::find(config, report);
 }

@@ -57,6 +57,8 @@ pub(crate) const ACTION: Action = Action::Reject;
 pub(crate) const ERROR_CODE: ErrorCode = ErrorCode::Auto;
 /// The default of a rule's `divert.topic`.
 pub const SIDE_TOPIC: &str = "{topic}.oversized";
+/// The header by which consumers recognise a placeholder. Its value is the side topic's name.
+pub const PLACEHOLDER_HEADER: &str = "sizegate.diverted_to";
 /// Batches of up to this many uncompressed bytes may use any codec.
 pub(crate) const CODECS_ABOVE_BYTES: u64 = 64 * KIB;
 pub(crate) const UNLESS_INCOMPRESSIBLE: bool = true;

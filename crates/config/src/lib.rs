@@ -74,7 +74,7 @@ pub use claim::{
     StoreOption, StoreOptionCheck, UnredeemedAction,
 };
 pub use clients::Clients;
-pub use defaults::{OFFLOAD_ABOVE_BYTES, SIDE_TOPIC};
+pub use defaults::{OFFLOAD_ABOVE_BYTES, PLACEHOLDER_HEADER, SIDE_TOPIC};
 pub use ignore::{Ignore, parse_ignore};
 pub use layers::{ENV_PREFIX, Env, Overrides, process_env};
 pub use memory::{MemoryLimit, MemoryPlan, MemoryPools, SocketBuffer};

@@ -23,8 +23,8 @@ pub(crate) use self::limits::RawLimits;
 use crate::claim::{Lifetime, StoreFailureAction, UnredeemedAction};
 use crate::scalars::{
     AlignmentSetting, AwsRegion, BootstrapServer, CommaList, CopyName, Count, HostName, HttpUrl,
-    Interval, KeyId, NodeIds, NodeName, OneLine, OrNone, RefusalTopicName, RuleName, Scalar, Share,
-    Size, TopicTemplate,
+    Interval, KeyId, NodeIds, NodeName, OneLine, OrNone, PlaceholderText, RefusalTopicName,
+    RuleName, Scalar, Share, Size, TopicTemplate,
 };
 use crate::topics::MemberPattern;
 use crate::{
@@ -162,6 +162,7 @@ section! {
     }
     RawDivert {
         topic: Key<TopicTemplate>,
+        placeholder: Key<PlaceholderText>,
     }
     RawTopicConfig {
         max_message_bytes: Field<RawBounds>,

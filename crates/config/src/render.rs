@@ -182,9 +182,15 @@ fn rule(rule: &Rule) -> Value {
         ("offload", rule.offload.as_ref().map(offload)),
         (
             "divert",
-            rule.side_topic
-                .as_ref()
-                .map(|topic| json!({"topic": topic})),
+            rule.side_topic.as_ref().map(|topic| {
+                section([
+                    ("topic", Some(json!(topic))),
+                    (
+                        "placeholder",
+                        rule.placeholder.as_ref().map(|text| json!(text)),
+                    ),
+                ])
+            }),
         ),
         ("error_code", Some(json!(rule.error_code))),
         ("remedy", rule.remedy.as_ref().map(|remedy| json!(remedy))),

@@ -166,6 +166,29 @@ impl Scalar for TopicTemplate {
     }
 }
 
+/// The value of a placeholder.
+#[derive(Debug, Clone)]
+pub(crate) struct PlaceholderText(pub(super) String);
+
+impl PlaceholderText {
+    const MAX_BYTES: usize = 256;
+}
+
+impl Scalar for PlaceholderText {
+    fn allowed() -> String {
+        format!(
+            "a text of at most {} bytes in quotes, such as `\"{{}}\"` or `\"\"`",
+            Self::MAX_BYTES
+        )
+    }
+
+    fn read(text: &str) -> Result<Self, String> {
+        (text.len() <= Self::MAX_BYTES)
+            .then(|| Self(text.to_owned()))
+            .ok_or_else(String::new)
+    }
+}
+
 /// The name of a topic's copy, in which `{topic}` may stand for the original's name.
 #[derive(Debug, Clone)]
 pub(crate) struct CopyName(pub(super) String);

@@ -161,6 +161,8 @@ pub struct Rule {
     /// The name of the side topic, in which `{topic}` stands for the record's topic. Present exactly when the action is
     /// [`Action::Divert`].
     pub side_topic: Option<String>,
+    /// The value of the record that takes a diverted record's position. Without it, that record is removed.
+    pub placeholder: Option<String>,
     /// The Kafka error code of its refusals.
     pub error_code: ErrorCode,
     /// Advice that is appended to every refusal by this rule.

@@ -158,6 +158,8 @@ fn rule(raw: RawRule, path: &str, report: &mut Report) -> Rule {
         );
     }
     let action = raw.action.or(defaults::ACTION);
+    let (side_topic, placeholder) =
+        divert(raw.divert, action, &child_path(path, "divert"), report).unzip();
     Rule {
         name: raw.name.value().map(|name| name.0).unwrap_or_default(),
         topics: raw
@@ -181,22 +183,27 @@ fn rule(raw: RawRule, path: &str, report: &mut Report) -> Rule {
             .map(|raw| restrictions::codecs(raw, &child_path(path, "codecs"), report)),
         action,
         offload: claim::offload(raw.offload, action, &child_path(path, "offload"), report),
-        side_topic: side_topic(raw.divert, action, &child_path(path, "divert"), report),
+        side_topic,
+        placeholder: placeholder.flatten(),
         error_code: raw.error_code.or(defaults::ERROR_CODE),
         remedy: raw.remedy.value().map(|line| line.0),
     }
 }
 
-/// Validates a rule's `divert`. Returns `None` unless the action is `divert`.
-fn side_topic(
+/// Validates a rule's `divert`. Returns its side topic and placeholder, or `None` unless the action is `divert`.
+fn divert(
     raw: Field<RawDivert>,
     action: Action,
     path: &str,
     report: &mut Report,
-) -> Option<String> {
+) -> Option<(String, Option<String>)> {
     if action == Action::Divert {
         let default = TopicTemplate(defaults::SIDE_TOPIC.to_owned());
-        return Some(raw.section().topic.or(default).0);
+        let raw = raw.section();
+        return Some((
+            raw.topic.or(default).0,
+            raw.placeholder.value().map(|text| text.0),
+        ));
     }
     if !raw.is_absent() {
         report.add(

@@ -92,6 +92,11 @@ impl Policy {
         self.rules.iter().any(|rule| rule.action == Action::Divert)
     }
 
+    /// Returns whether any rule diverts records from batches with sequence numbers too.
+    pub fn leaves_placeholders(&self) -> bool {
+        self.rules.iter().any(|rule| rule.placeholder.is_some())
+    }
+
     /// Returns whether families are configured or detection is enabled.
     pub const fn looks_for_families(&self) -> bool {
         self.family_config.detect || !self.family_config.members.is_empty()
@@ -290,6 +295,9 @@ impl Policy {
             totals: totals.cloned().collect(),
             side_topic: rule
                 .and_then(|rule| rule.side_topic.as_deref())
+                .map(Arc::from),
+            placeholder: rule
+                .and_then(|rule| rule.placeholder.as_deref())
                 .map(Arc::from),
             offload: self.offloading(topic, rule),
             redeem: self.redeem_rules(topic, client),

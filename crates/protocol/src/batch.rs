@@ -21,7 +21,7 @@ mod walk;
 
 pub use crate::vocabulary::gate::RecordSizes;
 pub use checksum::{Checksum, is_crc_valid};
-pub use cursor::{HeaderParts, Headers, RecordCursor, RecordParts};
+pub use cursor::{HeaderParts, Headers, RecordCursor, RecordParts, is_abort_marker};
 pub use estimate::{ESTIMATE_OVERHEAD_BYTES, ESTIMATE_SURPLUS_BYTES, estimate};
 pub use header::BatchHeader;
 pub use message_set::{Message, MessageStream, as_one_batch, largest_message, messages};

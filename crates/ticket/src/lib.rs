@@ -78,7 +78,7 @@ pub use retention::{RetentionCoverage, RetentionRequirement};
 pub use rewrite::{RewriteError, redeem};
 pub use search::{MAX_SEARCHED_BYTES, SearchResult, Searcher, has_header_name, search};
 pub use store_uri::{Scheme, StoreError, StoreUri};
-pub use subset::Subset;
+pub use subset::{Replacement, Subset};
 pub use ticket::{ContentType, Digest, ObjectForm, Ticket, TicketError};
 pub use verifier::{OriginTrust, Rejection, RejectionCause, VerifiedTicket, Verifier};
 pub use verify::{InvalidTicket, TicketRecord, checked_tickets, tickets, tickets_from};

@@ -1,4 +1,4 @@
-//! Builds a new batch from some records of a batch that has no producer id.
+//! Builds a new batch from some records of a batch. If that has sequence numbers, the new batch needs a record for each.
 //!
 //! The new batch keeps the codec, and each record keeps its timestamp, key, value and headers. The records are numbered
 //! from zero, as the broker requires.
@@ -11,6 +11,41 @@ use sizegate_protocol::batch::{BatchHeader, RecordParts, put_varint};
 use crate::chain::Chain;
 use crate::open::OpenBatch;
 use crate::rewrite::{RewriteError, compress, int32, part, seal_with};
+
+/// A record's new value, and the parts of the record that stay.
+#[derive(Debug, Clone, Copy)]
+pub struct Replacement<'a> {
+    value: &'a [u8],
+    keeps_key: bool,
+    keeps_headers: bool,
+}
+
+impl<'a> Replacement<'a> {
+    /// Replaces only the value.
+    pub const fn of(value: &'a [u8]) -> Self {
+        Self {
+            value,
+            keeps_key: true,
+            keeps_headers: true,
+        }
+    }
+
+    /// Also drops the record's headers.
+    pub const fn without_headers(self) -> Self {
+        Self {
+            keeps_headers: false,
+            ..self
+        }
+    }
+
+    /// Also makes the record's key null.
+    pub const fn without_key(self) -> Self {
+        Self {
+            keeps_key: false,
+            ..self
+        }
+    }
+}
 
 /// A builder for a batch with some of the records of another.
 #[derive(Debug)]
@@ -63,6 +98,49 @@ impl<'a> Subset<'a> {
         removed_count: usize,
         headers: &[(&str, &str)],
     ) -> Result<(), RewriteError> {
+        let key_and_value = part(
+            self.batch.records(),
+            parts.key_field.start..parts.value_field.end,
+        )?;
+        self.push_fields(parts, key_and_value, (removed, removed_count), headers)
+    }
+
+    /// Appends a record like [`Subset::push`], with another value.
+    ///
+    /// # Errors
+    /// See [`RewriteError`].
+    pub fn push_replaced(
+        &mut self,
+        parts: &RecordParts,
+        replacement: Replacement<'_>,
+        headers: &[(&str, &str)],
+    ) -> Result<(), RewriteError> {
+        let mut fields = Vec::new();
+        if replacement.keeps_key {
+            fields.extend_from_slice(&part(self.batch.records(), parts.key_field.clone())?);
+        } else {
+            put_varint(&mut fields, -1);
+        }
+        put_varint(&mut fields, int32(replacement.value.len())?);
+        fields.extend_from_slice(replacement.value);
+        let removed = if replacement.keeps_headers {
+            (&[][..], 0)
+        } else {
+            (
+                std::slice::from_ref(&parts.headers),
+                parts.headers_count as usize,
+            )
+        };
+        self.push_fields(parts, fields.into(), removed, headers)
+    }
+
+    fn push_fields(
+        &mut self,
+        parts: &RecordParts,
+        key_and_value: Bytes,
+        (removed, removed_count): (&[Range<usize>], usize),
+        headers: &[(&str, &str)],
+    ) -> Result<(), RewriteError> {
         let records = self.batch.records();
         let head = records.get(parts.head.clone()).unwrap_or_default();
         // The attributes take one byte, and the timestamp delta ends at the next byte without a continuation bit.
@@ -70,7 +148,6 @@ impl<'a> Subset<'a> {
         let kept = delta_end.and_then(|end| head.get(..end.saturating_add(2)));
         let mut front = kept.ok_or(RewriteError::Mismatch)?.to_vec();
         put_varint(&mut front, self.count);
-        let key_and_value = part(records, parts.key_field.start..parts.value_field.end)?;
         let mut count = Vec::new();
         let own_count = (parts.headers_count as usize).saturating_sub(removed_count);
         put_varint(&mut count, int32(headers.len().saturating_add(own_count))?);

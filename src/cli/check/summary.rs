@@ -215,6 +215,10 @@ fn rule_rows(rule: &Rule, base: &Limits) -> Vec<Vec<String>> {
         ("action", Some(rule.action.to_string())),
         ("side topic", rule.side_topic.clone()),
         (
+            "placeholder",
+            rule.placeholder.as_ref().map(|text| format!("{text:?}")),
+        ),
+        (
             "error_code",
             (rule.error_code != ErrorCode::Auto).then(|| rule.error_code.to_string()),
         ),

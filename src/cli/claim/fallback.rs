@@ -29,7 +29,7 @@ Examples:
 --since and --until select records by the time at which they reached the fallback topic.
 
 Exit codes:
-  0   The fallback topics hold only erased or redriven records of these topics
+  0   The fallback topics hold only erased, aborted or redriven records of these topics
   1   Records with missing or corrupt values were found
   2   The command could not be completed
   64  Invalid configuration or usage")]
@@ -61,6 +61,8 @@ pub(super) struct FallbackRecord {
     pub ticket: Option<VerifiedTicket>,
     /// Whether the original topic has the record again. [`mark_redriven`] sets it.
     pub is_redriven: bool,
+    /// Whether its transaction was aborted. [`mark_redriven`] sets it.
+    pub is_aborted: bool,
     /// The reason why the record is redriven only on request. [`mark_redriven`] sets it.
     pub withheld: Option<Withheld>,
 }
@@ -75,6 +77,11 @@ impl FallbackRecord {
     /// Returns whether the record was skipped because its value had been erased.
     pub(super) fn is_erased(&self) -> bool {
         self.class == ERASED
+    }
+
+    /// Returns whether the record's topic should get it back.
+    pub(super) fn is_waiting(&self) -> bool {
+        !self.is_erased() && !self.is_redriven && !self.is_aborted
     }
 }
 
@@ -121,6 +128,7 @@ pub(super) async fn read(
                     .verify(&cluster_id, topic, &batch, &parts)
                     .and_then(Result::ok),
                 is_redriven: false,
+                is_aborted: false,
                 withheld: None,
             })
         }));
@@ -183,6 +191,8 @@ fn outcome(
             let (records, total) = by_class
                 .entry(if entry.is_redriven {
                     "redriven"
+                } else if entry.is_aborted {
+                    "aborted"
                 } else {
                     &entry.class
                 })
@@ -203,7 +213,9 @@ fn outcome(
         if by_class.is_empty() {
             rows.push(row([topic, &name, "-", "0", "0"]));
         }
-        let open = all.iter().filter(|entry| !entry.is_redriven);
+        let open = all
+            .iter()
+            .filter(|entry| !entry.is_redriven && !entry.is_aborted);
         examples += &abridged(open.map(|entry| describe(entry) + "\n"));
         let omitted = Omitted::new(all.iter().filter_map(|entry| entry.withheld), *unselected);
         examples += &omitted.text();
@@ -217,7 +229,7 @@ fn outcome(
         text.push_str(&format!("\n{examples}"));
     }
     let mut records = by_topic.iter().flat_map(|(_, records)| &records.selected);
-    let is_any = records.any(|entry| !entry.is_erased() && !entry.is_redriven);
+    let is_any = records.any(FallbackRecord::is_waiting);
     if is_any {
         let arguments = scope.arguments();
         text += &format!(
@@ -263,6 +275,7 @@ pub(super) fn record_json(entry: &FallbackRecord) -> Value {
         "class": entry.class,
         "message": entry.message,
         "redriven": entry.is_redriven,
+        "aborted": entry.is_aborted,
         "withheld": entry.withheld.map(Withheld::label),
         "uri": ticket.map(|ticket| &ticket.uri),
         "sha256": ticket.map(|ticket| ticket.sha256.hex()),

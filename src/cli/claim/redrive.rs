@@ -6,7 +6,8 @@
 //! * It gets a new timestamp, so it is retained as long as any other new record.
 //! * It has a header with its original position, so it is not redriven twice. If the topic may have deleted that
 //!   record, it is sent again only on request.
-//! * An erased record is never redriven, even if its object exists again.
+//! * An erased record is never redriven, even if its object exists again. Neither is an aborted one, which a consumer with
+//!   `read_uncommitted` can bring to the fallback topic.
 
 use std::collections::{HashMap, HashSet};
 use std::process::ExitCode;
@@ -42,11 +43,11 @@ Examples:
   sizegate claim redrive scans --apply -c sizegate.yaml
 
 Without --apply, this is a dry run. Each record is appended to its original partition with its key, its headers and \
-a new timestamp. Consumer groups that already received the original value receive it again. Erased records are never \
+a new timestamp. Consumer groups that already received the original value receive it again. Erased and aborted records are never \
 redriven, and neither are those of a compacted topic or of an earlier topic with the same name.
 
 The command is safe to repeat, one run at a time. It reads each record's partition from the original offset, and skips \
-records that were already redriven. If the topic has deleted later offsets, the record is uncertain and is withheld. \
+records that were already redriven. If the topic has deleted the record, or its transaction is still open, it is uncertain and is withheld. \
 --since and --until select records by the time at which they reached the fallback topic.
 
 Exit codes:
@@ -60,7 +61,7 @@ pub struct RedriveArgs {
     /// Republish the records instead of only reporting the plan
     #[arg(long)]
     pub apply: bool,
-    /// Also send records whose earlier redrive the topic may have deleted
+    /// Also send records whose earlier redrive the topic may have deleted, or whose transaction has no known outcome
     #[arg(long)]
     include_uncertain: bool,
     #[command(flatten)]
@@ -118,6 +119,8 @@ async fn redrive(
     for entry in all {
         let status = if entry.is_erased() {
             RedriveOutcome::Erased
+        } else if entry.is_aborted {
+            RedriveOutcome::Aborted
         } else if is_earlier_topic(entry.origin.topic_id, origin.topic_id()) {
             RedriveOutcome::Impossible(format!("topic {topic} was deleted and created again"))
         } else if let Some(reason) = entry.withheld.filter(|_| !args.include_uncertain) {
@@ -160,7 +163,7 @@ fn stored_identities(batch: &OpenBatch, parts: &RecordParts) -> Vec<Identity> {
         .collect()
 }
 
-/// Finds out which records were redriven, and which may have been. A redrive follows the original record in its partition.
+/// Finds out which records were redriven or aborted, and which may have been. A redrive follows the original record in its partition.
 pub(super) async fn mark_redriven(
     origin: &mut Origin<'_>,
     records: &mut [FallbackRecord],
@@ -201,11 +204,25 @@ pub(super) async fn mark_redriven(
             }
         });
         let start = reading.await?;
+        let waiting = records
+            .iter()
+            .filter(|record| missing.contains(&identity(record)));
+        let outcomes = origin
+            .outcomes(
+                partition,
+                waiting.map(|record| record.origin.offset).collect(),
+            )
+            .await?;
         for record in records {
             record.is_redriven = !missing.contains(&identity(record));
-            let may_be_deleted = start > record.origin.offset.saturating_add(1);
-            record.withheld = (may_be_deleted && !record.is_redriven && !record.is_erased())
-                .then_some(Withheld::OriginDeleted);
+            let is_aborted = outcomes.is_aborted(record.origin.offset);
+            record.is_aborted = is_aborted == Some(true);
+            let reason = if start > record.origin.offset.saturating_add(1) {
+                Some(Withheld::OriginDeleted)
+            } else {
+                is_aborted.is_none().then_some(Withheld::UnknownOutcome)
+            };
+            record.withheld = reason.filter(|_| record.is_waiting());
         }
     }
     Ok(())

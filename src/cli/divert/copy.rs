@@ -63,7 +63,7 @@ pub(super) struct DivertedRecord {
     /// The values that a [`RedrivenRecord`] has in its fields of the same names.
     pub identity: Identity,
     pub content: Identity,
-    /// A digest of the partition, client id, producer's timestamp, key, value and own headers.
+    /// A digest of the partition, client id, key, value and own headers.
     pub sent: Identity,
 }
 
@@ -100,15 +100,17 @@ impl RedrivenRecord {
 /// A diverted record with its content.
 pub(super) struct StoredCopy<'a> {
     pub record: DivertedRecord,
+    /// The topic that it was diverted from.
+    pub origin: &'a str,
     batch: &'a OpenBatch,
     /// The record, with only the client's headers.
     parts: RecordParts,
 }
 
 impl<'a> StoredCopy<'a> {
-    /// Parses a record. Returns `None` unless it was diverted from `origin`.
+    /// Parses a record. Returns `None` unless it was diverted from a topic for which `is_wanted` is true.
     pub(super) fn read(
-        origin: &str,
+        is_wanted: impl Fn(&str) -> bool,
         at: Position,
         batch: &'a OpenBatch,
         mut parts: RecordParts,
@@ -116,9 +118,9 @@ impl<'a> StoredCopy<'a> {
         let sender = pop_headers(batch, &mut parts, SENDER);
         let [topic, partition, client_id, gate, size, limit] =
             pop_headers(batch, &mut parts, TRAILER)?;
-        if topic != origin.as_bytes() {
-            return None;
-        }
+        let origin = str::from_utf8(topic)
+            .ok()
+            .filter(|topic| is_wanted(topic))?;
         let topic_id = sender.and_then(|_| pop_topic_id(batch, &mut parts));
         let own_headers = batch.records().get(parts.headers.clone())?;
         let trailer_bytes = parts.record.end.saturating_sub(parts.headers.end);
@@ -141,7 +143,7 @@ impl<'a> StoredCopy<'a> {
                 added(&at, timestamp_ms).each_ref().map(String::as_bytes),
             ),
             content,
-            sent: content.and(&[client_id, &produced_ms.to_be_bytes(), own_headers]),
+            sent: content.and(&[client_id, own_headers]),
             at,
             original_partition,
             topic_id,
@@ -158,6 +160,7 @@ impl<'a> StoredCopy<'a> {
         };
         Some(Self {
             record,
+            origin,
             batch,
             parts,
         })

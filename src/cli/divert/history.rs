@@ -66,8 +66,10 @@ impl History {
                 .iter()
                 .map(|copy| history.search_from_ms(copy, has_append_time))
                 .min();
-            let from = since_ms.flatten().map_or(Position::Start, Position::Time);
-            let from = origin.offset(partition, from).await?;
+            let from = match since_ms.flatten() {
+                Some(ms) => origin.offset_since(partition, ms).await?,
+                None => origin.offset(partition, Position::Start).await?,
+            };
             let reading = origin.read(partition, from, |batch, parts| {
                 let Some(record) = RedrivenRecord::read(partition, batch, parts) else {
                     return;
@@ -127,14 +129,14 @@ impl History {
             })
     }
 
-    /// Counts the redriven records that equal this copy, but whose own copies have expired.
-    pub(super) fn expired_equals(&self, copy: &DivertedRecord) -> usize {
+    /// Counts the redriven records that equal this copy, but whose own copies have expired. They may be `earlier_ms` older.
+    pub(super) fn expired_equals(&self, copy: &DivertedRecord, earlier_ms: i64) -> usize {
         let Some((times, produced_ms)) = self.expired.get(&copy.content).zip(copy.produced_ms)
         else {
             return 0;
         };
         // The two differ only in a side topic with `LogAppendTime`, where each retry has its own timestamp.
-        let first = times.partition_point(|ms| *ms < produced_ms);
+        let first = times.partition_point(|ms| *ms < produced_ms.saturating_sub(earlier_ms));
         times
             .partition_point(|ms| *ms <= copy.timestamp_ms)
             .saturating_sub(first)

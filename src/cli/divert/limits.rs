@@ -28,6 +28,9 @@ pub(super) struct NeededLimit {
     pub key: &'static str,
     /// The smallest value that accepts the record.
     pub value: u64,
+    /// Whether the topic's rule or the top-level `limits` set it. Any other limit protects a broker or a dead letter.
+    #[serde(skip)]
+    pub is_by_rule: bool,
 }
 
 impl NeededLimit {
@@ -58,7 +61,12 @@ impl NeededLimit {
         } else {
             size.saturating_sub(limit.headroom_bytes)
         };
-        Self { of, key, value }
+        Self {
+            of,
+            key,
+            value,
+            is_by_rule: limit.source == LimitSource::Rule,
+        }
     }
 
     pub(super) fn describe(&self) -> String {
@@ -103,6 +111,7 @@ pub(super) fn needed_limits(
             of: format!("topic {topic}"),
             key: MAX_DECOMPRESSED_MESSAGE_BYTES,
             value: record_bytes,
+            is_by_rule: false,
         });
     }
     if policy.action != Action::Observe {
@@ -138,6 +147,7 @@ fn at_broker(comparison: &Comparison<'_>, topic: &str, batch_bytes: u64) -> Vec<
             of: format!("topic {topic}"),
             key,
             value: batch_bytes,
+            is_by_rule: false,
         })
         .collect()
 }

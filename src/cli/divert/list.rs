@@ -16,7 +16,7 @@ use super::copy::DivertedRecord;
 use super::history::History;
 use super::plan::{Status, plan};
 use super::selection::Selection;
-use super::side_topics::SideTopics;
+use super::side_topics::{SideTopics, describe_missing};
 use super::with_comparison;
 use crate::cli::batches::Source;
 use crate::cli::claim::Common;
@@ -27,6 +27,7 @@ use crate::cli::redrive::{Omitted, Origin, Withheld, abridged};
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
+  sizegate divert list -c sizegate.yaml
   sizegate divert list logs -c sizegate.yaml
   sizegate divert list logs --since 24h --client-id shipper -c sizegate.yaml
   sizegate divert list logs traces --output json -c sizegate.yaml
@@ -41,8 +42,8 @@ Exit codes:
   2   The command could not be completed
   64  Invalid configuration or usage")]
 pub(in crate::cli) struct ListArgs {
-    /// Topics that the records were diverted from
-    #[arg(value_name = "TOPIC", required = true)]
+    /// Topics that the records were diverted from. Without any, all topics that a rule diverts
+    #[arg(value_name = "TOPIC")]
     topics: Vec<String>,
     #[command(flatten)]
     selection: Selection,
@@ -100,8 +101,8 @@ impl Entry {
 }
 
 /// The selected copies of one origin.
-struct Listing<'a> {
-    topic: &'a str,
+struct Listing {
+    topic: String,
     side_topics: Vec<String>,
     entries: Vec<Entry>,
     omitted: Omitted,
@@ -113,14 +114,21 @@ pub(super) fn run(args: &ListArgs) -> ExitCode {
         &args.topics,
         &args.selection,
         async |comparison, source| {
-            let mut listings = Vec::new();
-            for topic in &args.topics {
-                listings.push(Listing::read(topic, &args.selection, comparison, source).await?);
+            let listings = read_listings(args, comparison, source).await?;
+            let is_shown =
+                |listing: &&Listing| !args.topics.is_empty() || !listing.entries.is_empty();
+            let mut texts = Vec::from_iter(
+                listings
+                    .iter()
+                    .filter(is_shown)
+                    .map(|listing| listing.text(&args.selection, comparison)),
+            );
+            if args.topics.is_empty() {
+                texts.push(format!(
+                    "Checked {} with a side topic.\n",
+                    counted(listings.len() as u64, "topic")
+                ));
             }
-            let texts: Vec<_> = listings
-                .iter()
-                .map(|listing| listing.text(&args.selection, comparison))
-                .collect();
             Ok(CommandOutput {
                 text: texts.join("\n"),
                 json: json!({"topics": listings.iter().map(Listing::to_json).collect::<Vec<_>>()}),
@@ -135,18 +143,51 @@ pub(super) fn run(args: &ListArgs) -> ExitCode {
     )
 }
 
-impl<'a> Listing<'a> {
+/// Reads the named topics' copies, or those of every topic that a rule diverts.
+async fn read_listings(
+    args: &ListArgs,
+    comparison: &Comparison<'_>,
+    source: &Source<'_>,
+) -> Result<Vec<Listing>, String> {
+    let mut topics = args.topics.clone();
+    if topics.is_empty() {
+        let all = comparison
+            .facts
+            .topics
+            .iter()
+            .map(|topic| topic.name.to_string());
+        topics.extend(all.filter(|topic| !comparison.side_topics_of(topic).is_empty()));
+    }
+    if topics.is_empty() {
+        return Err(
+            "no rule diverts an existing topic: name a topic, or use --config with its rule"
+                .to_owned(),
+        );
+    }
+    let mut found = SideTopics::read_all(&topics, comparison, source).await?;
+    if let Some(topic) = args.topics.iter().find(|topic| !found.contains_key(*topic)) {
+        return Err(describe_missing(topic, comparison));
+    }
+    let mut listings = Vec::new();
+    for (topic, side_topics) in topics.iter().filter_map(|topic| found.remove_entry(topic)) {
+        listings
+            .push(Listing::read(topic, side_topics, &args.selection, comparison, source).await?);
+    }
+    Ok(listings)
+}
+
+impl Listing {
     async fn read(
-        topic: &'a str,
+        topic: String,
+        SideTopics { names, copies }: SideTopics,
         selection: &Selection,
         comparison: &Comparison<'_>,
         source: &Source<'_>,
     ) -> Result<Self, String> {
-        let SideTopics { names, copies } = SideTopics::read(topic, comparison, source).await?;
         let mut history = History::default();
         if !copies.is_empty() {
             let reading = async {
-                let mut origin = Origin::open(topic, source).await?;
+                let mut origin = Origin::open(&topic, source).await?;
                 History::read(&mut origin, &copies, selection, false).await
             };
             match reading.await {
@@ -206,7 +247,7 @@ impl<'a> Listing<'a> {
     fn text(&self, selection: &Selection, comparison: &Comparison<'_>) -> String {
         let records = |status| counted(self.count(status), "record");
         let mut rows = vec![
-            row(["topic", self.topic]),
+            row(["topic", &self.topic]),
             row(["side topic", &self.side_topics.join(", ")]),
             row(["redriven", &records(Status::Redriven)]),
             row(["waiting", &records(Status::Waiting)]),

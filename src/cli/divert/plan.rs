@@ -6,6 +6,9 @@ use super::copy::DivertedRecord;
 use super::history::History;
 use crate::cli::redrive::{Identity, Withheld, is_earlier_topic};
 
+/// The time within which equal copies may be attempts to send one record. It is Java's default `delivery.timeout.ms`.
+const RETRY_WINDOW_MS: i64 = 120_000;
+
 /// The decision on one copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Status {
@@ -22,7 +25,10 @@ pub(super) fn plan(
 ) -> Vec<Status> {
     let (mut equals, mut groups) = (HashMap::<_, Vec<_>>::new(), HashMap::<_, Vec<_>>::new());
     for copy in copies.iter().filter(|copy| copy.produced_ms.is_some()) {
-        equals.entry(copy.sent).or_default().push(copy);
+        equals
+            .entry((copy.sent, copy.produced_ms))
+            .or_default()
+            .push(copy);
         if copy.refusal_id.is_some() {
             groups
                 .entry((copy.sent, &copy.principal))
@@ -32,12 +38,13 @@ pub(super) fn plan(
     }
     let repeats: HashSet<_> = groups
         .into_values()
+        .flat_map(attempts)
         .flat_map(|group| repeats(group, history))
         .collect();
     // A copy of 0.3.0 names neither its diversion nor its principal.
     equals.retain(|_, equal| {
         let has_several =
-            equal.len() > 1 || equal.iter().any(|copy| history.expired_equals(copy) > 0);
+            equal.len() > 1 || equal.iter().any(|copy| history.expired_equals(copy, 0) > 0);
         has_several && equal.iter().any(|copy| copy.refusal_id.is_none())
     });
     let status = |copy: &DivertedRecord| {
@@ -47,7 +54,10 @@ pub(super) fn plan(
         let reasons = [
             (Withheld::Repeat, repeats.contains(&copy.identity)),
             (Withheld::EarlierTopic, is_from_earlier_topic(copy, history)),
-            (Withheld::NoRefusalId, equals.contains_key(&copy.sent)),
+            (
+                Withheld::NoRefusalId,
+                equals.contains_key(&(copy.sent, copy.produced_ms)),
+            ),
             (Withheld::OriginDeleted, history.may_have_deleted(copy)),
         ];
         let reason = reasons
@@ -62,6 +72,24 @@ fn is_from_earlier_topic(copy: &DivertedRecord, history: &History) -> bool {
     is_earlier_topic(copy.topic_id.unwrap_or_default(), history.topic_id)
 }
 
+/// Groups equal copies with those that follow them closely, because some clients give each attempt a new timestamp.
+fn attempts(mut equal: Vec<&DivertedRecord>) -> Vec<Vec<&DivertedRecord>> {
+    equal.sort_by_key(|copy| copy.produced_ms);
+    let (mut groups, mut last_ms) = (Vec::<Vec<_>>::new(), None);
+    for copy in equal {
+        match groups.last_mut() {
+            Some(group) if copy.produced_ms <= last_ms => group.push(copy),
+            _ => {
+                last_ms = copy
+                    .produced_ms
+                    .map(|ms| ms.saturating_add(RETRY_WINDOW_MS));
+                groups.push(vec![copy]);
+            }
+        }
+    }
+    groups
+}
+
 /// Returns the copies of a group that exceed the number that one diversion holds at most, less those already redriven.
 fn repeats(mut group: Vec<&DivertedRecord>, history: &History) -> Vec<Identity> {
     let mut by_diversion = HashMap::<_, usize>::new();
@@ -70,7 +98,9 @@ fn repeats(mut group: Vec<&DivertedRecord>, history: &History) -> Vec<Identity> 
         *count = count.saturating_add(1);
     }
     let originals = by_diversion.into_values().max().unwrap_or(0);
-    let expired = group.first().map_or(0, |copy| history.expired_equals(copy));
+    let expired = group
+        .first()
+        .map_or(0, |copy| history.expired_equals(copy, RETRY_WINDOW_MS));
     // The originals are those that are back, and then those that can be sent. The sort is stable, so the rest keep their order.
     group.sort_by_key(|copy| {
         (

@@ -22,7 +22,7 @@ use super::limits::{NeededLimit, needed_limits};
 use super::list::record_json;
 use super::plan::{Status, plan};
 use super::selection::Selection;
-use super::side_topics::{SideTopics, read_again};
+use super::side_topics::{SideTopics, describe_missing, read_again};
 use super::with_comparison;
 use crate::cli::batches::Source;
 use crate::cli::claim::Common;
@@ -35,6 +35,7 @@ use crate::cli::redrive::{Origin, Redrivable, RedriveOutcome, Withheld, report, 
 Examples:
   sizegate divert redrive logs -c sizegate.yaml
   sizegate divert redrive logs --apply -c sizegate.yaml
+  sizegate divert redrive logs --exceed-rule --apply -c sizegate.yaml
   sizegate divert redrive logs --client-id shipper --since 24h -c sizegate.yaml
 
 Without --apply, this is a dry run. Each record that the limits accept is appended to its original partition with its \
@@ -43,7 +44,7 @@ Records of a compacted topic are never redriven.
 
 The command is safe to repeat, one run at a time. It skips records that were already redriven. Unless a flag includes \
 them, it withholds repeats, uncertain records and records of an earlier topic with the same name. Equal records from \
-separate batches look like a producer's retries, so they count as repeats.
+separate batches within two minutes look like a producer's retries, so they count as repeats.
 
 Exit codes:
   0   Nothing is left to do, except for withheld repeats
@@ -56,11 +57,14 @@ pub(in crate::cli) struct RedriveArgs {
     /// Write the records instead of only reporting the plan
     #[arg(long)]
     apply: bool,
+    /// Also send records that exceed the limits of their rule. The limits of the topic and of its family still apply
+    #[arg(long)]
+    exceed_rule: bool,
     /// Also send copies that equal a waiting or redriven record, as a producer's retries do
     #[arg(long)]
     include_repeats: bool,
-    /// Also send records that may be duplicates: the topic may have deleted their redrive, or they equal a copy from
-    /// sizegate 0.3.0
+    /// Also send records that may be duplicates: the topic may have deleted their redrive, or they equal a copy that does
+    /// not name its batch
     #[arg(long)]
     include_uncertain: bool,
     /// Also send records that were diverted before the topic was deleted and created again
@@ -78,7 +82,9 @@ impl RedriveArgs {
         match reason {
             Withheld::Repeat => self.include_repeats,
             Withheld::EarlierTopic => self.include_earlier_topic,
-            Withheld::NoRefusalId | Withheld::OriginDeleted => self.include_uncertain,
+            Withheld::NoRefusalId | Withheld::OriginDeleted | Withheld::UnknownOutcome => {
+                self.include_uncertain
+            }
         }
     }
 
@@ -92,6 +98,7 @@ impl RedriveArgs {
         let included = reasons.into_iter().filter(|reason| self.includes(*reason));
         included
             .map(|reason| format!(" {}", reason.flag()))
+            .chain(self.exceed_rule.then(|| " --exceed-rule".to_owned()))
             .chain([self.selection.arguments()])
             .collect()
     }
@@ -104,7 +111,7 @@ struct Redrive<'a> {
     source: &'a Source<'a>,
     decoders: Decoders,
     /// The values that would accept all records, by the owner and key of each setting.
-    needed: BTreeMap<(String, &'static str), u64>,
+    needed: BTreeMap<(String, &'static str), NeededLimit>,
 }
 
 pub(super) fn run(args: &RedriveArgs) -> ExitCode {
@@ -114,8 +121,11 @@ pub(super) fn run(args: &RedriveArgs) -> ExitCode {
         &args.selection,
         async |comparison, source| {
             check_access(args, comparison, source.cluster).await?;
-            let copies = SideTopics::read(&args.topic, comparison, source)
-                .await?
+            let mut found =
+                SideTopics::read_all(slice::from_ref(&args.topic), comparison, source).await?;
+            let copies = found
+                .remove(&args.topic)
+                .ok_or_else(|| describe_missing(&args.topic, comparison))?
                 .copies;
             let total = copies.len();
             let mut run = Redrive {
@@ -126,11 +136,7 @@ pub(super) fn run(args: &RedriveArgs) -> ExitCode {
                 needed: BTreeMap::new(),
             };
             let outcomes = run.redrive_all(copies).await?;
-            let needed: Vec<_> = run
-                .needed
-                .into_iter()
-                .map(|((of, key), value)| NeededLimit { of, key, value })
-                .collect();
+            let needed: Vec<_> = run.needed.into_values().collect();
             let unselected = total.saturating_sub(outcomes.len());
             let arguments = args.arguments() + comparison.commands().sizegate_arguments();
             let mut output = report(&args.topic, args.apply, &outcomes, unselected, &arguments);
@@ -261,20 +267,25 @@ impl Redrive<'_> {
     fn accepted_batch(&mut self, copy: &StoredCopy<'_>) -> Result<Bytes, String> {
         let batch = copy.for_origin(now_ms());
         let batch = batch.map_err(|error| format!("it cannot be encoded: {error}"))?;
-        let needed = needed_limits(
+        let mut needed = needed_limits(
             self.comparison,
             &self.args.topic,
             &copy.record,
             &batch,
             &mut self.decoders,
         )?;
+        needed.retain(|limit| !(limit.is_by_rule && self.args.exceed_rule));
         if needed.is_empty() {
             return Ok(batch);
         }
         let described: Vec<_> = needed.iter().map(NeededLimit::describe).collect();
-        for NeededLimit { of, key, value } in needed {
-            let largest = self.needed.entry((of, key)).or_default();
-            *largest = value.max(*largest);
+        for limit in needed {
+            let value = limit.value;
+            let largest = self
+                .needed
+                .entry((limit.of.clone(), limit.key))
+                .or_insert(limit);
+            largest.value = value.max(largest.value);
         }
         Err(format!("it needs {}", described.join(", and ")))
     }
@@ -290,8 +301,13 @@ fn describe_needed(needed: &[NeededLimit]) -> String {
             .iter()
             .map(|limit| row([limit.key, &limit.of, &limit.value.to_string()])),
     );
+    let or_flag = if needed.iter().any(|limit| limit.is_by_rule) {
+        "\nTo send them without changing a rule, add --exceed-rule.\n"
+    } else {
+        ""
+    };
     format!(
-        "\nTo accept the records that are too large, raise these limits:\n{}",
+        "\nTo accept the records that are too large, raise these limits:\n{}{or_flag}",
         table_or_list(&rows)
     )
 }

@@ -1,5 +1,6 @@
-//! Reads the copies of one origin from its side topics.
+//! Reads the copies of some origins from their side topics.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use sizegate_cluster::ReadError;
@@ -11,50 +12,71 @@ use super::copy::{DivertedRecord, Position, StoredCopy};
 use crate::cli::batches::Source;
 
 /// The content of an origin's side topics.
+#[derive(Default)]
 pub(super) struct SideTopics {
-    /// The side topics that exist, at least one.
+    /// The side topics that exist.
     pub names: Vec<String>,
     /// The origin's copies, by side topic, partition and offset.
     pub copies: Vec<DivertedRecord>,
 }
 
 impl SideTopics {
-    pub(super) async fn read(
-        origin: &str,
+    /// Reads the side topics of each origin. One that several origins share is read once.
+    pub(super) async fn read_all(
+        origins: &[String],
         comparison: &Comparison<'_>,
         source: &Source<'_>,
-    ) -> Result<Self, String> {
-        let mut names = comparison.side_topics_of(origin);
-        let mut hint = "";
-        // The operator may have removed the rule together with its limit.
-        if names.is_empty() {
-            names.insert(SIDE_TOPIC.replace("{topic}", origin));
-            hint = ", and no rule diverts the topic: name the original topic, and use --config with its rule";
+    ) -> Result<BTreeMap<String, Self>, String> {
+        let mut origins_of = BTreeMap::<_, BTreeSet<&str>>::new();
+        for origin in origins {
+            for name in names_of(origin, comparison) {
+                origins_of.entry(name).or_default().insert(origin);
+            }
         }
-        let (mut found, mut copies) = (Vec::new(), Vec::new());
-        for name in &names {
-            let mut reader = match source.cluster.reader(name).await {
+        let mut found = BTreeMap::<_, Self>::new();
+        for (name, origins) in origins_of {
+            let mut reader = match source.cluster.reader(&name).await {
                 Err(ReadError::NoTopic(_)) => continue,
                 reader => reader.map_err(|error| source.describe(&error))?,
             };
-            let topic: Arc<str> = name.as_str().into();
-            let mut batches = source.whole(name, &mut reader);
-            while let Some((partition, batch)) = batches.next().await? {
-                copies.extend(copies_in(origin, &topic, partition, &batch).map(|copy| copy.record));
+            for origin in &origins {
+                found
+                    .entry((*origin).to_owned())
+                    .or_default()
+                    .names
+                    .push(name.clone());
             }
-            found.push(name.clone());
+            let topic: Arc<str> = name.as_str().into();
+            let mut batches = source.whole(&name, &mut reader);
+            while let Some((partition, batch)) = batches.next().await? {
+                for copy in copies_in(|origin| origins.contains(origin), &topic, partition, &batch)
+                {
+                    if let Some(side_topics) = found.get_mut(copy.origin) {
+                        side_topics.copies.push(copy.record);
+                    }
+                }
+            }
         }
-        if found.is_empty() {
-            let names = Vec::from_iter(names).join(", ");
-            return Err(format!(
-                "the side topic of {origin} ({names}) does not exist{hint}"
-            ));
-        }
-        Ok(Self {
-            names: found,
-            copies,
-        })
+        Ok(found)
     }
+}
+
+/// Returns the names of an origin's side topics. The operator may have removed the rule together with its limit.
+fn names_of(origin: &str, comparison: &Comparison<'_>) -> BTreeSet<String> {
+    Some(comparison.side_topics_of(origin))
+        .filter(|names| !names.is_empty())
+        .unwrap_or_else(|| [SIDE_TOPIC.replace("{topic}", origin)].into())
+}
+
+/// Returns the error for an origin none of whose side topics exists.
+pub(super) fn describe_missing(origin: &str, comparison: &Comparison<'_>) -> String {
+    let names = Vec::from_iter(names_of(origin, comparison)).join(", ");
+    let hint = if comparison.side_topics_of(origin).is_empty() {
+        ", and no rule diverts the topic: name the original topic, and use --config with its rule"
+    } else {
+        ""
+    };
+    format!("the side topic of {origin} ({names}) does not exist{hint}")
 }
 
 /// Reads copies again, to visit them with their content. `wanted` must be in the order of [`SideTopics::copies`]. Other copies
@@ -73,7 +95,7 @@ pub(super) async fn read_again(
         let offsets = first.offset..last.offset.saturating_add(1);
         let mut batches = source.range(&first.topic, &mut reader, first.partition, offsets);
         while let Some((partition, batch)) = batches.next().await? {
-            for copy in copies_in(origin, &first.topic, partition, &batch) {
+            for copy in copies_in(|topic| topic == origin, &first.topic, partition, &batch) {
                 visit(&copy).await?;
             }
         }
@@ -82,7 +104,7 @@ pub(super) async fn read_again(
 }
 
 fn copies_in<'a>(
-    origin: &'a str,
+    is_wanted: impl Fn(&str) -> bool,
     side_topic: &'a Arc<str>,
     partition: i32,
     batch: &'a OpenBatch,
@@ -93,6 +115,6 @@ fn copies_in<'a>(
             partition,
             offset: batch.offset(&parts)?,
         };
-        StoredCopy::read(origin, at, batch, parts)
+        StoredCopy::read(&is_wanted, at, batch, parts)
     })
 }

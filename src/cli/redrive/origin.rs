@@ -1,11 +1,14 @@
 //! Reads the topic that records return to, to find those that are already back.
 
+use std::collections::BTreeSet;
+
 use sha2::{Digest as _, Sha256};
 use sizegate_cluster::{Position, TopicReader};
 use sizegate_protocol::batch::{BatchHeader, RecordParts};
 use sizegate_ticket::OpenBatch;
 use uuid::Uuid;
 
+use super::transactions::Outcomes;
 use crate::cli::batches::Source;
 
 /// The attribute of a batch whose timestamps the broker has replaced.
@@ -112,6 +115,46 @@ impl<'a> Origin<'a> {
         }
         drop(batches);
         self.offset(partition, Position::Start).await
+    }
+
+    /// Reads the outcomes of the transactions of the records at these offsets.
+    pub(in crate::cli) async fn outcomes(
+        &mut self,
+        partition: i32,
+        offsets: BTreeSet<i64>,
+    ) -> Result<Outcomes, String> {
+        let end = self.offset(partition, Position::End).await?;
+        let mut batches =
+            self.reader
+                .batches(partition, offsets.first().copied().unwrap_or(end), end);
+        let mut outcomes = Outcomes::of(offsets);
+        while !outcomes.is_complete()
+            && let Some(batch) = batches
+                .next()
+                .await
+                .map_err(|error| self.source.describe(&error))?
+        {
+            self.source.pace(batch.bytes.len()).await;
+            outcomes.add(&batch);
+        }
+        Ok(outcomes)
+    }
+
+    /// Returns an offset from which on the partition has all records with this timestamp or a later one.
+    pub(in crate::cli) async fn offset_since(
+        &mut self,
+        partition: i32,
+        since_ms: i64,
+    ) -> Result<i64, String> {
+        let end = self.offset(partition, Position::End).await?;
+        let found = self.offset(partition, Position::Time(since_ms)).await?;
+        let start = self.offset(partition, Position::Start).await?;
+        // The broker searches only the first segment that had such a record, and finds nothing if that record is deleted.
+        Ok(if found >= end && start > 0 {
+            start
+        } else {
+            found
+        })
     }
 
     /// Returns the first record of the partition's first batch, or `None` if the partition is empty.

@@ -19,6 +19,8 @@ pub(in crate::cli) enum RedriveOutcome {
     Redriven,
     /// The record's value was erased.
     Erased,
+    /// The record's transaction was aborted.
+    Aborted,
     /// The record is sent only on request.
     Withheld(Withheld),
     /// The record cannot be redriven, for this reason.
@@ -32,6 +34,7 @@ impl RedriveOutcome {
             Self::Ready => "ready",
             Self::Redriven => "back",
             Self::Erased => "erased",
+            Self::Aborted => "aborted",
             Self::Withheld(_) => "withheld",
             Self::Impossible(_) => "not",
         }
@@ -124,6 +127,12 @@ pub(in crate::cli) fn report<R: Redrivable>(
         text += &format!(
             "Skipped {} with an erased value.\n",
             counted(erased, "record")
+        );
+    }
+    if let aborted @ 1.. = count("aborted") {
+        text += &format!(
+            "Skipped {} of aborted transactions.\n",
+            counted(aborted, "record")
         );
     }
     if ready > 0 {

@@ -12,6 +12,7 @@ pub(in crate::cli) enum Withheld {
     EarlierTopic,
     NoRefusalId,
     OriginDeleted,
+    UnknownOutcome,
 }
 
 impl Withheld {
@@ -21,6 +22,7 @@ impl Withheld {
             Self::EarlierTopic => "earlier_topic",
             Self::NoRefusalId => "no_refusal_id",
             Self::OriginDeleted => "origin_deleted",
+            Self::UnknownOutcome => "unknown_outcome",
         }
     }
 
@@ -36,6 +38,9 @@ impl Withheld {
             Self::OriginDeleted => {
                 "uncertain, because the topic has deleted records that may have included an earlier redrive"
             }
+            Self::UnknownOutcome => {
+                "uncertain, because the record may be aborted: its transaction is open, or the topic has deleted it"
+            }
         }
     }
 
@@ -44,7 +49,7 @@ impl Withheld {
         match self {
             Self::Repeat => "--include-repeats",
             Self::EarlierTopic => "--include-earlier-topic",
-            Self::NoRefusalId | Self::OriginDeleted => "--include-uncertain",
+            Self::NoRefusalId | Self::OriginDeleted | Self::UnknownOutcome => "--include-uncertain",
         }
     }
 

@@ -6,8 +6,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use sizegate_cluster::{Position, ReadError, StoredBatch, TopicReader};
 use sizegate_protocol::vocabulary::Codec;
-use sizegate_test_support::admin::{delete_records, fetch_stored, leader};
-use sizegate_test_support::{Connection, KAFKA_VERSIONS, Kafka, Part, Record, Topic, batch};
+use sizegate_test_support::admin::{delete_records, fetch_stored, leader, set_quota};
+use sizegate_test_support::{
+    Connection, KAFKA_VERSIONS, Kafka, KafkaOptions, Part, Record, Topic, batch, eventually,
+};
 
 use crate::control_plane::{runtime, unpolled};
 
@@ -169,5 +171,44 @@ fn records_deleted_during_a_read_are_skipped_and_counted() {
         }
         assert_eq!(read, [7, 9, 12, 13]);
         assert_eq!(batches.deleted(), 6);
+    });
+}
+
+#[test]
+fn a_quota_that_withholds_a_batch_is_named_and_raising_it_helps() {
+    // The quota applies to every reader of the broker.
+    let kafka = Kafka::start(KAFKA_VERSIONS[1], KafkaOptions::default());
+    let topic = kafka.topic("quota", 1, &[("max.message.bytes", "2000000")]);
+    produce(&kafka, &topic, 0, batch([Record::of_a(1_500_000)]).build());
+    let read = || {
+        runtime().block_on(async {
+            let mut reader = reader(&kafka.bootstrap(), &topic.name)
+                .await
+                .stall_timeout(Duration::from_secs(1));
+            reader.batches(0, 0, 1).next().await
+        })
+    };
+    let quota = |bytes| {
+        set_quota(
+            &kafka.bootstrap(),
+            "sizegate-stored-records",
+            "consumer_byte_rate",
+            bytes,
+        )
+    };
+    quota(100_000.0);
+    let error = eventually(Duration::from_secs(60), "the quota applies", || {
+        read().err()
+    })
+    .to_string();
+    assert!(
+        error.contains("returned no data")
+            && error.contains("consumer_byte_rate")
+            && error.contains("sizegate-stored-records"),
+        "{error}"
+    );
+    quota(100_000_000.0);
+    eventually(Duration::from_secs(60), "the batch is read", || {
+        read().ok().flatten()
     });
 }

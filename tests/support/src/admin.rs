@@ -379,3 +379,25 @@ pub fn delete_records(address: &str, topic: &str, below: i64) {
     let response = Connection::open(to.as_str()).ask(&request, 2);
     assert_eq!(response.topics[0].partitions[0].error_code, 0);
 }
+
+/// Sets a quota of a client id, such as `producer_byte_rate`.
+pub fn set_quota(address: &str, client_id: &str, key: &str, bytes_per_second: f64) {
+    use kafka_protocol::messages::alter_client_quotas_request::{
+        AlterClientQuotasRequest, EntityData, EntryData, OpData,
+    };
+
+    let entity = EntityData::default()
+        .with_entity_type(text("client-id"))
+        .with_entity_name(Some(text(client_id)));
+    let rate = OpData::default()
+        .with_key(text(key))
+        .with_value(bytes_per_second);
+    let entry = EntryData::default()
+        .with_entity(vec![entity])
+        .with_ops(vec![rate]);
+    let response = Connection::open(address).ask(
+        &AlterClientQuotasRequest::default().with_entries(vec![entry]),
+        1,
+    );
+    assert_eq!(response.entries[0].error_code, 0);
+}

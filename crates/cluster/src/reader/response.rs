@@ -18,6 +18,8 @@ pub(crate) const FETCH_VERSIONS: RangeInclusive<i16> = 4..=12;
 pub(crate) struct FetchedPartition {
     /// The top-level error code if there is one, otherwise the partition's.
     pub(crate) error_code: i16,
+    /// Whether a quota delays the client's next request.
+    pub(crate) is_throttled: bool,
     records: Bytes,
 }
 
@@ -25,8 +27,10 @@ impl FetchedPartition {
     /// Parses the body of a single-partition response.
     pub(crate) fn read(body: &Bytes, version: i16) -> Result<Self, Malformed> {
         let layout = FetchResponseLayout::read_body(&mut Reader::new(body), version)?;
+        let is_throttled = Reader::new(body).int32("throttle_time_ms")? > 0;
         let Some(topic) = layout.topics.first() else {
             return Ok(Self {
+                is_throttled,
                 error_code: layout.error_code,
                 records: Bytes::new(),
             });
@@ -35,6 +39,7 @@ impl FetchedPartition {
             .and_then(<[_]>::first)
             .ok_or(Malformed::new("partitions", MalformedReason::InvalidValue))?;
         Ok(Self {
+            is_throttled,
             error_code: match layout.error_code {
                 0 => partition.error_code,
                 code => code,
@@ -102,6 +107,7 @@ mod tests {
 
     fn fetched(records: Vec<u8>) -> FetchedPartition {
         FetchedPartition {
+            is_throttled: false,
             error_code: 0,
             records: records.into(),
         }
@@ -139,7 +145,7 @@ mod tests {
             if let Ok(fetched) = FetchedPartition::read(&body, version) {
                 let _ = fetched.batches(0);
             }
-            let _ = FetchedPartition { error_code: 0, records: body }.batches(0);
+            let _ = FetchedPartition { error_code: 0, is_throttled: false, records: body }.batches(0);
         }
     }
 }

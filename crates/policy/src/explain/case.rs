@@ -133,6 +133,17 @@ impl<'a> Case<'a> {
         Some(self.facts.topic?.kept.cleanup.as_ref()?.value().compacts)
     }
 
+    /// Returns the text that a diverted record leaves behind. Without a cluster, the topic is assumed not to be compacted.
+    pub(super) fn placeholder(&self) -> Option<&str> {
+        let may_be_compacted = self
+            .is_compacted()
+            .unwrap_or(!self.facts.brokers.is_empty());
+        self.policy
+            .placeholder
+            .as_deref()
+            .filter(|_| !may_be_compacted)
+    }
+
     /// Returns the smallest `socket.request.max.bytes` of the brokers.
     pub(super) fn socket(&self) -> Option<&Setting<u64>> {
         let brokers = self.facts.brokers.iter();

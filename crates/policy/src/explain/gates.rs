@@ -369,16 +369,9 @@ fn divert(case: &Case<'_>, prediction: &mut Prediction, rows: &mut Vec<Row>) {
             record.record_bytes.saturating_add(*TRAILER_BYTES.end())
                 > safe_alone_bytes(bytes, Codec::Snappy)
         });
-    let (reason, cure) = if case.producer.idempotent == Some(true) {
-        ("the producer is idempotent".to_owned(), None)
-    } else if case.is_idempotent() {
-        (
-            format!(
-                "{} is idempotent by default (assumed; see --idempotent)",
-                case.question.library()
-            ),
-            None,
-        )
+    let placeholder = case.placeholder();
+    let (reason, cure) = if case.is_idempotent() && (placeholder.is_none() || !is_oversized) {
+        (sequenced_reason(case), None)
     } else if let Some((max_bytes, cure)) = too_large_to_open(case, &record) {
         (
             format!(
@@ -417,12 +410,37 @@ fn divert(case: &Case<'_>, prediction: &mut Prediction, rows: &mut Vec<Row>) {
                 .noting("the copy, with the most that sizegate's headers add"),
         );
         prediction.forwarded = None;
+        prediction.remark = placeholder.map(|text| {
+            format!("Consumers of the topic see the placeholder {text:?} in its position.")
+        });
         return;
     };
     prediction.remark = Some(format!("It is not diverted, because {reason}."));
     for row in rows.iter_mut().filter(|_| cure.is_some()) {
         row.cure.clone_from(&cure);
     }
+}
+
+/// Returns the reason why the rule does not divert from an idempotent producer's batch.
+fn sequenced_reason(case: &Case<'_>) -> String {
+    let producer = match case.producer.idempotent {
+        Some(_) => "the producer is idempotent".to_owned(),
+        None => format!(
+            "{} is idempotent by default (assumed; see --idempotent)",
+            case.question.library()
+        ),
+    };
+    let why = match (
+        &case.policy.placeholder,
+        case.placeholder(),
+        case.is_compacted(),
+    ) {
+        (None, ..) => "the rule has no divert.placeholder, which consumers would have to tolerate",
+        (_, Some(_), _) => "its batch cannot be divided",
+        (.., Some(_)) => "a compacted topic gets no placeholder",
+        (.., None) => "a topic whose cleanup.policy cannot be read gets no placeholder",
+    };
+    format!("{producer}, and {why}")
 }
 
 /// Sends the records in several batches. Those fit if a batch with one record does.

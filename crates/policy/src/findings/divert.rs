@@ -38,7 +38,8 @@ impl Comparison<'_> {
         names
     }
 
-    /// States the largest record that can be diverted, once for each limit that existing side topics have.
+    /// States the largest record that can be diverted, once for each limit that existing side topics have. Also names the
+    /// topics that get no placeholder for lack of a permission.
     pub fn side_topic_notes(&self) -> Vec<String> {
         let mut by_limit: BTreeMap<u64, Vec<String>> = BTreeMap::new();
         for side in self.side_topics() {
@@ -56,8 +57,25 @@ impl Comparison<'_> {
                 capacity(self, bytes)
             )
         };
-        by_limit.into_iter().map(note).collect()
+        let is_unread =
+            |topic: &&TopicFacts| topic.kept.cleanup.is_none() && has_placeholder(self, topic);
+        let unread = self.facts.topics.iter().filter(is_unread).map(|topic| {
+            format!(
+                "{}: divert.placeholder does not apply, because sizegate cannot read whether the topic is compacted; grant \
+                 DescribeConfigs on it",
+                topic.name
+            )
+        });
+        by_limit.into_iter().map(note).chain(unread).collect()
     }
+}
+
+/// Returns whether a topic's rule for any client has a placeholder.
+fn has_placeholder(comparison: &Comparison<'_>, topic: &TopicFacts) -> bool {
+    let policy = comparison.policy.for_topic(&topic.name);
+    let mut rules = comparison.policy.rules_for_some_clients(&topic.name);
+    policy.side_topic.and(policy.placeholder).is_some()
+        || rules.any(|rule| rule.placeholder.is_some())
 }
 
 /// Returns the largest batch that reaches sizegate and that it can send to every broker.
@@ -123,7 +141,11 @@ fn origins_by_side_topic<'a>(comparison: &Comparison<'a>) -> BTreeMap<String, Ve
 pub(super) fn find(comparison: &Comparison<'_>, access: &AccessFacts, found: &mut Vec<Occurrence>) {
     for (side, origins) in origins_by_side_topic(comparison) {
         found.extend(unusable(comparison, access, &side, &origins));
-        found.extend(origins.iter().filter_map(|origin| compacted_origin(origin)));
+        found.extend(
+            origins
+                .iter()
+                .filter_map(|origin| compacted_origin(comparison, origin)),
+        );
         if let Some(side) = comparison.topic(&side) {
             found.extend(compacted_side_topic(comparison, side));
             found.extend(retention::too_short(comparison, side, &origins));
@@ -240,12 +262,16 @@ fn compacted(topic: &TopicFacts, why: &str, fix: Fix) -> Option<Occurrence> {
     })
 }
 
-fn compacted_origin(origin: &TopicFacts) -> Option<Occurrence> {
-    let why = "The topic is compacted. If an update is diverted, the key keeps its old value although the producer is told \
-               that the update was delivered.";
+fn compacted_origin(comparison: &Comparison<'_>, origin: &TopicFacts) -> Option<Occurrence> {
+    let mut why = "The topic is compacted. If an update is diverted, the key keeps its old value although the producer is told \
+                   that the update was delivered."
+        .to_owned();
+    if has_placeholder(comparison, origin) {
+        why += " divert.placeholder does not apply, because it would replace the key's value, so idempotent batches are refused.";
+    }
     compacted(
         origin,
-        why,
+        &why,
         "Use action: reject for the topic, without a divert section, or offload it with a claim check".into(),
     )
 }

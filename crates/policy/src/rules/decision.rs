@@ -100,7 +100,7 @@ impl TopicPolicy {
         self.action != Action::Observe && self.may_offload(violation)
     }
 
-    /// Returns whether enforcing diverts records from a batch without sequence numbers whose first violation is this one.
+    /// Returns whether enforcing diverts records from a batch whose first violation is this one, unless its producer prevents it.
     pub fn diverts(&self, violation: &Violation) -> bool {
         self.side_topic.is_some()
             && violation.unreadable.is_none()

@@ -47,6 +47,8 @@ pub struct TopicPolicy {
     /// The topic that receives oversized records. Present if, and only if, the rule's action is [`Action::Divert`] and the
     /// topic is not exempt. If [`TopicPolicy::action`] is `observe`, nothing is diverted.
     pub side_topic: Option<Arc<str>>,
+    /// The value of the record that takes a diverted record's position. It applies only with a side topic.
+    pub placeholder: Option<Arc<str>>,
     /// The fraction of a limit above which a size counts as near it.
     pub near_limit: f64,
     /// The family members whose learned limits constrain this main topic.

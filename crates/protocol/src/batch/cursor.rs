@@ -171,6 +171,16 @@ impl Iterator for Headers<'_> {
     }
 }
 
+/// Returns whether a control batch is an abort marker. A control record's key is its version and its type, where 0 is
+/// ABORT (`ControlRecordType`). A marker is alone in its batch and never compressed.
+pub fn is_abort_marker(batch: &[u8]) -> bool {
+    let records = batch.get(super::BATCH_HEADER_BYTES..).unwrap_or_default();
+    let first = RecordCursor::new(records, 1).next();
+    let key = first.and_then(Result::ok).and_then(|parts| parts.key);
+    let kind = key.and_then(|key| records.get(key)?.get(2..4)?.first_chunk());
+    kind.is_some_and(|kind| i16::from_be_bytes(*kind) == 0)
+}
+
 #[cfg(test)]
 mod tests {
     use std::ops::ControlFlow;

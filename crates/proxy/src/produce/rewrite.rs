@@ -126,8 +126,16 @@ impl Rewriter {
         let mut rewrite = plan.rewrite;
         if batch.topic.policy.action == Action::Observe {
             let has_copies = !matches!(rewrite.moved, Moved::Nothing);
+            let has_placeholders =
+                matches!(&rewrite.moved, Moved::Records(diverted) if diverted.has_placeholders);
             return Ok((
-                over(batch, Attempt::Observed { has_copies }),
+                over(
+                    batch,
+                    Attempt::Observed {
+                        has_copies,
+                        has_placeholders,
+                    },
+                ),
                 Lease::default(),
             ));
         }

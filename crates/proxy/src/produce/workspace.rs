@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use sizegate_policy::Policy;
+use sizegate_policy::{Policy, TopicPolicy};
 use sizegate_protocol::batch::{BATCH_HEADER_BYTES, BatchHeader};
 use sizegate_protocol::codec::declared_window_bytes;
 use sizegate_protocol::wire::api::{FrameHead, frame_client_id};
@@ -53,10 +53,15 @@ pub(crate) fn rewriting_bytes(
     ctx: &mut Context,
 ) -> usize {
     let header = BatchHeader::read(input.get(start.records.start..).unwrap_or_default());
-    if !ctx.shared.policy.load().diverts() || header.is_ok_and(|header| header.producer_id >= 0) {
+    let is_sequenced = header.is_ok_and(|header| header.producer_id >= 0);
+    let policy = ctx.shared.policy.load();
+    if !policy.diverts() || (is_sequenced && !policy.leaves_placeholders()) {
         return 0;
     }
-    if only_topic(input, head, start, ctx).is_some_and(|topic| topic.policy.side_topic.is_none()) {
+    let may_divert = |policy: &TopicPolicy| {
+        policy.side_topic.is_some() && (!is_sequenced || policy.placeholder.is_some())
+    };
+    if only_topic(input, head, start, ctx).is_some_and(|topic| !may_divert(&topic.policy)) {
         return 0;
     }
     ctx.shared.budget.max_rewriting_bytes()

@@ -22,7 +22,7 @@ use super::time::{Time, overlap};
 /// A property, which reports each of its violations.
 type Check = fn(&Run<'_>, &mut Vec<Finding>);
 
-const CHECKS: [(&str, Check); 20] = [
+const CHECKS: [(&str, Check); 21] = [
     ("accounting: protocol", accounting::peers_see_valid_messages),
     (
         "accounting: acknowledged",
@@ -44,6 +44,10 @@ const CHECKS: [(&str, Check); 20] = [
     (
         "enforcement",
         enforcement::stored_batches_keep_the_enforced_limits,
+    ),
+    (
+        "rewriting: placeholders",
+        rewriting::placeholders_follow_their_copies,
     ),
     ("rewriting: gaps", rewriting::no_part_follows_a_failed_one),
     (

@@ -9,7 +9,7 @@ use sizegate_test_support::number_from;
 
 use super::broker::side_topic;
 use super::checks::check;
-use super::generator::{generate, generate_rewrites};
+use super::generator::{generate, generate_placeholders, generate_rewrites};
 use super::history::History;
 use super::run::run;
 use super::scenario::{LOGS, Scenario};
@@ -18,6 +18,7 @@ use super::time::NEVER;
 /// The seeds that always run. They must reach the outcomes that each test lists, and `scripted` has the rarer ones.
 const SEEDS: Range<u64> = 0..36;
 const REWRITING_SEEDS: Range<u64> = 0..60;
+const PLACEHOLDER_SEEDS: Range<u64> = 0..60;
 /// The most runs at a time. Each can take a few hundred megabytes.
 const MAX_THREADS: usize = 4;
 
@@ -58,6 +59,19 @@ fn every_property_holds_in_generated_rewrites() {
         "failed part",
     ];
     check_seeds(generate_rewrites, REWRITING_SEEDS, &outcomes);
+}
+
+#[test]
+fn every_property_holds_with_placeholders() {
+    let outcomes = [
+        "placeholder",
+        "placeholder after a failed copy",
+        "placeholder sent twice",
+        "held back",
+        "in parts",
+        "refused",
+    ];
+    check_seeds(generate_placeholders, PLACEHOLDER_SEEDS, &outcomes);
 }
 
 /// Checks the chosen seeds, or else the fixed ones, which must include the `expected` outcomes. A single run also prints its
@@ -124,7 +138,39 @@ fn outcomes(history: &History) -> impl Iterator<Item = &'static str> {
             .iter()
             .filter(|append| append.error_code != 0)
     };
+    let with_placeholder = || {
+        let appends = history.appends.iter();
+        appends.filter_map(|append| {
+            Some(
+                append
+                    .records
+                    .iter()
+                    .find(|record| record.is_placeholder)?
+                    .batch,
+            )
+        })
+    };
+    let has_error = |batch: Option<usize>, text: &str| {
+        let mut errors = history.errors.iter();
+        errors.any(|error| {
+            batch.is_none_or(|batch| batch == error.batch) && error.message.contains(text)
+        })
+    };
     let kinds = [
+        ("placeholder", with_placeholder().next().is_some()),
+        (
+            "placeholder after a failed copy",
+            with_placeholder()
+                .any(|batch| has_error(Some(batch), "the side topic could not be written")),
+        ),
+        (
+            "placeholder sent twice",
+            with_placeholder().any(|batch| {
+                batches[batch].attempts.len() > 1
+                    && with_placeholder().filter(|other| *other == batch).count() > 1
+            }),
+        ),
+        ("held back", has_error(None, "must be retried first")),
         ("waited for memory", history.memory_waits > 0),
         (
             "throttled for over 30 s",

@@ -8,7 +8,7 @@ mod workload;
 
 use sizegate_test_support::Random;
 
-pub(super) use self::rewriting::generate_rewrites;
+pub(super) use self::rewriting::{generate_placeholders, generate_rewrites};
 use self::workload::Workload;
 use super::network::Path;
 use super::rules::{Limits, Rule, Rules};

@@ -26,6 +26,8 @@ pub(super) struct RecordId {
     /// The position of the client's batch in the history.
     pub batch: usize,
     pub index: usize,
+    /// Whether this is only the record's placeholder.
+    pub is_placeholder: bool,
 }
 
 /// The fields with which an idempotent producer marks a batch.
@@ -50,9 +52,13 @@ pub(super) fn build(id: usize, plan: &BatchPlan, sequence: Option<Sequence>) -> 
             value.extend_from_slice(&filler[position..end]);
             position = end;
         }
-        Record::value(value)
+        Record {
+            timestamp_delta: index as i64,
+            ..Record::value(value)
+        }
     });
-    let batch = batch(records).codec(plan.codec);
+    // A placeholder has no value, and is recognised by its timestamp.
+    let batch = batch(records).codec(plan.codec).base_timestamp(id as i64);
     match sequence {
         Some(sequence) => batch
             .producer(sequence.producer_id, sequence.epoch, sequence.base)
@@ -68,6 +74,13 @@ pub(super) fn read_ids(batch: &Bytes, decoders: &mut Decoders) -> Vec<RecordId> 
     let records: &[u8] = open.records();
     let ids = open.parts().map(|(_, parts)| {
         let value = &records[parts.value.unwrap()];
+        if value.is_empty() {
+            return RecordId {
+                batch: open.header().base_timestamp_ms as usize,
+                index: parts.sizes.timestamp_delta as usize,
+                is_placeholder: true,
+            };
+        }
         let field = |at: usize| {
             u32::from_be_bytes([value[at], value[at + 1], value[at + 2], value[at + 3]]) as usize
         };
@@ -75,6 +88,7 @@ pub(super) fn read_ids(batch: &Bytes, decoders: &mut Decoders) -> Vec<RecordId> 
         RecordId {
             batch: field(0),
             index: field(4),
+            is_placeholder: false,
         }
     });
     ids.collect()

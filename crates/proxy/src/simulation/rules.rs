@@ -9,6 +9,9 @@ use sizegate_protocol::vocabulary::Codec;
 
 use super::scenario::{BatchPlan, Topic};
 
+/// The action `divert` with an empty placeholder.
+pub(super) const WITH_PLACEHOLDER: &str = "divert, divert: {placeholder: ''}";
+
 #[derive(Debug, Clone, Default)]
 pub(super) struct Rules {
     pub is_observing: bool,
@@ -21,6 +24,7 @@ pub(super) struct Rule {
     pub topic: Topic,
     pub limits: Limits,
     pub codecs: Option<Codecs>,
+    /// An action, or [`WITH_PLACEHOLDER`].
     pub action: &'static str,
 }
 

@@ -78,15 +78,40 @@ fn the_largest_diversion_returns_whichever_copies_were_redriven_before() {
 }
 
 #[test]
+fn attempts_with_new_timestamps_are_repeats_within_two_minutes_of_the_first() {
+    let mut copies = equal_copies("abcdde");
+    for (copy, later_ms) in copies
+        .iter_mut()
+        .zip([0, 100, 120_000, 120_001, 120_002, 240_001])
+    {
+        (copy.produced_ms, copy.timestamp_ms) = (Some(TIME + later_ms), TIME + later_ms);
+    }
+    assert_eq!(
+        by_default(&copies, &History::default()),
+        [Waiting, REPEAT, REPEAT, Waiting, Waiting, REPEAT]
+    );
+    let first_is_back = History {
+        expired: [(copies[0].content, vec![TIME])].into(),
+        ..History::default()
+    };
+    assert_eq!(by_default(&copies[1..3], &first_is_back), [REPEAT; 2]);
+}
+
+#[test]
 fn a_redrive_counts_after_its_own_copy_has_expired() {
-    for (original_ms, expected) in [(TIME - 1, Waiting), (TIME, REPEAT), (TIME + 1, Waiting)] {
+    for (original_ms, expected) in [
+        (TIME - 120_001, Waiting),
+        (TIME - 120_000, REPEAT),
+        (TIME, REPEAT),
+        (TIME + 1, Waiting),
+    ] {
         let copies = equal_copies("bc");
         let history = History {
             expired: [(copies[0].content, vec![original_ms])].into(),
             ..History::default()
         };
         assert_eq!(by_default(&copies, &history), [expected, REPEAT]);
-        let of_0_3_0 = if expected == REPEAT { NO_ID } else { Waiting };
+        let of_0_3_0 = if original_ms == TIME { NO_ID } else { Waiting };
         assert_eq!(by_default(&equal_copies("-"), &history), [of_0_3_0]);
     }
 }

@@ -361,6 +361,7 @@ impl Draft<'_> {
             action: Action::Reject,
             offload: None,
             side_topic: None,
+            placeholder: None,
             error_code: ErrorCode::Auto,
             remedy: None,
         });

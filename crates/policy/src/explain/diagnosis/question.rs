@@ -43,7 +43,7 @@ pub(super) fn derive(found: &Found, given: &Question) -> (Question, Producer) {
 }
 
 /// Returns what sizegate's message shows about the producer. Sequence numbers are the first obstacle to diverting that it
-/// looks for, so any other reason rules them out.
+/// looks for, so any other reason rules them out, or shows that placeholders make them irrelevant.
 fn is_idempotent(found: &Found) -> Option<bool> {
     let is_unsequenced = [Fact::Diverted, Fact::NotDiverted, Fact::Divertible]
         .into_iter()

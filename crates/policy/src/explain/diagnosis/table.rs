@@ -220,7 +220,7 @@ pub(super) const TABLE: &[(&str, Means)] = &[
         Fields,
     ),
     (r"diverted, because (?<side_failed>the side topic|sizegate has no login|the broker refused)", Fields),
-    (r"diverted, because (?<sequenced>the batch is idempotent)|(?<not_diverted>diverted, because)", Fields),
+    (r"diverted, because (?<sequenced>the batch is (idempotent|transactional))|(?<not_diverted>diverted, because)", Fields),
     (r"(?<sequenced>This idempotent)|(?<divertible>use action: divert)", Fields),
     // Consumers
     (r"RecordTooLargeError.{0,400}? larger than the fetch size (?<limit>#)?", Error(&[Fetch], PYTHON)),

@@ -2,9 +2,8 @@
 
 use std::collections::HashSet;
 
-use sizegate_protocol::batch::{BatchHeader, RecordCursor};
+use sizegate_protocol::batch::{BatchHeader, is_abort_marker};
 use sizegate_protocol::wire::fetch_response::AbortedTransaction;
-use sizegate_protocol::wire::record_batch::BATCH_HEADER_BYTES;
 
 /// A tracker of aborted transactions that follows the Java consumer's `CompletedFetch`.
 pub(super) struct Transactions<'a> {
@@ -42,14 +41,4 @@ impl<'a> Transactions<'a> {
         }
         header.is_transactional() && self.aborted.contains(&header.producer_id)
     }
-}
-
-/// Returns whether a control batch is an abort marker. A control record's key is its version and its type, where 0 is
-/// ABORT (`ControlRecordType`). A marker is alone in its batch and never compressed.
-fn is_abort_marker(batch: &[u8]) -> bool {
-    let records = batch.get(BATCH_HEADER_BYTES..).unwrap_or_default();
-    let first = RecordCursor::new(records, 1).next();
-    let key = first.and_then(Result::ok).and_then(|parts| parts.key);
-    let kind = key.and_then(|key| records.get(key)?.get(2..4)?.first_chunk());
-    kind.is_some_and(|kind| i16::from_be_bytes(*kind) == 0)
 }

@@ -117,17 +117,22 @@ impl Evaluator {
             side_topic,
             facts,
             violation,
-            removed,
+            indexes,
             ..
         } = diverted;
-        let records = removed.len() as u64;
+        let records = indexes.len() as u64;
         let metrics = topic.refusal_metrics(&self.shared);
         metrics.diverted.inc();
         metrics.diverted_records.inc_by(records);
         metrics.violation(violation.limit.gate, violation.limit.source, Action::Divert);
         let note = format!(
-            "The producer is told that the whole batch was delivered, but {} went to {side_topic} instead.",
-            counted(records, "record")
+            "The producer is told that the whole batch was delivered, but {} went to {side_topic} instead.{}",
+            counted(records, "record"),
+            if diverted.has_placeholders {
+                " Consumers see a placeholder for each."
+            } else {
+                ""
+            }
         );
         let place = TopicPartition {
             topic: Arc::clone(&topic.name),

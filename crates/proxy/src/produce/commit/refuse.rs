@@ -116,8 +116,28 @@ impl Evaluator {
         let is_inherited = topic.policy.is_inherited(&violation);
         let (would_divert, note) = match (obstacle(measured), measured.attempt.as_deref()) {
             _ if is_inherited => (false, EXEMPT_MEMBER.to_owned()),
-            (None, Some(Attempt::Observed { has_copies: true })) => (true, String::new()),
-            (None, Some(Attempt::Observed { has_copies: false })) => (
+            (
+                None,
+                Some(Attempt::Observed {
+                    has_placeholders: true,
+                    ..
+                }),
+            ) => (
+                true,
+                "Consumers would see a placeholder for each diverted record.".to_owned(),
+            ),
+            (
+                None,
+                Some(Attempt::Observed {
+                    has_copies: true, ..
+                }),
+            ) => (true, String::new()),
+            (
+                None,
+                Some(Attempt::Observed {
+                    has_copies: false, ..
+                }),
+            ) => (
                 true,
                 "No record is too large on its own, so all would be delivered in several batches."
                     .to_owned(),

@@ -17,11 +17,13 @@ use crate::shared::Shared;
 const MAX_FRAMING_BYTES: u64 = 1024;
 
 /// Returns the reason why none of a batch's records can be diverted, as far as its header shows.
-pub(crate) const fn divert_obstacle(measured: &Measured) -> Option<DivertError> {
+pub(crate) fn divert_obstacle(measured: &Measured) -> Option<DivertError> {
     let header = &measured.header;
     if header.magic != 2 {
         Some(DivertError::Unreadable)
-    } else if header.producer_id >= 0 || header.is_transactional() {
+    } else if header.is_transactional() {
+        Some(DivertError::Transactional)
+    } else if header.producer_id >= 0 && measured.topic.policy.placeholder.is_none() {
         // Removing a record would leave a gap in the producer's sequence numbers.
         Some(DivertError::Sequenced)
     } else {

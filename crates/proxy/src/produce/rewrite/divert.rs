@@ -6,6 +6,7 @@ mod destination;
 mod divide;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
+mod placeholder;
 mod split;
 mod trailer;
 
@@ -139,7 +140,7 @@ async fn reserve_and_split(
     let (rewrite, batches) = splitting.await??;
     // The copies may wait long for the side topic, and their number is now known.
     if let Some(memory) = Arc::get_mut(&mut memory) {
-        memory.shrink_to(bytes_for(rewrite.moved.removed().len() as u64));
+        memory.shrink_to(bytes_for(rewrite.moved.copied().len() as u64));
     }
     let effect = Effect::Copy(Copies { batches, memory });
     Ok(Plan { rewrite, effect })

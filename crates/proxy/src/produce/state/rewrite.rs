@@ -35,6 +35,13 @@ pub(crate) struct ToRewrite {
     pub timeout_ms: i32,
 }
 
+impl ToRewrite {
+    /// Returns whether the batch has sequence numbers, so that it must stay one batch with as many records.
+    pub(crate) const fn is_sequenced(&self) -> bool {
+        self.measured.header.producer_id >= 0
+    }
+}
+
 /// The action that rewrites a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RewriteKind {
@@ -86,10 +93,18 @@ pub(crate) enum Moved {
 }
 
 impl Moved {
-    /// Returns the client's indexes of the records that no part holds.
+    /// Returns the client's indexes of the records that have no position in any part.
     pub(crate) fn removed(&self) -> &[u32] {
         match self {
-            Self::Records(diverted) => &diverted.removed,
+            Self::Records(diverted) if diverted.has_placeholders => &[],
+            moved => moved.copied(),
+        }
+    }
+
+    /// Returns the client's indexes of the records that go to the side topic.
+    pub(crate) fn copied(&self) -> &[u32] {
+        match self {
+            Self::Records(diverted) => &diverted.indexes,
             Self::Nothing | Self::Values(_) => &[],
         }
     }
@@ -108,7 +123,9 @@ pub(crate) struct Diverted {
     /// That record's key, in the form that `refusals.record_key` allows.
     pub key: Option<String>,
     /// The indexes of the diverted records, in ascending order.
-    pub removed: Vec<u32>,
+    pub indexes: Vec<u32>,
+    /// Whether placeholders take their positions.
+    pub has_placeholders: bool,
 }
 
 /// The values of a batch that go to the object store.
@@ -126,6 +143,7 @@ pub(crate) enum Attempt {
     /// The plan is complete, but the rule is only observed.
     Observed {
         has_copies: bool,
+        has_placeholders: bool,
     },
     NotDiverted(DivertError),
     /// The decompressed batch does not fit into the memory for offloading.
@@ -147,8 +165,28 @@ pub(crate) enum OffloadError {
 /// The reason why a batch's records were not diverted. Its text completes "Nothing was diverted, because …".
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum DivertError {
-    #[error("the batch is idempotent or transactional; use action: offload for this producer")]
+    #[error(
+        "the batch is idempotent; set divert.placeholder in the rule, but consumers must tolerate the placeholder"
+    )]
     Sequenced,
+    #[error(
+        "the batch is transactional, and a copy would outlive an abort; use action: offload for this producer"
+    )]
+    Transactional,
+    #[error(
+        "the batch is idempotent, and divert.placeholder would replace the key's value in this compacted topic"
+    )]
+    Compacted,
+    #[error(
+        "the batch is idempotent, and divert.placeholder needs DescribeConfigs on the topic to rule out compaction"
+    )]
+    MayBeCompacted,
+    #[error(
+        "the batch is idempotent, so it cannot be divided, and it is too large even with divert.placeholder"
+    )]
+    Indivisible,
+    #[error("divert.placeholder exceeds a limit even without the record's key and headers")]
+    PlaceholderTooLarge,
     #[error("the batch has an obsolete format or cannot be decoded")]
     Unreadable,
     #[error("the other records would still exceed a limit")]

@@ -138,6 +138,11 @@ impl Cluster {
             (result.error_code, result.configs) = (0, vec![config]);
         }
         for result in &mut response.results {
+            let cleanup = DescribeConfigsResourceResult::default()
+                .with_name(text("cleanup.policy"))
+                .with_value(Some(text("delete")))
+                .with_config_source(DYNAMIC_TOPIC_CONFIG);
+            result.configs.push(cleanup);
             if let Some(codec) = stored_codec(&result.resource_name) {
                 let value = if codec == Codec::None {
                     "uncompressed"

@@ -18,6 +18,7 @@ pub(super) fn peers_see_valid_messages(run: &Run<'_>, findings: &mut Vec<Finding
 }
 
 /// Returns how often each record of each batch is stored, in its partition and in that partition of its side topic together.
+/// Placeholders do not count.
 pub(super) fn count_copies(run: &Run<'_>) -> Vec<Vec<usize>> {
     let batches = &run.history.batches;
     let mut copies: Vec<Vec<usize>> = batches
@@ -32,6 +33,7 @@ pub(super) fn count_copies(run: &Run<'_>) -> Vec<Vec<usize>> {
             {
                 records
                     .iter()
+                    .filter(|record| !record.is_placeholder)
                     .for_each(|record| copies[record.batch][record.index] += 1);
             }
         }
@@ -87,8 +89,8 @@ pub(super) fn only_oversized_batches_are_refused(run: &Run<'_>, findings: &mut V
     }
 }
 
-/// A batch with sequence numbers is stored once and in order. Any other is stored at most once per attempt, and is in order
-/// unless it was retried. Even then, the records of one connection reach the broker in the order in which they were sent.
+/// A batch with sequence numbers is stored once and in order in its topic. Any other batch or copy is stored at most once per
+/// attempt, and is in order unless it was retried. Even then, the records of one connection reach the broker in the order in which they were sent.
 pub(super) fn only_retries_duplicate_or_reorder(run: &Run<'_>, findings: &mut Vec<Finding>) {
     let history = run.history;
     let is_idempotent = |batch: &Batch| run.plan(batch.client).acks == Acks::Idempotent;
@@ -98,12 +100,10 @@ pub(super) fn only_retries_duplicate_or_reorder(run: &Run<'_>, findings: &mut Ve
         findings.push(Finding::new(last.answered_at, batch.client, text));
     };
     for (batch, copies) in history.batches.iter().zip(count_copies(run)) {
-        let max_copies = if is_idempotent(batch) {
-            1
-        } else {
-            batch.attempts.len()
-        };
-        if let Some(copies) = copies.into_iter().find(|copies| *copies > max_copies) {
+        if let Some(copies) = copies
+            .into_iter()
+            .find(|copies| *copies > batch.attempts.len())
+        {
             report(batch, format!("is stored {copies} times"));
         }
     }
@@ -128,7 +128,19 @@ pub(super) fn only_retries_duplicate_or_reorder(run: &Run<'_>, findings: &mut Ve
         let mut latest: BTreeMap<(usize, Option<usize>), RecordId> = BTreeMap::new();
         for records in log.chunk_by(|a, b| a.batch == b.batch) {
             let batch = &history.batches[records[0].batch];
-            if batch.attempts.len() > 1 && !is_idempotent(batch) {
+            let is_sequenced = is_idempotent(batch) && topic == batch.plan.topic.name;
+            if is_sequenced
+                && !records
+                    .iter()
+                    .map(|record| record.index)
+                    .eq(0..batch.plan.values.len())
+            {
+                report(
+                    batch,
+                    format!("is missing or repeated in {topic}-{partition}"),
+                );
+            }
+            if batch.attempts.len() > 1 && !is_sequenced {
                 continue;
             }
             // Without responses, a client's next connection can overtake its previous one.

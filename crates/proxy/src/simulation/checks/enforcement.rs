@@ -34,6 +34,7 @@ fn exceeded_limit(append: &Append, plan: &BatchPlan, limits: Limits) -> Option<&
         append
             .records
             .iter()
+            .filter(|record| !record.is_placeholder)
             .map(|record| plan.values[record.index])
     };
     let gates = [

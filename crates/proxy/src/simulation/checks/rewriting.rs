@@ -70,6 +70,31 @@ pub(super) fn brokers_accept_the_size_of_every_part(run: &Run<'_>, findings: &mu
     }
 }
 
+/// Consumers see a placeholder only after its record is safe in the side topic.
+pub(super) fn placeholders_follow_their_copies(run: &Run<'_>, findings: &mut Vec<Finding>) {
+    let mut copied = BTreeSet::new();
+    for append in &run.history.appends {
+        let mut ids = append
+            .records
+            .iter()
+            .map(|record| (record.batch, record.index, record.is_placeholder));
+        if append.attempt.is_none() && append.error_code == 0 {
+            copied.extend(ids.map(|(batch, index, _)| (batch, index)));
+        } else if let Some((batch, index, _)) = ids.find(|(batch, index, is_placeholder)| {
+            *is_placeholder && !copied.contains(&(*batch, *index))
+        }) {
+            let text = format!(
+                "the placeholder of record {index} has reached a broker before its copy was acknowledged"
+            );
+            findings.push(Finding::new(
+                append.at,
+                run.history.batches[batch].client,
+                text,
+            ));
+        }
+    }
+}
+
 /// A part that is stored behind a failed one would leave a gap in its partition.
 pub(super) fn no_part_follows_a_failed_one(run: &Run<'_>, findings: &mut Vec<Finding>) {
     let mut failed = BTreeSet::new();

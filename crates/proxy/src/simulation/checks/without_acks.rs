@@ -63,7 +63,7 @@ fn may_be_refused(run: &Run<'_>, Batch { plan, .. }: &Batch, attempt: &Attempt) 
         let fits = rules.enforced(plan.topic).allow(plan)
             && plan.max_bytes() <= plan.topic.max_message_bytes;
         rules.may_refuse_codec(plan)
-            || !(fits || (rules.action(plan.topic) == "divert" && can_divert))
+            || !(fits || (rules.action(plan.topic).starts_with("divert") && can_divert))
     };
     let rules = run.scenario.rules_during(attempt.started_at..=closed_at);
     !run.scenario.is_within_limits(plan)

@@ -6,7 +6,7 @@ use sizegate_test_support::Random;
 
 use super::workload::Workload;
 use super::{Episode, Generator};
-use crate::simulation::rules::{Codecs, Limits, Rule, Rules};
+use crate::simulation::rules::{Codecs, Limits, Rule, Rules, WITH_PLACEHOLDER};
 use crate::simulation::scenario::{
     AUDIT, Acks, BatchPlan, EVENTS, Fault, FaultKind, KIB, LOGS, Operation, RequestPlan, Scenario,
     Service, Topic,
@@ -47,6 +47,35 @@ pub(in crate::simulation) fn generate_rewrites(seed: u64) -> Scenario {
         generator.scenario.operations.push((at, reload));
     }
     generator.scenario
+}
+
+/// Like [`generate_rewrites`], with placeholders, and mostly with idempotent producers that have five requests in flight.
+pub(in crate::simulation) fn generate_placeholders(seed: u64) -> Scenario {
+    let (mut scenario, mut random) = (generate_rewrites(!seed), Random(seed));
+    let reloaded = scenario
+        .operations
+        .iter_mut()
+        .filter_map(|(_, operation)| match operation {
+            Operation::Reload(rules) => Some(rules),
+            _ => None,
+        });
+    for rule in reloaded
+        .chain([&mut scenario.rules])
+        .flat_map(|rules| &mut rules.rules)
+    {
+        if rule.action == "divert" {
+            rule.action = WITH_PLACEHOLDER;
+        }
+        // A batch with sequence numbers cannot be divided, so a limit on its total refuses it.
+        rule.limits.record_bytes = Some(32 * KIB);
+        rule.limits.batch_bytes = rule.limits.batch_bytes.filter(|_| random.one_in(3));
+    }
+    for client in &mut scenario.clients {
+        if !random.one_in(4) {
+            (client.acks, client.max_in_flight) = (Acks::Idempotent, 5);
+        }
+    }
+    scenario
 }
 
 fn rules(random: &mut Random) -> Rules {

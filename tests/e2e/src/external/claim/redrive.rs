@@ -198,3 +198,60 @@ fn lost_records_are_redriven_after_their_objects_are_restored_in_a_folder() {
 fn lost_records_are_redriven_after_their_objects_are_restored_in_s3() {
     tell(Store::bucket(Server::S3sFs));
 }
+
+#[test]
+fn a_record_of_an_aborted_transaction_is_never_redriven() {
+    let (kafka, store) = (Kafka::shared("4.4.0"), Store::folder());
+    let (sizegate, topic) = (
+        Sizegate::start(kafka, &yaml(&store)),
+        kafka.topic("claims", 1, &[]),
+    );
+    kafka.create_topic(&format!("{}.claim.missing", topic.name), 1, 1, &[]);
+    let producer = Program::java("Transactions", "4.4.0").arg("bootstrap", sizegate.bootstrap());
+    producer.arg("topic", &topic.name).arg("pad", 100_000).run();
+    let value = |name: &str| format!("{name} {}", "x".repeat(100_000));
+    let lost = ["aborted-1", "committed-3"]
+        .map(|name| (key_of(&store, value(name).as_bytes()), value(name)));
+    lost.iter().for_each(|(key, _)| store.delete(key));
+    let story = Story {
+        kafka,
+        store,
+        sizegate,
+        topic,
+        events: Vec::new(),
+    };
+    // This consumer has `read_uncommitted`, so it also brings the aborted record to the fallback topic.
+    let consumer = Program::java("Originals", "4.4.0").arg("bootstrap", story.sizegate.bootstrap());
+    consumer
+        .arg("topic", &story.topic.name)
+        .arg("records", 4)
+        .run();
+    lost.iter()
+        .for_each(|(key, value)| story.store.put(key, value));
+    let (topic, before) = (
+        story.topic.name.as_str(),
+        kafka.latest_offset(&story.topic.name, 0),
+    );
+    let done = story.command(&[
+        "redrive",
+        topic,
+        "--apply",
+        "--include-uncertain",
+        "--output",
+        "json",
+    ]);
+    let records = done.json()["records"].as_array().unwrap().clone();
+    assert_eq!(
+        (
+            done.code,
+            Vec::from_iter(
+                records
+                    .iter()
+                    .map(|record| record["fate"].as_str().unwrap())
+            )
+        ),
+        (0, vec!["aborted", "back"])
+    );
+    assert_eq!(kafka.latest_offset(topic, 0), before + 1);
+    assert_eq!(story.command(&["fallback", topic]).code, 0);
+}

@@ -42,14 +42,17 @@ fn send(version: &str, rule: &str, settings: &[(&str, &str)]) -> (Value, Value, 
 }
 
 const LIMIT: &str = "limits: {record_bytes: 256KiB}";
-/// The default `batch.size`, and a first record that compresses so well that others join its batch.
-const SPLIT_HELPS: [(&str, &str); 6] = [
+/// The default `batch.size`, and an oversized record near the end. By then, the producer has learned how well the records compress,
+/// so it lets others join that record's batch. The small buffer makes it send before it has all records.
+const SPLIT_HELPS: [(&str, &str); 8] = [
     ("content", "a"),
     ("p.batch.size", "16384"),
+    ("p.buffer.memory", "200000"),
+    ("p.linger.ms", "100"),
     ("p.compression.type", "lz4"),
-    ("large", "0"),
+    ("records", "3000"),
+    ("large", "2990"),
     ("large_bytes", "30000"),
-    ("bytes", "10"),
 ];
 
 #[test]
@@ -71,7 +74,7 @@ fn a_batch_that_can_be_split_keeps_its_other_records_and_the_refusal_warns() {
     assert!(refusal["records"].as_u64().unwrap() > 1, "{refusal}");
     assert_eq!(
         (&seen["failed"], stored, &refusal["error_code"]),
-        (&1.into(), RECORDS - 1, &10.into())
+        (&1.into(), 2_999, &10.into())
     );
     assert!(
         refusal["text"]

@@ -18,12 +18,14 @@ const RECORDS: usize = 3_000;
 /// Positions in the first, a middle and the last batch.
 const POSITIONS: [usize; 3] = [10, 1_500, 2_990];
 /// The columns of the manual's table.
-const ACTIONS: [&str; 4] = ["reject", "divert", "offload", "observe"];
+const ACTIONS: [&str; 5] = ["reject", "divert", "placeholder", "offload", "observe"];
 
 /// Starts a proxy with one rule per action, for the topics that are named after the action.
 fn proxy(store: &Store) -> Sizegate {
-    let rules = ACTIONS
-        .map(|action| format!("{{name: {action}, topics: ['{action}*'], action: {action}}}"));
+    let rules = ACTIONS.map(|name| {
+        let action = name.replace("placeholder", "divert, divert: {placeholder: PLACEHOLDER}");
+        format!("{{name: {name}, topics: ['{name}*'], action: {action}}}")
+    });
     let yaml = format!(
         "{}limits: {{record_bytes: 4KiB}}\nrules: [{}]",
         claim_check(store),
@@ -51,6 +53,8 @@ struct Outcome {
     /// The indexes of the records that the topic does not have.
     missing: Vec<usize>,
     diverted: usize,
+    /// The offsets of the placeholders.
+    placeholders: Vec<usize>,
     /// The most recent entry of `/api/v1/refusals` for the topic.
     refusal: serde_json::Value,
 }
@@ -59,8 +63,9 @@ struct Outcome {
 fn send(sizegate: &Sizegate, program: Program, action: &str, large: &[usize]) -> Outcome {
     let kafka = Kafka::shared(VERSION);
     let topic = kafka.topic(action, 1, &[]).name;
-    let side =
-        (action == "divert").then(|| kafka.create_topic(&format!("{topic}.oversized"), 1, 1, &[]));
+    let side = ["divert", "placeholder"]
+        .contains(&action)
+        .then(|| kafka.create_topic(&format!("{topic}.oversized"), 1, 1, &[]));
     let large: Vec<String> = large.iter().map(ToString::to_string).collect();
     let output = program
         .arg("bootstrap", sizegate.bootstrap())
@@ -80,8 +85,12 @@ fn send(sizegate: &Sizegate, program: Program, action: &str, large: &[usize]) ->
             (stored.len() + diverted + failed >= RECORDS).then_some(stored)
         },
     );
+    let placeholders = (0..stored.len())
+        .filter(|offset| stored[*offset] == b"PLACEHOLDER"[..])
+        .collect();
     let stored: Vec<usize> = stored
         .iter()
+        .filter(|value| **value != b"PLACEHOLDER"[..])
         .map(|value| str::from_utf8(&value[..8]).unwrap().parse().unwrap())
         .collect();
     assert!(stored.is_sorted_by(|a, b| a < b), "{stored:?}");
@@ -92,6 +101,7 @@ fn send(sizegate: &Sizegate, program: Program, action: &str, large: &[usize]) ->
             .filter(|index| stored.binary_search(index).is_err())
             .collect(),
         diverted,
+        placeholders,
         refusal: refusals
             .find(|refusal| refusal["topic"] == topic)
             .cloned()
@@ -105,11 +115,13 @@ impl Outcome {
         let Self {
             missing,
             diverted,
+            placeholders,
             refusal,
         } = self;
         let is_true = match cell.trim_matches('*') {
             "Stored" => missing.is_empty(),
-            "Diverted" | "Fails alone" => *missing == [large],
+            "Diverted" | "Fails alone" => *missing == [large] && placeholders.is_empty(),
+            "Replaced" => *missing == [large] && *placeholders == [large],
             // These records fit into one batch.
             "Its batch fails" | "Its batch and those waiting fail" => {
                 let first = large + 1 - refusal["record"].as_u64().unwrap() as usize;
@@ -120,7 +132,7 @@ impl Outcome {
             _ => panic!("unknown outcome {cell}"),
         };
         assert!(
-            is_true && *diverted == usize::from(cell == "Diverted"),
+            is_true && *diverted == usize::from(["Diverted", "Replaced"].contains(&cell)),
             "{case}, record {large}: expected \"{cell}\", but {diverted} are diverted and {} missing ({:?} to {:?}): {refusal}",
             missing.len(),
             missing.first(),
@@ -132,7 +144,8 @@ impl Outcome {
 #[test]
 fn the_manuals_table_holds_for_every_client_and_action() {
     let manual = std::fs::read_to_string(programs::repo().join("docs/compatibility.md")).unwrap();
-    let heading = format!("| Client | `{}` |", ACTIONS.join("` | `"));
+    let heading = format!("| Client | `{}` |", ACTIONS.join("` | `"))
+        .replace("`placeholder`", "`divert` with a placeholder");
     let rows = manual
         .lines()
         .skip_while(|line| !line.starts_with(&heading))
@@ -162,6 +175,19 @@ fn java_loses_only_the_oversized_records_in_any_batch() {
             send(&sizegate, program("Java 4.4"), "reject", large).missing,
             large
         );
+    }
+}
+
+#[test]
+fn idempotent_clients_lose_nothing_next_to_a_placeholder_in_any_batch() {
+    let store = Store::folder();
+    let sizegate = proxy(&store);
+    for client in ["Java 3.9", "Java 4.4", "franz-go", "kafka-python 3"] {
+        for large in [0, POSITIONS[0], RECORDS - 1] {
+            let program =
+                program(client).arg("large_bytes", if large == 0 { 300_000 } else { 5_000 });
+            send(&sizegate, program, "placeholder", &[large]).assert_is("Replaced", large, client);
+        }
     }
 }
 

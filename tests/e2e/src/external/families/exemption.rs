@@ -65,6 +65,7 @@ impl Family {
             .args(args)
             .arg("--config")
             .arg(&file)
+            .env("SIZEGATE__LISTENER__BIND", self.sizegate.bootstrap())
             .output()
             .unwrap()
     }
@@ -212,13 +213,7 @@ fn the_commands_agree_with_the_proxy() {
             && !text.contains("- name:"),
         "{text}"
     );
-    let probed = family.run(&[
-        "probe",
-        "--like",
-        dlt,
-        "--proxy",
-        &family.sizegate.bootstrap(),
-    ]);
+    let probed = family.run(&["probe", "--like", dlt]);
     let text = String::from_utf8_lossy(&probed.stdout);
     assert!(
         probed.status.success() && !text.contains("gate record"),

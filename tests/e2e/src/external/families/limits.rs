@@ -464,12 +464,19 @@ fn members_without_a_rule_inherit_the_main_topics_limits_plus_headroom() {
     // The inherited limits are only reported.
     assert_eq!(send(&dlt, "k", 20_000, 70_000).code, 0);
     let told = "more than the record limit of 86,016 set by rule \"notes\" for its main topic, including 65,536 of headroom.";
-    sizegate.log_line(&[&dlt.name, told, "no change is needed"]);
+    let reported = || {
+        sizegate.json("/api/v1/refusals")["refusals"][0]["text"]
+            .as_str()
+            .unwrap()
+            .to_owned()
+    };
+    assert!(reported().contains(told), "{}", reported());
     assert_eq!(send(&dlt, "123456789", 10, 10).code, 0);
-    sizegate.log_line(&[
-        &dlt.name,
-        ", 1 more than the key limit of 8 set by rule \"notes\".",
-    ]);
+    assert!(
+        reported().contains(", 1 more than the key limit of 8 set by rule \"notes\"."),
+        "{}",
+        reported()
+    );
 }
 
 #[test]

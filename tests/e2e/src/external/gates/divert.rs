@@ -4,6 +4,7 @@ mod clients;
 mod dividing;
 mod failures;
 mod observe;
+mod placeholders;
 mod trailer;
 
 use serde_json::Value;

@@ -186,6 +186,46 @@ fn the_reported_limits_include_the_added_headers_and_are_sufficient() {
 }
 
 #[test]
+fn a_flag_lets_a_record_exceed_its_rule_but_not_its_topics_limit() {
+    let topics = Topics::new(&[("max.message.bytes", "2000")]);
+    topics.divert([Record::of_a(3_000), Record::of_a(1_100)]);
+    let advised = command::sizegate(&["divert", "redrive", &topics.main.name], &topics.yaml(LOW));
+    assert!(advised.out.contains("add --exceed-rule"), "{advised:?}");
+    let applied = topics.run("redrive --apply --exceed-rule", LOW, 1);
+    assert_eq!([&applied["back"], &applied["not"]], [1, 1]);
+    assert_eq!(applied["needed"].as_array().unwrap().len(), 1);
+    assert_eq!(applied["needed"][0]["key"], "max.message.bytes");
+}
+
+#[test]
+fn list_without_a_topic_covers_every_topic_that_a_rule_diverts() {
+    let mut topics = Topics::new(&[]);
+    let prefix = topics.main.name.clone();
+    let list = |topics: &Topics, pattern: &str| {
+        command::sizegate(
+            &["divert", "list", "--output=json"],
+            &topics.yaml(LOW).replace("origin*", pattern),
+        )
+    };
+    assert_eq!(list(&topics, &prefix).code, 0);
+    topics.divert([large(0)]);
+    topics.main = kafka().create_topic(&format!("{prefix}-eu"), 2, 1, &[]);
+    topics.divert([large(1), large(2)]);
+    let listed = list(&topics, &format!("{prefix}*"));
+    let found = listed.json()["topics"].as_array().unwrap().clone();
+    let found = Vec::from_iter(
+        found
+            .iter()
+            .map(|entry| json!([entry["topic"], entry["waiting"]])),
+    );
+    assert_eq!(
+        (listed.code, found),
+        (1, vec![json!([prefix, 1]), json!([topics.main.name, 2])])
+    );
+    assert_eq!(list(&topics, "no-such-topic").code, 2);
+}
+
+#[test]
 fn redrive_and_the_proxy_agree_at_every_gate() {
     let topics = Topics::new(&[]);
     let record = || Record::of_a(1_100_000).key("key");

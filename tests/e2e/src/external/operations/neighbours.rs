@@ -6,9 +6,7 @@ use std::sync::Barrier;
 use std::thread::{scope, sleep};
 use std::time::{Duration, Instant};
 
-use kafka_protocol::messages::AlterClientQuotasRequest;
-use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
-use sizegate_test_support::client::{frame, produce_request, text};
+use sizegate_test_support::client::{frame, produce_request};
 use sizegate_test_support::process::new_dir;
 use sizegate_test_support::{
     Connection, Kafka, LATEST_KAFKA, Part, Program, Sizegate, Topic, batch_of_bytes, eventually,
@@ -57,18 +55,12 @@ fn request(topic: &Topic, partitions: i32, client_id: &str) -> Vec<u8> {
 
 /// Sets a client id's `producer_byte_rate`.
 fn set_quota(kafka: &Kafka, client_id: &str, bytes_per_second: f64) {
-    let entity = EntityData::default()
-        .with_entity_type(text("client-id"))
-        .with_entity_name(Some(text(client_id)));
-    let rate = OpData::default()
-        .with_key(text("producer_byte_rate"))
-        .with_value(bytes_per_second);
-    let entry = EntryData::default()
-        .with_entity(vec![entity])
-        .with_ops(vec![rate]);
-    let request = AlterClientQuotasRequest::default().with_entries(vec![entry]);
-    let response = Connection::open(kafka.node(1)).ask(&request, 1);
-    assert_eq!(response.entries[0].error_code, 0);
+    sizegate_test_support::admin::set_quota(
+        &kafka.node(1),
+        client_id,
+        "producer_byte_rate",
+        bytes_per_second,
+    );
 }
 
 #[test]

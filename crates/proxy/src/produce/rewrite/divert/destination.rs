@@ -9,8 +9,8 @@ use sizegate_protocol::vocabulary::{Action, CompressionType};
 use crate::produce::rewrite::Rewriter;
 use crate::produce::state::{DivertError, ToRewrite};
 
-/// The maximum age of a side topic's cached limit.
-const MAX_LIMIT_AGE: Duration = Duration::from_secs(1);
+/// The maximum age of a topic's cached settings.
+pub(super) const MAX_LIMIT_AGE: Duration = Duration::from_secs(1);
 
 /// A side topic.
 pub(crate) struct Destination {
@@ -20,6 +20,8 @@ pub(crate) struct Destination {
     pub compression: Option<CompressionType>,
     /// It is known to be compacted, so it refuses records without a key.
     pub needs_keys: bool,
+    /// The value of the record that each copy leaves behind, if there is one.
+    pub placeholder: Option<Arc<str>>,
 }
 
 /// Looks up a batch's side topic. The producer would wait half a minute for a missing topic to appear.
@@ -39,6 +41,7 @@ pub(super) async fn destination(
     if cluster.is_degraded() {
         return Err(unreachable());
     }
+    let placeholder = super::placeholder::text(shared, batch).await?;
     let topic = match cluster
         .find_topic_at(TopicName::Name(&name), batch.node_id)
         .await
@@ -73,5 +76,6 @@ pub(super) async fn destination(
         limit_bytes: limit.map_or(u64::MAX, |(bytes, _)| bytes),
         compression: limits.and_then(|limits| limits.compression_type),
         needs_keys,
+        placeholder,
     })
 }

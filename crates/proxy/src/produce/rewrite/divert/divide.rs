@@ -2,11 +2,13 @@
 
 use bytes::Bytes;
 use sizegate_policy::{LearnedBatchLimit, Limit};
-use sizegate_protocol::batch::BATCH_HEADER_BYTES;
+use sizegate_protocol::batch::{BATCH_HEADER_BYTES, RecordParts};
 use sizegate_protocol::inspect::{RATIO_THRESHOLD_BYTES, Scratch, safe_alone_bytes};
 use sizegate_protocol::vocabulary::{Codec, CompressionType, Gate};
 use sizegate_protocol::wire::splice::chain_bytes;
-use sizegate_ticket::{OpenBatch, Subset};
+use sizegate_ticket::{OpenBatch, RewriteError, Subset};
+
+use super::placeholder::Placeholder;
 
 use crate::budget::NoMemory;
 use crate::produce::rewrite::plan::{Job, Obstacle};
@@ -19,6 +21,32 @@ const FILL: f64 = 0.8;
 
 /// The first part, and the later ones.
 type Parts = (Option<Part>, Vec<Vec<Bytes>>);
+
+/// The records of a batch that go to its side topic.
+#[derive(Default)]
+pub(super) struct Oversized<'a> {
+    /// Their indexes, in ascending order.
+    pub indexes: Vec<u32>,
+    /// One for each index, or none.
+    pub placeholders: Vec<Placeholder<'a>>,
+}
+
+/// A position in a part, which holds a record or its placeholder.
+struct Kept<'a>(RecordParts, Option<&'a Placeholder<'a>>);
+
+impl Kept<'_> {
+    fn bytes(&self) -> usize {
+        self.1
+            .map_or(self.0.record.len(), |placeholder| placeholder.bytes)
+    }
+
+    fn push(&self, subset: &mut Subset<'_>) -> Result<(), RewriteError> {
+        match self.1 {
+            Some(placeholder) => placeholder.push(subset, &self.0),
+            None => subset.push(&self.0, &[]),
+        }
+    }
+}
 
 /// Returns the codec to which a topic with this `compression.type` converts the batch, if that is another one.
 pub(super) fn converted(batch: &ToRewrite, compression: Option<CompressionType>) -> Option<Codec> {
@@ -39,11 +67,11 @@ pub(super) fn stored_limit(
     Some((codec, batch.topic.policy.learned_limit(own?)?))
 }
 
-/// Returns the records other than `removed`, in their order and codec: as one part if that fits, and otherwise as several.
+/// Returns the other records and the placeholders, in their order and codec: as one part if that fits, and otherwise as several.
 pub(super) fn divide(
     job: &Job,
     open: &OpenBatch,
-    removed: &[u32],
+    oversized: &Oversized<'_>,
     scratch: &mut Scratch,
 ) -> Result<Parts, Obstacle> {
     // The limits only suggest sizes to try. `pack` judges the results.
@@ -71,12 +99,20 @@ pub(super) fn divide(
         max_bytes.min(safe_alone_bytes(limit.value, codec))
     });
     // A part with all the records is known to be too large.
-    let whole = (!removed.is_empty()).then_some(u64::MAX);
+    let whole = (!oversized.indexes.is_empty()).then_some(u64::MAX);
+    if batch.is_sequenced() {
+        let parts = whole.map(|_| pack(job, open, oversized, max_bytes, wire_bytes, scratch));
+        let only = parts
+            .transpose()?
+            .flatten()
+            .filter(|(_, later)| later.is_empty());
+        return Ok(only.ok_or(DivertError::Indivisible)?);
+    }
     for records_bytes in whole.into_iter().chain([likely_bytes, certain_bytes]) {
         if let Some(parts) = pack(
             job,
             open,
-            removed,
+            oversized,
             records_bytes.min(max_bytes),
             wire_bytes,
             scratch,
@@ -92,24 +128,29 @@ pub(super) fn divide(
 fn pack(
     job: &Job,
     open: &OpenBatch,
-    removed: &[u32],
+    oversized: &Oversized<'_>,
     records_bytes: u64,
     wire_bytes: u64,
     scratch: &mut Scratch,
 ) -> Result<Option<Parts>, Obstacle> {
     let mut kept = open
         .parts()
-        .filter(|(index, _)| removed.binary_search(index).is_err())
+        .filter_map(
+            |(index, parts)| match oversized.indexes.binary_search(&index) {
+                Ok(at) => Some(Kept(parts, Some(oversized.placeholders.get(at)?))),
+                Err(_) => Some(Kept(parts, None)),
+            },
+        )
         .peekable();
     let (mut first, mut later) = (None, Vec::new());
-    while let Some((_, record)) = kept.next() {
+    while let Some(record) = kept.next() {
         let mut subset = Subset::new(open);
-        subset.push(&record, &[])?;
+        record.push(&mut subset)?;
         let first_bytes = subset.records_bytes();
-        while let Some((_, next)) = kept.next_if(|(_, next)| {
-            subset.records_bytes().saturating_add(next.record.len()) as u64 <= records_bytes
+        while let Some(next) = kept.next_if(|next| {
+            subset.records_bytes().saturating_add(next.bytes()) as u64 <= records_bytes
         }) {
-            subset.push(&next, &[])?;
+            next.push(&mut subset)?;
         }
         let is_alone = subset.records_bytes() == first_bytes;
         let max_bytes = if is_alone {

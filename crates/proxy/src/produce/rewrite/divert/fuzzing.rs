@@ -36,6 +36,7 @@ pub fn plan_diversion(
         limit_bytes: u64::MAX,
         compression: None,
         needs_keys: false,
+        placeholder: batch.topic.policy.placeholder.clone(),
     });
     let (job, attribution) = (
         rewriter.job(&Arc::new(batch)),
@@ -43,7 +44,7 @@ pub fn plan_diversion(
     );
     let planned =
         split(&job, &to, &attribution, &mut Scratch::new()).map(|(rewrite, copies)| Diversion {
-            removed: rewrite.moved.removed().to_vec(),
+            removed: rewrite.moved.copied().to_vec(),
             parts: rewrite
                 .first
                 .map(|part| vec![part.batch])

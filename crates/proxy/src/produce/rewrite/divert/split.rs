@@ -11,7 +11,8 @@ use sizegate_protocol::wire::splice::chain_bytes;
 use sizegate_ticket::{OpenBatch, OpenBatchError, Subset, has_header_name};
 
 use super::destination::Destination;
-use super::divide::{converted, divide, stored_limit};
+use super::divide::{Oversized, converted, divide, stored_limit};
+use super::placeholder::Placeholder;
 use super::trailer::{Attribution, COPY_OVERHEAD_BYTES, push_copy};
 use crate::produce::rewrite::plan::{Job, Obstacle};
 use crate::produce::state::{DivertError, Diverted, Moved, Rewrite, ToRewrite};
@@ -41,7 +42,7 @@ pub(crate) fn split(
             .zip(policy.batch_limit(batch.learned.tightest(policy))),
         stored_limit(batch, batch.learned.own),
     ];
-    let (mut first, mut removed, mut copies) = (None, Vec::new(), None);
+    let (mut first, mut oversized, mut copies) = (None, Oversized::default(), None);
     for (index, parts) in open.parts() {
         let Some(violation) = judge_record(batch, (&open, &facts), (index, &parts), &limits) else {
             continue;
@@ -58,8 +59,13 @@ pub(crate) fn split(
         if destination.needs_keys && parts.key.is_none() {
             return Err(DivertError::NoKey(Arc::clone(&destination.topic)).into());
         }
-        removed.push(index);
-        if (removed.len() as u64).saturating_mul(COPY_OVERHEAD_BYTES) > max_bytes {
+        oversized.indexes.push(index);
+        if let Some(text) = &destination.placeholder {
+            let placeholder =
+                Placeholder::fitting(job, (&open, &parts), (text, &destination.topic), scratch)?;
+            oversized.placeholders.push(placeholder);
+        }
+        if (oversized.indexes.len() as u64).saturating_mul(COPY_OVERHEAD_BYTES) > max_bytes {
             return Err(DivertError::NoMemory.into());
         }
         let copies = copies.get_or_insert_with(|| Copies {
@@ -71,7 +77,7 @@ pub(crate) fn split(
         copies.push(&parts, batch, attribution, &violation)?;
         first.get_or_insert((violation, parts.key));
     }
-    let (first_part, later) = divide(job, &open, &removed, scratch)?;
+    let (first_part, later) = divide(job, &open, &oversized, scratch)?;
     if let Some(copies) = &mut copies {
         copies.flush()?;
     }
@@ -82,7 +88,8 @@ pub(crate) fn split(
             facts,
             violation,
             key: key.and_then(|key| format_key(attribution.record_key, records.get(key)?)),
-            removed,
+            has_placeholders: !oversized.placeholders.is_empty(),
+            indexes: oversized.indexes,
         })
     });
     let rewrite = Rewrite {

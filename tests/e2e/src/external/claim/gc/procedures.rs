@@ -206,9 +206,20 @@ fn a_fallback_record_whose_redrive_may_be_deleted_is_sent_only_on_request() {
         Connection::open(kafka.bootstrap()).produce(9, -1, &parts)[0].code,
         0
     );
-    // Only the original is deleted.
+    // Only the original is deleted, so its transaction may have been aborted.
     admin::delete_records(&kafka.bootstrap(), name, 1);
-    assert_eq!(claim(&yaml, &["redrive", name, "--apply"], 0)["back"], 1);
+    assert_eq!(
+        claim(&yaml, &["redrive", name, "--apply"], 1)["records"][0]["withheld"],
+        "unknown_outcome"
+    );
+    assert_eq!(
+        claim(
+            &yaml,
+            &["redrive", name, "--apply", "--include-uncertain"],
+            0
+        )["back"],
+        1
+    );
 
     admin::delete_records(&kafka.bootstrap(), name, 2);
     for command in [&["fallback", name][..], &["redrive", name, "--apply"]] {

@@ -119,7 +119,7 @@ fn copies_that_differ_in_one_field_or_have_no_timestamp_are_not_repeats() {
         ("app", 0, TIME, record()),
         ("other", 0, TIME, record()),
         ("app", 1, TIME, record()),
-        ("app", 0, TIME + 1, record()),
+        ("app", 0, TIME + 120_001, record()),
         ("app", 0, TIME, record().key("")),
         ("app", 0, TIME, Record::of_a(2_001)),
         ("app", 0, TIME, record().header("trace", "1")),
@@ -140,4 +140,19 @@ fn copies_that_differ_in_one_field_or_have_no_timestamp_are_not_repeats() {
     for back in [cases.len(), 0] {
         assert_eq!(topics.run("redrive --apply", HIGH, 0)["back"], back);
     }
+}
+
+#[test]
+fn attempts_with_new_timestamps_return_once() {
+    let topics = Topics::new(&[]);
+    let proxy = topics.proxy();
+    for attempt_ms in [0, 100, 200, 120_001] {
+        topics.send_at(&proxy.node(1), TIME + attempt_ms, [large("retried")]);
+    }
+    assert_eq!(topics.run("redrive --apply", HIGH, 0)["back"], 2);
+    let flag = topics.assert_withheld(2, "repeat", 0);
+    assert_eq!(
+        topics.run(&format!("redrive --apply {flag}"), HIGH, 0)["back"],
+        2
+    );
 }

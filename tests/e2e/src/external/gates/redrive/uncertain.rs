@@ -50,6 +50,34 @@ fn deleting_earlier_records_or_those_of_another_partition_needs_no_flag() {
 }
 
 #[test]
+fn a_deleted_record_with_a_future_timestamp_hides_no_redrive() {
+    let topics = Topics::new(&[("segment.bytes", "1048576")]);
+    let (broker, now_ms) = (kafka().bootstrap(), now_ms());
+    topics.send_at(
+        &broker,
+        now_ms + 1_800_000,
+        [Record::value("from the future")],
+    );
+    // The second of these starts a new segment.
+    for _ in 0..2 {
+        topics.send_at(&broker, now_ms - 600_000, [Record::of_a(600_000)]);
+    }
+    delete_below(&topics, 1);
+    topics.send_at(&topics.proxy().node(1), now_ms, [large(0)]);
+    for back in [1, 0, 0] {
+        assert_eq!(topics.run("redrive --apply", HIGH, 0)["back"], back);
+    }
+    let scanned = sizegate_test_support::command::sizegate(
+        &["scan", &topics.main.name, "--last", "5m"],
+        &topics.yaml(HIGH),
+    );
+    assert!(scanned.out.contains("3 batches"), "{scanned:?}");
+    // The redrive is found even if the last batch is old.
+    topics.send_at(&broker, now_ms - 600_000, [Record::value("late")]);
+    assert_eq!(topics.run("redrive --apply", HIGH, 0)["back"], 0);
+}
+
+#[test]
 fn copies_are_withheld_from_a_later_topic_of_the_same_name() {
     let mut topics = Topics::new(&[]);
     topics.divert((0..5).map(large));

@@ -1,0 +1,105 @@
+//! Plans the placeholder that takes a diverted record's position, so that its batch keeps its offsets and sequence numbers.
+
+use std::sync::Arc;
+
+use sizegate_cluster::LimitsError;
+use sizegate_config::PLACEHOLDER_HEADER;
+use sizegate_protocol::batch::RecordParts;
+use sizegate_protocol::inspect::{Scratch, safe_alone_bytes};
+use sizegate_ticket::{OpenBatch, Replacement, RewriteError, Subset};
+
+use super::destination::MAX_LIMIT_AGE;
+use super::divide::stored_limit;
+use crate::budget::NoMemory;
+use crate::produce::rewrite::plan::Job;
+use crate::produce::state::{DivertError, Outcome, ToRewrite};
+use crate::shared::Shared;
+
+/// The placeholder for one record.
+pub(super) struct Placeholder<'a> {
+    replacement: Replacement<'a>,
+    side_topic: &'a str,
+    /// Its uncompressed size.
+    pub bytes: usize,
+}
+
+impl<'a> Placeholder<'a> {
+    /// Returns the placeholder that keeps as much of a record as the limits allow. The headers are dropped before the key.
+    pub(super) fn fitting(
+        job: &Job,
+        (open, parts): (&OpenBatch, &RecordParts),
+        (text, side_topic): (&'a str, &'a str),
+        scratch: &mut Scratch,
+    ) -> Result<Self, DivertError> {
+        let stored = stored_limit(&job.batch, job.batch.learned.own);
+        let max_bytes = stored.map_or(u64::MAX, |(codec, limit)| {
+            safe_alone_bytes(limit.value, codec)
+        });
+        let whole = Replacement::of(text.as_bytes());
+        for replacement in [
+            whole,
+            whole.without_headers(),
+            whole.without_headers().without_key(),
+        ] {
+            let mut placeholder = Self {
+                replacement,
+                side_topic,
+                bytes: 0,
+            };
+            let mut alone = Subset::new(open);
+            placeholder.push(&mut alone, parts)?;
+            placeholder.bytes = alone.records_bytes();
+            match job.judge(&alone.finish()?.unwrap_or_default().concat(), scratch) {
+                Outcome::Within(_) if placeholder.bytes as u64 <= max_bytes => {
+                    return Ok(placeholder);
+                }
+                Outcome::Error(..) => return Err(NoMemory::Unavailable.into()),
+                _ => {}
+            }
+        }
+        Err(DivertError::PlaceholderTooLarge)
+    }
+
+    /// Appends the placeholder for the record `parts`.
+    pub(super) fn push(
+        &self,
+        subset: &mut Subset<'_>,
+        parts: &RecordParts,
+    ) -> Result<(), RewriteError> {
+        subset.push_replaced(
+            parts,
+            self.replacement,
+            &[(PLACEHOLDER_HEADER, self.side_topic)],
+        )
+    }
+}
+
+/// Returns the text of a batch's placeholders, or `None` if its oversized records are removed instead.
+///
+/// A topic that is or may be compacted gets no placeholder, because that would replace the value of its key.
+pub(super) async fn text(
+    shared: &Shared,
+    batch: &ToRewrite,
+) -> Result<Option<Arc<str>>, DivertError> {
+    let Some(text) = &batch.topic.policy.placeholder else {
+        return Ok(None);
+    };
+    let unanswered =
+        || DivertError::Transient("the topic's cleanup.policy is not known yet".to_owned());
+    let topic = batch.topic.known.as_ref().ok_or_else(unanswered)?;
+    let read = shared
+        .cluster
+        .read_limits(topic, batch.node_id, MAX_LIMIT_AGE)
+        .await;
+    let obstacle = match (read, topic.cleanup()) {
+        (Err(LimitsError::Forbidden), _) | (Ok(_), None) => DivertError::MayBeCompacted,
+        (_, Some(cleanup)) if cleanup.compacts => DivertError::Compacted,
+        (_, Some(_)) => return Ok(Some(Arc::clone(text))),
+        (Err(LimitsError::Gone | LimitsError::Unreachable), None) => return Err(unanswered()),
+    };
+    if batch.is_sequenced() {
+        Err(obstacle)
+    } else {
+        Ok(None)
+    }
+}
