@@ -334,7 +334,7 @@ tests:
           - exp_labels: {severity: ticket, topic: orders}
             exp_annotations:
               summary: "sizegate would refuse batches for orders if it enforced the limits"
-              description: "About 60 oversized batches were forwarded in the last hour because the rule or the proxy is in observe mode."
+              description: "About 60 oversized batches were forwarded in the last hour because the rule or the proxy is in observe mode. A family member also reports the limits that it only inherits, which needs no action."
               runbook: "docs/troubleshooting.md#producers"
       - eval_time: 10m
         alertname: SizegateNearLimit
@@ -397,9 +397,38 @@ tests:
               description: "About 3 records went to the side topic in the last 10 minutes. Their producers were told that they were delivered. List them with 'sizegate divert list logs'. Once they fit, send them back with 'sizegate divert redrive logs --apply'. Both need sizegate's --config. For the client, size and limit, see /api/v1/refusals?topic=logs"
               runbook: "docs/troubleshooting.md#diverted-records"
 
-  - name: a misaligned family alerts once for all replicas
+  - name: good records that refusals cost, but not those of observe mode or a probe
     interval: 1m
     input_series:
+      - series: 'sizegate_collateral_records_total{instance="a:9644", topic="logs", action="reject"}'
+        values: "_x14 541x30"
+      - series: 'sizegate_collateral_records_total{instance="a:9644", topic="trial", action="observe"}'
+        values: "0+5x44"
+      - series: 'sizegate_collateral_records_total{instance="a:9644", topic="sizegate-probe-1", action="reject"}'
+        values: "0+5x44"
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: SizegateRecordsLost
+        exp_alerts: []
+      - eval_time: 20m
+        alertname: SizegateRecordsLost
+        exp_alerts:
+          - exp_labels: {severity: page, topic: logs}
+            exp_annotations:
+              summary: "Refusals for logs are failing records that are within the limits"
+              description: "At least 541 good records failed in the last 10 minutes, because their client does not resend the rest of a refused batch. Another action can keep them. For the client and the remedy, see /api/v1/refusals?topic=logs"
+              runbook: "docs/troubleshooting.md#producers"
+      - eval_time: 30m
+        alertname: SizegateRecordsLost
+        exp_alerts: []
+
+  - name: a misaligned family alerts once for all replicas, unless it is only detected
+    interval: 1m
+    input_series:
+      - series: 'sizegate_family_aligned{instance="a:9644", main="logs", member="logs-dlt"}'
+        values: "0x20"
+      - series: 'sizegate_family_detected{instance="a:9644", main="logs", member="logs-dlt"}'
+        values: "1x20"
       - series: 'sizegate_family_aligned{instance="a:9644", main="orders", member="orders-dlt"}'
         values: "0x20"
       - series: 'sizegate_family_aligned{instance="b:9644", main="orders", member="orders-dlt"}'
@@ -504,7 +533,7 @@ tests:
           - exp_labels: {severity: ticket, topic: invoices}
             exp_annotations:
               summary: "sizegate would refuse batches for invoices if it enforced the limits"
-              description: "About 1 oversized batches were forwarded in the last hour because the rule or the proxy is in observe mode."
+              description: "About 1 oversized batches were forwarded in the last hour because the rule or the proxy is in observe mode. A family member also reports the limits that it only inherits, which needs no action."
               runbook: "docs/troubleshooting.md#producers"
       - eval_time: 70m
         alertname: SizegateWouldRefuse

@@ -97,6 +97,30 @@ groups:
 
   - name: sizegate-sizes
     rules:
+      - alert: SizegateRecordsLost
+        expr: |
+          sum by (topic) (
+            increase(sizegate_collateral_records_total{action="reject", topic!~"sizegate-probe-.*"}[10m])
+              or
+            label_replace(
+              sum_over_time((
+                min_over_time(sizegate_collateral_records_total{action="reject", topic!~"sizegate-probe-.*"}[1m])
+                  unless sizegate_collateral_records_total{action="reject"} offset 1m
+                  unless on (job, instance) (
+                    ((process_start_time_seconds and on (job, instance) sizegate_build_info) < time() - 300)
+                      unless on (job, instance) (up offset 1m == 1)
+                  )
+                  and on () sizegate:watching offset 1m
+              )[10m:1m]),
+              "born", "yes", "", ""
+            )
+          ) > 0
+        labels: {severity: page}
+        annotations:
+          summary: "Refusals for {{ $labels.topic }} are failing records that are within the limits"
+          description: "At least {{ $value | humanize }} good records failed in the last 10 minutes, because their client does not resend the rest of a refused batch. Another action can keep them. For the client and the remedy, see /api/v1/refusals?topic={{ $labels.topic }}"
+          runbook: "docs/troubleshooting.md#producers"
+
       - alert: SizegateRefusals
         expr: |
           sum by (topic) (
@@ -170,7 +194,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "sizegate would refuse batches for {{ $labels.topic }} if it enforced the limits"
-          description: "About {{ $value | humanize }} oversized batches were forwarded in the last hour because the rule or the proxy is in observe mode."
+          description: "About {{ $value | humanize }} oversized batches were forwarded in the last hour because the rule or the proxy is in observe mode. A family member also reports the limits that it only inherits, which needs no action."
           runbook: "docs/troubleshooting.md#producers"
 
       - alert: SizegateNearLimit
@@ -279,7 +303,8 @@ groups:
           runbook: "docs/troubleshooting.md#producers"
 
       - alert: SizegateFamilyMisaligned
-        expr: min by (main, member) (sizegate_family_aligned) == 0
+        # A family that is only detected by its names may be none.
+        expr: min by (main, member) (sizegate_family_aligned unless sizegate_family_detected) == 0
         for: 10m
         labels: {severity: ticket}
         annotations:

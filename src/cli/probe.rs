@@ -6,6 +6,7 @@
 mod ladder;
 mod target;
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -19,7 +20,7 @@ use sizegate_config::{Advertise, ClientTls, Config, HostPort};
 use sizegate_net::Connector;
 use sizegate_policy::findings::Commands;
 use sizegate_protocol::error_code::error_name;
-use sizegate_protocol::text::{grouped, printable, row, table};
+use sizegate_protocol::text::{grouped, paragraph, printable, row, table};
 use sizegate_protocol::vocabulary::{Action, Codec, Gate};
 use sizegate_proxy::Shared;
 
@@ -361,7 +362,21 @@ impl ProbeReport {
         }
     }
 
+    /// Returns whether a lower limit refuses even the step that is within a gate's limit, and its steps show nothing else.
+    fn is_hidden(&self, gate: Gate) -> bool {
+        let steps = || self.steps.iter().filter(|(step, ..)| step.gate == gate);
+        steps().any(|(step, through, _)| {
+            step.size_bytes == step.limit_bytes && through.gate().is_some_and(|other| other != gate)
+        }) && steps().all(|(_, through, direct)| {
+            (through.refused_by(), direct.refused_by()) == ("sizegate", "nobody")
+        })
+    }
+
     fn text(&self) -> String {
+        let (hidden, shown): (Vec<_>, Vec<_>) = self
+            .steps
+            .iter()
+            .partition(|(step, ..)| self.is_hidden(step.gate));
         let mut rows = vec![row([
             "GATE",
             "BYTES",
@@ -370,7 +385,7 @@ impl ProbeReport {
             "THROUGH SIZEGATE",
             "DIRECT TO BROKER",
         ])];
-        for (step, through, direct) in &self.steps {
+        for (step, through, direct) in &shown {
             rows.push(row([
                 step.gate.label(),
                 &grouped(step.size_bytes),
@@ -387,16 +402,31 @@ impl ProbeReport {
             format!(", with the limits and rule of {model}")
         });
         let mut text = format!("topic {}{like}\n{}\n", self.topic, table(&rows));
-        let mut error_lines = Vec::new();
-        for (_, through, direct) in &self.steps {
+        let mut kinds = BTreeSet::new();
+        for (_, through, direct) in &shown {
             for (route, found) in [("through sizegate", through), ("direct to broker", direct)] {
-                let line = format!("{route}: {}\n", found.error_text());
-                if !found.error_text().is_empty() && !error_lines.contains(&line) {
-                    error_lines.push(line);
+                let error = found.error_text();
+                // One example of each kind is enough, without the fields that are meant for programs.
+                let error = error.split(" [gate=").next().unwrap_or_default();
+                if !error.is_empty() && kinds.insert((route, found.summary())) {
+                    text += &paragraph("", &format!("{route}: {error}"));
+                    text.push('\n');
                 }
             }
         }
-        text.extend(error_lines);
+        let mut gates = Vec::from_iter(hidden.iter().map(|(step, ..)| step.gate.label()));
+        gates.dedup();
+        if !gates.is_empty() {
+            text += &paragraph(
+                "",
+                &format!(
+                    "A lower limit hides these gates: {}. --output json has every step.",
+                    gates.join(", ")
+                ),
+            );
+        }
+        text.truncate(text.trim_end().len());
+        text.push('\n');
         if let Some((mark, meaning)) = self
             .steps
             .iter()

@@ -14,6 +14,7 @@ const COLUMN = 56;
 const ROW = 30;
 
 const VARIABLES = {
+  $__interval_ms: "1000", $__interval: "1s",
   $__rate_interval: "10s", $__range: `${SPAN_S}s`, '"$job"': '".*"', '"$instance"': '".*"',
   '"$topic"': `"${OPTIONS.topic}"`, '"$gate"': `"${OPTIONS.gate}"`,
 };

@@ -191,6 +191,8 @@ fn assert_accepted(name: &str, config: &str) {
             "ca.crt" => certs.ca(),
             "tls.crt" => certs.cert("server"),
             "tls.key" => certs.key("server"),
+            "client.crt" => certs.cert("client"),
+            "client.key" => certs.key("client"),
             other => {
                 // The content differs for each name, is long enough for a signing key, and is valid Base64.
                 let digits: String = other.chars().filter(char::is_ascii_alphanumeric).collect();

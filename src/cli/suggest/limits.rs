@@ -198,10 +198,8 @@ fn propose_limit(histogram: &Histogram, target: &Target, floor: u64, inherits: b
     // Every topic already has the broker's default limit.
     let is_ordinary = inherits && all_within.is_some_and(|bytes| bytes <= BROKER_DEFAULT_BYTES);
     let generous = all_within.map(|bytes| with_margin(histogram, bytes, target.margin).max(floor));
-    let wanted = quantile(histogram, 0.999) * (1.0 + target.margin);
-    let tight = bound_above(histogram, wanted.ceil() as u64)
-        .or(all_within)
-        .map(|bytes| bytes.max(floor));
+    let tight = bound_for(histogram, measured * 0.999)
+        .map(|bytes| with_margin(histogram, bytes, target.margin).max(floor));
     let chosen = if target.tight { tight } else { generous };
     let Some(bytes) = chosen.filter(|bytes| {
         *bytes <= MAX_LIMIT_BYTES && !is_ordinary && !(inherits && *bytes <= floor)
@@ -247,7 +245,7 @@ fn bound_for(histogram: &Histogram, count: f64) -> Option<u64> {
         .map(|(bytes, _)| *bytes)
 }
 
-/// Returns the lowest bound at or above `bytes` plus the margin. Only the bucket of the largest size is known, so the
+/// Returns the lowest bound at or above `bytes` plus the margin. Only the bucket of a size is known, so the
 /// caller passes that bucket's bound.
 fn with_margin(histogram: &Histogram, bytes: u64, margin: f64) -> u64 {
     let wanted = (bytes as f64 * (1.0 + margin)).ceil() as u64;
@@ -266,24 +264,6 @@ fn bound_above(histogram: &Histogram, bytes: u64) -> Option<u64> {
 fn refused(histogram: &Histogram, bytes: u64) -> f64 {
     let at_most = histogram.at_most.range(..=bytes).next_back();
     (histogram.count - at_most.map_or(0.0, |(_, at_most)| *at_most)).max(0.0)
-}
-
-/// Estimates a quantile by interpolating within its bucket, as Prometheus does.
-fn quantile(histogram: &Histogram, share: f64) -> f64 {
-    let rank = histogram.count * share;
-    let (mut below_bytes, mut below) = (0, 0.0);
-    for (&bytes, &at_most) in &histogram.at_most {
-        if at_most >= rank {
-            let inside = if at_most > below {
-                (rank - below) / (at_most - below)
-            } else {
-                1.0
-            };
-            return below_bytes as f64 + bytes.saturating_sub(below_bytes) as f64 * inside;
-        }
-        (below_bytes, below) = (bytes, at_most);
-    }
-    f64::MAX
 }
 
 #[cfg(test)]
@@ -328,8 +308,19 @@ mod tests {
     }
 
     #[test]
+    fn the_largest_record_gets_the_same_limit_if_it_is_also_the_percentile() {
+        let sizes = [(100, 100), (200_011, 1)];
+        for tight in [false, true] {
+            let Proposal::Limit(found) = record(&sizes, &Target { tight, ..TARGET }) else {
+                panic!()
+            };
+            assert_eq!((found.bytes, found.tighter), (524_288, None));
+        }
+    }
+
+    #[test]
     fn the_suggested_limit_refuses_nothing_and_a_tighter_alternative_reports_its_refusals() {
-        // p99.9 is 1,023, in the bucket from 512 to 1,024. With a margin of 25% it is 1,279.
+        // p99.9 is in the bucket that ends at 1,024. With a margin of 25%, that is 1,280.
         let found = record(&[(900, 99_990), (60_000, 10)], &TARGET);
         assert_eq!(
             found,

@@ -36,3 +36,21 @@ fn every_selector_of_every_dashboard_names_job_and_instance() {
         }
     }
 }
+
+#[test]
+fn the_dashboards_stay_within_84_panels_and_start_with_lost_and_diverted_records() {
+    let titles = DASHBOARDS.into_iter().flat_map(|dashboard| {
+        let text =
+            std::fs::read_to_string(deploy("grafana").join(format!("{dashboard}.json"))).unwrap();
+        let board: Value = serde_json::from_str(&text).unwrap();
+        let panels = board["panels"].as_array().unwrap().iter();
+        Vec::from_iter(
+            panels
+                .filter(|panel| panel["type"] != "row")
+                .map(|panel| panel["title"].clone()),
+        )
+    });
+    let titles = Vec::from_iter(titles);
+    assert!(titles.len() <= 84, "{}", titles.len());
+    assert_eq!(titles[..2], ["Good records lost", "Records diverted"]);
+}

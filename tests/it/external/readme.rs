@@ -5,6 +5,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use sizegate_test_support::guide::Guide;
+use sizegate_test_support::kafka::{SCRAM_256_USER, SCRAM_512_USER};
 use sizegate_test_support::process::{Supervised, new_dir};
 use sizegate_test_support::sizegate::program;
 use sizegate_test_support::{
@@ -206,11 +207,96 @@ fn every_command_of_the_claim_check_tutorial_succeeds() {
     // The shared broker keeps records forever, whereas Kafka's default is seven days.
     let script =
         guide.blocks("sh")[0].replace("--create", "--create --config retention.ms=604800000");
-    let output = shell(&local(&script)).current_dir(dir).output().unwrap();
-    let printed = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success(), "{output:?}");
-    assert!(
-        printed.contains("claimUri") && printed.contains("VERDICT"),
-        "{printed}"
-    );
+    let shown = Guide::read("docs/claim-check.md");
+    for (words, script) in [
+        ("kcat -P", script),
+        ("claim doctor", shown.block("claim doctor")),
+    ] {
+        shown.assert_shows(words, &printed_by(&local(&script), &dir, 0));
+    }
+}
+
+#[test]
+fn the_guide_to_tls_and_scram_works_and_its_certificate_prevents_direct_access() {
+    let guide = Guide::read("docs/secured-cluster.md");
+    let required = guide
+        .block("listener.name")
+        .trim()
+        .replace("clients", "sasltls");
+    let (key, value) = required.split_once('=').unwrap();
+    for requires_certificate in [false, true] {
+        let options = KafkaOptions {
+            sasl: true,
+            tls: true,
+            ..KafkaOptions::default()
+        };
+        let kafka = Kafka::start(
+            KAFKA_VERSIONS[1],
+            if requires_certificate {
+                options.property(key, value)
+            } else {
+                options
+            },
+        );
+        kafka.create_topic("orders", 1, 1, &[]);
+        let (dir, certs) = (new_dir("secured"), kafka.certs());
+        let files = [
+            ("ca.crt", certs.ca()),
+            ("tls.crt", certs.cert("server")),
+            ("tls.key", certs.key("server")),
+            ("client.crt", certs.cert("client")),
+            ("client.key", certs.key("client")),
+        ];
+        for (name, file) in files {
+            std::fs::copy(file, dir.join(name)).unwrap();
+        }
+        std::fs::write(dir.join("password"), SCRAM_512_USER.1).unwrap();
+        let local = |text: &str| {
+            text.replace("/run/secrets", dir.to_str().unwrap())
+                .replace("localhost:9094", &kafka.sasl_tls_bootstrap())
+                .replace(
+                    "username: sizegate",
+                    &format!("username: {}", SCRAM_512_USER.0),
+                )
+                .replace("checkout", SCRAM_256_USER.0)
+                .replace("PASSWORD", SCRAM_256_USER.1)
+        };
+        let mut config = guide.block("admin:");
+        if requires_certificate {
+            config = guide.block("client.crt") + &config[config.find("  admin:").unwrap()..];
+        }
+        let file = dir.join("sizegate.yaml");
+        std::fs::write(&file, local(&config)).unwrap();
+        guide.assert_shows("--cluster", &printed_by(&guide.block("--cluster"), &dir, 0));
+        let sizegate = Sizegate::before(&kafka.sasl_tls_bootstrap())
+            .file(file.to_str().unwrap())
+            .start();
+        std::fs::write(
+            dir.join("client.properties"),
+            local(&guide.block("security.protocol")),
+        )
+        .unwrap();
+        let send = |bootstrap: &str, flags: &str| {
+            let script = guide
+                .block("--sync")
+                .replace("localhost:9644", &sizegate.admin().to_string());
+            printed_by(
+                &format!(
+                    "set +e; exec 2>&1\n{}",
+                    script.replace(SIZEGATE, &format!("{bootstrap} {flags}"))
+                ),
+                &dir,
+                0,
+            )
+        };
+        guide.assert_shows(
+            "--sync",
+            &send(&sizegate.bootstrap(), "").replace(SCRAM_256_USER.0, "checkout"),
+        );
+        send(&kafka.sasl_tls_bootstrap(), "--max-block-ms 10000");
+        assert_eq!(
+            kafka.latest_offset("orders", 0),
+            if requires_certificate { 1 } else { 3 }
+        );
+    }
 }

@@ -60,6 +60,7 @@ cluster:
 rules:
   - {name: a, topics: [a], codecs: {allow: [zstd]}, topic_config: {compression_type: [zstd]}}
   - {name: b, topics: [b], action: offload}
+  - {name: c, topics: [d], action: divert}
 families: {members: [{main: a, retry: [b], dead_letter: [c]}]}
 claim_check: {store: 's3://a/a', keys: [{id: a, secret_file: DIR/a}]}
 ";
@@ -246,8 +247,8 @@ impl Defaults {
 
     /// Returns the value that a key has in effect although it is not written.
     fn of(&self, path: &str) -> Option<Value> {
-        // A rule has `offload` only with that action, so it takes two rules to see every default.
-        (0..2).find_map(|entry| {
+        // A rule has `offload` or `divert` only with that action, so it takes three rules to see every default.
+        (0..3).find_map(|entry| {
             let pointer = format!("/{}", path.replace("[]", &format!(".{entry}")));
             let pointer = pointer.replace('.', "/");
             let is_written = |pointer: &str| self.written.pointer(pointer).is_some();

@@ -1,5 +1,6 @@
 //! Compares main topics with their retry and dead-letter topics.
 
+mod detected;
 mod merge;
 mod open_gaps;
 mod uncompressed;
@@ -13,8 +14,14 @@ use super::{
 };
 
 pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Occurrence>) {
-    let ignore = &comparison.config.ignore;
     for family in comparison.policy.families().all() {
+        // The problems of a detected family stay one finding, so that one `ignore` entry accepts them all.
+        let is_detected = detected::is_detected(family);
+        let ignore = if is_detected {
+            &[][..]
+        } else {
+            &comparison.config.ignore
+        };
         let mut of_family = Vec::new();
         for member in &family.members {
             of_family.extend(open_gaps::find(comparison, family, member));
@@ -28,7 +35,18 @@ pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Occurrence>) {
         if !of_family.iter().any(is_to_be_raised) {
             of_family.extend(uncompressed::find(comparison, family));
         }
-        found.extend(merge::into_one(of_family, ignore));
+        let shortened = |problem| {
+            if is_detected {
+                detected::shortened(comparison, family, problem)
+            } else {
+                problem
+            }
+        };
+        found.extend(
+            merge::into_one(of_family, ignore)
+                .into_iter()
+                .map(shortened),
+        );
         found.extend(
             family
                 .absent

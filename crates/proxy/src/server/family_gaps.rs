@@ -88,6 +88,7 @@ impl Shared {
                 main: Arc::clone(&family.main),
                 member: Arc::clone(&member.topic),
                 is_aligned: is_aligned(policy.member_records(&family.main, &member.topic), &gaps)?,
+                is_detected: member.membership == Membership::Detected,
                 gap_bytes: largest_gap(&gaps),
             })
         };
@@ -200,6 +201,9 @@ impl Shared {
                 .map(|gap| describe_gap(gap, &self.fix_suffix(member, gap)))
                 .collect();
             reasons.extend(self.warnings(&policy, &family.main, &member.topic));
+            if member.membership == Membership::Detected && gaps.iter().any(Gap::is_open) {
+                reasons = vec!["run `sizegate check --cluster` for the fix".to_owned()];
+            }
             if !reasons.is_empty() {
                 misalignments.push(Misalignment {
                     pair: (Arc::clone(&family.main), Arc::clone(&member.topic)),

@@ -59,6 +59,8 @@ pub struct FamilyAlignment {
     pub member: Arc<str>,
     /// Whether the member's own limits accept everything that the main topic's own limits accept, plus headroom.
     pub is_aligned: bool,
+    /// Whether only its name makes it a member.
+    pub is_detected: bool,
     /// The shortfall in bytes; `None` if the main topic has no limit.
     pub gap_bytes: Option<u64>,
 }

@@ -300,15 +300,19 @@ fn live_gauges(live_state: &dyn LiveState, topics: &[Arc<TopicMetrics>]) -> Vec<
 
 /// Collects the alignment of at most `max_members` members. The bound is needed because anyone who may create topics
 /// can create families.
-fn family_gauges(live_state: &dyn LiveState, max_members: usize) -> [MetricFamily; 2] {
+fn family_gauges(live_state: &dyn LiveState, max_members: usize) -> [MetricFamily; 3] {
+    let mut detected = MetricFamily::gauges(specs::FAMILY_DETECTED);
     let mut aligned = MetricFamily::gauges(specs::FAMILY_ALIGNED);
     let mut gap = MetricFamily::gauges(specs::FAMILY_GAP_BYTES);
     for fit in live_state.families(max_members) {
         let labels: &[&str] = &[&fit.main, &fit.member];
         aligned.gauge(labels, f64::from(u8::from(fit.is_aligned)));
+        if fit.is_detected {
+            detected.gauge(labels, 1.0);
+        }
         if let Some(bytes) = fit.gap_bytes {
             gap.gauge(labels, bytes as f64);
         }
     }
-    [aligned, gap]
+    [aligned, detected, gap]
 }

@@ -186,6 +186,11 @@ pub(super) const FAMILY_ALIGNED: MetricSpec = (
      plus headroom; otherwise 0.",
     &["main", "member"],
 );
+pub(super) const FAMILY_DETECTED: MetricSpec = (
+    "family_detected",
+    "1 for a family member that is only detected by its name. Absent for a declared member.",
+    &["main", "member"],
+);
 pub(super) const FAMILY_GAP_BYTES: MetricSpec = (
     "family_gap_bytes",
     "Bytes by which a family member's own limits, or its producer's, fall short of the main topic's limits plus \

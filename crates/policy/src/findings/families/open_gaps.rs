@@ -352,7 +352,6 @@ fn declaration(family: &Family) -> Option<String> {
         list("retry", MemberKind::Retry),
         list("dead_letter", MemberKind::DeadLetter),
     ];
-    let is_detected = family.absent.is_empty()
-        && members().all(|member| member.membership == Membership::Detected);
-    is_detected.then(|| Vec::from_iter(keys.into_iter().flatten()).join(", "))
+    super::detected::is_detected(family)
+        .then(|| Vec::from_iter(keys.into_iter().flatten()).join(", "))
 }

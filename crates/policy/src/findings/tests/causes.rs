@@ -213,6 +213,33 @@ fn the_fix_for_many_topics_leaves_out_an_acknowledged_one() {
 }
 
 #[test]
+fn detected_families_with_default_limits_get_one_short_finding_whose_fix_or_ignore_entry_leaves_none()
+ {
+    let facts = numbered(2, &["", "-dlt", "-retry-0"], |topic| topic);
+    let open = |yaml: &str| {
+        let config = crate::testing::config(yaml);
+        let mut found = find(&Comparison::new(&config, &facts).unwrap());
+        acknowledge(&mut found, &config.ignore);
+        found.retain(|finding| finding.rule.label().starts_with("family_"));
+        found
+    };
+    let [finding] = open("").try_into().unwrap();
+    assert_eq!(
+        (finding.topics.len(), finding.values.len(), &finding.also),
+        (4, 1, &None)
+    );
+    assert_eq!(
+        finding.fix,
+        "Set record_bytes: 982962 for t000, t001 in the configuration"
+    );
+    let limited = |bytes| {
+        format!("rules: [{{name: r, topics: [t000, t001], limits: {{record_bytes: {bytes}}}}}]")
+    };
+    assert!(open(&limited(982_962)).is_empty() && !open(&limited(982_963)).is_empty());
+    assert!(open("ignore: [{finding: family_member_too_small, reason: Unused.}]").is_empty());
+}
+
+#[test]
 fn the_example_for_a_detected_family_declares_all_its_members_and_removes_its_finding() {
     let mut facts = numbered(2, &["", "-dlt", "-retry-0", "-retry-1"], |topic| topic);
     for member in facts.topics.iter_mut().filter(|topic| topic.name.len() > 4) {

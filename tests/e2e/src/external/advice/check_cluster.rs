@@ -359,12 +359,22 @@ fn applying_the_fixes_from_check_repeatedly_converges_without_reverting_any() {
     ] {
         kafka.create_topic(topic, 1, 1, configs);
     }
-    let families = "families: {members: [{main: bills, dead_letter: [bills-dlt], writer_max_request_size: none}]}";
+    let mut config = "families: {members: [{main: bills, dead_letter: [bills-dlt], writer_max_request_size: none}]}".to_owned();
     // A topic's key, and the value that advice gave it last; `None`: taken back.
     let mut given: Vec<(String, Option<String>)> = Vec::new();
     for round in 0.. {
-        let ran = check(&kafka, families, &["--output", "json"]);
-        let found = findings(&ran);
+        let found = findings(&check(&kafka, &config, &["--output", "json"]));
+        // The detected family's fix is a rule.
+        let limit = found.iter().find_map(|finding| {
+            fix(finding)
+                .strip_prefix("Set ")?
+                .strip_suffix(" for notes in the configuration")
+        });
+        if let Some(limit) = limit {
+            assert!(!config.contains("rules:"), "{found:#?}");
+            config += &format!("\nrules: [{{name: notes, topics: [notes], limits: {{{limit}}}}}]");
+            continue;
+        }
         let commands: Vec<&str> = found
             .iter()
             // Which only says that it may be taken back.

@@ -157,7 +157,10 @@ fn a_dead_letter_that_outgrows_its_topic_blocks_the_partition_until_it_is_aligne
         assert_eq!(metrics.sum("family_aligned", &pair), 0.0);
     }
     let line = sizegate.log_line(&["may be too large", &chain.dead_letters(), "detected"]);
-    assert!(line.contains("it is 65,536 bytes short; raise"), "{line}");
+    assert!(
+        line.contains("run `sizegate check --cluster`") && line.len() < 350,
+        "{line}"
+    );
     let application = chain.application(&sizegate, &[("bytes", "1000000")]);
     application.line("it passes", |line| is(line, "sent", LARGE));
     let mut headers = 0;

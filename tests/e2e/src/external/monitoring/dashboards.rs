@@ -2,6 +2,7 @@
 //! it should, every rule evaluates, and every dashboard query returns data. The run provokes failures, because some
 //! queries are empty on a healthy system.
 
+mod series;
 mod trouble;
 mod values;
 
@@ -143,12 +144,23 @@ struct Query {
 }
 
 fn queries(dashboard: &str, topic: &str, gate: &str) -> Vec<Query> {
+    queries_over(dashboard, (topic, gate), [RANGE, RATE_INTERVAL], 1)
+}
+
+fn queries_over(
+    dashboard: &str,
+    (topic, gate): (&str, &str),
+    [range, rate_interval]: [&str; 2],
+    step_seconds: u32,
+) -> Vec<Query> {
     let file = deploy("grafana").join(format!("{dashboard}.json"));
     let board: Value = serde_json::from_str(&std::fs::read_to_string(file).unwrap()).unwrap();
     let filled = |expr: &str| {
         let expr = expr
-            .replace("$__rate_interval", RATE_INTERVAL)
-            .replace("$__range", RANGE)
+            .replace("$__rate_interval", rate_interval)
+            .replace("$__range", range)
+            .replace("$__interval_ms", &format!("{step_seconds}000"))
+            .replace("$__interval", &format!("{step_seconds}s"))
             .replace("\"$job\"", "\".*\"")
             .replace("\"$instance\"", "\".*\"")
             .replace("\"$topic\"", &format!("\"{topic}\""))
@@ -269,6 +281,7 @@ fn rules_that_do_not_show_it(prometheus: &Prometheus) -> Vec<String> {
         "SizegateFamilyMisaligned",
         "SizegateLingering",
         "SizegateNearLimit",
+        "SizegateRecordsLost",
         "SizegateRefusalLoop",
         "SizegateRefusals",
         "SizegateReloadFailed",

@@ -59,9 +59,15 @@ impl Trouble {
         let yaml = "rules:\n  - name: orders\n    topics: [orders]\n    limits: {record_bytes: 1536KiB}\n    topic_config: {max_message_bytes: {max: 4MiB}}\n    remedy: Send the \
                     address of the note.\n  - name: invoices\n    topics: [invoices]\n    limits: {value_bytes: 1KiB}\n    \
                     action: observe";
+        let family =
+            "families: {members: [{main: orders, dead_letter: [orders-dlt], alignment: warn}]}";
         let mut sizegate = Sizegate::before(&kafka.bootstrap())
             .listener("frame_bytes: 4MiB")
-            .yaml(&format!("{}{yaml}\n{}", claims.section(), claims.rule()))
+            .yaml(&format!(
+                "{family}\n{}{yaml}\n{}",
+                claims.section(),
+                claims.rule()
+            ))
             .start();
         let config = sizegate.process().dir().join("sizegate.yaml");
         let good = std::fs::read_to_string(&config).unwrap();
@@ -172,7 +178,11 @@ impl Trouble {
             let records = (0..20).map(|_| Record::of_a(5_000));
             send(&self.orders, batch(records).codec(codec), 0);
         }
-        send(&self.orders, batch([Record::of_random(1_700_000, 1)]), 10);
+        send(
+            &self.orders,
+            batch([Record::of_a(100), Record::of_random(1_700_000, 1)]),
+            10,
+        );
         send(&self.orders, batch_of_bytes(2_200_000), 10);
         let uncompressed = (0..2).map(|_| Record::of_a(1_400_000));
         send(&self.orders, batch(uncompressed).codec(Codec::Gzip), 10);

@@ -52,7 +52,7 @@ fn panels_show_the_true_values_when_nothing_is_wrong_and_after_one_refusal() {
     shows("\"Batch size and limit\" (\"A", 270_072.0);
     shows("\"Batch size and limit\" (\"B", 270_072.0);
     shows("\"Batch size and limit\" (\"C", 300_000.0);
-    shows("Topics closest to the batch limit", 270_072.0 / 300_000.0);
+    shows("Topics closest to a limit", 270_072.0 / 300_000.0);
     shows("\"Average batch size\" (\"A", 270_072.0);
     shows("\"Control plane up", 1.0);
     let refusals = [
@@ -61,6 +61,8 @@ fn panels_show_the_true_values_when_nothing_is_wrong_and_after_one_refusal() {
         "\"Topics with violations\"",
     ];
     let others = [
+        "Good records lost",
+        "Records diverted",
         "Would be refused",
         "\"Misaligned\"",
         "Near the limit",
@@ -76,7 +78,7 @@ fn panels_show_the_true_values_when_nothing_is_wrong_and_after_one_refusal() {
     assert_eq!(send(310_000), 10);
     refusals.iter().for_each(|panel| shows(panel, 1.0));
     shows("Topics with the most refusals", 1.0);
-    shows("Topics closest to the batch limit", 270_072.0 / 300_000.0);
+    shows("Topics closest to a limit", 1.0);
 
     eventually(PATIENCE, "the topic is quiet", || {
         prometheus.numbers(median).is_empty().then_some(())
