@@ -1,4 +1,4 @@
-"""Measures real clients through sizegate and through HAProxy in interleaved rounds, and prints the ratios.
+"""Measures real clients through sizegate, through HAProxy and directly, in interleaved rounds.
 
 Each client runs in a driver that reads one command per line, `COMMAND PORT TOPIC CODEC RECORD_BYTES RECORDS RATE`, and answers
 with a line of JSON:
@@ -25,6 +25,7 @@ from typing import Any, NamedTuple
 from confluent_kafka.admin import AdminClient, NewTopic
 
 CONTROL = "HAProxy"
+DIRECT = "direct"
 DIRECTIONS = ("produce", "consume")
 PARTITIONS = 4
 # A larger backlog would fill librdkafka's queue of 64 MiB, after which it pauses for a second.
@@ -128,18 +129,37 @@ def print_table(head: list[str], rows: list[list[str]]) -> None:
 
 
 def report(cases: list[Case], proxies: list[str], rates: Samples, latencies: Samples) -> None:
-    def rate_ratio(case: Case, direction: str, proxy: str) -> float:
-        return median(own / control for own, control in zip(rates[case, direction, proxy], rates[case, direction, CONTROL]))
+    def rate_ratio(case: Case, direction: str, proxy: str, control: str = CONTROL) -> float:
+        return median(own / other for own, other in zip(rates[case, direction, proxy], rates[case, direction, control]))
 
-    def p99_ratio(case: Case, direction: str, proxy: str) -> float:
-        return p99_ms(latencies[case, direction, proxy]) / p99_ms(latencies[case, direction, CONTROL])
+    def p99_ratio(case: Case, direction: str, proxy: str, control: str = CONTROL) -> float:
+        return p99_ms(latencies[case, direction, proxy]) / p99_ms(latencies[case, direction, control])
 
-    summary = []
-    for proxy, direction in product(proxies, DIRECTIONS):
-        speeds, delays = ([ratio(case, direction, proxy) for case in cases] for ratio in (rate_ratio, p99_ratio))
-        summary.append([proxy, direction, f"{median(speeds):.2f} ({min(speeds):.2f})", f"{median(delays):.2f} ({max(delays):.2f})"])
-    print(f"sizegate relative to {CONTROL}: the median of {len(cases)} cases, and in brackets the worst case.\n")
-    print_table(["sizegate", "Direction", "Records per second", "p99 latency"], summary)
+    def summarise(control: str, compared: list[Case]) -> None:
+        rows = []
+        for proxy, direction, codec in product(proxies, DIRECTIONS, dict.fromkeys(case.codec for case in compared)):
+            group = [case for case in compared if case.codec == codec]
+            speeds, delays = ([ratio(case, direction, proxy, control) for case in group] for ratio in (rate_ratio, p99_ratio))
+            rows.append([proxy, direction, codec, f"{median(speeds):.2f} ({min(speeds):.2f})", f"{median(delays):.2f} ({max(delays):.2f})"])
+        print(f"sizegate relative to {control}: the median of the cases, and in brackets the worst case.\n")
+        print_table(["sizegate", "Direction", "Codec", "Records per second", "p99 latency"], rows)
+
+    # The clients do not use TLS, so only these cases have a direct connection.
+    plain = [case for case in cases if case.transport == "plaintext"]
+    summarise(CONTROL, cases)
+    summarise(DIRECT, plain)
+
+    routes = [DIRECT, *proxies]
+    absolute = [
+        [
+            direction,
+            *case.words()[:3],
+            *(f"{median(rates[case, direction, route]) * case.size.record_bytes / 1e6:,.0f}" for route in routes),
+            *(f"{p99_ms(latencies[case, direction, route]):.1f}" for route in routes),
+        ]
+        for direction, case in product(DIRECTIONS, plain)
+    ]
+    print_table(["Direction", "Client", "Record", "Codec", *(f"{route}, {unit}" for unit in ("MB/s", "p99 ms") for route in routes)], absolute)
 
     head = ["Direction", "Client", "Record", "Codec", "To the broker"]
     head += [f"{CONTROL}, records/s", *proxies, f"{CONTROL}, p99 ms", *proxies]
@@ -186,7 +206,7 @@ def main() -> None:
     finally:
         for driver in drivers.values():
             driver.process.kill()
-    report(cases, list(dict.fromkeys(proxy for proxy, _, _ in args.routes if proxy != CONTROL)), *samples)
+    report(cases, list(dict.fromkeys(proxy for proxy, _, _ in args.routes if proxy not in (CONTROL, DIRECT))), *samples)
 
 
 if __name__ == "__main__":

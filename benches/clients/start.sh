@@ -75,7 +75,7 @@ listen tls
 CONFIG
 haproxy -db -f "$dir/haproxy.cfg" </dev/null &
 pids=($! "${pids[@]}")
-routes=("HAProxy,plaintext,$haproxy_plain" "HAProxy,TLS,$haproxy_tls")
+routes=("HAProxy,plaintext,$haproxy_plain" "HAProxy,TLS,$haproxy_tls" "direct,plaintext,$plain")
 
 port=$((plain + 7))
 for proxy in sidecar,128MiB "no limit,none"; do

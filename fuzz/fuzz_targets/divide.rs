@@ -152,7 +152,11 @@ fn check_placeholders(open: &OpenBatch, original: &Batch) {
         expected.push(with_added_header(&record));
     }
     if let Some(pieces) = subset.finish().unwrap() {
-        check_part(&Batch::decode(&pieces), original.header, &mut expected.into_iter());
+        check_part(
+            &Batch::decode(&pieces),
+            original.header,
+            &mut expected.into_iter(),
+        );
     }
 }
 

@@ -1,4 +1,4 @@
-//! The cost of a record limit on compressed batches, and how long decodes use the cores.
+//! The cost of a record limit for each codec, and how long decodes use the cores.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -150,7 +150,7 @@ fn cost(args: &DecodeArgs, programs: &Programs, sink: &Sink) -> io::Result<()> {
     println!("|---|---|---|---|---|---|---|---|---|");
     for (size, batch_bytes) in SIZES {
         let mut libraries = Libraries::new(batch_bytes)?;
-        for codec in CODECS {
+        for codec in [Codec::None].into_iter().chain(CODECS) {
             if !format!("{size} {}", codec.label()).contains(&args.only) {
                 continue;
             }

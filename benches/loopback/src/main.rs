@@ -126,7 +126,7 @@ struct RunArgs {
     /// Connections whose memory is evaluated; 0 leaves that out.
     #[arg(long, default_value_t = 2000)]
     idle_connections: usize,
-    /// The proxies decrypt TLS (to the sink it is plain TCP). Memory of connections is left out.
+    /// The proxies use TLS on both sides. Memory of connections is left out.
     #[arg(long)]
     tls: bool,
     #[command(flatten)]

@@ -50,7 +50,7 @@ pub struct Programs {
     /// Another build of sizegate that takes part too.
     pub before: Option<PathBuf>,
     pub threads: usize,
-    /// The proxies speak TLS to clients.
+    /// The proxies speak TLS on both sides.
     pub tls: Option<Certificate>,
     /// Written configs and logs go here.
     pub directory: PathBuf,
@@ -76,8 +76,7 @@ pub struct Peer {
     /// The proxy's own port.
     port: u16,
     child: Option<Child>,
-    /// Speaks TLS to the proxy.
-    front: Option<Child>,
+    ends: Ends,
 }
 
 impl Peer {
@@ -100,7 +99,7 @@ impl Peer {
                     address: sink,
                     port: sink.port(),
                     child: None,
-                    front: None,
+                    ends: Ends::default(),
                 });
             }
             Kind::Haproxy | Kind::Splicing | Kind::Before | Kind::Sizegate => free_ports(3)?,
@@ -110,6 +109,16 @@ impl Peer {
             "{}-{port}.log",
             kind.label().replace([',', ' '], "")
         ));
+        let mut ends = Ends::default();
+        let (mut sink, mut more, cluster) = (sink, more, &mut String::new());
+        if let Some(certificate) = &programs.tls {
+            let back = ends.start(|address| tls::back(programs, certificate, address, sink))?;
+            *cluster = format!(
+                "tls: {{ca_file: {}}}\n  broker_addresses: [{{advertised: '{sink}', connect: '{back}'}}]",
+                certificate.cert.display()
+            );
+            (sink, more.cluster) = (back, cluster);
+        }
         let command = match kind {
             Kind::Sizegate => sizegate(programs, address, sink, more)?,
             Kind::Before => {
@@ -125,25 +134,10 @@ impl Peer {
         let mut peer = Self::spawn(kind, address, command, &log)?;
         peer.await_ready(&log)?;
         if programs.tls.is_some() {
-            peer.put_front(programs)?;
+            peer.address = ends.start(|front| tls::front(programs, front, address))?;
         }
+        peer.ends = ends;
         Ok(peer)
-    }
-
-    /// From here on the load connects to what speaks TLS to this proxy.
-    fn put_front(&mut self, programs: &Programs) -> io::Result<()> {
-        let front = SocketAddr::from(([127, 0, 0, 1], free_ports(1)?));
-        let mut command = tls::front(programs, front, self.address)?;
-        let child = self.front.insert(command.stdin(Stdio::null()).spawn()?);
-        let start = Instant::now();
-        while !process::listens(child.id(), front.port())? {
-            if child.try_wait()?.is_some() || start.elapsed() > START_DEADLINE {
-                return Err(io::Error::other("the front of a proxy did not start"));
-            }
-            thread::sleep(Duration::from_millis(20));
-        }
-        self.address = front;
-        Ok(())
     }
 
     /// sizegate with one worker, under callgrind, which writes `profile` at its end.
@@ -192,7 +186,7 @@ impl Peer {
             address,
             port: address.port(),
             child: Some(child),
-            front: None,
+            ends: Ends::default(),
         })
     }
 
@@ -275,25 +269,63 @@ impl Peer {
 
 impl Drop for Peer {
     fn drop(&mut self) {
-        for child in [&mut self.child, &mut self.front].into_iter().flatten() {
-            // It may have ended by itself.
-            let _ = child.kill();
-            let _ = child.wait();
-        }
+        self.child.iter_mut().for_each(end);
     }
 }
 
-/// TLS from clients, if any, ends here.
+/// The processes that add TLS on both sides of a proxy.
+#[derive(Default)]
+struct Ends(Vec<Child>);
+
+impl Ends {
+    /// Starts a process on a free port, and returns its address once it listens.
+    fn start(
+        &mut self,
+        command: impl FnOnce(SocketAddr) -> io::Result<Command>,
+    ) -> io::Result<SocketAddr> {
+        let (address, start) = (
+            SocketAddr::from(([127, 0, 0, 1], free_ports(1)?)),
+            Instant::now(),
+        );
+        let child = self
+            .0
+            .push_mut(command(address)?.stdin(Stdio::null()).spawn()?);
+        while !process::listens(child.id(), address.port())? {
+            if child.try_wait()?.is_some() || start.elapsed() > START_DEADLINE {
+                return Err(io::Error::other("a HAProxy for TLS did not start"));
+            }
+            thread::sleep(Duration::from_millis(20));
+        }
+        Ok(address)
+    }
+}
+
+impl Drop for Ends {
+    fn drop(&mut self) {
+        self.0.iter_mut().for_each(end);
+    }
+}
+
+fn end(child: &mut Child) {
+    // It may have ended by itself.
+    let _ = child.kill();
+    let _ = child.wait();
+}
+
+/// Returns the HAProxy that is measured.
 fn haproxy(programs: &Programs, address: SocketAddr, sink: SocketAddr) -> io::Result<Command> {
-    let tls = match &programs.tls {
-        Some(certificate) => format!(" ssl crt {}", certificate.both.display()),
-        None => String::new(),
+    let (from_client, to_sink) = match &programs.tls {
+        Some(certificate) => (
+            format!(" ssl crt {}", certificate.both.display()),
+            " ssl verify none",
+        ),
+        None => (String::new(), ""),
     };
     haproxy_in_tcp_mode(
         programs,
         ("haproxy.cfg", "", ""),
-        &format!("{address}{tls}"),
-        &sink.to_string(),
+        &format!("{address}{from_client}"),
+        &format!("{sink}{to_sink}"),
     )
 }
 

@@ -1,5 +1,5 @@
-//! TLS in front of the proxies (`run --tls`): the load and the sink speak plain TCP, so HAProxy of its own stands between
-//! the load and each proxy and speaks TLS to it. Its CPU time is not counted; the proxy's, decrypting, is.
+//! TLS on both sides of the proxies (`run --tls`). The load and the sink speak plain TCP, so one more HAProxy stands on each side
+//! of a proxy. Their CPU time is not counted.
 //!
 //! Invariant: both proxies have the same certificate, TLS 1.3 and the same cipher.
 
@@ -38,7 +38,13 @@ impl Certificate {
                 "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -days 2"
                     .split(' '),
             )
-            .args(["-subj", "/CN=localhost", "-keyout"])
+            .args([
+                "-subj",
+                "/CN=localhost",
+                "-addext",
+                "subjectAltName=IP:127.0.0.1",
+            ])
+            .args(["-addext", "basicConstraints=critical,CA:FALSE", "-keyout"])
             .arg(&made.key)
             .arg("-out")
             .arg(&made.cert)
@@ -60,5 +66,23 @@ pub fn front(programs: &Programs, address: SocketAddr, proxy: SocketAddr) -> io:
         (&format!("front-{}.cfg", proxy.port()), "", ""),
         &address.to_string(),
         &format!("{proxy} ssl verify none ssl-min-ver TLSv1.3 ciphersuites {CIPHER}"),
+    )
+}
+
+/// Returns a HAProxy that accepts TLS and speaks plain TCP to `sink`.
+pub fn back(
+    programs: &Programs,
+    certificate: &Certificate,
+    address: SocketAddr,
+    sink: SocketAddr,
+) -> io::Result<Command> {
+    haproxy_in_tcp_mode(
+        programs,
+        (&format!("back-{}.cfg", address.port()), "", ""),
+        &format!(
+            "{address} ssl crt {} ssl-min-ver TLSv1.3 ciphersuites {CIPHER}",
+            certificate.both.display()
+        ),
+        &sink.to_string(),
     )
 }

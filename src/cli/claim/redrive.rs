@@ -47,7 +47,8 @@ a new timestamp. Consumer groups that already received the original value receiv
 redriven, and neither are those of a compacted topic or of an earlier topic with the same name.
 
 The command is safe to repeat, one run at a time. It reads each record's partition from the original offset, and skips \
-records that were already redriven. If the topic has deleted the record, or its transaction is still open, it is uncertain and is withheld. \
+records that were already redriven. If the topic has deleted the record, or its transaction is still open, it is \
+uncertain and is withheld. \
 --since and --until select records by the time at which they reached the fallback topic.
 
 Exit codes:
@@ -163,7 +164,8 @@ fn stored_identities(batch: &OpenBatch, parts: &RecordParts) -> Vec<Identity> {
         .collect()
 }
 
-/// Finds out which records were redriven or aborted, and which may have been. A redrive follows the original record in its partition.
+/// Finds out which records were redriven or aborted, and which may have been. A redrive follows the original record in its
+/// partition.
 pub(super) async fn mark_redriven(
     origin: &mut Origin<'_>,
     records: &mut [FallbackRecord],

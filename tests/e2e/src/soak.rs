@@ -10,9 +10,13 @@ pub const RULED: &str = "ruled";
 pub const LEARNED: &str = "learned";
 /// The topic whose rule diverts oversized records.
 pub const DIVERTING: &str = "diverting";
-/// The side topic of [`DIVERTING`].
+/// The topic whose rule diverts oversized records, and leaves placeholders.
+pub const REPLACING: &str = "replacing";
+/// The value of a placeholder, which consumers parse like a record of the producer `placeholder`.
+pub const PLACEHOLDER: &str = "placeholder 0 ";
+/// The side topic of [`DIVERTING`] and [`REPLACING`].
 pub const SIDE: &str = "diverting.oversized";
-pub const TOPICS: [&str; 4] = [RULED, LEARNED, DIVERTING, SIDE];
+pub const TOPICS: [&str; 5] = [RULED, LEARNED, DIVERTING, REPLACING, SIDE];
 
 /// The two alternating limits on the size of a value, in bytes.
 pub const LIMITS: [usize; 2] = [6_000, 12_000];

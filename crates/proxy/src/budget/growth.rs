@@ -1,7 +1,8 @@
 //! Shares out the memory by which buffered Fetch responses may exceed their basic size.
 //!
-//! A busy consumer holds its prefetched response for seconds. Responses therefore grow only into one half of their memory, and the
-//! other half serves consumers at the basic size. Growth counts from the request on, because many requests can be in flight.
+//! A busy consumer holds its prefetched response for seconds. Responses therefore grow only into one half of their memory,
+//! and the other half serves consumers at the basic size. Growth counts from the request on, because many requests can be in
+//! flight.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;

@@ -11,7 +11,7 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use sizegate_net::Stream;
 use tokio::io::AsyncRead;
 use tokio_util::io::poll_read_buf;
@@ -26,6 +26,10 @@ const LOW_MEMORY_READ_BYTES: usize = 32 * 1024;
 
 /// The spare capacity behind a large frame, which lets the buffer return to the pool when the frame is split off.
 const SLACK_BYTES: usize = 4 * 1024;
+
+/// The alignment of a pooled buffer's data. A mapped allocation starts 16 bytes into its page, and at that distance from a
+/// socket's page, the kernel's `rep movsb` takes five times as long on AMD processors.
+const ALIGNMENT_BYTES: usize = 64;
 
 /// The number of buffers that a worker keeps, including those whose slices are still in use.
 const POOL_SIZE: usize = 16;
@@ -59,11 +63,19 @@ pub(super) fn borrow(frame_bytes: usize) -> Borrowed {
     let bytes = (frame_bytes.saturating_add(SLACK_BYTES)).max(READ_BUFFER_BYTES);
     // A buffer that is much larger would cost more than its borrower is charged.
     let sizes = bytes..=bytes.saturating_add(bytes / 2);
-    BUFFERS.with_borrow_mut(|pool| {
+    let padded_bytes = bytes.saturating_add(ALIGNMENT_BYTES);
+    let (mut buffer, size) = BUFFERS.with_borrow_mut(|pool| {
         let free = (pool.iter_mut())
-            .rposition(|(buffer, size)| sizes.contains(size) && buffer.try_reclaim(bytes));
-        free.map_or_else(|| allocate(bytes), |index| pool.remove(index))
-    })
+            .rposition(|(buffer, size)| sizes.contains(size) && buffer.try_reclaim(padded_bytes));
+        free.map_or_else(
+            || (BytesMut::with_capacity(padded_bytes), bytes),
+            |index| pool.remove(index),
+        )
+    });
+    let padding = buffer.as_ptr().addr().wrapping_neg() % ALIGNMENT_BYTES;
+    buffer.put_bytes(0, padding);
+    buffer.advance(padding);
+    (buffer, size)
 }
 
 /// Returns a new buffer with exactly this capacity.

@@ -154,7 +154,8 @@ impl Session {
     /// is cut off between two of its pieces.
     fn waiting_on(&self) -> WaitingOn {
         let Link { out, handlers, .. } = &self.link;
-        // A request behind a blocked write or a probe can wait for as long as the broker does, so the broker's timeout must apply.
+        // A request behind a blocked write or a probe can wait for as long as the broker does, so the broker's timeout must
+        // apply.
         let is_working = self.requests.is_waiting() || handlers.produce.is_working();
         if (is_working && out.to_broker.is_empty() && !out.in_flight.has_probe())
             || self.responses.is_waiting()

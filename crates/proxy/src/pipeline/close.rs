@@ -29,8 +29,8 @@ pub(crate) enum Close {
     ProxyHeader(String),
     /// A request above `frame_bytes` cannot be answered with an error per partition.
     FrameTooLarge { api_key: i16, request_bytes: u32 },
-    /// A Produce request with `acks=0` has failed for a reason other than a limit. As at a broker, the close makes the client refresh
-    /// its metadata.
+    /// A Produce request with `acks=0` has failed for a reason other than a limit. As at a broker, the close makes the
+    /// client refresh its metadata.
     RefusedWithoutResponse,
     /// A producer continued without resending a batch that failed on this connection.
     RetryOverdue,

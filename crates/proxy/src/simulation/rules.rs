@@ -1,7 +1,7 @@
 //! The reloadable part of a scenario's configuration, and its YAML.
 //!
-//! To add a gate, give [`Limits`] a field, print it, make [`Limits::allow`] reject every batch that might violate it, and compare it
-//! with the stored batches in `checks/enforcement.rs`.
+//! To add a gate, give [`Limits`] a field, print it, make [`Limits::allow`] reject every batch that might violate it, and
+//! compare it with the stored batches in `checks/enforcement.rs`.
 
 use std::fmt;
 

@@ -2,7 +2,7 @@
 
 use sizegate_test_support::Program;
 
-use super::{DIVERTING, LEARNED, RULED, TOPICS};
+use super::{DIVERTING, LEARNED, REPLACING, RULED, TOPICS};
 
 /// Value sizes around and between the two limits.
 const SPECIALS: [usize; 7] = [5_999, 6_000, 6_001, 9_000, 11_999, 12_000, 12_001];
@@ -21,6 +21,13 @@ pub struct Writer {
     /// The value sizes of its occasional large records.
     pub specials: &'static [usize],
     pub args: &'static [(&'static str, &'static str)],
+}
+
+impl Writer {
+    /// Returns whether it has `acks=0`, so that it reports every record as delivered.
+    pub fn is_unawaited(&self) -> bool {
+        self.args.contains(&("p.acks", "0"))
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,8 +61,8 @@ impl Client {
 }
 
 /// After a refusal, librdkafka may resend records under a new epoch if a connection fails. Its idempotent producer therefore
-/// stays within the limits. Diverting needs producers that are not idempotent.
-pub const WRITERS: [Writer; 10] = [
+/// stays within the limits. Diverting without placeholders needs producers that are not idempotent.
+pub const WRITERS: [Writer; 12] = [
     Writer {
         name: "java",
         client: Client::Java,
@@ -143,6 +150,31 @@ pub const WRITERS: [Writer; 10] = [
             ("mixed", "true"),
             ("codec", "zstd"),
             ("idempotent", "false"),
+        ],
+    },
+    Writer {
+        name: "java-replacing",
+        client: Client::Java,
+        topic: REPLACING,
+        is_once: true,
+        specials: &DIVERTIBLE,
+        args: &[
+            ("mixed", "true"),
+            ("p.linger.ms", "500"),
+            ("p.batch.size", "500000"),
+            ("p.compression.type", "lz4"),
+        ],
+    },
+    Writer {
+        name: "java-without-acks",
+        client: Client::Java,
+        topic: RULED,
+        is_once: true,
+        specials: &SPECIALS,
+        args: &[
+            ("p.acks", "0"),
+            ("p.enable.idempotence", "false"),
+            ("period_ms", "50"),
         ],
     },
 ];

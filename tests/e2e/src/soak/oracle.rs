@@ -6,16 +6,23 @@
 //! * No record above the larger limit is stored, and none within the smaller limit is refused for its size. If one limit
 //!   applied everywhere from before a record was sent until its result arrived, that limit decides the verdict.
 //! * The diverting topic refuses nothing, and its side topic holds only records above the limit.
+//! * On the topic with placeholders, an acknowledged record's offset holds it or a placeholder, and then the side topic has it. No
+//!   placeholder is stored twice.
+//! * With `acks=0`, a record within the limit is lost only during a fault, and never because its neighbour is refused.
 //! * Every consumer received every stored record at its offset.
 
 mod tests;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io::{BufRead, BufReader};
+use std::ops::Range;
 use std::path::PathBuf;
 
 use super::clients::{Client, READERS, WRITERS, Writer};
-use super::{DIVERTING, LEARNED, LIMITS, SIDE};
+use super::{DIVERTING, LEARNED, LIMITS, PLACEHOLDER, REPLACING, SIDE};
+
+/// The time in which a healthy cluster replicates a record that has no acknowledgement.
+const REPLICATION_MS: u64 = 2_000;
 
 /// The files and limit changes of a run.
 pub struct Evidence {
@@ -23,6 +30,8 @@ pub struct Evidence {
     pub dir: PathBuf,
     /// The history of the rules' limit, and of the learned limit.
     pub windows: [Vec<Window>; 2],
+    /// The periods in which the cluster had recovered from one fault, and the next had not begun.
+    pub healthy: Vec<Range<u64>>,
 }
 
 impl Evidence {
@@ -108,7 +117,12 @@ fn parse_read(line: &str) -> ((String, i32), usize, Stored) {
     let [topic, partition, offset, name, number, bytes] = words[..] else {
         panic!("not a record: {line}");
     };
-    let writer = WRITERS.iter().position(|writer| writer.name == name);
+    // Placeholders have the position after the last producer.
+    let mut names = WRITERS
+        .iter()
+        .map(|writer| writer.name)
+        .chain(PLACEHOLDER.split(' ').next());
+    let writer = names.position(|known| known == name);
     let stored = Stored {
         writer: writer.unwrap_or_else(|| panic!("whose? {line}")) as u8,
         number: number.parse().unwrap(),
@@ -144,7 +158,7 @@ type Places<'a> = HashMap<u32, Vec<Place<'a>>>;
 pub fn verdicts(evidence: &Evidence) -> Vec<String> {
     let log = log(evidence);
     let mut wrong = Vec::new();
-    let mut places = WRITERS.map(|_| Places::new());
+    let mut places = [(); WRITERS.len() + 1].map(|()| Places::new());
     for ((topic, partition), records) in &log {
         for (offset, stored) in (0..).zip(records) {
             let Some(stored) = stored else {
@@ -169,8 +183,13 @@ pub fn verdicts(evidence: &Evidence) -> Vec<String> {
                 .push(place);
         }
     }
+    let placeholders = places[WRITERS.len()]
+        .values()
+        .flatten()
+        .map(|place| (place.topic, place.partition, place.offset))
+        .collect();
     for (writer, places) in WRITERS.iter().zip(&places) {
-        wrong.extend(check_writer(evidence, writer, places));
+        wrong.extend(check_writer(evidence, writer, places, &placeholders));
     }
     for (name, client) in READERS {
         wrong.extend(unread(evidence, &log, name, client));
@@ -179,8 +198,15 @@ pub fn verdicts(evidence: &Evidence) -> Vec<String> {
 }
 
 /// Compares the results that a producer received with the stored records.
-fn check_writer(evidence: &Evidence, writer: &Writer, places: &Places) -> Vec<String> {
-    let (name, diverts) = (writer.name, writer.topic == DIVERTING);
+fn check_writer(
+    evidence: &Evidence,
+    writer: &Writer,
+    places: &Places,
+    placeholders: &HashSet<(&str, i32, i64)>,
+) -> Vec<String> {
+    let (name, replaces) = (writer.name, writer.topic == REPLACING);
+    let diverts = replaces || writer.topic == DIVERTING;
+    let mut unclaimed = if replaces { placeholders.len() } else { 0 };
     let mut wrong = Vec::new();
     let mut counts: BTreeMap<String, u64> = BTreeMap::new();
     for line in evidence.lines(name) {
@@ -194,8 +220,10 @@ fn check_writer(evidence: &Evidence, writer: &Writer, places: &Places) -> Vec<St
                 places.len()
             ));
         };
-        let (is_acknowledged, is_refused) = (fate.result == "ok", fate.result == "size");
+        let is_acknowledged = fate.result == "ok" && !writer.is_unawaited();
+        let is_refused = fate.result == "size";
         count(match fate.result {
+            "ok" if writer.is_unawaited() => "written",
             "ok" => "acknowledged",
             "size" => "refused",
             error => error,
@@ -207,7 +235,16 @@ fn check_writer(evidence: &Evidence, writer: &Writer, places: &Places) -> Vec<St
                 count("diverted from a mixed batch");
             }
         }
-        if places.len() > 1 {
+        if replaces && is_in(SIDE) && !is_in(writer.topic) {
+            unclaimed = unclaimed.saturating_sub(1);
+        }
+        // Each attempt at a batch with placeholders writes a copy.
+        if places
+            .iter()
+            .filter(|place| !replaces || place.topic != SIDE)
+            .count()
+            > 1
+        {
             count("doubled");
             if writer.is_once {
                 complain("doubled");
@@ -217,7 +254,12 @@ fn check_writer(evidence: &Evidence, writer: &Writer, places: &Places) -> Vec<St
         let is_expected = |place: &Place| {
             (place.topic == writer.topic || (diverts && place.topic == SIDE))
                 && (place.partition, place.bytes) == (fate.partition, fate.bytes)
-                && (diverts || fate.offset < 0 || place.offset == fate.offset)
+                && (writer.topic == DIVERTING
+                    || fate.offset < 0
+                    || match place.topic {
+                        SIDE => placeholders.contains(&(writer.topic, fate.partition, fate.offset)),
+                        _ => place.offset == fate.offset,
+                    })
         };
         if is_acknowledged && !places.iter().any(is_expected) {
             complain("acknowledged and not there");
@@ -229,6 +271,22 @@ fn check_writer(evidence: &Evidence, writer: &Writer, places: &Places) -> Vec<St
             count("sent during a limit change");
             continue;
         };
+        if writer.is_unawaited() {
+            let is_healthy = |period: &Range<u64>| {
+                period.contains(&fate.sent) && period.contains(&(fate.done + REPLICATION_MS))
+            };
+            match (
+                evidence.healthy.iter().any(is_healthy),
+                fate.bytes <= limit,
+                places.is_empty(),
+            ) {
+                (true, true, true) => complain("lost without a fault"),
+                (true, true, false) => count("stored without a fault"),
+                (true, false, _) => count("oversized without a fault"),
+                (false, true, true) => count("lost during a fault"),
+                _ => {}
+            }
+        }
         if fate.bytes <= limit && is_refused {
             complain(&format!("refused within {limit}"));
         }
@@ -243,10 +301,17 @@ fn check_writer(evidence: &Evidence, writer: &Writer, places: &Places) -> Vec<St
         }
     }
     println!("{name}: {counts:?}");
+    if unclaimed > 0 {
+        wrong.push(format!(
+            "{name}: {unclaimed} placeholders have no record of their own"
+        ));
+    }
     let exceeds = writer.specials.iter().any(|bytes| *bytes > LIMITS[1]);
     for (what, is_required) in [
-        ("acknowledged", true),
-        ("refused", exceeds && !diverts),
+        ("acknowledged", !writer.is_unawaited()),
+        ("stored without a fault", writer.is_unawaited()),
+        ("oversized without a fault", writer.is_unawaited()),
+        ("refused", exceeds && !diverts && !writer.is_unawaited()),
         ("diverted from a mixed batch", diverts),
     ] {
         if is_required && !counts.contains_key(what) {

@@ -67,12 +67,13 @@ proptest! {
         let with_family = policy(&format!("{top_level}\n{rules}\n{FAMILIES}"), names);
         let alone = policy(&format!("{top_level}\n{rules}"), names);
         for client_id in ["migrator", "shop"] {
-            let [main, retry, dead_letter] = ["pay", "pay-retry", "pay-dlt"].map(|topic| for_client(&with_family, topic, client_id));
+            let [main, retry, dead_letter] =
+                ["pay", "pay-retry", "pay-dlt"].map(|topic| for_client(&with_family, topic, client_id));
             let main_alone = for_client(&alone, "pay", client_id);
             // The member that is also a main topic keeps the bound that the writer of its dead letters gives it.
             let enforced = |policy: &TopicPolicy| {
-                let limits = policy.configured().chain(&policy.totals);
-                Vec::from_iter(limits.filter(|limit| limit.gate != Gate::Ratio).map(|limit| (limit.value, limit.member_limit.clone())))
+                let limits = policy.configured().chain(&policy.totals).filter(|limit| limit.gate != Gate::Ratio);
+                Vec::from_iter(limits.map(|limit| (limit.value, limit.member_limit.clone())))
             };
             prop_assert_eq!(enforced(&retry), [(960 * KIB, Some(MemberLimit::Writer))]);
             prop_assert_eq!(enforced(&dead_letter), []);

@@ -153,7 +153,8 @@ impl Splitter {
         }
     }
 
-    /// Gives every part `acks=1`. With `acks=0`, a broker closes the connection after a part with an error, which loses the others.
+    /// Gives every part `acks=1`. With `acks=0`, a broker closes the connection after a part with an error, which loses the
+    /// others.
     pub fn request_responses(&mut self) {
         // The header ends with `acks` and `timeout_ms`.
         if let Some([high, low, ..]) = self.header.last_chunk_mut::<6>() {

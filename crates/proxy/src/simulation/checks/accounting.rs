@@ -90,7 +90,8 @@ pub(super) fn only_oversized_batches_are_refused(run: &Run<'_>, findings: &mut V
 }
 
 /// A batch with sequence numbers is stored once and in order in its topic. Any other batch or copy is stored at most once per
-/// attempt, and is in order unless it was retried. Even then, the records of one connection reach the broker in the order in which they were sent.
+/// attempt, and is in order unless it was retried. Even then, the records of one connection reach the broker in the order in
+/// which they were sent.
 pub(super) fn only_retries_duplicate_or_reorder(run: &Run<'_>, findings: &mut Vec<Finding>) {
     let history = run.history;
     let is_idempotent = |batch: &Batch| run.plan(batch.client).acks == Acks::Idempotent;

@@ -70,7 +70,8 @@ pub(super) fn healthy_requests_are_not_delayed(run: &Run<'_>, findings: &mut Vec
     }
 }
 
-/// Returns a description if a request of `bytes` took too long while memory was free. A small request's own client does not count.
+/// Returns a description if a request of `bytes` took too long while memory was free. A small request's own client does not
+/// count.
 fn describe_delay(
     run: &Run<'_>,
     client: usize,

@@ -1,5 +1,5 @@
 //! The soak test (`make soak`, run manually): three brokers, two proxies, and producers and consumers from five client
-//! libraries. The proxies refuse and divert records, use TLS on both sides and have a sidecar's memory limit.
+//! libraries. The proxies refuse, divert and replace records, use TLS on both sides and have a sidecar's memory limit.
 //! [`faults`] disrupts the cluster, [`crate::soak::oracle`] checks the records, and [`resources`] checks the proxies.
 //! `SIZEGATE_SOAK_SECONDS` sets the duration (default 3600) and `SIZEGATE_SOAK_SEED` the random seed.
 //!
@@ -33,7 +33,7 @@ use self::progress::Progress;
 use self::resources::{MEMORY_LIMIT_BYTES, Usage};
 use crate::soak::clients::{Client, READERS, WRITERS, Writer};
 use crate::soak::oracle::{Evidence, Window, verdicts};
-use crate::soak::{DIVERTING, LEARNED, LIMITS, RULED, TOPICS};
+use crate::soak::{DIVERTING, LEARNED, LIMITS, PLACEHOLDER, REPLACING, RULED, SIDE, TOPICS};
 
 /// The time that a cluster on a busy machine may take to recover.
 const PATIENCE: Duration = Duration::from_secs(300);
@@ -67,6 +67,8 @@ struct World {
     duration: Duration,
     /// The history of the rules' limit, and of the learned limit.
     windows: [Mutex<Vec<Window>>; 2],
+    /// The periods without a fault.
+    healthy: Mutex<Vec<std::ops::Range<u64>>>,
     is_over: AtomicBool,
     counts: Counts,
 }
@@ -167,7 +169,9 @@ impl World {
             ..KafkaOptions::nodes(BROKERS)
         }
         .apart(1..=BROKERS)
-        .property("broker.session.timeout.ms", "6000");
+        .property("broker.session.timeout.ms", "6000")
+        // A change of leader loses records with `acks=0`, so only the faults may cause one.
+        .property("auto.leader.rebalance.enable", "false");
         let kafka = Kafka::start("4.4.0", options);
         let limit = batch_bytes(LIMITS[1]).to_string();
         for topic in TOPICS {
@@ -190,6 +194,7 @@ impl World {
             dir,
             duration,
             windows: [first(), first()],
+            healthy: Mutex::default(),
             is_over: AtomicBool::new(false),
             counts: Counts::default(),
             kafka,
@@ -207,6 +212,7 @@ impl World {
     fn evidence(&self) -> Evidence {
         Evidence {
             dir: self.dir.clone(),
+            healthy: lock(&self.healthy).clone(),
             windows: self.windows.each_ref().map(|windows| lock(windows).clone()),
         }
     }
@@ -243,7 +249,11 @@ impl World {
             // Producers that batch their records cost the brokers less, so they can send more.
             .arg(
                 "period_ms",
-                if writer.topic == DIVERTING { 20 } else { 200 },
+                if [DIVERTING, REPLACING].contains(&writer.topic) {
+                    20
+                } else {
+                    200
+                },
             );
         // A later argument overrides an earlier one.
         for (key, value) in [("single", "false"), ("mixed", "false")]
@@ -336,7 +346,9 @@ fn config(kafka: &Kafka, limit: usize) -> String {
          memory: {{limit: {MEMORY_LIMIT_BYTES}}}\n\
          rules:\n\
          - {{name: refuse, topics: [{RULED}, 'temporary-*'], limits: {{value_bytes: {limit}}}}}\n\
-         - {{name: divert, topics: [{DIVERTING}], limits: {{value_bytes: {limit}}}, action: divert}}\n",
+         - {{name: divert, topics: [{DIVERTING}], limits: {{value_bytes: {limit}}}, action: divert}}\n\
+         - {{name: replace, topics: [{REPLACING}], limits: {{value_bytes: {limit}}}, action: divert, \
+         divert: {{topic: {SIDE}, placeholder: '{PLACEHOLDER}'}}}}\n",
         certs.ca().display(),
         certs.cert("server").display(),
         certs.key("server").display(),

@@ -22,6 +22,11 @@ impl Run {
             if topic == DIVERTING {
                 stored += &format!("{SIDE} 0 {offset} {name} 1 6500\n");
                 fates += "1 6500 0 110 120 7 ok\n";
+            } else if topic == REPLACING {
+                stored += &format!("{topic} 0 1 {PLACEHOLDER}14\n{SIDE} 0 2 {name} 1 6500\n");
+                fates += "1 6500 0 110 120 1 ok\n";
+            } else if name.ends_with("-without-acks") {
+                fates += "1 6500 0 130 140 -1 ok\n";
             } else if !name.ends_with("-within") {
                 fates += "1 6500 0 130 140 -1 size\n";
             }
@@ -60,6 +65,7 @@ impl Run {
         verdicts(&Evidence {
             dir: self.dir.path().to_path_buf(),
             windows: [vec![window], vec![window]],
+            healthy: vec![0..50, 100..2_155],
         })
     }
 }
@@ -68,7 +74,18 @@ impl Run {
 fn the_oracle_accepts_a_correct_run_and_detects_each_kind_of_violation() {
     assert_eq!(Run::new().verdicts(), Vec::<String>::new());
     type Change = fn(&Run);
-    let cases: [(&str, Change); 15] = [
+    let cases: [(&str, Change); 18] = [
+        ("java-replacing: acknowledged and not there", |run| {
+            run.change("java-replacing", |text| {
+                text.replace("120 1 ok", "120 0 ok")
+            });
+        }),
+        ("1 placeholders have no record", |run| {
+            run.store_and_read("replacing 0 2 placeholder 0 14\n")
+        }),
+        ("lost without a fault", |run| {
+            run.change("java-without-acks", |text| text + "2 100 0 150 150 -1 ok\n")
+        }),
         ("java-diverting: acknowledged and not there", |run| {
             run.change("java-diverting", |text| text + "2 6001 0 150 160 -1 ok\n");
         }),
@@ -80,7 +97,7 @@ fn the_oracle_accepts_a_correct_run_and_detects_each_kind_of_violation() {
             run.store_and_read("diverting 0 2 java-diverting 1 6500\n");
         }),
         ("diverted within 6000", |run| {
-            run.store_and_read("diverting.oversized 0 2 java-diverting 0 900\n");
+            run.store_and_read("diverting.oversized 0 3 java-diverting 0 900\n");
         }),
         ("refused instead of diverted", |run| {
             run.change("java-diverting", |text| text + "2 6001 0 150 160 -1 size\n");
@@ -96,20 +113,20 @@ fn the_oracle_accepts_a_correct_run_and_detects_each_kind_of_violation() {
             run.change("java", |text| text.replace("120 0 ok", "120 1 ok"));
         }),
         ("doubled", |run| {
-            run.store_and_read("ruled 0 5 java 0 900\n")
+            run.store_and_read("ruled 0 6 java 0 900\n")
         }),
         ("let through above 6000", |run| {
-            run.change("java", |text| text + "2 6001 0 150 160 5 ok\n");
-            run.store_and_read("ruled 0 5 java 2 6001\n");
+            run.change("java", |text| text + "2 6001 0 150 160 6 ok\n");
+            run.store_and_read("ruled 0 6 java 2 6001\n");
         }),
         ("is stored", |run| {
-            run.store_and_read("ruled 0 5 java 7 12001\n")
+            run.store_and_read("ruled 0 6 java 7 12001\n")
         }),
         ("refused within 6000", |run| {
             run.change("java", |text| text + "2 6000 0 150 160 -1 size\n");
         }),
         ("refused and stored", |run| {
-            run.store_and_read("ruled 0 5 java 1 6500\n")
+            run.store_and_read("ruled 0 6 java 1 6500\n")
         }),
         ("never read", |run| {
             run.change("group-java", |_| String::new())
@@ -131,7 +148,7 @@ fn the_oracle_accepts_a_correct_run_and_detects_each_kind_of_violation() {
     }
     // While the limit changes, either is right.
     let run = Run::new();
-    run.change("java", |text| text + "2 6001 0 190 210 5 ok\n");
-    run.store_and_read("ruled 0 5 java 2 6001\n");
+    run.change("java", |text| text + "2 6001 0 190 210 6 ok\n");
+    run.store_and_read("ruled 0 6 java 2 6001\n");
     assert_eq!(run.verdicts(), Vec::<String>::new());
 }

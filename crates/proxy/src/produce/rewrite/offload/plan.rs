@@ -204,7 +204,8 @@ impl Selection {
         let pieces =
             offload(&self.open, &self.values, tickets).map_err(|_| Obstacle::NothingToOffload)?;
         let batch = Bytes::from(pieces.concat());
-        // A family member keeps a batch unchanged if tickets cannot bring it within the inherited limits, and nothing requires them.
+        // A family member keeps a batch unchanged if tickets cannot bring it within the inherited limits, and nothing
+        // requires them.
         if job.batch.topic.inherited.is_some()
             && job.judge_reported(&batch, scratch).violation().is_some()
             && matches!(job.judge(&job.records, scratch), Outcome::Within(_))

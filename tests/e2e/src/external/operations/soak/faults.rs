@@ -70,7 +70,9 @@ impl World {
             self.pause(3_000);
             (1..=BROKERS).for_each(|node| self.wait_until_in_sync(node));
             self.rotate_topics(&mut topics);
-            self.pause(500 + random.below(4_000));
+            let recovered = now_ms();
+            self.pause(2_500 + random.below(4_000));
+            lock(&self.healthy).push(recovered..now_ms());
         }
     }
 
