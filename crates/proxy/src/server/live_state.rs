@@ -22,6 +22,19 @@ impl LiveState for Shared {
         self.family_fits(max)
     }
 
+    fn is_detected(&self, member: &FamilyAlignment) -> bool {
+        let policy = self.policy.load();
+        let mut members = policy
+            .families()
+            .of_main(&member.main)
+            .into_iter()
+            .flat_map(|family| &family.members);
+        members.any(|found| {
+            found.topic == member.member
+                && found.membership == sizegate_config::families::Membership::Detected
+        })
+    }
+
     fn is_control_plane_up(&self) -> bool {
         let status = self.cluster.status();
         status.is_up && status.missing_rights.is_none()

@@ -28,6 +28,11 @@ pub trait LiveState: Send + Sync {
     /// Returns the time since topics and limits were last read, or `None` if they never were.
     fn limits_age(&self) -> Option<Duration>;
 
+    /// Returns whether only its name makes a topic a member of its family.
+    fn is_detected(&self, _member: &FamilyAlignment) -> bool {
+        false
+    }
+
     /// Returns whether clients can be served as configured.
     fn is_ready(&self) -> bool {
         self.is_control_plane_up()
@@ -59,8 +64,6 @@ pub struct FamilyAlignment {
     pub member: Arc<str>,
     /// Whether the member's own limits accept everything that the main topic's own limits accept, plus headroom.
     pub is_aligned: bool,
-    /// Whether only its name makes it a member.
-    pub is_detected: bool,
     /// The shortfall in bytes; `None` if the main topic has no limit.
     pub gap_bytes: Option<u64>,
 }

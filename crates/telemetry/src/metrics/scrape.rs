@@ -307,7 +307,7 @@ fn family_gauges(live_state: &dyn LiveState, max_members: usize) -> [MetricFamil
     for fit in live_state.families(max_members) {
         let labels: &[&str] = &[&fit.main, &fit.member];
         aligned.gauge(labels, f64::from(u8::from(fit.is_aligned)));
-        if fit.is_detected {
+        if live_state.is_detected(&fit) {
             detected.gauge(labels, 1.0);
         }
         if let Some(bytes) = fit.gap_bytes {

@@ -206,6 +206,10 @@ fn a_warn_only_or_detected_family_logs_its_gap_and_lowers_no_limit() {
         assert_eq!(produce(&mut connection, 13, &main, 1_048_588).code, 0);
         let line = sizegate.log_line(&["may be too large for this family member", &main.name]);
         assert!(line.contains(membership), "{line}");
+        assert_eq!(
+            sizegate.metrics().has("family_detected"),
+            membership == "detected"
+        );
     }
     let sizegate = Sizegate::start(kafka, "families: {detect: false}");
     eventually(PATIENCE, "topics are known", || {
