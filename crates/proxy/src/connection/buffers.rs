@@ -27,9 +27,9 @@ const LOW_MEMORY_READ_BYTES: usize = 32 * 1024;
 /// The spare capacity behind a large frame, which lets the buffer return to the pool when the frame is split off.
 const SLACK_BYTES: usize = 4 * 1024;
 
-/// The alignment of a pooled buffer's data. A mapped allocation starts 16 bytes into its page, and at that distance from a
-/// socket's page, the kernel's `rep movsb` takes five times as long on AMD processors.
-const ALIGNMENT_BYTES: usize = 64;
+/// The unused start of a pooled buffer. A mapped allocation starts 16 bytes into its page, and at that distance from the start of
+/// a socket's page, the kernel's `rep movsb` takes five times as long on AMD processors.
+const PADDING_BYTES: usize = 48;
 
 /// The number of buffers that a worker keeps, including those whose slices are still in use.
 const POOL_SIZE: usize = 16;
@@ -63,7 +63,7 @@ pub(super) fn borrow(frame_bytes: usize) -> Borrowed {
     let bytes = (frame_bytes.saturating_add(SLACK_BYTES)).max(READ_BUFFER_BYTES);
     // A buffer that is much larger would cost more than its borrower is charged.
     let sizes = bytes..=bytes.saturating_add(bytes / 2);
-    let padded_bytes = bytes.saturating_add(ALIGNMENT_BYTES);
+    let padded_bytes = bytes.saturating_add(PADDING_BYTES);
     let (mut buffer, size) = BUFFERS.with_borrow_mut(|pool| {
         let free = (pool.iter_mut())
             .rposition(|(buffer, size)| sizes.contains(size) && buffer.try_reclaim(padded_bytes));
@@ -72,9 +72,8 @@ pub(super) fn borrow(frame_bytes: usize) -> Borrowed {
             |index| pool.remove(index),
         )
     });
-    let padding = buffer.as_ptr().addr().wrapping_neg() % ALIGNMENT_BYTES;
-    buffer.put_bytes(0, padding);
-    buffer.advance(padding);
+    buffer.put_slice(&[0; PADDING_BYTES]);
+    buffer.advance(PADDING_BYTES);
     (buffer, size)
 }
 
