@@ -1,6 +1,6 @@
 # Run `make help` for the list of targets. The scripts in scripts/ do the work and cache their downloads in .cache/.
 
-.PHONY: help demo up ladder down test test-all test-extended test-fast update-surface update-reference update-fuzz-lock stress soak fuzz compatibility compat lint lint-fuzz lint-bench lint-scripts lint-shell dependencies speed-gate dist check-install check-deploy check-containers image bench screenshots fmt clean-cache
+.PHONY: help demo up ladder down test test-all test-extended test-fast update-surface update-reference update-fuzz-lock stress soak fuzz compatibility compat lint lint-fuzz lint-bench lint-scripts lint-shell dependencies speed-gate dist check-install check-deploy check-containers check-kubernetes image bench screenshots fmt clean-cache
 
 help: ## Show this list
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 25
@@ -92,6 +92,9 @@ check-deploy: ## Check deploy/ with Helm, a Kubernetes API server and systemd-an
 
 check-containers: ## Run the Dockerfile, the Compose file and the files in dist/ with Podman (needs root)
 	@scripts/release/check-containers.sh
+
+check-kubernetes: ## Run the chart and the sidecar from dist/ on a one-node Kubernetes, under traffic (needs root)
+	@scripts/release/check-kubernetes.sh
 
 image: ## Build and test the container image without Docker (needs root)
 	@scripts/release/image.sh

@@ -33,7 +33,7 @@ jobs:
       - uses: actions/setup-java@v5
         with: {distribution: temurin, java-version: 17}
       # The ci workflow covers the Dockerfile and the Compose file.
-      - run: sudo env "PATH=$PATH" scripts/release/check-containers.sh image sidecar chart package
+      - run: sudo env "PATH=$PATH" scripts/release/check-containers.sh image package
       - uses: actions/upload-artifact@v5
         with:
           name: dist-${{ matrix.runner }}

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# debian.sh kcat | haproxy | rsyslogd | syslog-ng | chromium | promtool   prints the path of a program that the tests run
+# debian.sh kcat | haproxy | rsyslogd | syslog-ng | chromium | promtool | containerd   prints the path of a program that the tests run
 #
 # A program that the system lacks is unpacked from its Debian or Ubuntu packages into .cache/debian, with the libraries that
 # the system lacks. Nothing is installed and no service starts, so this also works without root.
@@ -27,7 +27,9 @@ case $program in
     names=(chromium-headless-shell chromium)
     ;;
   promtool) packages=(prometheus) binary=usr/bin/promtool ;;
-  *) echo "usage: debian.sh kcat | haproxy | rsyslogd | syslog-ng | chromium | promtool" >&2 && exit 64 ;;
+  # `make check-kubernetes` takes the other programs from the same tree, so an installed containerd does not count.
+  containerd) packages=(containerd runc containernetworking-plugins busybox-static) binary=usr/bin/containerd names=() ;;
+  *) echo "usage: debian.sh kcat | haproxy | rsyslogd | syslog-ng | chromium | promtool | containerd" >&2 && exit 64 ;;
 esac
 
 for name in "${names[@]}"; do

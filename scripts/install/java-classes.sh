@@ -3,8 +3,8 @@
 #
 # SET is client (the default: what every kafka-clients since 3.9 can run), kafka4 (needs kafka-clients 4),
 # streams (needs kafka-streams), spring (needs Spring Kafka), debezium (needs Debezium), connect (plugins of Kafka Connect), host (many brokers in one
-# JVM), reference (a broker's own reader of batches) or soak (`make soak`). Each is compiled against one release and runs with the
-# jars of other releases too.
+# JVM), reference (a broker's own reader of batches), soak (`make soak`) or steady (`make check-kubernetes`). Each is compiled
+# against one release and runs with the jars of other releases too.
 #
 # With VERSION, for client only, it prints a jar of them instead. Beside it, JAR.VERSION.jsa is an archive of the classes
 # that clients of that release load: with -XX:SharedArchiveFile a program takes half the CPU to start. No archive is no
@@ -17,11 +17,11 @@ set_name=${1:-client}
 version=${2:-}
 case $set_name in
   client) sources=tests/clients/java && jars=client ;;
-  kafka4 | soak) sources=tests/clients/java/$set_name && jars=client ;;
+  kafka4 | soak | steady) sources=tests/clients/java/$set_name && jars=client ;;
   streams | spring | debezium | connect) sources=tests/clients/java/$set_name && jars=$set_name ;;
   host) sources=tests/clients/java/host && jars=broker ;;
   reference) sources=tests/clients/reference && jars=broker ;;
-  *) echo "no such set: $set_name (client, kafka4, streams, spring, debezium, connect, host, reference, soak)" >&2 && exit 64 ;;
+  *) echo "no such set: $set_name (client, kafka4, streams, spring, debezium, connect, host, reference, soak, steady)" >&2 && exit 64 ;;
 esac
 case $jars in
   client | broker) release=$latest_kafka ;;

@@ -4,13 +4,10 @@
 #   dockerfile   builds the Dockerfile, which is a full compilation the first time, and runs it as the README does
 #   compose      deploy/compose/compose.yaml with that image, except for Grafana
 #   image        the image in dist/, as docs/deployment.md runs it
-#   sidecar      deploy/kubernetes/sidecar.yaml
-#   chart        the rendered chart and its validation hook
 #   package      the Debian package on Debian 13, under systemd
 #
-# All checks run by default. The last four need `make dist`. The script needs root, and runs in namespaces of its own that
-# have no route out, so containers/stand-ins.sh replaces the images of others. There is no kubelet, so the script calls the
-# pods' probes itself.
+# All checks run by default. The last two need `make dist`. The script needs root, and runs in namespaces of its own that
+# have no route out, so containers/stand-ins.sh replaces the images of others.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 # shellcheck source=scripts/lib.sh
@@ -23,12 +20,12 @@ PATH=$PATH:/usr/sbin:/sbin
 
 fail() { echo "check-containers: $*" >&2 && exit 1; }
 
-[ $# -gt 0 ] || set -- dockerfile compose image sidecar chart package
+[ $# -gt 0 ] || set -- dockerfile compose image package
 needs_stand_ins=false needs_dist=false
 for check in "$@"; do
   case $check in
     dockerfile | compose) needs_stand_ins=true ;;
-    image | sidecar | chart | package) needs_dist=true ;;
+    image | package) needs_dist=true ;;
     *) fail "unknown check: $check" ;;
   esac
 done
@@ -37,9 +34,7 @@ if $needs_dist && [ ! -f dist/SHA256SUMS ]; then fail "dist/ is missing; run 'ma
 need podman podman runc containernetworking-plugins iptables
 for tool in catatonit kcat curl debootstrap lintian openssl; do need $tool $tool; done
 need ip iproute2
-/usr/bin/python3 -c 'import yaml' 2>/dev/null || install_packages python3-yaml
 need_java
-need_helm
 scripts/install/kafka-libs.sh 4.3.0 >/dev/null
 PATH=$PATH:$(dirname "$(scripts/install/debian.sh promtool)")
 

@@ -3,7 +3,8 @@
 #
 #   * The chart is linted, installed and upgraded on a real Kubernetes API server, once for each file in
 #     deploy/helm/sizegate/ci. `sizegate check` validates the configuration that it renders.
-#   * The examples in deploy/kubernetes are applied to the same server. It has no kubelet, so no pod runs.
+#   * The examples in deploy/kubernetes are applied to the same server. It has no kubelet, so no pod runs:
+#     check-kubernetes.sh runs them.
 #   * The systemd units must pass `systemd-analyze verify`, and the services have an exposure level of at most 1.5.
 #   * All other YAML files must parse.
 #
@@ -13,12 +14,11 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 . scripts/lib.sh
 . scripts/tools.sh
+. scripts/release/api-server.sh
 
-kubernetes_version=1.34.3 etcd_version=3.4.16
 operator=github.com/prometheus-operator/prometheus-operator@v0.85.0
 sizegate=${SIZEGATE_BIN:-target/debug/sizegate}
 work=$(mktemp -d)
-servers=()
 clean_up() {
   # Their data is temporary, and the API server takes long to stop gracefully.
   if [ ${#servers[@]} -gt 0 ]; then { kill -9 "${servers[@]}" && wait "${servers[@]}"; } 2>/dev/null || true; fi
@@ -28,69 +28,26 @@ trap clean_up EXIT
 trap 'exit 130' INT TERM
 fail() { echo "check-deploy: $*" >&2 && exit 1; }
 
-# Helm and kubectl must only ever see the temporary server, never the user's own clusters.
-unset "${!HELM_KUBE@}" HELM_NAMESPACE HELM_DRIVER KUBERNETES_SERVICE_HOST KUBERNETES_MASTER
-export KUBECONFIG=$work/kubeconfig KUBECACHEDIR=$work/cache
-
 module() { go mod download -json "$1" | sed -n 's/^\t"Dir": "\(.*\)",$/\1/p'; }
 
 install_tools() {
   need go golang
   need python3 python3
-  need openssl openssl
   python3 -c 'import yaml' 2>/dev/null || install_packages python3-yaml
-  need_helm
-  use_conda etcd "$etcd_version" || true
-  use_conda kubernetes-server "$kubernetes_version" || true
-  use_conda kubernetes-client "$kubernetes_version" || true
-  local tool
-  for tool in etcd kube-apiserver kubectl; do
-    command -v "$tool" >/dev/null || fail "install micromamba, or put $tool on the PATH"
-  done
+  need_api_server
 }
 
-start_api_server() {
-  local port token etcd peer crds deadline=$((SECONDS + 180))
-  port=$(free_ports 3) token=$(openssl rand -hex 16)
-  etcd=http://127.0.0.1:$((port + 1)) peer=http://127.0.0.1:$((port + 2))
-  openssl genrsa -out "$work/sa.key" 2048 2>/dev/null
-  echo "$token,admin,1,system:masters" >"$work/tokens.csv"
-  etcd --data-dir "$work/etcd" --listen-client-urls "$etcd" --advertise-client-urls "$etcd" --listen-peer-urls "$peer" \
-    --initial-advertise-peer-urls "$peer" --initial-cluster "default=$peer" >"$work/etcd.log" 2>&1 </dev/null &
-  servers+=($!)
-  kube-apiserver --etcd-servers "$etcd" --bind-address 127.0.0.1 --advertise-address 127.0.0.1 --secure-port "$port" \
-    --endpoint-reconciler-type none --cert-dir "$work/certs" --token-auth-file "$work/tokens.csv" \
-    --authorization-mode RBAC --service-account-key-file "$work/sa.key" --service-account-signing-key-file "$work/sa.key" \
-    --service-account-issuer "https://127.0.0.1:$port" --service-cluster-ip-range 10.0.0.0/24 \
-    >"$work/apiserver.log" 2>&1 </dev/null &
-  servers+=($!)
-  (umask 077 && cat >"$KUBECONFIG") <<YAML
-apiVersion: v1
-kind: Config
-clusters: [{name: test, cluster: {server: "https://127.0.0.1:$port", certificate-authority: "$work/certs/apiserver.crt"}}]
-users: [{name: test, user: {token: "$token"}}]
-contexts: [{name: test, context: {cluster: test, user: test, namespace: sizegate}}]
-current-context: test
-YAML
-  until kubectl get --raw /readyz >/dev/null 2>&1; do
-    if ! kill -0 "${servers[1]}" 2>/dev/null || [ $SECONDS -ge $deadline ]; then
-      fail "the API server did not start: $(tail -n 20 "$work/etcd.log" "$work/apiserver.log")"
-    fi
-    sleep 1
-  done
+prepare_api_server() {
+  local crds
+  start_api_server 127.0.0.1 "$(free_ports 3)" --endpoint-reconciler-type none
   crds=$(module "$operator")/example/prometheus-operator-crd/monitoring.coreos.com
   {
     kubectl create -f "${crds}_servicemonitors.yaml" -f "${crds}_prometheusrules.yaml" -f "${crds}_podmonitors.yaml"
     kubectl wait --for condition=established --timeout 60s crd --all
-    kubectl create namespace sizegate
-    kubectl label namespace sizegate pod-security.kubernetes.io/{enforce,warn}=restricted
     # Without a controller manager, nothing else creates the account that the test pod uses.
     kubectl create serviceaccount default
   } >/dev/null
 }
-
-# apply ARGUMENTS   fails on unknown fields, deprecated APIs and violations of the restricted Pod Security Standard.
-apply() { kubectl apply --validate=strict --warnings-as-errors "$@"; }
 
 # Helm prints a notice for each of the chart's rules, which are symbolic links to deploy/prometheus.
 quiet() { grep -v 'found symbolic link' || true; }
@@ -140,41 +97,6 @@ restart listener.nodePortCount=20
 restart listener.advertisedFirstNodePort=31093
 CASES
   echo "Upgrades restart the pods only for keys that cannot be reloaded."
-}
-
-# Stands in for the kubelet: runs the command of the validation hook once, and reports the result to the API server.
-run_hook() {
-  local phase=Succeeded
-  kubectl wait --for create pod/valid-sizegate-check >/dev/null
-  kubectl get configmap valid-sizegate-check -o 'jsonpath={.data.sizegate\.yaml}' >"$work/hook.yaml"
-  SIZEGATE_CONFIG=$work/hook.yaml "$sizegate" "$(kubectl get pod valid-sizegate-check -o 'jsonpath={..args[0]}')" \
-    >"$work/hook.log" 2>&1 || phase=Failed
-  kubectl patch pod valid-sizegate-check --subresource status --type merge -p "{\"status\": {\"phase\": \"$phase\"}}" >/dev/null
-}
-
-# Each case: an invalid setting, and a part of sizegate's message.
-check_validation() {
-  local setting wanted before
-  release() { kubectl get configmap/valid-sizegate deployment/valid-sizegate -o 'jsonpath={.items[*].metadata.resourceVersion}'; }
-  run_hook &
-  helm install valid deploy/helm/sizegate --set 'bootstrapServers={kafka:9092}' 2>&1 >/dev/null | quiet
-  wait $!
-  before=$(release)
-  while read -r setting wanted; do
-    run_hook &
-    if helm upgrade valid deploy/helm/sizegate --timeout 60s --set 'bootstrapServers={kafka:9092}' --set "$setting" \
-      >/dev/null 2>&1 </dev/null; then fail "the upgrade with $setting succeeded"; fi
-    wait $!
-    grep -qF "$wanted" "$work/hook.log" || fail "$setting: expected \"$wanted\" in $(cat "$work/hook.log")"
-    [ "$(release)" = "$before" ] || fail "the failed upgrade with $setting changed the release"
-    kubectl delete pod valid-sizegate-check >/dev/null
-  done <<'CASES'
-config.limits.record_bytes=64XB limits.record_bytes
-config.rules[0].name=a,config.rules[0].topics={/(/} rules[0].topics
-config.rules[0].name=a,config.rules[0].topics={a},config.rules[0].action=offload claim_check
-config.memory.budget=64MiB memory.budget
-CASES
-  echo "An invalid configuration fails the upgrade and leaves the release unchanged."
 }
 
 # Each case: settings, and a part of the warning in the notes.
@@ -449,12 +371,11 @@ check_units() {
 
 [ -x "$sizegate" ] || cargo build --locked
 install_tools
-start_api_server
+prepare_api_server
 check_chart
 check_installed_ports
 check_gc
 check_upgrades
-check_validation
 check_notes
 check_rejections
 check_examples

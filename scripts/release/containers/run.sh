@@ -5,6 +5,8 @@ set -euo pipefail
 . scripts/lib.sh
 # shellcheck source=scripts/release/containers/stand-ins.sh
 . scripts/release/containers/stand-ins.sh
+# shellcheck source=scripts/release/clients.sh
+. scripts/release/clients.sh
 : "${work:?run scripts/release/check-containers.sh instead}" "${cgroup:?}" "${needs_stand_ins:?}" "${needs_dist:?}"
 
 version=$(sed -n 's/^version = "\(.*\)"$/\1/p' Cargo.toml)
@@ -17,16 +19,6 @@ fail() {
   echo "check-containers: $*" >&2 && exit 1
 }
 
-# [patience=SECONDS] eventually WHAT COMMAND...
-eventually() {
-  local deadline=$((SECONDS + ${patience:-90}))
-  until "${@:2}" >"$work/eventually.log" 2>&1; do
-    [ $SECONDS -lt $deadline ] || fail "timed out waiting until $1: $(tail -n 20 "$work/eventually.log")"
-    sleep 0.3
-  done
-}
-
-get() { curl -fsS --noproxy '*' --max-time 5 "$@"; }
 logged() { [[ $(podman logs "$1" 2>&1) == *"$2"* ]]; }
 
 isolate() {
@@ -58,55 +50,8 @@ CONF
 }
 
 start_kafka() {
-  : >"$work/kafka.log"
   scripts/kafka/kafka-node.sh 4.3.0 "$work/kafka" >"$work/kafka.log" 2>&1 </dev/null &
-  kafka_pid=$!
   eventually "Kafka has started" grep -q "Kafka Server started" "$work/kafka.log"
-}
-
-stop_kafka() { end_process "$kafka_pid"; }
-
-# The command that runs a client in the right network namespace, and the address that the client uses.
-client=(env) proxy=
-
-# produce BYTES   sends one record to the topic `orders`.
-produce() {
-  head -c "$1" /dev/zero | tr '\0' x | "${client[@]}" kcat -P -b "$proxy" -t orders -p 0 -X message.timeout.ms=20000
-}
-
-expect_refusal() {
-  produce 1000
-  [[ $(produce 100000 2>&1) == *'Message size too large'* ]]
-}
-
-# start_load TOPIC   starts 16 idempotent producers. Each sends 20 MB in full batches, and then keeps sending small records.
-start_load() {
-  local codec
-  load_topic=$1 load_pids=()
-  rm -f "$work"/sent-* "$work/stop"
-  for codec in {none,gzip,lz4,zstd}-{1..4}; do
-    {
-      local count=20000
-      seq -f "$codec %01000.0f" $count
-      until [ -e "$work/stop" ]; do count=$((count + 100)) && seq -f "$codec %01000.0f" $((count - 99)) $count && sleep 0.1; done
-      echo $count >"$work/sent-$codec"
-    } | "${client[@]}" kcat -P -E -b "$proxy" -t "$1" -p 0 -z "${codec%-*}" -X enable.idempotence=true \
-      -X message.timeout.ms=60000 2>>"$work/load.log" &
-    load_pids+=($!)
-  done
-  eventually "the load has arrived" stored_at_least 100000
-}
-
-stored() { kcat -Q -b $host:9092 -t "$load_topic:0:-1" | sed 's/.* offset //'; }
-stored_at_least() { [ "$(stored)" -ge "$1" ]; }
-
-# Stops the producers, and checks that the broker has each of their records once.
-finish_load() {
-  local pid sent
-  touch "$work/stop"
-  for pid in "${load_pids[@]}"; do wait "$pid" || fail "a producer failed: $(uniq "$work/load.log" | tail)"; done
-  sent=$(awk '{sum += $1} END {print sum}' "$work"/sent-*)
-  [ "$(stored)" = "$sent" ] || fail "$sent records were sent, and $(stored) are stored"
 }
 
 # restart_under_load CONTAINER TOPIC   sends SIGTERM under load. The exit code must be 0, and no record may be lost.
@@ -132,28 +77,6 @@ scrape() {
   end_process $pid
 }
 
-# play FILE   starts the pods of a manifest. It sets `container` to the one named sizegate, and `address` to its pod's.
-play() {
-  /usr/bin/python3 scripts/release/containers/to_podman.py <"$1" >"$work/podman.yaml"
-  podman kube play --quiet "$work/podman.yaml" >"$work/play.log" 2>&1 || fail "$(cat "$work/play.log")"
-  container=$(podman ps -a --format '{{.Names}}' | grep -- '-sizegate$')
-  address=$(podman inspect -f '{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}' "$container")
-}
-
-# Starts an idle container as the pod's application, and makes clients run in its network namespace.
-start_application() {
-  podman run -d --name application --pod "$(podman pod ps -q)" "$(podman images -q localhost/podman-pause)" >/dev/null
-  client=(nsenter --net --target "$(podman inspect -f '{{.State.Pid}}' application)")
-}
-
-remove_pods() { podman pod rm -af --time 1 >/dev/null && podman volume rm -af >/dev/null; }
-
-# probes_pass FILE   calls every HTTP probe of a manifest.
-probes_pass() {
-  local path
-  grep -oP 'httpGet: \{path: \K[^,]+' "$1" | while read -r path; do get "$address:9644$path" || return 1; done
-}
-
 isolate
 if $needs_stand_ins; then
   import_stand_ins
@@ -164,7 +87,6 @@ sed -i "s|PLAIN://127.0.0.1|PLAIN://$host|; s|auto.create.topics.enable=false|au
 start_kafka
 if $needs_dist; then podman load --quiet -i dist/sizegate-"$version"-linux-*.oci.tar >/dev/null; fi
 for check in "$@"; do
-  client=(env)
   # shellcheck source=/dev/null
   . "scripts/release/containers/$check.sh"
 done

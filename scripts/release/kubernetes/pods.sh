@@ -1,0 +1,53 @@
+# shellcheck shell=bash disable=SC2034,SC2154
+# Inspects, enters and kills pods.
+
+# field POD JSONPATH
+field() { kubectl get pod "$1" -o "jsonpath=$2"; }
+
+# container_id POD CONTAINER
+container_id() { field "$1" "{.status['containerStatuses','initContainerStatuses'][?(@.name==\"$2\")].containerID}" | sed 's|.*/||'; }
+
+# restarts POD   prints how often the pod's sizegate has been restarted.
+restarts() { field "$1" "{.status['containerStatuses','initContainerStatuses'][?(@.name==\"sizegate\")].restartCount}"; }
+
+has_restarted() { [ "$(restarts "$1")" -gt "$2" ]; }
+logged() { [[ $(kubectl logs "$1" -c sizegate) == *"$2"* ]]; }
+
+# admin POD PATH   requests a path from the pod's admin port.
+admin() { get "$(field "$1" '{.status.podIP}'):9644$2"; }
+
+# signal SIGNAL POD CONTAINER   bypasses Kubernetes, so that SIGKILL looks like a crash.
+signal() { ctr task kill --signal "$1" "$(container_id "$2" "$3")"; }
+
+# restart_sizegate SIGNAL POD...   signals sizegate in all of the pods, and waits until it is ready again.
+restart_sizegate() {
+  local pod
+  local -A before
+  for pod in "${@:2}"; do
+    before[$pod]=$(restarts "$pod")
+    signal "$1" "$pod" sizegate
+  done
+  for pod in "${@:2}"; do
+    eventually "sizegate has restarted in $pod" has_restarted "$pod" "${before[$pod]}"
+    eventually "sizegate is ready again in $pod" admin "$pod" /readyz
+  done
+}
+
+# enter POD CONTAINER   makes clients run in the container's network namespace.
+enter() {
+  client=(nsenter --net --target "$(ctr task ls | awk -v id="$(container_id "$1" "$2")" '$1 == id {print $2}')")
+}
+
+# Starts a pod from which clients reach Services as an application does.
+start_client_pod() {
+  apply -f - >/dev/null <<YAML
+apiVersion: v1
+kind: Pod
+metadata: {name: client}
+spec:
+  securityContext: {runAsNonRoot: true, seccompProfile: {type: RuntimeDefault}}
+  containers:
+    - {name: client, image: "$idle_image", securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}}
+YAML
+  kubectl wait --for condition=Ready --timeout 90s pod/client >/dev/null
+}
