@@ -70,14 +70,22 @@ check_chart() {
 
 # Each case: whether an upgrade must restart the pods, and the settings that it adds.
 check_upgrades() {
-  local expected setting before actual
+  local expected setting before actual old_name old_data
   pod_template() { kubectl get deployment minimal-sizegate -o 'jsonpath={.spec.template}'; }
+  config_map() { kubectl get deployment minimal-sizegate -o 'jsonpath={..volumes[0].configMap.name}'; }
+  data() { kubectl get configmap "$1" -o 'jsonpath={.data}'; }
   while read -r expected setting; do
-    before=$(pod_template)
+    before=$(pod_template) old_name=$(config_map)
+    old_data=$(data "$old_name")
     helm upgrade minimal deploy/helm/sizegate --no-hooks --reuse-values --set "$setting" 2>&1 >/dev/null </dev/null | quiet
     actual=restart
     if [ "$(pod_template)" = "$before" ]; then actual=reload; fi
     [ "$actual" = "$expected" ] || fail "an upgrade with $setting: expected a $expected, got a $actual"
+    if [ "$actual" = restart ]; then
+      [ "$(data "$old_name")" = "$old_data" ] || fail "an upgrade with $setting changed the old pods' configuration"
+    else
+      [ "$(data "$old_name")" != "$old_data" ] || fail "an upgrade with $setting did not reach the pods"
+    fi
   done <<'CASES'
 restart bootstrapServers={other:9092}
 restart listener.advertisedHost=kafka.example.com
@@ -95,8 +103,12 @@ restart config.cluster.admin.sasl.mechanism=OAUTHBEARER,config.cluster.admin.sas
 restart config.listener.proxy_protocol.trusted_networks={10.0.0.0/8}
 restart listener.nodePortCount=20
 restart listener.advertisedFirstNodePort=31093
+restart adminToken.secret=t
+restart image.tag=next,config.near_limit=0.5
+restart env[0].name=MODE,env[0].value=enforce,config.mode=${MODE}
+restart extraVolumes[0].name=k,extraVolumes[0].secret.secretName=k,config.claim_check.grace=6m
 CASES
-  echo "Upgrades restart the pods only for keys that cannot be reloaded."
+  echo "Upgrades restart the pods only for changes that cannot be reloaded, and the old pods keep their configuration."
 }
 
 # Each case: settings, and a part of the warning in the notes.

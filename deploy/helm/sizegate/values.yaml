@@ -73,7 +73,7 @@ adminToken:
 # docs/reference/configuration.md. These keys override the ones that the chart generates from the values above.
 #
 # Running pods reload policy changes, such as mode, limits and rules. If you change a key that cannot be reloaded, such
-# as the bootstrap servers, `helm upgrade` restarts the pods.
+# as the bootstrap servers, `helm upgrade` replaces the pods, and the old ones keep their configuration until then.
 config:
   mode: observe
 

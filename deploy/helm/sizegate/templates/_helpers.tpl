@@ -95,20 +95,6 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- toYaml (mustMergeOverwrite $made (deepCopy .Values.config)) -}}
 {{- end -}}
 
-{{/*
-A checksum of the keys that need a restart. It is a pod annotation, so changing one of these keys starts a rolling
-update. The keys that are left out are the LIVE_KEYS of crates/config/src/reload.rs, except for the paths of the
-control plane's secrets: a new path needs a new mount, which restarts the pods anyway.
-*/}}
-{{- define "sizegate.restartChecksum" -}}
-{{- $config := omit (include "sizegate.config" . | fromYaml) "mode" "limits" "rules" "families" "ignore" "near_limit" "inspection" -}}
-{{- $claim := omit (default dict $config.claim_check) "keys" "store_options" "layout" "retention" "grace" "fallback" -}}
-{{- $claim = omit $claim "reference_store_options" "earlier_stores" "earlier_reference_stores" "trusted_origins" "mirrors" -}}
-{{- $admin := omit (default dict $config.admin) "peers" "token_file" "metrics_require_token" -}}
-{{- $telemetry := omit (default dict $config.telemetry) "histograms" "log_level" -}}
-{{- list (omit $config "claim_check" "admin" "telemetry") $claim $admin $telemetry | toJson | sha256sum -}}
-{{- end -}}
-
 {{/* Converts a sizegate size (512MiB, 1gb), a Kubernetes quantity (768Mi, 1G) or a number to bytes. Empty for anything else. */}}
 {{- define "sizegate.bytes" -}}
 {{- if kindIs "string" . -}}

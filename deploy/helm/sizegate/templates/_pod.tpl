@@ -52,7 +52,7 @@
 
 {{- define "sizegate.volumes" -}}
 - name: config
-  configMap: {name: {{ .configMap | default (include "sizegate.fullname" .) }}}
+  configMap: {name: {{ with .configMap }}{{ . }}{{ else }}{{ include "sizegate.configMapName" . }}{{ end }}}
 {{- with .Values.listener.tls.secret }}
 - name: tls
   secret: {secretName: {{ . }}, defaultMode: 288}

@@ -23,9 +23,9 @@ spec:
       labels:
         {{- include "sizegate.selector" . | nindent 8 }}
         {{- with .Values.podLabels }}{{ toYaml . | nindent 8 }}{{- end }}
-      annotations:
-        checksum/restart-config: {{ include "sizegate.restartChecksum" . | quote }}
-        {{- with .Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{- end }}
+      {{- with .Values.podAnnotations }}
+      annotations: {{- toYaml . | nindent 8 }}
+      {{- end }}
     spec:
       serviceAccountName: {{ include "sizegate.serviceAccount" . }}
       automountServiceAccountToken: false
