@@ -2,7 +2,7 @@
 # policies that prevent clients from bypassing the proxy.
 #
 #   kubectl -n kafka apply -f deploy/kubernetes/strimzi.yaml
-#   helm -n kafka install sizegate deploy/helm/sizegate \
+#   helm -n kafka install sizegate deploy/helm/sizegate --wait \
 #     --set 'bootstrapServers={events-kafka-bootstrap:9094}' \
 #     --set clusterTls.enabled=true,clusterTls.secret=events-cluster-ca-cert \
 #     --set adminSasl.mechanism=SCRAM-SHA-512,adminSasl.username=sizegate,adminSasl.secret=sizegate
@@ -22,8 +22,12 @@
 #           type: internal
 #           tls: true
 #           authentication: {type: scram-sha-512}
-#           networkPolicyPeers:     # Only sizegate can reach this port.
-#             - podSelector: {matchLabels: {app.kubernetes.io/name: sizegate}}
+#           networkPolicyPeers:     # Only sizegate, its `helm test` and its CronJobs can reach this port.
+#             - podSelector:
+#                 matchExpressions:
+#                   - key: app.kubernetes.io/name
+#                     operator: In
+#                     values: [sizegate, sizegate-test, sizegate-gc, sizegate-divert-list]
 #
 # Strimzi stores its CA certificate in the Secret `events-cluster-ca-cert` under the key ca.crt, as clusterTls.secret expects.
 ---

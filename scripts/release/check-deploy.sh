@@ -143,37 +143,50 @@ check_installed_ports() {
   echo "The Service exposes the advertised ports."
 }
 
-# The CronJob's pod has everything that a replica has, and only its own network policy selects it.
-check_gc() {
-  local args
-  read -ra args <<<"$(kubectl get cronjob gc-sizegate-gc -o 'jsonpath={..containers[0].args[*]}')"
-  [ "${args[*]}" = 'claim gc --apply --gone-topics --trash-for 3d' ] || fail "the CronJob's arguments are ${args[*]}"
-  "$sizegate" "${args[@]}" --help >/dev/null
+# The CronJobs' pods have everything that a replica has. No selector of the replicas matches them or the hooks' pods.
+check_jobs() {
+  local name wanted args
+  while read -r name wanted; do
+    read -ra args <<<"$(kubectl get cronjob "gc-sizegate-$name" -o 'jsonpath={..containers[0].args[*]}')"
+    [ "${args[*]}" = "$wanted" ] || fail "the arguments of the CronJob $name are ${args[*]}"
+    "$sizegate" "${args[@]}" --help >/dev/null
+  done <<'CASES'
+gc claim gc --apply --gone-topics --trash-for 3d
+divert-list divert list --max-rate 20MiB
+CASES
   kubectl get cronjob,deployment,service,poddisruptionbudget,networkpolicy -l app.kubernetes.io/instance=gc -o json >"$work/gc.json"
-  python3 - "$work/gc.json" <<'P'
-import json, sys
+  helm get hooks gc >"$work/hooks.yaml"
+  python3 - "$work/gc.json" "$work/hooks.yaml" <<'P'
+import json, sys, yaml
 objects = {(o["kind"], o["metadata"]["name"]): o["spec"] for o in json.load(open(sys.argv[1]))["items"]}
-template = objects.pop(("CronJob", "gc-sizegate-gc"))["jobTemplate"]["spec"]["template"]
-selecting = []
-for key, spec in objects.items():
-    selector = spec.get("selector") or spec["podSelector"]
-    if selector.get("matchLabels", selector).items() <= template["metadata"]["labels"].items():
-        selecting.append(key)
-assert len(objects) == 6 and selecting == [("NetworkPolicy", "gc-sizegate-gc")], (list(objects), selecting)
-ports = {port["port"] for rule in objects[selecting[0]]["egress"] for port in rule["ports"]}
-assert ports == {53, 9092, 9094}, ports
-job, replica = template["spec"], objects["Deployment", "gc-sizegate"]["template"]["spec"]
-job, replica = job | {"container": job["containers"][0]}, replica | {"container": replica["containers"][0]}
-for key in "serviceAccountName", "securityContext", "automountServiceAccountToken":
-    assert job[key] == replica[key], key
-for key in "image", "securityContext", "resources":
-    assert job["container"][key] == replica["container"][key], key
-# gc-values.yaml adds one entry to each list.
-assert job["volumes"][:-1] == replica["volumes"]
-for key in "env", "volumeMounts":
-    assert job["container"][key][:-1] == replica["container"][key], key
+pods = {o["metadata"]["name"]: o for o in yaml.safe_load_all(open(sys.argv[2])) if o and o["kind"] == "Pod"}
+for name in "gc-sizegate-gc", "gc-sizegate-divert-list":
+    pods[name] = objects.pop(("CronJob", name))["jobTemplate"]["spec"]["template"]
+assert len(objects) == 8 and len(pods) == 4, (list(objects), list(pods))
+# The validation hook needs no network.
+for name, egress in {"check": None, "test": {53, 9092}, "divert-list": {53, 9092}, "gc": {53, 9092, 9094}}.items():
+    name, selecting = f"gc-sizegate-{name}", []
+    for key, spec in objects.items():
+        selector = spec.get("selector") or spec["podSelector"]
+        if selector.get("matchLabels", selector).items() <= pods[name]["metadata"]["labels"].items():
+            selecting.append(key)
+    assert selecting == ([("NetworkPolicy", name)] if egress else []), (name, selecting)
+    if egress:
+        ports = {port["port"] for rule in objects[selecting[0]]["egress"] for port in rule["ports"]}
+        assert ports == egress, (name, ports)
+replica = objects["Deployment", "gc-sizegate"]["template"]["spec"]
+# gc-values.yaml adds one entry to each of gc's lists.
+for name, end in ("gc-sizegate-gc", -1), ("gc-sizegate-divert-list", None):
+    job = pods[name]["spec"]
+    for key in "serviceAccountName", "securityContext", "automountServiceAccountToken":
+        assert job[key] == replica[key], (name, key)
+    for key in "image", "securityContext", "resources":
+        assert job["containers"][0][key] == replica["containers"][0][key], (name, key)
+    assert job["volumes"][:end] == replica["volumes"], name
+    for key in "env", "volumeMounts":
+        assert job["containers"][0][key][:end] == replica["containers"][0][key], (name, key)
 P
-  echo "The CronJob runs like a replica, and no selector of the replicas matches it."
+  echo "The CronJobs run like a replica, and no selector of the replicas matches a job or a hook."
 }
 
 # Each case: settings that the chart must reject, and a part of its message.
@@ -303,6 +316,11 @@ deployment envFrom[0].secretRef.name=s "envFrom":[{"secretRef":{"name":"s"}}]
 deployment extraArgs={--workers=2} "25s","--workers=2"]
 deployment gc=null "kind":"Deployment"
 gc config.claim_check.store=s3://b null
+gc gc.enabled=true,networkPolicy.enabled=false,config.claim_check.store=s3://b "onExitCodes":{"containerName":"gc","operator":"In","values":[1]}
+divert-list config.mode=enforce null
+divert-list divertList.enabled=true,networkPolicy.enabled=false !onExitCodes
+divert-list divertList.enabled=true,networkPolicy.enabled=false,divertList.activeDeadlineSeconds=0 !activeDeadlineSeconds
+divert-list divertList.enabled=true,networkPolicy.enabled=false,divertList.schedule=null "schedule":"47 8 * * *"
 tests/cluster config.cluster.admin.sasl.aws_msk_iam.region=eu-west-1 "serviceAccountName":"case-sizegate"
 monitoring config.mode=enforce !authorization
 monitoring adminToken.secret=t "authorization":{"credentials":{"key":"token","name":"t"},"type":"Bearer"}
@@ -369,16 +387,16 @@ check_units() {
   need systemd-analyze systemd
   local unit figure
   # `verify` looks for the program.
-  for unit in sizegate.service sizegate-gc.service sizegate-gc.timer; do
-    sed "s|/usr/local/bin/sizegate|$(realpath "$sizegate")|" "deploy/systemd/$unit" >"$work/$unit"
+  for unit in deploy/systemd/*.{service,timer}; do
+    sed "s|/usr/local/bin/sizegate|$(realpath "$sizegate")|" "$unit" >"$work/${unit##*/}"
   done
-  systemd-analyze verify --man=no "$work"/sizegate{.service,-gc.service,-gc.timer}
-  for unit in sizegate.service sizegate-gc.service; do
+  systemd-analyze verify --man=no "$work"/*.{service,timer}
+  sandbox() { sed -n '/^DynamicUser=/,/^\[/{/^[A-Z]/p}' "deploy/systemd/$1"; }
+  for unit in sizegate{,-gc,-divert-list}.service; do
+    diff <(sandbox sizegate.service) <(sandbox "$unit") || fail "$unit has another sandbox or state directory than sizegate.service"
     figure=$(systemd-analyze security --offline=yes --threshold=15 "$work/$unit" | sed -n 's/.*exposure level.*: \([0-9.]*\).*/\1/p')
     echo "$unit is valid and has an exposure level of $figure."
   done
-  sandbox() { sed -n '/^DynamicUser=/,/^\[/{/^[A-Z]/p}' "deploy/systemd/$1"; }
-  diff <(sandbox sizegate.service) <(sandbox sizegate-gc.service) || fail "the services' sandboxes or state directories differ"
 }
 
 [ -x "$sizegate" ] || cargo build --locked
@@ -386,7 +404,7 @@ install_tools
 prepare_api_server
 check_chart
 check_installed_ports
-check_gc
+check_jobs
 check_upgrades
 check_notes
 check_rejections

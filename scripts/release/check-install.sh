@@ -96,14 +96,14 @@ check_refusal() {
 # check_files PREFIX   checks the files that the tarball and the package share.
 check_files() {
   local file program
-  for file in "$1"/share/{man/man1/sizegate{,-run,-claim-gc}.1.gz,bash-completion/completions/sizegate} \
+  for file in "$1"/share/{man/man1/sizegate{,-run,-claim-gc,-divert-list}.1.gz,bash-completion/completions/sizegate} \
     "$1"/share/{zsh/*/_sizegate,fish/vendor_completions.d/sizegate.fish,doc/sizegate/LICENSE}; do
     [ -s "$file" ] || fail "$file is missing"
   done
   [[ $(ldd "$1/bin/sizegate" 2>&1) != *'=>'* ]] || fail "$1/bin/sizegate is not statically linked"
   [[ $(readelf --sections "$1/bin/sizegate") != *.symtab* ]] || fail "$1/bin/sizegate is not stripped"
-  [ -s "$1/lib/systemd/system/sizegate-gc.timer" ] || fail "sizegate-gc.timer is missing"
-  for file in "$1"/lib/systemd/system/sizegate{,-gc}.service; do
+  for file in "$1"/lib/systemd/system/sizegate-{gc,divert-list}.timer; do [ -s "$file" ] || fail "$file is missing"; done
+  for file in "$1"/lib/systemd/system/sizegate{,-gc,-divert-list}.service; do
     program=$(sed -n 's/^ExecStart=\([^ ]*\).*/\1/p' "$file")
     [[ $1/bin/sizegate == *"$program" ]] || fail "$file starts $program, not the installed binary"
   done

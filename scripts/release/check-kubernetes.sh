@@ -44,7 +44,7 @@ need_program kubelet kubernetes-node "$kubernetes_version"
 need_program coredns coredns 1.8.4
 runtime=$(dirname "$(scripts/install/debian.sh containerd)")/../root
 python=$(scripts/install/python-env.sh)
-classpath=$(scripts/install/java-classes.sh steady):$(scripts/install/kafka-libs.sh "$latest_kafka" client)/*
+classpath="$(scripts/install/java-classes.sh steady):$(scripts/install/kafka-libs.sh "$latest_kafka" client)/*"
 scripts/install/kafka-libs.sh "$latest_kafka" broker >/dev/null
 
 work=$(mktemp -d) logs=target/check-kubernetes cgroup=sizegate-kubernetes-$$ cluster=

@@ -63,7 +63,7 @@ check_links() {
 stage_files() {
   local doc=$prefix/share/doc/sizegate
   install -D -s "$binary" "$sizegate"
-  install -D -m 644 -t "$prefix/lib/systemd/system" deploy/systemd/sizegate{.service,-gc.service,-gc.timer}
+  install -D -m 644 -t "$prefix/lib/systemd/system" deploy/systemd/*.{service,timer}
   "$sizegate" man-pages "$prefix/share/man/man1"
   gzip -9n "$prefix"/share/man/man1/*.1
   mkdir -p "$doc" "$prefix"/share/{bash-completion/completions,zsh/site-functions,fish/vendor_completions.d}

@@ -128,6 +128,19 @@ gc:
   # Additional ports that networkPolicy lets this pod connect to, such as those of the mirrors' brokers.
   egressPorts: []
 
+# A CronJob that runs `divert list` with the replicas' configuration, environment, volumes and service account. Its Job fails
+# while diverted records wait for a redrive, so alert on that; see docs/diverting.md#scheduling-a-reminder.
+divertList:
+  enabled: false
+  schedule: "47 8 * * *"
+  # For example, [--max-rate, 20MiB].
+  extraArgs: []
+  # A Job that takes longer is stopped and fails, so that it cannot block later ones. 0 removes the limit.
+  activeDeadlineSeconds: 82800
+  # Defaults to the resources of a replica.
+  resources: {}
+  podAnnotations: {}
+
 autoscaling:
   enabled: false
   minReplicas: 2

@@ -59,6 +59,22 @@ expect_refusal || fail "the failed reload disturbed the service"
 if inside 'systemctl restart sizegate' 2>/dev/null; then fail "restarting with an invalid file succeeded"; fi
 [ "$(inside 'systemctl show -P SubState sizegate')" = failed ] || fail "systemd keeps restarting the service"
 
+# The reminder fails while a diverted record waits, and succeeds after the redrive.
+for topic in logs logs.oversized; do kcat -L -b "$host:9092" -t $topic >/dev/null; done
+inside 'cat >/etc/sizegate/sizegate.yaml' <<YAML
+cluster: {bootstrap_servers: [kafka.prod:9092]}
+listener: {bind: '127.0.0.1:992', advertised_host: 127.0.0.1}
+rules: [{name: logs, topics: [logs], limits: {record_bytes: 64KiB}, action: divert}]
+YAML
+inside 'systemctl reset-failed sizegate && systemctl start sizegate && systemctl enable --quiet --now sizegate-divert-list.timer'
+eventually "the service is ready" get 127.0.0.1:9644/readyz
+printf '%0100000d\n' 0 | kcat -P -b "$proxy" -t logs
+if inside 'systemctl start sizegate-divert-list' 2>/dev/null; then fail "the reminder succeeded although a record waits"; fi
+[ "$(inside 'systemctl show -P ExecMainStatus sizegate-divert-list')" = 1 ] || fail "$(inside 'journalctl -u sizegate-divert-list')"
+inside 'sizegate divert redrive logs --config /etc/sizegate/sizegate.yaml --exceed-rule --apply >/dev/null
+  systemctl start sizegate-divert-list
+  systemctl stop sizegate' || fail "$(inside 'journalctl -u sizegate-divert-list')"
+
 # A reload also fails if only a certificate is wrong.
 for name in tls other; do
   openssl req -x509 -newkey ed25519 -nodes -subj /CN=localhost -keyout "$work/debian/etc/sizegate/$name.key" \
@@ -72,4 +88,4 @@ inside 'cd /etc/sizegate && chmod 644 tls.*
   cp other.crt tls.crt' || fail "$(inside 'journalctl -u sizegate --no-pager')"
 if inside 'systemctl reload sizegate' 2>/dev/null; then fail "reloading a mismatched certificate succeeded"; fi
 podman rm -f --time 0 debian >/dev/null
-echo "package: on Debian 13, it resolves names, binds a low port, reloads, and rejects an invalid file or certificate."
+echo "package: on Debian 13, it resolves names, binds a low port, reloads, rejects invalid files, and reports a diverted record."

@@ -30,7 +30,7 @@ mount_cgroups() {
     umount /sys/fs/cgroup
     mount -t cgroup2 cgroup2 /sys/fs/cgroup
     mkdir /sys/fs/cgroup/node
-    for pid in 1 $$; do echo $pid >/sys/fs/cgroup/node/cgroup.procs; done
+    for pid in 1 $$; do echo "$pid" >/sys/fs/cgroup/node/cgroup.procs; done
     return
   fi
   mount -t tmpfs tmpfs /sys/fs/cgroup

@@ -44,6 +44,12 @@ upgrade() { helm_succeeds upgrade sizegate "$chart" --reuse-values --wait "$@"; 
 # objects KINDS   prints the release's objects of these kinds.
 objects() { kubectl get "$1" -l app.kubernetes.io/instance=sizegate -o name; }
 
+# The chart lets Helm 4.2 delete the pod of `helm test`. An older Helm leaves that to the user.
+expect_no_test_pod() {
+  if [[ $(helm version --short) =~ ^v(3|4\.[01])\. ]]; then kubectl delete pod sizegate-test >/dev/null; fi
+  if objects pod | grep sizegate-test; then fail "the pod of helm test remains"; fi
+}
+
 is_uninstalled() { ! objects all,configmap,poddisruptionbudget,networkpolicy,serviceaccount | grep .; }
 
 uninstall() {

@@ -40,7 +40,7 @@ finish_traffic() {
     flags=()
     if [ "$name" = java ]; then flags=(--idempotent); fi
     kcat -C -b "$host:9092" -t "orders.$check-$name" -e -q -f '%k\n' >"$work/stored"
-    printf '  %-11s' "$name:"
+    printf '  %-12s' "$name:"
     "$python" scripts/release/kubernetes/count.py "${flags[@]}" "$work/$check-$name.results" "$work/stored" ||
       fail "the $name producer's records do not add up"
   done

@@ -13,6 +13,7 @@ config:
     mirrors: [{cluster_id: west, config_file: /etc/sizegate-mirrors/west.yaml}]
   rules:
     - {name: rows, topics: ["rows.*"], limits: {record_bytes: 64KiB}, action: offload, offload: {lifetime: reference}}
+    - {name: logs, topics: [logs], limits: {record_bytes: 256KiB}, action: divert}
 env: [{name: SIZEGATE_LOG, value: info}]
 extraVolumes:
   - {name: claim-keys, secret: {secretName: sizegate-claim-keys, defaultMode: 288}}
@@ -29,3 +30,6 @@ gc:
   extraVolumes: [{name: mirrors, configMap: {name: sizegate-mirrors}}]
   extraVolumeMounts: [{name: mirrors, mountPath: /etc/sizegate-mirrors, readOnly: true}]
   egressPorts: [9094]
+divertList:
+  enabled: true
+  extraArgs: [--max-rate, 20MiB]

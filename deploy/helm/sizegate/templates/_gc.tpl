@@ -1,14 +1,3 @@
-{{/* The labels of the CronJob's pods. The name differs from the replicas', so that none of their selectors matches. */}}
-{{- define "sizegate.gcSelector" -}}
-app.kubernetes.io/name: {{ include "sizegate.name" . | trunc 59 | trimSuffix "-" }}-gc
-app.kubernetes.io/instance: {{ .Release.Name }}
-{{- end -}}
-
-{{/* A CronJob's name may have 52 characters. */}}
-{{- define "sizegate.gcName" -}}
-{{ include "sizegate.fullname" . | trunc 49 | trimSuffix "-" }}-gc
-{{- end -}}
-
 {{/* Fails if no run of the CronJob could succeed. */}}
 {{- define "sizegate.validateGc" -}}
 {{- $claim := .Values.config.claim_check -}}

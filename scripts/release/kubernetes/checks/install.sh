@@ -12,6 +12,7 @@ produce 100000
 
 helm_succeeds test sizegate --logs
 helm_printed '0 errors'
+expect_no_test_pod
 if kubectl get events -o 'jsonpath={.items[*].message}' --field-selector involvedObject.kind=PodDisruptionBudget,type=Warning |
   grep .; then fail "the disruption budget counts a pod that is not a replica"; fi
 finish_traffic

@@ -10,7 +10,8 @@ revision=$(helm history sizegate | awk '/\tdeployed / {print $1}')
 # The first upgrade changes a key. The second, which starts before any rollback, also adds one that the old pods lack.
 stall --set 'bootstrapServers={kafak.kafka.svc:9092}'
 helm_fails test sizegate --logs
-helm_printed kafak.kafka.svc
+helm_printed 'the cluster could not be read: connect kafak.kafka.svc'
+expect_no_test_pod
 restart_sizegate SIGKILL "${pods[@]}"
 expect_traffic
 stall --set 'bootstrapServers={kafak.kafka.svc:9092},clusterTls.enabled=true'

@@ -4,11 +4,15 @@ kind: Pod
 metadata:
   name: {{ include "sizegate.fullname" . | trunc 55 }}-test
   labels:
-    {{- include "sizegate.labels" . | nindent 4 }}
+    {{- $selector := include "sizegate.jobSelector" (list . "test") | fromYaml }}
+    {{- merge $selector (include "sizegate.labels" . | fromYaml) | toYaml | nindent 4 }}
     app.kubernetes.io/component: test
   annotations:
     helm.sh/hook: test
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    {{- /* Helm 3 applies this policy before `helm test --logs` reads the log, and then fails because the pod is gone. */}}
+    {{- $readsLogFirst := semverCompare ">=4.2.0-0" .Capabilities.HelmVersion.Version }}
+    helm.sh/hook-delete-policy: before-hook-creation{{ if $readsLogFirst }},hook-succeeded,hook-failed{{ end }}
+    helm.sh/hook-output-log-policy: hook-failed
 spec:
   restartPolicy: Never
   {{- if include "sizegate.usesToken" . }}
