@@ -18,6 +18,8 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
+          # `make check-kubernetes` reads the previous release's chart from the history.
+          fetch-depth: 0
           persist-credentials: false
       - name: Check that the tag matches the version
         run: grep -qxF "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
@@ -34,6 +36,13 @@ jobs:
         with: {distribution: temurin, java-version: 17}
       # The ci workflow covers the Dockerfile and the Compose file.
       - run: sudo env "PATH=$PATH" scripts/release/check-containers.sh image package
+      # The chart and the sidecar example are the same on both architectures.
+      - if: runner.arch == 'X64'
+        uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - if: runner.arch == 'X64'
+        run: sudo env "PATH=$PATH" make check-kubernetes
       - uses: actions/upload-artifact@v5
         with:
           name: dist-${{ matrix.runner }}

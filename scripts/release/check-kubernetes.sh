@@ -61,11 +61,8 @@ trap clean_up EXIT
 trap 'exit 130' INT TERM
 export work cgroup version runtime python classpath
 # When the first process of the namespaces ends, so do their processes, mounts, interfaces and firewall rules.
-(
-  join_new_cgroups
-  exec unshare --net --mount --uts --ipc --pid --cgroup --fork --kill-child --mount-proc --propagation private \
-    catatonit -- bash scripts/release/kubernetes/run.sh "$@"
-) &
+unshare --net --mount --uts --ipc --pid --fork --kill-child --mount-proc --propagation private \
+  bash scripts/release/kubernetes/init.sh "$@" &
 cluster=$! status=0
 wait $cluster || status=$?
 cluster=

@@ -11,6 +11,10 @@ join_new_cgroups() {
   local name path parent
   if has_cgroup_v2; then
     # A cgroup that has processes cannot pass controllers to a child, so this one is a child of the root.
+    for name in cpu cpuset memory pids; do
+      grep -qw $name /sys/fs/cgroup/cgroup.subtree_control ||
+        fail "the kubelet needs the controller $name; enable it with: echo +$name >/sys/fs/cgroup/cgroup.subtree_control"
+    done
     mkdir "/sys/fs/cgroup/$cgroup"
     echo $BASHPID >"/sys/fs/cgroup/$cgroup/cgroup.procs"
     return
@@ -31,6 +35,7 @@ mount_cgroups() {
     mount -t cgroup2 cgroup2 /sys/fs/cgroup
     mkdir /sys/fs/cgroup/node
     for pid in 1 $$; do echo "$pid" >/sys/fs/cgroup/node/cgroup.procs; done
+    sed -E 's/[a-z_]+/+&/g' /sys/fs/cgroup/cgroup.controllers >/sys/fs/cgroup/cgroup.subtree_control
     return
   fi
   mount -t tmpfs tmpfs /sys/fs/cgroup
