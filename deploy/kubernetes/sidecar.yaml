@@ -1,10 +1,14 @@
 # Runs sizegate as a sidecar. Only the application can reach its Kafka ports, at localhost:19092.
 #
 #   kubectl apply -f deploy/kubernetes/sidecar.yaml
+#   kubectl rollout status deployment/orders
 #   kubectl apply -f deploy/kubernetes/sidecar-monitor.yaml   # with the Prometheus Operator
 #
 # This is a native sidecar, which requires Kubernetes 1.29 or newer: sizegate starts before the application and stops after
 # it. Replace both images with ones that your cluster can pull.
+#
+# On Kubernetes 1.35, use a patch release that has the fix of March 2026 (https://github.com/kubernetes/kubernetes/pull/137885).
+# Without it, a kubelet that has restarted no longer restarts a crashed application whose sidecar has a startupProbe.
 #
 # To change the configuration, raise the version in the ConfigMap's name and in the volume. If the new one is invalid, the
 # rollout stops at its first pod, `kubectl describe pod` shows the error, and the old pods keep the old configuration.
