@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# debian.sh kcat | haproxy | rsyslogd | syslog-ng | chromium | promtool | containerd   prints the path of a program that the tests run
+# debian.sh kcat | haproxy | rsyslogd | syslog-ng | chromium | promtool | containerd   prints the path of a test's program
 #
 # A program that the system lacks is unpacked from its Debian or Ubuntu packages into .cache/debian, with the libraries that
 # the system lacks. Nothing is installed and no service starts, so this also works without root.

@@ -21,7 +21,10 @@ case $set_name in
   streams | spring | debezium | connect) sources=tests/clients/java/$set_name && jars=$set_name ;;
   host) sources=tests/clients/java/host && jars=broker ;;
   reference) sources=tests/clients/reference && jars=broker ;;
-  *) echo "no such set: $set_name (client, kafka4, streams, spring, debezium, connect, host, reference, soak, steady)" >&2 && exit 64 ;;
+  *)
+    echo "no such set: $set_name (client, kafka4, streams, spring, debezium, connect, host, reference, soak, steady)" >&2
+    exit 64
+    ;;
 esac
 case $jars in
   client | broker) release=$latest_kafka ;;

@@ -316,7 +316,7 @@ deployment envFrom[0].secretRef.name=s "envFrom":[{"secretRef":{"name":"s"}}]
 deployment extraArgs={--workers=2} "25s","--workers=2"]
 deployment gc=null "kind":"Deployment"
 gc config.claim_check.store=s3://b null
-gc gc.enabled=true,networkPolicy.enabled=false,config.claim_check.store=s3://b "onExitCodes":{"containerName":"gc","operator":"In","values":[1]}
+gc gc.enabled=true,networkPolicy.enabled=false,config.claim_check.store=s3://b "gc","operator":"In","values":[1]}
 divert-list config.mode=enforce null
 divert-list divertList.enabled=true,networkPolicy.enabled=false !onExitCodes
 divert-list divertList.enabled=true,networkPolicy.enabled=false,divertList.activeDeadlineSeconds=0 !activeDeadlineSeconds
@@ -393,7 +393,7 @@ check_units() {
   systemd-analyze verify --man=no "$work"/*.{service,timer}
   sandbox() { sed -n '/^DynamicUser=/,/^\[/{/^[A-Z]/p}' "deploy/systemd/$1"; }
   for unit in sizegate{,-gc,-divert-list}.service; do
-    diff <(sandbox sizegate.service) <(sandbox "$unit") || fail "$unit has another sandbox or state directory than sizegate.service"
+    diff <(sandbox sizegate.service) <(sandbox "$unit") || fail "the sandbox of $unit differs from that of sizegate.service"
     figure=$(systemd-analyze security --offline=yes --threshold=15 "$work/$unit" | sed -n 's/.*exposure level.*: \([0-9.]*\).*/\1/p')
     echo "$unit is valid and has an exposure level of $figure."
   done

@@ -70,7 +70,8 @@ inside 'systemctl reset-failed sizegate && systemctl start sizegate && systemctl
 eventually "the service is ready" get 127.0.0.1:9644/readyz
 printf '%0100000d\n' 0 | kcat -P -b "$proxy" -t logs
 if inside 'systemctl start sizegate-divert-list' 2>/dev/null; then fail "the reminder succeeded although a record waits"; fi
-[ "$(inside 'systemctl show -P ExecMainStatus sizegate-divert-list')" = 1 ] || fail "$(inside 'journalctl -u sizegate-divert-list')"
+[ "$(inside 'systemctl show -P ExecMainStatus sizegate-divert-list')" = 1 ] ||
+  fail "$(inside 'journalctl -u sizegate-divert-list')"
 inside 'sizegate divert redrive logs --config /etc/sizegate/sizegate.yaml --exceed-rule --apply >/dev/null
   systemctl start sizegate-divert-list
   systemctl stop sizegate' || fail "$(inside 'journalctl -u sizegate-divert-list')"

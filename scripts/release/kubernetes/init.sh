@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # init.sh CHECK...   the first process of the namespaces: moves into the cluster's cgroups, and starts run.sh
 #
-# The `unshare` that waits for this process must stay outside those cgroups, or cgroup v2 would give their children no controllers.
+# The `unshare` that waits for this process stays outside. Under cgroup v2, it would keep the pods from getting controllers.
 set -euo pipefail
 # shellcheck source=scripts/release/kubernetes/cgroups.sh
 . scripts/release/kubernetes/cgroups.sh

@@ -4,11 +4,14 @@
 # field POD JSONPATH
 field() { kubectl get pod "$1" -o "jsonpath=$2"; }
 
+# container_status POD CONTAINER FIELD   also finds a sidecar, which is an init container.
+container_status() { field "$1" "{.status['containerStatuses','initContainerStatuses'][?(@.name==\"$2\")].$3}"; }
+
 # container_id POD CONTAINER
-container_id() { field "$1" "{.status['containerStatuses','initContainerStatuses'][?(@.name==\"$2\")].containerID}" | sed 's|.*/||'; }
+container_id() { container_status "$1" "$2" containerID | sed 's|.*/||'; }
 
 # restarts POD   prints how often the pod's sizegate has been restarted.
-restarts() { field "$1" "{.status['containerStatuses','initContainerStatuses'][?(@.name==\"sizegate\")].restartCount}"; }
+restarts() { container_status "$1" sizegate restartCount; }
 
 has_restarted() { [ "$(restarts "$1")" -gt "$2" ]; }
 logged() { [[ $(kubectl logs "$1" -c sizegate) == *"$2"* ]]; }

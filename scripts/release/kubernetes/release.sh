@@ -56,19 +56,3 @@ uninstall() {
   helm_succeeds uninstall sizegate --ignore-not-found
   eventually "nothing of the release is left" is_uninstalled
 }
-
-has_unready_replica() { kubectl logs "$(replicas | tr ' ' '\n' | grep -vxF "$(printf '%s\n' "${pods[@]}")")" | grep 'is listening'; }
-
-# stall HELM_ARGUMENT...   starts an upgrade whose first pod runs but never becomes ready. `pods` lists the old replicas.
-stall() {
-  helm_fails upgrade sizegate "$chart" --reuse-values --wait --timeout 30s "$@"
-  eventually "the upgrade's only pod runs" has_unready_replica
-}
-
-has_ready_replicas() { [ "$(kubectl get deployment sizegate -o 'jsonpath={.status.readyReplicas}')" = "$1" ]; }
-
-# Deletes an old pod during a stalled upgrade, as a node drain does. Its ReplicaSet must be able to start another.
-replace_old_pod() {
-  kubectl delete pod "${pods[0]}" >/dev/null
-  eventually "the old pod's replacement is ready" has_ready_replicas 2
-}

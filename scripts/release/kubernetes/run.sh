@@ -7,6 +7,7 @@ host=10.200.0.1 check=set-up
 . scripts/lib.sh
 . scripts/release/api-server.sh
 . scripts/release/clients.sh
+. scripts/release/kubernetes/bad-upgrade.sh
 . scripts/release/kubernetes/cgroups.sh
 . scripts/release/kubernetes/cluster.sh
 . scripts/release/kubernetes/images.sh

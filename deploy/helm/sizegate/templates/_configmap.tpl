@@ -8,7 +8,8 @@ A checksum of the keys that need a restart. The keys that are left out are the L
 for the paths of the control plane's secrets: a new path needs a new mount, which restarts the pods anyway.
 */}}
 {{- define "sizegate.restartChecksum" -}}
-{{- $config := omit (include "sizegate.config" . | fromYaml) "mode" "limits" "rules" "families" "ignore" "near_limit" "inspection" -}}
+{{- $config := include "sizegate.config" . | fromYaml -}}
+{{- $config = omit $config "mode" "limits" "rules" "families" "ignore" "near_limit" "inspection" -}}
 {{- $claim := omit (default dict $config.claim_check) "keys" "store_options" "layout" "retention" "grace" "fallback" -}}
 {{- $claim = omit $claim "reference_store_options" "earlier_stores" "earlier_reference_stores" "trusted_origins" "mirrors" -}}
 {{- $admin := omit (default dict $config.admin) "peers" "token_file" "metrics_require_token" -}}

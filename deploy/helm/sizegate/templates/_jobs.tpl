@@ -2,7 +2,8 @@
 
 {{/* Takes [root, component]. The pods' labels. The name differs from the replicas', so that none of their selectors matches. */}}
 {{- define "sizegate.jobSelector" -}}
-app.kubernetes.io/name: {{ include "sizegate.name" (first .) | trunc (sub 61 (len (last .)) | int) | trimSuffix "-" }}-{{ last . }}
+{{- $name := include "sizegate.name" (first .) | trunc (sub 61 (len (last .)) | int) | trimSuffix "-" -}}
+app.kubernetes.io/name: {{ $name }}-{{ last . }}
 app.kubernetes.io/instance: {{ (first .).Release.Name }}
 {{- end -}}
 

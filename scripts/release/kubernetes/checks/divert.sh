@@ -22,7 +22,8 @@ for pod in "${pods[@]}"; do patience=150 eventually "$pod has reloaded" logged "
 
 printf '%0100000d\n' 0 | "${client[@]}" kcat -P -b "$proxy" -t logs
 next_run Failed '^waiting +1 record'
-[ "$(kubectl get pods -l "job-name=${job#*/}" -o 'jsonpath={..terminated.exitCode}')" = 1 ] || fail "$job did not exit once with 1"
+[ "$(kubectl get pods -l "job-name=${job#*/}" -o 'jsonpath={..terminated.exitCode}')" = 1 ] ||
+  fail "$job did not exit once with 1"
 has_replicas 2 || fail "the replicas' selector matches the Job's pod"
 
 kubectl exec "${pods[0]}" -- /sizegate divert redrive logs --exceed-rule --apply >/dev/null

@@ -30,7 +30,8 @@ finish_load
 
 start_load orders.drain
 restart_sizegate SIGTERM "$pod"
-[ "$(field "$pod" '{.status.initContainerStatuses[0].lastState.terminated.exitCode}')" = 0 ] || fail "the drain did not exit with 0"
+[ "$(field "$pod" '{.status.initContainerStatuses[0].lastState.terminated.exitCode}')" = 0 ] ||
+  fail "the drain did not exit with 0"
 finish_load
 restart_sizegate SIGKILL "$pod"
 expect_traffic

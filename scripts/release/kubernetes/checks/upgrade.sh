@@ -14,7 +14,9 @@ replace_old_pod
 helm_succeeds rollback sizegate --wait
 settle
 
-upgrade
+# The previous chart's values have no defaults for this section.
+upgrade --set divertList.enabled=true
+kubectl get cronjob sizegate-divert-list >/dev/null
 settle
 expect_traffic
 # The next upgrade removes the ConfigMap of the pods that have been replaced.
