@@ -3,7 +3,8 @@
 #
 #   * The chart is linted, installed and upgraded on a real Kubernetes API server, once for each file in
 #     deploy/helm/sizegate/ci. `sizegate check` validates the configuration that it renders.
-#   * The examples in deploy/kubernetes are applied to the same server. It has no kubelet, so no pod runs.
+#   * The examples in deploy/kubernetes are applied to the same server. It has no kubelet, so no pod runs:
+#     check-kubernetes.sh runs them.
 #   * The systemd units must pass `systemd-analyze verify`, and the services have an exposure level of at most 1.5.
 #   * All other YAML files must parse.
 #
@@ -13,12 +14,11 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 . scripts/lib.sh
 . scripts/tools.sh
+. scripts/release/api-server.sh
 
-kubernetes_version=1.34.3 etcd_version=3.4.16
 operator=github.com/prometheus-operator/prometheus-operator@v0.85.0
 sizegate=${SIZEGATE_BIN:-target/debug/sizegate}
 work=$(mktemp -d)
-servers=()
 clean_up() {
   # Their data is temporary, and the API server takes long to stop gracefully.
   if [ ${#servers[@]} -gt 0 ]; then { kill -9 "${servers[@]}" && wait "${servers[@]}"; } 2>/dev/null || true; fi
@@ -28,69 +28,26 @@ trap clean_up EXIT
 trap 'exit 130' INT TERM
 fail() { echo "check-deploy: $*" >&2 && exit 1; }
 
-# Helm and kubectl must only ever see the temporary server, never the user's own clusters.
-unset "${!HELM_KUBE@}" HELM_NAMESPACE HELM_DRIVER KUBERNETES_SERVICE_HOST KUBERNETES_MASTER
-export KUBECONFIG=$work/kubeconfig KUBECACHEDIR=$work/cache
-
 module() { go mod download -json "$1" | sed -n 's/^\t"Dir": "\(.*\)",$/\1/p'; }
 
 install_tools() {
   need go golang
   need python3 python3
-  need openssl openssl
   python3 -c 'import yaml' 2>/dev/null || install_packages python3-yaml
-  need_helm
-  use_conda etcd "$etcd_version" || true
-  use_conda kubernetes-server "$kubernetes_version" || true
-  use_conda kubernetes-client "$kubernetes_version" || true
-  local tool
-  for tool in etcd kube-apiserver kubectl; do
-    command -v "$tool" >/dev/null || fail "install micromamba, or put $tool on the PATH"
-  done
+  need_api_server
 }
 
-start_api_server() {
-  local port token etcd peer crds deadline=$((SECONDS + 180))
-  port=$(free_ports 3) token=$(openssl rand -hex 16)
-  etcd=http://127.0.0.1:$((port + 1)) peer=http://127.0.0.1:$((port + 2))
-  openssl genrsa -out "$work/sa.key" 2048 2>/dev/null
-  echo "$token,admin,1,system:masters" >"$work/tokens.csv"
-  etcd --data-dir "$work/etcd" --listen-client-urls "$etcd" --advertise-client-urls "$etcd" --listen-peer-urls "$peer" \
-    --initial-advertise-peer-urls "$peer" --initial-cluster "default=$peer" >"$work/etcd.log" 2>&1 </dev/null &
-  servers+=($!)
-  kube-apiserver --etcd-servers "$etcd" --bind-address 127.0.0.1 --advertise-address 127.0.0.1 --secure-port "$port" \
-    --endpoint-reconciler-type none --cert-dir "$work/certs" --token-auth-file "$work/tokens.csv" \
-    --authorization-mode RBAC --service-account-key-file "$work/sa.key" --service-account-signing-key-file "$work/sa.key" \
-    --service-account-issuer "https://127.0.0.1:$port" --service-cluster-ip-range 10.0.0.0/24 \
-    >"$work/apiserver.log" 2>&1 </dev/null &
-  servers+=($!)
-  (umask 077 && cat >"$KUBECONFIG") <<YAML
-apiVersion: v1
-kind: Config
-clusters: [{name: test, cluster: {server: "https://127.0.0.1:$port", certificate-authority: "$work/certs/apiserver.crt"}}]
-users: [{name: test, user: {token: "$token"}}]
-contexts: [{name: test, context: {cluster: test, user: test, namespace: sizegate}}]
-current-context: test
-YAML
-  until kubectl get --raw /readyz >/dev/null 2>&1; do
-    if ! kill -0 "${servers[1]}" 2>/dev/null || [ $SECONDS -ge $deadline ]; then
-      fail "the API server did not start: $(tail -n 20 "$work/etcd.log" "$work/apiserver.log")"
-    fi
-    sleep 1
-  done
+prepare_api_server() {
+  local crds
+  start_api_server 127.0.0.1 "$(free_ports 3)" --endpoint-reconciler-type none
   crds=$(module "$operator")/example/prometheus-operator-crd/monitoring.coreos.com
   {
     kubectl create -f "${crds}_servicemonitors.yaml" -f "${crds}_prometheusrules.yaml" -f "${crds}_podmonitors.yaml"
     kubectl wait --for condition=established --timeout 60s crd --all
-    kubectl create namespace sizegate
-    kubectl label namespace sizegate pod-security.kubernetes.io/{enforce,warn}=restricted
     # Without a controller manager, nothing else creates the account that the test pod uses.
     kubectl create serviceaccount default
   } >/dev/null
 }
-
-# apply ARGUMENTS   fails on unknown fields, deprecated APIs and violations of the restricted Pod Security Standard.
-apply() { kubectl apply --validate=strict --warnings-as-errors "$@"; }
 
 # Helm prints a notice for each of the chart's rules, which are symbolic links to deploy/prometheus.
 quiet() { grep -v 'found symbolic link' || true; }
@@ -113,14 +70,22 @@ check_chart() {
 
 # Each case: whether an upgrade must restart the pods, and the settings that it adds.
 check_upgrades() {
-  local expected setting before actual
+  local expected setting before actual old_name old_data
   pod_template() { kubectl get deployment minimal-sizegate -o 'jsonpath={.spec.template}'; }
+  config_map() { kubectl get deployment minimal-sizegate -o 'jsonpath={..volumes[0].configMap.name}'; }
+  data() { kubectl get configmap "$1" -o 'jsonpath={.data}'; }
   while read -r expected setting; do
-    before=$(pod_template)
+    before=$(pod_template) old_name=$(config_map)
+    old_data=$(data "$old_name")
     helm upgrade minimal deploy/helm/sizegate --no-hooks --reuse-values --set "$setting" 2>&1 >/dev/null </dev/null | quiet
     actual=restart
     if [ "$(pod_template)" = "$before" ]; then actual=reload; fi
     [ "$actual" = "$expected" ] || fail "an upgrade with $setting: expected a $expected, got a $actual"
+    if [ "$actual" = restart ]; then
+      [ "$(data "$old_name")" = "$old_data" ] || fail "an upgrade with $setting changed the old pods' configuration"
+    else
+      [ "$(data "$old_name")" != "$old_data" ] || fail "an upgrade with $setting did not reach the pods"
+    fi
   done <<'CASES'
 restart bootstrapServers={other:9092}
 restart listener.advertisedHost=kafka.example.com
@@ -138,43 +103,12 @@ restart config.cluster.admin.sasl.mechanism=OAUTHBEARER,config.cluster.admin.sas
 restart config.listener.proxy_protocol.trusted_networks={10.0.0.0/8}
 restart listener.nodePortCount=20
 restart listener.advertisedFirstNodePort=31093
+restart adminToken.secret=t
+restart image.tag=next,config.near_limit=0.5
+restart env[0].name=MODE,env[0].value=enforce,config.mode=${MODE}
+restart extraVolumes[0].name=k,extraVolumes[0].secret.secretName=k,config.claim_check.grace=6m
 CASES
-  echo "Upgrades restart the pods only for keys that cannot be reloaded."
-}
-
-# Stands in for the kubelet: runs the command of the validation hook once, and reports the result to the API server.
-run_hook() {
-  local phase=Succeeded
-  kubectl wait --for create pod/valid-sizegate-check >/dev/null
-  kubectl get configmap valid-sizegate-check -o 'jsonpath={.data.sizegate\.yaml}' >"$work/hook.yaml"
-  SIZEGATE_CONFIG=$work/hook.yaml "$sizegate" "$(kubectl get pod valid-sizegate-check -o 'jsonpath={..args[0]}')" \
-    >"$work/hook.log" 2>&1 || phase=Failed
-  kubectl patch pod valid-sizegate-check --subresource status --type merge -p "{\"status\": {\"phase\": \"$phase\"}}" >/dev/null
-}
-
-# Each case: an invalid setting, and a part of sizegate's message.
-check_validation() {
-  local setting wanted before
-  release() { kubectl get configmap/valid-sizegate deployment/valid-sizegate -o 'jsonpath={.items[*].metadata.resourceVersion}'; }
-  run_hook &
-  helm install valid deploy/helm/sizegate --set 'bootstrapServers={kafka:9092}' 2>&1 >/dev/null | quiet
-  wait $!
-  before=$(release)
-  while read -r setting wanted; do
-    run_hook &
-    if helm upgrade valid deploy/helm/sizegate --timeout 60s --set 'bootstrapServers={kafka:9092}' --set "$setting" \
-      >/dev/null 2>&1 </dev/null; then fail "the upgrade with $setting succeeded"; fi
-    wait $!
-    grep -qF "$wanted" "$work/hook.log" || fail "$setting: expected \"$wanted\" in $(cat "$work/hook.log")"
-    [ "$(release)" = "$before" ] || fail "the failed upgrade with $setting changed the release"
-    kubectl delete pod valid-sizegate-check >/dev/null
-  done <<'CASES'
-config.limits.record_bytes=64XB limits.record_bytes
-config.rules[0].name=a,config.rules[0].topics={/(/} rules[0].topics
-config.rules[0].name=a,config.rules[0].topics={a},config.rules[0].action=offload claim_check
-config.memory.budget=64MiB memory.budget
-CASES
-  echo "An invalid configuration fails the upgrade and leaves the release unchanged."
+  echo "Upgrades restart the pods only for changes that cannot be reloaded, and the old pods keep their configuration."
 }
 
 # Each case: settings, and a part of the warning in the notes.
@@ -209,37 +143,50 @@ check_installed_ports() {
   echo "The Service exposes the advertised ports."
 }
 
-# The CronJob's pod has everything that a replica has, and only its own network policy selects it.
-check_gc() {
-  local args
-  read -ra args <<<"$(kubectl get cronjob gc-sizegate-gc -o 'jsonpath={..containers[0].args[*]}')"
-  [ "${args[*]}" = 'claim gc --apply --gone-topics --trash-for 3d' ] || fail "the CronJob's arguments are ${args[*]}"
-  "$sizegate" "${args[@]}" --help >/dev/null
+# The CronJobs' pods have everything that a replica has. No selector of the replicas matches them or the hooks' pods.
+check_jobs() {
+  local name wanted args
+  while read -r name wanted; do
+    read -ra args <<<"$(kubectl get cronjob "gc-sizegate-$name" -o 'jsonpath={..containers[0].args[*]}')"
+    [ "${args[*]}" = "$wanted" ] || fail "the arguments of the CronJob $name are ${args[*]}"
+    "$sizegate" "${args[@]}" --help >/dev/null
+  done <<'CASES'
+gc claim gc --apply --gone-topics --trash-for 3d
+divert-list divert list --max-rate 20MiB
+CASES
   kubectl get cronjob,deployment,service,poddisruptionbudget,networkpolicy -l app.kubernetes.io/instance=gc -o json >"$work/gc.json"
-  python3 - "$work/gc.json" <<'P'
-import json, sys
+  helm get hooks gc >"$work/hooks.yaml"
+  python3 - "$work/gc.json" "$work/hooks.yaml" <<'P'
+import json, sys, yaml
 objects = {(o["kind"], o["metadata"]["name"]): o["spec"] for o in json.load(open(sys.argv[1]))["items"]}
-template = objects.pop(("CronJob", "gc-sizegate-gc"))["jobTemplate"]["spec"]["template"]
-selecting = []
-for key, spec in objects.items():
-    selector = spec.get("selector") or spec["podSelector"]
-    if selector.get("matchLabels", selector).items() <= template["metadata"]["labels"].items():
-        selecting.append(key)
-assert len(objects) == 6 and selecting == [("NetworkPolicy", "gc-sizegate-gc")], (list(objects), selecting)
-ports = {port["port"] for rule in objects[selecting[0]]["egress"] for port in rule["ports"]}
-assert ports == {53, 9092, 9094}, ports
-job, replica = template["spec"], objects["Deployment", "gc-sizegate"]["template"]["spec"]
-job, replica = job | {"container": job["containers"][0]}, replica | {"container": replica["containers"][0]}
-for key in "serviceAccountName", "securityContext", "automountServiceAccountToken":
-    assert job[key] == replica[key], key
-for key in "image", "securityContext", "resources":
-    assert job["container"][key] == replica["container"][key], key
-# gc-values.yaml adds one entry to each list.
-assert job["volumes"][:-1] == replica["volumes"]
-for key in "env", "volumeMounts":
-    assert job["container"][key][:-1] == replica["container"][key], key
+pods = {o["metadata"]["name"]: o for o in yaml.safe_load_all(open(sys.argv[2])) if o and o["kind"] == "Pod"}
+for name in "gc-sizegate-gc", "gc-sizegate-divert-list":
+    pods[name] = objects.pop(("CronJob", name))["jobTemplate"]["spec"]["template"]
+assert len(objects) == 8 and len(pods) == 4, (list(objects), list(pods))
+# The validation hook needs no network.
+for name, egress in {"check": None, "test": {53, 9092}, "divert-list": {53, 9092}, "gc": {53, 9092, 9094}}.items():
+    name, selecting = f"gc-sizegate-{name}", []
+    for key, spec in objects.items():
+        selector = spec.get("selector") or spec["podSelector"]
+        if selector.get("matchLabels", selector).items() <= pods[name]["metadata"]["labels"].items():
+            selecting.append(key)
+    assert selecting == ([("NetworkPolicy", name)] if egress else []), (name, selecting)
+    if egress:
+        ports = {port["port"] for rule in objects[selecting[0]]["egress"] for port in rule["ports"]}
+        assert ports == egress, (name, ports)
+replica = objects["Deployment", "gc-sizegate"]["template"]["spec"]
+# gc-values.yaml adds one entry to each of gc's lists.
+for name, end in ("gc-sizegate-gc", -1), ("gc-sizegate-divert-list", None):
+    job = pods[name]["spec"]
+    for key in "serviceAccountName", "securityContext", "automountServiceAccountToken":
+        assert job[key] == replica[key], (name, key)
+    for key in "image", "securityContext", "resources":
+        assert job["containers"][0][key] == replica["containers"][0][key], (name, key)
+    assert job["volumes"][:end] == replica["volumes"], name
+    for key in "env", "volumeMounts":
+        assert job["containers"][0][key][:end] == replica["containers"][0][key], (name, key)
 P
-  echo "The CronJob runs like a replica, and no selector of the replicas matches it."
+  echo "The CronJobs run like a replica, and no selector of the replicas matches a job or a hook."
 }
 
 # Each case: settings that the chart must reject, and a part of its message.
@@ -369,6 +316,11 @@ deployment envFrom[0].secretRef.name=s "envFrom":[{"secretRef":{"name":"s"}}]
 deployment extraArgs={--workers=2} "25s","--workers=2"]
 deployment gc=null "kind":"Deployment"
 gc config.claim_check.store=s3://b null
+gc gc.enabled=true,networkPolicy.enabled=false,config.claim_check.store=s3://b "gc","operator":"In","values":[1]}
+divert-list config.mode=enforce null
+divert-list divertList.enabled=true,networkPolicy.enabled=false !onExitCodes
+divert-list divertList.enabled=true,networkPolicy.enabled=false,divertList.activeDeadlineSeconds=0 !activeDeadlineSeconds
+divert-list divertList.enabled=true,networkPolicy.enabled=false,divertList.schedule=null "schedule":"47 8 * * *"
 tests/cluster config.cluster.admin.sasl.aws_msk_iam.region=eu-west-1 "serviceAccountName":"case-sizegate"
 monitoring config.mode=enforce !authorization
 monitoring adminToken.secret=t "authorization":{"credentials":{"key":"token","name":"t"},"type":"Bearer"}
@@ -435,26 +387,25 @@ check_units() {
   need systemd-analyze systemd
   local unit figure
   # `verify` looks for the program.
-  for unit in sizegate.service sizegate-gc.service sizegate-gc.timer; do
-    sed "s|/usr/local/bin/sizegate|$(realpath "$sizegate")|" "deploy/systemd/$unit" >"$work/$unit"
+  for unit in deploy/systemd/*.{service,timer}; do
+    sed "s|/usr/local/bin/sizegate|$(realpath "$sizegate")|" "$unit" >"$work/${unit##*/}"
   done
-  systemd-analyze verify --man=no "$work"/sizegate{.service,-gc.service,-gc.timer}
-  for unit in sizegate.service sizegate-gc.service; do
+  systemd-analyze verify --man=no "$work"/*.{service,timer}
+  sandbox() { sed -n '/^DynamicUser=/,/^\[/{/^[A-Z]/p}' "deploy/systemd/$1"; }
+  for unit in sizegate{,-gc,-divert-list}.service; do
+    diff <(sandbox sizegate.service) <(sandbox "$unit") || fail "the sandbox of $unit differs from that of sizegate.service"
     figure=$(systemd-analyze security --offline=yes --threshold=15 "$work/$unit" | sed -n 's/.*exposure level.*: \([0-9.]*\).*/\1/p')
     echo "$unit is valid and has an exposure level of $figure."
   done
-  sandbox() { sed -n '/^DynamicUser=/,/^\[/{/^[A-Z]/p}' "deploy/systemd/$1"; }
-  diff <(sandbox sizegate.service) <(sandbox sizegate-gc.service) || fail "the services' sandboxes or state directories differ"
 }
 
 [ -x "$sizegate" ] || cargo build --locked
 install_tools
-start_api_server
+prepare_api_server
 check_chart
 check_installed_ports
-check_gc
+check_jobs
 check_upgrades
-check_validation
 check_notes
 check_rejections
 check_examples

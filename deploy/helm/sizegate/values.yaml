@@ -73,7 +73,7 @@ adminToken:
 # docs/reference/configuration.md. These keys override the ones that the chart generates from the values above.
 #
 # Running pods reload policy changes, such as mode, limits and rules. If you change a key that cannot be reloaded, such
-# as the bootstrap servers, `helm upgrade` restarts the pods.
+# as the bootstrap servers, `helm upgrade` replaces the pods, and the old ones keep their configuration until then.
 config:
   mode: observe
 
@@ -127,6 +127,19 @@ gc:
   podAnnotations: {}
   # Additional ports that networkPolicy lets this pod connect to, such as those of the mirrors' brokers.
   egressPorts: []
+
+# A CronJob that runs `divert list` with the replicas' configuration, environment, volumes and service account. Its Job fails
+# while diverted records wait for a redrive, so alert on that; see docs/diverting.md#scheduling-a-reminder.
+divertList:
+  enabled: false
+  schedule: "47 8 * * *"
+  # For example, [--max-rate, 20MiB].
+  extraArgs: []
+  # A Job that takes longer is stopped and fails, so that it cannot block later ones. 0 removes the limit.
+  activeDeadlineSeconds: 82800
+  # Defaults to the resources of a replica.
+  resources: {}
+  podAnnotations: {}
 
 autoscaling:
   enabled: false
