@@ -29,7 +29,7 @@ Examples:
 --since and --until select records by the time at which they reached the fallback topic.
 
 Exit codes:
-  0   The fallback topics hold only erased, aborted or redriven records of these topics
+  0   Every fallback record of these topics was erased, aborted or redriven
   1   Records with missing or corrupt values were found
   2   The command could not be completed
   64  Invalid configuration or usage")]

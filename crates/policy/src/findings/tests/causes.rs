@@ -126,6 +126,7 @@ fn more_topics_with_the_same_problems_add_no_finding() {
         String::new(),
         "ignore: [{finding: family_member_too_small, reason: unused}]".to_owned(),
         family.to_owned(),
+        format!("{family}ignore: [{{finding: family_member_too_small, reason: unused}}]"),
         family.replace("]}]}", "], writer_max_request_size: none}]}")
             + "ignore: [{finding: family_member_too_small, reason: unused}]",
         family.replace("]}]}", "], writer_max_request_size: none}]}"),
@@ -199,17 +200,27 @@ fn more_topics_with_the_same_problems_add_no_finding() {
 #[test]
 fn the_fix_for_many_topics_leaves_out_an_acknowledged_one() {
     let facts = numbered(8, &["", "-dlt"], |topic| topic);
-    let config =
-        config("ignore: [{finding: family_member_too_small, topic: t003-dlt, reason: unused}]");
-    let mut found = find(&Comparison::new(&config, &facts).unwrap());
-    let [ignored] = acknowledge(&mut found, &config.ignore).try_into().unwrap();
-    assert_eq!(ignored.finding.topics, ["t003-dlt"]);
-    found.retain(|finding| finding.rule == FindingRule::FamilyMemberTooSmall);
-    let [open] = found.try_into().unwrap();
-    assert!(
-        open.fix.starts_with("for topic in t000-dlt t001-dlt t002-dlt t004-dlt t005-dlt t006-dlt t007-dlt; do kafka-configs.sh"),
-        "{open:?}"
-    );
+    let declared = "families: {members: [{main: '/t[0-9]+/', dead_letter: ['{main}-dlt']}]}\n";
+    for (families, fix) in [
+        (
+            declared,
+            "for topic in t000-dlt t001-dlt t002-dlt t004-dlt t005-dlt t006-dlt t007-dlt; do kafka-configs.sh",
+        ),
+        (
+            "",
+            "Set record_bytes: 982962 for t000, t001, t002, t004, t005, t006, t007 in",
+        ),
+    ] {
+        let config = config(&format!(
+            "{families}ignore: [{{finding: family_member_too_small, topic: t003-dlt, reason: unused}}]"
+        ));
+        let mut found = find(&Comparison::new(&config, &facts).unwrap());
+        let [ignored] = acknowledge(&mut found, &config.ignore).try_into().unwrap();
+        assert_eq!(ignored.finding.topics, ["t003-dlt"]);
+        found.retain(|finding| finding.rule == FindingRule::FamilyMemberTooSmall);
+        let [open] = found.try_into().unwrap();
+        assert!(open.fix.starts_with(fix), "{open:?}");
+    }
 }
 
 #[test]
@@ -235,7 +246,9 @@ fn detected_families_with_default_limits_get_one_short_finding_whose_fix_or_igno
     let limited = |bytes| {
         format!("rules: [{{name: r, topics: [t000, t001], limits: {{record_bytes: {bytes}}}}}]")
     };
-    assert!(open(&limited(982_962)).is_empty() && !open(&limited(982_963)).is_empty());
+    assert_eq!(open(&limited(982_962)), []);
+    // Java's estimate of a record of this size is 76 bytes larger, so this is the smallest limit that leaves a gap.
+    assert_ne!(open(&limited(1_048_576 - 65_536 - 76 + 1)), []);
     assert!(open("ignore: [{finding: family_member_too_small, reason: Unused.}]").is_empty());
 }
 
