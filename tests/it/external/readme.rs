@@ -293,7 +293,13 @@ fn the_guide_to_tls_and_scram_works_and_its_certificate_prevents_direct_access()
             "--sync",
             &send(&sizegate.bootstrap(), "").replace(SCRAM_256_USER.0, "checkout"),
         );
-        send(&kafka.sasl_tls_bootstrap(), "--max-block-ms 10000");
+        // A producer that the broker rejects would otherwise wait for a minute.
+        let flags = if requires_certificate {
+            "--max-block-ms 10000"
+        } else {
+            ""
+        };
+        send(&kafka.sasl_tls_bootstrap(), flags);
         assert_eq!(
             kafka.latest_offset("orders", 0),
             if requires_certificate { 1 } else { 3 }

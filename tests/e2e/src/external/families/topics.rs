@@ -200,22 +200,28 @@ fn a_family_has_one_finding_and_only_if_a_record_could_be_lost() {
     for suffix in ["-retry", "-dlt"] {
         kafka.create_topic(&format!("{main}{suffix}"), 1, 1, &[]);
     }
-    let found = findings(&main, "");
-    assert_eq!(found.len(), 1, "{found:#?}");
-    let mut topics: Vec<String> = serde_json::from_value(found[0]["topics"].clone()).unwrap();
-    topics.retain(|topic| topic.starts_with(&main));
-    assert_eq!(topics, [format!("{main}-dlt"), format!("{main}-retry")]);
+    let ignore = "ignore: [{finding: family_member_too_small, reason: accepted}]";
+    let declared = format!(
+        "families: {{members: [{{main: {main}, retry: ['{{main}}-retry'], dead_letter: ['{{main}}-dlt']}}]}}\n"
+    );
+    let [detected, complete] = ["", &declared].map(|config| {
+        let [finding] = findings(&main, config).try_into().unwrap();
+        let mut topics: Vec<String> = serde_json::from_value(finding["topics"].clone()).unwrap();
+        topics.retain(|topic| topic.starts_with(&main));
+        assert_eq!(topics, [format!("{main}-dlt"), format!("{main}-retry")]);
+        finding
+    });
+    assert!(detected["also"].is_null(), "{detected:#?}");
+    assert_eq!(findings(&main, ignore), [Value::Null; 0]);
     assert!(
-        found[0]["also"]
+        complete["also"]
             .as_str()
             .unwrap()
             .contains("writer_max_request_size"),
-        "{found:#?}"
+        "{complete:#?}"
     );
-
-    let ignore = "ignore: [{finding: family_member_too_small, reason: accepted}]";
     assert_eq!(
-        findings(&main, ignore)[0]["rule"],
+        findings(&main, &(declared + ignore))[0]["rule"],
         "family_writer_too_small"
     );
 

@@ -102,7 +102,7 @@ fn a_batch_that_diverting_cannot_fix_is_refused_and_nothing_is_copied() {
     for (batch, reason) in [
         (
             mixed().producer(7, 0, 0),
-            "the batch is idempotent or transactional; use action: offload",
+            "the batch is idempotent; set divert.placeholder in the rule",
         ),
         (
             mixed().count(4),
