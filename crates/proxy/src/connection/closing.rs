@@ -17,8 +17,8 @@ use crate::pipeline::Close;
 
 /// The time allowed for the last bytes to leave.
 pub(super) const LINGER: Duration = Duration::from_secs(10);
-/// The time for which a client may keep sending after its side was shut down.
-const CLIENT_LINGER: Duration = Duration::from_secs(2);
+/// The time for which the peers of a client that awaits responses may keep sending after their sides were shut down.
+const PEER_LINGER: Duration = Duration::from_secs(2);
 
 /// A socket and its unsent bytes.
 type Side<'a> = (Stream, &'a mut WriteQueue);
@@ -68,7 +68,7 @@ pub(super) async fn finish(
         // Unread bytes would turn a close into a reset, and a reset can overtake what was sent.
         let from_client = async move {
             if awaits_responses {
-                let _ = timeout(CLIENT_LINGER, discard(&mut client)).await;
+                discard(&mut client).await;
             }
             drop(client);
         };
@@ -78,7 +78,13 @@ pub(super) async fn finish(
                 discard(&mut stream).await;
             }
         };
-        join(from_client, from_broker).await;
+        // With `acks=0`, only the broker's close shows that it has read every request.
+        let peer_linger = if awaits_responses {
+            PEER_LINGER
+        } else {
+            linger
+        };
+        let _ = timeout(peer_linger, join(from_client, from_broker)).await;
     };
     let _ = timeout(linger, flush).await;
 }

@@ -16,6 +16,7 @@ use std::ops::RangeInclusive;
 
 use self::pressure::Pressure;
 use super::history::{Attempt, Drain, History, Session};
+use super::rules::Rules;
 use super::scenario::{ClientPlan, FaultKind, Scenario};
 use super::time::{Time, overlap};
 
@@ -170,7 +171,13 @@ impl Run<'_> {
         period: RangeInclusive<Time>,
     ) -> impl Iterator<Item = FaultKind> {
         let faults = self.scenario.faults.iter().filter(move |fault| {
-            broker.is_none_or(|broker| broker == fault.broker) && overlap(&fault.period, &period)
+            // A request that a slow broker reads at the last moment still takes its whole delay.
+            let end = match fault.kind {
+                FaultKind::Slow { delay_ms } => fault.period.end() + delay_ms,
+                _ => *fault.period.end(),
+            };
+            broker.is_none_or(|broker| broker == fault.broker)
+                && overlap(&(*fault.period.start()..=end), &period)
         });
         faults.map(|fault| fault.kind)
     }
@@ -191,6 +198,18 @@ impl Run<'_> {
         let mut lapses = self.history.clients[session.client].lapses.iter();
         self.plan(session.client).path.bytes_per_second.is_some()
             || lapses.any(|lapse| overlap(lapse, &session.period()))
+    }
+
+    /// Returns the rules that were in force at any time of a period.
+    fn rules_during(&self, period: RangeInclusive<Time>) -> Vec<&Rules> {
+        let reloads = &self.history.reloads;
+        let first = reloads.partition_point(|at| at < period.start());
+        let last = reloads.partition_point(|at| at <= period.end());
+        self.scenario
+            .all_rules()
+            .take(last + 1)
+            .skip(first)
+            .collect()
     }
 
     /// Returns the drain during which a session was open.

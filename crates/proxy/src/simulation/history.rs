@@ -26,6 +26,8 @@ pub(super) struct History {
     /// The records of each topic and partition, in their order.
     pub logs: BTreeMap<(String, usize), Vec<RecordId>>,
     pub drains: Vec<Drain>,
+    /// The times at which the scenario's reloads took effect. One that is due during a drain waits for its end.
+    pub reloads: Vec<Time>,
     pub samples: Vec<Sample>,
     /// The size of the proxy's memory budget.
     pub budget_bytes: usize,

@@ -91,6 +91,7 @@ impl Operator {
                     let policy = Policy::compile(&self.config(rules)).unwrap();
                     server.shared().learn_families_of(&policy).await;
                     server.shared().set_policy(policy);
+                    world.history.lock().reloads.push(world.now());
                 }
                 Operation::Restart { drain_timeout_ms } => {
                     self.drain(server, *drain_timeout_ms).await;

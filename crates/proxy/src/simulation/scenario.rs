@@ -9,7 +9,7 @@ use sizegate_protocol::vocabulary::Codec;
 
 use super::network::Path;
 use super::rules::Rules;
-use super::time::{NEVER, Time, seconds};
+use super::time::{Time, seconds};
 
 pub(super) const KIB: usize = 1024;
 pub(super) const MIB: usize = 1024 * KIB;
@@ -87,20 +87,16 @@ impl Scenario {
         }
     }
 
-    /// Returns the rules that are in force at any time of a period.
-    pub(super) fn rules_during(&self, period: RangeInclusive<Time>) -> Vec<&Rules> {
-        let mut all = vec![&self.rules];
-        for (at, operation) in &self.operations {
-            if let Operation::Reload(rules) = operation {
-                if at < period.start() {
-                    all.clear();
-                }
-                if at <= period.end() {
-                    all.push(rules);
-                }
-            }
-        }
-        all
+    /// Returns the initial rules, followed by those of each reload.
+    pub(super) fn all_rules(&self) -> impl Iterator<Item = &Rules> {
+        let reloaded = self
+            .operations
+            .iter()
+            .filter_map(|(_, operation)| match operation {
+                Operation::Reload(rules) => Some(rules),
+                Operation::Restart { .. } => None,
+            });
+        std::iter::once(&self.rules).chain(reloaded)
     }
 
     /// Returns whether a batch is so small that no limit of this run can apply to it, whatever the mode and the action.
@@ -108,7 +104,7 @@ impl Scenario {
         /// Below the smallest request limit of a broker, and the smallest ceiling of the memory limit.
         const MAX_BYTES: usize = 4 * MIB;
         batch.max_bytes() <= batch.topic.max_message_bytes.min(MAX_BYTES)
-            && (self.rules_during(0..=NEVER).iter()).all(|rules| rules.allow(batch))
+            && self.all_rules().all(|rules| rules.allow(batch))
     }
 }
 

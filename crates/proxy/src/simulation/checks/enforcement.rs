@@ -13,7 +13,7 @@ pub(super) fn stored_batches_keep_the_enforced_limits(run: &Run<'_>, findings: &
         };
         let batch = &run.history.batches[append.records[0].batch];
         let period = run.history.attempts[id].started_at..=append.at;
-        let rules = run.scenario.rules_during(period).into_iter();
+        let rules = run.rules_during(period).into_iter();
         let exceeded: Option<Vec<&str>> = rules
             .map(|rules| exceeded_limit(append, &batch.plan, rules.enforced(batch.plan.topic)))
             .collect();

@@ -28,16 +28,20 @@ pub(super) fn healthy_requests_are_not_delayed(run: &Run<'_>, findings: &mut Vec
     {
         let requests = &run.history.requests[run.history.clients[client].requests.clone()];
         let mut previous_end = 0;
+        // With `acks=0`, a request that was diverted whole has no visible end, so its time counts as the next request's.
+        let mut follows_oversized = false;
         for (index, (request, (_, planned))) in requests.iter().zip(&plan.requests).enumerate() {
-            let Some(period) = period_of(run, request) else {
-                continue;
-            };
-            let (start, end) = (previous_end.max(*period.start()), *period.end());
-            previous_end = previous_end.max(end);
             let is_within_limits = planned
                 .batches()
                 .iter()
                 .all(|batch| run.scenario.is_within_limits(batch));
+            let Some(period) = period_of(run, request) else {
+                follows_oversized |= !is_within_limits;
+                continue;
+            };
+            let is_ordinary = !std::mem::take(&mut follows_oversized) && is_within_limits;
+            let (start, end) = (previous_end.max(*period.start()), *period.end());
+            previous_end = previous_end.max(end);
             let attempts: Vec<&Attempt> = request
                 .attempts
                 .iter()
@@ -57,9 +61,9 @@ pub(super) fn healthy_requests_are_not_delayed(run: &Run<'_>, findings: &mut Vec
                 (&attempts[..], start..=end),
                 (&attempts[..1], start..=first_end),
             ];
-            let healthy = candidates.into_iter().find(|(attempts, period)| {
-                are_peers_healthy(run, attempts, is_within_limits, period)
-            });
+            let healthy = candidates
+                .into_iter()
+                .find(|(attempts, period)| are_peers_healthy(run, attempts, is_ordinary, period));
             if let Some((_, period)) = healthy
                 && let Some(delay) = describe_delay(run, client, &period, planned.bytes(), is_small)
             {

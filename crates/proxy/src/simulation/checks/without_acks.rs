@@ -65,7 +65,7 @@ fn may_be_refused(run: &Run<'_>, Batch { plan, .. }: &Batch, attempt: &Attempt) 
         rules.may_refuse_codec(plan)
             || !(fits || (rules.action(plan.topic).starts_with("divert") && can_divert))
     };
-    let rules = run.scenario.rules_during(attempt.started_at..=closed_at);
+    let rules = run.rules_during(attempt.started_at..=closed_at);
     !run.scenario.is_within_limits(plan)
         && (plan.max_bytes() > MIN_CEILING_BYTES || rules.iter().any(may_refuse))
 }

@@ -135,3 +135,20 @@ fn a_drain_answers_another_request_behind_a_prefetched_response() {
     );
     assert!(drain_ms > 8000, "{drain_ms}");
 }
+
+#[test]
+fn a_drain_waits_two_seconds_for_a_dead_broker_to_close_a_finished_connection() {
+    let distant = ClientPlan {
+        path: Path {
+            delay_ms: 100,
+            ..Path::LOCAL
+        },
+        ..client(START, 1, produce(1000, 1))
+    };
+    // The broker dies after its response, and before the client's close reaches it.
+    let at = passes(&alone(distant.clone())).attempts[0].answered_at;
+    let scenario = with_fault(FaultKind::Silence, at..=at, alone(distant));
+    let (history, drain_ms) = restarted(at + 200, scenario);
+    assert_eq!(history.attempts.len(), 1);
+    assert!((1800..=2000).contains(&drain_ms), "{drain_ms}");
+}
