@@ -8,7 +8,8 @@
 //! * The diverting topic refuses nothing, and its side topic holds only records above the limit.
 //! * On the topic with placeholders, an acknowledged record's offset holds it or a placeholder, and then the side topic has it. No
 //!   placeholder is stored twice.
-//! * With `acks=0`, a record within the limit is lost only during a fault, and never because its neighbour is refused.
+//! * With `acks=0`, a record within the limit is lost only during a fault, and never because its neighbour is refused. A fault also
+//!   loses the records that a broker has not replicated yet. They are the last of their partition, and few.
 //! * Every consumer received every stored record at its offset.
 
 mod tests;
@@ -21,8 +22,8 @@ use std::path::PathBuf;
 use super::clients::{Client, READERS, WRITERS, Writer};
 use super::{DIVERTING, LEARNED, LIMITS, PLACEHOLDER, REPLACING, SIDE};
 
-/// The time in which a healthy cluster replicates a record that has no acknowledgement.
-const REPLICATION_MS: u64 = 2_000;
+/// Faults may interrupt this share of the records with `acks=0` that are sent before them.
+const MAX_INTERRUPTED_PERCENT: u64 = 5;
 
 /// The files and limit changes of a run.
 pub struct Evidence {
@@ -35,6 +36,12 @@ pub struct Evidence {
 }
 
 impl Evidence {
+    /// Returns the index of the healthy period in which a record was sent.
+    fn healthy_period(&self, fate: &Fate<'_>) -> Option<usize> {
+        self.healthy
+            .iter()
+            .position(|period| period.contains(&fate.sent) && period.contains(&fate.done))
+    }
     fn lines(&self, name: &str) -> impl Iterator<Item = String> {
         let file = std::fs::File::open(self.dir.join(name)).unwrap();
         BufReader::new(file).lines().map(Result::unwrap)
@@ -209,6 +216,7 @@ fn check_writer(
     let mut unclaimed = if replaces { placeholders.len() } else { 0 };
     let mut wrong = Vec::new();
     let mut counts: BTreeMap<String, u64> = BTreeMap::new();
+    let last_stored = last_stored(evidence, name, places);
     for line in evidence.lines(name) {
         let fate = Fate::parse(&line);
         let places = places.get(&fate.number).map_or(&[][..], Vec::as_slice);
@@ -272,18 +280,17 @@ fn check_writer(
             continue;
         };
         if writer.is_unawaited() {
-            let is_healthy = |period: &Range<u64>| {
-                period.contains(&fate.sent) && period.contains(&(fate.done + REPLICATION_MS))
-            };
-            match (
-                evidence.healthy.iter().any(is_healthy),
-                fate.bytes <= limit,
-                places.is_empty(),
-            ) {
-                (true, true, true) => complain("lost without a fault"),
-                (true, true, false) => count("stored without a fault"),
-                (true, false, _) => count("oversized without a fault"),
-                (false, true, true) => count("lost during a fault"),
+            let period = evidence.healthy_period(&fate);
+            let is_overtaken =
+                |period| last_stored.get(&(period, fate.partition)) > Some(&fate.sent);
+            match (period, fate.bytes <= limit, places.is_empty()) {
+                (Some(period), true, true) if is_overtaken(period) => {
+                    complain("lost without a fault")
+                }
+                (Some(_), true, true) => count("interrupted by a fault"),
+                (Some(_), true, false) => count("stored without a fault"),
+                (Some(_), false, _) => count("oversized without a fault"),
+                (None, true, true) => count("lost during a fault"),
                 _ => {}
             }
         }
@@ -306,6 +313,13 @@ fn check_writer(
             "{name}: {unclaimed} placeholders have no record of their own"
         ));
     }
+    let [interrupted, stored] = ["interrupted by a fault", "stored without a fault"]
+        .map(|what| counts.get(what).copied().unwrap_or(0));
+    if interrupted * 100 > stored * MAX_INTERRUPTED_PERCENT {
+        wrong.push(format!(
+            "{name}: {interrupted} records were lost just before a fault"
+        ));
+    }
     let exceeds = writer.specials.iter().any(|bytes| *bytes > LIMITS[1]);
     for (what, is_required) in [
         ("acknowledged", !writer.is_unawaited()),
@@ -319,6 +333,22 @@ fn check_writer(
         }
     }
     wrong
+}
+
+/// Returns the time at which a producer sent its last stored record, for each healthy period and partition.
+fn last_stored(evidence: &Evidence, name: &str, places: &Places) -> HashMap<(usize, i32), u64> {
+    let mut times = HashMap::new();
+    for line in evidence.lines(name) {
+        let fate = Fate::parse(&line);
+        if let Some(period) = evidence
+            .healthy_period(&fate)
+            .filter(|_| places.contains_key(&fate.number))
+        {
+            let time = times.entry((period, fate.partition)).or_default();
+            *time = fate.sent.max(*time);
+        }
+    }
+    times
 }
 
 /// Reports the records that a consumer missed or received differently.

@@ -65,7 +65,7 @@ impl Run {
         verdicts(&Evidence {
             dir: self.dir.path().to_path_buf(),
             windows: [vec![window], vec![window]],
-            healthy: vec![0..50, 100..2_155],
+            healthy: vec![0..50, 100..200],
         })
     }
 }
@@ -74,7 +74,7 @@ impl Run {
 fn the_oracle_accepts_a_correct_run_and_detects_each_kind_of_violation() {
     assert_eq!(Run::new().verdicts(), Vec::<String>::new());
     type Change = fn(&Run);
-    let cases: [(&str, Change); 18] = [
+    let cases: [(&str, Change); 19] = [
         ("java-replacing: acknowledged and not there", |run| {
             run.change("java-replacing", |text| {
                 text.replace("120 1 ok", "120 0 ok")
@@ -84,6 +84,9 @@ fn the_oracle_accepts_a_correct_run_and_detects_each_kind_of_violation() {
             run.store_and_read("replacing 0 2 placeholder 0 14\n")
         }),
         ("lost without a fault", |run| {
+            run.change("java-without-acks", |text| text + "2 100 0 105 105 -1 ok\n")
+        }),
+        ("1 records were lost just before a fault", |run| {
             run.change("java-without-acks", |text| text + "2 100 0 150 150 -1 ok\n")
         }),
         ("java-diverting: acknowledged and not there", |run| {
