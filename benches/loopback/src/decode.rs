@@ -28,6 +28,9 @@ const SIZES: [(&str, usize); 4] = [
     ("4 MiB", 4 << 20),
 ];
 
+/// The sink's `max.message.bytes`, above which sizegate refuses a batch.
+const MAX_MESSAGE_BYTES: usize = 1_048_588;
+
 /// The uncompressed size of the batches that cause long decodes.
 const LONG_BYTES: usize = 900 << 10;
 
@@ -150,7 +153,8 @@ fn cost(args: &DecodeArgs, programs: &Programs, sink: &Sink) -> io::Result<()> {
     println!("|---|---|---|---|---|---|---|---|---|");
     for (size, batch_bytes) in SIZES {
         let mut libraries = Libraries::new(batch_bytes)?;
-        for codec in [Codec::None].into_iter().chain(CODECS) {
+        let uncompressed = (batch_bytes < MAX_MESSAGE_BYTES).then_some(Codec::None);
+        for codec in uncompressed.into_iter().chain(CODECS) {
             if !format!("{size} {}", codec.label()).contains(&args.only) {
                 continue;
             }
