@@ -35,9 +35,9 @@ const LOW_LIMIT_BYTES: u64 = 256 * MIB;
 /// The default bound, which is the most that Linux grants by default (`net.core.rmem_max`). With 128 KiB, a connection with a
 /// round trip of 2 ms stays below 40 MB/s on Linux 6.1.
 const SOCKET_BUFFER_BYTES: u64 = 208 * 1024;
-/// The lowest bound. With the default, 50 backlogged connections and a full budget would exceed 64 MiB.
-const SMALL_SOCKET_BUFFER_BYTES: u64 = 128 * 1024;
-/// Up to this limit, the bound grows in proportion to it, so that a higher limit never holds fewer connections.
+/// The lowest bound. With 128 KiB, a full budget, 50 backlogged consumers and as many waiting producers exceed 64 MiB.
+const SMALL_SOCKET_BUFFER_BYTES: u64 = 96 * 1024;
+/// Up to this limit, the bound grows with the memory that the program leaves, so a higher limit never holds fewer connections.
 const SIDECAR_BYTES: u64 = 128 * MIB;
 /// The memory of a backlogged connection besides its receive buffer: its send buffer, and the bytes in transit between the two.
 const BACKLOGGED_EXTRA_BYTES: u64 = 224 * 1024;
@@ -117,7 +117,10 @@ impl MemoryPlan {
                 SocketBuffer::Auto => (limit_bytes
                     .filter(|bytes| *bytes < MIN_UNBOUNDED_SOCKETS_BYTES))
                 .map(|bytes| {
-                    let share_bytes = bytes.saturating_mul(SOCKET_BUFFER_BYTES) / SIDECAR_BYTES;
+                    const SIDECAR_FREE_BYTES: u64 = SIDECAR_BYTES - PROGRAM_BYTES;
+                    let free_bytes = bytes.saturating_sub(PROGRAM_BYTES);
+                    let share_bytes =
+                        free_bytes.saturating_mul(SOCKET_BUFFER_BYTES) / SIDECAR_FREE_BYTES;
                     share_bytes.clamp(SMALL_SOCKET_BUFFER_BYTES, SOCKET_BUFFER_BYTES)
                 }),
                 SocketBuffer::System => None,
@@ -267,8 +270,8 @@ mod tests {
     #[test]
     fn socket_buffers_are_bounded_below_768_mib_unless_the_setting_overrides_that() {
         for (setting, limit_mib, expected) in [
-            ("auto", Some(64), Some(131_072)),
-            ("auto", Some(96), Some(159_744)),
+            ("auto", Some(64), Some(98_304)),
+            ("auto", Some(104), Some(159_744)),
             ("auto", Some(128), Some(212_992)),
             ("auto", Some(767), Some(212_992)),
             ("auto", Some(768), None),
