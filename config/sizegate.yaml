@@ -395,7 +395,7 @@ memory:
   # The part for buffered requests and responses. A claim check uses as much again. By default, it is derived from
   # `limit`, or is 512 MiB if there is none.
   #budget: 512MiB
-  # The receive buffer of each client and broker socket. `auto` grows with `limit` from 96 KiB to 208 KiB, which it reaches
+  # The receive buffer of each client and broker socket. `auto` grows with `limit` from 88 KiB to 208 KiB, which it reaches
   # at 128 MiB. From 768 MiB and without a limit, it is `system`, with which the kernel grows it to several MiB. Set a larger
   # size for a distant broker, and a small one for a shared proxy with many consumers. Linux caps a size at
   # `net.core.rmem_max`, which causes a warning.

@@ -36,7 +36,7 @@ const LOW_LIMIT_BYTES: u64 = 256 * MIB;
 /// round trip of 2 ms stays below 40 MB/s on Linux 6.1.
 const SOCKET_BUFFER_BYTES: u64 = 208 * 1024;
 /// The lowest bound. With 128 KiB, a full budget, 50 backlogged consumers and as many waiting producers exceed 64 MiB.
-const SMALL_SOCKET_BUFFER_BYTES: u64 = 96 * 1024;
+const SMALL_SOCKET_BUFFER_BYTES: u64 = 88 * 1024;
 /// Up to this limit, the bound grows with the memory that the program leaves, so a higher limit never holds fewer connections.
 const SIDECAR_BYTES: u64 = 128 * MIB;
 /// The memory of a backlogged connection besides its receive buffer: its send buffer, and the bytes in transit between the two.
@@ -270,7 +270,7 @@ mod tests {
     #[test]
     fn socket_buffers_are_bounded_below_768_mib_unless_the_setting_overrides_that() {
         for (setting, limit_mib, expected) in [
-            ("auto", Some(64), Some(98_304)),
+            ("auto", Some(64), Some(90_112)),
             ("auto", Some(104), Some(159_744)),
             ("auto", Some(128), Some(212_992)),
             ("auto", Some(767), Some(212_992)),

@@ -1,14 +1,9 @@
 //! Measures the memory that a container cannot reclaim from a process.
 
-use std::collections::HashSet;
+use std::collections::HashMap;
 use std::fs;
-
-/// The most that one splice moves into a pipe: a full receive buffer of 128 KiB, which Linux doubles.
-const PIPE_BYTES: usize = 256 * 1024;
-/// While many connections are backlogged, a splice moves this much.
-const BACKLOGGED_PIPE_BYTES: usize = 64 * 1024;
-/// The number of full pipes that the backlog's allowance holds in these tests.
-const FULL_PIPES: usize = 16;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
 
 /// The memory of a process at one moment.
 #[derive(Debug, Default, Clone, Copy)]
@@ -17,20 +12,25 @@ pub struct Footprint {
     pub heap_bytes: usize,
     /// The data in its TCP sockets.
     pub socket_bytes: usize,
-    /// An upper bound on the data in its pipes.
+    /// The data in its pipes.
     pub pipe_bytes: usize,
 }
 
 impl Footprint {
     pub fn of(pid: u32) -> Self {
         let descriptors = fs::read_dir(format!("/proc/{pid}/fd")).unwrap().flatten();
-        let files: HashSet<String> = descriptors
-            .filter_map(|entry| Some(fs::read_link(entry.path()).ok()?.display().to_string()))
+        let files: HashMap<String, PathBuf> = descriptors
+            .filter_map(|entry| {
+                Some((
+                    fs::read_link(entry.path()).ok()?.display().to_string(),
+                    entry.path(),
+                ))
+            })
             .collect();
         let mut socket_bytes = 0;
         for line in fs::read_to_string("/proc/net/tcp").unwrap().lines().skip(1) {
             let row: Vec<&str> = line.split_whitespace().collect();
-            if files.contains(&format!("socket:[{}]", row[9])) {
+            if files.contains_key(&format!("socket:[{}]", row[9])) {
                 socket_bytes += row[4]
                     .split(':')
                     .map(|queue| usize::from_str_radix(queue, 16).unwrap())
@@ -41,19 +41,26 @@ impl Footprint {
         let mut words = status
             .split_whitespace()
             .skip_while(|word| *word != "RssAnon:");
-        let pipes = files
-            .iter()
-            .filter(|name| name.starts_with("pipe:"))
-            .count();
+        let pipes = files.iter().filter(|(name, _)| name.starts_with("pipe:"));
         Self {
             heap_bytes: words.nth(1).unwrap().parse::<usize>().unwrap() * 1024,
             socket_bytes,
-            pipe_bytes: pipes.min(FULL_PIPES) * PIPE_BYTES
-                + pipes.saturating_sub(FULL_PIPES) * BACKLOGGED_PIPE_BYTES,
+            pipe_bytes: pipes.filter_map(|(_, path)| unread_bytes(path)).sum(),
         }
     }
 
     pub fn total_bytes(&self) -> usize {
         self.heap_bytes + self.socket_bytes + self.pipe_bytes
     }
+}
+
+/// Returns the bytes in another process's pipe without reading them, or `None` if the pipe has been closed.
+fn unread_bytes(descriptor: &Path) -> Option<usize> {
+    let flags = rustix::pipe::PipeFlags::NONBLOCK.bits().cast_signed();
+    let pipe = fs::File::options()
+        .read(true)
+        .custom_flags(flags)
+        .open(descriptor)
+        .ok()?;
+    usize::try_from(rustix::io::ioctl_fionread(pipe).ok()?).ok()
 }
