@@ -58,7 +58,8 @@ fn a_request_whose_client_gave_up_while_it_waited_for_memory_is_not_forwarded() 
     let uploading = with_link(85_000, client(START, 1, produce(1_000_000, 4)));
     let impatient = ClientPlan {
         habit: Habit::GiveUp { timeout_ms: 1000 },
-        ..client(START + 2000, 1, produce(400_000, 4))
+        // The client's close is visible only behind a request that fits into the receive buffer.
+        ..client(START + 2000, 1, produce(280_000, 4))
     };
     let mut scenario = with_rule("reject", sidecar(30, uploading, impatient));
     scenario.memory_limit_mib = Some(64);
@@ -67,7 +68,7 @@ fn a_request_whose_client_gave_up_while_it_waited_for_memory_is_not_forwarded() 
         history.requests[30].attempts.len() > 1,
         "the request did not wait"
     );
-    assert_eq!(stored_records(&history, 30), 400);
+    assert_eq!(stored_records(&history, 30), 280);
 }
 
 #[test]
