@@ -6,6 +6,7 @@ mod verdict;
 use std::task::Context;
 use std::time::Duration;
 
+use sizegate_net::Stream;
 use sizegate_protocol::count::total;
 use tokio::time::Instant;
 
@@ -29,9 +30,14 @@ pub(super) struct Peers {
 impl Peers {
     /// Charges the sockets as soon as a response waits, because many consumers can fill theirs between two checks.
     #[inline]
-    pub(super) fn on_blocked(&mut self, link: &mut Link, responses: &Responses) {
+    pub(super) fn on_blocked(
+        &mut self,
+        link: &mut Link,
+        requests: &Requests,
+        responses: &Responses,
+    ) {
         if self.sockets.is_none() && (!link.to_client.is_empty() || is_filling(link, responses)) {
-            self.charge_sockets(link, responses, None);
+            self.charge_sockets(link, (requests, responses), None);
         }
     }
 
@@ -80,26 +86,41 @@ impl Peers {
             || blocked.is_queue_contended
             || holds_contended_output(link);
         let blocker = (client.map(Blocker::Client)).or(broker.map(Blocker::Broker));
-        self.charge_sockets(link, responses, blocker);
+        self.charge_sockets(link, (requests, responses), blocker);
     }
 
     /// Measures the sockets. `stalled` is the peer that has made no progress since the last check.
-    fn charge_sockets(&mut self, link: &mut Link, responses: &Responses, stalled: Option<Blocker>) {
+    fn charge_sockets(
+        &mut self,
+        link: &mut Link,
+        (requests, responses): (&Requests, &Responses),
+        stalled: Option<Blocker>,
+    ) {
         let shared = &link.ctx.shared;
         if shared.memory.limit_bytes.is_none() {
             return;
         }
+        // Linux doubles the size of a receive buffer.
+        let buffer_bytes =
+            (shared.memory.socket_buffer_bytes).map(|bytes| to_usize(bytes).saturating_mul(2));
         let is_client_blocking = !link.to_client.is_empty();
-        let client_bytes = link.client.socket_bytes(is_client_blocking);
+        let client_bytes = socket_bytes(
+            &link.client,
+            is_client_blocking,
+            buffer_bytes.filter(|_| requests.is_inside_frame()),
+        );
         let mut broker_bytes = (link.upstream.stream()).map_or(0, |broker| {
-            broker.socket_bytes(!link.out.to_broker.is_empty())
+            socket_bytes(
+                broker,
+                !link.out.to_broker.is_empty(),
+                buffer_bytes.filter(|_| responses.is_busy()),
+            )
         });
         let mut blocker = stalled.unwrap_or(Blocker::Neither);
-        if let Some(buffer_bytes) = shared.memory.socket_buffer_bytes
+        if let Some(buffer_bytes) = buffer_bytes
             && stalled.is_none()
         {
-            // The rest of the response is about to fill the receive buffer, whose size Linux doubles.
-            let buffer_bytes = to_usize(buffer_bytes).saturating_mul(2);
+            // The rest of the response is about to fill the receive buffer.
             broker_bytes = broker_bytes.max(responses.unread_bytes().min(buffer_bytes));
             if is_client_blocking {
                 blocker = Blocker::RecentClient;
@@ -108,6 +129,19 @@ impl Peers {
         let sockets = (self.sockets).get_or_insert_with(|| SocketCharge::new(&shared.budget));
         sockets.update(total([broker_bytes, client_bytes]), blocker);
     }
+}
+
+/// Estimates the memory of a socket. `paused_buffer_bytes` is the size of its bounded receive buffer, if a frame is partly read.
+///
+/// Linux joins the packets that wait in a socket, and frees none of them until their last byte is read. A few unread bytes
+/// can therefore hold the whole buffer.
+fn socket_bytes(
+    stream: &Stream,
+    is_write_blocked: bool,
+    paused_buffer_bytes: Option<usize>,
+) -> usize {
+    let held_bytes = paused_buffer_bytes.filter(|_| stream.unread_bytes() > 0);
+    (stream.socket_bytes(is_write_blocked)).max(held_bytes.unwrap_or(0))
 }
 
 /// Returns whether a long response is arriving in a bounded socket. On a busy CPU, it fills the socket before it is read.
@@ -122,4 +156,25 @@ fn holds_contended_output(link: &Link) -> bool {
     (link.to_client.has_paid_pieces() && link.ctx.shared.budget.are_responses_contended())
         || link.out.in_flight.holds_contended_memory()
         || link.out.to_broker.is_contended()
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_last_unread_bytes_of_a_frame_count_as_the_whole_receive_buffer() {
+        let listener = sizegate_net::listen(([127, 0, 0, 1], 0).into(), Some(90_112)).unwrap();
+        let address = listener.local_addr().unwrap();
+        let mut peer = tokio::net::TcpStream::connect(address).await.unwrap();
+        let mut stream = Stream::Plain(listener.accept().await.unwrap().0, None);
+        peer.write_all(&[0; 16_000]).await.unwrap();
+        stream.read_exact(&mut [0; 15_000]).await.unwrap();
+        assert_eq!(socket_bytes(&stream, false, Some(180_224)), 180_224);
+        assert_eq!(socket_bytes(&stream, false, None), 3_000);
+        stream.read_exact(&mut [0; 1_000]).await.unwrap();
+        assert_eq!(socket_bytes(&stream, false, Some(180_224)), 0);
+    }
 }

@@ -202,7 +202,8 @@ impl Session {
         let is_blocked = self.is_blocked();
         if is_blocked {
             self.link.timers.watch(self.blocked_interval());
-            self.peers.on_blocked(&mut self.link, &self.responses);
+            self.peers
+                .on_blocked(&mut self.link, &self.requests, &self.responses);
         }
         if self.requests.is_draining() {
             self.link.timers.watch(STALL_CHECK_INTERVAL);

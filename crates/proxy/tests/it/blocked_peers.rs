@@ -131,10 +131,10 @@ fn consumers_that_read_nothing_are_closed_only_once_their_sockets_exceed_the_lim
     let mut first = stop_reading(32);
     std::thread::sleep(Duration::from_secs(1));
     assert_eq!(closed(), 0.0);
-    // Each holds at least 176 KiB, so no more than 279 fit into the 48 MiB that the limit leaves.
+    // Each holds 176 KiB of received and 64 KiB of unsent data, so at most 204 fit into the 48 MiB that the limit leaves.
     let mut later = stop_reading(340);
     eventually(PATIENCE, "the excess is closed", || {
-        (closed() >= 90.0).then_some(())
+        (closed() >= 168.0).then_some(())
     });
     assert_eq!(
         proxy.connect().produce(9, -1, &part(&broker, 60_000))[0].code,
