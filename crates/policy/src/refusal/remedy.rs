@@ -59,7 +59,7 @@ pub(super) fn with_framework_hint(
         LimitSource::Topic | LimitSource::Broker | LimitSource::Segment
     );
     if framework == Some(Framework::MirrorMaker) && limit.gate == Gate::Batch && is_topics_own {
-        remedy.push_str(" MirrorMaker 2 resets the topic's settings, so raise the limit of its source topic instead.");
+        remedy.push_str(" MirrorMaker 2 resets the topic's settings, so raise the limit of its source topic first.");
     }
     remedy
 }

@@ -145,7 +145,7 @@ fn is_same_place(first: &Target, second: &Target) -> bool {
     }
 }
 
-/// Returns the change that raises a topic's limits, or those of its source if it is mirrored.
+/// Returns the change that raises a topic's limits, and first those of its source if it is mirrored.
 fn topic_change(
     topic: &str,
     values: &[(&Target, u64)],
@@ -158,7 +158,9 @@ fn topic_change(
         .collect();
     let is_own = question.topic.is_empty() || topic == question.topic;
     if is_own && question.framework() == Some(Framework::MirrorMaker) {
-        let paste = Commands::for_server("SOURCE_BROKER:9092").set_topic("SOURCE_TOPIC", &configs);
+        // After a restart, MirrorMaker 2 can send the record before it has copied the source's new settings.
+        let source = Commands::for_server("SOURCE_BROKER:9092").set_topic("SOURCE_TOPIC", &configs);
+        let paste = format!("{source}\n{}", commands.set_topic(topic, &configs));
         let text = at_mirror_source(question, topic);
         return Change::new(Step::Topic, "source_topic", None, &text, paste);
     }
@@ -213,7 +215,7 @@ fn restart_change(values: &[(&Target, u64)]) -> Change {
     Change::new(Step::Topic, "config", None, &text, yaml(values))
 }
 
-/// Introduces the command that raises the source of a mirrored topic.
+/// Introduces the commands that raise a mirrored topic and its source.
 fn at_mirror_source(question: &Question, topic: &str) -> String {
     let compress = if question.compressed_bytes.is_none() {
         "If the record fits its source topic only because it is compressed, set TARGET.producer.compression.type=zstd (or the \
@@ -222,8 +224,8 @@ fn at_mirror_source(question: &Question, topic: &str) -> String {
         "Raise"
     };
     format!(
-        "Do not change {topic} itself: MirrorMaker 2 resets its settings to those of its source topic. {compress} the limit \
-         of the source topic, and restart MirrorMaker 2:"
+        "MirrorMaker 2 resets the settings of {topic} to those of its source topic. {compress} the limits of both topics in \
+         this order, and then restart MirrorMaker 2:"
     )
 }
 

@@ -59,7 +59,7 @@ fn diverting_is_advised_first_only_where_it_is_possible_and_safe() {
 }
 
 #[test]
-fn a_mirrored_topic_is_raised_at_its_source() {
+fn a_mirrored_topic_is_raised_after_its_source() {
     let changes = answered(
         "",
         vec![topic("orders")],
@@ -77,9 +77,14 @@ fn a_mirrored_topic_is_raised_at_its_source() {
             .contains("TARGET.producer.compression.type="),
         "{changes:?}"
     );
+    let (source, copy) = changes[0].paste.split_once('\n').unwrap();
     assert!(
-        changes[0].paste.contains("SOURCE_TOPIC") && !changes[0].paste.contains("orders"),
-        "{changes:?}"
+        source.contains("SOURCE_TOPIC") && !source.contains("orders"),
+        "{source}"
+    );
+    assert!(
+        copy.contains("orders") && !copy.contains("SOURCE_"),
+        "{copy}"
     );
 }
 
