@@ -11,6 +11,7 @@ use bytes::Bytes;
 
 use parking_lot::Mutex;
 use sizegate_cluster::{Cluster, Producer, WriteError};
+use tokio::sync::oneshot;
 
 use crate::budget::Lease;
 
@@ -63,7 +64,10 @@ impl SideWriter {
         Some(self.failing.lock().get(&partition)?.error.clone())
     }
 
-    /// Writes the copies from partition `origin` of their topic. They keep `memory`, even if the caller stops waiting.
+    /// Writes the copies from partition `origin` of their topic.
+    ///
+    /// If the caller stops waiting, the copy in flight keeps `memory` until it has an outcome. The later ones are not written,
+    /// because their batch is refused, and they would be interleaved with the copies of the next request.
     pub(crate) async fn write(
         &self,
         topic: &Arc<str>,
@@ -86,17 +90,21 @@ impl SideWriter {
             RETRY_TIME
         };
         let (producer, topic) = (self.producer.clone(), Arc::clone(topic));
-        let writes = async move {
-            for copy in copies {
-                producer
-                    .offer_pieces(&topic, origin, copy, retry_time)?
-                    .wait()
-                    .await?;
-            }
-            Ok(())
-        };
         let failing = Arc::clone(&self.failing);
-        let writing = tokio::spawn(async move {
+        let (reply, writing) = oneshot::channel();
+        tokio::spawn(async move {
+            let writes = async {
+                for copy in copies {
+                    producer
+                        .offer_pieces(&topic, origin, copy, retry_time)?
+                        .wait()
+                        .await?;
+                    if reply.is_closed() {
+                        break;
+                    }
+                }
+                Ok(())
+            };
             let result: Result<(), WriteError> = writes.await;
             match result.clone() {
                 Err(error @ WriteError::Expired(_)) => failing.lock().insert(
@@ -109,7 +117,8 @@ impl SideWriter {
                 _ => failing.lock().remove(&partition),
             };
             drop(memory);
-            result
+            // The caller may have stopped waiting.
+            let _ = reply.send(result);
         });
         let written = match last_error {
             Some(error) => tokio::time::timeout(TRIAL_TIMEOUT, writing)

@@ -140,6 +140,24 @@ fn stored_records(history: &History, client: usize) -> usize {
 }
 
 #[test]
+fn a_batch_that_times_out_between_its_copies_writes_no_further_ones() {
+    let request = (0..4).fold(produce(10_000, 1), |request, _| with_oversized(request));
+    let producer = ClientPlan {
+        acks: Acks::None,
+        timeout_ms: 2000,
+        ..client(START, 2, request)
+    };
+    let mut scenario = with_rule("divert", alone(producer));
+    scenario.faults.push(Fault {
+        broker: 1,
+        kind: FaultKind::Slow { delay_ms: 1500 },
+        period: START..=START + 20_000,
+    });
+    // A write holds two copies. The first request times out during its second write, and the next one during its first.
+    assert_eq!(stored_records(&passes(&scenario), 0), 4 + 2);
+}
+
+#[test]
 fn a_slow_upload_to_a_diverting_topic_does_not_delay_another() {
     let slow = with_link(170_000, client(START, 1, produce(2_000_000, 1)));
     let scenario = sidecar(1, slow, client(START + 1500, 1, produce(2_000_000, 1)));
