@@ -29,6 +29,8 @@ pub struct MemoryPools {
     /// The memory for the sockets of blocked connections, above which they take from the large pool. `u64::MAX` if there
     /// is no limit.
     pub socket_bytes: u64,
+    /// The part of `socket_bytes` that is also the memory of the decoders and of the claim check. It is 0 without a claim check.
+    pub shared_socket_bytes: u64,
     /// The memory of the decoder threads. `u64::MAX` if there is no limit.
     pub decoder_bytes: u64,
     /// The largest request that can be buffered: the large pool and the part of the limit that no pool uses.
@@ -55,6 +57,7 @@ impl MemoryPools {
             large_bytes,
             backlog_bytes: half_rest_bytes.saturating_add(quarter_bytes),
             socket_bytes: u64::MAX,
+            shared_socket_bytes: 0,
             decoder_bytes: u64::MAX,
             max_buffered_bytes: u64::MAX,
             max_rewritten_bytes: budget_bytes / 4,
@@ -81,6 +84,7 @@ impl MemoryPools {
             socket_bytes: SOCKET_BYTES
                 .saturating_add(unused_bytes)
                 .saturating_add(shared_bytes),
+            shared_socket_bytes: shared_bytes,
             decoder_bytes,
             max_buffered_bytes: self.large_bytes.saturating_add(unused_bytes),
             ..self

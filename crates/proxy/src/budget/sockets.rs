@@ -55,9 +55,8 @@ impl Sockets {
 impl Budget {
     /// Changes the sockets' accounts, and passes their excess on to the large pool.
     fn update_sockets(&self, change: impl FnOnce(&mut Sockets)) {
-        let allowance_bytes = to_usize(self.sizes.socket_bytes);
         let mut sockets = self.sockets.lock();
-        let old_excess_bytes = sockets.total_bytes.saturating_sub(allowance_bytes);
+        let old_excess_bytes = self.excess_bytes(sockets.total_bytes);
         change(&mut sockets);
         debug_assert_eq!(
             sockets
@@ -68,10 +67,23 @@ impl Budget {
             sockets.total_bytes,
             "the total counts each connection once"
         );
-        let excess_bytes = sockets.total_bytes.saturating_sub(allowance_bytes);
+        let excess_bytes = self.excess_bytes(sockets.total_bytes);
         if excess_bytes != old_excess_bytes {
             self.large.set_socket_bytes(excess_bytes);
         }
+    }
+
+    /// Returns the part of the large pool that sockets of this size take.
+    ///
+    /// The memory that they share with a claim check may be in use, so they make up for it with up to a quarter of the pool.
+    /// Requests and responses can then still fill their half, and each leaves the other a quarter.
+    fn excess_bytes(&self, socket_bytes: usize) -> usize {
+        let allowance_bytes = to_usize(self.sizes.socket_bytes);
+        let own_bytes = allowance_bytes.saturating_sub(to_usize(self.sizes.shared_socket_bytes));
+        let shared_bytes = socket_bytes
+            .saturating_sub(own_bytes)
+            .min(self.large.capacity_bytes / 4);
+        shared_bytes.max(socket_bytes.saturating_sub(allowance_bytes))
     }
 
     /// Returns the most that frames, the backlog and sockets may hold together.

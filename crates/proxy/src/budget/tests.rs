@@ -175,6 +175,27 @@ fn sockets_above_their_allowance_take_from_the_large_pool() {
 }
 
 #[test]
+fn sockets_that_share_the_memory_of_a_claim_check_take_at_most_a_quarter_of_the_large_pool() {
+    let store = tempfile::tempdir().unwrap();
+    let shared = crate::testing::shared(&format!(
+        "memory: {{limit: 256MiB}}\nclaim_check: {{store: 'file://{}', retention: 30d, \
+         keys: [{{id: k, secret: '0123456789abcdef0123456789abcdef'}}]}}",
+        store.path().display()
+    ));
+    let budget = &shared.budget;
+    // The pool has 76 MiB. Sockets have 20 MiB of their own, and the 1.6 MiB that the pools leave unused.
+    for (socket_mib, response_mib, request_mib) in [(21, 38, 38), (31, 38, 28), (100, 38, 19)] {
+        let mut sockets = SocketCharge::new(budget);
+        sockets.update(socket_mib * MIB, Blocker::Neither);
+        let held = [Purpose::Response, LARGE].map(|purpose| fill(budget, purpose));
+        assert_eq!(
+            held.map(|lease| lease.bytes() / MIB),
+            [response_mib, request_mib]
+        );
+    }
+}
+
+#[test]
 fn above_the_limit_the_clients_that_have_not_read_for_longest_are_evicted_first() {
     let (budget, start) = (budget(), Instant::now());
     let blockers = [
