@@ -6,3 +6,4 @@ mod declared;
 mod logs;
 mod rust;
 pub mod snapshot;
+mod types;

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
 use regex::Regex;
@@ -16,7 +16,7 @@ static ITEM: LazyLock<Regex> = LazyLock::new(|| {
         .unwrap()
 });
 
-fn count_items(package: &str, directory: &Path, items: &mut BTreeMap<String, usize>) {
+fn add_files(package: &str, directory: &Path, files: &mut Vec<(String, PathBuf)>) {
     for entry in fs::read_dir(directory).unwrap() {
         let path = entry.unwrap().path();
         // No release compiles these modules.
@@ -24,28 +24,34 @@ fn count_items(package: &str, directory: &Path, items: &mut BTreeMap<String, usi
             continue;
         }
         if path.is_dir() {
-            count_items(package, &path, items);
+            add_files(package, &path, files);
         } else if path.extension().is_some_and(|extension| extension == "rs") {
-            for item in ITEM.captures_iter(&fs::read_to_string(path).unwrap()) {
-                *items
-                    .entry(format!("{package} {} {}", &item[1], &item[2]))
-                    .or_default() += 1;
-            }
+            files.push((package.to_owned(), path));
         }
     }
 }
 
-#[test]
-fn public_items_match_their_snapshot() {
-    let mut items = BTreeMap::new();
-    count_items("sizegate", &repo().join("src"), &mut items);
+/// Returns the product's source files, each with the name of its package.
+pub fn source_files() -> Vec<(String, PathBuf)> {
+    let mut files = Vec::new();
+    add_files("sizegate", &repo().join("src"), &mut files);
     for package in fs::read_dir(repo().join("crates")).unwrap() {
         let package = package.unwrap();
-        count_items(
-            package.file_name().to_str().unwrap(),
-            &package.path().join("src"),
-            &mut items,
-        );
+        let name = package.file_name().into_string().unwrap();
+        add_files(&name, &package.path().join("src"), &mut files);
+    }
+    files
+}
+
+#[test]
+fn public_items_match_their_snapshot() {
+    let mut items = BTreeMap::<String, usize>::new();
+    for (package, path) in source_files() {
+        for item in ITEM.captures_iter(&fs::read_to_string(path).unwrap()) {
+            *items
+                .entry(format!("{package} {} {}", &item[1], &item[2]))
+                .or_default() += 1;
+        }
     }
     let line = |(item, count): (String, usize)| match count {
         1 => format!("{item}\n"),

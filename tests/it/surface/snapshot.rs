@@ -52,7 +52,7 @@ fn reconcile(
     let removed = lines(recorded.iter().filter(is_removed));
     if !removed.is_empty() {
         return Err(format!(
-            "these entries were removed or renamed. Restore them, if necessary as aliases:\n{removed}"
+            "these entries were removed, renamed or changed. Restore them, if necessary as aliases:\n{removed}"
         ));
     }
     let added = lines(current.difference(&recorded));
