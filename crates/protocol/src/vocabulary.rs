@@ -49,6 +49,7 @@ pub(crate) mod gate;
 mod kafka_configs;
 mod limit;
 mod log;
+pub mod trailer;
 
 pub use buckets::{FEW_BYTES, FEW_SECONDS, SIZE_BOUNDS_BYTES, TIME_BOUNDS_NANOS, size_bucket};
 pub use compression::{Codec, CompressionType};

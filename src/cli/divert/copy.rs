@@ -8,28 +8,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use sizegate_protocol::batch::{HeaderParts, Headers, RecordParts};
 use sizegate_protocol::text::printable;
+use sizegate_protocol::vocabulary::trailer::{ORIGIN, SENDER, SEQUENCE, TOPIC_ID};
 use sizegate_ticket::{OpenBatch, RewriteError, restamp};
 use uuid::Uuid;
 
 use crate::cli::redrive::{Identity, timestamp_ms};
 
-/// The trailer of every release.
-const TRAILER: [&str; 6] = [
-    "sizegate.topic",
-    "sizegate.partition",
-    "sizegate.client_id",
-    "sizegate.gate",
-    "sizegate.size_bytes",
-    "sizegate.limit_bytes",
-];
-/// The headers that follow it, except in copies of 0.3.0.
-const SENDER: [&str; 3] = [
-    "sizegate.principal",
-    "sizegate.address",
-    "sizegate.refusal_id",
-];
-/// The header that precedes both, except in copies of 0.3.0 and 0.4.0.
-const TOPIC_ID: &str = "sizegate.topic_id";
 /// The last headers of a redriven record.
 const REDRIVEN: [&str; 2] = ["sizegate.original_timestamp", "sizegate.redriven_from"];
 
@@ -40,12 +24,32 @@ pub(super) struct Position {
     pub offset: i64,
 }
 
+/// The sequence number of a record, and the producer id and epoch within which it is unique.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) struct Sequence {
+    pub producer: (i64, i16),
+    pub number: i32,
+}
+
+impl Sequence {
+    fn parse(text: &[u8]) -> Option<Self> {
+        let (id, rest) = str::from_utf8(text).ok()?.split_once('/')?;
+        let (epoch, number) = rest.split_once('/')?;
+        Some(Self {
+            producer: (id.parse().ok()?, epoch.parse().ok()?),
+            number: number.parse().ok()?,
+        })
+    }
+}
+
 /// The description of a diverted record. Its texts are safe to print.
 pub(super) struct DivertedRecord {
     pub at: Position,
     pub original_partition: i32,
     /// The origin's id: nil if the proxy did not know it, and `None` in copies of 0.3.0 and 0.4.0.
     pub topic_id: Option<Uuid>,
+    /// `None` if its producer was not idempotent, and in copies of releases before 0.7.0.
+    pub sequence: Option<Sequence>,
     /// The producer's timestamp, which a side topic with `LogAppendTime` stores but hides from consumers.
     pub produced_ms: Option<i64>,
     /// The timestamp that consumers of the side topic see, or −1 if there is none.
@@ -63,15 +67,16 @@ pub(super) struct DivertedRecord {
     /// The values that a [`RedrivenRecord`] has in its fields of the same names.
     pub identity: Identity,
     pub content: Identity,
+    /// The identity after a redrive by a release before 0.7.0, which took `timestamp_ms` as the original timestamp.
+    pub former_identity: Identity,
     /// A digest of the partition, client id, key, value and own headers.
     pub sent: Identity,
 }
 
 impl DivertedRecord {
-    /// Returns the earliest time at which the record may have been diverted, if it has a timestamp.
-    pub(super) fn earliest_ms(&self) -> Option<i64> {
-        let stored_ms = Some(self.timestamp_ms).filter(|ms| *ms >= 0);
-        stored_ms.into_iter().chain(self.produced_ms).min()
+    /// Returns the time at which the copy was written. Without `LogAppendTime`, the producer's timestamp stands in for it.
+    pub(super) fn written_ms(&self) -> Option<i64> {
+        Some(self.timestamp_ms).filter(|ms| *ms >= 0)
     }
 }
 
@@ -81,7 +86,7 @@ pub(super) struct RedrivenRecord {
     pub identity: Identity,
     /// A digest of its partition, key, value and own headers.
     pub content: Identity,
-    /// The timestamp of its copy.
+    /// The value of its header `sizegate.original_timestamp`.
     pub original_ms: i64,
 }
 
@@ -90,7 +95,7 @@ impl RedrivenRecord {
     pub(super) fn read(partition: i32, batch: &OpenBatch, parts: &RecordParts) -> Option<Self> {
         let added @ [timestamp, _] = pop_headers(batch, &mut parts.clone(), REDRIVEN)?;
         Some(Self {
-            identity: identity(batch, parts, added),
+            identity: payload(batch, parts).and(&added),
             content: content(partition, batch, parts),
             original_ms: printable(timestamp).parse().ok()?,
         })
@@ -117,11 +122,16 @@ impl<'a> StoredCopy<'a> {
     ) -> Option<Self> {
         let sender = pop_headers(batch, &mut parts, SENDER);
         let [topic, partition, client_id, gate, size, limit] =
-            pop_headers(batch, &mut parts, TRAILER)?;
+            pop_headers(batch, &mut parts, ORIGIN)?;
         let origin = str::from_utf8(topic)
             .ok()
             .filter(|topic| is_wanted(topic))?;
-        let topic_id = sender.and_then(|_| pop_topic_id(batch, &mut parts));
+        let topic_id = sender
+            .and_then(|_| pop_optional(batch, &mut parts, TOPIC_ID, parse_topic_id))
+            .map(Option::unwrap_or_default);
+        let sequence = topic_id
+            .and_then(|_| pop_optional(batch, &mut parts, SEQUENCE, Sequence::parse))
+            .flatten();
         let own_headers = batch.records().get(parts.headers.clone())?;
         let trailer_bytes = parts.record.end.saturating_sub(parts.headers.end);
         // A record that was redriven before must not collect a further pair.
@@ -136,18 +146,20 @@ impl<'a> StoredCopy<'a> {
             .base_timestamp_ms
             .wrapping_add(parts.sizes.timestamp_delta);
         let content = content(original_partition, batch, &parts);
+        let produced_ms = Some(produced_ms).filter(|ms| *ms >= 0);
+        let payload = payload(batch, &parts);
+        let [identity, former_identity] = [produced_ms.unwrap_or(timestamp_ms), timestamp_ms]
+            .map(|ms| payload.and(&added(&at, ms).each_ref().map(String::as_bytes)));
         let record = DivertedRecord {
-            identity: identity(
-                batch,
-                &parts,
-                added(&at, timestamp_ms).each_ref().map(String::as_bytes),
-            ),
+            identity,
+            former_identity,
             content,
             sent: content.and(&[client_id, own_headers]),
             at,
             original_partition,
             topic_id,
-            produced_ms: (produced_ms >= 0).then_some(produced_ms),
+            sequence,
+            produced_ms,
             timestamp_ms,
             client_id: printable(client_id),
             principal,
@@ -172,9 +184,10 @@ impl<'a> StoredCopy<'a> {
     pub(super) fn for_origin(&self, now_ms: i64) -> Result<Bytes, RewriteError> {
         let new_ms = self
             .record
-            .earliest_ms()
+            .written_ms()
             .map_or(now_ms, |ms| now_ms.max(ms.saturating_add(1)));
-        let added = added(&self.record.at, self.record.timestamp_ms);
+        let original_ms = self.record.produced_ms.unwrap_or(self.record.timestamp_ms);
+        let added = added(&self.record.at, original_ms);
         let headers: Vec<_> = REDRIVEN
             .into_iter()
             .zip(added.iter().map(String::as_str))
@@ -196,19 +209,20 @@ fn key_and_value<'a>(batch: &'a OpenBatch, parts: &RecordParts) -> [Option<&'a [
     [bytes(&parts.key), bytes(&parts.value)]
 }
 
-/// Includes the content, because a recreated side topic repeats positions and a client can send the same headers.
-fn identity(batch: &OpenBatch, parts: &RecordParts, [timestamp, position]: [&[u8]; 2]) -> Identity {
-    let [key, value] = key_and_value(batch, parts).map(Option::unwrap_or_default);
-    Identity::of(&[timestamp, position, key, value])
+/// Digests the key and the value. An identity includes them, because a recreated side topic repeats positions and a client can
+/// send the same headers.
+fn payload(batch: &OpenBatch, parts: &RecordParts) -> Identity {
+    Identity::of(&key_and_value(batch, parts).map(Option::unwrap_or_default))
 }
 
-/// Digests the parts of a record that a redrive preserves. A redrive by 0.4.0 keeps [`TOPIC_ID`] as if it were the client's.
+/// Digests the parts of a record that a redrive preserves. An earlier release's redrive keeps the headers of later trailers as if
+/// they were the client's.
 fn content(partition: i32, batch: &OpenBatch, parts: &RecordParts) -> Identity {
     let headers = Headers::of(parts, batch.records());
     let is_added = |name: &[u8]| {
         REDRIVEN
             .iter()
-            .chain([&TOPIC_ID])
+            .chain([&SEQUENCE, &TOPIC_ID])
             .any(|added| added.as_bytes() == name)
     };
     let own = headers
@@ -220,15 +234,25 @@ fn content(partition: i32, batch: &OpenBatch, parts: &RecordParts) -> Identity {
     Identity::of_nullable(fields).and(&[&partition.to_be_bytes()])
 }
 
-/// Removes the last header if it is a topic id. In a copy of 0.4.0, a header with that name and another value is the client's.
-fn pop_topic_id(batch: &OpenBatch, parts: &mut RecordParts) -> Option<Uuid> {
+fn parse_topic_id(text: &[u8]) -> Option<Uuid> {
+    Uuid::try_parse_ascii(text).ok()
+}
+
+/// Removes the last header if it has this name and an empty or valid value. In a copy of an earlier version, a header with that
+/// name and another value is the client's.
+fn pop_optional<T>(
+    batch: &OpenBatch,
+    parts: &mut RecordParts,
+    name: &str,
+    parse: fn(&[u8]) -> Option<T>,
+) -> Option<Option<T>> {
     let mut rest = parts.clone();
-    let id = match pop_headers(batch, &mut rest, [TOPIC_ID])? {
-        [b""] => Uuid::nil(),
-        [text] => Uuid::try_parse_ascii(text).ok()?,
+    let value = match pop_headers(batch, &mut rest, [name])? {
+        [b""] => None,
+        [text] => Some(parse(text)?),
     };
     *parts = rest;
-    Some(id)
+    Some(value)
 }
 
 /// Removes a record's last headers and returns their values, if they have exactly these names.

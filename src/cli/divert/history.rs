@@ -38,7 +38,10 @@ impl History {
         selection: &Selection,
         will_write: bool,
     ) -> Result<Self, String> {
-        let identities: HashSet<_> = copies.iter().map(|copy| copy.identity).collect();
+        let identities: HashMap<_, _> = copies
+            .iter()
+            .flat_map(|copy| [copy.identity, copy.former_identity].map(|one| (one, copy.identity)))
+            .collect();
         let contents: HashSet<_> = copies.iter().map(|copy| copy.content).collect();
         let mut selected: HashMap<i32, Vec<&DivertedRecord>> = HashMap::new();
         for copy in copies.iter().filter(|copy| selection.contains(copy)) {
@@ -74,8 +77,8 @@ impl History {
                 let Some(record) = RedrivenRecord::read(partition, batch, parts) else {
                     return;
                 };
-                if identities.contains(&record.identity) {
-                    history.redriven.insert(record.identity);
+                if let Some(identity) = identities.get(&record.identity) {
+                    history.redriven.insert(*identity);
                 } else if contents.contains(&record.content) {
                     history
                         .expired
@@ -102,9 +105,9 @@ impl History {
         Ok(history)
     }
 
-    /// Returns the time after which a copy was diverted, unless its timestamp is missing or in the future.
-    fn diverted_after_ms(&self, copy: &DivertedRecord) -> Option<i64> {
-        copy.earliest_ms().filter(|ms| *ms <= self.read_at_ms)
+    /// Returns the time at which a copy was written, unless its timestamp is missing or in the future.
+    fn written_ms(&self, copy: &DivertedRecord) -> Option<i64> {
+        copy.written_ms().filter(|ms| *ms <= self.read_at_ms)
     }
 
     /// Returns the lowest timestamp that a copy's redrive can have, if it is known.
@@ -116,7 +119,11 @@ impl History {
         } else {
             0
         };
-        Some(self.diverted_after_ms(copy)?.saturating_sub(skew_ms))
+        // A release before 0.7.0 stamps it only after the earlier of the copy's two timestamps.
+        let earliest_ms = self
+            .written_ms(copy)?
+            .min(copy.produced_ms.unwrap_or(i64::MAX));
+        Some(earliest_ms.saturating_sub(skew_ms))
     }
 
     /// Returns whether the origin has deleted records that were written after this copy.
@@ -124,8 +131,8 @@ impl History {
         self.truncated
             .get(&copy.original_partition)
             .is_some_and(|oldest_ms| {
-                let times = oldest_ms.zip(self.diverted_after_ms(copy));
-                times.is_none_or(|(oldest_ms, diverted_ms)| oldest_ms > diverted_ms)
+                let times = oldest_ms.zip(self.written_ms(copy));
+                times.is_none_or(|(oldest_ms, written_ms)| oldest_ms > written_ms)
             })
     }
 
@@ -135,7 +142,7 @@ impl History {
         else {
             return 0;
         };
-        // The two differ only in a side topic with `LogAppendTime`, where each retry has its own timestamp.
+        // With `LogAppendTime`, a release before 0.7.0 recorded the time of writing, which differs for each retry.
         let first = times.partition_point(|ms| *ms < produced_ms.saturating_sub(earlier_ms));
         times
             .partition_point(|ms| *ms <= copy.timestamp_ms)

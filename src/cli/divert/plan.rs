@@ -90,14 +90,9 @@ fn attempts(mut equal: Vec<&DivertedRecord>) -> Vec<Vec<&DivertedRecord>> {
     groups
 }
 
-/// Returns the copies of a group that exceed the number that one diversion holds at most, less those already redriven.
+/// Returns the repeats in a group of equal copies: those that repeat a sequence number, and then those that exceed the largest
+/// number that is known to be distinct, less those already redriven.
 fn repeats(mut group: Vec<&DivertedRecord>, history: &History) -> Vec<Identity> {
-    let mut by_diversion = HashMap::<_, usize>::new();
-    for copy in &group {
-        let count = by_diversion.entry(&copy.refusal_id).or_default();
-        *count = count.saturating_add(1);
-    }
-    let originals = by_diversion.into_values().max().unwrap_or(0);
     let expired = group
         .first()
         .map_or(0, |copy| history.expired_equals(copy, RETRY_WINDOW_MS));
@@ -108,8 +103,24 @@ fn repeats(mut group: Vec<&DivertedRecord>, history: &History) -> Vec<Identity> 
             is_from_earlier_topic(copy, history),
         )
     });
-    let surplus = group.into_iter().skip(originals.saturating_sub(expired));
-    surplus.map(|copy| copy.identity).collect()
+    let mut sequences = HashSet::new();
+    let (candidates, retries): (Vec<_>, Vec<_>) = group
+        .into_iter()
+        .partition(|copy| copy.sequence.is_none_or(|one| sequences.insert(one)));
+    // Copies are distinct within one producer epoch, or else within one diversion. Clients renumber their retries in a new epoch.
+    let mut distinct = HashMap::<_, usize>::new();
+    for copy in &candidates {
+        let producer = copy.sequence.map(|sequence| sequence.producer);
+        let count = distinct
+            .entry(producer.ok_or(&copy.refusal_id))
+            .or_default();
+        *count = count.saturating_add(1);
+    }
+    let originals = distinct.into_values().max().unwrap_or(0);
+    let surplus = candidates
+        .into_iter()
+        .skip(originals.saturating_sub(expired));
+    surplus.chain(retries).map(|copy| copy.identity).collect()
 }
 
 #[cfg(test)]

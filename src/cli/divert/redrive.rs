@@ -44,7 +44,7 @@ Records of a compacted topic are never redriven.
 
 The command is safe to repeat, one run at a time. It skips records that were already redriven. Unless a flag includes \
 them, it withholds repeats, uncertain records and records of an earlier topic with the same name. Equal records from \
-separate batches within two minutes look like a producer's retries, so they count as repeats.
+separate batches within two minutes count as repeats, unless an idempotent producer gave them different sequence numbers.
 
 Exit codes:
   0   Nothing is left to do, except for withheld repeats

@@ -4,6 +4,7 @@
 
 use sizegate_protocol::inspect::{SizeViolation, ratio_bytes, safe_alone_bytes};
 use sizegate_protocol::text::grouped;
+use sizegate_protocol::vocabulary::trailer::MAX_TRAILER_BYTES;
 use sizegate_protocol::vocabulary::{Action, Codec, ErrorCode, Gate, LimitSource};
 
 use super::case::Case;
@@ -19,7 +20,7 @@ use crate::findings::TopicFacts;
 use crate::{Limit, Size, TopicPolicy, Violation, error_code};
 
 /// The least and the most that sizegate's headers add to a diverted record.
-const TRAILER_BYTES: std::ops::RangeInclusive<u64> = 128..=1_152;
+const TRAILER_BYTES: std::ops::RangeInclusive<u64> = 128..=MAX_TRAILER_BYTES;
 
 /// Adds sizegate's checks to a prediction.
 pub(super) fn predict(case: &Case<'_>, prediction: &mut Prediction) {

@@ -5,6 +5,7 @@ mod retention;
 use std::collections::{BTreeMap, BTreeSet};
 
 use sizegate_protocol::text::grouped;
+use sizegate_protocol::vocabulary::trailer::MAX_TRAILER_BYTES;
 
 use super::access::AccessFacts;
 use super::brokers::REQUEST_OVERHEAD_BYTES;
@@ -14,7 +15,7 @@ use super::{
 };
 
 /// The allowance for a batch header and for the headers that sizegate adds to a diverted record.
-const ADDED_HEADERS_BYTES: u64 = 1280;
+const ADDED_HEADERS_BYTES: u64 = MAX_TRAILER_BYTES + 64;
 
 /// The limit proposed for a side topic. A record that does not fit fails its whole batch, and an unused limit costs nothing.
 const GENEROUS_BYTES: u64 = 32 << 20;

@@ -4,7 +4,7 @@ use uuid::Uuid;
 
 use super::Status::{Redriven, Waiting};
 use super::*;
-use crate::cli::divert::copy::Position;
+use crate::cli::divert::copy::{Position, Sequence};
 
 const TIME: i64 = 1_000;
 const REPEAT: Status = Status::Withheld(Withheld::Repeat);
@@ -22,6 +22,7 @@ fn equal_copies(diversions: &str) -> Vec<DivertedRecord> {
         },
         original_partition: 0,
         topic_id: None,
+        sequence: None,
         produced_ms: Some(TIME),
         timestamp_ms: TIME,
         client_id: "app".to_owned(),
@@ -33,6 +34,7 @@ fn equal_copies(diversions: &str) -> Vec<DivertedRecord> {
         limit_bytes: 1,
         record_bytes: 2,
         identity: Identity::of(&[&offset.to_be_bytes()]),
+        former_identity: Identity::of(&[&offset.to_be_bytes()]),
         content: Identity::of(&[b"content"]),
         sent: Identity::of(&[b"sent"]),
     };
@@ -180,4 +182,51 @@ fn a_flag_overrides_only_its_own_reason() {
     assert_eq!(with(Withheld::Repeat), [DELETED; 2]);
     assert_eq!(with(Withheld::OriginDeleted), [Waiting, REPEAT]);
     assert_eq!(plan(&copies, &history, |_| true), [Waiting; 2]);
+}
+
+/// Builds equal copies from separate batches, each with this epoch and sequence number.
+fn numbered(numbers: &[(i16, i32)]) -> Vec<DivertedRecord> {
+    let mut copies = equal_copies(&"abcdefgh"[..numbers.len()]);
+    for (copy, &(epoch, number)) in copies.iter_mut().zip(numbers) {
+        let producer = (7, epoch);
+        copy.sequence = Some(Sequence { producer, number });
+    }
+    copies
+}
+
+#[test]
+fn within_one_epoch_exactly_the_equal_sequence_numbers_are_repeats() {
+    let copies = numbered(&[(0, 1), (0, 1), (0, 2), (0, 3), (0, 2)]);
+    assert_eq!(
+        by_default(&copies, &History::default()),
+        [Waiting, REPEAT, Waiting, Waiting, REPEAT]
+    );
+    let history = History {
+        redriven: [0, 1, 4].map(|index| copies[index].identity).into(),
+        ..History::default()
+    };
+    assert_eq!(
+        by_default(&copies, &history),
+        [Redriven, Redriven, REPEAT, Waiting, Redriven]
+    );
+}
+
+#[test]
+fn copies_of_another_epoch_or_without_a_sequence_number_may_be_retries() {
+    let mut copies = numbered(&[(0, 4), (0, 5), (1, 0), (1, 1), (1, 2)]);
+    copies[4].sequence = None;
+    assert_eq!(
+        by_default(&copies, &History::default()),
+        [Waiting, Waiting, REPEAT, REPEAT, REPEAT]
+    );
+}
+
+#[test]
+fn uncertainty_is_judged_from_the_time_at_which_the_copy_was_written() {
+    let mut copies = equal_copies("a");
+    copies[0].timestamp_ms = TIME + 500;
+    for (oldest_ms, expected) in [(TIME + 500, Waiting), (TIME + 501, DELETED)] {
+        let history = with_oldest(Some(oldest_ms), TIME + 600);
+        assert_eq!(by_default(&copies, &history), [expected]);
+    }
 }

@@ -16,13 +16,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use sizegate_cluster::WriteError;
 use sizegate_protocol::vocabulary::Codec;
+use sizegate_protocol::vocabulary::trailer::MAX_TRAILER_BYTES;
 use sizegate_protocol::wire::splice::chain_bytes;
 use sizegate_ticket::RewriteError;
 use tokio::time::timeout_at;
 
 use self::destination::destination;
 use self::split::split;
-use self::trailer::{Attribution, COPY_OVERHEAD_BYTES};
+use self::trailer::Attribution;
 use super::plan::{Effect, Obstacle, Plan};
 use super::{Rewriter, Turn};
 use crate::budget::{Lease, NoMemory, UNRESERVED_BYTES};
@@ -115,7 +116,7 @@ async fn reserve_and_split(
     }
     // `split` fails if the added headers exceed `max_bytes`.
     let bytes_for = |copies: u64| {
-        let added_bytes = copies.saturating_mul(COPY_OVERHEAD_BYTES).min(max_bytes);
+        let added_bytes = copies.saturating_mul(MAX_TRAILER_BYTES).min(max_bytes);
         to_usize(opened_bytes.saturating_mul(2).saturating_add(added_bytes))
     };
     // The estimate assumes that every record is diverted and that none compresses. Its part above the workspace counts as

@@ -121,6 +121,8 @@ fn copies_and_the_other_records_keep_their_content_order_and_codec() {
             serde_json::json!([
                 "trace",
                 "abc",
+                "sizegate.sequence",
+                "",
                 "sizegate.topic_id",
                 main.id.to_string(),
                 "sizegate.topic",

@@ -7,13 +7,14 @@ use sizegate_policy::{BatchFacts, Limit, RecordSummary, Size, Violation};
 use sizegate_protocol::batch::{BATCH_HEADER_BYTES, RecordParts};
 use sizegate_protocol::inspect::{Scratch, safe_alone_bytes, size_alone};
 use sizegate_protocol::vocabulary::Codec;
+use sizegate_protocol::vocabulary::trailer::MAX_TRAILER_BYTES;
 use sizegate_protocol::wire::splice::chain_bytes;
 use sizegate_ticket::{OpenBatch, OpenBatchError, Subset, has_header_name};
 
 use super::destination::Destination;
 use super::divide::{Oversized, converted, divide, stored_limit};
 use super::placeholder::Placeholder;
-use super::trailer::{Attribution, COPY_OVERHEAD_BYTES, push_copy};
+use super::trailer::{Attribution, push_copy};
 use crate::produce::rewrite::plan::{Job, Obstacle};
 use crate::produce::state::{DivertError, Diverted, Moved, Rewrite, ToRewrite};
 use crate::refusal_topic::format_key;
@@ -65,7 +66,7 @@ pub(crate) fn split(
                 Placeholder::fitting(job, (&open, &parts), (text, &destination.topic), scratch)?;
             oversized.placeholders.push(placeholder);
         }
-        if (oversized.indexes.len() as u64).saturating_mul(COPY_OVERHEAD_BYTES) > max_bytes {
+        if (oversized.indexes.len() as u64).saturating_mul(MAX_TRAILER_BYTES) > max_bytes {
             return Err(DivertError::NoMemory.into());
         }
         let copies = copies.get_or_insert_with(|| Copies {
@@ -74,7 +75,7 @@ pub(crate) fn split(
             current: Subset::new(&open),
             finished: Vec::new(),
         });
-        copies.push(&parts, batch, attribution, &violation)?;
+        copies.push((index, &parts), batch, attribution, &violation)?;
         first.get_or_insert((violation, parts.key));
     }
     let (first_part, later) = divide(job, &open, &oversized, scratch)?;
@@ -158,7 +159,7 @@ struct Copies<'a> {
 impl Copies<'_> {
     fn push(
         &mut self,
-        parts: &RecordParts,
+        (index, parts): (u32, &RecordParts),
         batch: &ToRewrite,
         attribution: &Attribution,
         violation: &Violation,
@@ -170,7 +171,7 @@ impl Copies<'_> {
             && let stored_bytes = size_alone(record, codec, u64::MAX).bytes()
             && stored_bytes > limit_bytes
         {
-            return Err(self.too_small(stored_bytes.saturating_add(COPY_OVERHEAD_BYTES)));
+            return Err(self.too_small(stored_bytes.saturating_add(MAX_TRAILER_BYTES)));
         }
         // Half of the limit leaves room for a codec that makes the records larger.
         let shared_bytes = MAX_SHARED_BYTES.min(limit_bytes / 2);
@@ -178,13 +179,13 @@ impl Copies<'_> {
             .current
             .records_bytes()
             .saturating_add(parts.record.len());
-        if batch_bytes(records_bytes).saturating_add(COPY_OVERHEAD_BYTES) > shared_bytes {
+        if batch_bytes(records_bytes).saturating_add(MAX_TRAILER_BYTES) > shared_bytes {
             self.flush()?;
         }
         Ok(push_copy(
             &mut self.current,
             self.open,
-            parts,
+            (index, parts),
             batch,
             attribution,
             violation,

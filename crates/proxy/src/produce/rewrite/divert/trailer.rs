@@ -1,39 +1,32 @@
 //! Appends the trailer to a diverted copy: the headers that say where it comes from and why it was diverted.
 //!
 //! Invariant: a copy ends with a complete trailer, so a reader can tell it from the client's headers, even if those have
-//! the same names. New headers are added at the front, because sizegate 0.4.0 requires its nine to come last.
+//! the same names.
 
 use std::ops::Range;
 
 use sizegate_policy::Violation;
-use sizegate_protocol::batch::{Headers, RecordParts};
+use sizegate_protocol::batch::{BatchHeader, Headers, RecordParts};
 use sizegate_protocol::count::Count as _;
 use sizegate_protocol::text::first_bytes;
 use sizegate_protocol::vocabulary::RecordKey;
+use sizegate_protocol::vocabulary::trailer::{ORIGIN, SENDER, SEQUENCE, TOPIC_ID};
 use sizegate_ticket::{OpenBatch, RewriteError, Subset};
 
 use crate::client::ClientInfo;
 use crate::produce::state::ToRewrite;
 use crate::shared::Shared;
 
-const NAMES: [&str; 10] = [
-    "sizegate.topic_id",
-    "sizegate.topic",
-    "sizegate.partition",
-    "sizegate.client_id",
-    "sizegate.gate",
-    "sizegate.size_bytes",
-    "sizegate.limit_bytes",
-    "sizegate.principal",
-    "sizegate.address",
-    "sizegate.refusal_id",
+/// The trailers of all versions, the latest first.
+const LAYOUTS: [&[&[&str]]; 4] = [
+    LATEST,
+    &[&[TOPIC_ID], &ORIGIN, &SENDER],
+    &[&ORIGIN, &SENDER],
+    &[&ORIGIN],
 ];
-/// The parts of [`NAMES`] that this release, 0.4.0 and 0.3.0 write.
-const LAYOUTS: [Range<usize>; 3] = [0..10, 1..10, 1..7];
+const LATEST: &[&[&str]] = &[&[SEQUENCE, TOPIC_ID], &ORIGIN, &SENDER];
 /// The maximum length of the client id and of the principal.
 const MAX_IDENTITY_BYTES: usize = 255;
-/// The most that a trailer adds to a record, with values of the maximum length.
-pub(super) const COPY_OVERHEAD_BYTES: u64 = 1152;
 
 /// The sender of one diverted batch, and the way in which the batch is reported.
 pub(crate) struct Attribution {
@@ -62,7 +55,7 @@ impl Attribution {
 pub(super) fn push_copy(
     copies: &mut Subset<'_>,
     open: &OpenBatch,
-    parts: &RecordParts,
+    (index, parts): (u32, &RecordParts),
     batch: &ToRewrite,
     attribution: &Attribution,
     violation: &Violation,
@@ -70,7 +63,8 @@ pub(super) fn push_copy(
     // An unknown id is written as an empty value, so that a header of the client cannot take its place.
     let topic_id = batch.topic.known.as_ref().map(|topic| topic.id);
     let topic_id = topic_id.filter(|id| !id.is_nil());
-    let values: [&str; NAMES.len()] = [
+    let values: [&str; 11] = [
+        &sequence(&batch.measured.header, index).unwrap_or_default(),
         &topic_id.map(|id| id.to_string()).unwrap_or_default(),
         &batch.topic.name,
         &batch.partition.to_string(),
@@ -82,9 +76,22 @@ pub(super) fn push_copy(
         &attribution.address,
         &attribution.refusal_id,
     ];
-    let trailer: Vec<_> = NAMES.into_iter().zip(values).collect();
+    let trailer: Vec<_> = names(LATEST).zip(values).collect();
     let (earlier, count) = find_trailers(Headers::of(parts, open.records()));
     copies.push_without(parts, &earlier, count, &trailer)
+}
+
+fn names(layout: &'static [&[&str]]) -> impl Iterator<Item = &'static str> {
+    layout.iter().copied().flatten().copied()
+}
+
+/// Returns the value of [`SEQUENCE`] for the record at `index`, if its batch has sequence numbers.
+fn sequence(header: &BatchHeader, index: u32) -> Option<String> {
+    let (id, epoch) = (header.producer_id, header.producer_epoch);
+    let base = u32::try_from(header.base_sequence).ok()?;
+    // Kafka continues with 0 after the largest INT32.
+    let number = base.wrapping_add(index) & i32::MAX.unsigned_abs();
+    (id >= 0).then(|| format!("{id}/{epoch}/{number}"))
 }
 
 /// Returns the positions of the complete trailers, and their number of headers. They can be anywhere, because a tool that
@@ -92,13 +99,13 @@ pub(super) fn push_copy(
 fn find_trailers(mut headers: Headers<'_>) -> (Vec<Range<usize>>, usize) {
     let (mut found, mut count) = (Vec::new(), 0usize);
     loop {
-        let starts_with = |names: &&[&str]| {
-            let next = headers.clone().take(names.len());
+        let length = LAYOUTS.into_iter().find_map(|layout| {
+            let length = names(layout).count();
+            let next = headers.clone().take(length);
             next.map(|header| headers.bytes(&header.name))
-                .eq(names.iter().map(|name| name.as_bytes()))
-        };
-        let mut layouts = LAYOUTS.into_iter().filter_map(|layout| NAMES.get(layout));
-        let length = layouts.find(starts_with).map(<[_]>::len);
+                .eq(names(layout).map(str::as_bytes))
+                .then_some(length)
+        });
         let Some(first) = headers.next() else {
             return (found, count);
         };

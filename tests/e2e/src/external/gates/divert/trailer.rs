@@ -9,6 +9,7 @@ fn diverting_a_copy_again_replaces_its_trailer_and_keeps_the_clients_headers() {
     let kafka = Kafka::shared(VERSION);
     let ((main, side), sizegate) = (topics(kafka), Sizegate::start(kafka, RULE));
     let current = [
+        "sequence",
         "topic_id",
         "topic",
         "partition",
@@ -21,13 +22,17 @@ fn diverting_a_copy_again_replaces_its_trailer_and_keeps_the_clients_headers() {
         "refusal_id",
     ]
     .map(|name| format!("sizegate.{name}"));
-    let (of_0_4_0, of_0_3_0, incomplete) = (&current[1..], &current[1..7], &current[..6]);
+    let (of_0_6_0, of_0_4_0, of_0_3_0) = (&current[1..], &current[2..], &current[2..8]);
+    let incomplete = &current[..7];
     let current = &current[..];
     let own = &["trace".to_owned()][..];
     // The headers that are sent, and those of them that the copy keeps.
     let cases = [
         (vec![own, current], vec![own]),
-        (vec![of_0_3_0, of_0_3_0, of_0_4_0, current], vec![]),
+        (
+            vec![of_0_3_0, of_0_3_0, of_0_4_0, of_0_6_0, current],
+            vec![],
+        ),
         (vec![own, current, own, of_0_3_0, own], vec![own, own, own]),
         (
             vec![incomplete, current, incomplete],
