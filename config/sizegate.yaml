@@ -281,7 +281,8 @@ limits:
       # The side topic, which must exist. `{topic}` stands for the record's topic. Several topics can share a side topic.
       #topic: "{topic}.oversized"
       # The value of a placeholder that takes each diverted record's position, which lets the rule divert from idempotent
-      # producers. Consumers must tolerate it. Without this key, the record is removed from its batch.
+      # producers. Use it only for text, or for JSON whose consumers skip placeholders: it stops other consumers. Without this
+      # key, or with `none`, `false`, `off` or `no`, the record is removed from its batch.
       #placeholder: "{}"
     # The error code of this rule's refusals. `auto` uses `MESSAGE_TOO_LARGE (10)` for sizes, `POLICY_VIOLATION (44)`
     # for the `codec` gate, and `INVALID_RECORD (87)` when a client would otherwise resend the batch indefinitely,

@@ -107,7 +107,7 @@ pub struct ExplainArgs {
     /// The producer's user name, for rules that name principals
     #[arg(long, value_name = "NAME")]
     pub principal: Option<String>,
-    /// Whether the producer is idempotent, which prevents diverting; defaults to the client's default
+    /// Whether the producer is idempotent, so that diverting needs a placeholder; defaults to the client's default
     #[arg(long, value_name = "BOOL")]
     pub idempotent: Option<bool>,
     /// Number of such records in the batch; defaults to 1

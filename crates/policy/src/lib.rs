@@ -64,8 +64,8 @@ pub use library::Library;
 pub use linger::{LingerDetector, LingerSuspect, RequestArrival, SentBatch};
 pub use loops::{LoopDetector, ResendKey};
 pub use refusal::{
-    Enforcement, MEMORY_LIMIT, Refusal, TopicPartition, collateral_records, describe_batch,
-    describe_cost, describe_loss, describe_other_limits, is_diverting_advisable,
+    Enforcement, MEMORY_LIMIT, PLACEHOLDER_CONDITION, Refusal, TopicPartition, collateral_records,
+    describe_batch, describe_cost, describe_loss, describe_other_limits, is_diverting_advisable,
     is_record_at_fault, too_large_to_offload,
 };
 pub use rules::{

@@ -145,7 +145,7 @@ impl Library {
         }
     }
 
-    /// Returns whether the library's producer is idempotent by default, in which case its records cannot be diverted.
+    /// Returns whether the library's producer is idempotent by default, in which case diverting needs placeholders.
     pub(crate) const fn is_idempotent_by_default(self) -> bool {
         matches!(self, Self::Java | Self::KafkaPython | Self::FranzGo)
     }

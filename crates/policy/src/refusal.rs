@@ -15,7 +15,8 @@ use std::sync::Arc;
 
 pub(crate) use cost::UNTIL_REDRIVEN;
 pub use cost::{
-    collateral_records, describe_cost, describe_loss, is_diverting_advisable, is_record_at_fault,
+    PLACEHOLDER_CONDITION, collateral_records, describe_cost, describe_loss,
+    is_diverting_advisable, is_record_at_fault,
 };
 pub use others::describe_other_limits;
 pub use sentence::MEMORY_LIMIT;

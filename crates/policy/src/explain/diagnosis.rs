@@ -145,13 +145,16 @@ pub fn diagnose(text: &str, given: &Question) -> Option<Diagnosis> {
 fn safest(found: &Found, question: &Question) -> Option<String> {
     const RULE: &str = "the topic's rule";
     if found.has(Fact::Divertible) {
-        return Some(divert::advice(RULE, &[]));
+        return Some(divert::advice(RULE, divert::Doubts::default()));
     }
     let is_shipper = !question.profile().place.is_empty();
     let is_advisable = is_diverting_advisable(&question.topic, false, question.framework());
-    let exceptions = ["the producer is idempotent", "the topic is compacted"];
+    let doubts = divert::Doubts {
+        may_be_idempotent: true,
+        may_be_compacted: true,
+    };
     (is_shipper && is_advisable && found.suspects.contains(&Suspect::Batch))
-        .then(|| divert::advice(RULE, &exceptions))
+        .then(|| divert::advice(RULE, doubts))
 }
 
 fn verdict(found: &Found, party: Option<By>) -> String {

@@ -5,8 +5,8 @@ use sizegate_protocol::vocabulary::Gate;
 
 use super::case::Case;
 use super::checks::{Party, Prediction};
-use crate::is_diverting_advisable;
 use crate::refusal::UNTIL_REDRIVEN;
+use crate::{Library, PLACEHOLDER_CONDITION, is_diverting_advisable};
 
 /// Returns the advice for a predicted refusal, if diverting would prevent it.
 pub(super) fn for_prediction(case: &Case<'_>, prediction: &Prediction) -> Option<String> {
@@ -16,7 +16,8 @@ pub(super) fn for_prediction(case: &Case<'_>, prediction: &Prediction) -> Option
     let is_handled = case.policy.side_topic.is_some() || case.policy.offload.is_some();
     let is_possible = is_divertible
         && !is_handled
-        && !case.is_idempotent()
+        // The Java client resends the other records, so it gains nothing from a placeholder.
+        && !(case.is_idempotent() && question.library() == Library::Java)
         && case.facts.config.decode != Decode::Never;
     let is_compacted = case.is_compacted();
     (is_possible
@@ -30,27 +31,40 @@ pub(super) fn for_prediction(case: &Case<'_>, prediction: &Prediction) -> Option
             || format!("a rule for {}", question.topic),
             |rule| format!("rule \"{}\"", rule.name),
         );
-        let conditions = [
-            case.producer
-                .idempotent
-                .is_none()
-                .then_some("the producer is idempotent"),
-            is_compacted.is_none().then_some("the topic is compacted"),
-        ];
-        advice(&rule, &Vec::from_iter(conditions.into_iter().flatten()))
+        advice(
+            &rule,
+            Doubts {
+                may_be_idempotent: case.producer.idempotent != Some(false),
+                may_be_compacted: is_compacted.is_none(),
+            },
+        )
     })
 }
 
-/// Returns the advice to divert in `rule`. `exceptions` are the obstacles that could not be ruled out.
-pub(super) fn advice(rule: &str, exceptions: &[&str]) -> String {
-    let unless = if exceptions.is_empty() {
-        String::new()
+/// The obstacles to diverting that could not be ruled out.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Doubts {
+    pub may_be_idempotent: bool,
+    pub may_be_compacted: bool,
+}
+
+/// Returns the advice to divert in `rule`.
+pub(super) fn advice(rule: &str, doubts: Doubts) -> String {
+    let unless = if doubts.may_be_compacted {
+        ", unless the topic is compacted"
     } else {
-        format!(", unless {}", exceptions.join(" or "))
+        ""
+    };
+    let placeholder = if doubts.may_be_idempotent {
+        format!(
+            " An idempotent producer also needs divert.placeholder, which is safe {PLACEHOLDER_CONDITION}."
+        )
+    } else {
+        String::new()
     };
     format!(
-        "If the topic can do without this record for a while, use action: divert in {rule}{unless}. The producer needs no \
-         change, and its other records are delivered. It is told that the diverted record was delivered too. {UNTIL_REDRIVEN} \
-         sizegate check --cluster prints the command that creates the side topic."
+        "If the topic can do without this record for a while, use action: divert in {rule}{unless}.{placeholder} The \
+         producer needs no change, and its other records are delivered. It is told that the diverted record was delivered too. \
+         {UNTIL_REDRIVEN} sizegate check --cluster prints the command that creates the side topic."
     )
 }

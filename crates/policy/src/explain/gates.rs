@@ -412,7 +412,10 @@ fn divert(case: &Case<'_>, prediction: &mut Prediction, rows: &mut Vec<Row>) {
         );
         prediction.forwarded = None;
         prediction.remark = placeholder.map(|text| {
-            format!("Consumers of the topic see the placeholder {text:?} in its position.")
+            format!(
+                "Consumers of the topic see the placeholder {text:?} in its position. A value with a schema registry's \
+                 framing gets none, so an idempotent producer's batch is then refused."
+            )
         });
         return;
     };
@@ -436,7 +439,10 @@ fn sequenced_reason(case: &Case<'_>) -> String {
         case.placeholder(),
         case.is_compacted(),
     ) {
-        (None, ..) => "the rule has no divert.placeholder, which consumers would have to tolerate",
+        (None, ..) => &format!(
+            "the rule has no divert.placeholder, which is safe {}",
+            crate::PLACEHOLDER_CONDITION
+        ),
         (_, Some(_), _) => "its batch cannot be divided",
         (.., Some(_)) => "a compacted topic gets no placeholder",
         (.., None) => "a topic whose cleanup.policy cannot be read gets no placeholder",

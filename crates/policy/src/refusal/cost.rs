@@ -16,6 +16,10 @@ const MIN_CLIENT_LIMIT_BYTES: u64 = 1_000;
 pub(crate) const UNTIL_REDRIVEN: &str =
     "Consumers do not see a diverted record until it is redriven.";
 
+/// The condition that all advice to set `divert.placeholder` states.
+pub const PLACEHOLDER_CONDITION: &str =
+    "only for text, or for JSON whose consumers skip placeholders";
+
 /// Returns whether to advise `action: divert` for a producer without sequence numbers.
 ///
 /// A diverted update leaves a compacted or internal topic with a stale value. Frameworks track what they have delivered:

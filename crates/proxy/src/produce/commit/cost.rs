@@ -3,10 +3,9 @@
 use std::sync::Arc;
 
 use sizegate_policy::{
-    Enforcement, Library, Refusal, TopicPartition, collateral_records, describe_cost,
-    describe_loss, is_record_at_fault, java,
+    Enforcement, Library, PLACEHOLDER_CONDITION, Refusal, TopicPartition, collateral_records,
+    describe_cost, describe_loss, is_record_at_fault, java,
 };
-use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::error_code::{MESSAGE_TOO_LARGE, is_retriable};
 use sizegate_protocol::text::counted;
 use sizegate_protocol::vocabulary::Action;
@@ -92,7 +91,7 @@ impl Evaluator {
             )
         };
         let is_final = error_code != MESSAGE_TOO_LARGE || is_record_at_fault(violation, facts);
-        let stop = describe_stop(enforcement, header, client)
+        let stop = describe_stop(enforcement, measured, client)
             .filter(|_| (is_final || !is_split) && !self.is_unawaited());
         (
             refusal
@@ -175,7 +174,7 @@ fn lost_behind(index: u32, records: u32, enforcement: Enforcement) -> u64 {
 /// Warns about a producer that fails its later records after a refusal. sizegate never sees them, so it cannot count them.
 fn describe_stop(
     enforcement: Enforcement,
-    header: &BatchHeader,
+    Measured { header, topic, .. }: &Measured,
     client: &ClientInfo,
 ) -> Option<String> {
     let (library, is_refused) = (client.library()?, enforcement == Enforcement::Refused);
@@ -190,9 +189,15 @@ fn describe_stop(
         ));
     }
     (header.producer_id >= 0 && matches!(library, Library::KafkaPython | Library::Aiokafka)).then(|| {
+        // A rule that diverts already says why it did not.
+        let divert = if topic.policy.side_topic.is_none() && topic.is_diverting_advisable(None) {
+            format!(" Diverting with divert.placeholder also works, but {PLACEHOLDER_CONDITION}.")
+        } else {
+            String::new()
+        };
         format!(
             "This idempotent {library} producer {stops}: its later sends can fail too, so the counts of lost records are a \
-             lower bound. Disable its idempotence, or use action: offload."
+             lower bound. Disable its idempotence, or use action: offload.{divert}"
         )
     })
 }

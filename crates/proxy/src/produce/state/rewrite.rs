@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use sizegate_config::Decode;
-use sizegate_policy::{BatchFacts, TopicPolicy, Violation};
+use sizegate_policy::{BatchFacts, PLACEHOLDER_CONDITION, TopicPolicy, Violation};
 use sizegate_store::{Failure, NewObject};
 use sizegate_ticket::TicketVerifyError;
 
@@ -166,9 +166,14 @@ pub(crate) enum OffloadError {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum DivertError {
     #[error(
-        "the batch is idempotent; set divert.placeholder in the rule, but consumers must tolerate the placeholder"
+        "the batch is idempotent; use action: offload, or set divert.placeholder, but {PLACEHOLDER_CONDITION}"
     )]
     Sequenced,
+    #[error(
+        "the batch is idempotent, and its consumers could not read divert.placeholder in place of a value with a schema \
+         registry's framing; use action: offload"
+    )]
+    Framed,
     #[error(
         "the batch is transactional, and a copy would outlive an abort; use action: offload for this producer"
     )]

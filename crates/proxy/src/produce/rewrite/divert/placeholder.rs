@@ -8,7 +8,7 @@ use sizegate_protocol::batch::RecordParts;
 use sizegate_protocol::inspect::{Scratch, safe_alone_bytes};
 use sizegate_ticket::{OpenBatch, Replacement, RewriteError, Subset};
 
-use super::destination::MAX_LIMIT_AGE;
+use super::destination::{Destination, MAX_LIMIT_AGE};
 use super::divide::stored_limit;
 use crate::budget::NoMemory;
 use crate::produce::rewrite::plan::Job;
@@ -25,7 +25,7 @@ pub(super) struct Placeholder<'a> {
 
 impl<'a> Placeholder<'a> {
     /// Returns the placeholder that keeps as much of a record as the limits allow. The headers are dropped before the key.
-    pub(super) fn fitting(
+    fn fitting(
         job: &Job,
         (open, parts): (&OpenBatch, &RecordParts),
         (text, side_topic): (&'a str, &'a str),
@@ -74,6 +74,47 @@ impl<'a> Placeholder<'a> {
     }
 }
 
+/// Returns whether a value starts like the wire format of a schema registry: with a version byte below 8, which neither text nor
+/// plain Protobuf does. Truncated log files produce lines that start with a run of zeros.
+fn is_framed(value: &[u8]) -> bool {
+    value.first().is_some_and(|byte| *byte < 8) && !value.starts_with(&[0; 9])
+}
+
+/// Returns the placeholders for a batch's oversized records, or none if the records are removed instead.
+///
+/// A framed value gets no placeholder, because that would stop every consumer in its deserializer.
+pub(super) fn for_records<'a>(
+    job: &Job,
+    (open, records): (&OpenBatch, &[RecordParts]),
+    destination: &'a Destination,
+    scratch: &mut Scratch,
+) -> Result<Vec<Placeholder<'a>>, DivertError> {
+    let Some(text) = destination.placeholder.as_deref() else {
+        return Ok(Vec::new());
+    };
+    let mut values = records
+        .iter()
+        .filter_map(|parts| open.records().get(parts.value.clone()?));
+    if values.any(is_framed) && !is_framed(text.as_bytes()) {
+        return without_placeholders(&job.batch, DivertError::Framed);
+    }
+    let fitting =
+        |parts| Placeholder::fitting(job, (open, parts), (text, &destination.topic), scratch);
+    records.iter().map(fitting).collect()
+}
+
+/// Fails with `obstacle` if the batch needs placeholders, and otherwise returns none.
+fn without_placeholders<T: Default>(
+    batch: &ToRewrite,
+    obstacle: DivertError,
+) -> Result<T, DivertError> {
+    if batch.is_sequenced() {
+        Err(obstacle)
+    } else {
+        Ok(T::default())
+    }
+}
+
 /// Returns the text of a batch's placeholders, or `None` if its oversized records are removed instead.
 ///
 /// A topic that is or may be compacted gets no placeholder, because that would replace the value of its key.
@@ -97,9 +138,23 @@ pub(super) async fn text(
         (_, Some(_)) => return Ok(Some(Arc::clone(text))),
         (Err(LimitsError::Gone | LimitsError::Unreachable), None) => return Err(unanswered()),
     };
-    if batch.is_sequenced() {
-        Err(obstacle)
-    } else {
-        Ok(None)
+    without_placeholders(batch, obstacle)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_framed;
+
+    #[test]
+    fn a_value_is_framed_if_it_starts_below_8_but_not_with_nine_zeros() {
+        let confluent = b"\0\0\0\0\x01\x02";
+        let apicurio = b"\0\0\0\0\0\0\0\0\x01";
+        for framed in [&confluent[..], apicurio, b"\x03\0", b"\x07", &[0; 8]] {
+            assert!(is_framed(framed), "{framed:?}");
+        }
+        let (protobuf, truncated_log) = (b"\x08\x01", b"\0\0\0\0\0\0\0\0\0line");
+        for plain in [&b""[..], b"{}", b"\tat", protobuf, truncated_log, &[0; 9]] {
+            assert!(!is_framed(plain), "{plain:?}");
+        }
     }
 }

@@ -13,7 +13,7 @@ use sizegate_ticket::{OpenBatch, OpenBatchError, Subset, has_header_name};
 
 use super::destination::Destination;
 use super::divide::{Oversized, converted, divide, stored_limit};
-use super::placeholder::Placeholder;
+use super::placeholder;
 use super::trailer::{Attribution, push_copy};
 use crate::produce::rewrite::plan::{Job, Obstacle};
 use crate::produce::state::{DivertError, Diverted, Moved, Rewrite, ToRewrite};
@@ -44,6 +44,7 @@ pub(crate) fn split(
         stored_limit(batch, batch.learned.own),
     ];
     let (mut first, mut oversized, mut copies) = (None, Oversized::default(), None);
+    let mut oversized_parts = Vec::new();
     for (index, parts) in open.parts() {
         let Some(violation) = judge_record(batch, (&open, &facts), (index, &parts), &limits) else {
             continue;
@@ -61,11 +62,7 @@ pub(crate) fn split(
             return Err(DivertError::NoKey(Arc::clone(&destination.topic)).into());
         }
         oversized.indexes.push(index);
-        if let Some(text) = &destination.placeholder {
-            let placeholder =
-                Placeholder::fitting(job, (&open, &parts), (text, &destination.topic), scratch)?;
-            oversized.placeholders.push(placeholder);
-        }
+        oversized_parts.push(parts.clone());
         if (oversized.indexes.len() as u64).saturating_mul(MAX_TRAILER_BYTES) > max_bytes {
             return Err(DivertError::NoMemory.into());
         }
@@ -77,6 +74,10 @@ pub(crate) fn split(
         });
         copies.push((index, &parts), batch, attribution, &violation)?;
         first.get_or_insert((violation, parts.key));
+    }
+    if let Ok(destination) = destination {
+        oversized.placeholders =
+            placeholder::for_records(job, (&open, &oversized_parts), destination, scratch)?;
     }
     let (first_part, later) = divide(job, &open, &oversized, scratch)?;
     if let Some(copies) = &mut copies {
