@@ -276,7 +276,7 @@ limits:
           #client_ids: ["browser"]
           #principals: ["indexer"]
           #software: ["librdkafka/*"]
-    # Settings for the action `divert` only.
+    # Settings for the action `divert`. With this section, the action `observe` reports what diverting would do.
     #divert:
       # The side topic, which must exist. `{topic}` stands for the record's topic. Several topics can share a side topic.
       #topic: "{topic}.oversized"

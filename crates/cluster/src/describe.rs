@@ -24,6 +24,7 @@ use crate::limits::{LearnedLimit, Origin};
 use crate::link::Link;
 use crate::registry::Registry;
 use crate::responses::failure_name;
+use crate::survey::NOT_OFFERED_ERRORS;
 use crate::topic::Topic;
 use crate::topic_configs::TopicConfigs;
 
@@ -43,6 +44,8 @@ pub(crate) enum DescribeOutcome {
     Read,
     /// The principal may not describe the topic.
     Forbidden,
+    /// The service does not offer DescribeConfigs to anyone.
+    NotOffered,
     /// The broker does not know the topic.
     Gone,
     /// The broker returned another error or left the topic out.
@@ -62,9 +65,8 @@ pub(crate) async fn describe(
         .with_include_synonyms(true)
         .with_resources(topics.iter().map(|topic| resource(topic)).collect());
     let response = match link.call(&request, deadline).await {
-        // Some services do not offer DescribeConfigs. Their limits stay unknown.
         Err(CallError::Unsupported { .. }) => {
-            return Ok(vec![DescribeOutcome::Failed; topics.len()]);
+            return Ok(vec![DescribeOutcome::NotOffered; topics.len()]);
         }
         response => response?,
     };
@@ -120,6 +122,7 @@ fn outcome(result: &DescribeConfigsResult) -> DescribeOutcome {
         0 => DescribeOutcome::Read,
         TOPIC_AUTHORIZATION_FAILED | CLUSTER_AUTHORIZATION_FAILED => DescribeOutcome::Forbidden,
         UNKNOWN_TOPIC_OR_PARTITION => DescribeOutcome::Gone,
+        code if NOT_OFFERED_ERRORS.contains(&code) => DescribeOutcome::NotOffered,
         code => {
             tracing::debug!(
                 target: "sizegate::cluster::describe",

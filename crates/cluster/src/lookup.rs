@@ -57,7 +57,7 @@ pub enum LimitsError {
     /// Kafka did not answer in time.
     #[error("Kafka did not answer in time")]
     Unreachable,
-    /// sizegate's principal lacks the DescribeConfigs permission on the topic.
+    /// sizegate's principal lacks the DescribeConfigs permission on the topic, or the service does not offer that request.
     #[error("the proxy is not authorized to describe the topic's configs")]
     Forbidden,
     /// The topic was deleted or re-created, and must be looked up again.

@@ -227,7 +227,9 @@ impl LookupQueue {
                 Query::Limits { topic, reply, .. } => {
                     let _ = reply.send(match results.limits.get(&topic.name) {
                         Some(DescribeOutcome::Read) => Ok(()),
-                        Some(DescribeOutcome::Forbidden) => Err(LookupError::Forbidden),
+                        Some(DescribeOutcome::Forbidden | DescribeOutcome::NotOffered) => {
+                            Err(LookupError::Forbidden)
+                        }
                         Some(DescribeOutcome::Gone) => Err(LookupError::Absent),
                         Some(DescribeOutcome::Failed) | None => Err(LookupError::Unreachable),
                     });

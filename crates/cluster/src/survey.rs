@@ -46,7 +46,7 @@ pub(crate) const AUTHORIZATION_ERRORS: [i16; 2] =
     [TOPIC_AUTHORIZATION_FAILED, CLUSTER_AUTHORIZATION_FAILED];
 
 /// The errors with which a service says that it does not offer a request.
-const NOT_OFFERED_ERRORS: [i16; 2] = [INVALID_REQUEST, UNSUPPORTED_VERSION];
+pub(crate) const NOT_OFFERED_ERRORS: [i16; 2] = [INVALID_REQUEST, UNSUPPORTED_VERSION];
 
 /// The topics that a survey reads.
 #[derive(Debug, Clone, Copy)]

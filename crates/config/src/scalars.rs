@@ -166,25 +166,28 @@ impl Scalar for TopicTemplate {
     }
 }
 
-/// The value of a placeholder.
+/// The value of a placeholder, or `None` if placeholders are turned off.
 #[derive(Debug, Clone)]
-pub(crate) struct PlaceholderText(pub(super) String);
+pub(crate) struct PlaceholderText(pub(super) Option<String>);
 
 impl PlaceholderText {
     const MAX_BYTES: usize = 256;
+    /// The words that turn placeholders off. Helm converts the last two to `false`.
+    const OFF: [&str; 4] = ["none", "false", "off", "no"];
 }
 
 impl Scalar for PlaceholderText {
     fn allowed() -> String {
         format!(
-            "a text of at most {} bytes in quotes, such as `\"{{}}\"` or `\"\"`",
+            "`none` or a text of at most {} bytes in quotes, such as `\"{{}}\"` or `\"\"`",
             Self::MAX_BYTES
         )
     }
 
     fn read(text: &str) -> Result<Self, String> {
+        let is_off = (Self::OFF.iter()).any(|word| word.eq_ignore_ascii_case(text.trim()));
         (text.len() <= Self::MAX_BYTES)
-            .then(|| Self(text.to_owned()))
+            .then(|| Self((!is_off).then(|| text.to_owned())))
             .ok_or_else(String::new)
     }
 }

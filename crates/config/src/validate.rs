@@ -190,19 +190,20 @@ fn rule(raw: RawRule, path: &str, report: &mut Report) -> Rule {
     }
 }
 
-/// Validates a rule's `divert`. Returns its side topic and placeholder, or `None` unless the action is `divert`.
+/// Validates a rule's `divert`. Returns its side topic and placeholder, or `None` unless the rule diverts or observes
+/// what diverting would do.
 fn divert(
     raw: Field<RawDivert>,
     action: Action,
     path: &str,
     report: &mut Report,
 ) -> Option<(String, Option<String>)> {
-    if action == Action::Divert {
+    if action == Action::Divert || (action == Action::Observe && !raw.is_absent()) {
         let default = TopicTemplate(defaults::SIDE_TOPIC.to_owned());
         let raw = raw.section();
         return Some((
             raw.topic.or(default).0,
-            raw.placeholder.value().map(|text| text.0),
+            raw.placeholder.value().and_then(|text| text.0),
         ));
     }
     if !raw.is_absent() {

@@ -9,30 +9,42 @@ pub(crate) const SOFTWARE_NAME: &str = "apache-kafka-java";
 
 /// The warning in a refusal that such a client may notice only after its `flush()` has returned.
 pub const EARLY_FLUSH_WARNING: &str = "This Java client's flush() can return before it has noticed the failure, so a job may \
-     succeed without the record: use kafka-clients 3.9.2, 4.1.1 or later, or set error_code: INVALID_RECORD in the rule.";
+     succeed without the record: use kafka-clients 3.9.2, 4.0.2, 4.1.1 or later, or set error_code: INVALID_RECORD in the rule.";
 
 /// Returns the Apache Kafka version of a Java client. A version that cannot be read counts as the oldest.
 ///
-/// Confluent's builds have numbers of their own: 7.6.0-ccs is 3.6. Their patch numbers are unrelated to Apache's.
+/// Confluent's builds have numbers of their own: 7.6.0-ccs is 3.6. Their patch numbers, which are kept, are unrelated to Apache's.
 pub(crate) fn apache_version(software_name: &str, version: &str) -> Option<(u32, u32, u32)> {
-    let (numbers, suffix) = version.split_once('-').unwrap_or((version, ""));
-    let mut parts = numbers
-        .split('.')
+    let mut parts = version
+        .split(['.', '-'])
         .map(|part| part.parse::<u32>().unwrap_or(0));
     let [major, minor, patch] = [(); 3].map(|()| parts.next().unwrap_or(0));
-    let is_confluent = suffix.split('-').any(|word| matches!(word, "ccs" | "ce"));
-    (software_name == SOFTWARE_NAME).then_some(if is_confluent {
-        (major.saturating_sub(4), minor, 0)
-    } else {
-        (major, minor, patch)
-    })
+    let offset = if is_confluent(version) { 4 } else { 0 };
+    (software_name == SOFTWARE_NAME).then_some((major.saturating_sub(offset), minor, patch))
+}
+
+fn is_confluent(version: &str) -> bool {
+    version.split('-').any(|word| matches!(word, "ccs" | "ce"))
 }
 
 /// Returns whether a client returns from `flush()` before the parts of a batch that it has split are answered (KAFKA-9312 and
 /// KAFKA-19479).
 pub fn flushes_early(software_name: &str, version: &str) -> bool {
-    let is_fixed = |version| version >= (4, 1, 1) || ((3, 9, 2)..(4, 0, 0)).contains(&version);
-    apache_version(software_name, version).is_some_and(|version| !is_fixed(version))
+    apache_version(software_name, version).is_some_and(|(major, minor, patch)| {
+        // The first patch release with the fix, of Apache and of Confluent.
+        let (apache, confluent) = match (major, minor) {
+            (3, 9) => (2, 5),
+            (4, 0) => (2, 3),
+            (4, 1) => (1, 1),
+            release => return release < (3, 9),
+        };
+        patch
+            < if is_confluent(version) {
+                confluent
+            } else {
+                apache
+            }
+    })
 }
 
 /// Returns whether a refusal makes the Java client split its batch, at a limit of a rule or a family. At the broker's own limits,
@@ -70,6 +82,7 @@ mod tests {
             "unknown",
             "7.6.0-ccs",
             "7.9.4-ce",
+            "8.0.2-ccs",
             "8.1.0-ccs",
         ];
         for version in affected {
@@ -79,7 +92,11 @@ mod tests {
         for version in [
             "3.9.2",
             "3.9.3",
+            "4.0.2",
             "4.1.1",
+            "7.9.5-ce",
+            "8.0.3-ccs",
+            "8.1.1-ccs",
             "4.2.0-SNAPSHOT",
             "4.4.0",
             "5.0.0",

@@ -89,7 +89,7 @@ impl Policy {
 
     /// Returns whether any rule diverts records, or would unless it is observed.
     pub fn diverts(&self) -> bool {
-        self.rules.iter().any(|rule| rule.action == Action::Divert)
+        self.rules.iter().any(|rule| rule.side_topic.is_some())
     }
 
     /// Returns whether any rule diverts records from batches with sequence numbers too.

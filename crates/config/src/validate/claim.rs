@@ -251,7 +251,8 @@ pub(super) fn offload(
             report.add(
                 path,
                 format!(
-                    "has no effect with `action: {action}`: write `action: offload`, or remove it"
+                    "has no effect with `action: {action}`: write `action: offload`. To stop offloading, write \
+                     `action: redeem`, which stored tickets need. Remove the section only if the topics hold no tickets"
                 ),
             );
         }

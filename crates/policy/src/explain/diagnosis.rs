@@ -188,7 +188,7 @@ fn verdict(found: &Found, party: Option<By>) -> String {
             format!("sizegate is only observing, but would {action} {subject}")
         }
         _ if found.has(Fact::Diverted) => format!(
-            "sizegate diverted {subject} to a side topic, and told the producer that it was delivered"
+            "sizegate diverted {subject} to a side topic, which the producer does not notice"
         ),
         Some(By::Sizegate) if found.has(Fact::SideFailed) => {
             format!("The side topic could not take the record, so sizegate refused {subject}")

@@ -21,7 +21,7 @@ pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
             config,
             &format!("rule {}", rule.name),
             &rule.limits,
-            matches!(rule.action, Action::Offload | Action::Divert),
+            rule.action == Action::Offload || rule.side_topic.is_some(),
             found,
         );
     }

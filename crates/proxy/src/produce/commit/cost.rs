@@ -6,9 +6,9 @@ use sizegate_policy::{
     Enforcement, Library, PLACEHOLDER_CONDITION, Refusal, TopicPartition, collateral_records,
     describe_cost, describe_loss, is_record_at_fault, java,
 };
-use sizegate_protocol::error_code::{MESSAGE_TOO_LARGE, is_retriable};
+use sizegate_protocol::error_code::{INVALID_RECORD, MESSAGE_TOO_LARGE, is_retriable};
 use sizegate_protocol::text::counted;
-use sizegate_protocol::vocabulary::Action;
+use sizegate_protocol::vocabulary::{Action, ErrorCode};
 
 use crate::client::ClientInfo;
 use crate::produce::evaluate::divert_obstacle;
@@ -61,26 +61,38 @@ impl Evaluator {
             .refusal_metrics(&self.shared)
             .refused_records(action, records, collateral);
         let policy = &topic.policy;
-        // A rule that already offloads needs no advice to do so.
         let advised = match divert_obstacle(measured) {
-            _ if policy.offload.is_some() => None,
             Some(_) => Some(Action::Offload),
             None => topic
                 .is_diverting_advisable(client.framework())
                 .then_some(Action::Divert),
         };
-        let note = if is_split && client.flushes_early() && java::causes_split(violation, facts) {
-            java::EARLY_FLUSH_WARNING.to_owned()
-        } else if is_split {
-            String::new()
-        } else if policy.side_topic.is_some() {
-            // The refusal says why nothing was diverted, which is the one thing to fix.
+        // `error_code: auto` answers a Java client in this way only if it would split the batch in vain.
+        let is_unsplittable = (policy.error_code, error_code) == (ErrorCode::Auto, INVALID_RECORD)
+            && client.library() == Some(Library::Java)
+            && collateral > 0;
+        let loss = || {
             describe_loss(
                 enforcement,
                 (violation, facts),
                 collateral,
                 client.library(),
             )
+        };
+        let note = if is_split && client.flushes_early() && java::causes_split(violation, facts) {
+            java::EARLY_FLUSH_WARNING.to_owned()
+        } else if is_split {
+            String::new()
+        } else if is_unsplittable {
+            format!(
+                "{} This version cannot split a batch that its batch.size allows, so set batch.size below {} to deliver the \
+                 other records.",
+                loss(),
+                violation.limit.value
+            )
+        } else if policy.side_topic.is_some() || policy.offload.is_some() {
+            // The refusal says why the action did not help, which is the one thing to fix.
+            loss()
         } else {
             describe_cost(
                 enforcement,
@@ -124,11 +136,13 @@ impl Evaluator {
         metrics.diverted.inc();
         metrics.diverted_records.inc_by(records);
         metrics.violation(violation.limit.gate, violation.limit.source, Action::Divert);
+        // The broker has acknowledged only the copies so far.
         let note = format!(
-            "The producer is told that the whole batch was delivered, but {} went to {side_topic} instead.{}",
+            "{} went to {side_topic} instead. Unless the broker refuses the rest of the batch, the producer is told that all \
+             of it was delivered{}.",
             counted(records, "record"),
             if diverted.has_placeholders {
-                " Consumers see a placeholder for each."
+                ", and consumers see a placeholder for each diverted record"
             } else {
                 ""
             }

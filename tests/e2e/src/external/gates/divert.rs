@@ -172,7 +172,7 @@ fn copies_and_the_other_records_keep_their_content_order_and_codec() {
         listed["text"]
             .as_str()
             .unwrap()
-            .contains("but 2 records went to logs"),
+            .contains("2 records went to logs"),
         "{listed}"
     );
 }

@@ -94,8 +94,11 @@ pub(super) fn divide(
         .uncompressed_bytes
         .unwrap_or(u64::MAX)
         .saturating_sub(header_bytes);
-    // The broker's compressor may be worse than sizegate's, so a part must fit however badly it compresses.
-    let max_bytes = stored_limit(batch, own).map_or(max_bytes, |(codec, limit)| {
+    // The broker's compressor may be worse than sizegate's, so a part must fit however badly it compresses. A batch that cannot
+    // be divided has no such choice, and the broker judges it as it would without sizegate.
+    let stored = stored_limit(batch, own)
+        .filter(|(codec, _)| !batch.is_sequenced() || *codec == Codec::None);
+    let max_bytes = stored.map_or(max_bytes, |(codec, limit)| {
         max_bytes.min(safe_alone_bytes(limit.value, codec))
     });
     // A part with all the records is known to be too large.
