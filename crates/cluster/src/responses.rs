@@ -92,6 +92,17 @@ pub(crate) struct MetadataTopic<'a> {
 impl<'a> MetadataTopic<'a> {
     /// Returns each partition with the id of its leader, which is negative if there is none.
     pub(crate) fn leaders(&self) -> impl Iterator<Item = (i32, i32)> + use<'a> {
+        self.each_partition()
+            .map(|partition| (partition.index, partition.leader_id))
+    }
+
+    /// Returns the number of replicas that every partition has. One that is being reassigned has more.
+    pub(crate) fn replication_factor(&self) -> Option<u64> {
+        let replicas = self.each_partition().map(|partition| partition.replicas);
+        replicas.min().filter(|count| *count > 0)
+    }
+
+    fn each_partition(&self) -> impl Iterator<Item = MetadataPartition> + use<'a> {
         let (mut r, version) = (Reader::new(self.partition_bytes), self.version);
         // The partitions have already been validated.
         (0..self.partitions).map_while(move |_| read_partition(&mut r, version).ok())
@@ -247,21 +258,34 @@ fn read_topic<'a>(r: &mut Reader<'a>, version: i16) -> Result<MetadataTopic<'a>,
     })
 }
 
-/// Parses a partition and returns its index and the id of its leader.
-fn read_partition(r: &mut Reader<'_>, version: i16) -> Result<(i32, i32), Malformed> {
+struct MetadataPartition {
+    index: i32,
+    leader_id: i32,
+    replicas: u64,
+}
+
+fn read_partition(r: &mut Reader<'_>, version: i16) -> Result<MetadataPartition, Malformed> {
     let flexible = version >= METADATA_FLEXIBLE;
     r.int16("error_code")?;
-    let partition = (r.int32("partition_index")?, r.int32("leader_id")?);
+    let (index, leader_id) = (r.int32("partition_index")?, r.int32("leader_id")?);
     if version >= 7 {
         r.int32("leader_epoch")?;
     }
-    let offline = (version >= 5).then_some("offline_replicas");
-    for replicas in ["replica_nodes", "isr_nodes"].into_iter().chain(offline) {
-        let count = r.count(flexible, replicas)?.unwrap_or(0);
-        r.take(count.saturating_mul(4), replicas)?;
+    let mut count_nodes = |field| {
+        let count = r.count(flexible, field)?.unwrap_or(0);
+        r.take(count.saturating_mul(4), field).map(|_| count as u64)
+    };
+    let replicas = count_nodes("replica_nodes")?;
+    count_nodes("isr_nodes")?;
+    if version >= 5 {
+        count_nodes("offline_replicas")?;
     }
     skip_tags(r, flexible, "partition")?;
-    Ok(partition)
+    Ok(MetadataPartition {
+        index,
+        leader_id,
+        replicas,
+    })
 }
 
 fn skip_tags(r: &mut Reader<'_>, flexible: bool, field: &'static str) -> Result<(), Malformed> {

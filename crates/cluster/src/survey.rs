@@ -4,6 +4,7 @@
 //! Invariants: requests are paged. Anything that could not be read is reported, with the ACL to grant if a permission
 //! is missing, and is never mistaken for a default.
 
+mod replication;
 mod settings;
 
 use std::collections::{HashMap, HashSet};
@@ -33,7 +34,7 @@ use crate::control_plane::ControlPlane;
 use crate::describe::TOPICS_PER_REQUEST;
 use crate::handle::Cluster;
 use crate::link::Link;
-use crate::responses::failure_name;
+use crate::responses::{Metadata, failure_name};
 use crate::timeouts::{OPEN_TIMEOUT, REQUEST_TIMEOUT};
 use crate::topic::Topic;
 
@@ -220,6 +221,18 @@ async fn all(link: &mut Link, facts: &mut ClusterFacts) -> Result<Nodes, CallErr
     Ok(metadata.nodes())
 }
 
+/// Requests the metadata of these topics, without creating them.
+async fn metadata_of(link: &mut Link, names: &[String]) -> Result<Metadata, CallError> {
+    let topics = names.iter().map(|name| {
+        let name = TopicName(StrBytes::from_string(name.clone()));
+        MetadataRequestTopic::default().with_name(Some(name))
+    });
+    let request = MetadataRequest::default()
+        .with_topics(Some(topics.collect()))
+        .with_allow_auto_topic_creation(false);
+    link.metadata(&request, deadline_in(REQUEST_TIMEOUT)).await
+}
+
 /// Adds these topics to `facts` as existing, absent or hidden, and returns the brokers.
 async fn add_named_topics(
     link: &mut Link,
@@ -234,16 +247,7 @@ async fn add_named_topics(
         .chunks(TOPICS_PER_REQUEST)
         .chain(names.is_empty().then_some(names))
     {
-        let topics = page.iter().map(|name| {
-            let name = TopicName(StrBytes::from_string(name.clone()));
-            MetadataRequestTopic::default().with_name(Some(name))
-        });
-        let request = MetadataRequest::default()
-            .with_topics(Some(topics.collect()))
-            .with_allow_auto_topic_creation(false);
-        let metadata = link
-            .metadata(&request, deadline_in(REQUEST_TIMEOUT))
-            .await?;
+        let metadata = metadata_of(link, page).await?;
         nodes = metadata.nodes();
         metadata.for_each_topic(|entry| {
             let name = entry.name.unwrap_or_default();

@@ -31,6 +31,7 @@ use std::sync::Arc;
 
 pub use acknowledged::{Acknowledged, acknowledge};
 pub use commands::{AclResource, Commands};
+pub use divert::Replication;
 pub use facts::{
     BrokerFacts, Cleanup, ClusterFacts, MaxRecordAge, Setting, SettingSource, Synonym, TopicFacts,
     TopicRetention, UnreadFact,
@@ -131,6 +132,7 @@ pub struct Comparison<'a> {
     pub facts: &'a ClusterFacts,
     commands: Commands,
     by_name: HashMap<&'a str, &'a TopicFacts>,
+    replication: HashMap<String, Replication>,
 }
 
 impl<'a> Comparison<'a> {
@@ -147,6 +149,7 @@ impl<'a> Comparison<'a> {
             policy: related.unwrap_or(policy),
             facts,
             commands: Commands::new(config),
+            replication: HashMap::new(),
             by_name: facts
                 .topics
                 .iter()

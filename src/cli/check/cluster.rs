@@ -25,6 +25,9 @@ pub(super) fn run(config: &Config, fail_on: FailOn, output: Format) -> ExitCode 
         let survey = cluster.survey(TopicSelection::All(&names), commands).await;
         let facts = survey.map_err(|error| error.to_string())?;
         let comparison = Comparison::new(config, &facts)?;
+        let replication = cluster.replication(&comparison.diverting_topics()).await;
+        let comparison =
+            comparison.with_replication(replication.map_err(|error| error.to_string())?);
         let mut access = cluster.survey_access().await;
         // Otherwise the survey has already connected as clients do.
         if config.control_plane_tls.is_some() || config.control_plane() != config.cluster {

@@ -1,5 +1,6 @@
 //! Checks that the side topics of `action: divert` can take the records that are meant for them.
 
+mod replicas;
 mod retention;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -7,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use sizegate_protocol::text::grouped;
 use sizegate_protocol::vocabulary::trailer::MAX_TRAILER_BYTES;
 
+pub use self::replicas::Replication;
 use super::access::AccessFacts;
 use super::brokers::REQUEST_OVERHEAD_BYTES;
 use super::{
@@ -40,7 +42,7 @@ impl Comparison<'_> {
     }
 
     /// States the largest record that can be diverted, once for each limit that existing side topics have. Also names the
-    /// topics that get no placeholder for lack of a permission.
+    /// topics that get no placeholder for lack of a permission, and the side topics that can lose or block records.
     pub fn side_topic_notes(&self) -> Vec<String> {
         let mut by_limit: BTreeMap<u64, Vec<String>> = BTreeMap::new();
         for side in self.side_topics() {
@@ -67,8 +69,24 @@ impl Comparison<'_> {
                 topic.name
             )
         });
-        by_limit.into_iter().map(note).chain(unread).collect()
+        let notes = by_limit.into_iter().map(note).chain(unread);
+        notes.chain(settings_advice(self)).collect()
     }
+}
+
+/// Advises the settings that existing side topics lack. Each kind of advice appears once.
+fn settings_advice(comparison: &Comparison<'_>) -> impl Iterator<Item = String> {
+    let mut by_wording = BTreeMap::<_, Fix>::new();
+    for (side, origins) in origins_by_side_topic(comparison) {
+        let timestamps = retention::advice(comparison, &side, &origins);
+        for fix in timestamps
+            .into_iter()
+            .chain(replicas::advice(comparison, &side, &origins))
+        {
+            by_wording.entry(fix.wording()).or_default().merge(fix);
+        }
+    }
+    by_wording.into_values().map(|fix| fix.to_string())
 }
 
 /// Returns whether a topic's rule for any client has a placeholder.
@@ -120,12 +138,16 @@ fn create(
         settings.push((SEGMENT_BYTES, limit_bytes.to_string()));
     }
     settings.extend(retention::for_new_topic(origins));
+    let replication = replicas::needed(comparison, origins);
+    let min_in_sync = replication.and_then(|needed| needed.min_in_sync);
+    settings.extend(min_in_sync.map(|count| (replicas::MIN_IN_SYNC_REPLICAS, count.to_string())));
+    let factor = replication.map(|needed| format!(" --replication-factor {}", needed.factor));
     let settings: Vec<_> = settings
         .iter()
         .map(|(key, value)| (*key, value.as_str()))
         .collect();
     Fix::command(side, |side| {
-        comparison.commands().create_topic(side, &settings)
+        comparison.commands().create_topic(side, &settings) + factor.as_deref().unwrap_or_default()
     })
 }
 

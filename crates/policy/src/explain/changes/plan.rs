@@ -97,16 +97,14 @@ impl Plan {
                     format!("{key}={bytes}"),
                 )
             }
+            // Only that command reads the replication and the retention that a side topic must have.
             Target::NewTopic(topic) => {
-                let paste = commands
-                    .create_topic(topic, &[(TopicKey::Message.label(), &bytes.to_string())]);
-                Change::new(
-                    Step::Members,
-                    "topic",
-                    Some(topic),
-                    "Create the side topic:",
-                    paste,
-                )
+                let text = format!(
+                    "Create the side topic {topic}, with LogAppendTime, the replicas of its origins, and a max.message.bytes \
+                     of at least {bytes}. This prints the command:"
+                );
+                let paste = format!("sizegate check --cluster{}", commands.sizegate_arguments());
+                Change::new(Step::Members, "topic", Some(topic), &text, paste)
             }
             Target::Topic(topic, _) => topic_change(topic, values, question, commands),
             Target::Writer(main) => return writer_changes(main, *bytes, values),

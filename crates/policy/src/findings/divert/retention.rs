@@ -27,17 +27,30 @@ fn uses_append_time(topic: &TopicFacts) -> Option<bool> {
     Some(topic.kept.uses_append_time.as_ref()?.value())
 }
 
-/// Returns the settings that give a new side topic the retention of its origins.
+/// Returns the settings with which a new side topic keeps each copy for the retention of its origins, however old its timestamp is.
 pub(super) fn for_new_topic(origins: &[&TopicFacts]) -> Vec<(&'static str, String)> {
     let retention = longest(origins).and_then(|origin| origin.kept.retention_ms.as_ref());
     let mut settings = Vec::from_iter(retention.map(|ms| (RETENTION_MS, ms.value().to_string())));
-    if origins
-        .iter()
-        .any(|origin| uses_append_time(origin) == Some(true))
-    {
-        settings.push((TIMESTAMP_TYPE, "LogAppendTime".to_owned()));
-    }
+    settings.push((TIMESTAMP_TYPE, "LogAppendTime".to_owned()));
     settings
+}
+
+/// Advises `LogAppendTime` for a side topic, unless [`too_short`] reports it.
+pub(super) fn advice(
+    comparison: &Comparison<'_>,
+    side: &str,
+    origins: &[&TopicFacts],
+) -> Option<Fix> {
+    let facts = comparison.topic(side)?;
+    let is_reported = facts.kept.time_limit() != Some(MaxRecordAge::ForEver)
+        && (origins.iter()).any(|origin| uses_append_time(origin) == Some(true));
+    (!uses_append_time(facts)? && !is_reported).then(|| {
+        let change = format!("--add-config {TIMESTAMP_TYPE}=LogAppendTime");
+        Fix::command(side, |side| comparison.commands().alter_topic(side, &change)).introduced_by(
+            "A side topic without LogAppendTime can delete a record with an old timestamp at once, and redrive may withhold \
+             such a record as uncertain. Run: ",
+        )
+    })
 }
 
 /// Reports a side topic that deletes copies early.
