@@ -159,7 +159,7 @@ pub struct Rule {
     /// The claim-check settings. Present exactly when the action is [`Action::Offload`] or [`Action::Redeem`].
     pub offload: Option<Offload>,
     /// The name of the side topic, in which `{topic}` stands for the record's topic. Present exactly when the action is
-    /// [`Action::Divert`].
+    /// [`Action::Divert`], or is [`Action::Observe`] with a `divert` section.
     pub side_topic: Option<String>,
     /// The value of the record that takes a diverted record's position. Without it, that record is removed.
     pub placeholder: Option<String>,

@@ -97,7 +97,9 @@ impl Library {
             Self::OtelCollector => "Lower the exporter's producer.max_message_bytes",
             Self::KafkaPython => "Lower the producer's batch_size",
             Self::Aiokafka => "Lower the producer's max_batch_size",
-            Self::FranzGo => "Lower the producer's ProducerBatchMaxBytes",
+            Self::FranzGo => {
+                "Lower the producer's ProducerBatchMaxBytes for this topic (ProducerBatchMaxBytesFn)"
+            }
             Self::Sarama => "Set the producer's Flush.MaxMessages",
             Self::KafkaGo => "Lower the writer's BatchBytes",
         }
@@ -111,7 +113,26 @@ impl Library {
             Self::KafkaPython => "Lower the producer's max_request_size or batch_size",
             Self::Aiokafka => "Lower the producer's max_request_size or max_batch_size",
             Self::Sarama => "Lower the producer's MaxMessageBytes or Flush.MaxMessages",
+            Self::FranzGo => "Lower the producer's ProducerBatchMaxBytes",
             _ => self.fewer_records(),
+        }
+    }
+
+    /// Returns advice for a batch of small records that exceeds the limit of an offloaded topic, if the setting that allows a large
+    /// record also sizes the library's batches. Lowering that setting would end the offloading.
+    pub const fn keep_large_records(self) -> Option<&'static str> {
+        match self {
+            Self::FranzGo => Some(
+                "ProducerBatchMaxBytes also sizes the batches. Raise it only for this topic, with ProducerBatchMaxBytesFn, \
+                 and give the topic's max.message.bytes the same value.",
+            ),
+            Self::OtelCollector => Some(
+                "producer.max_message_bytes also sizes the batches, so give the topic's max.message.bytes the same value.",
+            ),
+            Self::Sarama => Some(
+                "Producer.MaxMessageBytes also sizes the batches. Keep it, and set Producer.Flush.MaxMessages to 500 or less.",
+            ),
+            _ => None,
         }
     }
 

@@ -1,7 +1,7 @@
 //! Compares a topic's settings with each other and with sizegate's limits.
 
 use sizegate_protocol::text::grouped;
-use sizegate_protocol::vocabulary::{BATCHING_BYTES, Codec, Gate, LIMITS, LimitSource};
+use sizegate_protocol::vocabulary::{Action, BATCHING_BYTES, Codec, Gate, LIMITS, LimitSource};
 
 use super::brokers::REQUEST_OVERHEAD_BYTES;
 use super::{
@@ -22,8 +22,12 @@ const COMPRESS_FIRST: &str =
 pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Occurrence>) {
     let side_topics = comparison.side_topics();
     for topic in &comparison.facts.topics {
-        // A side topic needs its high limit.
-        if !side_topics.iter().any(|side| **side == *topic.name) {
+        // A side topic needs its high limit. So does an offloaded topic, whose franz-go producers build batches as large as their
+        // largest record.
+        let mut rules = comparison.policy.rules_for_some_clients(&topic.name);
+        let is_offloaded = comparison.policy.for_topic(&topic.name).offload.is_some()
+            || rules.any(|rule| rule.action == Action::Offload);
+        if !is_offloaded && !side_topics.iter().any(|side| **side == *topic.name) {
             override_above_broker(comparison, topic, found);
         }
         segment_below_limit(comparison, topic, found);

@@ -44,7 +44,7 @@ pub struct TopicPolicy {
     pub(super) inside_limits: Vec<Limit>,
     /// The configured limits of the `batch` and `uncompressed` gates that apply to a batch of several records.
     pub(crate) totals: Vec<Limit>,
-    /// The topic that receives oversized records. Present if, and only if, the rule's action is [`Action::Divert`] and the
+    /// The topic that receives oversized records. Present if, and only if, the rule has a side topic and the
     /// topic is not exempt. If [`TopicPolicy::action`] is `observe`, nothing is diverted.
     pub side_topic: Option<Arc<str>>,
     /// The value of the record that takes a diverted record's position. It applies only with a side topic.

@@ -267,7 +267,7 @@ fn cases() -> Vec<Case> {
             triage: [Change, Fine, Fine, Fine, Look],
             words: &[
                 "The request included a message",
-                "kgo.ProducerBatchMaxBytes(134217728)",
+                "{ return 134217728 }; return 1000012 }),",
             ],
         },
         Case {

@@ -234,7 +234,15 @@ impl Draft<'_> {
     /// Gives a setting its new value, and raises the settings that bound it.
     fn set(&mut self, target: Target, value: u64) {
         match &target {
-            Target::Producer => self.question.max_request_size = Some(value),
+            Target::Producer => {
+                self.question.max_request_size = Some(value);
+                // franz-go fills its batches up to that limit, and only diverting without sequence numbers divides them.
+                let case = self.original;
+                let is_divided = case.policy.side_topic.is_some() && !case.is_idempotent();
+                if case.question.profile().is_franz() && !is_divided {
+                    self.raise_topic(&case.question.topic, value);
+                }
+            }
             Target::Buffer => self.question.buffer_memory = Some(value),
             Target::Frame => {
                 self.config.listener.frame_bytes = u32::try_from(value).unwrap_or(u32::MAX);

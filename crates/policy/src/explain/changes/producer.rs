@@ -11,6 +11,11 @@ const GO_REQUEST_BYTES: u64 = 100 << 20;
 /// The room for the other partitions of a request or a response.
 const OTHER_PARTITIONS_BYTES: u64 = 1 << 20;
 
+/// franz-go's limit for one topic. `$D` stands for its default, and `$T` for the topic.
+const FRANZ_TOPIC_LIMIT: &str = "kgo.ProducerBatchMaxBytesFn(func(topic string) int32 { if topic == $T { return $B }; return $D }),";
+/// The number of records of 2 kB that fit into Kafka's default limit, as sarama's `Flush.MaxMessages`.
+const SARAMA_BATCH_RECORDS: u64 = 500;
+
 fn filled(template: &str, bytes: Option<u64>) -> Option<String> {
     Some(template.replace("$B", &bytes?.to_string())).filter(|line| !line.is_empty())
 }
@@ -29,18 +34,31 @@ impl Plan {
         let batch_bytes = batch_bytes
             .and_then(|bytes| bytes.saturating_mul(100).checked_div(profile.batch_percent));
         // franz-go does not start if its limit for a batch exceeds that for a request.
-        let is_franz = matches!(
-            profile.library,
-            Some(Library::FranzGo | Library::OtelCollector)
-        );
+        let is_franz = profile.is_franz();
         let bounded_batch_bytes = smaller_request_bytes
             .filter(|_| is_franz)
             .map(|bytes| bytes.min(profile.default_bytes));
+        let raised_bytes =
+            limit_bytes.filter(|_| profile.batch != profile.limit || records.is_none());
+        // The setting that allows a large record also sizes these clients' batches, including those of their other topics.
+        let is_sarama = profile.library == Some(Library::Sarama) && profile.place.is_empty();
+        let bounds_records = is_sarama && raised_bytes.is_some() && records.is_none();
+        let limit = match profile.library {
+            Some(Library::FranzGo) => {
+                let topic = Some(&*question.topic).filter(|topic| !topic.is_empty());
+                FRANZ_TOPIC_LIMIT
+                    .replace("$D", &profile.default_bytes.to_string())
+                    .replace("$T", &format!("{:?}", topic.unwrap_or("TOPIC")))
+            }
+            _ => profile.limit.to_owned(),
+        };
         let settings = [
-            filled(
-                profile.limit,
-                limit_bytes.filter(|_| profile.batch != profile.limit || records.is_none()),
-            ),
+            filled(&limit, raised_bytes),
+            bounds_records.then(|| {
+                profile
+                    .batch
+                    .replace("$R", &SARAMA_BATCH_RECORDS.to_string())
+            }),
             filled(profile.buffer, self.values.get(&Target::Buffer).copied()),
             filled(
                 &profile
@@ -83,6 +101,12 @@ impl Plan {
             _ => format!("Set this in {}:", profile.place),
         });
         let caveats = [
+            (is_franz && raised_bytes.is_some())
+                .then_some("This limit also sizes the batches of small records, so the topic's max.message.bytes must be as large."),
+            bounds_records.then_some(
+                "MaxMessageBytes also sizes the batches of every topic, so Flush.MaxMessages must keep them within 1 MB: lower \
+                 it if ordinary records average more than 2 kB.",
+            ),
             (batch_bytes.is_some() && profile.batch_percent > 100)
                 .then_some("A chunk grows when it is encoded, so lower this value further if the output stalls."),
             (batch_bytes.is_some() && !profile.batch.is_empty() && profile.batch == profile.limit)

@@ -31,6 +31,16 @@ pub(in crate::explain) struct Profile {
     pub fetch: &'static str,
 }
 
+impl Profile {
+    /// Returns whether the client is franz-go or is built on it.
+    pub(in crate::explain) const fn is_franz(&self) -> bool {
+        matches!(
+            self.library,
+            Some(Library::FranzGo | Library::OtelCollector)
+        )
+    }
+}
+
 /// Returns the name of the setting in a template.
 pub(in crate::explain) fn name_in(template: &str) -> Option<&str> {
     let words = template.split_once('$')?.0;

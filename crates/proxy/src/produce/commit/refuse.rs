@@ -11,7 +11,7 @@ use sizegate_policy::{
 use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::error_code::{INVALID_RECORD, NOT_ENOUGH_REPLICAS};
 use sizegate_protocol::inspect::{ContentLimits, InspectOptions, Inspection, inspect, key_of};
-use sizegate_protocol::vocabulary::{Action, ErrorCode, Gate, RecordKey};
+use sizegate_protocol::vocabulary::{Action, ErrorCode, Gate, LimitSource, RecordKey};
 use sizegate_protocol::wire::produce_response::PartitionResult;
 use sizegate_store::Failure;
 use sizegate_ticket::{FailureClass, TICKET_HEADER, TicketVerifyError};
@@ -261,7 +261,7 @@ impl Evaluator {
             _ => {
                 let shared = &self.shared;
                 let remedy = self
-                    .offload_remedy(measured, &violation)
+                    .offload_remedy(measured, &violation, client)
                     .filter(|_| enforcement == Enforcement::Refused);
                 return shared.refusal(
                     (topic, remedy),
@@ -294,7 +294,12 @@ impl Evaluator {
     }
 
     /// Returns the remedy for a batch that its rule would offload, if the reason why that did not help is known.
-    fn offload_remedy(&self, measured: &Measured, violation: &Violation) -> Option<String> {
+    fn offload_remedy(
+        &self,
+        measured: &Measured,
+        violation: &Violation,
+        client: &ClientInfo,
+    ) -> Option<String> {
         measured.topic.policy.offload.as_ref()?;
         if matches!(
             measured.attempt.as_deref(),
@@ -303,6 +308,12 @@ impl Evaluator {
             return Some(too_large_to_offload(
                 self.shared.claims.as_ref()?.max_offloaded_bytes(),
             ));
+        }
+        let limit = &violation.limit;
+        let is_topics_own = limit.gate == Gate::Batch
+            && matches!(limit.source, LimitSource::Topic | LimitSource::Broker);
+        if is_topics_own && violation.record.is_none() && measured.facts.records > 1 {
+            return client.library()?.keep_large_records().map(str::to_owned);
         }
         let record = violation.record.or(measured
             .facts

@@ -262,7 +262,7 @@ fn a_rule_without_the_key_names_it_and_every_prediction_agrees_with_the_proxy() 
     .text
     .unwrap();
     assert!(
-        text.contains("set divert.placeholder in the rule, but consumers must tolerate"),
+        text.contains("set divert.placeholder, but only for text, or for JSON whose"),
         "{text}"
     );
     let observing = Sizegate::start(kafka(), &format!("mode: observe\n{}", rule("{}")));
