@@ -17,7 +17,7 @@ use sizegate_protocol::wire::splice::Piece;
 use uuid::Uuid;
 
 pub(crate) use self::close::Close;
-pub(crate) use self::context::{Acks, Context, Login, LoginCheck};
+pub(crate) use self::context::{ClientKind, Context, Login, LoginCheck};
 pub(crate) use self::probe::{Denials, Orphans, Probe};
 use crate::budget::Lease;
 

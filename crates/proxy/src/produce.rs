@@ -44,3 +44,4 @@ pub(crate) use self::response::{ForwardedProduce, StoredTally};
 #[cfg(feature = "fuzzing")]
 pub use self::rewrite::fuzzing;
 pub(crate) use self::workspace::{rewriting_bytes, workspace_bytes};
+pub(crate) use state::Acks;

@@ -6,6 +6,8 @@
 //! A request can be parsed in three ways: [`ProduceLayout::read`] for a complete frame, [`ProduceLayout::read_ahead`] for an
 //! incomplete one, and [`ProduceLayout::read_same_shape`] for one that repeats the previous request's header.
 
+#![expect(clippy::disallowed_fields, reason = "this module parses `acks`")]
+
 mod partial;
 mod shape;
 mod split;

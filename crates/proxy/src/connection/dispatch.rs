@@ -322,9 +322,8 @@ impl Handlers {
                 self.end_response(expected, ctx);
                 self.produce.unless_merging(response, expected.api_version)
             }
-            Awaited::PartsStart { wants_response } => {
-                self.produce
-                    .start_merging(expected.correlation_id, wants_response);
+            Awaited::PartsStart { acks } => {
+                self.produce.start_merging(expected.correlation_id, acks);
                 None
             }
             _ => self.produce.finish_merging(expected.api_version),

@@ -18,7 +18,7 @@ use crate::configs::ForwardedConfigs;
 use crate::fetch::ForwardedFetch;
 use crate::handshake::sasl::{SaslIdentity, TOKEN_HEAD};
 use crate::pipeline::{Orphans, Probe};
-use crate::produce::{ForwardedProduce, StoredTally};
+use crate::produce::{Acks, ForwardedProduce, StoredTally};
 
 /// The number of requests in flight at which the client is no longer read. A broker handles one request at a time, so more
 /// than a few do not help. The limit keeps a flood of tiny requests from growing the queue.
@@ -88,7 +88,7 @@ pub(super) enum Awaited {
     Reply(Bytes),
     /// The start of the responses to the parts of a split Produce request. The broker sends nothing for it.
     PartsStart {
-        wants_response: bool,
+        acks: Acks,
     },
     /// Their end, at which the client gets one response if it wants one.
     PartsEnd,

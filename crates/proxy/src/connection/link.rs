@@ -10,7 +10,7 @@ use super::timers::Timers;
 use super::upstream::Upstream;
 use super::write_queue::WriteQueue;
 use crate::clock;
-use crate::pipeline::{Acks, Close, Context};
+use crate::pipeline::{ClientKind, Close, Context};
 
 /// Whether the client has given up its connection. An orderly close looks like a half-close until a response causes a reset.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -48,10 +48,10 @@ impl Link {
     /// Returns the state of the client's connection. It counts as open while it may hold requests with `acks=0`, which are
     /// delivered in any case. `has_input` tells whether bytes have been read and not processed.
     pub(super) fn client_state(&self, has_input: bool) -> ClientState {
-        let may_hold_records = match self.ctx.acks {
-            Acks::Unknown => has_input || self.client.unread_bytes() > 0,
-            Acks::Awaited => false,
-            Acks::Unawaited => true,
+        let may_hold_records = match self.ctx.client_kind {
+            ClientKind::Unknown => has_input || self.client.unread_bytes() > 0,
+            ClientKind::Waiting => false,
+            ClientKind::NotWaiting => true,
         };
         if may_hold_records {
             ClientState::Open

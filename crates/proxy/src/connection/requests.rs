@@ -34,7 +34,7 @@ use super::splice::{self, MIN_REQUEST_SPLICE_BYTES};
 use super::timers::CHECK_INTERVAL;
 use crate::budget::{Account, Lease};
 use crate::cpu::Turns;
-use crate::pipeline::{Acks, Close, Flow, Login, LoginCheck, Request};
+use crate::pipeline::{ClientKind, Close, Flow, Login, LoginCheck, Request};
 use crate::produce::{OversizedFrame, ProduceFlow};
 
 /// The amount of unsent responses at which the client is no longer read.
@@ -213,7 +213,7 @@ impl Requests {
     /// Ends the connection at once if its socket has failed, unless requests with `acks=0` must still reach the broker.
     #[cold]
     fn on_read_error(&mut self, close: Close, link: &mut Link) -> Result<(), Close> {
-        if matches!(close, Close::Downstream(_)) && link.ctx.acks != Acks::Unawaited {
+        if matches!(close, Close::Downstream(_)) && link.ctx.client_kind != ClientKind::NotWaiting {
             return Err(close);
         }
         self.stop(close, link);
@@ -419,7 +419,7 @@ impl Requests {
             return Ok(has_started);
         }
         if handler.rules_out_producer() {
-            link.ctx.acks.note(true);
+            link.ctx.client_kind.note(true);
         }
         let frame_bytes = head.frame_bytes();
         match plan {

@@ -27,7 +27,7 @@ use crate::advertised::{PortWatch, Route};
 use crate::budget::Account;
 use crate::client::ClientInfo;
 use crate::handshake::login;
-use crate::pipeline::{Acks, Close, Context, Flow};
+use crate::pipeline::{ClientKind, Close, Context, Flow};
 use crate::shared::Shared;
 
 /// A client connection that is being served.
@@ -60,7 +60,7 @@ impl Session {
         }
         let close = poll_fn(|cx| session.poll(cx)).await;
         let close = session.refine_close(close);
-        let awaits_responses = session.link.ctx.acks != Acks::Unawaited;
+        let awaits_responses = session.link.ctx.client_kind != ClientKind::NotWaiting;
         let linger = match session.requests.repeatable_time() {
             Some(time) if awaits_responses => REPEATABLE_TIMEOUT.saturating_sub(time),
             _ => closing::LINGER,
@@ -191,7 +191,7 @@ impl Session {
 
     /// Returns whether closing now could cost the client more than repeating a request.
     fn is_needed(&self) -> bool {
-        self.link.ctx.acks == Acks::Unawaited
+        self.link.ctx.client_kind == ClientKind::NotWaiting
             || self.requests.is_inside_frame()
             || self.requests.is_waiting()
             || self.link.handlers.produce.has_queued()

@@ -23,28 +23,28 @@ pub(crate) struct Context {
     pub cpu: CpuShare,
     pub login: Login,
     pub login_check: LoginCheck,
-    pub acks: Acks,
+    pub client_kind: ClientKind,
     /// Keeps the connection counted under its client software until it is dropped.
     pub software_gauge: Option<ClientConnection>,
 }
 
 /// Whether the client waits for a response to each request, and so sends unanswered requests again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Acks {
+pub(crate) enum ClientKind {
     /// The client has sent only requests that a producer with `acks=0` sends too.
     Unknown,
-    Awaited,
+    Waiting,
     /// At least one request had `acks=0`.
-    Unawaited,
+    NotWaiting,
 }
 
-impl Acks {
+impl ClientKind {
     /// Records a request that shows the kind of client.
     #[inline]
-    pub(crate) const fn note(&mut self, wants_response: bool) {
-        *self = match (*self, wants_response) {
-            (Self::Unknown | Self::Awaited, true) => Self::Awaited,
-            (Self::Unawaited, _) | (_, false) => Self::Unawaited,
+    pub(crate) const fn note(&mut self, client_waits: bool) {
+        *self = match (*self, client_waits) {
+            (Self::Unknown | Self::Waiting, true) => Self::Waiting,
+            (Self::NotWaiting, _) | (_, false) => Self::NotWaiting,
         };
     }
 }
@@ -89,7 +89,7 @@ impl Context {
             topics: TopicCache::new(node_id),
             login: Login::Unknown,
             login_check: LoginCheck::Pending,
-            acks: Acks::Unknown,
+            client_kind: ClientKind::Unknown,
             software_gauge: None,
         }
     }

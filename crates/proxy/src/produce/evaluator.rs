@@ -8,7 +8,7 @@ use sizegate_policy::{LingerDetector, LoopDetector, Policy};
 use sizegate_protocol::inspect::BatchMaxima;
 use sizegate_protocol::wire::produce::ProduceLayout;
 
-use super::state::{Duplicates, Evaluated, FailedBatches};
+use super::state::{Acks, Duplicates, Evaluated, FailedBatches};
 use crate::pipeline::Context;
 use crate::shared::Shared;
 use crate::topics::TopicHandle;
@@ -39,8 +39,8 @@ pub(crate) struct Evaluator {
     pub(super) failed: FailedBatches,
     /// The sizes of the request's only batch, if the caller has measured it. Only a dry run sets this.
     pub(super) measures: Option<BatchMaxima>,
-    /// The requests are the parts of one with `acks=0`, although they have `acks=1`.
-    pub(super) has_unawaited_parts: bool,
+    /// The acknowledgement of the split request whose parts are being read.
+    split: Option<Acks>,
 }
 
 impl Evaluator {
@@ -58,18 +58,19 @@ impl Evaluator {
             ticket_topics: Vec::new(),
             failed: FailedBatches::default(),
             measures: None,
-            has_unawaited_parts: false,
+            split: None,
         }
     }
 
-    /// Returns the layout of the request last evaluated.
-    pub(crate) const fn layout(&self) -> &ProduceLayout {
-        &self.layout
+    /// Returns the acknowledgement of the request last evaluated.
+    #[inline]
+    pub(super) const fn acks(&self) -> Acks {
+        Acks::of(&self.layout, self.split)
     }
 
-    /// Returns whether the client has sent the request last evaluated with `acks=0`.
-    pub(super) const fn is_unawaited(&self) -> bool {
-        self.layout.acks == 0 || self.has_unawaited_parts
+    /// Sets whether the next requests are the parts of a split one.
+    pub(super) const fn set_split(&mut self, split: Option<Acks>) {
+        self.split = split;
     }
 
     /// Returns the `client_id` of the request last evaluated.

@@ -26,7 +26,7 @@ use super::oversized::{OversizedFrame, refuse_oversized};
 use super::permissions::Permissions;
 use super::queue::Queue;
 use super::response::{ForwardedProduce, MergedResponse, Reply};
-use super::state::{PendingProduce, Phase, Progress, Unbuffered};
+use super::state::{Acks, PendingProduce, Phase, Progress, Unbuffered};
 use super::steps::start_step;
 use crate::budget::Budget;
 use crate::clock;
@@ -48,9 +48,8 @@ pub(crate) struct ProduceHandler {
     throttle_ms: i32,
     /// The end of the last throttle time, until which the broker does not read this connection.
     throttled_until: Option<Instant>,
-    /// The responses to the parts of a split request, and whether its client wants the result.
-    merged: Option<Box<MergedResponse>>,
-    is_merged_wanted: bool,
+    /// The responses to the parts of a split request, and the acknowledgement of those parts.
+    merged: Option<(Box<MergedResponse>, Acks)>,
     has_logged_split: bool,
     /// Whether a part of a request with `acks=0` has failed for a reason other than a limit.
     has_failed_part: bool,
@@ -73,7 +72,6 @@ impl ProduceHandler {
             queue: Queue::default(),
             permissions: Permissions::default(),
             untimed_requests: 0,
-            is_merged_wanted: false,
             throttle_ms: 0,
             throttled_until: None,
             merged: None,
@@ -140,11 +138,11 @@ impl ProduceHandler {
     ) {
         ctx.count_unnamed_software();
         let arrival = self.arrival(request.started, ctx, out);
-        let wants_response = request.verdict.wants_response;
+        let broker_responds = request.verdict.broker_responds;
         let sent = self
             .evaluator
             .commit_streamed(*request.verdict, &ctx.client, &arrival);
-        if wants_response {
+        if broker_responds {
             out.expect(&request.head, ctx.now, Some(ForwardedProduce::whole(sent)));
         }
         self.release(ctx);
@@ -213,7 +211,7 @@ impl ProduceHandler {
             }
         }
         let refused = refuse_oversized(&ctx.shared, &ctx.client, &head, is_forwarded, contents);
-        ctx.acks.note(refused.is_some());
+        ctx.client_kind.note(refused.is_some());
         match refused {
             None => {}
             Some(_) if is_forwarded => {
@@ -313,7 +311,7 @@ impl ProduceHandler {
                 phase => break phase,
             }
         };
-        ctx.acks.note(self.evaluator.layout().acks != 0);
+        ctx.client_kind.note(self.evaluator.acks().client_waits());
         let waits = !matches!(phase, Phase::Ready) || !self.queue.is_empty();
         if waits && pending.policy.is_none() {
             pending.policy = Some(Arc::clone(policy));
@@ -370,7 +368,7 @@ impl ProduceHandler {
             .commit(&mut head, &frame, &mut progress, ctx, &arrival);
         // Later parts wait for responses, and later requests wait for those parts.
         if let Some(reply) = &mut verdict.reply
-            && self.evaluator.layout().acks != 0
+            && self.evaluator.acks().broker_responds()
             && reply.rewritten.iter().any(|batch| !batch.later.is_empty())
         {
             reply.lease = Some(std::mem::take(&mut lease));

@@ -171,7 +171,8 @@ impl Rewriter {
         let offload = batch.topic.policy.offload.as_ref();
         let on_failure = offload.map(|offload| offload.on_store_failure);
         // With `acks=0`, the client cannot be told to retry.
-        let may_inline = on_failure == Some(StoreFailureAction::InlineIfFits) || batch.is_unawaited;
+        let may_inline =
+            on_failure == Some(StoreFailureAction::InlineIfFits) || !batch.acks.client_waits();
         let attempt = match obstacle {
             Obstacle::Over(refusal) => return *refusal,
             Obstacle::Divert(error) => return over(batch, Attempt::NotDiverted(error)),

@@ -1,5 +1,6 @@
 //! The data that passes between the stages of the Produce pipeline. Nothing here does I/O.
 
+mod acks;
 mod duplicates;
 mod failed_batches;
 mod outcome;
@@ -21,3 +22,4 @@ pub(crate) use self::rewrite::{
     Attempt, DivertError, Diverted, Moved, OffloadError, Offloaded, Part, Rewrite, RewriteKind,
     ToRewrite,
 };
+pub(crate) use acks::Acks;

@@ -22,7 +22,7 @@ use std::path::PathBuf;
 use super::clients::{Client, READERS, WRITERS, Writer};
 use super::{DIVERTING, LEARNED, LIMITS, PLACEHOLDER, REPLACING, SIDE};
 
-/// Faults may interrupt this share of the records with `acks=0` that are sent before them.
+/// Kills and pauses may interrupt this share of the records with `acks=0` that are sent before them.
 const MAX_INTERRUPTED_PERCENT: u64 = 5;
 
 /// The files and limit changes of a run.
@@ -31,8 +31,10 @@ pub struct Evidence {
     pub dir: PathBuf,
     /// The history of the rules' limit, and of the learned limit.
     pub windows: [Vec<Window>; 2],
-    /// The periods in which the cluster had recovered from one fault, and the next had not begun.
+    /// The periods in which the cluster had recovered from one fault, and the next had not begun. A change of a limit is no fault.
     pub healthy: Vec<Range<u64>>,
+    /// The times at which a proxy began to drain. Each is the end of a healthy period.
+    pub drains: Vec<u64>,
 }
 
 impl Evidence {
@@ -42,6 +44,11 @@ impl Evidence {
             .iter()
             .position(|period| period.contains(&fate.sent) && period.contains(&fate.done))
     }
+
+    fn ends_with_drain(&self, period: usize) -> bool {
+        self.drains.contains(&self.healthy[period].end)
+    }
+
     fn lines(&self, name: &str) -> impl Iterator<Item = String> {
         let file = std::fs::File::open(self.dir.join(name)).unwrap();
         BufReader::new(file).lines().map(Result::unwrap)
@@ -286,6 +293,9 @@ fn check_writer(
             match (period, fate.bytes <= limit, places.is_empty()) {
                 (Some(period), true, true) if is_overtaken(period) => {
                     complain("lost without a fault")
+                }
+                (Some(period), true, true) if evidence.ends_with_drain(period) => {
+                    complain("written before a drain and lost")
                 }
                 (Some(_), true, true) => count("interrupted by a fault"),
                 (Some(_), true, false) => count("stored without a fault"),

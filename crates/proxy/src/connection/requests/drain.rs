@@ -11,7 +11,7 @@ use super::Requests;
 use crate::budget::UNRESERVED_BYTES;
 use crate::clock;
 use crate::connection::link::Link;
-use crate::pipeline::{Acks, Close};
+use crate::pipeline::{ClientKind, Close};
 
 /// The most that is read beyond the bytes that had arrived. It is twice Linux's largest default send buffer (`tcp_wmem`).
 const READ_AHEAD_BYTES: usize = 8 * 1024 * 1024;
@@ -61,8 +61,8 @@ impl Requests {
     /// Makes a check of a drain. `is_needed` tells whether the client waits for something that it cannot repeat.
     pub(in crate::connection) fn check_drain(&mut self, link: &Link, is_needed: bool) {
         // Without a Produce request so far, no bytes can be held back for a slow broker.
-        let is_starved =
-            self.is_reading(link) || (link.ctx.acks == Acks::Unknown && !self.is_inside_frame());
+        let is_starved = self.is_reading(link)
+            || (link.ctx.client_kind == ClientKind::Unknown && !self.is_inside_frame());
         let Some(drain) = &mut self.drain else {
             return;
         };
@@ -83,7 +83,8 @@ impl Requests {
     /// Returns whether the next request may not start, because of a drain or of a failure that only a close can report.
     #[inline]
     pub(super) fn is_finished(&self, link: &Link) -> bool {
-        let is_drained = |drain: &Drain| drain.is_over || link.ctx.acks == Acks::Awaited;
+        let is_drained =
+            |drain: &Drain| drain.is_over || link.ctx.client_kind == ClientKind::Waiting;
         (self.drain.as_ref().is_some_and(is_drained) || link.handlers.produce.has_failed_part())
             && self.input.splitting.is_none()
     }

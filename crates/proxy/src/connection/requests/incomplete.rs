@@ -83,7 +83,7 @@ impl Requests {
         let can_splice = link.can_splice() && self.input.splitting.is_none();
         self.input.expected_bytes = 0;
         self.input.should_peek = can_splice;
-        link.ctx.acks.note(request.verdict.wants_response);
+        link.ctx.client_kind.note(request.verdict.broker_responds);
         self.state = State::Passing {
             frame: Passed::Streamed(request),
             remaining_bytes,
@@ -116,7 +116,7 @@ impl Requests {
         let start = (handler == Handler::Produce).then(|| RequestStart::read(input, &head));
         let start = start.flatten();
         if let Some(start) = &start {
-            link.ctx.acks.note(start.wants_response);
+            link.ctx.client_kind.note(start.wants_response);
         }
         if let Some(lease) = shared.budget.try_reserve_ordinary(purpose, frame_bytes) {
             self.start_buffering(frame_bytes, started, early, lease, link);

@@ -16,6 +16,7 @@ use crate::connection::in_flight::Awaited;
 use crate::connection::link::Link;
 use crate::pipeline::{Close, Context, Flow, Request};
 use crate::pool::to_usize;
+use crate::produce::Acks;
 use crate::produce::rewriting_bytes;
 
 /// Returns whether a Produce request needs [`Requests::start_too_large`].
@@ -66,12 +67,12 @@ impl Requests {
         } else {
             shared.metrics.split_request("memory_limit");
         }
-        let wants_response = start.wants_response;
-        link.ctx.acks.note(wants_response);
+        let acks = Acks::of_parts(start.wants_response);
+        link.ctx.client_kind.note(acks.client_waits());
         link.out
-            .expect(&head, link.ctx.now, Awaited::PartsStart { wants_response });
+            .expect(&head, link.ctx.now, Awaited::PartsStart { acks });
         self.input.splitting = Some(Splitting::new(head, &start, input, to_usize(limit_bytes)));
-        link.handlers.produce.set_unawaited_parts(!wants_response);
+        link.handlers.produce.set_split(Some(acks));
         self.input.bytes.clear();
         (self.input.is_exhausted, self.state) = (false, State::default());
         Some(true)
@@ -92,7 +93,7 @@ impl Requests {
             .expect(&splitting.head, link.ctx.now, Awaited::PartsEnd);
         self.input.allocated_bytes = splitting.received.capacity();
         self.input.bytes = splitting.received;
-        link.handlers.produce.set_unawaited_parts(false);
+        link.handlers.produce.set_split(None);
     }
 
     /// Submits the batch header of a request that is too large to buffer.

@@ -36,10 +36,10 @@ impl Evaluator {
             header,
             ..
         } = measured;
-        if !self.is_unawaited() && is_retriable(error_code) {
+        if self.acks().client_waits() && is_retriable(error_code) {
             return (refusal, 0);
         }
-        let may_split = !self.is_unawaited() && error_code == MESSAGE_TOO_LARGE;
+        let may_split = self.acks().client_waits() && error_code == MESSAGE_TOO_LARGE;
         let violation = &refusal.violation;
         // An idempotent kafka-python 3 splits the batch, but delivers only the records before the oversized one.
         let is_split = may_split && client.splits_refused_batches(false);
@@ -104,7 +104,7 @@ impl Evaluator {
         };
         let is_final = error_code != MESSAGE_TOO_LARGE || is_record_at_fault(violation, facts);
         let stop = describe_stop(enforcement, measured, client)
-            .filter(|_| (is_final || !is_split) && !self.is_unawaited());
+            .filter(|_| (is_final || !is_split) && self.acks().client_waits());
         (
             refusal
                 .with_note(

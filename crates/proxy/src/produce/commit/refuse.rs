@@ -230,10 +230,10 @@ impl Evaluator {
                 PartitionResult::refused(partition, INVALID_RECORD, text, flagged)
             }
             OffloadError::Failed(failure) => {
-                let outcome = if self.is_unawaited() {
-                    "dropped: acks=0 has no response"
-                } else {
+                let outcome = if self.acks().client_waits() {
                     "refused with NOT_ENOUGH_REPLICAS (19)"
+                } else {
+                    "dropped: acks=0 has no response"
                 };
                 log.log_failure(&topic.name, outcome, failure.log_fields());
                 let text = format!(

@@ -185,8 +185,9 @@ impl Evaluator {
             head.request_bytes = u32::try_from(request_bytes).unwrap_or(u32::MAX);
         }
         if let FrameLimit::Bytes(limit_bytes) = progress.frame_limit {
+            let acks = self.acks();
             let reason = apply_frame_limit(
-                &self.layout,
+                (&self.layout, acks),
                 &mut self.evaluated,
                 request_bytes,
                 limit_bytes,

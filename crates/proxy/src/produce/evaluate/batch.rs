@@ -27,7 +27,7 @@ use crate::budget::NoMemory;
 use crate::cpu::{MAX_INLINE_BYTES, expected_batch_bytes};
 use crate::produce::inspect::{Contents, DeferredDecode, InspectScope};
 use crate::produce::sampling::wants_sample;
-use crate::produce::state::{Measured, Outcome, Progress, ToRewrite};
+use crate::produce::state::{Acks, Measured, Outcome, Progress, ToRewrite};
 use crate::topics::{Learned, TopicHandle};
 
 /// Before this version, the broker checks the codec before it checks sizes.
@@ -55,6 +55,7 @@ pub(crate) const NO_MEMORY: Outcome = Outcome::Error(
 pub(super) struct BatchEvaluator<'a> {
     frame: &'a [u8],
     layout: &'a ProduceLayout,
+    acks: Acks,
     inspector: Inspector<'a>,
     /// The learned limit of the current topic, whose partitions are consecutive.
     learned: Option<(Arc<TopicHandle>, Learned)>,
@@ -70,13 +71,14 @@ impl<'a> BatchEvaluator<'a> {
     /// Starts the evaluation of one request with the results of its earlier steps.
     pub(super) fn new(
         frame: &'a [u8],
-        layout: &'a ProduceLayout,
+        (layout, acks): (&'a ProduceLayout, Acks),
         decode: Decode,
         progress: &'a Progress,
     ) -> Self {
         Self {
             frame,
             layout,
+            acks,
             inspector: Inspector::new(decode, progress),
             learned: None,
             by_rules_only: false,
@@ -448,7 +450,7 @@ impl<'a> BatchEvaluator<'a> {
         // A producer with `acks=0` cannot retry, so its batch is reported as one that could not be measured.
         if contents.error == Some(NoMemory::Unavailable)
             && topic.policy.action != Action::Observe
-            && self.layout.acks != 0
+            && self.acks.client_waits()
         {
             return NO_MEMORY;
         }

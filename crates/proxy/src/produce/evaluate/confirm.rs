@@ -82,8 +82,9 @@ impl Evaluator {
         indexes: &[usize],
         progress: &mut Progress,
     ) -> Option<Phase> {
-        let mut batches = BatchEvaluator::new(frame, &self.layout, self.decode, progress)
-            .with_measures(self.measures.as_ref());
+        let mut batches =
+            BatchEvaluator::new(frame, (&self.layout, self.acks()), self.decode, progress)
+                .with_measures(self.measures.as_ref());
         batches.use_rules_only();
         for index in indexes {
             let Some(evaluated) = self.evaluated.get_mut(*index) else {

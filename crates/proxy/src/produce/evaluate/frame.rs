@@ -11,7 +11,7 @@ use sizegate_protocol::error_code::NOT_ENOUGH_REPLICAS;
 use sizegate_protocol::vocabulary::{Gate, LimitSource};
 use sizegate_protocol::wire::produce::ProduceLayout;
 
-use crate::produce::state::{Evaluated, Outcome};
+use crate::produce::state::{Acks, Evaluated, Outcome};
 
 const NOT_SPLIT: Outcome = Outcome::Error(
     NOT_ENOUGH_REPLICAS,
@@ -21,7 +21,7 @@ const NOT_SPLIT: Outcome = Outcome::Error(
 /// Refuses the batches that the other gates let through, if the request is still too large for the broker. Returns
 /// the label under which the request is counted.
 pub(crate) fn apply_frame_limit(
-    layout: &ProduceLayout,
+    (layout, acks): (&ProduceLayout, Acks),
     outcomes: &mut [Evaluated],
     request_bytes: u64,
     limit_bytes: u64,
@@ -50,7 +50,7 @@ pub(crate) fn apply_frame_limit(
         } else {
             reason = reason.or(Some("observed"));
         }
-        let can_retry = over.is_refused() && layout.partitions.len() > 1 && layout.acks != 0;
+        let can_retry = over.is_refused() && layout.partitions.len() > 1 && acks.client_waits();
         evaluated.outcome = if can_retry { NOT_SPLIT } else { over };
     }
     reason

@@ -13,7 +13,7 @@ use super::confirm::NO_RECORDS;
 use super::ticket_header::apply_verifications;
 use crate::pipeline::Context;
 use crate::produce::evaluator::{Evaluator, records_of};
-use crate::produce::state::{Evaluated, Outcome, Phase, Progress, Resolution};
+use crate::produce::state::{Acks, Evaluated, Outcome, Phase, Progress, Resolution};
 use crate::topics::Resolved;
 
 /// The maximum number of unknown topics that are looked up for one request. The rest are treated as not found.
@@ -41,8 +41,13 @@ impl Evaluator {
         let mut unknown_names: Option<BTreeSet<Arc<str>>> = None;
         let may_look_up =
             progress.resolution != Resolution::Complete && self.shared.cluster.is_reached();
-        let mut batches = BatchEvaluator::new(frame, &self.layout, policy.decode(), progress)
-            .with_measures(self.measures.as_ref());
+        let mut batches = BatchEvaluator::new(
+            frame,
+            (&self.layout, self.acks()),
+            policy.decode(),
+            progress,
+        )
+        .with_measures(self.measures.as_ref());
         if self.layout.has_many_tags {
             batches.use_rules_only();
         }
@@ -151,7 +156,7 @@ impl Evaluator {
                 Outcome::Pass
             }
             // The broker refuses any other `acks` before it checks sizes.
-            _ if !matches!(self.layout.acks, -1..=1) => batches.leave_to_broker(records),
+            _ if self.acks() == Acks::Invalid => batches.leave_to_broker(records),
             Resolved::Topic(handle) => batches.evaluate(handle, partition_entry, records),
             // This error is retriable, and the broker returns the same for an id that it does not know.
             Resolved::UnknownId(_)

@@ -82,7 +82,7 @@ impl Evaluator {
                     .min(measured.facts.wire_bytes.saturating_add(growth_bytes)),
                 node_id: self.node_id,
                 decode: self.decode,
-                is_unawaited: self.is_unawaited(),
+                acks: self.acks(),
                 timeout_ms: layout.timeout_ms,
             })
         };
@@ -111,7 +111,8 @@ pub(crate) fn judge(
     (layout.version, layout.is_transactional) = (FIRST_FLEXIBLE_VERSION, true);
     loop {
         let mut batches =
-            BatchEvaluator::new(records, &layout, batch.decode, &progress).in_place_of(batch);
+            BatchEvaluator::new(records, (&layout, batch.acks), batch.decode, &progress)
+                .in_place_of(batch);
         let outcome = match limits {
             Limits::Enforced => batches.evaluate_under(&batch.topic, 0, 0..records.len()),
             Limits::Reported => batches.evaluate(&batch.topic, 0, 0..records.len()),

@@ -21,6 +21,7 @@ use smallvec::SmallVec;
 
 use crate::client::ClientInfo;
 use crate::pipeline::Context;
+use crate::produce::Acks;
 use crate::produce::commit::may_linger;
 use crate::produce::evaluate::{FIRST_BATCH_VERSION, is_checked_for_size};
 use crate::produce::evaluator::Evaluator;
@@ -46,7 +47,7 @@ pub(crate) enum HeaderVerdict {
 #[derive(Debug)]
 pub(crate) struct AcceptedRequest {
     /// The client expects a response.
-    pub wants_response: bool,
+    pub broker_responds: bool,
     request_bytes: u64,
     /// The batches. There are none if the request passes unmeasured.
     parts: SmallVec<[(Measured, i32); 1]>,
@@ -93,7 +94,7 @@ impl Evaluator {
             return HeaderVerdict::Sample;
         }
         HeaderVerdict::Accept(Box::new(AcceptedRequest {
-            wants_response: self.layout.acks != 0,
+            broker_responds: self.acks().broker_responds(),
             request_bytes: head.request_bytes.into(),
             parts,
         }))
@@ -118,7 +119,7 @@ impl Evaluator {
             && only_topic(input, head, start, ctx).is_none_or(|topic| topic.verifies_tickets);
         (may_pass && !may_verify_tickets).then(|| {
             Box::new(AcceptedRequest {
-                wants_response: start.wants_response,
+                broker_responds: start.wants_response,
                 request_bytes,
                 parts: SmallVec::new(),
             })
@@ -131,9 +132,7 @@ impl Evaluator {
         input: &[u8],
         topics: &mut TopicCache,
     ) -> Option<SmallVec<[(Measured, i32); 1]>> {
-        if !matches!(self.layout.acks, -1..=1)
-            || !self.duplicates.is_unique(input, &self.layout).ok()?
-        {
+        if self.acks() == Acks::Invalid || !self.duplicates.is_unique(input, &self.layout).ok()? {
             return None;
         }
         let mut parts = SmallVec::with_capacity(self.layout.partitions.len());

@@ -46,7 +46,7 @@ impl Evaluator {
             self.count(&mut measured, request.records, arrival.ended);
             self.count_near(&measured, request_bytes);
             let sent = SentBatches::of(measured.sent(request.partition));
-            if self.layout.acks != 0 {
+            if self.acks().broker_responds() {
                 expect(&request.head, sent);
                 arrival.in_flight.increment();
             }

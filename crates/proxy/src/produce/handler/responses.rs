@@ -9,6 +9,7 @@ use sizegate_protocol::wire::produce_response::{self, ProduceResponse};
 
 use super::{ProduceFlow, ProduceHandler};
 use crate::pipeline::{Close, Context, Flow, Outbox};
+use crate::produce::Acks;
 use crate::produce::commit::{Forward, Verdict};
 use crate::produce::permissions::confirm_stored;
 use crate::produce::response::{Explainer, ForwardedProduce, Reply, is_refusal};
@@ -41,9 +42,10 @@ impl ProduceHandler {
             Forward::Spliced(pieces) => out.send_pieces(&frame, pieces),
             Forward::Nothing => {}
         }
-        self.has_failed_part |= has_unreported_error && self.evaluator.has_unawaited_parts;
+        let acks = self.evaluator.acks();
+        self.has_failed_part |= has_unreported_error && acks == Acks::NoneInParts;
         match reply {
-            mut reply if self.evaluator.layout().acks == 0 => {
+            mut reply if !acks.broker_responds() => {
                 while let Some((request, _sent)) =
                     reply.as_mut().and_then(|reply| reply.next_request())
                 {
@@ -91,7 +93,7 @@ impl ProduceHandler {
         };
         explainer.explain_broker_refusals(&mut response, version, sent)?;
         response.rewrite_addresses(&ctx.shared.advertised)?;
-        if self.is_merging() && !self.is_merged_wanted {
+        if matches!(self.merged, Some((_, Acks::NoneInParts))) {
             let mut results = response.topics.iter().flat_map(|topic| &topic.partitions);
             self.has_failed_part |=
                 results.any(|result| result.error_code != 0 && !is_refusal(result.error_code));

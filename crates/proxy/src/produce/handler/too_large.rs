@@ -6,6 +6,7 @@ use sizegate_protocol::wire::produce_response::ProduceResponse;
 
 use super::{ProduceFlow, ProduceHandler};
 use crate::pipeline::{Context, Outbox, Request};
+use crate::produce::Acks;
 use crate::produce::commit::{Forward, Verdict};
 use crate::produce::response::{ForwardedProduce, MergedResponse};
 use crate::produce::state::Unbuffered;
@@ -77,9 +78,9 @@ impl ProduceHandler {
         }
     }
 
-    /// Sets whether the next requests are the parts of one with `acks=0`.
-    pub(crate) const fn set_unawaited_parts(&mut self, has_unawaited_parts: bool) {
-        self.evaluator.has_unawaited_parts = has_unawaited_parts;
+    /// Sets whether the next requests are the parts of a split one.
+    pub(crate) const fn set_split(&mut self, split: Option<Acks>) {
+        self.evaluator.set_split(split);
     }
 
     /// Returns whether the connection must end after the current request, because a part with `acks=0` has failed.
@@ -88,13 +89,12 @@ impl ProduceHandler {
     }
 
     /// Starts collecting the responses to the parts of a request.
-    pub(crate) fn start_merging(&mut self, correlation_id: i32, wants_response: bool) {
+    pub(crate) fn start_merging(&mut self, correlation_id: i32, acks: Acks) {
         debug_assert!(
             self.merged.is_none(),
             "the parts of two requests do not interleave"
         );
-        self.merged = Some(Box::new(MergedResponse::new(correlation_id)));
-        self.is_merged_wanted = wants_response;
+        self.merged = Some((Box::new(MergedResponse::new(correlation_id)), acks));
     }
 
     pub(crate) const fn is_merging(&self) -> bool {
@@ -103,7 +103,7 @@ impl ProduceHandler {
 
     /// Returns a response for the client, or keeps it if it answers a part.
     pub(crate) fn unless_merging(&mut self, frame: Bytes, version: i16) -> Option<Bytes> {
-        let Some(merged) = &mut self.merged else {
+        let Some((merged, _)) = &mut self.merged else {
             return Some(frame);
         };
         // sizegate has written or parsed the frame, so this cannot fail.
@@ -113,7 +113,7 @@ impl ProduceHandler {
 
     /// Returns the one response to all parts, if the client wants one.
     pub(crate) fn finish_merging(&mut self, version: i16) -> Option<Bytes> {
-        let merged = self.merged.take().filter(|_| self.is_merged_wanted)?;
+        let (merged, _) = self.merged.take().filter(|(_, acks)| acks.client_waits())?;
         Some(merged.response.encode(version).into())
     }
 }

@@ -9,6 +9,7 @@ use sizegate_policy::{BatchFacts, PLACEHOLDER_CONDITION, TopicPolicy, Violation}
 use sizegate_store::{Failure, NewObject};
 use sizegate_ticket::TicketVerifyError;
 
+use super::acks::Acks;
 use super::outcome::Measured;
 use crate::topics::{Learned, TopicHandle};
 
@@ -30,8 +31,7 @@ pub(crate) struct ToRewrite {
     /// The broker of the client's connection. It answers the lookups, because any other one may be down.
     pub node_id: Option<i32>,
     pub decode: Decode,
-    /// The client has sent the batch with `acks=0`.
-    pub is_unawaited: bool,
+    pub acks: Acks,
     pub timeout_ms: i32,
 }
 

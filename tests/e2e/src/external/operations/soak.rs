@@ -69,6 +69,8 @@ struct World {
     windows: [Mutex<Vec<Window>>; 2],
     /// The periods without a fault.
     healthy: Mutex<Vec<std::ops::Range<u64>>>,
+    /// The times at which a proxy began to drain.
+    drains: Mutex<Vec<u64>>,
     is_over: AtomicBool,
     counts: Counts,
 }
@@ -195,6 +197,7 @@ impl World {
             duration,
             windows: [first(), first()],
             healthy: Mutex::default(),
+            drains: Mutex::default(),
             is_over: AtomicBool::new(false),
             counts: Counts::default(),
             kafka,
@@ -213,6 +216,7 @@ impl World {
         Evidence {
             dir: self.dir.clone(),
             healthy: lock(&self.healthy).clone(),
+            drains: lock(&self.drains).clone(),
             windows: self.windows.each_ref().map(|windows| lock(windows).clone()),
         }
     }

@@ -66,6 +66,7 @@ impl Run {
             dir: self.dir.path().to_path_buf(),
             windows: [vec![window], vec![window]],
             healthy: vec![0..50, 100..200],
+            drains: vec![50],
         })
     }
 }
@@ -85,6 +86,9 @@ fn the_oracle_accepts_a_correct_run_and_detects_each_kind_of_violation() {
         }),
         ("lost without a fault", |run| {
             run.change("java-without-acks", |text| text + "2 100 0 105 105 -1 ok\n")
+        }),
+        ("written before a drain and lost", |run| {
+            run.change("java-without-acks", |text| text + "2 100 0 49 49 -1 ok\n")
         }),
         ("1 records were lost just before a fault", |run| {
             run.change("java-without-acks", |text| text + "2 100 0 150 150 -1 ok\n")

@@ -37,11 +37,17 @@ impl World {
     /// Injects one fault at a time, and lets the cluster recover before the next.
     pub(super) fn inject_faults(&self, random: &mut Random) {
         let mut topics: Vec<Topic> = Vec::new();
+        let mut recovered = None;
         while !self.is_over() {
             let node = 1 + random.below(BROKERS as u64) as i32;
             let short = random.below(5_000);
             let long = 500 + random.below(11_500);
-            match random.below(10) {
+            let (fault, started) = (random.below(10), now_ms());
+            // A change of a limit must cost no record, so the healthy period continues through it.
+            if fault < 8 {
+                lock(&self.healthy).extend(recovered.take().map(|since| since..started));
+            }
+            match fault {
                 0 | 1 => {
                     self.kafka.kill(node);
                     add(&self.counts.brokers_killed);
@@ -55,7 +61,10 @@ impl World {
                     self.kafka.resume(node);
                 }
                 4 => self.restart_a_proxy("KILL", short, &self.counts.proxies_killed),
-                5 => self.restart_a_proxy("TERM", short, &self.counts.proxies_ended),
+                5 => {
+                    lock(&self.drains).push(started);
+                    self.restart_a_proxy("TERM", short, &self.counts.proxies_ended);
+                }
                 6 | 7 => {
                     let proxy = &self.proxies[random.below(2) as usize];
                     lock(proxy).process().signal("STOP");
@@ -70,10 +79,10 @@ impl World {
             self.pause(3_000);
             (1..=BROKERS).for_each(|node| self.wait_until_in_sync(node));
             self.rotate_topics(&mut topics);
-            let recovered = now_ms();
+            recovered.get_or_insert_with(now_ms);
             self.pause(2_500 + random.below(4_000));
-            lock(&self.healthy).push(recovered..now_ms());
         }
+        lock(&self.healthy).extend(recovered.map(|since| since..now_ms()));
     }
 
     /// Restarts the first proxy. The second runs for the whole test.
