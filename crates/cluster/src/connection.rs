@@ -178,6 +178,10 @@ impl Connection {
         Ok(())
     }
 
+    pub(crate) const fn versions(&self) -> &responses::Versions {
+        &self.versions
+    }
+
     /// Returns whether the broker supports this version of an API.
     pub(crate) fn supports(&self, api: ApiKey, version: i16) -> bool {
         let range = self.versions.get(&(api as i16));

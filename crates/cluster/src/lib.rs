@@ -48,6 +48,7 @@ mod link;
 mod live_brokers;
 mod lookup;
 mod lookup_queue;
+mod newer_apis;
 mod node;
 mod poll;
 mod probe;

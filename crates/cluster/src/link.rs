@@ -87,6 +87,11 @@ impl Link {
         &self.connection.peer
     }
 
+    /// Returns the versions that the broker offers.
+    pub(crate) const fn versions(&self) -> &crate::responses::Versions {
+        self.connection.versions()
+    }
+
     /// Returns whether the broker supports this version of an API.
     pub(crate) fn supports(&self, api: ApiKey, version: i16) -> bool {
         self.connection.supports(api, version)

@@ -53,6 +53,12 @@ pub(super) fn run(config: &Config, fail_on: FailOn, output: Format) -> ExitCode 
         advice.extend(tickets.notes);
         advice.extend(comparison.side_topic_notes());
         advice.extend(
+            cluster
+                .version_advice()
+                .await
+                .map_err(|error| error.to_string())?,
+        );
+        advice.extend(
             facts
                 .omitted
                 .iter()

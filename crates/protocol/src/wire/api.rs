@@ -48,16 +48,18 @@ pub const SHARE_ACKNOWLEDGE: i16 = 79;
 pub const STREAMS_GROUP_HEARTBEAT: i16 = 88;
 
 /// The maximum version of each API whose request sizegate parses or whose response it rewrites. The ApiVersions
-/// response is clamped to these versions, because a response that cannot be rewritten would let the client bypass the
-/// proxy. All other APIs are forwarded in any version.
+/// response is clamped to these versions, because a message that sizegate cannot read would let the client bypass the
+/// proxy or a rule. All other APIs are forwarded in any version.
 ///
 /// Source: the message definitions of Apache Kafka 4.4.0.
-const MAX_VERSIONS: [(i16, i16); 12] = [
+const MAX_VERSIONS: [(i16, i16); 14] = [
     (PRODUCE, 13),
     (FETCH, 18),
     (METADATA, 13),
     (FIND_COORDINATOR, 6),
+    (SASL_HANDSHAKE, 1),
     (API_VERSIONS, 5),
+    (SASL_AUTHENTICATE, super::sasl::MAX_AUTHENTICATE_VERSION),
     (CREATE_TOPICS, 7),
     (ALTER_CONFIGS, 2),
     (INCREMENTAL_ALTER_CONFIGS, 1),
@@ -74,6 +76,16 @@ pub fn highest_version(api_key: i16) -> Option<i16> {
         .iter()
         .find(|(key, _)| *key == api_key)
         .map(|(_, version)| *version)
+}
+
+/// The highest API key of Apache Kafka 4.4.0.
+const LAST_KNOWN_KEY: i16 = 94;
+/// The start of the keys that vendors use for their own APIs: AutoMQ from 501, and Confluent from 10000.
+const FIRST_VENDOR_KEY: i16 = 500;
+
+/// Returns whether an API belongs to a later Kafka release. It might carry addresses or records that sizegate must handle.
+pub const fn is_newer_key(api_key: i16) -> bool {
+    LAST_KNOWN_KEY < api_key && api_key < FIRST_VENDOR_KEY
 }
 
 /// The size of a request frame up to and including its correlation id.

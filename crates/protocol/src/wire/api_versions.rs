@@ -20,9 +20,6 @@ pub struct ClientSoftware {
     pub version: String,
 }
 
-/// The highest API key of Apache Kafka 4.4.0. A later API might carry addresses or records that sizegate must handle.
-const LAST_KNOWN_API_KEY: i16 = 94;
-
 /// The length at which names and versions are truncated, because they become metric labels and log fields.
 const MAX_NAME_CHARS: usize = 64;
 
@@ -79,7 +76,7 @@ pub fn clamp_and_find_unknown(frame: &mut [u8], version: i16) -> Result<Option<i
     let flexible = version >= 3 && error_code != UNSUPPORTED_VERSION;
     for _ in 0..r.count(flexible, "api_keys")?.unwrap_or(0) {
         let api_key = r.int16("api_key")?;
-        unknown = unknown.or((api_key > LAST_KNOWN_API_KEY).then_some(api_key));
+        unknown = unknown.or(api::is_newer_key(api_key).then_some(api_key));
         r.int16("min_version")?;
         let at = r.position();
         let max_version = r.int16("max_version")?;

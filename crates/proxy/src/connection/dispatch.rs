@@ -388,9 +388,16 @@ mod tests {
             let sets_configs =
                 ConfigApi::of(key, 0).is_some() || key == api::STREAMS_GROUP_HEARTBEAT;
             assert_eq!(handler == Handler::Configs, sets_configs, "{key}");
-            if api::highest_version(key).is_some() {
-                assert_ne!(handler, Handler::Passthrough, "{key}");
-            }
+        }
+    }
+
+    #[test]
+    fn exactly_the_apis_on_which_a_verdict_or_an_address_depends_are_capped() {
+        for key in i16::MIN..=i16::MAX {
+            // A consumer's position only feeds the metrics.
+            let may_be_unread =
+                matches!(Handler::of(key), Handler::Position | Handler::Passthrough);
+            assert_eq!(api::highest_version(key).is_none(), may_be_unread, "{key}");
         }
     }
 }

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use sizegate_protocol::wire::api::{FrameHead, PREFIX_BYTES};
-use sizegate_protocol::wire::sasl::{AuthenticateResponse, MAX_AUTHENTICATE_VERSION, Mechanism};
+use sizegate_protocol::wire::sasl::{AuthenticateResponse, Mechanism};
 use sizegate_protocol::wire::{Malformed, api, sasl};
 
 use self::host_bound::{HostBound, HostBoundLogin};
@@ -85,12 +85,8 @@ pub(crate) enum SaslIdentity {
 }
 
 /// Returns whether this version of SaslHandshake or SaslAuthenticate is parsed.
-pub(crate) const fn is_parsed(head: &FrameHead) -> bool {
-    let max_version = match head.api_key {
-        api::SASL_HANDSHAKE => 1,
-        _ => MAX_AUTHENTICATE_VERSION,
-    };
-    head.api_version >= 0 && head.api_version <= max_version
+pub(crate) fn is_parsed(head: &FrameHead) -> bool {
+    api::highest_version(head.api_key).is_some_and(|max| (0..=max).contains(&head.api_version))
 }
 
 impl SaslHandler {
