@@ -72,6 +72,12 @@ pub fn breaches(
         let bound = bound_of(governed, key)?;
         let (values, is_inherited) = match value_after_change(change, key, known) {
             ValueAfterChange::Kept => return None,
+            // Tools such as Terraform send every override again with each change.
+            ValueAfterChange::Set(value)
+                if known.is_some_and(|known| known.has_override(key, &value)) =>
+            {
+                return None;
+            }
             ValueAfterChange::Set(value) => (vec![value], false),
             ValueAfterChange::Inherited(values) => (values, true),
         };

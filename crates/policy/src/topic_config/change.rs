@@ -127,6 +127,11 @@ impl KnownConfigs {
     fn of(&self, key: GovernedKey) -> Option<&KnownValue> {
         self.held.get(key as usize)
     }
+
+    /// Returns whether `value` is the override in force.
+    pub(super) fn has_override(&self, key: GovernedKey, value: &ConfigValue) -> bool {
+        (self.of(key)).is_some_and(|held| held.is_override && held.now.as_ref() == Some(value))
+    }
 }
 
 /// The value of a config after a change.

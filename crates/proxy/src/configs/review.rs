@@ -97,10 +97,9 @@ impl<'a> Review<'a> {
                 && (change.manner != ConfigRequestKind::Change || !change.ops.is_empty());
             may_open
                 || self.rules(change).into_iter().any(|(_, governed)| {
-                    let has_breach = || !topic_config::breaches(change, governed, None).is_empty();
-                    // A topic that already exists gets TOPIC_ALREADY_EXISTS instead of a refusal, so look it up.
+                    // A breach is refused only if the value changes, and a topic that exists gets TOPIC_ALREADY_EXISTS instead.
                     topic_config::needs_cluster_configs(change, governed)
-                        || (change.manner == ConfigRequestKind::Create && has_breach())
+                        || !topic_config::breaches(change, governed, None).is_empty()
                 })
         };
         let needed = self.request.entries().any(|(index, change)| {
