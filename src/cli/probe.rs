@@ -5,6 +5,7 @@
 
 mod ladder;
 mod target;
+mod trust;
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -68,7 +69,8 @@ pub struct ProbeArgs {
     /// Address of the running proxy; defaults to listener.bind
     #[arg(long, value_name = "HOST:PORT")]
     pub through: Option<String>,
-    /// CA certificate that verifies the proxy if listener.tls is set; defaults to the system trust store
+    /// CA certificate that verifies the proxy if listener.tls is set; defaults to cluster.tls.ca_file, and then to the system
+    /// trust store
     #[arg(long, value_name = "FILE")]
     pub ca_file: Option<PathBuf>,
     /// Output format
@@ -84,7 +86,7 @@ pub fn run(args: ProbeArgs) -> ExitCode {
         Err(errors) => return fail_on_config_errors(is_json, &errors),
     };
     let through = match through(&args, &config) {
-        Ok(through) => through,
+        Ok(through) => trust::with_default_ca(through, &config),
         Err(error) => return fail(is_json, USAGE, &error),
     };
     let direct = match Connector::for_control_plane(&config) {
@@ -108,7 +110,7 @@ pub fn run(args: ProbeArgs) -> ExitCode {
             }
             ExitCode::from(FINE)
         }
-        Err(error) => fail(is_json, FAILED, &error),
+        Err(error) => fail(is_json, FAILED, &trust::blame_proxy(&error, &through)),
     }
 }
 

@@ -241,8 +241,10 @@ impl World {
 
     fn start_writer(&self, n: usize, writer: &Writer, seed: u64) -> Running {
         let specials: Vec<String> = writer.specials.iter().map(usize::to_string).collect();
+        // Only the first proxy is drained, which is the hard case for a producer with `acks=0`.
+        let place = if writer.is_unawaited() { 0 } else { n };
         let mut program = self
-            .program(n, writer.name, writer.client)
+            .program(place, writer.name, writer.client)
             .arg("role", "produce")
             .arg("topic", writer.topic)
             .arg("partitions", PARTITIONS)
