@@ -27,9 +27,6 @@ const SUFFICIENT_OVERHEAD_BYTES: u64 = 256 * MIB;
 /// The smallest derived budget, which holds several requests of Kafka's default maximum size.
 const MIN_BUDGET_BYTES: u64 = 8 * MIB;
 
-/// Socket buffers are bounded by default if the limit is below this. From here on, it holds as many consumers with the kernel's
-/// buffers as a sidecar does with bounded ones.
-const MIN_UNBOUNDED_SOCKETS_BYTES: u64 = 768 * MIB;
 /// Below this limit, a few dozen of the kernel's buffers can fill it.
 const LOW_LIMIT_BYTES: u64 = 256 * MIB;
 /// The default bound, which is the most that Linux grants by default (`net.core.rmem_max`). With 128 KiB, a connection with a
@@ -42,6 +39,9 @@ const SIDECAR_BYTES: u64 = 128 * MIB;
 /// The memory of a backlogged connection besides its receive buffer: its send buffer, and the bytes in transit between the two.
 const BACKLOGGED_EXTRA_BYTES: u64 = 224 * 1024;
 
+/// The usual memory of a backlogged connection whose buffers the kernel sizes, as measured on Linux 6.1.
+const BACKLOGGED_SYSTEM_BYTES: u64 = 5 * MIB;
+
 /// The container's limit when the process started. The pools are not resized, so this is the one in effect.
 static CONTAINER_BYTES: LazyLock<Option<u64>> = LazyLock::new(cgroup::limit_bytes);
 
@@ -49,7 +49,7 @@ static CONTAINER_BYTES: LazyLock<Option<u64>> = LazyLock::new(cgroup::limit_byte
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum SocketBuffer {
-    /// Bounded if the memory limit is low.
+    /// Bounded if there is a memory limit.
     Auto,
     /// Sized by the kernel.
     System,
@@ -114,9 +114,7 @@ impl MemoryPlan {
         let mut plan = Self {
             pools: MemoryPools::without_limit(config.memory_budget_bytes, frame_bytes),
             socket_buffer_bytes: match config.socket_buffer {
-                SocketBuffer::Auto => (limit_bytes
-                    .filter(|bytes| *bytes < MIN_UNBOUNDED_SOCKETS_BYTES))
-                .map(|bytes| {
+                SocketBuffer::Auto => limit_bytes.map(|bytes| {
                     const SIDECAR_FREE_BYTES: u64 = SIDECAR_BYTES - PROGRAM_BYTES;
                     let free_bytes = bytes.saturating_sub(PROGRAM_BYTES);
                     let share_bytes =
@@ -169,14 +167,19 @@ impl MemoryPlan {
         plan
     }
 
-    /// Returns the number of consumer connections whose sockets fit into the limit, if both are bounded.
+    /// Returns the number of consumer connections whose sockets fit into the limit, if there is one. It is only an estimate
+    /// if the kernel sizes the buffers.
     pub fn max_consumers(&self) -> Option<u64> {
+        self.limit_bytes?;
         // Linux doubles the size of a receive buffer.
-        let buffer_bytes = self
-            .limit_bytes
-            .and(self.socket_buffer_bytes)?
-            .saturating_mul(2);
-        (self.pools.total_bytes()).checked_div(buffer_bytes.saturating_add(BACKLOGGED_EXTRA_BYTES))
+        let backlogged_bytes = self
+            .socket_buffer_bytes
+            .map_or(BACKLOGGED_SYSTEM_BYTES, |bytes| {
+                bytes
+                    .saturating_mul(2)
+                    .saturating_add(BACKLOGGED_EXTRA_BYTES)
+            });
+        self.pools.total_bytes().checked_div(backlogged_bytes)
     }
 
     /// Describes the limit and the budget in one line.
@@ -268,13 +271,13 @@ mod tests {
     }
 
     #[test]
-    fn socket_buffers_are_bounded_below_768_mib_unless_the_setting_overrides_that() {
+    fn socket_buffers_are_bounded_under_every_limit_unless_the_setting_overrides_that() {
         for (setting, limit_mib, expected) in [
             ("auto", Some(64), Some(90_112)),
             ("auto", Some(104), Some(159_744)),
             ("auto", Some(128), Some(212_992)),
-            ("auto", Some(767), Some(212_992)),
-            ("auto", Some(768), None),
+            ("auto", Some(768), Some(212_992)),
+            ("auto", Some(65_536), Some(212_992)),
             ("auto", None, None),
             ("system", Some(64), None),
             ("200KiB", None, Some(204_800)),
@@ -288,9 +291,9 @@ mod tests {
     }
 
     #[test]
-    fn below_768_mib_more_memory_never_serves_fewer_consumers() {
+    fn more_memory_never_serves_fewer_consumers() {
         for yaml in ["", CLAIM_CHECK] {
-            let limits_mib = (64..768)
+            let limits_mib = (64..1300)
                 .step_by(4)
                 .filter(|mib| yaml.is_empty() || *mib >= 128);
             let consumers = Vec::from_iter(

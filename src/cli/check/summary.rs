@@ -88,13 +88,16 @@ fn addresses(config: &Config) -> Vec<Vec<String>> {
     let tls = |present: bool| if present { " (TLS)" } else { "" };
     let memory = config.memory_plan();
     let mut ceilings = memory.pools.ceilings(config.listener.frame_bytes.into());
-    let consumers = memory
-        .max_consumers()
-        .filter(|count| *count < config.listener.max_connections as u64);
-    ceilings
-        .extend(consumers.map(|count| {
-            format!("holds the sockets of {count} consumers; more can get it killed")
-        }));
+    let about = memory.socket_buffer_bytes.map_or("about ", |_| "");
+    ceilings.extend(memory.max_consumers().map(|count| {
+        let is_guarded = count >= config.listener.max_connections as u64;
+        let beyond = if is_guarded {
+            ""
+        } else {
+            "; more can get it killed"
+        };
+        format!("holds the sockets of {about}{count} consumers{beyond}")
+    }));
     let ceilings = ceilings.iter().map(|ceiling| row(["", ceiling]));
     [
         row([

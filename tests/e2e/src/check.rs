@@ -129,3 +129,24 @@ fn socket_buffers_that_are_unbounded_or_capped_by_the_kernel_cause_a_warning() {
         assert_eq!(warnings(setting), "[]");
     }
 }
+
+#[test]
+fn the_number_of_consumers_is_printed_for_every_limit_and_estimated_for_the_kernels_buffers() {
+    let stated = |memory: &str| {
+        let yaml =
+            format!("cluster: {{bootstrap_servers: ['localhost:9092']}}\nmemory: {{{memory}}}");
+        let out = sizegate_test_support::command::sizegate(&["check"], &yaml).out;
+        let out = Vec::from_iter(out.split_whitespace()).join(" ");
+        let (_, rest) = out.split_once("holds the sockets of ")?;
+        Some(rest.split_once(" consumers")?.0.to_owned())
+    };
+    for limit in ["768MiB", "1280MiB", "64GiB"] {
+        let count: u64 = stated(&format!("limit: {limit}")).unwrap().parse().unwrap();
+        assert!(count >= 900, "{limit}: {count}");
+    }
+    // Two hundred stopped consumers exceed this limit.
+    let estimate = stated("limit: 768MiB, socket_buffer: system").unwrap();
+    let count: u64 = estimate.strip_prefix("about ").unwrap().parse().unwrap();
+    assert!((50..200).contains(&count), "{count}");
+    assert_eq!(stated("limit: none"), None);
+}
