@@ -19,6 +19,7 @@ mod claim_elsewhere;
 mod claim_hostile;
 mod claim_queue;
 mod deep_gates;
+mod diverting;
 mod faults;
 mod flow_control;
 mod hostile;

@@ -51,3 +51,24 @@ impl Acks {
         !matches!(self, Self::None)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[expect(clippy::disallowed_fields, reason = "the test writes a request")]
+    fn a_part_of_a_request_without_acks_is_answered_but_cannot_be_retried() {
+        for (sent, client_waits, expected) in [
+            (0, None, (false, false)),
+            (1, None, (true, true)),
+            (-1, Some(true), (true, true)),
+            (1, Some(false), (false, true)),
+        ] {
+            let mut layout = ProduceLayout::default();
+            layout.acks = sent;
+            let acks = Acks::of(&layout, client_waits.map(Acks::of_parts));
+            assert_eq!((acks.client_waits(), acks.broker_responds()), expected);
+        }
+    }
+}

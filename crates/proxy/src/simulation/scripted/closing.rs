@@ -13,10 +13,11 @@ fn first_close(history: &History, client: usize) -> (Time, &'static str) {
 
 /// Returns a limit of 64 MiB with this client, for whose memory the slow uploads of others wait for about a minute.
 fn contended(client: ClientPlan) -> Scenario {
-    let uploading = with_link(
-        200_000,
-        super::client(START + 1500, 4, produce(1_000_000, 4)),
-    );
+    contended_from(START + 1500, client)
+}
+
+fn contended_from(at: Time, client: ClientPlan) -> Scenario {
+    let uploading = with_link(200_000, super::client(at, 4, produce(1_000_000, 4)));
     let mut scenario = with_rule("reject", sidecar(36, uploading, client));
     scenario.clients.rotate_right(1);
     scenario.memory_limit_mib = Some(64);
@@ -262,6 +263,27 @@ fn a_client_that_reads_nothing_is_closed_after_ten_seconds_only_if_others_wait_f
     assert!((START + 10_000..START + 10_500).contains(&at), "{at}");
     scenario.clients.truncate(1);
     assert_eq!(close_reasons(&passes(&scenario), 0), ["client_closed"]);
+}
+
+#[test]
+fn a_client_that_has_resumed_reading_before_is_closed_only_after_thirty_seconds() {
+    const PAUSE_MS: u64 = 35_000;
+    let fetch = RequestPlan::Fetch {
+        max_bytes: 4_000_000,
+    };
+    let mut requests = vec![(START, fetch); 3];
+    requests.push((START, produce(1_000_000, 4)));
+    let bursting = ClientPlan {
+        habit: Habit::Prefetch {
+            processing_ms: PAUSE_MS,
+        },
+        ..ClientPlan::healthy(requests)
+    };
+    // Nobody waits for its memory during its first pause.
+    let second_pause = START + PAUSE_MS;
+    let (at, reason) = first_close(&passes(&contended_from(second_pause + 1500, bursting)), 0);
+    assert_eq!(reason, "stalled");
+    assert!((30_000..31_000).contains(&(at - second_pause)), "{at}");
 }
 
 #[test]

@@ -152,3 +152,22 @@ fn a_drain_waits_two_seconds_for_a_dead_broker_to_close_a_finished_connection() 
     assert_eq!(history.attempts.len(), 1);
     assert!((1800..=2000).contains(&drain_ms), "{drain_ms}");
 }
+
+#[test]
+fn a_drain_waits_for_the_requests_without_acks_that_are_still_on_a_distant_link() {
+    let written_at = START + 10_000;
+    let mut distant = ClientPlan {
+        acks: Acks::None,
+        path: Path {
+            delay_ms: 700,
+            ..Path::LOCAL
+        },
+        ..client(START, 2, produce(10_000, 1))
+    };
+    distant.requests[1].0 = written_at;
+    let (history, _) = restarted(written_at + 10, alone(distant));
+    assert_eq!(
+        (history.attempts.len(), stored_records(&history, 0)),
+        (2, 20)
+    );
+}

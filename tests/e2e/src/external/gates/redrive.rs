@@ -4,6 +4,7 @@ mod reading;
 mod releases;
 mod repeats;
 mod selection;
+mod sequences;
 mod uncertain;
 
 use std::process::Command;

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use serde_json::Value;
 use sizegate_test_support::{
-    Connection, Kafka, Part, Program, Record, Sizegate, Topic, batch, command, eventually,
+    Connection, Kafka, KafkaOptions, Part, Program, Record, Sizegate, Topic, admin, batch, command,
+    eventually,
 };
 
 const ORIGIN: [(&str, &str); 2] = [
@@ -96,4 +97,45 @@ fn a_short_retention_is_reported_and_the_stated_size_can_be_diverted() {
             code
         );
     }
+}
+
+#[test]
+fn a_side_topic_gets_append_time_and_its_origins_replicas_or_advice_that_changes_no_exit_code() {
+    let kafka = Kafka::start(
+        "4.4.0",
+        KafkaOptions::nodes(3).property("default.replication.factor", "1"),
+    );
+    let main = kafka.create_topic("lines", 1, 3, &[("min.insync.replicas", "2")]);
+    let side = "lines.oversized";
+    let advice = || {
+        let checked = check(&kafka, &main);
+        assert_eq!(checked["ok"], true, "{checked}");
+        let advice = checked["advice"].as_array().unwrap().iter();
+        let advice = advice.map(|line| line.as_str().unwrap().to_owned());
+        Vec::from_iter(advice.filter(|line| line.to_lowercase().contains("a side topic")))
+    };
+    follow_advice(&kafka, &main);
+    let metadata = admin::metadata(&mut Connection::open(kafka.node(1)), &[side]);
+    assert_eq!(metadata.topics[0].partitions[0].replica_nodes.len(), 3);
+    for (key, value) in [("min.insync.replicas", "2"), ORIGIN[0]] {
+        assert_eq!(admin::topic_config(&kafka.node(1), side, key).0, value);
+    }
+    assert_eq!(advice(), [""; 0]);
+
+    for (replicas, advised) in [
+        (1, "Give each partition 3 replicas"),
+        (3, "min.insync.replicas=2"),
+    ] {
+        kafka.delete_topic(side);
+        kafka.create_topic(side, 1, replicas, &[("min.insync.replicas", "1")]);
+        let lines = advice();
+        assert_eq!(lines.len(), 2, "{lines:?}");
+        assert!(lines.concat().contains(advised), "{lines:?}");
+    }
+    for line in advice() {
+        command::kafka_tool(line.split_once("Run: ").unwrap().1);
+    }
+    eventually(Duration::from_secs(60), "no advice is left", || {
+        advice().is_empty().then_some(())
+    });
 }

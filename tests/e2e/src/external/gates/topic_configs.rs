@@ -262,6 +262,26 @@ fn no_alter_configs_operation_can_set_a_value_that_the_rule_forbids() {
 
 /// Uses a dedicated broker, because it changes the defaults that topics inherit.
 #[test]
+fn an_override_outside_the_bounds_may_be_repeated_but_not_changed() {
+    let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
+    let sizegate = Sizegate::start(kafka, RULE);
+    let (max, retention) = ("max.message.bytes", "retention.ms");
+    let topic = kafka.topic("gov", 1, &[(max, "20000000")]).name;
+    let mut connection = Connection::open(sizegate.bootstrap());
+    // Terraform's provider replaces all overrides in this way.
+    for (bytes, retention_ms, code) in [
+        ("20000000", "60000", 0),
+        ("20000001", "70000", 44),
+        ("19999999", "70000", 44),
+    ] {
+        let configs = [(max, Some(bytes)), (retention, Some(retention_ms))];
+        let (told, message) = replace(&mut connection, 2, &topic, &configs);
+        assert_eq!(told, code, "{bytes}: {message}");
+        becomes(kafka, &topic, retention, "60000");
+    }
+}
+
+#[test]
 fn inherited_values_are_checked_for_new_topics_and_deleted_overrides() {
     let options = KafkaOptions::default().property("message.max.bytes", "50000");
     let kafka = &Kafka::start(LATEST_KAFKA, options);
