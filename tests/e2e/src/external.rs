@@ -8,4 +8,5 @@ mod gates;
 mod limit_changes;
 mod monitoring;
 mod operations;
+mod rehearsals;
 mod security;

@@ -5,21 +5,59 @@ use crate::programs::repo;
 /// The fenced blocks of a page of the manual, each with its language.
 pub struct Guide {
     path: String,
+    text: String,
     blocks: Vec<(String, String)>,
+}
+
+/// A numbered section of a guide.
+pub struct Step {
+    /// Its heading, without the number.
+    pub title: String,
+    /// Its blocks of shell commands.
+    pub commands: Vec<String>,
+    text: String,
+}
+
+impl Step {
+    /// Returns whether the step contains these words, wherever its lines break.
+    pub fn says(&self, words: &str) -> bool {
+        self.text.contains(words)
+    }
+}
+
+fn blocks(text: &str) -> impl Iterator<Item = (String, String)> {
+    text.split("```").skip(1).step_by(2).map(|block| {
+        let (language, content) = block.split_once('\n').unwrap();
+        (language.to_owned(), content.to_owned())
+    })
 }
 
 impl Guide {
     /// Reads a page by its path in the repository.
     pub fn read(path: &str) -> Self {
         let text = std::fs::read_to_string(repo().join(path)).unwrap();
-        let blocks = text.split("```").skip(1).step_by(2).map(|block| {
-            let (language, content) = block.split_once('\n').unwrap();
-            (language.to_owned(), content.to_owned())
-        });
         Self {
             path: path.to_owned(),
-            blocks: blocks.collect(),
+            blocks: blocks(&text).collect(),
+            text,
         }
+    }
+
+    /// Returns the sections whose headings are numbered, in their order.
+    pub fn steps(&self) -> Vec<Step> {
+        let step = |section: &str| {
+            let (heading, text) = section.split_once('\n')?;
+            let (number, title) = heading.trim_start_matches(['#', ' ']).split_once(". ")?;
+            let commands = blocks(text).filter(|(language, _)| language == "sh");
+            number.parse::<u8>().is_ok().then(|| Step {
+                title: title.to_owned(),
+                commands: commands.map(|(_, script)| script).collect(),
+                text: Vec::from_iter(text.split_whitespace()).join(" "),
+            })
+        };
+        let steps = Vec::from_iter(self.text.split("\n##").filter_map(step));
+        assert!(!steps.is_empty(), "{} has no steps", self.path);
+        steps
     }
 
     /// Returns the first command or configuration that contains these words.

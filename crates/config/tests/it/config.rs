@@ -3,6 +3,7 @@
 mod arbitrary;
 mod claim;
 mod contradictions;
+mod diverting;
 mod environment;
 mod layers;
 mod logins;

@@ -65,6 +65,10 @@ fn flush_reports_the_failure_if_batch_size_is_above_the_limit() {
             "{codec}"
         );
         assert_eq!(refusal["error_code"], 87, "{codec}");
+        let advised = refusal["text"].as_str().unwrap();
+        assert!(advised.contains("set batch.size below 262144"), "{advised}");
+        let followed = [("p.compression.type", codec), ("p.batch.size", "262143")];
+        assert_eq!(send(AFFECTED, LIMIT, &followed).2, RECORDS - 1, "{codec}");
     }
 }
 

@@ -294,3 +294,30 @@ fn a_broker_behind_a_tunnel_is_reported_and_then_reached_through_the_advised_set
         0
     );
 }
+
+#[test]
+fn without_describe_configs_a_placeholder_rule_acts_as_without_that_permission() {
+    const VERSIONS: Versions = &[
+        (ApiKey::Produce, 7),
+        (ApiKey::Metadata, 5),
+        (ApiKey::InitProducerId, 1),
+    ];
+    let kafka = sizegate_test_support::Kafka::shared("4.4.0");
+    let relay = OldBrokers::start(&[kafka.bootstrap()], VERSIONS);
+    let topic = kafka.topic("old", 1, &[]);
+    let side = kafka.create_topic(&format!("{}.oversized", topic.name), 1, 1, &[]);
+    let rule = "rules: [{name: r, topics: ['old*'], limits: {record_bytes: 1000}, action: divert, divert: {placeholder: '{}'}}]";
+    let sizegate = Sizegate::before(&relay.address(1)).yaml(rule).start();
+    let mixed =
+        || sizegate_test_support::batch([1, 2_000].map(sizegate_test_support::Record::of_a));
+    let send = |records| {
+        let parts = [sizegate_test_support::Part::new(&topic, records)];
+        sizegate_test_support::Connection::open(sizegate.node(1)).produce(7, -1, &parts)[0].code
+    };
+    assert_eq!(send(mixed().build()), 0);
+    assert_eq!(send(mixed().producer(7, 0, 0).build()), MESSAGE_TOO_LARGE);
+    assert_eq!(
+        [&topic, &side].map(|topic| kafka.latest_offset(&topic.name, 0)),
+        [1, 1]
+    );
+}
