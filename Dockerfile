@@ -24,7 +24,7 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/src/.cache \
     target=$(uname -m)-unknown-linux-gnu && \
     SIZEGATE_COMMIT=$COMMIT RUSTFLAGS="-C target-feature=+crt-static --remap-path-prefix=/src=. --remap-path-prefix=$CARGO_HOME=cargo" \
-        cargo rustc --profile dist --locked --bin sizegate --target "$target" -- -C link-arg=-Wl,-z,pack-relative-relocs && \
+        cargo rustc -p sizegate --profile dist --locked --bin sizegate --target "$target" -- -C link-arg=-Wl,-z,pack-relative-relocs && \
     install -D -s "target/$target/dist/sizegate" /root-fs/sizegate && \
     install -D -m 644 -t /root-fs/licenses LICENSE && \
     scripts/release/notices.sh /root-fs/licenses/THIRD-PARTY-NOTICES && gzip -9n /root-fs/licenses/THIRD-PARTY-NOTICES

@@ -33,7 +33,7 @@ update-surface: ## Record new flags, keys, fields and metrics in tests/data/surf
 	@SIZEGATE_UPDATE_SURFACE=1 scripts/test.sh --test it surface::
 
 update-reference: ## Regenerate docs/reference and the JSON Schemas from the code
-	@SIZEGATE_UPDATE_REFERENCE=1 cargo test --locked --workspace --test it -- reference:: --skip external::
+	@SIZEGATE_UPDATE_REFERENCE=1 scripts/test.sh --test it -- reference:: --skip external::
 
 update-fuzz-lock: ## Give the fuzz targets the versions in Cargo.lock, after a change of dependencies
 	cp Cargo.lock fuzz/Cargo.lock
@@ -55,10 +55,11 @@ compatibility: ## Test many client versions and update the table in docs/compati
 compat: ## Type-check the main.rs, tests and benches of earlier releases against the library
 	@scripts/compat.sh
 
-lint: ## Check the Rust code with rustfmt and Clippy, and the length of its lines
+lint: ## Check the Rust code with rustfmt, Clippy and rustdoc, and the length of its lines
 	cargo fmt --all --check
 	@scripts/lint/line-length.sh
-	cargo clippy --locked --workspace --all-targets -- -D warnings
+	cargo clippy --locked --workspace --features external-tests --all-targets -- -D warnings
+	RUSTDOCFLAGS='-D warnings' cargo doc --locked --no-deps
 
 lint-fuzz: ## Check the fuzz targets with rustfmt and Clippy
 	cargo fmt --manifest-path fuzz/Cargo.toml --check

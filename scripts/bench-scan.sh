@@ -8,7 +8,7 @@ cd "$(dirname "$0")/.."
 . scripts/lib.sh
 need_rust
 if [ -z "${SIZEGATE_BIN:-}" ]; then
-  cargo build --release --locked --quiet --bin sizegate </dev/null
+  cargo build --release --locked --quiet -p sizegate --bin sizegate </dev/null
   SIZEGATE_BIN=target/release/sizegate
 fi
 python=$(scripts/install/python-env.sh)

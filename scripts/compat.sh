@@ -61,6 +61,10 @@ edition = "2024"
 name = "sizegate"
 path = "src/main.rs"
 
+[features]
+default = ["external-tests"]
+external-tests = []
+
 [lints.rust]
 deprecated = "allow"
 

@@ -67,10 +67,15 @@ need_test_toolchains() {
   need openssl openssl
 }
 
+# The Cargo arguments with which every script builds the tests, so that they share one build that has all of them.
+whole_workspace=(--locked --workspace --features external-tests)
+# Each script builds sizegate before its tests start.
+export SIZEGATE_IS_BUILT=1
+
 # build_dev_binary [CARGO ARGUMENTS]   builds target/debug/sizegate exactly as the tests do, so that they share the build.
 # There are no Rust examples, but --examples makes Cargo enable the features that the dev-dependencies add.
 build_dev_binary() {
-  cargo build --locked --workspace --bin sizegate --examples "$@" </dev/null
+  cargo build "${whole_workspace[@]}" --bin sizegate --examples "$@" </dev/null
 }
 
 # free_ports N   prints the first of N ports in a row on which nobody listens on 127.0.0.1. They lie below the

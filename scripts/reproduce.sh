@@ -15,7 +15,7 @@ for dir in "$work/a" "$work/somewhere-else"; do
   git archive HEAD | tar -x -C "$dir"
   (cd "$dir" && SIZEGATE_COMMIT=$commit CARGO_TARGET_DIR=$dir/target CARGO_PROFILE_RELEASE_DEBUG=0 \
     RUSTFLAGS="-C target-feature=+crt-static --remap-path-prefix=$dir=. --remap-path-prefix=${CARGO_HOME:-$HOME/.cargo}=cargo" \
-    cargo build --quiet --profile "$profile" --locked --bin sizegate --target "$target")
+    cargo build --quiet --profile "$profile" --locked -p sizegate --bin sizegate --target "$target")
 done
 folder=$profile
 if [ "$profile" = dev ]; then folder=debug; fi

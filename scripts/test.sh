@@ -4,7 +4,7 @@
 #   scripts/test.sh                         all tests, like `make test-all`
 #   scripts/test.sh families::              one module, in whichever packages it has tests
 #   scripts/test.sh --test e2e families::   one module of the end-to-end tests
-#   scripts/test.sh -p sizegate-policy      one crate
+#   scripts/test.sh -p sizegate-policy      one crate, without its external tests
 set -euo pipefail
 cd "$(dirname "$0")/.."
 [ $# -gt 0 ] || exec scripts/test/suite.sh all
@@ -19,7 +19,7 @@ build_dev_binary
 # Tests wait for brokers and clients more than they compute, so about four threads per core keep the machine busy.
 export RUST_TEST_THREADS=${RUST_TEST_THREADS:-$((cores * 4))}
 case " $* " in
-  *" -p"* | *" --package"* | *" --workspace "*) ;;
-  *) set -- --workspace "$@" ;;
+  *" -p"* | *" --package"* | *" --workspace "*) set -- --locked "$@" ;;
+  *) set -- "${whole_workspace[@]}" "$@" ;;
 esac
-exec cargo test --locked --no-fail-fast "$@" </dev/null
+exec cargo test --no-fail-fast "$@" </dev/null

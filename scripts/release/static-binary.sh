@@ -15,6 +15,6 @@ export SIZEGATE_COMMIT
 # With an explicit --target, the flags do not apply to procedural macros, which cannot be linked statically.
 # Packed relocations save a megabyte.
 RUSTFLAGS="-C target-feature=+crt-static --remap-path-prefix=$PWD=. --remap-path-prefix=${CARGO_HOME:-$HOME/.cargo}=cargo" \
-  cargo rustc --profile "$profile" --locked --bin sizegate --target "$target" -- -C link-arg=-Wl,-z,pack-relative-relocs >&2 </dev/null
+  cargo rustc -p sizegate --profile "$profile" --locked --bin sizegate --target "$target" -- -C link-arg=-Wl,-z,pack-relative-relocs >&2 </dev/null
 if [ "$profile" = dev ]; then profile=debug; fi
 realpath "${CARGO_TARGET_DIR:-target}/$target/$profile/sizegate"

@@ -113,7 +113,7 @@ go_version_of() { sed -n "s|.*$1 v\([0-9.]*\)$|\1|p" tests/compatibility/go/go.m
 
 need_rust
 if [ -z "${SIZEGATE_BIN:-}" ]; then
-  cargo build --release --locked --quiet --bin sizegate </dev/null
+  cargo build --release --locked --quiet -p sizegate --bin sizegate </dev/null
   SIZEGATE_BIN=target/release/sizegate
 fi
 python2=$(python_venv kafka-python-2 tests/compatibility/python/kafka-python-2.txt)

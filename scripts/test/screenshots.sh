@@ -14,5 +14,5 @@ need_rust
 folder=${1:-docs/images}
 mkdir -p "$folder"
 folder=$(cd "$folder" && pwd)
-SIZEGATE_SCREENSHOTS=$folder cargo test --locked --workspace --tests -- page::a_healthy_system dashboards::every_query </dev/null
+SIZEGATE_SCREENSHOTS=$folder cargo test "${whole_workspace[@]}" --tests -- page::a_healthy_system dashboards::every_query </dev/null
 ls -l "$folder"

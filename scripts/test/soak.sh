@@ -13,5 +13,5 @@ for jars in "4.4.0 broker" "4.3.0 client" "4.4.0 client"; do scripts/install/kaf
 scripts/install/java-classes.sh soak >/dev/null
 scripts/install/python-env.sh >/dev/null
 scripts/install/go-clients.sh tests/compatibility/go >/dev/null
-[ -n "${SIZEGATE_BIN:-}" ] || cargo test --locked --workspace --no-run
-exec cargo test --locked --workspace --test e2e -- --ignored --nocapture soak::
+[ -n "${SIZEGATE_BIN:-}" ] || cargo test "${whole_workspace[@]}" --no-run
+exec cargo test "${whole_workspace[@]}" --test e2e -- --ignored --nocapture soak::

@@ -9,7 +9,7 @@ cd "$(dirname "$0")/../.."
 . scripts/lib.sh
 need_rust
 scripts/install/setup-tests.sh
-cargo test --locked --workspace --no-run
+cargo test "${whole_workspace[@]}" --no-run
 
 now=$(date +%s)
 export SIZEGATE_SIMULATION_SEED=${SIZEGATE_SIMULATION_SEED:-$now} SIZEGATE_SIMULATION_RUNS=${SIZEGATE_SIMULATION_RUNS:-2000}
@@ -21,7 +21,7 @@ summary=() status=0
 step() {
   local started=$SECONDS verdict=ok
   printf '\n== %s\n' "$1"
-  cargo test --locked --workspace --no-fail-fast "${@:2}" </dev/null || verdict=FAILED status=1
+  cargo test "${whole_workspace[@]}" --no-fail-fast "${@:2}" </dev/null || verdict=FAILED status=1
   summary+=("$(printf '%-7s %5d s  %s' $verdict $((SECONDS - started)) "$1")")
 }
 

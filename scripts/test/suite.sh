@@ -46,6 +46,9 @@ fi
 build_seconds=$SECONDS
 
 all_tests=$(list_tests <<<"$binaries")
+if grep -q external_tests_are_omitted <<<"$all_tests"; then
+  echo "A package was built without its external tests. It needs the feature external-tests." >&2 && exit 1
+fi
 check_core_list $core_list <<<"$all_tests"
 tests=$(list_tests "$@" <<<"$binaries" | select_tests "$suite" $core_list)
 [ -n "$tests" ] || { echo "No test of the $suite suite matches: $*" >&2 && exit 1; }
@@ -114,7 +117,7 @@ status=0
 if [ "$suite" != extended ]; then
   echo "Running the tests that need only Rust"
   run_rust_only "$(select_tests fast $core_list <<<"$tests")" &
-  if ! cargo test --locked --workspace --no-fail-fast --doc "${settings[@]}" -- "$@" >"$results/doc.log" 2>&1 </dev/null; then
+  if ! cargo test "${whole_workspace[@]}" --no-fail-fast --doc "${settings[@]}" -- "$@" >"$results/doc.log" 2>&1 </dev/null; then
     echo "$results/doc.log" >>"$results/failed"
     status=1
   fi

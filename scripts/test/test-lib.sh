@@ -1,5 +1,5 @@
-# shellcheck shell=bash
-# Builds, selects and runs the workspace's test binaries. Source this file from the repository's root.
+# shellcheck shell=bash disable=SC2154
+# Builds, selects and runs the workspace's test binaries. Source this file from the repository's root, after scripts/lib.sh.
 #
 # A test list has one line per test: "PACKAGE_DIRECTORY<tab>BINARY<tab>TEST".
 
@@ -8,7 +8,7 @@ cores=$(getconf _NPROCESSORS_ONLN)
 
 # build_tests [CARGO ARGUMENTS]   builds sizegate and every test, and prints "PACKAGE_DIRECTORY<tab>BINARY" for each test binary.
 build_tests() {
-  cargo test --locked --workspace --no-run --message-format json-render-diagnostics "$@" </dev/null |
+  cargo test "${whole_workspace[@]}" --no-run --message-format json-render-diagnostics "$@" </dev/null |
     sed -n 's|.*"manifest_path":"\([^"]*\)/Cargo.toml".*"profile":{[^}]*"test":true}.*"executable":"\([^"]*\)".*|\1'$'\t''\2|p' |
     sort
 }

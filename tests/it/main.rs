@@ -12,13 +12,21 @@
     unreachable_pub,
     reason = "tests"
 )]
+#![cfg_attr(
+    not(feature = "external-tests"),
+    allow(unused, reason = "the external tests share these helpers")
+)]
 
 mod admin;
 mod align;
 mod cli;
 mod control_plane;
+#[cfg(feature = "external-tests")]
 mod external;
 mod fetch;
 mod readme;
 mod reference;
 mod surface;
+
+#[cfg(not(feature = "external-tests"))]
+sizegate_test_support::external_tests_are_omitted!();

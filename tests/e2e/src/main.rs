@@ -1,7 +1,7 @@
 //! End-to-end tests: they drive the `sizegate` binary, with scripted or real brokers and real clients.
 //!
 //! This package depends on neither the binary nor the proxy, policy or cluster crates, so a change in them does not
-//! recompile it. Build the binary first, as `scripts/test.sh` does, or name one in `SIZEGATE_BIN`.
+//! recompile it. The first test that needs the binary builds it, unless a script has done so or `SIZEGATE_BIN` names one.
 
 #![allow(
     clippy::unwrap_used,
@@ -14,6 +14,10 @@
     clippy::todo,
     unreachable_pub,
     reason = "tests"
+)]
+#![cfg_attr(
+    not(feature = "external-tests"),
+    allow(unused, reason = "the external tests share these helpers")
 )]
 
 mod admin_access;
@@ -28,6 +32,7 @@ mod claim_tools;
 mod cli;
 mod dashboards;
 mod deploy;
+#[cfg(feature = "external-tests")]
 mod external;
 mod governed;
 mod inputs;
@@ -41,3 +46,6 @@ mod soak;
 mod suggest;
 mod support_works;
 mod trust;
+
+#[cfg(not(feature = "external-tests"))]
+sizegate_test_support::external_tests_are_omitted!();

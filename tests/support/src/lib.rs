@@ -133,3 +133,15 @@ pub fn unique(stem: &str) -> String {
     let id = uuid::Uuid::new_v4().simple().to_string();
     format!("{stem}-{}", &id[..8])
 }
+
+/// Stands in for a test binary's `external` module, so that a run without it lists an ignored test.
+#[macro_export]
+macro_rules! external_tests_are_omitted {
+    () => {
+        #[test]
+        #[ignore = "the tests with real brokers, clients and other tools are not built; run them with `make test-all`"]
+        fn external_tests_are_omitted() {
+            panic!("enable the feature `external-tests`, as `make test-all` does");
+        }
+    };
+}

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -21,7 +21,7 @@ const NODE_PORTS: u16 = 6;
 /// build, such as an earlier release. A relative `SIZEGATE_BIN` is resolved against the repository's root.
 ///
 /// # Panics
-/// Panics if the binary does not exist. Cargo does not build it for the tests of another package.
+/// Panics if the binary does not exist and cannot be built.
 pub fn program() -> &'static str {
     static PROGRAM: OnceLock<String> = OnceLock::new();
     PROGRAM.get_or_init(|| {
@@ -30,7 +30,9 @@ pub fn program() -> &'static str {
             None => {
                 // Test binaries are in `deps`, one level below the binary.
                 let test = std::env::current_exe().unwrap();
-                test.parent().unwrap().with_file_name("sizegate")
+                let path = test.parent().unwrap().with_file_name("sizegate");
+                build_if_cargo_has_not(path.parent().unwrap());
+                path
             }
         };
         assert!(
@@ -41,6 +43,40 @@ pub fn program() -> &'static str {
         );
         path.into_os_string().into_string().unwrap()
     })
+}
+
+/// Brings the binary in this directory up to date if Cargo runs the end-to-end package, which does not depend on it. The scripts
+/// build it themselves, and set `SIZEGATE_IS_BUILT`.
+fn build_if_cargo_has_not(directory: &Path) {
+    let is_e2e = std::env::var_os("CARGO_PKG_NAME").is_some_and(|name| name == "sizegate-e2e");
+    let cargo = std::env::var_os("CARGO")
+        .filter(|_| is_e2e && std::env::var_os("SIZEGATE_IS_BUILT").is_none());
+    let Some(cargo) = cargo else {
+        return;
+    };
+    let profile = directory.file_name().unwrap().to_str().unwrap();
+    let mut build = Command::new(cargo);
+    // With --examples, Cargo enables the same features as `cargo test --workspace`, so that both share one build.
+    build.args(["build", "--workspace", "--bin", "sizegate", "--examples"]);
+    build.args([
+        "--profile",
+        if profile == "debug" { "dev" } else { profile },
+    ]);
+    build.arg("--target-dir").arg(directory.parent().unwrap());
+    // Build scripts watch some of the variables that Cargo sets for a test, and would run again.
+    for (name, _) in std::env::vars_os() {
+        if name.to_str().is_some_and(|name| {
+            name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_")
+        }) {
+            build.env_remove(name);
+        }
+    }
+    let output = build.current_dir(repo()).output().unwrap();
+    assert!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
 }
 
 /// A running `sizegate run`; ends when dropped, or with the test process.

@@ -12,10 +12,18 @@
     unreachable_pub,
     reason = "tests"
 )]
+#![cfg_attr(
+    not(feature = "external-tests"),
+    allow(unused, reason = "the external tests share these helpers")
+)]
 
 mod config_requests;
+#[cfg(feature = "external-tests")]
 mod external;
 mod fetch;
 mod inspect;
 mod message_sets;
 mod wire_edges;
+
+#[cfg(not(feature = "external-tests"))]
+sizegate_test_support::external_tests_are_omitted!();

@@ -12,6 +12,14 @@
     unreachable_pub,
     reason = "tests"
 )]
+#![cfg_attr(
+    not(feature = "external-tests"),
+    allow(unused, reason = "the external tests share these helpers")
+)]
 
 mod admin_metrics;
+#[cfg(feature = "external-tests")]
 mod external;
+
+#[cfg(not(feature = "external-tests"))]
+sizegate_test_support::external_tests_are_omitted!();

@@ -12,7 +12,15 @@
     unreachable_pub,
     reason = "tests"
 )]
+#![cfg_attr(
+    not(feature = "external-tests"),
+    allow(unused, reason = "the external tests share these helpers")
+)]
 
 mod claim_batches;
+#[cfg(feature = "external-tests")]
 mod external;
 mod specification;
+
+#[cfg(not(feature = "external-tests"))]
+sizegate_test_support::external_tests_are_omitted!();
