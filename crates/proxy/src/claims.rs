@@ -33,7 +33,7 @@ pub(crate) use self::ticket_free::{BatchId, Fingerprint, StoredBatch, TicketFree
 pub(crate) use self::topic::{ClaimTopic, Redemption, verifies_produced};
 pub(crate) use self::verify::{Verified, VerifyError, marked_batches, whole_batches};
 
-use crate::pool::{Pool, to_usize};
+use crate::memory::pool::{Pool, to_usize};
 
 /// The offload pool is `memory.budget` divided by this.
 const OFFLOAD_BUDGET_DIVISOR: usize = 2;

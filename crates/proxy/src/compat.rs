@@ -7,8 +7,8 @@ use prometheus::IntCounter;
 use sizegate_config::MemoryPools;
 use tokio::sync::OwnedSemaphorePermit;
 
-use crate::budget::{Admission, Budget, Lease, Purpose};
 use crate::claims::Claims;
+use crate::memory::budget::{Admission, Budget, Lease, Purpose};
 
 #[doc(hidden)]
 impl Budget {

@@ -10,6 +10,7 @@
 //! with more. It takes whatever the decoders lack from its request's [`Workspace`] first, so a thread never waits for
 //! memory.
 
+pub(crate) mod blocking;
 mod inline;
 #[cfg(test)]
 mod tests;
@@ -30,7 +31,7 @@ pub(crate) use self::inline::{
     INLINE_MEMORY_BYTES, MAX_INLINE_BYTES, SharedScratch, Turns, count_inline_work, use_scratch,
     with_inline_allowance, with_scratch,
 };
-use crate::budget::{Budget, Lease, NoMemory, Workspace};
+use crate::memory::budget::{Budget, Lease, NoMemory, Workspace};
 
 /// The unit of the decoders' memory. One slot serves most jobs, and two hold a window of 8 MiB, which is the largest that
 /// clients use by default.
@@ -247,7 +248,7 @@ impl CpuShare {
             };
             let allowance =
                 DecodeAllowance::new(memory_bytes, output_bytes).until(Arc::clone(&cancellation.0));
-            let running = crate::blocking::run(threads.handle(), bytes, move || {
+            let running = crate::cpu::blocking::run(threads.handle(), bytes, move || {
                 grant.scratch.decoders().allow(allowance);
                 let result = work(&mut grant.scratch);
                 let shortage = grant.scratch.decoders().shortage();

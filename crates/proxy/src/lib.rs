@@ -5,12 +5,21 @@
 //! connection   sockets, framing, timeouts; `connection/dispatch.rs` maps each API key to its handler
 //! produce, fetch, configs, handshake     the handlers
 //! pipeline     the interface between a connection and its handlers
-//! topics, report                         the per-connection topic cache; refusal reporting
-//! shared, client, claims, budget, ...    process-wide state and its parts
+//! topics       the per-connection cache of topics, policies and limits
+//! report       reports refusals in the log, the metrics, the API and the refusal topic
+//! shared       the process-wide state, whose parts are in the rows below
+//! advertised   the address that clients are given for each broker
+//! claims       the claim check's stores, keys and fallback topics
+//! side         the side topics, and the writer of diverted copies
+//! client       a client's identity
+//! cpu          runs decoding and rewriting within the memory limit
+//! memory       the budget, the pools and the sizes derived from the memory limit
+//! clock        the time, which tests can pause
 //! ```
 //!
-//! A module imports only from the rows below its own. Each connection is one task, and there is no channel in the data path.
-//! The protocol crate does all parsing of a peer's bytes.
+//! A module imports from the rows below its own, except that `shared` and its parts refer to each other. Each connection is one task, and there is no channel in the data path.
+//! The protocol crate does all parsing of a peer's bytes. `compat` keeps the names of earlier releases, and `simulation` and
+//! `testing` exist only in tests.
 
 #![cfg_attr(
     test,
@@ -28,8 +37,6 @@
 )]
 
 mod advertised;
-mod blocking;
-mod budget;
 mod claims;
 mod client;
 mod clock;
@@ -37,20 +44,15 @@ mod compat;
 mod configs;
 mod connection;
 mod cpu;
-mod family_lock;
 mod fetch;
 mod handshake;
-mod large_buffers;
+mod memory;
 mod pipeline;
-mod pool;
 mod produce;
-mod refusal_topic;
 mod report;
-mod resources;
 mod server;
 mod shared;
-mod side_topics;
-mod side_writer;
+mod side;
 #[cfg(test)]
 mod simulation;
 #[cfg(test)]
@@ -58,20 +60,20 @@ mod testing;
 mod topics;
 
 pub use advertised::Advertised;
-pub use budget::Budget;
 pub use claims::Claims;
 pub use client::ClientInfo;
-pub use family_lock::FamilyLock;
+pub use memory::budget::Budget;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub use produce::fuzzing;
 pub use produce::{ConfirmationCache, DryRun, DryRunResult, PredictedVerdict};
-pub use refusal_topic::RefusalTopic;
+pub use report::refusal_topic::RefusalTopic;
 pub use server::{
     BoundSockets, FamilyView, FixView, GapView, Listeners, MemberView, Readiness, RunningServer,
     Server, StartError, StartOptions, build, instance_name, track_cluster,
 };
 pub use shared::Shared;
+pub use shared::family_lock::FamilyLock;
 
 /// Returns the number of cores that this process may use.
 fn cores() -> usize {

@@ -19,7 +19,7 @@ use uuid::Uuid;
 pub(crate) use self::close::Close;
 pub(crate) use self::context::{ClientKind, Context, Login, LoginCheck};
 pub(crate) use self::probe::{Denials, Orphans, Probe};
-use crate::budget::Lease;
+use crate::memory::budget::Lease;
 
 /// The size of a worker's read buffer, which a request keeps alive while it waits. It has room for two reads, so a frame
 /// that spans two reads is not moved.

@@ -49,7 +49,7 @@ pub use self::readiness::Readiness;
 use self::threads::Threads;
 use crate::connection::limit_idle_read_bytes;
 use crate::cpu::{SharedScratch, use_scratch};
-use crate::resources::Resources;
+use crate::memory::resources::Resources;
 use crate::shared::Shared;
 
 /// The time that shutdown waits for the threads to exit. A thread that is still busy exits on its own afterwards.

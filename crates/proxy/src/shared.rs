@@ -1,5 +1,6 @@
 //! The process-wide state that all connections share.
 
+pub(crate) mod family_lock;
 mod share_pauses;
 mod tickets;
 
@@ -20,14 +21,14 @@ use tokio::sync::Semaphore;
 
 pub(crate) use self::share_pauses::{Pause, PauseKey, SharePauses};
 use crate::advertised::Advertised;
-use crate::budget::Budget;
 use crate::claims::Claims;
 use crate::cpu::Cpu;
-use crate::family_lock::FamilyLock;
-use crate::refusal_topic::RefusalTopic;
-use crate::resources::Resources;
-use crate::side_topics::SideTopics;
-use crate::side_writer::SideWriter;
+use crate::memory::budget::Budget;
+use crate::memory::resources::Resources;
+use crate::report::refusal_topic::RefusalTopic;
+use crate::shared::family_lock::FamilyLock;
+use crate::side::facts::SideTopics;
+use crate::side::writer::SideWriter;
 
 /// The state that all connections share.
 pub struct Shared {

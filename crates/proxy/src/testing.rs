@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use crate::budget::Budget;
 use crate::cpu::Cpu;
+use crate::memory::budget::Budget;
 use crate::shared::Shared;
 
 /// Returns the budget and the CPU queue of a proxy with this memory limit.

@@ -5,7 +5,7 @@ use sizegate_protocol::batch::{BatchPrefix, prefix};
 use sizegate_protocol::codec::Decoders;
 use sizegate_ticket::{SearchResult, TicketVerifyError, search};
 
-use crate::budget::NoMemory;
+use crate::memory::budget::NoMemory;
 
 /// The result of verifying a partition's batches.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

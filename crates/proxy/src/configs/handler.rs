@@ -16,9 +16,9 @@ use sizegate_protocol::wire::{Malformed, api, config_response};
 
 use super::decide::{DecideStep, Decision, decide};
 use super::lookup::{LookupResult, look_up};
-use crate::family_lock::{FamilyGuard, ForwardedGuard};
 use crate::fetch::Rewrite;
 use crate::pipeline::{Close, Context, Flow, Outbox, READ_BUFFER_BYTES, Request};
+use crate::shared::family_lock::{FamilyGuard, ForwardedGuard};
 
 /// Handles one connection's config requests, one at a time.
 #[derive(Default)]

@@ -13,8 +13,8 @@ use sizegate_policy::findings::{ClusterFacts, Commands};
 
 use sizegate_protocol::wire::config_requests::{ConfigApi, ConfigRequestLayout};
 
-use crate::family_lock::FamilyGuard;
 use crate::shared::Shared;
+use crate::shared::family_lock::FamilyGuard;
 
 /// The timeout for reading the cluster. After it, the request is decided without the cluster's settings.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(8);

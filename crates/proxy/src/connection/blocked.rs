@@ -16,8 +16,8 @@ pub(super) use self::verdict::{Blocked, REPEATABLE_TIMEOUT, verdict};
 use super::link::Link;
 use super::requests::Requests;
 use super::responses::Responses;
-use crate::budget::{Blocker, SocketCharge, UNRESERVED_BYTES};
-use crate::pool::to_usize;
+use crate::memory::budget::{Blocker, SocketCharge, UNRESERVED_BYTES};
+use crate::memory::pool::to_usize;
 
 /// The progress of one connection's peers, and the charge for its sockets.
 #[derive(Default)]

@@ -16,8 +16,8 @@ use sizegate_net::Stream;
 use tokio::io::AsyncRead;
 use tokio_util::io::poll_read_buf;
 
+use crate::memory::resources::MAX_IDLE_READ_BYTES;
 use crate::pipeline::READ_BUFFER_BYTES;
-use crate::resources::MAX_IDLE_READ_BYTES;
 
 /// The size of one read. Larger reads save system calls: on loopback, 256 KiB takes half the CPU time of 8 KiB.
 pub(super) const READ_BYTES: usize = 256 * 1024;

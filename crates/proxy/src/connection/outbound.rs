@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use super::in_flight::{Awaited, Expected, InFlight};
 use super::write_queue::WriteQueue;
-use crate::budget::Lease;
+use crate::memory::budget::Lease;
 use crate::pipeline::{Outbox, Probe};
 
 /// The output of the request side.

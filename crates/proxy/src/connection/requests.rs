@@ -32,8 +32,8 @@ use super::in_flight::Awaited;
 use super::link::Link;
 use super::splice::{self, MIN_REQUEST_SPLICE_BYTES};
 use super::timers::CHECK_INTERVAL;
-use crate::budget::{Account, Lease};
 use crate::cpu::Turns;
+use crate::memory::budget::{Account, Lease};
 use crate::pipeline::{ClientKind, Close, Flow, Login, LoginCheck, Request};
 use crate::produce::{OversizedFrame, ProduceFlow};
 

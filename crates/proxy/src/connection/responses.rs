@@ -16,9 +16,9 @@ use self::state::{Memory, PartialResponse, State};
 use super::dispatch::{self, Handler, Processed, ResponsePlan};
 use super::in_flight::{Expected, InFlight};
 use super::link::Link;
-use crate::budget::UNRESERVED_BYTES;
 use crate::fetch::{ResponseStream, Rewrite};
 use crate::handshake::metadata::{self, MetadataTap};
+use crate::memory::budget::UNRESERVED_BYTES;
 use crate::pipeline::{MIN_RESPONSE_SPLICE_BYTES, RESPONSE_HEAD_BYTES};
 use crate::produce::StoredTally;
 

@@ -24,9 +24,9 @@ use super::timers::{CHECK_INTERVAL, STALL_CHECK_INTERVAL, Timers, WaitingOn};
 use super::upstream::Upstream;
 use super::write_queue::WriteQueue;
 use crate::advertised::{PortWatch, Route};
-use crate::budget::Account;
 use crate::client::ClientInfo;
 use crate::handshake::login;
+use crate::memory::budget::Account;
 use crate::pipeline::{ClientKind, Close, Context, Flow};
 use crate::shared::Shared;
 

@@ -15,7 +15,7 @@ use sizegate_protocol::count::Count as _;
 use tokio::io::AsyncWrite as _;
 use tokio::net::TcpStream;
 
-use crate::budget::Lease;
+use crate::memory::budget::Lease;
 
 /// The maximum number of pieces in one vectored write.
 const MAX_IO_SLICES: usize = 64;

@@ -20,8 +20,8 @@ use super::inspect::inspect_deferred;
 use super::lookups::confirm;
 use super::rewrite::Rewriter;
 use super::state::{Access, Confirmation, FrameLimit, Moved, Outcome, Phase, Progress, Resolution};
-use crate::budget::Lease;
 use crate::client::ClientInfo;
+use crate::memory::budget::Lease;
 use crate::pipeline::Context;
 use crate::shared::Shared;
 

@@ -28,8 +28,8 @@ use super::queue::Queue;
 use super::response::{ForwardedProduce, MergedResponse, Reply};
 use super::state::{Acks, PendingProduce, Phase, Progress, Unbuffered};
 use super::steps::start_step;
-use crate::budget::Budget;
 use crate::clock;
+use crate::memory::budget::Budget;
 use crate::pipeline::{Close, Context, Denials, Flow, Outbox, READ_BUFFER_BYTES, Request};
 
 /// A queued frame up to this size is copied, which costs less than keeping the worker's read buffer.

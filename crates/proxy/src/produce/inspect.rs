@@ -12,9 +12,9 @@ use sizegate_protocol::inspect::{
 use sizegate_protocol::vocabulary::{Codec, Gate, RecordKey};
 use sizegate_ticket::Searcher;
 
-use crate::budget::NoMemory;
 use crate::clock;
 use crate::cpu::expected_batch_bytes;
+use crate::memory::budget::NoMemory;
 use crate::shared::Shared;
 
 /// Parsing a record takes as long as decoding this many bytes.

@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use std::task::{Context, Poll};
 
 use super::state::{PendingProduce, RunningStep};
-use crate::budget::Budget;
+use crate::memory::budget::Budget;
 
 /// The maximum number of queued requests. Kafka's clients keep five in flight by default. Some keep any number, and a longer
 /// queue lets more of their waits overlap. Every entry is polled whenever the connection is, so the length needs a bound.

@@ -33,9 +33,9 @@ use super::deadline::{after, deadline};
 use super::evaluate::{NO_MEMORY, UNAUTHORIZED};
 use super::permissions::Permissions;
 use super::state::{Attempt, Moved, OffloadError, Outcome, Progress, RewriteKind, ToRewrite};
-use crate::budget::Lease;
 use crate::client::ClientInfo;
 use crate::cpu::{CpuShare, Role};
+use crate::memory::budget::Lease;
 use crate::shared::Shared;
 
 /// The longest time for which observe mode may delay a request.

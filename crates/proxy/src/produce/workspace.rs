@@ -12,8 +12,8 @@ use sizegate_protocol::codec::declared_window_bytes;
 use sizegate_protocol::wire::api::{FrameHead, frame_client_id};
 use sizegate_protocol::wire::produce::{RequestStart, encoded_key};
 
+use crate::memory::pool::to_usize;
 use crate::pipeline::Context;
-use crate::pool::to_usize;
 use crate::topics::{Resolved, TopicHandle};
 
 /// Returns whether the policy refuses nothing that the broker accepts, in which case no Produce request waits for memory.

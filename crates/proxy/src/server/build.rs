@@ -14,18 +14,18 @@ use sizegate_telemetry::{LiveState, Metrics};
 use tokio::sync::Semaphore;
 
 use crate::advertised::Advertised;
-use crate::budget::Budget;
 use crate::claims::Claims;
 use crate::cores;
 use crate::cpu::Cpu;
-use crate::family_lock::FamilyLock;
-use crate::large_buffers::LARGE_BUFFERS;
-use crate::pool::to_usize;
-use crate::refusal_topic::RefusalTopic;
-use crate::resources::Resources;
+use crate::memory::budget::Budget;
+use crate::memory::large_buffers::LARGE_BUFFERS;
+use crate::memory::pool::to_usize;
+use crate::memory::resources::Resources;
+use crate::report::refusal_topic::RefusalTopic;
+use crate::shared::family_lock::FamilyLock;
 use crate::shared::{SharePauses, Shared};
-use crate::side_topics::SideTopics;
-use crate::side_writer::SideWriter;
+use crate::side::facts::SideTopics;
+use crate::side::writer::SideWriter;
 
 /// The maximum number of concurrent cluster lookups for requests that set topic configs. Each lookup opens a connection
 /// to every broker.

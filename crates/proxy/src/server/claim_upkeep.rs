@@ -13,7 +13,7 @@ use sizegate_store::{TicketTopics, TopicListing};
 use sizegate_ticket::{Namespace, StoreKind, UsedKey};
 
 use crate::clock;
-use crate::large_buffers::LARGE_BUFFERS;
+use crate::memory::large_buffers::LARGE_BUFFERS;
 use crate::shared::Shared;
 
 /// The interval of the tasks that are not urgent.

@@ -82,7 +82,7 @@ async fn run_blocking<T: Send + 'static>(
     work: fn(&Shared) -> T,
 ) -> Option<T> {
     let shared = Arc::clone(shared);
-    crate::blocking::run(&tokio::runtime::Handle::current(), 0, move || work(&shared))
+    crate::cpu::blocking::run(&tokio::runtime::Handle::current(), 0, move || work(&shared))
         .await
         .ok()
 }

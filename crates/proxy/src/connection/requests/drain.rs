@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 use sizegate_protocol::count::{Count as _, total};
 
 use super::Requests;
-use crate::budget::UNRESERVED_BYTES;
 use crate::clock;
 use crate::connection::link::Link;
+use crate::memory::budget::UNRESERVED_BYTES;
 use crate::pipeline::{ClientKind, Close};
 
 /// The most that is read beyond the bytes that had arrived. It is twice Linux's largest default send buffer (`tcp_wmem`).

@@ -8,12 +8,12 @@ use sizegate_protocol::wire::produce::RequestStart;
 
 use super::Requests;
 use super::state::{EarlyVerdict, PartialFrame, Passed, State};
-use crate::budget::{Lease, Purpose, UNRESERVED_BYTES};
 use crate::connection::blocked::Sending;
 use crate::connection::dispatch::Handler;
 use crate::connection::link::Link;
 use crate::connection::splice::MIN_REQUEST_SPLICE_BYTES;
 use crate::connection::timers::STALL_CHECK_INTERVAL;
+use crate::memory::budget::{Lease, Purpose, UNRESERVED_BYTES};
 use crate::pipeline::Close;
 use crate::produce::{HeaderVerdict, StreamedProduce, workspace_bytes};
 

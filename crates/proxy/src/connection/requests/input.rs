@@ -8,9 +8,9 @@ use sizegate_net::Stream;
 
 use super::splitting::Splitting;
 use super::state::State;
-use crate::budget::{Budget, Lease};
 use crate::connection::buffers::{self, Borrowed, MAX_POOLED_BYTES, READ_BYTES};
 use crate::connection::splice::PEEK_BYTES;
+use crate::memory::budget::{Budget, Lease};
 use crate::pipeline::Close;
 
 /// A remainder up to this size is copied out of the worker's buffer at once.

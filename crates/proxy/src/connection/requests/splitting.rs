@@ -7,8 +7,8 @@ use sizegate_net::Stream;
 use sizegate_protocol::wire::api::FrameHead;
 use sizegate_protocol::wire::produce::{RequestStart, Splitter};
 
-use crate::budget::UNRESERVED_BYTES;
 use crate::connection::buffers;
+use crate::memory::budget::UNRESERVED_BYTES;
 use crate::pipeline::Close;
 
 /// A request that is being split.

@@ -2,8 +2,8 @@
 
 use std::time::Instant;
 
-use crate::budget::{Admission, Lease};
 use crate::connection::blocked::Sending;
+use crate::memory::budget::{Admission, Lease};
 use crate::pipeline::Close;
 use crate::produce::{OversizedFrame, StreamedProduce, UnbufferedProduce};
 

@@ -3,10 +3,10 @@
 use super::Requests;
 use super::drain::finish_reason;
 use super::state::{Passed, State};
-use crate::budget::Lease;
 use crate::clock;
 use crate::connection::blocked::Blocked;
 use crate::connection::link::Link;
+use crate::memory::budget::Lease;
 use crate::pipeline::Close;
 
 impl Requests {

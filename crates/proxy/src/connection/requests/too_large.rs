@@ -10,12 +10,12 @@ use sizegate_protocol::wire::produce::RequestStart;
 use super::Requests;
 use super::splitting::Splitting;
 use super::state::State;
-use crate::budget::{Lease, UNRESERVED_BYTES};
 use crate::connection::dispatch::Handler;
 use crate::connection::in_flight::Awaited;
 use crate::connection::link::Link;
+use crate::memory::budget::{Lease, UNRESERVED_BYTES};
+use crate::memory::pool::to_usize;
 use crate::pipeline::{Close, Context, Flow, Request};
-use crate::pool::to_usize;
 use crate::produce::Acks;
 use crate::produce::rewriting_bytes;
 

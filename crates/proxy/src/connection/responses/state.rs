@@ -10,12 +10,12 @@ use sizegate_net::Stream;
 use sizegate_ticket::attach_permit;
 use tokio_util::io::poll_read_buf;
 
-use crate::budget::{Admission, Budget, Lease, Purpose};
 use crate::connection::buffers::READ_BYTES;
 use crate::connection::in_flight::Expected;
 use crate::fetch::{Redeeming, ResponseStream};
 use crate::handshake::metadata::MetadataTap;
-use crate::large_buffers::{Buffer, LARGE_BUFFERS};
+use crate::memory::budget::{Admission, Budget, Lease, Purpose};
+use crate::memory::large_buffers::{Buffer, LARGE_BUFFERS};
 use crate::pipeline::Close;
 
 /// The position of the response side in the broker's byte stream.

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::job::{CandidateBatch, TicketSign};
 use crate::claims::{BatchId, Claims};
 use crate::cpu::Cpu;
-use crate::large_buffers::LARGE_BUFFERS;
+use crate::memory::large_buffers::LARGE_BUFFERS;
 
 /// The maximum number of bytes of a response that are kept decompressed without a reservation, so that small batches
 /// never wait behind large values.

@@ -13,9 +13,9 @@ use sizegate_protocol::wire::{Malformed, MalformedReason};
 
 use super::queue::PartitionQueue;
 
-use crate::budget::Growth;
 use crate::claims::Redemption;
 use crate::fetch::session::PartitionTable;
+use crate::memory::budget::Growth;
 use crate::shared::Shared;
 use crate::topics::{OwnedKey, Resolved, TopicCache};
 

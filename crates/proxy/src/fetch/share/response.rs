@@ -38,7 +38,7 @@ pub(crate) struct TrackedShareFetch {
     /// immediately to an empty session, and the client would repeat its request in a tight loop.
     pub(super) empty_response_at: Option<Instant>,
     pub(super) backlog: SharedBacklog,
-    pub(super) growth: Option<crate::budget::Growth>,
+    pub(super) growth: Option<crate::memory::budget::Growth>,
 }
 
 /// A partition of the response whose records are redeemed.

@@ -22,9 +22,9 @@ use uuid::Uuid;
 
 use super::backlog::SharedBacklog;
 use super::response::TrackedShareFetch;
-use crate::budget::Growth;
 use crate::claims::{ClaimTopic, Compaction};
 use crate::fetch::redeem::MAX_REQUESTED_BYTES;
+use crate::memory::budget::Growth;
 use crate::pipeline::Context;
 use crate::shared::Shared;
 use crate::topics::Resolved;

@@ -23,8 +23,8 @@ use crate::produce::evaluate::divert_obstacle;
 use crate::produce::evaluator::Evaluator;
 use crate::produce::inspect::MAX_SAMPLE_DECODED_BYTES;
 use crate::produce::state::{Attempt, DivertError, Measured, OffloadError};
-use crate::refusal_topic::format_key;
 use crate::report::Report;
+use crate::report::refusal_topic::format_key;
 use crate::topics::TopicHandle;
 
 /// The maximum length of `record_errors`. The record count comes from the peer and cannot be trusted.

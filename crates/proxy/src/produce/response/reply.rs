@@ -13,7 +13,7 @@ use sizegate_protocol::wire::produce_response::ProduceResponse;
 
 use super::merged::{MergedResponse, RefusedPartition};
 use super::sent::SentBatches;
-use crate::budget::Lease;
+use crate::memory::budget::Lease;
 use crate::produce::state::Measured;
 use crate::topics::TopicHandle;
 

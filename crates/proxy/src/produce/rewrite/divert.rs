@@ -26,9 +26,9 @@ use self::split::split;
 use self::trailer::Attribution;
 use super::plan::{Effect, Obstacle, Plan};
 use super::{Rewriter, Turn};
-use crate::budget::{Lease, NoMemory, UNRESERVED_BYTES};
 use crate::cpu::Role;
-use crate::pool::to_usize;
+use crate::memory::budget::{Lease, NoMemory, UNRESERVED_BYTES};
+use crate::memory::pool::to_usize;
 use crate::produce::state::{DivertError, Moved, Rewrite, ToRewrite};
 
 /// The batches for a side topic, and the memory of the whole plan.

@@ -13,8 +13,8 @@ use sizegate_ticket::{OpenBatch, OpenBatchError, TicketVerifyError};
 
 use super::divert::Copies;
 use super::offload::Upload;
-use crate::budget::{Lease, NoMemory};
 use crate::cpu::{CpuShare, Role};
+use crate::memory::budget::{Lease, NoMemory};
 use crate::produce::evaluate::{Limits, judge};
 use crate::produce::state::{
     Attempt, DivertError, Measured, Outcome, Rewrite, RewriteKind, ToRewrite,

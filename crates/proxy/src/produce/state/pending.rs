@@ -9,7 +9,7 @@ use sizegate_protocol::wire::api::FrameHead;
 use sizegate_ticket::attach_permit;
 
 use super::progress::Progress;
-use crate::budget::Lease;
+use crate::memory::budget::Lease;
 
 /// A buffered request that has not been committed.
 pub(crate) struct PendingProduce {

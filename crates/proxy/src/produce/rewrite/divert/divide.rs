@@ -10,7 +10,7 @@ use sizegate_ticket::{OpenBatch, RewriteError, Subset};
 
 use super::placeholder::Placeholder;
 
-use crate::budget::NoMemory;
+use crate::memory::budget::NoMemory;
 use crate::produce::rewrite::plan::{Job, Obstacle};
 use crate::produce::state::{DivertError, Outcome, Part, ToRewrite};
 

@@ -10,7 +10,7 @@ use sizegate_ticket::{OpenBatch, Replacement, RewriteError, Subset};
 
 use super::destination::{Destination, MAX_LIMIT_AGE};
 use super::divide::stored_limit;
-use crate::budget::NoMemory;
+use crate::memory::budget::NoMemory;
 use crate::produce::rewrite::plan::Job;
 use crate::produce::state::{DivertError, Outcome, ToRewrite};
 use crate::shared::Shared;

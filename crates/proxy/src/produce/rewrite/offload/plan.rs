@@ -14,9 +14,9 @@ use sizegate_ticket::{
 use tokio::time::timeout_at;
 
 use super::upload::Upload;
-use crate::budget::NoMemory;
 use crate::claims::{Claims, Compaction};
 use crate::cpu::Role;
+use crate::memory::budget::NoMemory;
 use crate::produce::rewrite::plan::{Effect, Job, Obstacle, Plan};
 use crate::produce::rewrite::{Rewriter, Turn};
 use crate::produce::state::{Moved, Offloaded, Outcome, Part, Rewrite, ToRewrite};

@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::Budget;
-use crate::pool::to_usize;
+use crate::memory::pool::to_usize;
 
 /// The peer for which a connection waits, in the order in which connections are evicted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -13,7 +13,7 @@ use sizegate_protocol::codec::Decoders;
 use sizegate_protocol::inspect::CompressedRecords;
 
 use crate::clock;
-use crate::resources::MAX_IDLE_LARGE_BYTES;
+use crate::memory::resources::MAX_IDLE_LARGE_BYTES;
 
 /// The smallest buffer that is reused. The allocator keeps smaller blocks itself (`MALLOC_MMAP_THRESHOLD_`).
 const MIN_BYTES: usize = 2 * 1024 * 1024;

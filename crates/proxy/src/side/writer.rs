@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use sizegate_cluster::{Cluster, Producer, WriteError};
 use tokio::sync::oneshot;
 
-use crate::budget::Lease;
+use crate::memory::budget::Lease;
 
 /// The time for which a write is retried. It covers a leader election, and the client retries after that.
 const RETRY_TIME: Duration = Duration::from_secs(4);

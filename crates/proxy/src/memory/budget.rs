@@ -39,7 +39,7 @@ pub(crate) use self::lease::{Admission, Lease, Workspace};
 use self::ledger::{Ledger, Need, Party, Share};
 use self::sockets::Sockets;
 pub(crate) use self::sockets::{Blocker, SocketCharge};
-use crate::pool::to_usize;
+use crate::memory::pool::to_usize;
 
 /// The part of a frame that arrives before anything is reserved, so that a declared length alone holds nothing.
 pub(crate) const UNRESERVED_BYTES: usize = 64 * 1024;

@@ -51,7 +51,7 @@ impl Drop for Growth {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::budget::Purpose;
+    use crate::memory::budget::Purpose;
 
     #[test]
     fn consumers_that_hold_grown_responses_leave_half_of_the_memory_to_the_others() {
