@@ -397,8 +397,8 @@ memory:
   # `limit`, or is 512 MiB if there is none.
   #budget: 512MiB
   # The receive buffer of each client and broker socket. `auto` grows with `limit` from 88 KiB to 208 KiB, which it reaches
-  # at 128 MiB. From 768 MiB and without a limit, it is `system`, with which the kernel grows it to several MiB. Set a larger
-  # size for a distant broker, and a small one for a shared proxy with many consumers. Linux caps a size at
+  # at 128 MiB. A connection then carries about 180 kB per round trip. Without a limit, `auto` is `system`, with which the
+  # kernel grows the buffer to several MiB. For a distant broker, set `system` or a larger size. Linux caps a size at
   # `net.core.rmem_max`, which causes a warning.
   socket_buffer: auto
 

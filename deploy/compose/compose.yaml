@@ -75,7 +75,7 @@ services:
     command: ["--config.file=/etc/prometheus/prometheus.yaml"]
     volumes:
       - ./prometheus.yaml:/etc/prometheus/prometheus.yaml:ro
-      - ../prometheus:/etc/prometheus/rules:ro
+      - ../helm/sizegate/rules:/etc/prometheus/rules:ro
     ports:
       - "127.0.0.1:9090:9090"
 

@@ -50,22 +50,37 @@ prepare_api_server() {
 }
 
 # Helm prints a notice for each of the chart's rules, which are symbolic links to deploy/prometheus.
-quiet() { grep -v 'found symbolic link' || true; }
-
 check_chart() {
   local values name
   for values in deploy/helm/sizegate/ci/*-values.yaml; do
     name=$(basename "$values" -values.yaml)
-    helm lint --strict --quiet --kube-version "$kubernetes_version" deploy/helm/sizegate -f "$values" 2>&1 | quiet
+    helm lint --strict --quiet --kube-version "$kubernetes_version" deploy/helm/sizegate -f "$values"
     helm template "$name" deploy/helm/sizegate --kube-version "$kubernetes_version" -f "$values" --no-hooks \
-      2>&1 >"$work/$name.yaml" | quiet
+      >"$work/$name.yaml"
     apply --dry-run=server -f "$work/$name.yaml" >/dev/null
-    helm install "$name" deploy/helm/sizegate --no-hooks -f "$values" 2>&1 >/dev/null | quiet
+    helm install "$name" deploy/helm/sizegate --no-hooks -f "$values" >/dev/null
     # The test pod may need the release's service account.
     helm get hooks "$name" | apply --dry-run=server -f - >/dev/null
     check_config "$work/$name.yaml"
     echo "The chart installs with $name-values.yaml, and its configuration is valid."
   done
+}
+
+# Flux copies a chart without its symbolic links and appends to its version. Argo CD renders it without a cluster.
+check_gitops() {
+  local version copy=$work/gitops alerts
+  mkdir "$copy"
+  (cd deploy/helm/sizegate && find . -type f -exec cp --parents -t "$copy" {} +)
+  alerts=$(grep -c -- '- alert:' deploy/prometheus/alerts.yml)
+  for version in 1.2.3+2cc6ab3a91e9 "1.2.3-$(printf '%047d' 0 | tr 0 a).1+2cc6ab3a91e9"; do
+    sed -i -E "s/^(version|appVersion): .*/\1: \"$version\"/" "$copy/Chart.yaml"
+    KUBECONFIG=/dev/null helm template gitops "$copy" --kube-version "$kubernetes_version" --set 'bootstrapServers={kafka:9092}' \
+      --set image.tag=1.2.3,prometheusRule.enabled=true,divertList.enabled=true >"$work/gitops.yaml"
+    apply --dry-run=server -f "$work/gitops.yaml" >/dev/null
+    [ "$(grep -c -- '- alert:' "$work/gitops.yaml")" = "$alerts" ] || fail "a copy of the chart lacks some of the $alerts alerts"
+    grep -q 'argocd.argoproj.io/ignore-healthcheck: "true"' "$work/gitops.yaml" || fail "divert list can degrade an Argo CD application"
+  done
+  echo "A copy of the chart without links and with a suffixed version renders without a cluster, with $alerts alerts."
 }
 
 # Each case: whether an upgrade must restart the pods, and the settings that it adds.
@@ -403,6 +418,7 @@ check_units() {
 install_tools
 prepare_api_server
 check_chart
+check_gitops
 check_installed_ports
 check_jobs
 check_upgrades

@@ -114,8 +114,7 @@ CONTROL
 }
 
 build_chart() {
-  # The chart's rules are symbolic links to deploy/prometheus.
-  cp -RL deploy/helm/sizegate "$work/chart"
+  cp -R deploy/helm/sizegate "$work/chart"
   sed -i "s|^  repository: sizegate$|  repository: ${IMAGE_REPOSITORY:-sizegate}|" "$work/chart/values.yaml"
   helm package "$work/chart" --destination "$out" >/dev/null
   [ -f "$out/sizegate-$version.tgz" ] || fail "the version in Chart.yaml is not $version"

@@ -17,10 +17,15 @@ app.kubernetes.io/name: {{ include "sizegate.name" . }}
 app.kubernetes.io/instance: {{ .Release.Name }}
 {{- end -}}
 
+{{/* Converts a version to a label's value. Flux, for example, appends `+DIGEST` to a chart's version. */}}
+{{- define "sizegate.labelValue" -}}
+{{ regexReplaceAll "[^A-Za-z0-9]+$" (replace "+" "_" . | trunc 63) "" | quote }}
+{{- end -}}
+
 {{- define "sizegate.labels" -}}
-helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
+helm.sh/chart: {{ include "sizegate.labelValue" (printf "%s-%s" .Chart.Name .Chart.Version) }}
 {{ include "sizegate.selector" . }}
-app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
+app.kubernetes.io/version: {{ include "sizegate.labelValue" .Chart.AppVersion }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- end -}}
 

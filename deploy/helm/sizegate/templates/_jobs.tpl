@@ -27,6 +27,11 @@ metadata:
   labels:
     {{- include "sizegate.labels" . | nindent 4 }}
     app.kubernetes.io/component: {{ $component }}
+  {{- if eq $component "divert-list" }}
+  annotations:
+    # This job fails while records are waiting, which says nothing about the application's health.
+    argocd.argoproj.io/ignore-healthcheck: "true"
+  {{- end }}
 spec:
   schedule: {{ $job.schedule | quote }}
   concurrencyPolicy: Forbid
