@@ -416,7 +416,7 @@ tests:
           - exp_labels: {severity: page, topic: logs}
             exp_annotations:
               summary: "Refusals for logs are failing records that are within the limits"
-              description: "At least 541 good records failed in the last 10 minutes, because their client does not resend the rest of a refused batch. Another action can keep them. For the client and the remedy, see /api/v1/refusals?topic=logs"
+              description: "About 541 good records failed in the last 10 minutes, because their client does not resend the rest of a refused batch. Another action can keep them. For the client and the remedy, see /api/v1/refusals?topic=logs"
               runbook: "docs/troubleshooting.md#producers"
       - eval_time: 30m
         alertname: SizegateRecordsLost

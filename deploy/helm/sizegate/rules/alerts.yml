@@ -118,7 +118,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "Refusals for {{ $labels.topic }} are failing records that are within the limits"
-          description: "At least {{ $value | humanize }} good records failed in the last 10 minutes, because their client does not resend the rest of a refused batch. Another action can keep them. For the client and the remedy, see /api/v1/refusals?topic={{ $labels.topic }}"
+          description: "About {{ $value | printf `%.0f` }} good records failed in the last 10 minutes, because their client does not resend the rest of a refused batch. Another action can keep them. For the client and the remedy, see /api/v1/refusals?topic={{ $labels.topic }}"
           runbook: "docs/troubleshooting.md#producers"
 
       - alert: SizegateRefusals
@@ -142,7 +142,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "sizegate is refusing oversized batches for {{ $labels.topic }}"
-          description: "About {{ $value | humanize }} batches were refused in the last 10 minutes. For the client, size, limit and remedy, see the admin page or /api/v1/refusals?topic={{ $labels.topic }}"
+          description: "About {{ $value | printf `%.0f` }} batches were refused in the last 10 minutes. For the client, size, limit and remedy, see the admin page or /api/v1/refusals?topic={{ $labels.topic }}"
           runbook: "docs/troubleshooting.md#producers"
 
       - alert: SizegateManyRefusals
@@ -194,7 +194,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "sizegate would refuse batches for {{ $labels.topic }} if it enforced the limits"
-          description: "About {{ $value | humanize }} oversized batches were forwarded in the last hour because the rule or the proxy is in observe mode. A family member also reports the limits that it only inherits, which needs no action."
+          description: "About {{ $value | printf `%.0f` }} oversized batches were forwarded in the last hour because the rule or the proxy is in observe mode. A family member also reports the limits that it only inherits, which needs no action."
           runbook: "docs/troubleshooting.md#producers"
 
       - alert: SizegateNearLimit
@@ -219,7 +219,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "Sizes on {{ $labels.topic }} are close to the {{ $labels.gate }} limit"
-          description: "About {{ $value | humanize }} sizes exceeded the near_limit threshold in the last hour. If they keep growing, sizegate will refuse them."
+          description: "About {{ $value | printf `%.0f` }} sizes exceeded the near_limit threshold in the last hour. If they keep growing, sizegate will refuse them."
           runbook: "docs/troubleshooting.md#producers"
 
       - alert: SizegateBrokerRefusals
@@ -267,7 +267,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "sizegate is diverting oversized records of {{ $labels.topic }}"
-          description: "About {{ $value | humanize }} records went to the side topic in the last 10 minutes. Their producers were told that they were delivered. List them with 'sizegate divert list {{ $labels.topic }}'. Once they fit, send them back with 'sizegate divert redrive {{ $labels.topic }} --apply'. Both need sizegate's --config. For the client, size and limit, see /api/v1/refusals?topic={{ $labels.topic }}"
+          description: "About {{ $value | printf `%.0f` }} records went to the side topic in the last 10 minutes. Their producers were told that they were delivered. List them with 'sizegate divert list {{ $labels.topic }}'. Once they fit, send them back with 'sizegate divert redrive {{ $labels.topic }} --apply'. Both need sizegate's --config. For the client, size and limit, see /api/v1/refusals?topic={{ $labels.topic }}"
           runbook: "docs/troubleshooting.md#diverted-records"
 
       - alert: SizegateRefusalLoop
@@ -299,7 +299,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "sizegate is refusing topic configuration changes that violate a rule or a family"
-          description: "About {{ $value | humanize }} requests had the verdict {{ $labels.verdict }} in the last 10 minutes. For the client, topic and remedy, see /api/v1/refusals?gate=config"
+          description: "About {{ $value | printf `%.0f` }} requests had the verdict {{ $labels.verdict }} in the last 10 minutes. For the client, topic and remedy, see /api/v1/refusals?gate=config"
           runbook: "docs/troubleshooting.md#producers"
 
       - alert: SizegateFamilyMisaligned
@@ -388,7 +388,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "Offloaded values for {{ $labels.topic }} are lost ({{ $labels.class }})"
-          description: "About {{ $value | humanize }} tickets went to the fallback topic in the last 10 minutes, and consumers continued without their values. The class missing means that the object is not in the store; corrupt means that it differs from the offloaded value. The fallback topic has the key, ticket and position of each record."
+          description: "About {{ $value | printf `%.0f` }} tickets went to the fallback topic in the last 10 minutes, and consumers continued without their values. The class missing means that the object is not in the store; corrupt means that it differs from the offloaded value. The fallback topic has the key, ticket and position of each record."
           runbook: "docs/troubleshooting.md#claim-check"
 
       - alert: SizegateClaimShareCopies
@@ -412,7 +412,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "A share group may miss records of {{ $labels.topic }}"
-          description: "About {{ $value | humanize }} tickets were copied to the fallback topic in the last 10 minutes, because a share group acquired them repeatedly without receiving their values and the broker may archive them. The values are not known to be lost. Fix the cause that the log names, and run 'sizegate claim redrive {{ $labels.topic }}' if the group has not received the records."
+          description: "About {{ $value | printf `%.0f` }} tickets were copied to the fallback topic in the last 10 minutes, because a share group acquired them repeatedly without receiving their values and the broker may archive them. The values are not known to be lost. Fix the cause that the log names, and run 'sizegate claim redrive {{ $labels.topic }}' if the group has not received the records."
           runbook: "docs/troubleshooting.md#claim-check"
 
       - alert: SizegateClaimHeld
@@ -473,7 +473,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "Orphaned objects are accumulating for {{ $labels.topic }}"
-          description: "About {{ $value | humanize }} objects were orphaned in the last hour because a broker refused batches whose values were already stored. See the sizegate log and sizegate_broker_refusals_total for the cause. Run 'sizegate claim gc {{ $labels.topic }}' to list the objects that can be removed."
+          description: "About {{ $value | printf `%.0f` }} objects were orphaned in the last hour because a broker refused batches whose values were already stored. See the sizegate log and sizegate_broker_refusals_total for the cause. Run 'sizegate claim gc {{ $labels.topic }}' to list the objects that can be removed."
           runbook: "docs/troubleshooting.md#claim-check"
 
       - alert: SizegateClaimForged

@@ -159,6 +159,7 @@ fn queries_over(
         let expr = expr
             .replace("$__rate_interval", rate_interval)
             .replace("$__range", range)
+            .replace("${__interval_ms}", "$__interval_ms")
             .replace("$__interval_ms", &format!("{step_seconds}000"))
             .replace("$__interval", &format!("{step_seconds}s"))
             .replace("\"$job\"", "\".*\"")

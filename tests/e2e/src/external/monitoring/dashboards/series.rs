@@ -72,6 +72,8 @@ fn totals_are_exact_across_restarts_and_gaps() {
         "_x70 9 59x5 stale _x10 2 72x40",
         // An old series with a failed scrape.
         "1000x70 1059 stale _x3 1059 1131x60",
+        // A process that returns after more than an hour.
+        "1000x10 stale _x95 100 131x20",
         // The process ends for good.
         "1000x70 1131 stale",
     ];
