@@ -1,4 +1,3 @@
-# syntax=docker/dockerfile:1
 # The sizegate image: one static binary that runs as a non-root user on a read-only file system. It has no shell.
 #
 #   docker build -t sizegate .                                         builds for this machine
@@ -19,10 +18,8 @@ COPY crates crates
 COPY tests/e2e tests/e2e
 COPY tests/support tests/support
 COPY benches/*.rs benches/
-RUN --mount=type=cache,target=/usr/local/cargo/registry \
-    --mount=type=cache,target=/src/target \
-    --mount=type=cache,target=/src/.cache \
-    target=$(uname -m)-unknown-linux-gnu && \
+# There are no cache mounts, because Docker's classic builder does not support them.
+RUN target=$(uname -m)-unknown-linux-gnu && \
     SIZEGATE_COMMIT=$COMMIT RUSTFLAGS="-C target-feature=+crt-static --remap-path-prefix=/src=. --remap-path-prefix=$CARGO_HOME=cargo" \
         cargo rustc -p sizegate --profile dist --locked --bin sizegate --target "$target" -- -C link-arg=-Wl,-z,pack-relative-relocs && \
     install -D -s "target/$target/dist/sizegate" /root-fs/sizegate && \

@@ -91,7 +91,7 @@ check-install: ## Install from dist/ and with `cargo install`, and test each aga
 check-deploy: ## Check deploy/ with Helm, a Kubernetes API server and systemd-analyze
 	@scripts/release/check-deploy.sh
 
-check-containers: ## Run the Dockerfile, the Compose file and the files in dist/ with Podman (needs root)
+check-containers: ## Run the Dockerfile, the Compose file and the files in dist/ with Docker or Podman (needs root)
 	@scripts/release/check-containers.sh
 
 check-kubernetes: ## Run the chart and the sidecar from dist/ on a one-node Kubernetes, under traffic (needs root)

@@ -35,7 +35,7 @@ jobs:
       - uses: actions/setup-java@v5
         with: {distribution: temurin, java-version: 17}
       # The ci workflow covers the Dockerfile and the Compose file.
-      - run: sudo env "PATH=$PATH" scripts/release/check-containers.sh image package
+      - run: sudo env "PATH=$PATH" CONTAINER_ENGINE=podman scripts/release/check-containers.sh image package
       # The chart and the sidecar example are the same on both architectures.
       - if: runner.arch == 'X64'
         uses: mamba-org/setup-micromamba@v2

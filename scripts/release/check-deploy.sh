@@ -92,7 +92,7 @@ check_upgrades() {
   while read -r expected setting; do
     before=$(pod_template) old_name=$(config_map)
     old_data=$(data "$old_name")
-    helm upgrade minimal deploy/helm/sizegate --no-hooks --reuse-values --set "$setting" 2>&1 >/dev/null </dev/null | quiet
+    helm upgrade minimal deploy/helm/sizegate --no-hooks --reuse-values --set "$setting" >/dev/null </dev/null
     actual=restart
     if [ "$(pod_template)" = "$before" ]; then actual=reload; fi
     [ "$actual" = "$expected" ] || fail "an upgrade with $setting: expected a $expected, got a $actual"

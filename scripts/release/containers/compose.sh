@@ -6,19 +6,17 @@ services=(kafka sizegate producer prometheus)
   echo services:
   for service in "${services[@]}"; do echo "  $service: {cgroup_parent: /$cgroup}"; done
 } >"$work/override.yaml"
-compose() { DOCKER_HOST=unix:///run/check.sock docker-compose -f deploy/compose/compose.yaml -f "$work/override.yaml" "$@"; }
+compose() { docker-compose -f deploy/compose/compose.yaml -f "$work/override.yaml" "$@"; }
 
-podman system service --time 0 unix:///run/check.sock >"$work/service.log" 2>&1 &
-service_pid=$!
-eventually "Podman's API answers" compose ps
+eventually "the engine's API answers" compose ps
 compose up --detach --no-build --pull never "${services[@]}" >"$work/compose.log" 2>&1 &
 up_pid=$!
 
-# Podman schedules no health checks without systemd, so this runs them at the interval of Kafka's.
+# This checks the containers' health at the interval of Kafka's check.
 is_up() {
   local name
   sleep 5
-  for name in $(podman ps --quiet --filter health=starting); do podman healthcheck run "$name" || true; done
+  for name in $(engine ps --quiet --filter health=starting); do is_healthy "$name" || true; done
   ! kill -0 $up_pid
 }
 patience=400 eventually "the services have started" is_up
@@ -26,14 +24,13 @@ wait $up_pid || fail "$(cat "$work/compose.log")"
 
 producer=$(compose ps --quiet producer)
 patience=400 eventually "the producer has finished a round" logged "$producer" "2000 records sent"
-podman logs "$producer" >"$work/producer.log" 2>&1
+engine logs "$producer" >"$work/producer.log" 2>&1
 outcomes=$(grep -m 5 -oE '^  stored$|sizegate refused [a-z]+' "$work/producer.log" | xargs)
 [ "$outcomes" = "stored stored sizegate refused orders stored sizegate refused notes" ] || fail "unexpected outcomes: $outcomes"
 grep -m 1 'sizegate refused' "$work/producer.log"
-podman stop --time 0 "$producer" >/dev/null
+engine stop -t 0 "$producer" >/dev/null
 proxy=localhost:19092
 expect_refusal || fail "a client on the host was not refused"
 eventually "Prometheus has scraped sizegate" has_series sizegate_violations_total
 compose down --volumes --timeout 1 >"$work/compose.log" 2>&1 || fail "$(cat "$work/compose.log")"
-end_process $service_pid
 echo "compose: its producer and a client on the host are refused, and Prometheus counts that."

@@ -8,16 +8,16 @@ tools=$(scripts/install/kafka-distribution.sh "${kafka_image#*:}")/bin
 readme_command() { sed -z "s/\\\\\n//g; s/localhost:9092/$host:9092/g" README.md | grep -F "$1"; }
 
 read -ra words < <(readme_command 'docker run ')
-podman --log-level fatal run -d --name quick-start --cgroup-parent "/$cgroup" "${words[@]:2}" >/dev/null
-eventually "the image's health check passes" podman healthcheck run quick-start
-[[ $(podman exec quick-start /sizegate --version) == "sizegate $version "* ]] || fail "the image is not sizegate $version"
+engine run -d --name quick-start --cgroup-parent "/$cgroup" "${words[@]:2}" >/dev/null
+eventually "the image's health check passes" is_healthy quick-start
+[[ $(engine exec quick-start /sizegate --version) == "sizegate $version "* ]] || fail "the image is not sizegate $version"
 if get "$host:9644/livez" 2>/dev/null; then fail "the quick start listens on all interfaces"; fi
 PATH=$tools:$PATH bash -c "$(readme_command kafka-topics.sh)"
 if PATH=$tools:$PATH bash -c "$(readme_command kafka-console-producer.sh)" >"$work/producer.log" 2>&1; then
   fail "the console producer reported success"
 fi
 grep -m 1 'sizegate refused quickstart-0' "$work/producer.log" || fail "no refusal was shown: $(cat "$work/producer.log")"
-podman cp quick-start:/licenses/THIRD-PARTY-NOTICES.gz "$work"
+engine cp quick-start:/licenses/THIRD-PARTY-NOTICES.gz "$work"
 zgrep -q 'package_name: tokio$' "$work/THIRD-PARTY-NOTICES.gz" || fail "the image lacks its licence notices"
-podman --log-level fatal rm -f quick-start >/dev/null
+engine rm -f quick-start >/dev/null
 echo "dockerfile: it builds, and the README's commands show a refusal."

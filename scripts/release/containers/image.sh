@@ -1,17 +1,18 @@
 # shellcheck shell=bash disable=SC2034,SC2154
 # The image, as docs/deployment.md runs it. run.sh sources this file and defines its variables.
 
-podman run -d --name image --cgroup-parent "/$cgroup" --add-host "kafka:$host" \
+engine load --quiet -i dist/sizegate-"$version"-linux-*.oci.tar >/dev/null
+engine run -d --name image --cgroup-parent "/$cgroup" --add-host "kafka:$host" \
   --read-only --cap-drop ALL --memory 256m --stop-timeout 30 -p 19092-19102:19092-19102 -p 127.0.0.1:9644:9644 \
   -e SIZEGATE__CLUSTER__BOOTSTRAP_SERVERS=kafka:9092 -e "SIZEGATE__LISTENER__ADVERTISED_HOST=$host" \
   -e SIZEGATE__LIMITS__RECORD_BYTES=64KiB "sizegate:$version" >/dev/null 2>"$work/run.log" || fail "$(cat "$work/run.log")"
 proxy=$host:19092
-eventually "the image's health check passes" podman healthcheck run image
-logged image "256MiB (the container's limit)" || fail "sizegate did not find the memory limit: $(podman logs image 2>&1)"
+eventually "the image's health check passes" is_healthy image
+logged image "256MiB (the container's limit)" || fail "sizegate did not find the memory limit: $(engine logs image 2>&1)"
 expect_refusal || fail "the image accepted an oversized record"
 scrape 127.0.0.1:9644
 restart_under_load image image-load
-podman cp image:/licenses/THIRD-PARTY-NOTICES.gz "$work"
+engine cp image:/licenses/THIRD-PARTY-NOTICES.gz "$work"
 zgrep -q 'package_name: tokio$' "$work/THIRD-PARTY-NOTICES.gz" || fail "the image lacks its licence notices"
-podman --log-level fatal rm -f image >/dev/null
+engine rm -f image >/dev/null
 echo "image: it is healthy, is scraped, refuses a record, and loses nothing on SIGTERM under load."

@@ -7,46 +7,41 @@ set -euo pipefail
 . scripts/release/containers/stand-ins.sh
 # shellcheck source=scripts/release/clients.sh
 . scripts/release/clients.sh
-: "${work:?run scripts/release/check-containers.sh instead}" "${cgroup:?}" "${needs_stand_ins:?}" "${needs_dist:?}"
+# shellcheck source=scripts/release/containers/engines.sh
+. scripts/release/containers/engines.sh
+# shellcheck source=scripts/release/kubernetes/cgroups.sh
+. scripts/release/kubernetes/cgroups.sh
+# shellcheck source=scripts/release/kubernetes/isolation.sh
+. scripts/release/kubernetes/isolation.sh
+: "${work:?run scripts/release/check-containers.sh instead}" "${cgroup:?}" "${engine:?}"
 
 version=$(sed -n 's/^version = "\(.*\)"$/\1/p' Cargo.toml)
 host=10.200.0.1
 
 fail() {
   local name
-  for name in $(podman ps -aq); do podman logs --tail 20 "$name" >&2; done
-  podman ps -a >&2
+  for name in $(engine ps -aq); do engine logs --tail 20 "$name" >&2; done
+  engine ps -a >&2 || tail -n 20 "$work/engine.log" >&2
   echo "check-containers: $*" >&2 && exit 1
 }
 
-logged() { [[ $(podman logs "$1" 2>&1) == *"$2"* ]]; }
+logged() { [[ $(engine logs "$1" 2>&1) == *"$2"* ]]; }
 
-isolate() {
-  local directory
+# overlay DIRECTORY   keeps the changes to a directory of the machine in the work directory.
+overlay() {
+  mkdir -p "$work/overlays$1"/{upper,work}
+  mount -t overlay overlay -o "lowerdir=$1,upperdir=$work/overlays$1/upper,workdir=$work/overlays$1/work" "$1"
+}
+
+isolate_engine() {
   mount -t tmpfs tmpfs /run
   mount -t tmpfs tmpfs /dev/shm
-  for directory in lib log; do
-    mkdir -p "$work/$directory"/{upper,work}
-    mount -t overlay overlay -o "lowerdir=/var/$directory,upperdir=$work/$directory/upper,workdir=$work/$directory/work" "/var/$directory"
-  done
+  overlay /var/lib
+  overlay /var/log
   ip link set lo up
   ip link add kafka type bridge
   ip address add $host/24 dev kafka
   ip link set kafka up
-  export CONTAINERS_CONF=$work/containers.conf CONTAINERS_STORAGE_CONF=$work/storage.conf
-  cat >"$CONTAINERS_CONF" <<CONF
-[containers]
-default_ulimits = ["nofile=20000:20000", "nproc=4096:4096"]
-log_driver = "k8s-file"
-[engine]
-runtime = "runc"
-cgroup_manager = "cgroupfs"
-events_logger = "file"
-pull_policy = "never"
-[network]
-network_config_dir = "$work/net"
-CONF
-  printf '[storage]\ndriver = "overlay"\ngraphroot = "%s"\nrunroot = "/run/containers/storage"\n' "$work/root" >"$CONTAINERS_STORAGE_CONF"
 }
 
 start_kafka() {
@@ -57,9 +52,9 @@ start_kafka() {
 # restart_under_load CONTAINER TOPIC   sends SIGTERM under load. The exit code must be 0, and no record may be lost.
 restart_under_load() {
   start_load "$2"
-  podman --log-level fatal stop --time 30 "$1" >/dev/null
-  [ "$(podman inspect -f '{{.State.ExitCode}}' "$1")" = 0 ] || fail "$1 did not exit with 0: $(podman logs --tail 20 "$1" 2>&1)"
-  podman --log-level fatal start "$1" >/dev/null
+  engine stop -t 30 "$1" >/dev/null
+  [ "$(engine inspect -f '{{.State.ExitCode}}' "$1")" = 0 ] || fail "$1 did not exit with 0: $(engine logs --tail 20 "$1" 2>&1)"
+  engine start "$1" >/dev/null
   finish_load
 }
 
@@ -77,15 +72,15 @@ scrape() {
   end_process $pid
 }
 
-isolate
-if $needs_stand_ins; then
+isolate_engine
+"start_$engine"
+if [[ " $* " =~ \ (dockerfile|compose)\  ]]; then
   import_stand_ins
   build_dockerfile
 fi
 scripts/kafka/kafka-properties.sh "$work/kafka" 9092
 sed -i "s|PLAIN://127.0.0.1|PLAIN://$host|; s|auto.create.topics.enable=false|auto.create.topics.enable=true|" "$work/kafka/server.properties"
 start_kafka
-if $needs_dist; then podman load --quiet -i dist/sizegate-"$version"-linux-*.oci.tar >/dev/null; fi
 for check in "$@"; do
   # shellcheck source=/dev/null
   . "scripts/release/containers/$check.sh"

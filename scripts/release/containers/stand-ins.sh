@@ -30,45 +30,54 @@ prepare_stand_ins() {
   cargo fetch --quiet --locked --manifest-path "${manifests[0]}"
 }
 
-# build_image NAME ARGUMENT...
-build_image() {
-  podman build --pull=never --network none --format docker --layers=false --cgroup-parent "/$cgroup/build" \
-    --ulimit nofile=20000:20000 --ulimit nproc=4096:4096 -t "docker.io/$1" "${@:2}" >"$work/build.log" 2>&1 ||
-    fail "building $1 failed: $(tail -n 40 "$work/build.log")"
+# build_stand_in NAME CONTEXT   builds the Dockerfile on standard input.
+build_stand_in() {
+  cat >"$2/Dockerfile"
+  DOCKER_BUILDKIT=0 build_image "$@"
 }
 
 import_stand_ins() {
   local context=$work/stand-ins
   mkdir "$context"
-  cp "${STAND_IN_CARGO_CONFIG:-/dev/null}" "$context/config.toml"
   cp -RL "$(scripts/install/kafka-distribution.sh "${kafka_image#*:}")" "$context/kafka"
   cp -L "$(command -v prometheus)" "$context"
-  tar -C "$stand_ins/base" -c . | podman import --quiet - localhost/base >/dev/null
-  # The Dockerfile mounts an empty cache at the usual location of the crates.
-  build_image "library/$rust_image" -f - "$context" <<'IMAGE'
+  tar -C "$stand_ins/base" -c . | engine import - localhost/base >/dev/null
+  # Docker cannot mount directories into a build, so the image has copies of the toolchain and of the downloaded crates.
+  mkdir -p "$context/rust/cargo/registry" "$context/rust/rust"
+  cp -R "$(rustc --print sysroot)"/{bin,lib} "$context/rust/rust"
+  cp -R "$cargo_registry"/{index,cache} "$context/rust/cargo/registry"
+  cp "${STAND_IN_CARGO_CONFIG:-/dev/null}" "$context/rust/cargo/config.toml"
+  build_stand_in "library/$rust_image" "$context/rust" <<'IMAGE'
 FROM localhost/base
 ENV CARGO_HOME=/opt/cargo CARGO_NET_OFFLINE=true PATH=/opt/rust/bin:/usr/bin
-COPY config.toml /opt/cargo/
+COPY . /opt/
 IMAGE
+  rm -rf "$context/rust"
   # As in the real image, Kafka's wrapper turns the KAFKA_* variables into a configuration and formats the storage.
-  build_image "$kafka_image" -f - "$context" <<'IMAGE'
+  build_stand_in "$kafka_image" "$context" <<'IMAGE'
 FROM localhost/base
 ENV CLUSTER_ID=c2l6ZWdhdGUtY29tcG9zZQ PATH=/opt/java/bin:/opt/kafka/bin:/usr/bin
 COPY kafka /opt/kafka
 CMD kafka-run-class.sh kafka.docker.KafkaDockerWrapper setup --default-configs-dir /mnt --mounted-configs-dir /mnt \
       --final-configs-dir /opt/kafka/config && exec kafka-run-class.sh kafka.Kafka /opt/kafka/config/server.properties
 IMAGE
-  build_image "$prometheus_image" -f - "$context" <<'IMAGE'
+  build_stand_in "$prometheus_image" "$context" <<'IMAGE'
 FROM localhost/base
 COPY prometheus /usr/bin/
 ENTRYPOINT ["/usr/bin/prometheus"]
 IMAGE
 }
 
-# Builds the unchanged Dockerfile as the image `sizegate`. Podman keeps the cache mounts in TMPDIR, so later builds are fast.
+# Builds the unchanged Dockerfile as the image `sizegate`, with each of the engine's builders.
 build_dockerfile() {
-  echo "Building the Dockerfile. Its log is $work/build.log."
-  mkdir -p "$stand_ins/build"
-  TMPDIR=$stand_ins/build build_image library/sizegate \
-    -v "$(rustc --print sysroot):/opt/rust:ro" -v "$cargo_registry:/opt/cargo/registry:O" .
+  echo "Building the Dockerfile with $engine. Its log is $work/build.log."
+  DOCKER_BUILDKIT=0 build_image library/sizegate .
+  [ "$engine" = docker ] || return 0
+  # BuildKit starts from what the classic builder has compiled, so that the check compiles only once.
+  DOCKER_BUILDKIT=0 build_image library/compiled --target build .
+  mkdir "$work/empty"
+  build_stand_in "library/$rust_image" "$work/empty" <<<$'FROM compiled\nRUN rm -r /root-fs'
+  [[ $(docker run --rm --network none sizegate --version) == "sizegate $version "* ]] || fail "the classic builder's image does not run"
+  DOCKER_BUILDKIT=1 build_image library/sizegate .
+  echo "dockerfile: the classic builder and BuildKit both build it."
 }
