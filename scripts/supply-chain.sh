@@ -1,22 +1,19 @@
 #!/usr/bin/env bash
-# supply-chain.sh [--offline]   licences, advisories, bans and sources of all dependencies, and the SBOM
+# supply-chain.sh [--offline] [--advisories]   checks the advisories, licences, bans and sources of all dependencies, and writes the SBOM
 #
-# Needs cargo-deny and cargo-cyclonedx on the PATH (cargo install cargo-deny cargo-cyclonedx --locked). The advisory
-# database is fetched from RustSec; --offline takes the one that cargo-deny fetched last.
-# Writes target/sbom/sizegate.cdx.json (CycloneDX 1.5).
+# The advisory database is fetched from RustSec; --offline uses the one that was fetched last. --advisories checks only those.
+# The SBOM is target/sbom/sizegate.cdx.json (CycloneDX 1.5), and needs cargo-cyclonedx on the PATH.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+. scripts/tools.sh
 
 offline=()
-if [ "${1:-}" = --offline ]; then offline=(--offline); fi
-for tool in cargo-deny cargo-cyclonedx; do
-  command -v "$tool" >/dev/null || {
-    echo "needs $tool: cargo install $tool --locked" >&2
-    exit 2
-  }
-done
+if [[ " $* " == *" --offline "* ]]; then offline=(--offline); fi
+deny=$(cargo_deny)
+if [[ " $* " == *" --advisories "* ]]; then exec "$deny" "${offline[@]}" --locked --workspace check advisories; fi
+command -v cargo-cyclonedx >/dev/null || { echo "needs cargo-cyclonedx: cargo install cargo-cyclonedx --locked" >&2 && exit 2; }
 
-cargo-deny "${offline[@]}" --locked --workspace check
+"$deny" "${offline[@]}" --locked --workspace check
 # It writes beside the manifest.
 cargo-cyclonedx cyclonedx --format json --spec-version 1.5 --override-filename sizegate.cdx
 mkdir -p target/sbom

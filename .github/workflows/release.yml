@@ -10,6 +10,19 @@ permissions:
   contents: read
 
 jobs:
+  advisories:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - run: scripts/supply-chain.sh --advisories
+
   dist:
     strategy:
       matrix:
@@ -50,7 +63,7 @@ jobs:
           if-no-files-found: error
 
   release:
-    needs: dist
+    needs: [advisories, dist]
     runs-on: ubuntu-24.04
     permissions:
       contents: write

@@ -1,4 +1,5 @@
-# Runs `make stress` with new seeds every week. The summary at the end of the log names the seed of each step.
+# Checks the dependencies' advisories and runs `make stress` with new seeds every week. The summary at the end of the stress
+# log names the seed of each step.
 name: stress
 
 on:
@@ -10,6 +11,19 @@ permissions:
   contents: read
 
 jobs:
+  advisories:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - run: scripts/supply-chain.sh --advisories
+
   stress:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
