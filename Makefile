@@ -48,7 +48,7 @@ soak: ## Run clients for an hour while brokers and proxies fail and limits chang
 fuzz: ## Run each fuzz target for three minutes, or FUZZ_TARGETS for FUZZ_SECONDS (needs a C++ compiler)
 	@scripts/test/fuzz.sh "$(FUZZ_SECONDS)" $(FUZZ_TARGETS)
 
-compatibility: ## Test many client versions and update the table in docs/compatibility.md
+compatibility: ## Test many client versions and update the table in docs/reference/clients.md
 	@scripts/test/compatibility.sh
 	@for kafka in 2.8.2 3.9.1; do scripts/test/compatibility.sh --zookeeper $$kafka kafka-clients librdkafka franz-go || exit; done
 

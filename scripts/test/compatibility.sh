@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# compatibility.sh [--errors | --zookeeper VERSION] [CLIENT...]   runs real clients through sizegate and writes the table in docs/compatibility.md
+# compatibility.sh [--errors | --zookeeper VERSION] [CLIENT...]   runs real clients through sizegate and writes the table in docs/reference/clients.md
 #
 # Each client sends a valid record, an oversized one and another valid one, and must read back exactly the valid ones.
 # It then reads compressed batches that mix ordinary and offloaded values, in every codec, and must return every byte.
@@ -196,5 +196,5 @@ case $mode in
       --ignore claim_retention_short | tail -1
     python3 tests/compatibility/table.py "$dir/results" "$broker"
     ;;
-  table) python3 tests/compatibility/table.py "$dir/results" "$broker" $([ ${#wanted[@]} -gt 0 ] || echo docs/compatibility.md) ;;
+  table) python3 tests/compatibility/table.py "$dir/results" "$broker" $([ ${#wanted[@]} -gt 0 ] || echo docs/reference/clients.md) ;;
 esac

@@ -1,4 +1,4 @@
-"""Builds the client table of docs/compatibility.md. Arguments: RESULTS BROKER [DOCUMENT].
+"""Builds the client table of docs/reference/clients.md. Arguments: RESULTS BROKER [DOCUMENT].
 
 Each line of RESULTS has a client, its version, its exit code, its CODEC=RESULT pairs, how it read the codecs and its
 output, separated by tabs. Exits with an error if a client did not produce, consume, report the refusal or read a codec
