@@ -293,7 +293,7 @@ limits:
 
 # A family is a main topic with its retry and dead-letter topics. A dead letter is the original record plus headers, so
 # the main topic's effective limit is the smallest of its own limit and each member's limit minus the headroom. A member
-# without its own rule gets the main topic's rule limits plus the headroom. [live]
+# without its own rule reports the records above its main topic's rule limits plus the headroom, but accepts them. [live]
 families:
   # Detects families by common names such as `orders-retry`, `orders-dlt` and `orders.DLT`. Detected families only
   # produce warnings.

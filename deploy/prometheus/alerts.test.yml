@@ -394,7 +394,7 @@ tests:
           - exp_labels: {severity: ticket, topic: logs}
             exp_annotations:
               summary: "sizegate is diverting oversized records of logs"
-              description: "About 3 records went to the side topic in the last 10 minutes. Their producers were told that they were delivered. List them with 'sizegate divert list logs'. Once they fit, send them back with 'sizegate divert redrive logs --apply'. Both need sizegate's --config. For the client, size and limit, see /api/v1/refusals?topic=logs"
+              description: "About 3 records went to the side topic in the last 10 minutes. Their producers were told that they were delivered. List them with 'sizegate divert list logs'. Send them back with 'sizegate divert redrive logs --exceed-rule --apply'. Both need sizegate's --config. For the client, size and limit, see /api/v1/refusals?topic=logs"
               runbook: "docs/troubleshooting.md#diverted-records"
 
   - name: good records that refusals cost, but not those of observe mode or a probe

@@ -66,6 +66,15 @@ check_chart() {
   done
 }
 
+# The guide's values must give a valid configuration.
+check_guide() {
+  sed -n '/^```yml$/,/^```$/{/^```/d; s/YOUR_REGISTRY/registry.example/; p}' docs/kubernetes.md >"$work/guide-values.yaml"
+  helm template guide deploy/helm/sizegate --kube-version "$kubernetes_version" -f "$work/guide-values.yaml" --no-hooks >"$work/guide.yaml"
+  apply --dry-run=server -f "$work/guide.yaml" >/dev/null
+  check_config "$work/guide.yaml"
+  echo "The values of docs/kubernetes.md are valid."
+}
+
 # Flux copies a chart without its symbolic links and appends to its version. Argo CD renders it without a cluster.
 check_gitops() {
   local version copy=$work/gitops alerts
@@ -418,6 +427,7 @@ check_units() {
 install_tools
 prepare_api_server
 check_chart
+check_guide
 check_gitops
 check_installed_ports
 check_jobs

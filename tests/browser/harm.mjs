@@ -60,7 +60,7 @@ await run({
     await go(page, `#/topics/${diverting}`);
     const [view] = await texts(page.locator("#view"));
     assert.deepEqual(view.match(/\d+ (batches )?forwarded/g), ["20 batches forwarded"]);
-    assert.ok(view.includes(`sizegate divert redrive ${diverting} --apply`), view);
+    assert.ok(view.includes(`sizegate divert redrive ${diverting} --exceed-rule --apply`), view);
   },
 
   "these views fit phones and laptops": async (open) => {

@@ -133,11 +133,14 @@ fn readme_is_short() {
 }
 
 #[test]
-fn readme_links_to_every_page_of_the_manual() {
-    let readme = document("README.md");
+fn the_index_links_to_every_page_of_the_manual() {
+    let index = document("docs/README.md");
     for name in documents().iter().map(Document::name) {
-        let is_linked = readme.text.contains(&format!("]({name})"));
-        assert!(is_linked || !name.starts_with("docs/"), "{name}");
+        let page = name
+            .strip_prefix("docs/")
+            .filter(|page| *page != "README.md");
+        let is_linked = |page| index.text.contains(&format!("]({page})"));
+        assert!(page.is_none_or(is_linked), "{name}");
     }
 }
 

@@ -74,7 +74,7 @@ function facts(topic) {
 
 const divertedHint = (name) => el("p", {},
   "Consumers of this topic do not receive diverted records. List them with ", el("code", {}, `sizegate divert list ${name} -c FILE`),
-  ". Once they fit, send them back with ", el("code", {}, `sizegate divert redrive ${name} --apply -c FILE`), ".");
+  ". Send them back with ", el("code", {}, `sizegate divert redrive ${name} --exceed-rule --apply -c FILE`), ".");
 
 function gateTable(topic, nearShare) {
   const rows = gates(topic, nearShare).map((gate) => ({

@@ -19,7 +19,7 @@ BOOTSTRAP, NAME = OPTIONS["bootstrap"], OPTIONS["name"]
 OUT = open(OPTIONS["out"], "w", buffering=1, encoding="ascii")
 CONFLUENT_TLS = {"security.protocol": "SSL", "ssl.ca.location": OPTIONS["ca"]}
 # With `ssl_cafile`, kafka-python 3 builds a context between connecting and the handshake. A reset in that interval
-# ends its metadata refresh permanently (docs/compatibility.md).
+# ends its metadata refresh permanently (docs/reference/clients.md).
 KAFKA_PYTHON_TLS = {"security_protocol": "SSL", "ssl_context": ssl.create_default_context(cafile=OPTIONS["ca"])}
 IS_MIXED = OPTIONS.get("mixed") == "true"
 

@@ -57,11 +57,11 @@ fn capacity_prints_the_documented_estimate_and_validates_prices() {
     let (code, out) = run(&[]);
     assert_eq!(code, 0, "{out}");
     let docs = std::fs::read_to_string(
-        sizegate_test_support::programs::repo().join("docs/claim-check.md"),
+        sizegate_test_support::programs::repo().join("docs/reference/claim-check.md"),
     );
     assert!(
         docs.unwrap().contains(out.trim_end()),
-        "docs/claim-check.md does not show:\n{out}"
+        "docs/reference/claim-check.md does not show:\n{out}"
     );
     for (what, size) in [
         ("Kafka, without claim check", "6.45 TB"),

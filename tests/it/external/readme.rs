@@ -144,9 +144,8 @@ fn each_client_of_the_quick_start_is_refused_by_sizegate_at_its_default_settings
     );
     let config = guide.block("rules:").replace(KAFKA, &kafka.bootstrap());
     std::fs::write(dir.join("sizegate.yaml"), config).unwrap();
-    for (words, code) in [("sizegate check", 0), ("sizegate explain", 1)] {
-        guide.assert_shows(words, &printed_by(&guide.block(words), &dir, code));
-    }
+    let words = "sizegate check";
+    guide.assert_shows(words, &printed_by(&guide.block(words), &dir, 0));
 }
 
 /// Runs commands that must exit with `code`, and returns their standard output.
@@ -165,16 +164,17 @@ fn the_diverting_guide_diverts_a_line_and_brings_it_back() {
     let local = |words: &str| guide.block(words).replace(KAFKA, &kafka.bootstrap());
     let file = dir.join("sizegate.yaml");
     std::fs::write(&file, local("rules:")).unwrap();
+    let checked = printed_by(&local("--cluster"), &dir, 1);
+    guide.assert_shows("--cluster", &checked);
+    let words = |text: &str| Vec::from_iter(text.replace('\\', "").split_whitespace()).join(" ");
+    assert!(
+        words(&checked).contains(&words(&local("--create"))),
+        "{checked}"
+    );
     printed_by(&local("--create"), &dir, 0);
     let sizegate = Sizegate::before(&kafka.bootstrap()).file(file.to_str().unwrap());
     let sizegate = sizegate.start();
-    for (words, code) in [
-        ("--cluster", 0),
-        ("kcat -P", 0),
-        ("divert list", 1),
-        ("divert redrive", 1),
-        ("--apply", 0),
-    ] {
+    for (words, code) in [("kcat -P", 0), ("divert list", 1), ("--apply", 0)] {
         let script = local(words).replace(SIZEGATE, &sizegate.bootstrap());
         guide.assert_shows(words, &printed_by(&script, &dir, code));
     }
@@ -219,7 +219,8 @@ fn every_command_of_the_claim_check_tutorial_succeeds() {
 #[test]
 fn the_guide_to_tls_and_scram_works_and_its_certificate_prevents_direct_access() {
     let guide = Guide::read("docs/secured-cluster.md");
-    let required = guide
+    let security = Guide::read("docs/security.md");
+    let required = security
         .block("listener.name")
         .trim()
         .replace("clients", "sasltls");
@@ -263,7 +264,7 @@ fn the_guide_to_tls_and_scram_works_and_its_certificate_prevents_direct_access()
         };
         let mut config = guide.block("admin:");
         if requires_certificate {
-            config = guide.block("client.crt") + &config[config.find("  admin:").unwrap()..];
+            config = security.block("client.crt") + &config[config.find("listener:").unwrap()..];
         }
         let file = dir.join("sizegate.yaml");
         std::fs::write(&file, local(&config)).unwrap();
@@ -271,6 +272,20 @@ fn the_guide_to_tls_and_scram_works_and_its_certificate_prevents_direct_access()
         let sizegate = Sizegate::before(&kafka.sasl_tls_bootstrap())
             .file(file.to_str().unwrap())
             .start();
+        // The rollout's command must work with this file.
+        let probe = Guide::read("docs/rollout.md").block("sizegate probe");
+        let bind = format!(
+            "export SIZEGATE__LISTENER__BIND={}; exec 2>&1",
+            sizegate.bootstrap()
+        );
+        let probed = printed_by(&format!("{bind}\n{probe}"), &dir, 0);
+        assert!(probed.contains("refused by sizegate"), "{probed}");
+        let foreign = format!("{bind}\n{} --ca-file client.crt", probe.trim());
+        let blamed = printed_by(&foreign, &dir, 2);
+        assert!(
+            blamed.contains("sizegate's certificate") && blamed.contains("--ca-file"),
+            "{blamed}"
+        );
         std::fs::write(
             dir.join("client.properties"),
             local(&guide.block("security.protocol")),

@@ -1,5 +1,7 @@
 //! Generates `docs/reference/cli.md` from the command tree.
 
+use std::cmp::Reverse;
+
 use clap::builder::StyledStr;
 use clap::{Arg, ArgAction, Command};
 use sizegate::cli::Cli;
@@ -71,27 +73,57 @@ fn argument(arg: &Arg) -> [String; 2] {
     [markdown::code_list(name), text]
 }
 
-fn section(command: &Command) -> String {
-    let about = plain(command.get_long_about().or(command.get_about()));
-    let (summary, details) = about.split_once("\n\n").unwrap_or((&about, ""));
-    let usage = command.clone().render_usage().to_string();
-    let usage = usage.trim_start_matches("Usage:").lines().map(str::trim);
+/// Returns the rows of a command's arguments, the positional ones first.
+fn arguments(command: &Command) -> Vec<[String; 2]> {
     let mut arguments: Vec<&Arg> = command
         .get_arguments()
         .filter(|arg| !arg.is_hide_set() && !matches!(arg.get_action(), ArgAction::Help))
         .collect();
     arguments.sort_by_key(|arg| !arg.is_positional());
+    arguments.into_iter().map(argument).collect()
+}
+
+/// Returns the flags that several commands describe alike. Each name appears once, with its most frequent description.
+fn shared_flags(commands: &[&Command]) -> Vec<[String; 2]> {
+    let rows = Vec::from_iter(commands.iter().flat_map(|command| arguments(command)));
+    let count = |row: &[String; 2]| rows.iter().filter(|other| *other == row).count();
+    let is_shared = |row: &&[String; 2]| row[0].starts_with("`-") && count(row) > 1;
+    let mut shared = Vec::from_iter(rows.iter().filter(is_shared).cloned());
+    shared.sort_by_key(|row| (row[0].clone(), Reverse(count(row))));
+    shared.dedup_by_key(|row| row[0].clone());
+    shared
+}
+
+fn section(command: &Command, shared: &[[String; 2]]) -> String {
+    let about = plain(command.get_long_about().or(command.get_about()));
+    let (summary, details) = about.split_once("\n\n").unwrap_or((&about, ""));
+    let usage = command.clone().render_usage().to_string();
+    let usage = usage.trim_start_matches("Usage:").lines().map(str::trim);
+    let (common, own): (Vec<_>, Vec<_>) =
+        (arguments(command).into_iter()).partition(|row| shared.contains(row));
+    let long_names = common.iter().map(|[name, _]| {
+        let mut words = name.split(['`', ' ']);
+        words
+            .find(|word| word.starts_with("--"))
+            .unwrap()
+            .to_owned()
+    });
+    let common = if common.is_empty() {
+        String::new()
+    } else {
+        format!(
+            "[Shared flags](#shared-flags): {}\n\n",
+            markdown::code_list(long_names)
+        )
+    };
     let after = plain(command.get_after_long_help().or(command.get_after_help()));
     format!(
-        "## {}\n\n{}\n\n{}```text\n{}\n```\n\n{}{}",
+        "## {}\n\n{}\n\n{}```text\n{}\n```\n\n{}{common}{}",
         full_name(command),
         markdown::sentence(summary),
         paragraphs(details),
         usage.collect::<Vec<_>>().join("\n"),
-        markdown::table(
-            ["Argument", "Description"],
-            arguments.into_iter().map(argument)
-        ),
+        markdown::table(["Argument", "Description"], own.into_iter()),
         paragraphs(&after),
     )
 }
@@ -110,6 +142,13 @@ fn the_command_line_reference_is_current() {
         ]
     });
     let mut page = markdown::table(["Command", "Description"], index);
-    page.extend(commands.into_iter().map(section));
+    let shared = shared_flags(&commands);
+    page += "## Shared flags\n\n";
+    page += &markdown::table(["Flag", "Description"], shared.iter().cloned());
+    page.extend(
+        commands
+            .into_iter()
+            .map(|command| section(command, &shared)),
+    );
     generated::check_page("cli", &page);
 }

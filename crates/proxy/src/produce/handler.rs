@@ -454,7 +454,7 @@ impl ProduceHandler {
         let merged = self
             .merged
             .as_ref()
-            .map_or(0, |merged| merged.memory_bytes());
+            .map_or(0, |(merged, _)| merged.memory_bytes());
         self.evaluator.failed.memory_bytes().saturating_add(merged)
     }
 }

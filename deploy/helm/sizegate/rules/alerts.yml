@@ -267,7 +267,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "sizegate is diverting oversized records of {{ $labels.topic }}"
-          description: "About {{ $value | printf `%.0f` }} records went to the side topic in the last 10 minutes. Their producers were told that they were delivered. List them with 'sizegate divert list {{ $labels.topic }}'. Once they fit, send them back with 'sizegate divert redrive {{ $labels.topic }} --apply'. Both need sizegate's --config. For the client, size and limit, see /api/v1/refusals?topic={{ $labels.topic }}"
+          description: "About {{ $value | printf `%.0f` }} records went to the side topic in the last 10 minutes. Their producers were told that they were delivered. List them with 'sizegate divert list {{ $labels.topic }}'. Send them back with 'sizegate divert redrive {{ $labels.topic }} --exceed-rule --apply'. Both need sizegate's --config. For the client, size and limit, see /api/v1/refusals?topic={{ $labels.topic }}"
           runbook: "docs/troubleshooting.md#diverted-records"
 
       - alert: SizegateRefusalLoop

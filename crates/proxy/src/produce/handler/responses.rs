@@ -102,7 +102,7 @@ impl ProduceHandler {
             Some(reply) => self.continue_reply(reply, response, ctx, out),
             None => Some(response),
         };
-        if let Some(merged) = &mut self.merged {
+        if let Some((merged, _)) = &mut self.merged {
             response
                 .into_iter()
                 .for_each(|response| merged.add(response));

@@ -24,6 +24,10 @@ fn block(words: &str) -> String {
     guide().block(words)
 }
 
+fn family() -> String {
+    Guide::read("docs/families.md").block("families:")
+}
+
 fn shell(dir: &Path, script: &str) -> Output {
     let script = format!("sizegate() {{ \"$0\" \"$@\"; }}\n{script}");
     Command::new("sh")
@@ -56,40 +60,41 @@ fn the_observed_traffic_passes_in_full_after_enforcing() {
     for source in ["sizegate suggest", "sizegate scan"] {
         // `check` reports on the whole cluster.
         let kafka = Kafka::start("4.4.0", KafkaOptions::default());
-        let topics = ["orders", "orders-retry", "orders-dlt"]
-            .map(|name| kafka.create_topic(name, 1, 1, &[]));
-        let main = topics[0].clone();
+        let main = kafka.create_topic("orders", 1, 1, &[]);
         let dir = new_dir("rollout");
         let file = dir.join("sizegate.yaml");
         let observing = block("mode: observe").replace("localhost:9092", &kafka.bootstrap());
         fs::write(&file, &observing).unwrap();
         let checked = shell(&dir, &block("--cluster"));
         guide().assert_shows("--cluster", &String::from_utf8_lossy(&checked.stdout));
-        let families = block("families:");
+        let member = |name| kafka.create_topic(name, 1, 1, &[]);
+        let topics = [main.clone(), member("orders-retry"), member("orders-dlt")];
+        let families = family();
         fs::write(&file, format!("{observing}{families}")).unwrap();
         let sizegate = Sizegate::before(&kafka.bootstrap())
             .file(file.to_str().unwrap())
             .start();
         send_traffic(&sizegate, &topics);
         let follow = |words: &str| {
-            // The test's records have a fixed timestamp.
-            let command = block(words)
-                .replace("--last 24h", "")
-                .replace("localhost:9644", &sizegate.admin().to_string());
+            let command = block(words).replace("localhost:9644", &sizegate.admin().to_string());
             let bind = format!("export SIZEGATE__LISTENER__BIND={}", sizegate.bootstrap());
             let output = stdout(&shell(&dir, &format!("{bind}\n{command}")));
             guide().assert_shows(words, &output);
             output
         };
 
-        let suggested = follow(source);
+        let suggested = match source {
+            "sizegate scan" => stdout(&shell(&dir, "sizegate scan orders --config sizegate.yaml")),
+            _ => follow(source),
+        };
         let rules = &suggested[suggested.find("\nrules:").unwrap()..];
         assert_eq!(rules.matches(" record_bytes: ").count(), 1, "{suggested}");
         let (base, _) = observing.split_once("inspection:").unwrap();
         let enforce = |rules: &str| {
             let config = format!("{base}{rules}{families}");
             fs::write(&file, &config).unwrap();
-            follow("sizegate align");
+            let aligned = stdout(&shell(&dir, "sizegate align --config sizegate.yaml"));
+            assert!(aligned.contains("All families are aligned"), "{aligned}");
             fs::write(&file, config.replace("mode: observe", "mode: enforce")).unwrap();
         };
         enforce(rules);
@@ -135,10 +140,7 @@ fn a_members_rule_below_the_headroom_is_an_error_and_does_not_stop_the_main_topi
         .name;
     let rule =
         format!("rules: [{{name: dlt, topics: [{member}], limits: {{record_bytes: 64KiB}}}}]\n");
-    let sizegate = Sizegate::start(
-        kafka,
-        &(rule + &block("families:").replace("orders", &main.name)),
-    );
+    let sizegate = Sizegate::start(kafka, &(rule + &family().replace("orders", &main.name)));
     sizegate.log_line(&[
         "level=error",
         &member,
@@ -183,10 +185,13 @@ fn the_ci_recipe_fails_only_for_a_bad_policy_without_secrets_or_a_broker() {
         let rules = block("remedy:").replace("128KiB", limit);
         fs::write(
             dir.join("sizegate.yaml"),
-            format!("{cluster}{rules}{}", block("families:")),
+            format!("{cluster}{rules}{}", family()),
         )
         .unwrap();
-        let output = shell(&dir, &block("--no-secrets"));
+        let output = shell(
+            &dir,
+            &Guide::read("docs/reference/rules.md").block("--no-secrets"),
+        );
         assert_eq!(output.status.code(), Some(code), "{limit}: {output:?}");
     }
 }

@@ -1,5 +1,5 @@
 //! Offloading to real servers: moto and s3s-fs for S3, and Azurite for Azure. An independent client checks the objects.
-//! A scripted store covers each row of the table of store failures in docs/claim-check.md.
+//! A scripted store covers each row of the table of store failures in docs/reference/claim-check.md.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 
@@ -285,7 +285,7 @@ fn rows() -> Vec<Row> {
 fn each_store_failure_gives_the_producer_the_documented_response() {
     let kafka = Kafka::shared("4.4.0");
     let docs = std::fs::read_to_string(
-        sizegate_test_support::programs::repo().join("docs/claim-check.md"),
+        sizegate_test_support::programs::repo().join("docs/reference/claim-check.md"),
     );
     let docs = docs.unwrap();
     let (refuse, inline) = (kafka.topic("refuse", 1, &[]), kafka.topic("inline", 1, &[]));
@@ -312,7 +312,7 @@ fn each_store_failure_gives_the_producer_the_documented_response() {
             .find(|line| line.starts_with(&format!("| {class} |")));
         assert!(
             line.is_some_and(|line| line.contains(seen)),
-            "docs/claim-check.md has no row: | {class} | {seen}"
+            "docs/reference/claim-check.md has no row: | {class} | {seen}"
         );
 
         for topic in [&refuse, &inline] {

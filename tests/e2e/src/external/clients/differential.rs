@@ -3,6 +3,11 @@
 //! Each case is sent to mirrored topics over both paths, followed by a probe that distinguishes a live connection from a
 //! closed or hung one. A case declares each expected difference as an [`Intended`].
 
+#![expect(
+    clippy::disallowed_fields,
+    reason = "these tests read requests as they are on the wire"
+)]
+
 mod passing;
 mod produce;
 mod raw;

@@ -1,5 +1,5 @@
 //! How each client library handles a refused batch of five records whose middle record is oversized. These tests verify
-//! the behaviour described in docs/compatibility.md.
+//! the behaviour described in docs/reference/clients.md.
 
 use std::sync::OnceLock;
 

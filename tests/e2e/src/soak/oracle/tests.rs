@@ -75,7 +75,7 @@ impl Run {
 fn the_oracle_accepts_a_correct_run_and_detects_each_kind_of_violation() {
     assert_eq!(Run::new().verdicts(), Vec::<String>::new());
     type Change = fn(&Run);
-    let cases: [(&str, Change); 19] = [
+    let cases: [(&str, Change); 20] = [
         ("java-replacing: acknowledged and not there", |run| {
             run.change("java-replacing", |text| {
                 text.replace("120 1 ok", "120 0 ok")
