@@ -5,13 +5,13 @@
 help: ## Show this list
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 25
 
-demo: ## Run sizegate in front of a temporary Kafka broker and demonstrate each limit
+demo: ## Run sizegate in front of a temporary Kafka broker and show each feature
 	@scripts/demo.sh demo
 
 up: ## Start the demo's Kafka and sizegate and leave them running
 	@scripts/demo.sh up
 
-ladder: ## Send the demo's records to the instance that `make up` started
+ladder: ## Send records around each limit to the instance that `make up` started
 	@scripts/demo.sh ladder
 
 down: ## Stop the instance that `make up` started

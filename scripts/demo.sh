@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
 # demo.sh [demo|up|ladder|down]
 #
-#   demo     starts Kafka and sizegate, sends records around each limit, shows the results and cleans up
+#   demo     starts Kafka and sizegate, shows each feature with one record, and cleans up
 #   up       starts the same Kafka and sizegate and leaves them running
-#   ladder   sends the demo's records to the instance that `up` started
+#   ladder   sends records around each limit to the instance that `up` started
 #   down     stops that instance
 #
 # KAFKA_VERSION selects the Kafka release (default: 4.4.0). SIZEGATE_BIN names a binary to use instead of building one.
@@ -62,7 +62,18 @@ listener:
   node_ports: {first: $((listener_port + 1)), node_ids: 1-3}
 admin:
   bind: 127.0.0.1:$admin_port
+families:
+  members: [{main: payments, dead_letter: [payments-dlt]}]
 rules:
+  - name: orders
+    topics: [orders]
+    limits: {record_bytes: 64KiB}
+    remedy: "Upload the attachment and send its URL instead."
+  - name: logs
+    topics: [logs]
+    limits: {record_bytes: 256KiB}
+    action: divert
+    divert: {placeholder: "[line diverted]"}
   - name: notes
     topics: [ladder.notes]
     limits: {record_bytes: 64KiB}
@@ -71,14 +82,12 @@ rules:
     topics: [ladder.unguarded]
     limits: {batch_bytes: none}
   - name: claims
-    topics: [ladder.claims]
+    topics: [scans, ladder.claims]
     limits: {record_bytes: 64KiB}
     action: offload
 claim_check:
   store: file://$(dirname "$1")/claims
   keys: [{id: demo, secret: "a demo key of at least thirty-two bytes"}]
-  # Do not wait for missing objects. In the demo, no object is written late.
-  grace: 0s
 YAML
 }
 
@@ -120,77 +129,11 @@ start_sizegate() {
   done
 }
 
-# ladder   needs listener_port and admin_port
-ladder() {
+# client CLASS ARGUMENT...   runs a Java program against sizegate.
+client() {
   java @scripts/kafka/jvm.options -Dorg.slf4j.simpleLogger.defaultLogLevel=off \
-    -cp "$(scripts/install/java-classes.sh):$(scripts/install/kafka-libs.sh "$version" client)/*" SizeLadder \
-    "bootstrap=localhost:$listener_port" "metrics=http://127.0.0.1:$admin_port/metrics" "columns=$(columns)" </dev/null
-}
-
-# ticket DIR   what the ladder's last record has become
-ticket() {
-  cat <<TEXT
-
-sizegate offloaded the last record's value to a file. Kafka stores this ticket instead
-(sizegate claim inspect ladder.claims 0 0):
-
-$("$binary" claim inspect ladder.claims 0 0 --config "$1/sizegate.yaml" | sed 's/^/    /')
-
-    $(find "$1/claims" -type f -path '*/dt=*' -exec stat -c '%s bytes in %n' {} \;)
-TEXT
-}
-
-# originals [from=OFFSET …]   what a consumer gets of that topic, a JSON line a record, and where it ends
-originals() {
-  java @scripts/kafka/jvm.options -Dorg.slf4j.simpleLogger.defaultLogLevel=off \
-    -cp "$(scripts/install/java-classes.sh):$(scripts/install/kafka-libs.sh "$version" client)/*" Originals \
-    "bootstrap=localhost:$listener_port" topic=ladder.claims records=1 "$@" </dev/null
-}
-
-# shown   its input, folded and indented
-shown() { fold -s -w "$(($(columns) - 4))" | sed 's/^/    /'; }
-
-# read_back   what a consumer gets of the ladder's last record
-read_back() {
-  cat <<TEXT
-
-An unmodified consumer reads the record through sizegate and receives the original value:
-
-$(originals | head -n 1 | shown)
-TEXT
-}
-
-# lose DIR   the object is deleted: where the record goes, and how it is brought back
-lose() {
-  local object
-  # The store also holds marker files, which are outside the dt= directories.
-  object=$(find "$1/claims" -type f -path '*/dt=*')
-  mv "$object" "$1/aside"
-  # Restart sizegate, because it has cached the object.
-  end_process "$sizegate_pid"
-  start_sizegate "$1"
-  cat <<TEXT
-
-Next, the demo deletes the object. A consumer now skips the record and stops at this position:
-
-$(originals seconds=10 | tail -n 1 | shown)
-
-sizegate has written the ticket to the fallback topic (sizegate claim fallback ladder.claims):
-
-$("$binary" claim fallback ladder.claims --config "$1/sizegate.yaml" | shown)
-
-The demo restores the object, as you would from a backup, and produces the record again
-(sizegate claim redrive ladder.claims --apply):
-
-TEXT
-  mv "$1/aside" "$object"
-  cat <<TEXT
-$("$binary" claim redrive ladder.claims --apply --config "$1/sizegate.yaml" | shown)
-
-The consumer resumes from its position and receives the value:
-
-$(originals from=1 | head -n 1 | shown)
-TEXT
+    -cp "$(scripts/install/java-classes.sh):$(scripts/install/kafka-libs.sh "$version" client)/*" "$@" \
+    "bootstrap=localhost:$listener_port" "columns=$(columns)" </dev/null
 }
 
 running() { [ -f "$up/$1.pid" ] && kill -0 "$(cat "$up/$1.pid")" 2>/dev/null; }
@@ -232,24 +175,12 @@ case ${1:-demo} in
     prepare
     choose_ports
     start "$dir"
-    say "Sending records around each size limit"
-    say
-    ladder
-    ticket "$dir"
-    read_back
-    lose "$dir"
+    client Demo "broker=localhost:$kafka_port"
     cat <<TEXT
 
-/api/v1/refusals lists the last 1,000 refusals, with the same IDs as the error messages. sizegate
-logs the first refusal for each topic, gate, action and client, and then a count every minute.
-This is the first refusal in the log:
-$(grep -m 1 'refused' "$dir/sizegate.log" | fold -s -w "$(($(columns) - 4))" | sed 's/^/    /')
-
 Next steps:
-  make up                      start Kafka and sizegate and leave them running
-  docs/getting-started.md      run sizegate in front of your own Kafka
-  config/sizegate.yaml         an annotated configuration with every key
-  docs/reference/errors.md     the error messages and how to resolve them
+  make up ladder   leave Kafka and sizegate running, and send records around every limit
+  docs/README.md   the manual
 TEXT
     ;;
   up)
@@ -283,7 +214,7 @@ TEXT
       exit 1
     fi
     . "$up/ports"
-    ladder
+    client SizeLadder "metrics=http://127.0.0.1:$admin_port/metrics"
     ;;
   down)
     for name in sizegate kafka; do
