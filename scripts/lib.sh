@@ -70,7 +70,7 @@ need_test_toolchains() {
 # The Cargo arguments with which every script builds the tests, so that they share one build that has all of them.
 whole_workspace=(--locked --workspace --features external-tests)
 # Each script builds sizegate before its tests start.
-export SIZEGATE_IS_BUILT=1
+export BINARY_IS_BUILT=1
 
 # build_dev_binary [CARGO ARGUMENTS]   builds target/debug/sizegate exactly as the tests do, so that they share the build.
 # There are no Rust examples, but --examples makes Cargo enable the features that the dev-dependencies add.

@@ -14,6 +14,12 @@ fn values(key: &Key) -> String {
         _ if key.path == "ignore[].finding" => "a [finding](errors.md#findings)".to_owned(),
         AcceptedValue::Section => "section".to_owned(),
         AcceptedValue::Options => "map of strings".to_owned(),
+        // The page's introduction describes patterns once.
+        AcceptedValue::Text(allowed)
+            if allowed.contains("a glob") && !allowed.contains("{main}") =>
+        {
+            "a pattern".to_owned()
+        }
         AcceptedValue::Text(allowed) | AcceptedValue::SectionOr(allowed) => {
             without_unit_examples(allowed)
         }
@@ -21,6 +27,7 @@ fn values(key: &Key) -> String {
     match (key.is_list, &key.takes) {
         (false, _) => one,
         (true, AcceptedValue::Section) => "list of sections".to_owned(),
+        (true, _) if one == "a pattern" => "list of patterns".to_owned(),
         (true, _) => format!("list; each entry is {one}"),
     }
 }

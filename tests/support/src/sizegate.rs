@@ -46,11 +46,11 @@ pub fn program() -> &'static str {
 }
 
 /// Brings the binary in this directory up to date if Cargo runs the end-to-end package, which does not depend on it. The scripts
-/// build it themselves, and set `SIZEGATE_IS_BUILT`.
+/// build it themselves, and set `BINARY_IS_BUILT`.
 fn build_if_cargo_has_not(directory: &Path) {
     let is_e2e = std::env::var_os("CARGO_PKG_NAME").is_some_and(|name| name == "sizegate-e2e");
     let cargo = std::env::var_os("CARGO")
-        .filter(|_| is_e2e && std::env::var_os("SIZEGATE_IS_BUILT").is_none());
+        .filter(|_| is_e2e && std::env::var_os("BINARY_IS_BUILT").is_none());
     let Some(cargo) = cargo else {
         return;
     };

@@ -264,10 +264,11 @@ fn cases() -> Vec<Case> {
                 "The client refuses it first",
                 "No later check would refuse it",
             ],
-            triage: [Change, Fine, Fine, Fine, Look],
+            // The topic must accept the batches of small records that the raised limit allows.
+            triage: [Change, Change, Fine, Fine, Look],
             words: &[
                 "The request included a message",
-                "{ return 134217728 }; return 1000012 }),",
+                "if topic == \"orders\" { return 134217728 }",
             ],
         },
         Case {

@@ -38,12 +38,15 @@ pub(super) struct Sequence {
     pub base: i32,
 }
 
+/// A bit in a value's first byte, without which the value would look framed and get no placeholder.
+const UNFRAMED: usize = 1 << 30;
+
 pub(super) fn build(id: usize, plan: &BatchPlan, sequence: Option<Sequence>) -> Bytes {
     let filler: &[u8] = if plan.is_compressible { &TEXT } else { &NOISE };
     let mut position = id * 7919;
     let records = plan.values.iter().enumerate().map(|(index, bytes)| {
         let mut value = Vec::with_capacity(*bytes);
-        for field in [id, index, *bytes] {
+        for field in [id | UNFRAMED, index, *bytes] {
             value.extend_from_slice(&(field as u32).to_be_bytes());
         }
         while value.len() < *bytes {
@@ -86,7 +89,7 @@ pub(super) fn read_ids(batch: &Bytes, decoders: &mut Decoders) -> Vec<RecordId> 
         };
         assert_eq!(field(8), value.len(), "a broker received a damaged value");
         RecordId {
-            batch: field(0),
+            batch: field(0) & !UNFRAMED,
             index: field(4),
             is_placeholder: false,
         }

@@ -1,5 +1,7 @@
 //! The batches that a diverting rule must leave alone, and the limits that a family member only reports.
 
+use std::sync::Arc;
+
 use kafka_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
 use kafka_protocol::messages::{ApiKey, ProduceRequest};
 use kafka_protocol::records::RecordBatchDecoder;
@@ -132,12 +134,14 @@ fn a_member_reports_the_limit_that_it_inherits_and_forwards_the_record() {
     let yaml = "rules: [{name: orders, topics: [orders], limits: {record_bytes: 1000}}]\n\
                 families: {members: [{main: orders, dead_letter: [orders-dlt]}]}";
     let proxy = Inside::start(&broker, &[], yaml);
+    // `Inside` runs no monitors, so the family is not resolved by itself.
+    let names = ["orders", "orders-dlt"].map(Arc::from);
+    let policy = proxy.shared.policy.load().with_families_among(&names);
+    proxy.shared.policy.store(Arc::new(policy.unwrap()));
     let records = batch([Record::of_a(200_000)]).build();
     let parts = [Part::new(&broker.topic("orders-dlt"), records)];
     let observed = [("topic", "orders-dlt"), ("action", "observe")];
-    // The proxy resolves the family shortly after it has learned the topics.
-    sizegate_test_support::eventually(std::time::Duration::from_secs(60), "a report", || {
-        assert_eq!(proxy.connect().produce(9, -1, &parts)[0].code, 0);
-        (proxy.metric("violations_total", &observed) > 0.0).then_some(())
-    });
+    assert_eq!(proxy.connect().produce(9, -1, &parts)[0].code, 0);
+    proxy.wait_for_metric("violations_total", &observed, 1.0);
+    assert_eq!(forwarded(&broker), [200_000]);
 }

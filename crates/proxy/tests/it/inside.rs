@@ -147,7 +147,7 @@ impl Inside {
 
     /// The first log line about the client of `connection` that holds all of `words`, once there is one.
     pub fn log_line(&self, connection: &Connection, words: &[&str]) -> String {
-        let client = format!("client={}", connection.stream().local_addr().unwrap());
+        let client = format!("={}", connection.stream().local_addr().unwrap());
         eventually(PATIENCE, &format!("a log line with {words:?}"), || {
             lock(&LOG)[self.first_log_line..]
                 .iter()

@@ -307,12 +307,11 @@ impl Case {
         let rules = self.config["rules"].as_array_mut().unwrap();
         match change.kind {
             "topic" => {
-                let bytes = paste
-                    .split_once("max.message.bytes=")
-                    .unwrap()
-                    .1
-                    .parse()
+                // For a side topic that must be created, the text has the limit.
+                let (_, rest) = (paste.split_once("max.message.bytes="))
+                    .or_else(|| change.text.split_once("max.message.bytes of at least "))
                     .unwrap();
+                let bytes = rest.split('.').next().unwrap().parse().unwrap();
                 assert!(self.topics.insert(name, bytes) < Some(bytes), "{paste}");
             }
             "rule" => merge(

@@ -12,7 +12,7 @@ const GO_REQUEST_BYTES: u64 = 100 << 20;
 const OTHER_PARTITIONS_BYTES: u64 = 1 << 20;
 
 /// franz-go's limit for one topic. `$D` stands for its default, and `$T` for the topic.
-const FRANZ_TOPIC_LIMIT: &str = "kgo.ProducerBatchMaxBytesFn(func(topic string) int32 { if topic == $T { return $B }; return $D }),";
+const FRANZ_TOPIC_LIMIT: &str = "kgo.ProducerBatchMaxBytesFn(func(topic string) int32 {\n  if topic == $T { return $B }\n  return $D\n}),";
 /// The number of records of 2 kB that fit into Kafka's default limit, as sarama's `Flush.MaxMessages`.
 const SARAMA_BATCH_RECORDS: u64 = 500;
 

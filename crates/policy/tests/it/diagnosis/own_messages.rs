@@ -262,9 +262,8 @@ fn a_failure_of_the_side_topic_or_of_memory_does_not_loosen_the_rule() {
             .text;
         let words = match &reason {
             _ if reason.contains("memory") => "memory.limit",
-            _ if reason.contains("too small") || reason.contains("not exist") => {
-                "max.message.bytes=2359296"
-            }
+            _ if reason.contains("too small") => "max.message.bytes=2359296",
+            _ if reason.contains("not exist") => "max.message.bytes of at least 2359296",
             _ => "check --cluster",
         };
         assert!(!assert_says(&text, words).contains("record_bytes"));

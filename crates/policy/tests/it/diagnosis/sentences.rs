@@ -29,7 +29,7 @@ const CASES: &[(&str, &str, &str, &str)] = &[
     ("[output:kafka:kafka.0] % Failed to produce to topic logs: Broker: Message size too large", "client", "rdkafka.message.max.bytes", "topic's"),
     ("Send exception occurred: Kafka::MessageSizeTooLarge", "", "chunk_limit_size", "producer's"),
     ("Send exception occurred: Broker: Message size too large (msg_size_too_large)", "", "rdkafka_options", "chunk_limit_size"),
-    ("sink{component_type=kafka}: Message production error: MessageSizeTooLarge (Broker: Message size too large)", "", "librdkafka_options", "consumer"),
+    ("sink{component_type=kafka}: Message production error: MessageSizeTooLarge (Broker: Message size too large)", "", "librdkafka_options", "in consumers"),
     ("[logstash.outputs.kafka] $JAVA", "client", "max_request_size => 2359296", "max.request.size"),
     ("record size 2000000 exceeds max 1000000: MESSAGE_TOO_LARGE: $CODE_10", "client", "max_message_bytes: 2359296", "topic's"),
     ("record size 5000 exceeds max 1000000: MESSAGE_TOO_LARGE: $CODE_10", "", "too large together", "max_message_bytes:"),

@@ -7,14 +7,14 @@ mod trouble;
 mod values;
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use sizegate_test_support::process::{Supervised, new_dir};
 use sizegate_test_support::programs::script;
-use sizegate_test_support::{Kafka, Program, Sizegate, eventually, http, ports};
+use sizegate_test_support::{Kafka, Sizegate, eventually, http, ports};
 use trouble::Trouble;
 
 use crate::dashboards::{DASHBOARDS, deploy};
@@ -237,13 +237,6 @@ fn every_query_of_every_dashboard_returns_data_from_a_real_run() {
             prometheus.process.last_words()
         );
     }
-    if let Some(folder) = std::env::var_os("SIZEGATE_SCREENSHOTS") {
-        // A line needs more points than a proof.
-        while begun.elapsed() < Duration::from_secs(75) {
-            trouble.make();
-        }
-        take_pictures(&prometheus, &topic, Path::new(&folder));
-    }
 }
 
 /// What of the rules is not as the trouble should make it: every rule evaluates, every recorded series has data, and
@@ -301,16 +294,4 @@ fn rules_that_do_not_show_it(prometheus: &Prometheus) -> Vec<String> {
         assert!(!firing.contains(name), "{name}: {firing:?}");
     }
     lacking
-}
-
-/// `scripts/test/screenshots.sh` asks for pictures of what this run looks like.
-fn take_pictures(prometheus: &Prometheus, topic: &str, folder: &Path) {
-    let output = Program::browser("panels.mjs")
-        .arg("prometheus", format!("http://{}", prometheus.address))
-        .arg("dashboards", deploy("grafana").display())
-        .arg("topic", topic)
-        .arg("gate", "batch")
-        .arg("folder", folder.display())
-        .run();
-    assert_eq!(output.lines.len(), DASHBOARDS.len(), "{:?}", output.lines);
 }

@@ -177,10 +177,10 @@ impl Stage {
         for Consumer {
             traffic,
             out,
-            mut program,
+            program,
         } in std::mem::take(&mut self.consumers)
         {
-            program.end();
+            drop(program);
             self.consumers
                 .push(Consumer::start(traffic, out, &self.producers_bootstrap));
         }
