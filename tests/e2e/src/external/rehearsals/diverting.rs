@@ -28,11 +28,9 @@ fn set_up(stage: &mut Stage) {
     stage.start_sizegate();
 }
 
-fn add_placeholders(stage: &Stage) {
+fn with_placeholders() -> String {
     let config = guide().block("bootstrap_servers");
-    stage.configure(
-        &(config.split("rules:").next().unwrap().to_owned() + &guide().block("placeholder:")),
-    );
+    config.split("rules:").next().unwrap().to_owned() + &guide().block("placeholder:")
 }
 
 /// The loss that the guide states for a batch which cannot be diverted. Java is idempotent too, but it resends the other records.
@@ -48,7 +46,7 @@ fn text_with_old_event_times_is_diverted_and_returns_with_and_without_placeholde
         (stage.waiting(), stage.failed_oversized),
         (2 * OVERSIZED, 2 * OVERSIZED)
     );
-    add_placeholders(&stage);
+    stage.configure(&with_placeholders());
     stage.send_backlogs("with placeholders", Loss::None);
     assert_eq!(
         (stage.waiting(), stage.failed_oversized),
@@ -61,7 +59,9 @@ fn text_with_old_event_times_is_diverted_and_returns_with_and_without_placeholde
 fn placeholders_cost_no_record_of_a_topic_with_a_compression_type() {
     let mut stage = Stage::new("logs", Format::Text, &[("compression.type", "zstd")]);
     set_up(&mut stage);
-    add_placeholders(&stage);
+    // With a low limit, the other records of a full batch are almost as large as the topic's limit.
+    stage.traffic.oversized_bytes = 70_000;
+    stage.configure(&with_placeholders().replace("256KiB", "64KiB"));
     stage.send_backlogs("with placeholders", Loss::None);
     assert_eq!(
         (stage.waiting(), stage.failed_oversized),
@@ -73,7 +73,7 @@ fn placeholders_cost_no_record_of_a_topic_with_a_compression_type() {
 fn a_placeholder_rule_does_not_stop_the_consumer_of_an_avro_topic() {
     let mut stage = Stage::new("logs", Format::Avro, &[]);
     set_up(&mut stage);
-    add_placeholders(&stage);
+    stage.configure(&with_placeholders());
     stage.send_backlogs("with placeholders", IDEMPOTENT);
     assert_eq!(
         (stage.waiting(), stage.failed_oversized),

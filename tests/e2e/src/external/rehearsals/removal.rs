@@ -14,7 +14,7 @@ pub fn follow(stage: &mut Stage, has_diverted: bool) {
                 stage.move_producers_back();
                 stage.move_consumers(2);
             }
-            "Send diverted records back" if !has_diverted => continue,
+            "Raise the topics' limits" | "Send diverted records back" if !has_diverted => continue,
             "Stop sizegate" => assert_eq!(stage.sizegate.take().unwrap().terminate(), 0),
             _ => {}
         }
