@@ -57,7 +57,7 @@ fn argument(arg: &Arg) -> [String; 2] {
         let values = arg.get_possible_values();
         let values = values.iter().filter(|value| !value.is_hide_set());
         add("Values", values.map(|it| it.get_name().into()).collect());
-        let defaults = arg.get_default_values().iter();
+        let defaults = arg.get_default_values().iter().filter(|it| !it.is_empty());
         add(
             "Default",
             defaults.map(|it| it.display().to_string()).collect(),
