@@ -272,20 +272,6 @@ fn the_guide_to_tls_and_scram_works_and_its_certificate_prevents_direct_access()
         let sizegate = Sizegate::before(&kafka.sasl_tls_bootstrap())
             .file(file.to_str().unwrap())
             .start();
-        // The rollout's command must work with this file.
-        let probe = Guide::read("docs/rollout.md").block("sizegate probe");
-        let bind = format!(
-            "export SIZEGATE__LISTENER__BIND={}; exec 2>&1",
-            sizegate.bootstrap()
-        );
-        let probed = printed_by(&format!("{bind}\n{probe}"), &dir, 0);
-        assert!(probed.contains("refused by sizegate"), "{probed}");
-        let foreign = format!("{bind}\n{} --ca-file client.crt", probe.trim());
-        let blamed = printed_by(&foreign, &dir, 2);
-        assert!(
-            blamed.contains("sizegate's certificate") && blamed.contains("--ca-file"),
-            "{blamed}"
-        );
         std::fs::write(
             dir.join("client.properties"),
             local(&guide.block("security.protocol")),
@@ -318,6 +304,20 @@ fn the_guide_to_tls_and_scram_works_and_its_certificate_prevents_direct_access()
         assert_eq!(
             kafka.latest_offset("orders", 0),
             if requires_certificate { 1 } else { 3 }
+        );
+        // The rollout's command must work with this file.
+        let probe = Guide::read("docs/rollout.md").block("sizegate probe");
+        let bind = format!(
+            "export SIZEGATE__LISTENER__BIND={}; exec 2>&1",
+            sizegate.bootstrap()
+        );
+        let probed = printed_by(&format!("{bind}\n{probe}"), &dir, 0);
+        assert!(probed.contains("refused by sizegate"), "{probed}");
+        let foreign = format!("{bind}\n{} --ca-file client.crt", probe.trim());
+        let blamed = printed_by(&foreign, &dir, 2);
+        assert!(
+            blamed.contains("sizegate's certificate") && blamed.contains("--ca-file"),
+            "{blamed}"
         );
     }
 }

@@ -159,7 +159,9 @@ fn apply(kafka: &Kafka, case: &mut Case, changes: &[Value]) {
                 config["rules"].as_array_mut().unwrap().push(rule);
             }
             "producer" => {
-                case.client.1 = paste.strip_prefix(case.client.2).unwrap().parse().unwrap()
+                // sarama's second line bounds the records in a batch, and this test sends one.
+                let limit = paste.lines().next().unwrap().strip_prefix(case.client.2);
+                case.client.1 = limit.unwrap().parse().unwrap();
             }
             "member_producer" => {
                 case.writer_bytes = paste

@@ -102,7 +102,7 @@ fn a_batch_that_diverting_cannot_fix_is_refused_and_nothing_is_copied() {
     for (batch, reason) in [
         (
             mixed().producer(7, 0, 0),
-            "the batch is idempotent; set divert.placeholder in the rule",
+            "the batch is idempotent; use action: offload, or set divert.placeholder, but only for text",
         ),
         (
             mixed().count(4),
