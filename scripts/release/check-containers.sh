@@ -26,8 +26,8 @@ PATH=$PATH:/usr/sbin:/sbin
 fail() { echo "check-containers: $*" >&2 && exit 1; }
 
 [ $# -gt 0 ] || set -- dockerfile compose image package
-engine=${CONTAINER_ENGINE:-$(command -v dockerd >/dev/null && echo docker || echo podman)}
-[[ $engine =~ ^(docker|podman)$ ]] || fail "CONTAINER_ENGINE must be docker or podman"
+selected=${CONTAINER_ENGINE:-$(command -v dockerd >/dev/null && echo docker || echo podman)}
+[[ $selected =~ ^(docker|podman)$ ]] || fail "CONTAINER_ENGINE must be docker or podman"
 needs_stand_ins=false needs_dist=false checks=()
 for check in "$@"; do
   case $check in
@@ -68,6 +68,6 @@ run_checks() (
   unshare --net --mount --uts --ipc --pid --fork --kill-child --mount-proc --propagation private \
     bash scripts/release/containers/init.sh "${@:2}"
 )
-if [ ${#checks[@]} -gt 0 ]; then run_checks "$engine" "${checks[@]}"; fi
+if [ ${#checks[@]} -gt 0 ]; then run_checks "$selected" "${checks[@]}"; fi
 if [[ " $* " == *" package "* ]]; then run_checks podman package; fi
 echo "All container checks passed."
