@@ -9,7 +9,7 @@
 //! | Crate | Responsibility |
 //! |---|---|
 //! | [`sizegate_protocol`](../sizegate_protocol/index.html) | Kafka's wire format, record batches, codecs and size measurement |
-//! | [`sizegate_ticket`](../sizegate_ticket/index.html) | The claim check's tickets, signatures, object keys and batch rewriting |
+//! | [`sizegate_ticket`](../sizegate_ticket/index.html) | The claim check's tickets, signatures and object keys |
 //! | [`sizegate_telemetry`](../sizegate_telemetry/index.html) | Metrics, logs and recent refusals |
 //! | [`sizegate_dns`](../sizegate_dns/index.html) | Host name resolution |
 //! | [`sizegate_store`](../sizegate_store/index.html) | Object store access, retries and the value cache |

@@ -2,7 +2,7 @@
 //! being produced.
 //!
 //! Invariants:
-//! * The verdicts are those that a session would reach ([`sizegate_proxy::Trial`]).
+//! * The verdicts are those that a session would reach ([`sizegate_proxy::DryRun`]).
 //! * No record content is kept or printed.
 //! * Memory does not grow with the size of the topic.
 

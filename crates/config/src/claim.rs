@@ -91,7 +91,7 @@ impl ClaimCheck {
 
     /// Returns the maximum age of an object that a new ticket may reuse. An older object is written again.
     ///
-    /// The age is at most one day, the margin that a sufficient retention includes ([`Need`](sizegate_ticket::Need)).
+    /// The age is at most one day, the margin that a sufficient retention includes ([`sizegate_ticket::RetentionRequirement`]).
     /// The layout by days relies on the same margin.
     pub fn renew_after(&self) -> Duration {
         MAX_RENEW_AFTER.min(self.retention.checked_div(2).unwrap_or_default())

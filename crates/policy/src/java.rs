@@ -13,7 +13,7 @@ pub const EARLY_FLUSH_WARNING: &str = "This Java client's flush() can return bef
 
 /// Returns the Apache Kafka version of a Java client. A version that cannot be read counts as the oldest.
 ///
-/// Confluent's builds have numbers of their own: 7.6.0-ccs is 3.6. Their patch numbers, which are kept, are unrelated to Apache's.
+/// Confluent's builds have numbers of their own: 7.6.0-ccs is 3.6. Their patch numbers, which are kept, differ from Apache's.
 pub(crate) fn apache_version(software_name: &str, version: &str) -> Option<(u32, u32, u32)> {
     let mut parts = version
         .split(['.', '-'])

@@ -118,8 +118,8 @@ impl Library {
         }
     }
 
-    /// Returns advice for a batch of small records that exceeds the limit of an offloaded topic, if the setting that allows a large
-    /// record also sizes the library's batches. Lowering that setting would end the offloading.
+    /// Returns advice for a batch of small records that exceeds the limit of an offloaded topic, if the setting that allows a
+    /// large record also sizes the library's batches. Lowering that setting would end the offloading.
     pub const fn keep_large_records(self) -> Option<&'static str> {
         match self {
             Self::FranzGo => Some(

@@ -17,7 +17,8 @@
 //! clock        the time, which tests can pause
 //! ```
 //!
-//! A module imports from the rows below its own, except that `shared` and its parts refer to each other. Each connection is one task, and there is no channel in the data path.
+//! A module imports from the rows below its own, except that `shared` and its parts refer to each other. Each connection
+//! is one task, and there is no channel in the data path.
 //! The protocol crate does all parsing of a peer's bytes. `compat` keeps the names of earlier releases, and `simulation` and
 //! `testing` exist only in tests.
 

@@ -11,7 +11,7 @@
 //! | Validating and decompressing a batch | [`OpenBatch`] |
 //! | Offloading | [`plan_offload`], then [`offload`] |
 //! | Redeeming | [`search()`], [`tickets`], then [`deliver()`] or [`redeem`] |
-//! | Store failures and the fallback topic | [`FailureClass`], [`fallen`] |
+//! | Store failures and the fallback topic | [`FailureClass`], [`fallback_record`] |
 //! | Retention and capacity planning | [`RetentionRequirement`], [`Workload`] |
 //!
 //! Invariants:

@@ -32,8 +32,8 @@ Examples:
   sizegate divert list logs --since 24h --client-id shipper -c sizegate.yaml
   sizegate divert list logs traces --output json -c sizegate.yaml
 
-A record expires at its timestamp in the side topic plus the side topic's retention.ms; retention.bytes can delete it earlier. To \
-recognise records that were already redriven, the command reads their original partitions from the time of the oldest \
+A record expires at its timestamp in the side topic plus the side topic's retention.ms; retention.bytes can delete it earlier. \
+To recognise records that were already redriven, the command reads their original partitions from the time of the oldest \
 selected record. It also reports the records that redrive withholds, and the flag that sends them.
 
 Exit codes:

@@ -30,7 +30,7 @@ impl InspectOptions {
 
     /// Limits decompression to `bytes`, and scanning to the time that this would take.
     ///
-    /// If the budget does not suffice for a verdict, the result is [`Unfinished`](super::Judgement::Unfinished). If it
+    /// If the budget does not suffice for a verdict, the result is [`Unfinished`](super::InspectVerdict::Unfinished). If it
     /// does not suffice for the measurements, they are omitted.
     #[inline]
     pub const fn decode_at_most(self, bytes: u64) -> Self {

@@ -1,6 +1,6 @@
 //! The headers that end a diverted copy, in their order. The proxy writes them, and the `divert` commands read them.
 //!
-//! These names are a stored format. A new version adds its header at the front, because earlier releases look for theirs at the end.
+//! These names are a stored format. A new version adds its header at the front, because earlier releases read from the end.
 
 /// The producer id, the epoch and the record's sequence number, joined by slashes, or nothing. Added in version 4.
 pub const SEQUENCE: &str = "sizegate.sequence";

@@ -3,7 +3,7 @@
 //! Most of a large response is partitions, of which only the number matters. This reader skips each of them in one step,
 //! whereas [`Walker`](super::Walker) would report every field.
 //!
-//! Invariant: memory is bounded by [`MAX_ITEM_BYTES`], whatever the peer declares.
+//! Invariant: memory is bounded by `MAX_ITEM_BYTES`, whatever the peer declares.
 
 use super::{Malformed, MalformedReason, Reader};
 

@@ -70,7 +70,7 @@ pub struct Uploaded {
     pub put: PutOutcome,
 }
 
-/// The result of [`Handle::offload`](crate::Handle::offload).
+/// The result of [`StoreHandle::offload`](crate::StoreHandle::offload).
 pub struct Offloaded {
     /// The ticket and its object.
     pub uploaded: Uploaded,

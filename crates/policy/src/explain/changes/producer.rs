@@ -12,7 +12,8 @@ const GO_REQUEST_BYTES: u64 = 100 << 20;
 const OTHER_PARTITIONS_BYTES: u64 = 1 << 20;
 
 /// franz-go's limit for one topic. `$D` stands for its default, and `$T` for the topic.
-const FRANZ_TOPIC_LIMIT: &str = "kgo.ProducerBatchMaxBytesFn(func(topic string) int32 {\n  if topic == $T { return $B }\n  return $D\n}),";
+const FRANZ_TOPIC_LIMIT: &str = "kgo.ProducerBatchMaxBytesFn(func(topic string) int32 {\n  \
+    if topic == $T { return $B }\n  return $D\n}),";
 /// The number of records of 2 kB that fit into Kafka's default limit, as sarama's `Flush.MaxMessages`.
 const SARAMA_BATCH_RECORDS: u64 = 500;
 
@@ -102,7 +103,8 @@ impl Plan {
         });
         let caveats = [
             (is_franz && raised_bytes.is_some())
-                .then_some("This limit also sizes the batches of small records, so the topic's max.message.bytes must be as large."),
+                .then_some("This limit also sizes the batches of small records, \
+                so the topic's max.message.bytes must be as large."),
             bounds_records.then_some(
                 "MaxMessageBytes also sizes the batches of every topic, so Flush.MaxMessages must keep them within 1 MB: lower \
                  it if ordinary records average more than 2 kB.",

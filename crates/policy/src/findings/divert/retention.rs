@@ -27,7 +27,7 @@ fn uses_append_time(topic: &TopicFacts) -> Option<bool> {
     Some(topic.kept.uses_append_time.as_ref()?.value())
 }
 
-/// Returns the settings with which a new side topic keeps each copy for the retention of its origins, however old its timestamp is.
+/// Returns the settings with which a new side topic keeps each copy for the retention of its origins, whatever its timestamp.
 pub(super) fn for_new_topic(origins: &[&TopicFacts]) -> Vec<(&'static str, String)> {
     let retention = longest(origins).and_then(|origin| origin.kept.retention_ms.as_ref());
     let mut settings = Vec::from_iter(retention.map(|ms| (RETENTION_MS, ms.value().to_string())));
