@@ -275,7 +275,11 @@ fn every_documented_sizegate_command_parses() {
     for document in documents() {
         for line in document.command_lines() {
             let line = line.strip_prefix("target/release/").unwrap_or(&line);
-            let words: Vec<&str> = line.split_whitespace().collect();
+            let parts = line.split('\'').zip([false, true].into_iter().cycle());
+            let words: Vec<&str> = parts
+                .flat_map(|(part, is_quoted)| part.split(move |c| c == ' ' && !is_quoted))
+                .filter(|word| !word.is_empty())
+                .collect();
             let is_command = words.first() == Some(&"sizegate")
                 && words.get(1).is_some_and(|word| {
                     word.starts_with('-') || commands.iter().any(|command| command == word)

@@ -122,7 +122,9 @@ fn an_observed_rule_keeps_its_divert_section_and_predicts_what_enforcing_does() 
         let records = mixed(prefix).producer(7, 0, 0).build();
         let parts = [Part::new(&broker.topic("logs"), records)];
         assert_eq!(connection.produce(9, -1, &parts)[0].code, 0);
-        proxy.log_line(&connection, &[predicted]);
+        let listed = proxy.shared.refusals.query(&Default::default());
+        let listed = serde_json::to_string(&listed).unwrap();
+        assert!(listed.contains(predicted), "{listed}");
     }
     assert_eq!(forwarded(&broker), [1, 2_000, 6, 2_005]);
     assert_eq!(broker.control_requests(ApiKey::Produce), 0);

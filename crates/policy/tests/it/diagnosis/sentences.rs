@@ -31,7 +31,7 @@ const CASES: &[(&str, &str, &str, &str)] = &[
     ("Send exception occurred: Broker: Message size too large (msg_size_too_large)", "", "rdkafka_options", "chunk_limit_size"),
     ("sink{component_type=kafka}: Message production error: MessageSizeTooLarge (Broker: Message size too large)", "", "librdkafka_options", "in consumers"),
     ("[logstash.outputs.kafka] $JAVA", "client", "max_request_size => 2359296", "max.request.size"),
-    ("record size 2000000 exceeds max 1000000: MESSAGE_TOO_LARGE: $CODE_10", "client", "max_message_bytes: 2359296", "topic's"),
+    ("record size 2000000 exceeds max 1000000: MESSAGE_TOO_LARGE: $CODE_10", "client", "max_message_bytes: 2359296", "broker refused"),
     ("record size 5000 exceeds max 1000000: MESSAGE_TOO_LARGE: $CODE_10", "", "too large together", "max_message_bytes:"),
     ("Invalid receive (size = 600000 larger than 524288)", "broker", "sasl.server.max.receive.size=720896", "socket.request"),
     ("Invalid receive (size = 1600000 larger than 1000000)", "broker", "request size to 900,000 bytes", "max.message.bytes"),
