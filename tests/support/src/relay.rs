@@ -1,8 +1,8 @@
 //! A relay between sizegate and a real broker that holds back one chosen request or response, so that a test can kill a
 //! process at exactly that step.
 //!
-//! The relay replaces the broker addresses in Metadata responses with its own, so both client sessions and the control
-//! plane pass through it. It supports only single-broker clusters.
+//! The relay replaces the broker addresses in Metadata and FindCoordinator responses with its own, so both client sessions
+//! and the control plane pass through it. It supports only single-broker clusters.
 
 use std::collections::VecDeque;
 use std::io::{self, Read};
@@ -12,7 +12,7 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
-use kafka_protocol::messages::{ApiKey, MetadataResponse, ResponseHeader};
+use kafka_protocol::messages::{ApiKey, FindCoordinatorResponse, MetadataResponse, ResponseHeader};
 use kafka_protocol::protocol::{Decodable, Encodable};
 
 use super::client::text;
@@ -189,27 +189,41 @@ impl Link {
                 return from.read_exact(&mut [0]);
             }
             if let Some(asked) = asked
-                && asked.key == ApiKey::Metadata as i16
+                && let Ok(key @ (ApiKey::Metadata | ApiKey::FindCoordinator)) = asked.key.try_into()
                 && moment == Moment::Response
             {
-                body = self.named(body, asked.version);
+                body = self.named(body, key, asked.version);
             }
             tcp::write_frame(to, &body)?;
         }
     }
 
-    /// Metadata with this address for every broker.
-    fn named(&self, mut response: Bytes, version: i16) -> Bytes {
-        let header_version = ApiKey::Metadata.response_header_version(version);
+    /// Returns the response with this address for every broker.
+    fn named(&self, mut response: Bytes, key: ApiKey, version: i16) -> Bytes {
+        let header_version = key.response_header_version(version);
         let header = ResponseHeader::decode(&mut response, header_version).unwrap();
-        let mut metadata = MetadataResponse::decode(&mut response, version).unwrap();
-        for broker in &mut metadata.brokers {
-            broker.host = text(&self.address.ip().to_string());
-            broker.port = self.address.port().into();
-        }
         let mut out = BytesMut::new();
         header.encode(&mut out, header_version).unwrap();
-        metadata.encode(&mut out, version).unwrap();
+        let address = (
+            text(&self.address.ip().to_string()),
+            self.address.port().into(),
+        );
+        if key == ApiKey::Metadata {
+            let mut metadata = MetadataResponse::decode(&mut response, version).unwrap();
+            for broker in &mut metadata.brokers {
+                (broker.host, broker.port) = address.clone();
+            }
+            metadata.encode(&mut out, version).unwrap();
+        } else {
+            let mut found = FindCoordinatorResponse::decode(&mut response, version).unwrap();
+            for coordinator in &mut found.coordinators {
+                (coordinator.host, coordinator.port) = address.clone();
+            }
+            if found.coordinators.is_empty() {
+                (found.host, found.port) = address;
+            }
+            found.encode(&mut out, version).unwrap();
+        }
         out.freeze()
     }
 }

@@ -99,6 +99,8 @@ func main() {
 	for index, line := range strings.Split(string(must(os.ReadFile(options["file"]))), "\n") {
 		if line == "" {
 			unanswered.Wait()
+			// A new client buffers records until it has metadata, so its batches are full, as after an outage.
+			produce = connect(options["bootstrap"], options["settings"])
 			continue
 		}
 		fields := strings.Split(line, " ")

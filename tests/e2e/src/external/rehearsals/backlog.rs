@@ -13,8 +13,8 @@ use sizegate_test_support::batch::{put_varint, random};
 use sizegate_test_support::{LATEST_KAFKA, Program};
 
 /// Each topic receives two bursts of this many small records. Only the second has oversized ones.
-const BURST_RECORDS: usize = 6_000;
-const SMALL_BYTES: usize = 400;
+const BURST_RECORDS: usize = 3_000;
+const SMALL_BYTES: usize = 1_000;
 /// A size above the limit of every guide, and below Kafka's.
 pub const OVERSIZED_BYTES: usize = 300_000;
 
@@ -80,7 +80,7 @@ pub fn send(
             records.push(None);
         }
         let is_near_oversized = index >= BURST_RECORDS;
-        let is_oversized = is_near_oversized && index % 2_000 == 1_000;
+        let is_oversized = is_near_oversized && index % 1_000 == 500;
         for traffic in topics {
             let (bytes, age_ms) = if is_oversized {
                 (traffic.oversized_bytes, traffic.oversized_age_ms)
