@@ -49,8 +49,9 @@ fn policies() -> BTreeSet<String> {
     ];
     let mut configs: Vec<String> = shipped.iter().map(|path| read(Path::new(path))).collect();
     let block = Regex::new(r"(?s)```yaml\n(.*?)```").unwrap();
-    let pages = std::fs::read_dir(programs::repo().join("docs")).unwrap();
-    let pages = pages
+    let pages = ["docs", "docs/reference"]
+        .into_iter()
+        .flat_map(|folder| std::fs::read_dir(programs::repo().join(folder)).unwrap())
         .map(|entry| entry.unwrap().path())
         .filter(|path| path.is_file());
     for page in pages.chain(["README.md".into()]).map(|path| read(&path)) {
