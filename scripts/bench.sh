@@ -42,13 +42,13 @@ case $command in
 esac
 
 case ${BENCH_PROFILE:=release} in
-    release) built=target/release && build=(build --release --bin sizegate) ;;
+    release) built=target/release && build=(build --locked --release --bin sizegate) ;;
     # The tests' dependencies add features: without them half of everything would be built a second time.
-    dev) built=target/debug && build=(test --workspace --no-run) ;;
+    dev) built=target/debug && build=(test "${whole_workspace[@]}" --no-run) ;;
     *) echo "BENCH_PROFILE: $BENCH_PROFILE is not release or dev" >&2 && exit 2 ;;
 esac
 if [[ -z ${SIZEGATE_BIN:-} ]]; then
-    cargo "${build[@]}" --locked
+    cargo "${build[@]}"
     SIZEGATE_BIN=$built/sizegate
 fi
 [[ -x $SIZEGATE_BIN ]] || { echo "SIZEGATE_BIN: $SIZEGATE_BIN is not a program" >&2 && exit 2; }
