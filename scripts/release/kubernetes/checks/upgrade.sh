@@ -2,6 +2,7 @@
 # The charts of 0.5.0 and 0.6.0 can be upgraded with their values, also after a bad attempt. They run this release's image.
 
 for previous in d9866982 93a39b1a; do
+  check=upgrade-$previous
   mkdir "$work/$previous"
   git archive $previous deploy/helm deploy/prometheus | tar -x -C "$work/$previous" ||
     fail "cannot read the chart of commit $previous; this needs a clone with its history"
