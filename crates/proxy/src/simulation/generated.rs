@@ -71,7 +71,9 @@ fn every_property_holds_with_placeholders() {
         "in parts",
         "refused",
     ];
-    check_seeds(generate_placeholders, PLACEHOLDER_SEEDS, &outcomes);
+    // In the last seed, the other records of an idempotent batch exceed the limit in the codec of their topic.
+    let seeds = PLACEHOLDER_SEEDS.chain([1_798_609_054]);
+    check_seeds(generate_placeholders, seeds, &outcomes);
 }
 
 /// Checks the chosen seeds, or else the fixed ones, which must include the `expected` outcomes. A single run also prints its

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use sizegate_policy::{LearnedBatchLimit, Limit};
 use sizegate_protocol::batch::{BATCH_HEADER_BYTES, RecordParts};
-use sizegate_protocol::inspect::{RATIO_THRESHOLD_BYTES, Scratch, safe_alone_bytes};
-use sizegate_protocol::vocabulary::{Codec, CompressionType, Gate};
+use sizegate_protocol::inspect::{RATIO_THRESHOLD_BYTES, Scratch, safe_alone_bytes, size_alone};
+use sizegate_protocol::vocabulary::{Codec, CompressionType, Gate, Size};
 use sizegate_protocol::wire::splice::chain_bytes;
 use sizegate_ticket::{OpenBatch, RewriteError, Subset};
 
@@ -95,12 +95,15 @@ pub(super) fn divide(
         .unwrap_or(u64::MAX)
         .saturating_sub(header_bytes);
     // The broker's compressor may be worse than sizegate's, so a part must fit however badly it compresses. A batch that cannot
-    // be divided has no such choice, and the broker judges it as it would without sizegate.
-    let stored = stored_limit(batch, own)
-        .filter(|(codec, _)| !batch.is_sequenced() || *codec == Codec::None);
-    let max_bytes = stored.map_or(max_bytes, |(codec, limit)| {
-        max_bytes.min(safe_alone_bytes(limit.value, codec))
-    });
+    // be divided has no such choice, so it is measured instead.
+    let max_bytes = match stored_limit(batch, own) {
+        Some((codec, limit))
+            if !batch.is_sequenced() || !fits_converted(open, oversized, codec, limit.value) =>
+        {
+            max_bytes.min(safe_alone_bytes(limit.value, codec))
+        }
+        _ => max_bytes,
+    };
     // A part with all the records is known to be too large.
     let whole = (!oversized.indexes.is_empty()).then_some(u64::MAX);
     if batch.is_sequenced() {
@@ -124,6 +127,33 @@ pub(super) fn divide(
         }
     }
     Err(DivertError::RestTooLarge.into())
+}
+
+/// Returns whether the other records and the placeholders are within the limit in the topic's codec, with a margin for the
+/// broker's compressor. Each run of records is compressed on its own, which errs on the large side.
+fn fits_converted(
+    open: &OpenBatch,
+    oversized: &Oversized<'_>,
+    codec: Codec,
+    limit_bytes: u64,
+) -> bool {
+    let records = open.records();
+    let gaps = open
+        .parts()
+        .filter(|(index, _)| oversized.indexes.binary_search(index).is_ok())
+        .map(|(_, parts)| parts.record);
+    let placeholders = oversized.placeholders.iter();
+    let mut bytes = placeholders.map(|it| it.bytes as u64).sum::<u64>();
+    let mut start = 0;
+    gaps.chain(std::iter::once(records.len()..records.len()))
+        .all(|gap| {
+            let run = records.get(start..gap.start).unwrap_or_default();
+            start = gap.end;
+            let (Size::Exact(run_bytes) | Size::AtLeast(run_bytes)) =
+                size_alone(run, codec, limit_bytes);
+            bytes = bytes.saturating_add(run_bytes);
+            bytes <= limit_bytes.saturating_sub(limit_bytes / 32)
+        })
 }
 
 /// Fills each part with up to `records_bytes` before compression. Returns `None` if one is too large, or has several records
