@@ -320,12 +320,21 @@ impl World {
 
     /// Writes the end offset of every partition. The consumers poll for the file, so it appears atomically.
     fn write_ends(&self) {
-        let mut text = String::new();
-        for topic in TOPICS {
-            for partition in 0..PARTITIONS {
-                let end = self.kafka.latest_offset(topic, partition);
-                let _ = writeln!(text, "{topic} {partition} {end}");
+        let ends = || {
+            let mut text = String::new();
+            for topic in TOPICS {
+                for partition in 0..PARTITIONS {
+                    let end = self.kafka.latest_offset(topic, partition);
+                    let _ = writeln!(text, "{topic} {partition} {end}");
+                }
             }
+            text
+        };
+        // A producer with `acks=0` exits before its last records are stored.
+        let (mut earlier, mut text) = (String::new(), ends());
+        while text != earlier {
+            std::thread::sleep(Duration::from_secs(3));
+            earlier = std::mem::replace(&mut text, ends());
         }
         fs::write(self.path("ends.tmp"), text).unwrap();
         fs::rename(self.path("ends.tmp"), self.path("ends")).unwrap();
