@@ -4,7 +4,7 @@ use bytes::Bytes;
 use sizegate_policy::{LearnedBatchLimit, Limit};
 use sizegate_protocol::batch::{BATCH_HEADER_BYTES, RecordParts};
 use sizegate_protocol::inspect::{RATIO_THRESHOLD_BYTES, Scratch, safe_alone_bytes, size_alone};
-use sizegate_protocol::vocabulary::{Codec, CompressionType, Gate, Size};
+use sizegate_protocol::vocabulary::{Codec, CompressionType, Gate};
 use sizegate_protocol::wire::splice::chain_bytes;
 use sizegate_ticket::{OpenBatch, RewriteError, Subset};
 
@@ -149,9 +149,7 @@ fn fits_converted(
         .all(|gap| {
             let run = records.get(start..gap.start).unwrap_or_default();
             start = gap.end;
-            let (Size::Exact(run_bytes) | Size::AtLeast(run_bytes)) =
-                size_alone(run, codec, limit_bytes);
-            bytes = bytes.saturating_add(run_bytes);
+            bytes = bytes.saturating_add(size_alone(run, codec, limit_bytes).bytes());
             bytes <= limit_bytes.saturating_sub(limit_bytes / 32)
         })
 }
