@@ -98,7 +98,7 @@ wait_for_line() {
   local file=$1 text=$2 pid=$3 end=$((SECONDS + 300))
   until grep -q -F -- "$text" "$file" 2>/dev/null; do
     if ! kill -0 "$pid" 2>/dev/null || [ $SECONDS -ge $end ]; then
-      echo "waited for '$text' in vain; the end of $file:" >&2
+      echo "timed out waiting for '$text'; the end of $file:" >&2
       tail -30 "$file" >&2 || true
       return 1
     fi

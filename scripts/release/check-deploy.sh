@@ -49,7 +49,6 @@ prepare_api_server() {
   } >/dev/null
 }
 
-# Helm prints a notice for each of the chart's rules, which are symbolic links to deploy/prometheus.
 check_chart() {
   local values name
   for values in deploy/helm/sizegate/ci/*-values.yaml; do

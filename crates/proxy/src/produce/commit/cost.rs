@@ -67,7 +67,7 @@ impl Evaluator {
                 .is_diverting_advisable(client.framework())
                 .then_some(Action::Divert),
         };
-        // `error_code: auto` answers a Java client in this way only if it would split the batch in vain.
+        // `error_code: auto` answers a Java client in this way only if splitting the batch cannot help.
         let is_unsplittable = (policy.error_code, error_code) == (ErrorCode::Auto, INVALID_RECORD)
             && client.library() == Some(Library::Java)
             && collateral > 0;

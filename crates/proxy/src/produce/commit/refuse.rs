@@ -393,7 +393,7 @@ fn error_code_of(
     sizegate_policy::error_code(setting, gate, violation.unreadable.is_some(), is_loop)
 }
 
-/// Returns whether the client would split the batch in vain, and fail it only after its `flush()` has returned.
+/// Returns whether the client would split the batch unsuccessfully, and fail it only after its `flush()` has returned.
 fn is_noticed_too_late(measured: &Measured, violation: &Violation, client: &ClientInfo) -> bool {
     client.flushes_early() && java::is_split_futile(violation, &measured.facts)
 }
