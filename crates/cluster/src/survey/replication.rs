@@ -3,8 +3,9 @@
 use std::collections::HashMap;
 
 use sizegate_net::deadline_in;
-use sizegate_policy::findings::Replication;
+use sizegate_policy::findings::{Replication, Setting, SettingSource};
 
+use super::settings::{number, setting};
 use super::{RESOURCE_TOPIC, describe, metadata_of, resource};
 use crate::call_error::CallError;
 use crate::describe::TOPICS_PER_REQUEST;
@@ -39,11 +40,19 @@ impl Cluster {
                 let result = (results.iter()).find(|result| &*result.resource_name == topic)?;
                 let mut configs = result.configs.iter();
                 let config = configs.find(|config| &*config.name == MIN_IN_SYNC_REPLICAS)?;
-                config.value.as_ref()?.parse().ok()
+                setting(config, number::<u64>)
             };
             metadata_of(&mut link, page).await?.for_each_topic(|entry| {
                 if let Some((name, factor)) = entry.name.zip(entry.replication_factor()) {
-                    found.insert(name.to_owned(), Replication::new(factor, min_in_sync(name)));
+                    let setting = min_in_sync(name);
+                    let mut chain = setting.iter().flat_map(Setting::synonyms);
+                    let default = chain.find(|step| step.source != SettingSource::Topic);
+                    let replication =
+                        Replication::new(factor, setting.as_ref().map(Setting::value));
+                    found.insert(
+                        name.to_owned(),
+                        replication.with_default(default.map(|step| step.value)),
+                    );
                 }
             });
         }

@@ -96,7 +96,7 @@ impl<Facts> Table<Facts> {
     }
 }
 
-fn number<T: FromStr>(value: &str) -> Option<T> {
+pub(super) fn number<T: FromStr>(value: &str) -> Option<T> {
     value.parse().ok()
 }
 
@@ -113,7 +113,7 @@ fn effective<T: Copy>(
 
 /// Parses a config with its chain of synonyms. A config without synonyms (a built-in default on old brokers) is its own
 /// chain.
-fn setting<T: Copy>(
+pub(super) fn setting<T: Copy>(
     config: &DescribeConfigsResourceResult,
     read: fn(&str) -> Option<T>,
 ) -> Option<Setting<T>> {

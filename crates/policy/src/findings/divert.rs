@@ -139,7 +139,7 @@ fn create(
     }
     settings.extend(retention::for_new_topic(origins));
     let replication = replicas::needed(comparison, origins);
-    let min_in_sync = replication.and_then(|needed| needed.min_in_sync);
+    let min_in_sync = replication.and_then(Replication::min_in_sync_override);
     settings.extend(min_in_sync.map(|count| (replicas::MIN_IN_SYNC_REPLICAS, count.to_string())));
     let factor = replication.map(|needed| format!(" --replication-factor {}", needed.factor));
     let settings: Vec<_> = settings

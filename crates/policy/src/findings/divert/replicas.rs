@@ -17,6 +17,8 @@ pub struct Replication {
     pub factor: u64,
     /// `min.insync.replicas`, if it could be read.
     pub min_in_sync: Option<u64>,
+    /// The brokers' default for that setting, if it could be read.
+    default_min_in_sync: Option<u64>,
 }
 
 impl Replication {
@@ -25,7 +27,23 @@ impl Replication {
         Self {
             factor,
             min_in_sync: min_in_sync.map(|replicas| replicas.min(factor)),
+            default_min_in_sync: None,
         }
+    }
+
+    /// Adds the `min.insync.replicas` that a new topic would inherit.
+    #[must_use]
+    pub const fn with_default(self, default_min_in_sync: Option<u64>) -> Self {
+        Self {
+            default_min_in_sync,
+            ..self
+        }
+    }
+
+    /// Returns the `min.insync.replicas` that a new topic must set. Some managed services forbid the setting.
+    pub(super) fn min_in_sync_override(self) -> Option<u64> {
+        self.min_in_sync
+            .filter(|count| Some(*count) != self.default_min_in_sync)
     }
 }
 
@@ -60,6 +78,7 @@ pub(super) fn needed(comparison: &Comparison<'_>, origins: &[&TopicFacts]) -> Op
     known.copied().reduce(|first, second| Replication {
         factor: first.factor.max(second.factor),
         min_in_sync: first.min_in_sync.max(second.min_in_sync),
+        default_min_in_sync: first.default_min_in_sync.or(second.default_min_in_sync),
     })
 }
 

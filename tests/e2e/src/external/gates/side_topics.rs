@@ -100,6 +100,25 @@ fn a_short_retention_is_reported_and_the_stated_size_can_be_diverted() {
 }
 
 #[test]
+fn a_side_topic_sets_min_insync_replicas_only_if_it_would_inherit_another_value() {
+    let options = KafkaOptions::nodes(2).property("min.insync.replicas", "2");
+    let kafka = Kafka::start("4.4.0", options);
+    for (name, replicas, own, expected) in [
+        ("inherits", 2, None, ("2", false)),
+        ("repeats", 2, Some("2"), ("2", false)),
+        ("overrides", 2, Some("1"), ("1", true)),
+        ("single", 1, None, ("1", true)),
+    ] {
+        let configs = Vec::from_iter(own.map(|count| ("min.insync.replicas", count)));
+        follow_advice(&kafka, &kafka.create_topic(name, 1, replicas, &configs));
+        let side = format!("{name}.oversized");
+        let (count, is_own) = admin::topic_config(&kafka.node(1), &side, "min.insync.replicas");
+        assert_eq!((&*count, is_own), expected, "{name}");
+        kafka.delete_topic(&side);
+    }
+}
+
+#[test]
 fn a_side_topic_gets_append_time_and_its_origins_replicas_or_advice_that_changes_no_exit_code() {
     let kafka = Kafka::start(
         "4.4.0",
