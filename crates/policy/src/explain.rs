@@ -5,7 +5,7 @@
 //! | Job | Modules |
 //! |---|---|
 //! | Resolve the question | `case`, `record`, `limits`, `clients` |
-//! | Predict the outcome | `checks` (clients and brokers); `gates`, `offloaded` and `memory` (sizegate); `members`, `symptom` |
+//! | Predict the outcome | `checks` (clients and brokers); `gates`, `offloaded` and `memory` (sizegate); `full_batch`, `members`, `symptom` |
 //! | Advise | `changes`, from which `remedy` is derived; `divert` |
 //! | Read an error message | `diagnosis` |
 //! | Present the result | `answer`, `text`, `wrap` |
@@ -20,6 +20,7 @@ mod checks;
 mod clients;
 mod diagnosis;
 mod divert;
+mod full_batch;
 mod gates;
 mod limits;
 mod members;

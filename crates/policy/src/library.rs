@@ -33,6 +33,20 @@ labelled! {
     }
 }
 
+/// Expands to the rule for raising a producer's limit for one record, if that setting also sizes its batches. It must be
+/// short enough for a refusal message.
+macro_rules! raising_rule {
+    ($setting:literal) => {
+        concat!(
+            $setting,
+            " also sizes batches, so give the topic with large records a producer of its own. Raise that topic's \
+             max.message.bytes to the same size, after its family's members. Raise any batch_bytes or uncompressed_bytes too, in \
+             a rule for that topic alone."
+        )
+    };
+}
+pub(crate) use raising_rule;
+
 /// Lower-case prefixes of software names (KIP-511) and default client ids. kafkajs and aiokafka report no software
 /// name.
 const NAMES: &[(&str, Library)] = &[
@@ -118,21 +132,20 @@ impl Library {
         }
     }
 
-    /// Returns advice for a batch of small records that exceeds the limit of an offloaded topic, if the setting that allows a
-    /// large record also sizes the library's batches. Lowering that setting would end the offloading.
+    /// Returns the rule for raising the library's limit for one record, if that setting also sizes its batches.
     pub const fn keep_large_records(self) -> Option<&'static str> {
         match self {
-            Self::FranzGo => Some(
-                "ProducerBatchMaxBytes also sizes the batches. Raise it only for this topic, with ProducerBatchMaxBytesFn, \
-                 and give the topic's max.message.bytes the same value.",
-            ),
-            Self::OtelCollector => Some(
-                "producer.max_message_bytes also sizes the batches, so give the topic's max.message.bytes the same value.",
-            ),
-            Self::Sarama => Some(
-                "Producer.MaxMessageBytes also sizes the batches. Keep it, and set Producer.Flush.MaxMessages to 500 or less.",
-            ),
-            _ => None,
+            Self::FranzGo => Some(raising_rule!("ProducerBatchMaxBytes")),
+            Self::OtelCollector => Some(raising_rule!("producer.max_message_bytes")),
+            Self::Sarama => Some(raising_rule!("Producer.MaxMessageBytes")),
+            Self::KafkaGo => Some(raising_rule!("BatchBytes")),
+            Self::Java
+            | Self::Librdkafka
+            | Self::KafkaPython
+            | Self::Aiokafka
+            | Self::Kafkajs
+            | Self::Platformatic
+            | Self::Rskafka => None,
         }
     }
 

@@ -6,6 +6,7 @@ use sizegate_protocol::text::{paragraph, pasted_block};
 use super::case::{Case, Producer};
 use super::changes::{Change, draft};
 use super::checks::{CheckOutcome, Party, predict};
+use super::full_batch::FullBatch;
 use super::{BadQuestion, ExplainInputs, Explanation, Question, divert, limits, remedy, text};
 use crate::Framework;
 use crate::findings::TopicFacts;
@@ -91,6 +92,15 @@ pub fn answer_for(
         && rows().any(|row| row.is(CheckOutcome::Refuses) && row.check.by == Party::Sizegate)
     {
         notes.push(format!("The remedy of rule \"{}\": {remedy}", rule.name));
+    }
+    // The record needs no change, and the producer may bound its batches with another setting.
+    let full_batch = predicted
+        .filter(|found| found.refusal().is_none())
+        .and_then(|found| FullBatch::with_record(&case, found)?.describe(&case));
+    if let Some((refusal, rule)) = full_batch.zip(question.profile().raising_rule()) {
+        notes.push(format!(
+            "{refusal} That does not apply if another setting keeps its batches smaller. {rule}"
+        ));
     }
     if question.framework() == Some(Framework::MirrorMaker)
         && rows().any(|row| row.is(CheckOutcome::Diverts))

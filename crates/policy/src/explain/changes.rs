@@ -26,7 +26,7 @@ pub(super) const MAX_LIMIT_BYTES: u64 = i32::MAX as u64;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Change {
-    /// The place of the change: `brokers`, `topic`, `source_topic`, `config`, `rule`, `new_rule`, `family`,
+    /// The place of the change: `brokers`, `topic`, `source_topic`, `config`, `rule`, `new_rule`, `rule_copy`, `family`,
     /// `member_producer`, `producer`, `members` or `consumer`.
     pub kind: &'static str,
     /// The topic, the rule, or the `main` of the family.

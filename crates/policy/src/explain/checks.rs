@@ -84,6 +84,8 @@ pub(super) struct Row {
     /// The gate that measures the same size, if there is one.
     pub gate: Option<Gate>,
     pub cure: Option<Cure>,
+    /// The way to raise the limit, if `cure` makes the batches smaller instead.
+    pub raise: Option<Cure>,
     /// The error code of a refusal; `None` if the connection is closed instead.
     pub error_code: Option<i16>,
     /// The size is that of the record with a ticket in place of its value.
@@ -114,6 +116,7 @@ impl Row {
             check,
             gate: None,
             cure: None,
+            raise: None,
             error_code: Some(MESSAGE_TOO_LARGE),
             has_ticket: false,
         }
@@ -145,6 +148,7 @@ impl Row {
         let alone_bytes = record.single_batch_bytes.saturating_add(overhead_bytes);
         match self.check.limit_bytes {
             Some(bytes) if record.records > 1 && alone_bytes <= bytes => {
+                self.raise = self.cure.take();
                 self.cured_by(Cure::of_total(bytes, record.record_bytes))
             }
             _ => self,
@@ -185,6 +189,12 @@ impl Prediction {
 
     pub(super) fn has(&self, outcome: CheckOutcome) -> bool {
         self.with(outcome).next().is_some()
+    }
+
+    /// Returns the checks that refuse the record on its way to the topic, followed by those that may.
+    pub(super) fn obstacles(&self) -> impl Iterator<Item = &Row> {
+        let rows = self.with(Refuses).chain(self.with(MayRefuse));
+        rows.filter(|row| row.check.by != Party::Consumer)
     }
 
     pub(super) fn refusal(&self) -> Option<&Row> {

@@ -7,6 +7,7 @@ use sizegate_protocol::text::{counted, grouped, row, table};
 use super::case::Case;
 use super::changes::{Cure, Step};
 use super::checks::{Check, CheckOutcome, Party, Prediction, Row};
+use super::full_batch::FullBatch;
 use super::{AdviceState, EstimatedRecord, Explanation};
 
 /// Summarises the result in a few sentences.
@@ -102,20 +103,27 @@ fn refusal(case: &Case<'_>, prediction: &Prediction, first: &Row, what: &str) ->
         }
         _ => Ok(()),
     };
-    let later = prediction.with(CheckOutcome::Refuses).skip(1);
-    let later: Vec<String> = later
-        .map(|row| format!("{} ({})", row.check.by, row.check.what))
-        .collect();
-    if !later.is_empty() {
-        let _ = write!(
-            text,
-            " These later checks would also refuse it: {}.",
-            later.join(", ")
-        );
-    } else if !prediction.has(CheckOutcome::Unknown) && !prediction.has(CheckOutcome::MayRefuse) {
+    let full_batch = FullBatch::with_record(case, prediction);
+    if let Some(later) = check_names(prediction.with(CheckOutcome::Refuses).skip(1)) {
+        let _ = write!(text, " These later checks would also refuse it: {later}.");
+    } else if !prediction.has(CheckOutcome::Unknown)
+        && !prediction.has(CheckOutcome::MayRefuse)
+        && full_batch.as_ref().is_none_or(FullBatch::passes)
+    {
         text.push_str(" No later check would refuse it.");
     }
+    // If the question is about such a batch, the sentences above have described it.
+    let full_batch = full_batch.filter(|_| !matches!(first.cure, Some(Cure::Batches(..))));
+    if let Some(sentence) = full_batch.and_then(|batch| batch.describe(case)) {
+        let _ = write!(text, " {sentence}");
+    }
     text
+}
+
+/// Lists checks with their parties. Returns `None` if there are none.
+pub(super) fn check_names<'a>(rows: impl Iterator<Item = &'a Row>) -> Option<String> {
+    rows.map(|row| format!("{} ({})", row.check.by, row.check.what))
+        .reduce(|names, name| format!("{names}, {name}"))
 }
 
 const fn party_name(party: Party) -> &'static str {

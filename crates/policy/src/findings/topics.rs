@@ -22,7 +22,7 @@ const COMPRESS_FIRST: &str =
 pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Occurrence>) {
     let side_topics = comparison.side_topics();
     for topic in &comparison.facts.topics {
-        // A side topic needs its high limit. So does an offloaded topic, whose franz-go producers build batches as large as their
+        // A side topic needs its high limit. So does an offloaded topic, some of whose producers build batches as large as their
         // largest record.
         let mut rules = comparison.policy.rules_for_some_clients(&topic.name);
         let is_offloaded = comparison.policy.for_topic(&topic.name).offload.is_some()

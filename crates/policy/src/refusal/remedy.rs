@@ -1,10 +1,11 @@
 //! Writes the default remedy of a refusal message, using the setting names of the client's library and framework.
 
-use sizegate_protocol::vocabulary::{Codec, Gate, LIMITS, LimitSource};
+use sizegate_protocol::vocabulary::{BATCHING_BYTES, Codec, Gate, LIMITS, LimitSource};
 
 use super::cause::{Cause, cause, fits_without_headers, is_inflated_by_codec};
 use super::{MAX_NAME_BYTES, truncated};
-use crate::{BatchFacts, Framework, Library, Limit, MemberLimit, Violation};
+use crate::library::raising_rule;
+use crate::{BatchFacts, Framework, Library, Limit, MemberLimit, Size, Violation};
 
 /// Returns the remedy to use if the rule has none.
 pub(super) fn default_remedy(
@@ -114,7 +115,13 @@ fn batch_remedy(violation: &Violation, facts: &BatchFacts, library: Option<Libra
         (Gate::Batch, Some(Codec::None)) => ", enable compression",
         _ => "",
     };
-    match cause(facts, violation) {
+    let cause = cause(facts, violation);
+    if matches!(cause, Cause::Batch(_) | Cause::Unknown)
+        && let Some(rule) = raising_rule_for(violation, facts, library)
+    {
+        return format!("{rule} {fewer} if it has no large records.");
+    }
+    match cause {
         Cause::Batch(_) => format!("{fewer}{compress}, or {larger}."),
         Cause::Unknown if facts.records > 1 => format!(
             "{fewer}, shrink any record that is too large on its own{compress}, or {larger}."
@@ -126,6 +133,28 @@ fn batch_remedy(violation: &Violation, facts: &BatchFacts, library: Option<Libra
             format!("Send smaller records{compress}, or {larger}.")
         }
     }
+}
+
+/// Returns the rule for raising a producer's limit, if a batch of several records shows that this limit is raised and sizes the batches.
+pub fn raising_rule_for(
+    violation: &Violation,
+    facts: &BatchFacts,
+    library: Option<Library>,
+) -> Option<&'static str> {
+    let limit = &violation.limit;
+    let is_total = matches!(limit.gate, Gate::Batch | Gate::Uncompressed)
+        && !matches!(limit.source, LimitSource::Segment | LimitSource::Family)
+        && violation.record.is_none()
+        && facts.records > 1;
+    let bytes = facts
+        .uncompressed
+        .map_or(0, Size::bytes)
+        .max(facts.wire_bytes);
+    // By default, kafka-go reports neither its name nor a client id.
+    let unknown = raising_rule!("In clients such as kafka-go, the limit for a record");
+    library
+        .map_or(Some(unknown), Library::keep_large_records)
+        .filter(|_| is_total && bytes > BATCHING_BYTES)
 }
 
 /// Returns advice on which limit to raise.

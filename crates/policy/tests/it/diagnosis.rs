@@ -127,10 +127,7 @@ fn a_setting_is_written_for_its_framework_and_has_a_margin() {
             "spring",
             "spring.kafka.producer.properties.max.request.size=2359296",
         ),
-        (
-            "sarama",
-            "config.Producer.MaxMessageBytes = 2359296\nconfig.Producer.Flush.MaxMessages = 500",
-        ),
+        ("sarama", "config.Producer.MaxMessageBytes = 2359296"),
     ] {
         let errors = captured();
         let (.., text) = errors

@@ -1,5 +1,6 @@
 //! Explanations of why a record is refused or accepted, including twenty cases from public reports.
 
+mod full_batches;
 mod safety;
 
 use std::sync::Arc;
@@ -262,13 +263,13 @@ fn cases() -> Vec<Case> {
             refused_by: Some(Client),
             verdict: &[
                 "The client refuses it first",
-                "No later check would refuse it",
+                "batches of small records that these checks would refuse",
             ],
-            // The topic must accept the batches of small records that the raised limit allows.
-            triage: [Change, Change, Fine, Fine, Look],
+            // The topic and the brokers must accept the batches of small records that the raised limit allows.
+            triage: [Change, Change, Change, Fine, Look],
             words: &[
                 "The request included a message",
-                "if topic == \"orders\" { return 134217728 }",
+                "kgo.ProducerBatchMaxBytes(134217728),",
             ],
         },
         Case {

@@ -10,12 +10,14 @@ use sizegate_config::{
 };
 use sizegate_protocol::vocabulary::{Action, Codec, ErrorCode, Gate, LIMITS};
 
+use super::plan::NewRule;
 use super::{
     Change, Cure, Plan, REQUEST_MARGIN_BYTES, RuleKey, Step, Target, TopicKey, with_margin,
 };
 use crate::explain::case::{Case, Producer};
 use crate::explain::checks::CheckOutcome::{Diverts, MayRefuse, Offloads, Refuses, Unknown};
-use crate::explain::checks::{Party, Prediction, predict};
+use crate::explain::checks::{Party, Prediction, Row, predict};
+use crate::explain::full_batch::FullBatch;
 use crate::explain::{EstimatedRecord, ExplainInputs, Question, members, text};
 use crate::findings::{Commands, Setting, SettingSource, TopicFacts};
 use crate::{ClientRules, Policy};
@@ -44,16 +46,18 @@ pub(in crate::explain) fn solve(
         question: case.question.clone(),
         producer: case.producer.clone(),
         config: case.facts.config.clone(),
-        plan: Plan::default(),
+        plan: Plan {
+            has_batch_limits: case.own.is_some(),
+            ..Plan::default()
+        },
+        full_batch_bytes: raised_limit_bytes(case, first),
     };
     let is_refused = first.refusal().is_some();
     // A limit that might refuse the record is raised too, but only if something must change anyway.
     for _ in (0..MAX_ROUNDS).take_while(|_| is_refused) {
         let prediction = draft.inspect(predict);
-        let obstacles = prediction.with(Refuses).chain(prediction.with(MayRefuse));
-        let mut cures = obstacles
-            .filter(|row| row.check.by != Party::Consumer)
-            .filter_map(|row| row.cure.clone());
+        let cures = prediction.obstacles().filter_map(|row| row.cure.clone());
+        let mut cures = draft.full_batch_cures().into_iter().chain(cures);
         let record = &prediction.record;
         if !cures.any(|cure| draft.apply(cure, record))
             && !draft
@@ -126,6 +130,14 @@ pub(in crate::explain) fn solve(
     })
 }
 
+/// Returns the producer's limit for one record if it is already raised, unless the cure is to make its batches smaller.
+fn raised_limit_bytes(case: &Case<'_>, prediction: &Prediction) -> Option<u64> {
+    let is_total = |row: &Row| matches!(row.cure, Some(Cure::Batches(..)));
+    (case.question.max_request_size)
+        .filter(|bytes| *bytes > case.question.profile().default_bytes)
+        .filter(|_| !prediction.obstacles().any(is_total))
+}
+
 /// A copy of the producer's, sizegate's and the cluster's settings.
 struct Draft<'a> {
     original: &'a Case<'a>,
@@ -134,6 +146,8 @@ struct Draft<'a> {
     producer: Producer,
     config: Config,
     plan: Plan,
+    /// The producer's raised limit, which its batches of small records may reach too.
+    full_batch_bytes: Option<u64>,
 }
 
 impl Draft<'_> {
@@ -148,7 +162,8 @@ impl Draft<'_> {
                 .map(|member| &member.topic)
                 .chain([&family.main])
         });
-        let compiled = (!self.plan.values.is_empty()).then(|| Policy::compile(&self.config).ok());
+        let is_changed = !self.plan.values.is_empty() || !self.plan.new_rules.is_empty();
+        let compiled = is_changed.then(|| Policy::compile(&self.config).ok());
         let compiled = compiled
             .flatten()
             .map(|policy| policy.with_families_among(topics).unwrap_or(policy));
@@ -202,6 +217,20 @@ impl Draft<'_> {
         Some(topic)
     }
 
+    /// Returns the cures for a full batch. If they raise a rule's limit, the topic first gets a rule of its own.
+    fn full_batch_cures(&mut self) -> Vec<Cure> {
+        let Some(bytes) = self.full_batch_bytes else {
+            return Vec::new();
+        };
+        if self
+            .inspect(|case| FullBatch::of(case, bytes).is_some_and(|batch| batch.needs_rule(case)))
+        {
+            self.separate_rule();
+        }
+        let batch = self.inspect(|case| FullBatch::of(case, bytes));
+        batch.iter().flat_map(FullBatch::cures).collect()
+    }
+
     /// Applies a cure, and returns whether that has changed anything.
     fn apply(&mut self, cure: Cure, record: &EstimatedRecord) -> bool {
         let before = self.plan.clone();
@@ -236,12 +265,7 @@ impl Draft<'_> {
         match &target {
             Target::Producer => {
                 self.question.max_request_size = Some(value);
-                // franz-go fills its batches up to that limit, and only diverting without sequence numbers divides them.
-                let case = self.original;
-                let is_divided = case.policy.side_topic.is_some() && !case.is_idempotent();
-                if case.question.profile().is_franz() && !is_divided {
-                    self.raise_topic(&case.question.topic, value);
-                }
+                self.full_batch_bytes = Some(value);
             }
             Target::Buffer => self.question.buffer_memory = Some(value),
             Target::Frame => {
@@ -289,8 +313,10 @@ impl Draft<'_> {
 
     /// Raises the maximum in the `topic_config` that governs a topic.
     fn allow_for_topic(&mut self, name: &str, key: TopicKey, value: u64) {
-        if let Some(rule) = self.original.facts.policy.rule_for(name) {
-            self.set(Target::Rule(rule.name.clone(), RuleKey::Bound(key)), value);
+        if let Some(rule) =
+            self.inspect(|case| Some(case.facts.policy.rule_for(name)?.name.clone()))
+        {
+            self.set(Target::Rule(rule, RuleKey::Bound(key)), value);
         }
     }
 
@@ -336,29 +362,59 @@ impl Draft<'_> {
         }
     }
 
-    /// Returns the name of the rule that a topic's limits come from, after adding one if there is none.
-    fn rule_for(&mut self, topic: &str) -> String {
-        // The limits that members impose do not depend on the client.
-        let client = if topic == self.question.topic {
-            self.original.client.clone()
-        } else {
-            ClientRules::default()
-        };
-        // A rule of its own would end a member's inheritance of limits and headroom from its main topic.
-        let (topic, known) = self.inspect(|case| {
-            let owner = case.facts.policy.rule_owner(topic, &client);
-            let rule = case.facts.policy.rule_for_client(owner, &client);
-            (owner.to_owned(), rule.map(|rule| rule.name.clone()))
-        });
-        if let Some(name) = known {
-            return name;
-        }
+    /// Returns the topic whose rule gives `topic` its limits, and the position of that rule if there is one.
+    fn rule_owner(&self, topic: &str) -> (String, Option<usize>) {
+        self.inspect(|case| {
+            // The limits that members impose do not depend on the client.
+            let anyone = ClientRules::default();
+            let is_asked = topic == case.question.topic;
+            let client = if is_asked { &case.client } else { &anyone };
+            // A rule of its own would end a member's inheritance of limits and headroom from its main topic.
+            let owner = case.facts.policy.rule_owner(topic, client);
+            (
+                owner.to_owned(),
+                case.facts.policy.first_rule(owner, client),
+            )
+        })
+    }
+
+    /// Plans a rule for one topic, and returns its name.
+    fn plan_rule(&mut self, topic: &str, copy_of: Option<String>) -> String {
         // A rule's name has at most 100 characters.
         let mut name: String = topic.chars().take(80).collect();
         while name == LIMITS || self.config.rules.iter().any(|rule| rule.name == name) {
             name.push_str("-large");
         }
-        self.plan.new_rules.insert(name.clone(), topic.clone());
+        let topic = topic.to_owned();
+        (self.plan.new_rules).insert(name.clone(), NewRule { topic, copy_of });
+        name
+    }
+
+    /// Gives the question's topic a copy of its rule, if that rule can match other topics too.
+    fn separate_rule(&mut self) {
+        let (topic, Some(position)) = self.rule_owner(&self.question.topic) else {
+            return;
+        };
+        let topics = vec![TopicPattern::Exact(topic.clone())];
+        let shared = self.config.rules.get(position).cloned();
+        if let Some(shared) = shared.filter(|rule| rule.topics != topics) {
+            let name = self.plan_rule(&topic, Some(shared.name.clone()));
+            let copy = Rule {
+                name,
+                topics,
+                ..shared
+            };
+            self.config.rules.insert(position, copy);
+        }
+    }
+
+    /// Returns the name of the rule that a topic's limits come from, after adding one if there is none.
+    fn rule_for(&mut self, topic: &str) -> String {
+        let (topic, position) = self.rule_owner(topic);
+        if let Some(rule) = position.and_then(|position| self.config.rules.get(position)) {
+            return rule.name.clone();
+        }
+        let name = self.plan_rule(&topic, None);
         self.config.rules.push(Rule {
             name: name.clone(),
             topics: vec![TopicPattern::Exact(topic)],

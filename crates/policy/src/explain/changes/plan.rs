@@ -14,12 +14,22 @@ use crate::findings::Commands;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(in crate::explain) struct Plan {
     pub(super) values: BTreeMap<Target, u64>,
-    /// The topic of each rule that must be added.
-    pub(super) new_rules: BTreeMap<String, String>,
+    /// The rules that must be added, by name.
+    pub(super) new_rules: BTreeMap<String, NewRule>,
+    /// Whether `values` has every limit that a full batch of the producer needs.
+    pub(super) has_batch_limits: bool,
     /// The size of a batch, and the number of records that fit into it.
     pub(super) batches: Option<(u64, u64)>,
     pub(super) request_bytes: Option<u64>,
     pub(super) codec: Option<Codec>,
+}
+
+/// A rule for one topic.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct NewRule {
+    pub topic: String,
+    /// The topic's current rule, if it has one.
+    pub copy_of: Option<String>,
 }
 
 impl Plan {
@@ -123,11 +133,18 @@ impl Plan {
     /// Returns the change that edits or adds a rule.
     fn rule_change(&self, name: &str, values: &[(&Target, u64)]) -> Change {
         let paste = yaml(values);
-        let Some(topic) = self.new_rules.get(name) else {
+        let Some(NewRule { topic, copy_of }) = self.new_rules.get(name) else {
             let text = format!("Set this in sizegate's rule \"{name}\":");
             return Change::new(Step::Topic, "rule", Some(name), &text, paste);
         };
-        let paste = format!("- name: {name:?}\ntopics: [{topic:?}]\n{paste}").replace('\n', "\n  ");
+        let paste = format!("name: {name:?}\ntopics: [{topic:?}]\n{paste}");
+        if let Some(shared) = copy_of {
+            let text = format!(
+                "sizegate's rule \"{shared}\" is not for {topic} alone. Insert a copy of that rule before it, and set this in the copy:"
+            );
+            return Change::new(Step::Topic, "rule_copy", Some(shared), &text, paste);
+        }
+        let paste = format!("- {paste}").replace('\n', "\n  ");
         let text = "Add this to the end of sizegate's rules:";
         Change::new(Step::Topic, "new_rule", Some(name), text, paste)
     }

@@ -4,18 +4,13 @@ use sizegate_protocol::text::grouped;
 
 use super::{Change, Plan, Step, Target};
 use crate::explain::Question;
+use crate::library::raising_rule;
 use crate::{Framework, Library, producer_codec_setting};
 
 /// The default limit of franz-go and sarama for a whole request.
 const GO_REQUEST_BYTES: u64 = 100 << 20;
 /// The room for the other partitions of a request or a response.
 const OTHER_PARTITIONS_BYTES: u64 = 1 << 20;
-
-/// franz-go's limit for one topic. `$D` stands for its default, and `$T` for the topic.
-const FRANZ_TOPIC_LIMIT: &str = "kgo.ProducerBatchMaxBytesFn(func(topic string) int32 {\n  \
-    if topic == $T { return $B }\n  return $D\n}),";
-/// The number of records of 2 kB that fit into Kafka's default limit, as sarama's `Flush.MaxMessages`.
-const SARAMA_BATCH_RECORDS: u64 = 500;
 
 fn filled(template: &str, bytes: Option<u64>) -> Option<String> {
     Some(template.replace("$B", &bytes?.to_string())).filter(|line| !line.is_empty())
@@ -41,25 +36,8 @@ impl Plan {
             .map(|bytes| bytes.min(profile.default_bytes));
         let raised_bytes =
             limit_bytes.filter(|_| profile.batch != profile.limit || records.is_none());
-        // The setting that allows a large record also sizes these clients' batches, including those of their other topics.
-        let is_sarama = profile.library == Some(Library::Sarama) && profile.place.is_empty();
-        let bounds_records = is_sarama && raised_bytes.is_some() && records.is_none();
-        let limit = match profile.library {
-            Some(Library::FranzGo) => {
-                let topic = Some(&*question.topic).filter(|topic| !topic.is_empty());
-                FRANZ_TOPIC_LIMIT
-                    .replace("$D", &profile.default_bytes.to_string())
-                    .replace("$T", &format!("{:?}", topic.unwrap_or("TOPIC")))
-            }
-            _ => profile.limit.to_owned(),
-        };
         let settings = [
-            filled(&limit, raised_bytes),
-            bounds_records.then(|| {
-                profile
-                    .batch
-                    .replace("$R", &SARAMA_BATCH_RECORDS.to_string())
-            }),
+            filled(profile.limit, raised_bytes),
             filled(profile.buffer, self.values.get(&Target::Buffer).copied()),
             filled(
                 &profile
@@ -102,21 +80,26 @@ impl Plan {
             _ => format!("Set this in {}:", profile.place),
         });
         let caveats = [
-            (is_franz && raised_bytes.is_some())
-                .then_some("This limit also sizes the batches of small records, \
-                so the topic's max.message.bytes must be as large."),
-            bounds_records.then_some(
-                "MaxMessageBytes also sizes the batches of every topic, so Flush.MaxMessages must keep them within 1 MB: lower \
-                 it if ordinary records average more than 2 kB.",
-            ),
             (batch_bytes.is_some() && profile.batch_percent > 100)
                 .then_some("A chunk grows when it is encoded, so lower this value further if the output stalls."),
             (batch_bytes.is_some() && !profile.batch.is_empty() && profile.batch == profile.limit)
                 .then_some("The setting below also limits a single record, so the client then rejects larger ones."),
             bounded_batch_bytes.map(|_| "The client does not start if its batch limit exceeds its write limit."),
         ];
+        let is_above_default = limit_bytes.is_some_and(|bytes| bytes > profile.default_bytes);
+        let raising_rule = profile.raising_rule().filter(|_| is_above_default).map(|rule| {
+            if self.has_batch_limits {
+                format!(
+                    "{} also sizes the batches of every topic, so give {} a producer of its own.",
+                    profile.setting, question.topic
+                )
+            } else {
+                rule
+            }
+        });
         let text = by_hand
             .into_iter()
+            .chain(raising_rule)
             .chain(caveats.into_iter().flatten().map(str::to_owned))
             .chain(place)
             .reduce(|first, second| first + " " + &second)?;
@@ -152,10 +135,15 @@ impl Plan {
             self.codec
                 .map(|codec| format!("the producer's compression to {codec}")),
         );
-        let text = format!(
+        let mut text = format!(
             "Set {}.",
             settings.reduce(|first, second| first + " and " + &second)?
         );
+        if bytes(Target::Producer).is_some() {
+            text.push_str(raising_rule!(
+                " In franz-go, sarama and kafka-go, that limit"
+            ));
+        }
         let (step, kind) = bytes(Target::Fetch).map_or((Step::Client, "producer"), |_| {
             (Step::Consumers, "consumer")
         });

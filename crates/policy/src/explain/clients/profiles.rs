@@ -1,6 +1,7 @@
 //! The size settings of each client library and log shipper, in its own syntax.
 
 use crate::Library;
+use crate::library::raising_rule;
 
 /// The settings of one client. In a template, `$B` stands for bytes, `$R` for records and `$C` for a codec. A template is empty
 /// if the client has no such setting.
@@ -38,6 +39,18 @@ impl Profile {
             self.library,
             Some(Library::FranzGo | Library::OtelCollector)
         )
+    }
+
+    /// Returns whether the client's limit for one record also sizes its batches.
+    pub(in crate::explain) fn sizes_batches(&self) -> bool {
+        self.library.and_then(Library::keep_large_records).is_some()
+    }
+
+    /// Returns the rule for raising that limit, if it does.
+    pub(in crate::explain) fn raising_rule(&self) -> Option<String> {
+        const DIVIDED: &str = "These limits stay if sizegate divides the batches, as a diverting rule does without idempotence.";
+        self.sizes_batches()
+            .then(|| format!(concat!(raising_rule!("{}"), " {}"), self.setting, DIVIDED))
     }
 }
 

@@ -120,6 +120,10 @@ impl Error<'_> {
             None if party == By::Consumer => " Raise it above the largest batch in the topic.",
             None => " Raise it, or send less.",
         };
+        // With a size, the change states the rule.
+        let rule = (self.question.profile().raising_rule())
+            .filter(|_| target == Target::Producer && size_bytes.is_none())
+            .map_or_else(String::new, |rule| format!(" {rule}"));
         let cures = [(target, size_bytes), (Target::Buffer, buffer)];
         let cures = cures
             .into_iter()
@@ -138,7 +142,7 @@ impl Error<'_> {
         self.cause(
             party,
             setting,
-            &format!("{text} {name}.{advice}{place}"),
+            &format!("{text} {name}.{advice}{place}{rule}"),
             cures,
         )
     }

@@ -13,7 +13,7 @@ fn sent_by(client: &str, value_bytes: u64) -> Question {
     })
 }
 
-fn with_cleanup(name: &str, policy: &str) -> TopicFacts {
+pub fn with_cleanup(name: &str, policy: &str) -> TopicFacts {
     let mut facts = topic(name);
     facts.kept.cleanup = Some(Setting::of(
         Cleanup::read(policy).unwrap(),

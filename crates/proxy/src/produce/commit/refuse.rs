@@ -6,12 +6,12 @@ use std::time::Instant;
 use sizegate_policy::{
     CodecRule, EXEMPT_MEMBER, Enforcement, LoopDetector, Refusal, RefusedCodec, ResendKey, Size,
     TopicPartition, Violation, describe_other_limits, is_record_at_fault, java,
-    producer_codec_setting, too_large_to_offload,
+    producer_codec_setting, raising_rule_for, too_large_to_offload,
 };
 use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::error_code::{INVALID_RECORD, NOT_ENOUGH_REPLICAS};
 use sizegate_protocol::inspect::{ContentLimits, InspectOptions, Inspection, inspect, key_of};
-use sizegate_protocol::vocabulary::{Action, ErrorCode, Gate, LimitSource, RecordKey};
+use sizegate_protocol::vocabulary::{Action, ErrorCode, Gate, RecordKey};
 use sizegate_protocol::wire::produce_response::PartitionResult;
 use sizegate_store::Failure;
 use sizegate_ticket::{FailureClass, TICKET_HEADER, TicketVerifyError};
@@ -309,11 +309,9 @@ impl Evaluator {
                 self.shared.claims.as_ref()?.max_offloaded_bytes(),
             ));
         }
-        let limit = &violation.limit;
-        let is_topics_own = limit.gate == Gate::Batch
-            && matches!(limit.source, LimitSource::Topic | LimitSource::Broker);
-        if is_topics_own && violation.record.is_none() && measured.facts.records > 1 {
-            return client.library()?.keep_large_records().map(str::to_owned);
+        // Smaller batches would end the offloading.
+        if let Some(rule) = raising_rule_for(violation, &measured.facts, client.library()) {
+            return Some(rule.to_owned());
         }
         let record = violation.record.or(measured
             .facts

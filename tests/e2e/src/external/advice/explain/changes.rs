@@ -108,7 +108,7 @@ fn aligned_family(kafka: &Kafka, limits: &Value, writer_bytes: u64) -> Case {
 }
 
 /// Sets the keys of pasted YAML in `section`.
-fn merge(section: &mut Value, yaml: &str) {
+pub fn merge(section: &mut Value, yaml: &str) {
     let mut path: Vec<&str> = Vec::new();
     for line in yaml.lines() {
         let (key, value) = line.split_once(':').unwrap();
@@ -159,8 +159,7 @@ fn apply(kafka: &Kafka, case: &mut Case, changes: &[Value]) {
                 config["rules"].as_array_mut().unwrap().push(rule);
             }
             "producer" => {
-                // sarama's second line bounds the records in a batch, and this test sends one.
-                let limit = paste.lines().next().unwrap().strip_prefix(case.client.2);
+                let limit = paste.strip_prefix(case.client.2);
                 case.client.1 = limit.unwrap().parse().unwrap();
             }
             "member_producer" => {
