@@ -398,7 +398,7 @@ memory:
   #budget: 512MiB
   # The receive buffer of each client and broker socket. `auto` grows with `limit` from 88 KiB to 208 KiB, which it reaches
   # at 128 MiB. A connection then carries about 180 kB per round trip. Without a limit, `auto` is `system`, with which the
-  # kernel grows the buffer to several MiB. For a distant broker, set `system` or a larger size. Linux caps a size at
+  # kernel grows the buffer to as much as 32 MiB. For a distant broker, set `system` or a larger size. Linux caps a size at
   # `net.core.rmem_max`, which causes a warning.
   socket_buffer: auto
 

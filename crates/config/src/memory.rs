@@ -39,7 +39,8 @@ const SIDECAR_BYTES: u64 = 128 * MIB;
 /// The memory of a backlogged connection besides its receive buffer: its send buffer, and the bytes in transit between the two.
 const BACKLOGGED_EXTRA_BYTES: u64 = 224 * 1024;
 
-/// The usual memory of a backlogged connection whose buffers the kernel sizes, as measured on Linux 6.1.
+/// The usual memory of a backlogged connection whose buffers the kernel sizes, as measured on Linux 6.1. On Linux 7.3, the
+/// receive buffer can grow to 32 MiB.
 const BACKLOGGED_SYSTEM_BYTES: u64 = 5 * MIB;
 
 /// The container's limit when the process started. The pools are not resized, so this is the one in effect.
@@ -213,8 +214,8 @@ impl MemoryPlan {
         let is_low = self.limit_bytes? < LOW_LIMIT_BYTES;
         let limit = (self.limit_text()).filter(|_| is_low && self.socket_buffer_bytes.is_none())?;
         Some(format!(
-            "memory.socket_buffer is `system`, so each consumer that stops reading can hold over 10 MiB of the memory \
-             limit of {limit}, and the process can be killed: remove the setting, or set a size such as 1MiB for a \
+            "memory.socket_buffer is `system`, so each consumer that stops reading can hold 5 to 32 MiB of the memory \
+             limit of {limit}, depending on the kernel, and the process can be killed: remove the setting, or set a size such as 1MiB for a \
              distant broker"
         ))
     }

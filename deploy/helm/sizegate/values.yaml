@@ -96,8 +96,7 @@ extraVolumeMounts: []
 # There is no CPU limit by default, which avoids throttling. sizegate stays within limits.memory, which defaults to
 # 768Mi, or 1280Mi with config.claim_check; see docs/performance.md#memory. The request defaults to the limit.
 # A limit also bounds the socket buffers, so that slow consumers cannot get the pod killed. A connection then carries
-# about 180 kB per round trip. For a broker or clients in another region, set config.memory.socket_buffer: system, which
-# needs no setting on the node, but lets each stopped consumer hold up to 10 MiB.
+# about 180 kB per round trip. For a broker or clients in another region, see docs/performance.md#socket-buffers.
 # `limits: null` removes the limit.
 resources:
   requests: {cpu: 250m}

@@ -88,7 +88,10 @@ fn addresses(config: &Config) -> Vec<Vec<String>> {
     let tls = |present: bool| if present { " (TLS)" } else { "" };
     let memory = config.memory_plan();
     let mut ceilings = memory.pools.ceilings(config.listener.frame_bytes.into());
-    let about = memory.socket_buffer_bytes.map_or("about ", |_| "");
+    let (about, depending) = match memory.socket_buffer_bytes {
+        Some(_) => ("", ""),
+        None => ("about ", " (depends on the kernel)"),
+    };
     ceilings.extend(memory.max_consumers().map(|count| {
         let is_guarded = count >= config.listener.max_connections as u64;
         let beyond = if is_guarded {
@@ -96,7 +99,7 @@ fn addresses(config: &Config) -> Vec<Vec<String>> {
         } else {
             "; more can get it killed"
         };
-        format!("holds the sockets of {about}{count} consumers{beyond}")
+        format!("holds the sockets of {about}{count} consumers{depending}{beyond}")
     }));
     let ceilings = ceilings.iter().map(|ceiling| row(["", ceiling]));
     [
