@@ -38,7 +38,7 @@ prepare() {
   } >/dev/null &
   local fetch=$!
   if [ -z "${SIZEGATE_BIN:-}" ]; then
-    say "Building sizegate (a few minutes on the first run; 'make test' reuses this build)"
+    say "Building sizegate (up to 15 minutes on the first run; 'make test' reuses this build)"
     build_dev_binary --config scripts/test-fast.toml
   fi
   wait "$fetch"

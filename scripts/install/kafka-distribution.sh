@@ -35,6 +35,7 @@ rootLogger = WARN, STDERR
 PROPERTIES
   launcher run-class
   launcher topics org.apache.kafka.tools.TopicCommand
+  launcher configs org.apache.kafka.tools.ConfigCommand
   launcher console-producer org.apache.kafka.tools.ConsoleProducer
   launcher producer-perf-test org.apache.kafka.tools.ProducerPerformance
   launcher broker-api-versions org.apache.kafka.tools.BrokerApiVersionsCommand

@@ -226,16 +226,20 @@ fn has_section(config: &str, key: &str) -> bool {
     config.lines().any(|line| line.starts_with(&start))
 }
 
-/// A block without `cluster` is a fragment, so the test prepends a minimal one.
+/// A block may be a fragment, so the test prepends minimal versions of the sections that it needs.
 #[test]
 fn every_documented_configuration_is_valid() {
     let mut count = 0;
     for document in documents() {
         for block in document.blocks("yaml") {
             count += 1;
-            let is_whole = has_section(&block, "cluster");
-            let cluster = "cluster: {bootstrap_servers: [\"localhost:9092\"]}\n";
-            let config = format!("{}{block}", if is_whole { "" } else { cluster });
+            let mut config = block.clone();
+            if !has_section(&block, "cluster") {
+                config.insert_str(0, "cluster: {bootstrap_servers: ['localhost:9092']}\n");
+            }
+            if block.contains("action: offload") && !has_section(&block, "claim_check") {
+                config.insert_str(0, "claim_check: {store: 's3://BUCKET/FOLDER', keys: [{id: k1, secret_file: /run/secrets/k1}]}\n");
+            }
             assert_accepted(&document.name(), &config);
         }
     }

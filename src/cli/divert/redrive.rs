@@ -42,9 +42,10 @@ Without --apply, this is a dry run. Each record that the limits accept is append
 key, value, codec and headers, and a new timestamp. The others are reported with the limits that they need. \
 Records of a compacted topic are never redriven.
 
-The command is safe to repeat, one run at a time. It skips records that were already redriven. Unless a flag includes \
+You can repeat the command, one run at a time. It skips records whose redrive is still in the topic. Unless a flag includes \
 them, it withholds repeats, uncertain records and records of an earlier topic with the same name. Equal records from \
-separate batches within two minutes count as repeats, unless an idempotent producer gave them different sequence numbers.
+separate batches within two minutes count as repeats, unless one idempotent producer gave them different sequence numbers. \
+Equal records of two idempotent producers with the same client id are repeats too.
 
 Exit codes:
   0   Nothing is left to do, except for withheld repeats

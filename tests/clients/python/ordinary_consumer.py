@@ -1,6 +1,6 @@
 """Reads partition 0 of a topic as an application would, and exits at the first record that it cannot deserialize.
 
-bootstrap= topic= format=text|avro offset= out=
+bootstrap= topic= format=text|avro offset= out= [p.KEY=]
 
 Appends a line to `out` for each offset: the record's text up to its first colon, and its length. An Avro value has a schema
 registry's framing. Only the consumer of text skips placeholders, because a deserializer runs before the application.
@@ -33,7 +33,10 @@ def main() -> None:
             return "placeholder:"
         return str(message.value().decode())
 
-    consumer = Consumer({"bootstrap.servers": options["bootstrap"], "group.id": topic, "enable.auto.commit": False})
+    settings = {key[2:]: value for key, value in options.items() if key.startswith("p.")}
+    consumer = Consumer(
+        {"bootstrap.servers": options["bootstrap"], "group.id": topic, "enable.auto.commit": False, **settings}
+    )
     consumer.assign([TopicPartition(topic, 0, int(options["offset"]))])
     with open(options["out"], "a", encoding="utf-8") as out:
         while True:

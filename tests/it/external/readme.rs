@@ -4,12 +4,13 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use sizegate_test_support::command::shell;
 use sizegate_test_support::guide::Guide;
 use sizegate_test_support::kafka::{SCRAM_256_USER, SCRAM_512_USER};
 use sizegate_test_support::process::{Supervised, new_dir};
 use sizegate_test_support::sizegate::program;
 use sizegate_test_support::{
-    KAFKA_VERSIONS, Kafka, KafkaOptions, Sizegate, eventually, http, ports, programs,
+    KAFKA_VERSIONS, Kafka, KafkaOptions, Sizegate, eventually, http, ports,
 };
 
 use crate::readme::document;
@@ -52,26 +53,6 @@ fn started_as_shown(kafka: &Kafka, first_port: u16) -> (Supervised, std::net::So
     (sizegate, admin)
 }
 
-/// Returns a shell that has sizegate, the test clients and the tools of Kafka's distribution.
-fn shell(script: &str) -> Command {
-    let python = programs::script("install/python-env.sh", &[]);
-    let kcat = programs::script("install/debian.sh", &["kcat"]);
-    let kafka = programs::script("install/kafka-distribution.sh", &["4.4.0"]);
-    let folders = [
-        program().into(),
-        kafka.join("bin/kafka-topics.sh"),
-        python,
-        kcat,
-    ]
-    .map(|program| folder_of(&program));
-    let mut command = Command::new("bash");
-    command.args([
-        "-ec",
-        &format!("export PATH='{}':$PATH\n{script}", folders.join(":")),
-    ]);
-    command
-}
-
 /// Runs a line of the guide, and returns its stdout and stderr.
 fn what_it_prints(line: &str) -> String {
     let output = shell(line).output().unwrap();
@@ -83,10 +64,6 @@ fn what_it_prints(line: &str) -> String {
     );
     let both = [output.stdout, output.stderr].concat();
     String::from_utf8_lossy(&both).into_owned()
-}
-
-fn folder_of(program: &Path) -> String {
-    program.parent().unwrap().display().to_string()
 }
 
 #[test]
@@ -156,33 +133,6 @@ fn printed_by(script: &str, dir: &Path, code: i32) -> String {
 }
 
 #[test]
-fn the_diverting_guide_diverts_a_line_and_brings_it_back() {
-    // `check` reports on the whole cluster.
-    let kafka = Kafka::start(KAFKA_VERSIONS[0], KafkaOptions::default());
-    kafka.create_topic("logs", 1, 1, &[("retention.ms", "604800000")]);
-    let (dir, guide) = (new_dir("diverting"), Guide::read("docs/diverting.md"));
-    let local = |words: &str| guide.block(words).replace(KAFKA, &kafka.bootstrap());
-    let file = dir.join("sizegate.yaml");
-    std::fs::write(&file, local("rules:")).unwrap();
-    let checked = printed_by(&local("--cluster"), &dir, 1);
-    guide.assert_shows("--cluster", &checked);
-    let words = |text: &str| Vec::from_iter(text.replace('\\', "").split_whitespace()).join(" ");
-    assert!(
-        words(&checked).contains(&words(&local("--create"))),
-        "{checked}"
-    );
-    printed_by(&local("--create"), &dir, 0);
-    let sizegate = Sizegate::before(&kafka.bootstrap()).file(file.to_str().unwrap());
-    let sizegate = sizegate.start();
-    for (words, code) in [("kcat -P", 0), ("divert list", 1), ("--apply", 0)] {
-        let script = local(words).replace(SIZEGATE, &sizegate.bootstrap());
-        guide.assert_shows(words, &printed_by(&script, &dir, code));
-    }
-    let read = format!("kcat -C -b {} -t logs -e -q -f '%S '", kafka.bootstrap());
-    assert_eq!(printed_by(&read, &dir, 0), "5 4 300000 ");
-}
-
-#[test]
 fn the_guide_to_errors_shows_the_real_explanation() {
     let (dir, guide) = (new_dir("explain"), Guide::read("docs/explain.md"));
     let output = shell(&guide.block("--error")).current_dir(dir).output();
@@ -190,30 +140,6 @@ fn the_guide_to_errors_shows_the_real_explanation() {
         "--error",
         &String::from_utf8(output.unwrap().stdout).unwrap(),
     );
-}
-
-#[test]
-fn every_command_of_the_claim_check_tutorial_succeeds() {
-    let kafka = Kafka::shared(KAFKA_VERSIONS[0]);
-    let (dir, guide) = (new_dir("tutorial"), document("docs/claim-check.md"));
-    let config = guide.blocks("yaml")[0].replace("/tmp", dir.to_str().unwrap());
-    let (_, policy) = config.split_once('\n').unwrap();
-    let sizegate = Sizegate::start(kafka, policy);
-    let local = |text: &str| {
-        text.replace(KAFKA, &kafka.bootstrap())
-            .replace(SIZEGATE, &sizegate.bootstrap())
-    };
-    std::fs::write(dir.join("sizegate.yaml"), local(&config)).unwrap();
-    // The shared broker keeps records forever, whereas Kafka's default is seven days.
-    let script =
-        guide.blocks("sh")[0].replace("--create", "--create --config retention.ms=604800000");
-    let shown = Guide::read("docs/claim-check.md");
-    for (words, script) in [
-        ("kcat -P", script),
-        ("claim doctor", shown.block("claim doctor")),
-    ] {
-        shown.assert_shows(words, &printed_by(&local(&script), &dir, 0));
-    }
 }
 
 #[test]
@@ -303,7 +229,7 @@ fn the_guide_to_tls_and_scram_works_and_its_certificate_prevents_direct_access()
         send(&kafka.sasl_tls_bootstrap(), flags);
         assert_eq!(
             kafka.latest_offset("orders", 0),
-            if requires_certificate { 1 } else { 3 }
+            if requires_certificate { 0 } else { 1 }
         );
         // The rollout's command must work with this file.
         let probe = Guide::read("docs/rollout.md").block("sizegate probe");

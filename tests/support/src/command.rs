@@ -77,9 +77,29 @@ pub fn kafka_tool(line: &str) -> Ran {
     ran
 }
 
-/// Asserts that the guide to explaining errors or to families quotes this output of a command exactly.
+/// Returns a shell that stops at the first error, and has sizegate, the test clients and the tools of Kafka's distribution.
+pub fn shell(script: &str) -> Command {
+    let python = programs::script("install/python-env.sh", &[]);
+    let kcat = programs::script("install/debian.sh", &["kcat"]);
+    let kafka = programs::script("install/kafka-distribution.sh", &[crate::LATEST_KAFKA]);
+    let folders = [
+        super::sizegate::program().into(),
+        kafka.join("bin/kafka-topics.sh"),
+        python,
+        kcat,
+    ]
+    .map(|program| program.parent().unwrap().display().to_string());
+    let mut command = Command::new("bash");
+    command.args([
+        "-ec",
+        &format!("export PATH='{}':$PATH\n{script}", folders.join(":")),
+    ]);
+    command
+}
+
+/// Asserts that the guide to explaining errors or the reference on families quotes this output of a command exactly.
 pub fn docs_show(output: &str) {
-    let guides = ["docs/explain.md", "docs/families.md"];
+    let guides = ["docs/explain.md", "docs/reference/rules.md"];
     let docs = guides.map(|path| std::fs::read_to_string(programs::repo().join(path)).unwrap());
     assert!(
         docs.iter().any(|text| text.contains(output.trim_end())),

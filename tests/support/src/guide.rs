@@ -1,5 +1,7 @@
 //! Reads the commands of a guide, and compares their real output with what the guide shows.
 
+use std::collections::VecDeque;
+
 use crate::programs::repo;
 
 /// The fenced blocks of a page of the manual, each with its language.
@@ -9,19 +11,69 @@ pub struct Guide {
     blocks: Vec<(String, String)>,
 }
 
-/// A numbered section of a guide.
+/// A section of a guide. Its blocks must be taken in their order, and dropping it fails the test if one is left.
 pub struct Step {
-    /// Its heading, without the number.
+    /// Its heading, without a number.
     pub title: String,
-    /// Its blocks of shell commands.
-    pub commands: Vec<String>,
-    text: String,
+    /// Its text, without line breaks.
+    pub text: String,
+    blocks: VecDeque<(String, String)>,
 }
 
 impl Step {
     /// Returns whether the step contains these words, wherever its lines break.
     pub fn says(&self, words: &str) -> bool {
         self.text.contains(words)
+    }
+
+    /// Fails unless the step contains these words, on which the test's next action depends.
+    #[track_caller]
+    pub fn expect(&self, words: &str) {
+        assert!(
+            self.says(words),
+            "{:?} no longer says {words:?}",
+            self.title
+        );
+    }
+
+    /// Takes the next block if it has this language.
+    pub fn take_if(&mut self, language: &str) -> Option<String> {
+        let block = self.blocks.pop_front_if(|(found, _)| found == language)?;
+        Some(block.1)
+    }
+
+    /// Takes the next block, which must have this language.
+    #[track_caller]
+    pub fn take(&mut self, language: &str) -> String {
+        let block = self.take_if(language);
+        block.unwrap_or_else(|| {
+            panic!(
+                "{:?} has no {language} block before {:?}",
+                self.title, self.blocks
+            )
+        })
+    }
+
+    /// Leaves out an optional step.
+    pub fn skip(mut self) {
+        self.blocks.clear();
+    }
+
+    /// Fails, because the test does not know this step.
+    #[track_caller]
+    pub fn unknown(&self) -> ! {
+        panic!("the test does not know the step {:?}", self.title)
+    }
+}
+
+impl Drop for Step {
+    fn drop(&mut self) {
+        assert!(
+            self.blocks.is_empty() || std::thread::panicking(),
+            "the test does not follow this part of {:?}: {:?}",
+            self.title,
+            self.blocks
+        );
     }
 }
 
@@ -43,21 +95,31 @@ impl Guide {
         }
     }
 
-    /// Returns the sections whose headings are numbered, in their order.
+    /// Returns the part of the page below a second-level heading, which may have several steps.
+    pub fn part(&self, title: &str) -> Self {
+        let mut parts = self.text.split("\n## ");
+        let part = parts.find(|part| part.lines().next() == Some(title));
+        let text = format!("\n## {}", part.expect(title));
+        Self {
+            path: self.path.clone(),
+            blocks: blocks(&text).collect(),
+            text,
+        }
+    }
+
+    /// Returns every section, in the order of the page.
     pub fn steps(&self) -> Vec<Step> {
         let step = |section: &str| {
             let (heading, text) = section.split_once('\n')?;
-            let (number, title) = heading.trim_start_matches(['#', ' ']).split_once(". ")?;
-            let commands = blocks(text).filter(|(language, _)| language == "sh");
-            number.parse::<u8>().is_ok().then(|| Step {
+            let title =
+                heading.trim_start_matches(|c: char| "#. ".contains(c) || c.is_ascii_digit());
+            Some(Step {
                 title: title.to_owned(),
-                commands: commands.map(|(_, script)| script).collect(),
+                blocks: blocks(text).collect(),
                 text: Vec::from_iter(text.split_whitespace()).join(" "),
             })
         };
-        let steps = Vec::from_iter(self.text.split("\n##").filter_map(step));
-        assert!(!steps.is_empty(), "{} has no steps", self.path);
-        steps
+        self.text.split("\n##").filter_map(step).collect()
     }
 
     /// Returns the first command or configuration that contains these words.

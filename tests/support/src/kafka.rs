@@ -51,6 +51,8 @@ pub struct KafkaOptions {
     /// Whether nodes with their own process use the JVM's optimizing compiler. Only that compiler uses the CPU's AES
     /// instructions, so a broker without it is saturated by a few megabytes of TLS per second.
     pub is_optimized: bool,
+    /// The address that the SASL listener advertises instead of its own.
+    pub advertised_sasl: Option<String>,
 }
 
 impl Default for KafkaOptions {
@@ -63,6 +65,7 @@ impl Default for KafkaOptions {
             apart: Vec::new(),
             cluster_id: None,
             is_optimized: false,
+            advertised_sasl: None,
         }
     }
 }
@@ -500,13 +503,14 @@ impl Kafka {
         let address = |(name, _, offset): &(&str, &str, u16)| {
             format!("{name}://127.0.0.1:{}", node.first_port + offset)
         };
-        let advertised = join(listeners.iter().map(address).collect());
-        let controller = format!("CONTROLLER://127.0.0.1:{}", node.first_port + 1);
-        let bound = if node.is_controller {
-            format!("{advertised},{controller}")
-        } else {
-            advertised.clone()
-        };
+        let mut bound = join(listeners.iter().map(address).collect());
+        let mut advertised = bound.clone();
+        if let Some(other) = &self.options.advertised_sasl {
+            advertised = advertised.replace(&address(&listeners[1]), &format!("SASL://{other}"));
+        }
+        if node.is_controller {
+            bound += &format!(",CONTROLLER://127.0.0.1:{}", node.first_port + 1);
+        }
         let protocols = join(
             listeners
                 .iter()

@@ -19,12 +19,14 @@
     reason = "tests"
 )]
 
+pub mod acl;
 pub mod admin;
 pub mod batch;
 pub mod certs;
 pub mod claims;
 pub mod client;
 pub mod command;
+pub mod firewall;
 pub mod fixtures;
 pub mod guide;
 pub mod http;

@@ -7,7 +7,6 @@
 use std::collections::VecDeque;
 use std::io::{self, Read};
 use std::net::{SocketAddr, TcpStream};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::{Duration, Instant};
 
@@ -49,7 +48,6 @@ struct State {
 struct Trap {
     state: Mutex<State>,
     told: Condvar,
-    is_blocked: AtomicBool,
 }
 
 impl Trap {
@@ -96,11 +94,6 @@ impl Relay {
     /// Its address, as `bootstrap_servers` takes it.
     pub fn bootstrap(&self) -> String {
         self.address.to_string()
-    }
-
-    /// Sets whether every connection ends at its next frame, as behind a firewall.
-    pub fn set_blocked(&self, is_blocked: bool) {
-        self.trap.is_blocked.store(is_blocked, Ordering::Relaxed);
     }
 
     /// Holds back the next of these, for good.
@@ -172,9 +165,6 @@ impl Link {
     fn pass(&self, mut from: &TcpStream, to: &TcpStream, moment: Moment) -> io::Result<()> {
         loop {
             let mut body = tcp::read_frame(from)?;
-            if self.trap.is_blocked.load(Ordering::Relaxed) {
-                return Err(io::ErrorKind::ConnectionReset.into());
-            }
             let asked = match moment {
                 Moment::Request => {
                     let asked = Asked::read(&body);

@@ -1,12 +1,15 @@
 // Sends a backlog with a client's default settings, and prints the line numbers of the records that failed.
 //
-// client=franz|sarama bootstrap= file= [settings=]
+// client=franz|sarama|kafkago bootstrap= file= [settings=] [user= password=] [ca=]
 //
-// The file's format is described in tests/e2e/src/external/rehearsals/backlog.rs. settings is Go code from the manual.
+// The file's format is described in tests/e2e/src/external/rehearsals/backlog.rs. settings is Go code from the manual or from
+// sizegate's advice, and a line that this program does not know is an error. The login uses PLAIN.
 package main
 
 import (
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"encoding/hex"
 	"encoding/json"
 	"log"
@@ -18,11 +21,20 @@ import (
 	"time"
 
 	"github.com/IBM/sarama"
+	"github.com/segmentio/kafka-go"
+	kafkaplain "github.com/segmentio/kafka-go/sasl/plain"
 	"github.com/twmb/franz-go/pkg/kgo"
+	franzplain "github.com/twmb/franz-go/pkg/sasl/plain"
 )
 
 // A send passes a record to a client, which calls done with the result.
 type send func(topic string, value []byte, at time.Time, done func(error))
+
+// A target says where and how a client connects.
+type target struct {
+	bootstrap, user, password, settings string
+	tls                                 *tls.Config
+}
 
 func must[T any](value T, err error) T {
 	if err != nil {
@@ -31,28 +43,39 @@ func must[T any](value T, err error) T {
 	return value
 }
 
-// setting returns the groups of a pattern in the manual's code, or nil.
-func setting(settings, pattern string) []string {
-	return regexp.MustCompile(`(?s)` + pattern).FindStringSubmatch(settings)
-}
-
 func number(text string) int {
-	return must(strconv.Atoi(strings.ReplaceAll(text, "_", "")))
+	return must(strconv.Atoi(text))
 }
 
-func withFranz(bootstrap, settings string) send {
-	options := []kgo.Opt{kgo.SeedBrokers(bootstrap)}
-	if found := setting(settings, `ProducerBatchMaxBytes\(([\d_]+)\)`); found != nil {
-		options = append(options, kgo.ProducerBatchMaxBytes(int32(number(found[1]))))
+func seconds(count int) time.Duration {
+	return time.Duration(count) * time.Second
+}
+
+// apply calls the setter of each line of the settings. In a setter's key, N stands for the line's number.
+func (to target) apply(setters map[string]func(int)) {
+	digits := regexp.MustCompile(`\d+`)
+	for line := range strings.Lines(to.settings) {
+		set, isKnown := setters[digits.ReplaceAllString(strings.TrimSpace(line), "N")]
+		if !isKnown {
+			log.Fatalf("unknown setting: %s", line)
+		}
+		set(number("0" + digits.FindString(line)))
 	}
-	if found := setting(settings, `ProducerBatchMaxBytesFn.*topic == "(.*?)".*?return ([\d_]+).*?return ([\d_]+)`); found != nil {
-		options = append(options, kgo.ProducerBatchMaxBytesFn(func(topic string) int32 {
-			if topic == found[1] {
-				return int32(number(found[2]))
-			}
-			return int32(number(found[3]))
-		}))
+}
+
+func withFranz(to target) send {
+	options := []kgo.Opt{kgo.SeedBrokers(to.bootstrap)}
+	add := func(option kgo.Opt) { options = append(options, option) }
+	if to.user != "" {
+		add(kgo.SASL(franzplain.Auth{User: to.user, Pass: to.password}.AsMechanism()))
 	}
+	if to.tls != nil {
+		add(kgo.DialTLSConfig(to.tls))
+	}
+	to.apply(map[string]func(int){
+		"kgo.ProducerBatchMaxBytes(N),":               func(n int) { add(kgo.ProducerBatchMaxBytes(int32(n))) },
+		"kgo.ProduceRequestTimeout(N * time.Second),": func(n int) { add(kgo.ProduceRequestTimeout(seconds(n))) },
+	})
 	client := must(kgo.NewClient(options...))
 	return func(topic string, value []byte, at time.Time, done func(error)) {
 		record := &kgo.Record{Topic: topic, Value: value, Timestamp: at}
@@ -60,16 +83,16 @@ func withFranz(bootstrap, settings string) send {
 	}
 }
 
-func withSarama(bootstrap, settings string) send {
+func withSarama(to target) send {
 	config := sarama.NewConfig()
 	config.Producer.Return.Successes = true
-	if found := setting(settings, `Producer.MaxMessageBytes = ([\d_]+)`); found != nil {
-		config.Producer.MaxMessageBytes = number(found[1])
-	}
-	if found := setting(settings, `Producer.Flush.MaxMessages = ([\d_]+)`); found != nil {
-		config.Producer.Flush.MaxMessages = number(found[1])
-	}
-	producer := must(sarama.NewAsyncProducer([]string{bootstrap}, config))
+	config.Net.SASL.Enable, config.Net.SASL.User, config.Net.SASL.Password = to.user != "", to.user, to.password
+	config.Net.TLS.Enable, config.Net.TLS.Config = to.tls != nil, to.tls
+	to.apply(map[string]func(int){
+		"config.Producer.MaxMessageBytes = N":       func(n int) { config.Producer.MaxMessageBytes = n },
+		"config.Producer.Timeout = N * time.Second": func(n int) { config.Producer.Timeout = seconds(n) },
+	})
+	producer := must(sarama.NewAsyncProducer([]string{to.bootstrap}, config))
 	go func() {
 		for {
 			select {
@@ -85,14 +108,44 @@ func withSarama(bootstrap, settings string) send {
 	}
 }
 
+func withKafkaGo(to target) send {
+	transport := &kafka.Transport{TLS: to.tls}
+	if to.user != "" {
+		transport.SASL = kafkaplain.Mechanism{Username: to.user, Password: to.password}
+	}
+	// A synchronous writer would wait for each record's batch, so it would never have a backlog.
+	writer := &kafka.Writer{Addr: kafka.TCP(to.bootstrap), Transport: transport, Async: true}
+	writer.Completion = func(messages []kafka.Message, err error) {
+		for _, message := range messages {
+			message.WriterData.(func(error))(err)
+		}
+	}
+	to.apply(map[string]func(int){
+		"writer.BatchBytes = N":                  func(n int) { writer.BatchBytes = int64(n) },
+		"writer.WriteTimeout = N * time.Second":  func(n int) { writer.WriteTimeout = seconds(n) },
+		"writer.RequiredAcks = kafka.RequireAll": func(int) { writer.RequiredAcks = kafka.RequireAll },
+	})
+	return func(topic string, value []byte, at time.Time, done func(error)) {
+		message := kafka.Message{Topic: topic, Value: value, Time: at, WriterData: done}
+		if err := writer.WriteMessages(context.Background(), message); err != nil {
+			done(err)
+		}
+	}
+}
+
 func main() {
 	options := map[string]string{}
 	for _, arg := range os.Args[1:] {
 		key, value, _ := strings.Cut(arg, "=")
 		options[key] = value
 	}
-	connect := map[string]func(string, string) send{"franz": withFranz, "sarama": withSarama}[options["client"]]
-	produce := connect(options["bootstrap"], options["settings"])
+	to := target{bootstrap: options["bootstrap"], user: options["user"], password: options["password"], settings: options["settings"]}
+	if ca := options["ca"]; ca != "" {
+		to.tls = &tls.Config{RootCAs: x509.NewCertPool()}
+		to.tls.RootCAs.AppendCertsFromPEM(must(os.ReadFile(ca)))
+	}
+	connect := map[string]func(target) send{"franz": withFranz, "sarama": withSarama, "kafkago": withKafkaGo}[options["client"]]
+	produce := connect(to)
 	var unanswered sync.WaitGroup
 	var lock sync.Mutex
 	failed := []int{}
@@ -100,7 +153,7 @@ func main() {
 		if line == "" {
 			unanswered.Wait()
 			// A new client buffers records until it has metadata, so its batches are full, as after an outage.
-			produce = connect(options["bootstrap"], options["settings"])
+			produce = connect(to)
 			continue
 		}
 		fields := strings.Split(line, " ")

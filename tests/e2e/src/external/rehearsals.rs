@@ -1,10 +1,15 @@
-//! Follows each guide against a real broker while ordinary applications run, and checks that no step harms them.
+//! Follows the manual against a real broker while ordinary applications run, and checks that no step harms them.
 //!
-//! [`stage`] has the applications and the verdict. A guide's commands, configuration and client settings are read from its page.
+//! A journey takes one [`reader`] through several [`pages`], whose commands, configuration, permissions and client settings it
+//! reads from their text. After each change, the [`applications`] send a backlog, and [`verdict`] judges what has arrived.
 
+mod applications;
 mod backlog;
-mod diverting;
-mod offloading;
-mod removal;
-mod rollout;
-mod stage;
+mod clients;
+mod config_file;
+mod journeys;
+mod pages;
+mod raising;
+mod reader;
+mod terminal;
+mod verdict;

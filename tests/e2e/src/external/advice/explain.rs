@@ -1,6 +1,6 @@
 //! `sizegate explain` compared with a real broker and a real Java client, and the same explanations over HTTP.
 
-mod changes;
+pub(crate) mod changes;
 mod errors;
 
 use serde_json::{Value, json};

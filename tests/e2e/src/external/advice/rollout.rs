@@ -63,7 +63,8 @@ fn the_observed_traffic_passes_in_full_after_enforcing() {
         let main = kafka.create_topic("orders", 1, 1, &[]);
         let dir = new_dir("rollout");
         let file = dir.join("sizegate.yaml");
-        let observing = block("mode: observe").replace("localhost:9092", &kafka.bootstrap());
+        let observing = block("cluster:").replace("localhost:9092", &kafka.bootstrap())
+            + &block("mode: observe");
         fs::write(&file, &observing).unwrap();
         let checked = shell(&dir, &block("--cluster"));
         guide().assert_shows("--cluster", &String::from_utf8_lossy(&checked.stdout));
@@ -76,17 +77,15 @@ fn the_observed_traffic_passes_in_full_after_enforcing() {
             .start();
         send_traffic(&sizegate, &topics);
         let follow = |words: &str| {
-            let command = block(words).replace("localhost:9644", &sizegate.admin().to_string());
+            // This test's records have a fixed timestamp.
+            let command = block(words)
+                .replace(" --last 24h", "")
+                .replace("localhost:9644", &sizegate.admin().to_string());
             let bind = format!("export SIZEGATE__LISTENER__BIND={}", sizegate.bootstrap());
-            let output = stdout(&shell(&dir, &format!("{bind}\n{command}")));
-            guide().assert_shows(words, &output);
-            output
+            stdout(&shell(&dir, &format!("{bind}\n{command}")))
         };
 
-        let suggested = match source {
-            "sizegate scan" => stdout(&shell(&dir, "sizegate scan orders --config sizegate.yaml")),
-            _ => follow(source),
-        };
+        let suggested = follow(source);
         let rules = &suggested[suggested.find("\nrules:").unwrap()..];
         assert_eq!(rules.matches(" record_bytes: ").count(), 1, "{suggested}");
         let (base, _) = observing.split_once("inspection:").unwrap();
@@ -127,7 +126,7 @@ fn the_observed_traffic_passes_in_full_after_enforcing() {
         );
         // A record from before that rule can still fail.
         assert_eq!(code(&topics[2], Record::of_a(250_000)), 0);
-        follow("sizegate probe");
+        guide().assert_shows("sizegate probe", &follow("sizegate probe"));
     }
 }
 

@@ -1,41 +1,25 @@
-//! Builds the backlog of one producer, and sends it with a real client.
+//! Builds the backlog of one producer.
 //!
 //! A backlog is a file with a line for each record: `TOPIC AGE_MS PREFIX TEXT`. The value is the hexadecimal prefix followed by
 //! the text, which starts with the record's id and a colon. At an empty line, the producer waits for its earlier records.
 
-use std::collections::HashSet;
 use std::fmt::Write as _;
-use std::path::Path;
 use std::sync::LazyLock;
 
 use base64::Engine as _;
 use sizegate_test_support::batch::{put_varint, random};
-use sizegate_test_support::{LATEST_KAFKA, Program};
 
-/// Each topic receives two bursts of this many small records. Only the second has oversized ones.
-const BURST_RECORDS: usize = 3_000;
-const SMALL_BYTES: usize = 1_000;
-/// A size above the limit of every guide, and below Kafka's.
-pub const OVERSIZED_BYTES: usize = 300_000;
+use super::clients::Client;
+
+/// A backlog starts with this many records of medium size. They fill a batch of kafka-go, which holds at most 100 records.
+const MEDIUM_RECORDS: usize = 100;
+const MEDIUM_BYTES: usize = 20_000;
+/// The number of oversized records in a backlog for one topic.
+pub const OVERSIZED_RECORDS: usize = 3;
 
 /// Text that compresses as little as ids and hashes do.
 static TEXT: LazyLock<String> =
     LazyLock::new(|| base64::engine::general_purpose::STANDARD.encode(random(4_500_000, 1)));
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Client {
-    Java,
-    Librdkafka,
-    FranzGo,
-    Sarama,
-}
-
-pub const CLIENTS: [Client; 4] = [
-    Client::Java,
-    Client::Librdkafka,
-    Client::FranzGo,
-    Client::Sarama,
-];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Format {
@@ -44,80 +28,98 @@ pub enum Format {
     Avro,
 }
 
-/// The traffic of one topic.
-#[derive(Debug, Clone, Copy)]
+/// The outcome that the manual states for an oversized record.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Fate {
+    Delivered,
+    /// The record fails. So may the records around it, unless the client is Java.
+    Refused,
+    /// The producer sees success, and the record arrives only after a redrive.
+    Diverted,
+}
+
+/// The traffic of one topic: two bursts of small records, of which the second also has oversized ones.
+#[derive(Debug, Clone)]
 pub struct Traffic {
-    pub topic: &'static str,
+    pub topic: String,
     pub format: Format,
+    pub burst_records: usize,
+    pub small_bytes: usize,
     pub oversized_bytes: usize,
     /// The age of the oversized records' timestamps.
     pub oversized_age_ms: u64,
+    pub fate: fn(Client) -> Fate,
+}
+
+impl Traffic {
+    /// Returns traffic whose oversized records are above the limit of every guide, and below Kafka's.
+    pub fn new(topic: &str, format: Format) -> Self {
+        Self {
+            topic: topic.to_owned(),
+            format,
+            burst_records: 3_000,
+            small_bytes: 1_000,
+            oversized_bytes: 300_000,
+            oversized_age_ms: 0,
+            fate: |_| Fate::Delivered,
+        }
+    }
 }
 
 /// A record of a backlog.
 #[derive(Debug)]
 pub struct Sent {
-    pub topic: &'static str,
-    /// The line that a consumer writes for it.
+    pub topic: String,
+    /// The line that a consumer writes for it: `ROUND-CLIENT-INDEX BYTES`.
     pub line: String,
+    /// Its line number in the backlog's file.
+    pub number: usize,
     pub is_oversized: bool,
     /// Whether its burst has oversized records.
     pub is_near_oversized: bool,
     pub has_failed: bool,
 }
 
-/// Sends a backlog to all topics at once. `settings` is the manual's code for this client.
-pub fn send(
-    client: Client,
-    (bootstrap, settings): (&str, &str),
-    topics: &[Traffic],
-    (step, dir): (usize, &Path),
-) -> Vec<Sent> {
+/// Returns the file and the records of a backlog that sends to all of these topics at once.
+pub fn build(round: usize, client: Client, topics: &[&Traffic]) -> (String, Vec<Sent>) {
     let (mut file, mut records) = (String::new(), Vec::new());
-    for index in 0..2 * BURST_RECORDS {
-        if index == BURST_RECORDS {
+    let longest = topics.iter().map(|traffic| traffic.burst_records).max();
+    for burst in 0..2 {
+        if burst == 1 {
             file.push('\n');
-            records.push(None);
         }
-        let is_near_oversized = index >= BURST_RECORDS;
-        let is_oversized = is_near_oversized && index % 1_000 == 500;
-        for traffic in topics {
-            let (bytes, age_ms) = if is_oversized {
-                (traffic.oversized_bytes, traffic.oversized_age_ms)
-            } else {
-                (SMALL_BYTES, 0)
-            };
-            let id = format!("{step}-{client:?}-{index}");
-            let start = index * SMALL_BYTES % (TEXT.len() - bytes);
-            let text = &TEXT[start..start + bytes - id.len() - 1];
-            let prefix = prefix(traffic.format, bytes);
-            writeln!(file, "{} {age_ms} {prefix} {id}:{text}", traffic.topic).unwrap();
-            records.push(Some(Sent {
-                topic: traffic.topic,
-                line: format!("{id} {bytes}"),
-                is_oversized,
-                is_near_oversized,
-                has_failed: false,
-            }));
+        for position in 0..longest.unwrap() {
+            for traffic in topics
+                .iter()
+                .filter(|traffic| position < traffic.burst_records)
+            {
+                let spacing = traffic.burst_records / OVERSIZED_RECORDS;
+                let is_oversized = burst == 1 && position % spacing == spacing / 2;
+                let index = burst * traffic.burst_records + position;
+                let (bytes, age_ms) = if is_oversized {
+                    (traffic.oversized_bytes, traffic.oversized_age_ms)
+                } else if index < MEDIUM_RECORDS {
+                    (MEDIUM_BYTES, 0)
+                } else {
+                    (traffic.small_bytes, 0)
+                };
+                let id = format!("{round}-{client:?}-{index}");
+                let start = index * bytes % (TEXT.len() - bytes);
+                let text = &TEXT[start..start + bytes - id.len() - 1];
+                let prefix = prefix(traffic.format, bytes);
+                writeln!(file, "{} {age_ms} {prefix} {id}:{text}", traffic.topic).unwrap();
+                records.push(Sent {
+                    topic: traffic.topic.clone(),
+                    line: format!("{id} {bytes}"),
+                    number: records.len() + burst,
+                    is_oversized,
+                    is_near_oversized: burst == 1,
+                    has_failed: false,
+                });
+            }
         }
     }
-    let path = dir.join(format!("{client:?}.backlog"));
-    std::fs::write(&path, file).unwrap();
-    let program = program(client, settings).arg("bootstrap", bootstrap);
-    let output = program.arg("file", path.display()).run();
-    let failed: HashSet<usize> = serde_json::from_value(output.lines[0]["failed"].clone()).unwrap();
-    let with_result = |(number, record): (usize, Option<Sent>)| {
-        let has_failed = failed.contains(&number);
-        record.map(|record| Sent {
-            has_failed,
-            ..record
-        })
-    };
-    records
-        .into_iter()
-        .enumerate()
-        .filter_map(with_result)
-        .collect()
+    (file, records)
 }
 
 /// Returns the bytes that precede a text of this length in its value, in hexadecimal.
@@ -129,22 +131,4 @@ fn prefix(format: Format, text_bytes: usize) -> String {
         put_varint(&mut bytes, text_bytes as i64);
     }
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
-fn program(client: Client, settings: &str) -> Program {
-    let go = |name| {
-        Program::go("backlog")
-            .arg("client", name)
-            .arg("settings", settings)
-    };
-    let program = match client {
-        Client::Java => Program::java("Backlog", LATEST_KAFKA),
-        Client::Librdkafka => Program::python("backlog.py"),
-        Client::FranzGo => return go("franz"),
-        Client::Sarama => return go("sarama"),
-    };
-    let properties = settings.lines().filter_map(|line| line.split_once('='));
-    properties.fold(program, |program, (key, value)| {
-        program.arg(&format!("p.{key}"), value)
-    })
 }

@@ -1,0 +1,51 @@
+//! The edits that the guides ask a reader to make in `sizegate.yaml`. They change its text, as an editor does.
+
+use regex::Regex;
+
+/// Adds the rule of a block with the key `rules` to a file, in place of any rule with the same name.
+pub fn put_rule(file: &mut String, block: &str) {
+    let rule = block.strip_prefix("rules:\n").expect(block);
+    if !file.contains("\nrules:\n") {
+        file.push_str("rules:\n");
+    }
+    let name = rule.lines().next().unwrap().rsplit(' ').next().unwrap();
+    let end = file.find("\nrules:\n").unwrap() + "\nrules:\n".len();
+    let place = find_rule(file, name.trim_matches('"')).unwrap_or(end..end);
+    file.replace_range(place, rule);
+}
+
+/// Changes the text of one rule.
+pub fn edit_rule(file: &mut String, name: &str, edit: impl FnOnce(&mut String)) {
+    let place = find_rule(file, name).expect(name);
+    let mut rule = file[place.clone()].to_owned();
+    edit(&mut rule);
+    file.replace_range(place, &rule);
+}
+
+fn find_rule(file: &str, name: &str) -> Option<std::ops::Range<usize>> {
+    let pattern = Regex::new(&format!("(?m)^  - name: \"?{name}\"?\n(    .*\n)*")).unwrap();
+    Some(pattern.find(file)?.range())
+}
+
+/// Gives every key that matches a pattern a new value. There must be one.
+pub fn set(text: &mut String, key: &str, value: &str) {
+    replace(text, &format!(r"\b({key}): \w+"), &format!("$1: {value}"));
+}
+
+/// Removes a key that is at the start of a line, with the lines that are indented below it.
+pub fn remove(text: &mut String, key: &str) {
+    replace(
+        text,
+        &format!(
+            r"(?m)^{key}:.*\n( {{{},}}\S.*\n)*",
+            key.len() - key.trim_start().len() + 1
+        ),
+        "",
+    );
+}
+
+fn replace(text: &mut String, pattern: &str, replacement: &str) {
+    let pattern = Regex::new(pattern).unwrap();
+    assert!(pattern.is_match(text), "{pattern} is not in:\n{text}");
+    *text = pattern.replace_all(text, replacement).into_owned();
+}

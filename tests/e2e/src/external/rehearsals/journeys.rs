@@ -1,0 +1,96 @@
+//! The orders in which readers go through the manual.
+
+use sizegate_test_support::guide::Guide;
+
+use super::backlog::{Fate, Format, OVERSIZED_RECORDS, Traffic};
+use super::config_file::put_rule;
+use super::pages::rollout::Path;
+use super::pages::{claim_check, diverting, families, removal, rollout, secured_cluster};
+use super::reader::Reader;
+
+/// Returns traffic for which `suggest` proposes the limits that the rollout shows.
+fn rolled_out(topic: &str) -> Traffic {
+    Traffic {
+        oversized_bytes: 150_000,
+        ..Traffic::new(topic, Format::Avro)
+    }
+}
+
+#[test]
+fn the_main_path_costs_only_the_records_that_its_pages_state() {
+    let mut reader = Reader::new(true, rolled_out("orders"), &[]);
+    for topic in families::MEMBERS.into_iter().chain(["logs"]) {
+        reader.kafka.create_topic(topic, 1, 1, &[]);
+    }
+    secured_cluster::follow(&mut reader);
+    rollout::follow(&mut reader, Path::OwnRule);
+    diverting::follow(&mut reader, |reader| {
+        reader.applications.add(Traffic {
+            // The side topic must keep records whose event time is older than its retention.
+            oversized_age_ms: 8 * 24 * 3_600_000,
+            ..Traffic::new("logs", Format::Text)
+        });
+    });
+    assert_eq!(reader.applications.waiting(), (3 + 5) * OVERSIZED_RECORDS);
+    removal::follow(&mut reader);
+}
+
+#[test]
+fn the_claim_check_costs_no_record_from_the_rollout_to_its_removal() {
+    let mut reader = Reader::new(false, rolled_out("scans"), &[]);
+    // This reader's topic and limit take the place of the rollout's.
+    let own = [
+        ("orders", "scans"),
+        ("131,072", "524,288"),
+        ("131,073", "524,289"),
+    ];
+    reader
+        .terminal
+        .replacements
+        .extend(own.map(|(shown, real)| (shown, real.to_owned())));
+    rollout::follow(&mut reader, Path::SuggestedRule);
+    claim_check::tutorial(&mut reader);
+    claim_check::enable(&mut reader);
+    claim_check::remove_from(&mut reader);
+}
+
+/// Returns a reader whose rule for `logs` has placeholders and this limit.
+fn with_placeholders(traffic: Traffic, configs: &[(&str, &str)], limit: &str) -> Reader {
+    let mut reader = Reader::new(false, traffic, configs);
+    reader.create_file_with_login(&Guide::read("docs/rollout.md").block("cluster:"));
+    reader.start_sizegate("sizegate run --config sizegate.yaml");
+    reader.move_producers();
+    reader.read(&diverting::guide(), |reader, mut step| {
+        match step.title.as_str() {
+            "Setting up" => diverting::set_up(reader, &mut step),
+            "Placeholders" => {
+                reader.edit(|file| put_rule(file, &step.take("yaml").replace("256KiB", limit)))
+            }
+            _ => {}
+        }
+        step.skip();
+    });
+    reader
+}
+
+#[test]
+fn placeholders_cost_no_record_of_a_topic_with_a_compression_type() {
+    // With a low limit, the other records of a full batch are almost as large as the topic's limit.
+    let traffic = Traffic {
+        oversized_bytes: 70_000,
+        ..Traffic::new("logs", Format::Text)
+    };
+    let mut reader = with_placeholders(traffic, &[("compression.type", "zstd")], "64KiB");
+    reader.applications.traffic("logs").fate = |_| Fate::Diverted;
+    reader.applications.send_backlogs("with placeholders");
+}
+
+#[test]
+fn a_placeholder_rule_does_not_stop_the_consumer_of_an_avro_topic() {
+    let mut reader = with_placeholders(Traffic::new("logs", Format::Avro), &[], "256KiB");
+    reader.applications.traffic("logs").fate = diverting::without_placeholders;
+    reader.applications.send_backlogs("with placeholders");
+    assert_eq!(reader.applications.waiting(), 3 * OVERSIZED_RECORDS);
+    reader.terminal.run(&diverting::guide().block("--apply"), 0);
+    assert_eq!(reader.applications.waiting(), 0);
+}

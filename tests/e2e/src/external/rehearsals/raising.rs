@@ -1,0 +1,248 @@
+//! Follows the advice of `explain` and of a refusal on raising the limit of each client whose batches it also sizes.
+
+use std::collections::HashMap;
+use std::fs;
+
+use serde_json::{Value, json};
+use sizegate_test_support::command::{self, kafka_tool};
+use sizegate_test_support::process::new_dir;
+use sizegate_test_support::store_link::Condition;
+use sizegate_test_support::stores::{Bucket, Server, Store};
+use sizegate_test_support::{Kafka, LATEST_KAFKA, Sizegate, eventually};
+
+use super::applications::Applications;
+use super::backlog::{Format, OVERSIZED_RECORDS, Traffic};
+use super::clients::{Client, Endpoint, GO_CLIENTS, Security};
+use super::pages::claim_check::guide;
+use super::terminal::PATIENCE;
+use crate::external::advice::explain::changes::merge;
+use crate::trust::claim_check;
+
+const LARGE_BYTES: usize = 5_000_000;
+
+/// One client's producer, which writes to a topic with large values and to another one. Both have one rule.
+struct Setup {
+    kafka: &'static Kafka,
+    store: Store,
+    topic: String,
+    rules: Vec<Value>,
+    other_topic: String,
+    client: Client,
+}
+
+fn endpoint(sizegate: &Sizegate) -> Endpoint {
+    Endpoint {
+        bootstrap: sizegate.bootstrap(),
+        security: Security::None,
+    }
+}
+
+impl Setup {
+    fn new(client: Client) -> Self {
+        let kafka = Kafka::shared(LATEST_KAFKA);
+        let create = |stem| kafka.topic(stem, 1, &[("retention.ms", "604800000")]).name;
+        let (topic, other_topic) = (create("large"), create("other"));
+        let rule = json!({
+            "name": "shared", "topics": [topic, other_topic], "limits": {"uncompressed_bytes": "1MiB"},
+            "action": "offload", "offload": {"above": "64KiB"},
+        });
+        Self {
+            kafka,
+            store: Store::folder(),
+            topic,
+            rules: vec![rule],
+            other_topic,
+            client,
+        }
+    }
+
+    fn yaml(&self) -> String {
+        format!("{}rules: {}\n", claim_check(&self.store), json!(self.rules))
+    }
+
+    /// Starts sizegate, and applications whose small values are smaller than a ticket, so that offloading cannot save them.
+    fn start(&self, settings: &str) -> (Sizegate, Applications) {
+        let sizegate = Sizegate::start(self.kafka, &self.yaml());
+        let mut applications = Applications::new(self.kafka.bootstrap(), endpoint(&sizegate));
+        applications.clients = vec![self.client];
+        applications.settings = HashMap::from([(self.client, settings.to_owned())]);
+        for (topic, oversized_bytes) in [(&self.topic, LARGE_BYTES), (&self.other_topic, 300_000)] {
+            applications.add(Traffic {
+                burst_records: 21_000,
+                small_bytes: 100,
+                oversized_bytes,
+                ..Traffic::new(topic, Format::Text)
+            });
+        }
+        (sizegate, applications)
+    }
+
+    /// Checks that a backlog arrives whole if the topic has a producer of its own, and that only its large values are offloaded.
+    fn assert_harmless(&self, settings: &str) {
+        let (sizegate, mut applications) = self.start(settings);
+        applications
+            .own_producers
+            .insert(self.client, self.topic.clone());
+        applications.send_backlogs(&format!(
+            "{:?} with {settings} and {}",
+            self.client,
+            json!(self.rules)
+        ));
+        let offloaded = sizegate.metrics().sum("claim_offloaded_records_total", &[]);
+        assert_eq!(
+            offloaded as usize,
+            2 * OVERSIZED_RECORDS,
+            "{:?}",
+            self.client
+        );
+    }
+}
+
+#[test]
+fn the_changes_that_explain_lists_deliver_large_values_and_every_small_record() {
+    for (client, name) in GO_CLIENTS {
+        let mut setup = Setup::new(client);
+        let yaml = format!(
+            "cluster: {{bootstrap_servers: ['{}']}}\n{}",
+            setup.kafka.bootstrap(),
+            setup.yaml()
+        );
+        let bytes = LARGE_BYTES.to_string();
+        let arguments = [
+            "explain",
+            &setup.topic,
+            "--client",
+            name,
+            "--value-bytes",
+            &bytes,
+            "--output=json",
+        ];
+        let answer = command::sizegate(&arguments, &yaml).json();
+        assert!(
+            !answer["verdict"].to_string().contains("No later check"),
+            "{answer:#}"
+        );
+        let (producer, earlier) = answer["changes"].as_array().unwrap().split_last().unwrap();
+        for change in earlier {
+            let paste = change["paste"].as_str().unwrap();
+            match change["kind"].as_str().unwrap() {
+                "rule_copy" => {
+                    setup.rules.insert(0, setup.rules[0].clone());
+                    merge(&mut setup.rules[0], paste);
+                }
+                "topic" => drop(kafka_tool(paste)),
+                _ => panic!("{change}"),
+            }
+        }
+        let own_producer = format!("give {} a producer of its own", setup.topic);
+        assert!(
+            producer["text"].to_string().contains(&own_producer),
+            "{producer}"
+        );
+        setup.assert_harmless(producer["paste"].as_str().unwrap());
+    }
+}
+
+#[test]
+fn the_rule_in_a_refusal_delivers_large_values_and_every_small_record() {
+    for (client, setting, subject) in [
+        (Client::FranzGo, "kgo.", "ProducerBatchMaxBytes"),
+        (
+            Client::Sarama,
+            "config.Producer",
+            "Producer.MaxMessageBytes",
+        ),
+        (
+            Client::KafkaGo,
+            "writer.",
+            "kafka-go, the limit for a record",
+        ),
+    ] {
+        // Only the producer's limit is raised. The other topic has no rule, so nothing can save its batches.
+        let block = guide().block(setting);
+        let settings = block.lines().next().unwrap();
+        let mut setup = Setup::new(client);
+        setup.rules[0]["topics"] = json!([setup.topic]);
+        let (sizegate, mut applications) = setup.start(settings);
+        applications.send();
+        let refusals = eventually(PATIENCE, "a batch is refused", || {
+            let refusals = sizegate.json("/api/v1/refusals")["refusals"].take();
+            refusals.as_array().filter(|all| !all.is_empty()).cloned()
+        });
+        for refusal in refusals {
+            for words in [
+                &format!("{subject} also sizes batches"),
+                "give the topic with large records a producer of its own",
+                "Raise that topic's max.message.bytes to the same size",
+                "uncompressed_bytes too, in a rule for that topic alone.",
+            ] {
+                assert!(
+                    refusal["text"].to_string().contains(words),
+                    "{words}: {refusal:#}"
+                );
+            }
+        }
+
+        let mut setup = Setup::new(client);
+        let size = settings.matches(char::is_numeric).collect::<String>();
+        setup
+            .kafka
+            .alter_topic_config(&setup.topic, &[("max.message.bytes", Some(&size))]);
+        let mut alone = setup.rules[0].clone();
+        merge(
+            &mut alone,
+            &format!(
+                "name: alone\ntopics: {}\nlimits:\n  uncompressed_bytes: {size}",
+                json!([setup.topic])
+            ),
+        );
+        setup.rules.insert(0, alone);
+        setup.assert_harmless(settings);
+    }
+}
+
+#[test]
+fn the_guides_timeouts_outlast_an_upload_that_the_clients_defaults_do_not() {
+    const VALUE_BYTES: usize = 1_200_000;
+    /// The default timeouts allow at most ten seconds.
+    const UPLOAD_SECONDS: usize = 13;
+    let (kafka, bucket) = (Kafka::shared(LATEST_KAFKA), Bucket::new(Server::S3sFs));
+    let topic = kafka
+        .topic("slow", 1, &[("retention.ms", "604800000")])
+        .name;
+    let (link, store) = bucket.behind_link();
+    let yaml = format!(
+        "claim_check:\n{store}  keys: [{{id: k1, secret: 'a secret of thirty-two bytes, yes'}}]\n\
+         rules: [{{name: slow, topics: [{topic}], action: offload}}]"
+    );
+    let (sizegate, dir) = (Sizegate::start(kafka, &yaml), new_dir("slow"));
+    link.set(Condition::Throttled(
+        (GO_CLIENTS.len() * VALUE_BYTES / UPLOAD_SECONDS) as u64,
+    ));
+    std::thread::scope(|scope| {
+        for (seed, ((client, name), words)) in
+            (0..).zip(
+                GO_CLIENTS
+                    .into_iter()
+                    .zip(["kgo.", "config.Producer", "writer."]),
+            )
+        {
+            // The prefix is hexadecimal, so the value can be incompressible.
+            let value = sizegate_test_support::batch::random(VALUE_BYTES, seed);
+            let prefix = String::from_iter(value.iter().map(|byte| format!("{byte:02x}")));
+            let (file, to) = (dir.join(name), endpoint(&sizegate));
+            fs::write(&file, format!("{topic} 0 {prefix} {name}:\n")).unwrap();
+            scope.spawn(move || {
+                assert!(
+                    client.send(&to, &guide().block(words), &file).is_empty(),
+                    "{name}"
+                )
+            });
+        }
+    });
+    assert_eq!(kafka.latest_offset(&topic, 0), 3);
+    let refused = sizegate
+        .metrics()
+        .sum("produce_batches_total", &[("verdict", "refused")]);
+    assert_eq!(refused, 0.0, "{}", sizegate.log());
+}

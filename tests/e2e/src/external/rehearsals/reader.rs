@@ -1,0 +1,229 @@
+//! A reader of the manual, with a secured cluster, its applications, one configuration file and one login for sizegate.
+//!
+//! Invariant: the login has only the permissions that the steps so far have named.
+
+use std::fs;
+use std::net::SocketAddr;
+
+use sizegate_test_support::acl::Acl;
+use sizegate_test_support::firewall::Firewall;
+use sizegate_test_support::guide::{Guide, Step};
+use sizegate_test_support::kafka::{PLAIN_USER, SCRAM_256_USER, SCRAM_512_USER};
+use sizegate_test_support::process::{Supervised, new_dir};
+use sizegate_test_support::sizegate::Metrics;
+use sizegate_test_support::{Kafka, KafkaOptions, LATEST_KAFKA, eventually, http, ports};
+
+use super::applications::Applications;
+use super::backlog::{Format, Traffic};
+use super::clients::{Endpoint, Security};
+use super::terminal::{self, PATIENCE, Terminal};
+
+/// The topic for which the reader never chooses a limit.
+pub const UNMATCHED: &str = "unmatched";
+
+pub struct Reader {
+    pub applications: Applications,
+    pub terminal: Terminal,
+    /// The text of `sizegate.yaml`.
+    file: String,
+    sizegate: Option<Supervised>,
+    /// sizegate's bootstrap address and its admin server.
+    proxy: String,
+    pub admin: SocketAddr,
+    /// The clients' direct path to the broker.
+    pub firewall: Firewall,
+    pub kafka: Kafka,
+}
+
+/// Starts a broker with ACLs, whose SASL listener is behind the firewall and has TLS if `has_tls`.
+fn start_kafka(firewall: &Firewall, has_tls: bool) -> Kafka {
+    let protocol = if has_tls {
+        "SASL_SSL"
+    } else {
+        "SASL_PLAINTEXT"
+    };
+    let options = KafkaOptions {
+        sasl: true,
+        tls: true,
+        is_optimized: true,
+        advertised_sasl: Some(firewall.address.to_string()),
+        ..KafkaOptions::default().apart(has_tls.then_some(1))
+    };
+    let protocols =
+        format!("PLAIN:PLAINTEXT,CONTROLLER:PLAINTEXT,TLS:SSL,SASL:{protocol},SASLTLS:{protocol}");
+    let options = options
+        .with_acls_except_for(&[PLAIN_USER.0, SCRAM_256_USER.0])
+        .property("listener.security.protocol.map", &protocols)
+        .property("log.retention.ms", "604800000")
+        .property("log.retention.check.interval.ms", "500")
+        .property("log.initial.task.delay.ms", "0");
+    let kafka = Kafka::start(LATEST_KAFKA, options);
+    firewall.protect(kafka.sasl_bootstrap());
+    kafka
+}
+
+impl Reader {
+    /// Starts the applications directly at the broker, where they must lose nothing. Their topics are `traffic`'s, which
+    /// gets these configs, and [`UNMATCHED`].
+    pub fn new(has_tls: bool, traffic: Traffic, configs: &[(&str, &str)]) -> Self {
+        let (firewall, dir) = (Firewall::start(), new_dir("reader"));
+        let kafka = start_kafka(&firewall, has_tls);
+        let certs = kafka.certs();
+        let files = [
+            ("ca.crt", certs.ca()),
+            ("tls.crt", certs.cert("server")),
+            ("tls.key", certs.key("server")),
+        ];
+        for (name, file) in files {
+            fs::copy(file, dir.join(name)).unwrap();
+        }
+        fs::write(dir.join("password"), SCRAM_512_USER.1).unwrap();
+        let endpoint = Endpoint {
+            bootstrap: firewall.address.to_string(),
+            security: if has_tls {
+                Security::SaslTls(certs.ca())
+            } else {
+                Security::Sasl
+            },
+        };
+        fs::write(dir.join("kcat.conf"), endpoint.librdkafka_login()).unwrap();
+        let first_port = ports::free_ports(12);
+        let (proxy, admin) = (
+            format!("127.0.0.1:{first_port}"),
+            format!("127.0.0.1:{}", first_port + 11),
+        );
+        let terminal = Terminal {
+            replacements: vec![
+                ("localhost:9092", kafka.bootstrap()),
+                ("localhost:9094", kafka.sasl_tls_bootstrap()),
+                ("localhost:19092", proxy.clone()),
+                ("localhost:9644", admin.clone()),
+                ("/run/secrets", dir.display().to_string()),
+                (
+                    "s3://BUCKET/FOLDER",
+                    format!("file://{}/store", dir.display()),
+                ),
+                (
+                    "username: sizegate",
+                    format!("username: {}", SCRAM_512_USER.0),
+                ),
+                ("checkout", SCRAM_256_USER.0.to_owned()),
+                ("PASSWORD", SCRAM_256_USER.1.to_owned()),
+            ],
+            env: vec![
+                ("SIZEGATE__LISTENER__BIND", proxy.clone()),
+                ("SIZEGATE__ADMIN__BIND", admin.clone()),
+                ("KCAT_CONFIG", "kcat.conf".to_owned()),
+            ],
+            dir,
+        };
+        let mut applications = Applications::new(kafka.bootstrap(), endpoint);
+        let other_format = match traffic.format {
+            Format::Text => Format::Avro,
+            Format::Avro => Format::Text,
+        };
+        kafka.create_topic(&traffic.topic, 1, 1, configs);
+        kafka.create_topic(UNMATCHED, 1, 1, &[]);
+        applications.add(traffic);
+        applications.add(Traffic::new(UNMATCHED, other_format));
+        applications.send_backlogs("without sizegate");
+        Self {
+            applications,
+            terminal,
+            file: String::new(),
+            sizegate: None,
+            proxy,
+            admin: admin.parse().unwrap(),
+            firewall,
+            kafka,
+        }
+    }
+
+    /// Passes each step of a guide to `follow`, after granting the permissions that it names.
+    pub fn read(&mut self, guide: &Guide, mut follow: impl FnMut(&mut Self, Step)) {
+        for step in guide.steps() {
+            self.grant(&step);
+            follow(self, step);
+        }
+    }
+
+    fn grant(&self, step: &Step) {
+        for acl in Acl::named_in(&self.terminal.local(&step.text), SCRAM_512_USER.0) {
+            acl.create(&self.kafka);
+        }
+    }
+
+    /// Creates `sizegate.yaml`, which only the first page of a journey may do.
+    pub fn create_file(&mut self, block: &str) {
+        assert_eq!(self.file, "", "a later page replaces the reader's file");
+        self.edit(|file| file.push_str(block));
+    }
+
+    /// Creates the file from a block with only `cluster`. It gets the login and the permissions of the guide to TLS and SASL.
+    pub fn create_file_with_login(&mut self, block: &str) {
+        let guide = Guide::read("docs/secured-cluster.md");
+        guide
+            .part("Permissions")
+            .steps()
+            .iter()
+            .for_each(|step| self.grant(step));
+        let secured = guide.block("admin:");
+        let login = &secured[secured.find("  admin:").unwrap()..secured.find("listener:").unwrap()];
+        self.create_file(&(block.replace("localhost:9092", "localhost:9094") + login));
+    }
+
+    /// Changes `sizegate.yaml`, and waits until a running sizegate has applied it.
+    pub fn edit(&mut self, change: impl FnOnce(&mut String)) {
+        let reloads = |reader: &Self, result| {
+            reader
+                .metrics()
+                .sum("config_reloads_total", &[("result", result)])
+        };
+        let before = self.sizegate.as_ref().map(|_| reloads(self, "success"));
+        change(&mut self.file);
+        self.file = self.terminal.local(&self.file);
+        let next = self.terminal.dir.join("next.yaml");
+        fs::write(&next, &self.file).unwrap();
+        fs::rename(next, self.terminal.dir.join("sizegate.yaml")).unwrap();
+        self.terminal
+            .run("sizegate check --config sizegate.yaml", 0);
+        if let Some(before) = before {
+            eventually(PATIENCE, "the file is reloaded", || {
+                (reloads(self, "success") > before).then_some(())
+            });
+        }
+    }
+
+    /// Changes `sizegate.yaml` while sizegate is stopped.
+    pub fn edit_and_restart(&mut self, change: impl FnOnce(&mut String)) {
+        self.stop_sizegate();
+        self.edit(change);
+        self.start_sizegate("sizegate run --config sizegate.yaml");
+    }
+
+    /// Runs a `sizegate run` command, unless sizegate is running.
+    pub fn start_sizegate(&mut self, command: &str) {
+        if self.sizegate.is_none() {
+            self.sizegate = Some(self.terminal.start_sizegate(command, self.admin));
+        }
+    }
+
+    pub fn stop_sizegate(&mut self) {
+        terminal::stop(self.sizegate.take().unwrap());
+    }
+
+    pub fn metrics(&self) -> Metrics {
+        Metrics::parse(&http::get(self.admin, "/metrics").unwrap().1)
+    }
+
+    /// Points the producers at sizegate.
+    pub fn move_producers(&mut self) {
+        self.applications.endpoint.bootstrap.clone_from(&self.proxy);
+    }
+
+    /// Points the producers and the consumers at the broker again.
+    pub fn move_clients_back(&mut self) {
+        self.applications.endpoint.bootstrap = self.firewall.address.to_string();
+        self.applications.move_consumers(|_| true);
+    }
+}

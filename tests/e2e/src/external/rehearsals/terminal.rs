@@ -1,0 +1,86 @@
+//! Runs a guide's commands in one directory, and compares their results with those that the guide prints.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::Duration;
+
+use sizegate_test_support::command::shell;
+use sizegate_test_support::guide::{Step, is_abridged};
+use sizegate_test_support::process::{Supervised, new_dir};
+use sizegate_test_support::{eventually, http};
+
+pub const PATIENCE: Duration = Duration::from_secs(120);
+
+pub struct Terminal {
+    pub dir: PathBuf,
+    /// The manual's addresses, paths and names, each with what stands for it in this run.
+    pub replacements: Vec<(&'static str, String)>,
+    pub env: Vec<(&'static str, String)>,
+}
+
+impl Terminal {
+    /// Translates the manual's text for this run.
+    pub fn local(&self, text: &str) -> String {
+        (self.replacements.iter()).fold(text.to_owned(), |text, (shown, real)| {
+            text.replace(shown, real)
+        })
+    }
+
+    fn command(&self, script: &str) -> Command {
+        let mut command = shell(&format!("exec 2>&1\n{}", self.local(script)));
+        command.envs(self.env.clone()).current_dir(&self.dir);
+        command
+    }
+
+    /// Runs commands, of which the first that fails must exit with `code`. Returns their output.
+    #[track_caller]
+    pub fn run(&self, script: &str, code: i32) -> String {
+        let output = self.command(script).output().unwrap();
+        let text = String::from_utf8(output.stdout).unwrap();
+        assert_eq!(output.status.code(), Some(code), "{script}\n{text}");
+        // The guides show kcat without a login.
+        text.replace("% Reading configuration from file kcat.conf", "")
+    }
+
+    /// Runs the step's next commands, and compares their output with any that it shows. The step must state an exit code other than 0.
+    #[track_caller]
+    pub fn follow(&self, step: &mut Step, code: i32) -> String {
+        if code != 0 {
+            step.expect(&format!("exits with {code}"));
+        }
+        let output = self.run(&step.take("sh"), code);
+        self.compare(step, &output);
+        output
+    }
+
+    /// Compares output with the step's next block, if that shows any.
+    #[track_caller]
+    pub fn compare(&self, step: &mut Step, output: &str) {
+        if let Some(shown) = step.take_if("text") {
+            let shown = self.local(&shown);
+            assert!(
+                is_abridged(&shown, output),
+                "{:?} shows:\n{shown}\nThe real output is:\n{output}",
+                step.title
+            );
+        }
+    }
+
+    /// Runs a `sizegate run` command, and waits until the admin server at `admin` reports readiness.
+    pub fn start_sizegate(&self, command: &str, admin: SocketAddr) -> Supervised {
+        let process =
+            Supervised::spawn(&self.command(&format!("exec {command}")), &new_dir("proxy"));
+        eventually(PATIENCE, "sizegate is ready", || {
+            assert!(process.is_running(), "{}", process.last_words());
+            matches!(http::get(admin, "/readyz"), Ok((200, _))).then_some(())
+        });
+        process
+    }
+}
+
+/// Stops sizegate as Ctrl-C does.
+pub fn stop(mut sizegate: Supervised) {
+    sizegate.signal("INT");
+    assert_eq!(sizegate.wait(PATIENCE), Some(0));
+}
