@@ -1,7 +1,10 @@
 //! The configurations, commands, links and file names in the documentation are valid.
 
+use std::io::{BufRead, BufReader, Write};
+use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
 use std::process::Command;
+use std::sync::LazyLock;
 
 use clap::CommandFactory;
 use regex::{Captures, Regex};
@@ -184,7 +187,27 @@ fn every_alert_names_the_troubleshooting_section_that_explains_it() {
     }
 }
 
-/// Runs `sizegate check` on a configuration, with a temporary file in place of each file in `/run/secrets`.
+/// Returns the address of a stand-in for a running proxy's admin server, which is always ready.
+fn ready_admin() -> SocketAddr {
+    static ADDRESS: LazyLock<SocketAddr> = LazyLock::new(|| {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        std::thread::spawn(move || {
+            for stream in listener.incoming() {
+                let mut stream = stream.unwrap();
+                let lines = BufReader::new(&stream).lines().map(Result::unwrap);
+                lines.take_while(|line| !line.is_empty()).for_each(drop);
+                stream
+                    .write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 6\r\n\r\nready\n")
+                    .unwrap();
+            }
+        });
+        address
+    });
+    *ADDRESS
+}
+
+/// Runs `sizegate check` and `check --ready` on a configuration, with a temporary file in place of each file in `/run/secrets`.
 fn assert_accepted(name: &str, config: &str) {
     let folder = tempfile::tempdir().unwrap();
     let certs = Certs::make(folder.path());
@@ -208,17 +231,20 @@ fn assert_accepted(name: &str, config: &str) {
     });
     let file = folder.path().join("sizegate.yaml");
     std::fs::write(&file, local.as_bytes()).unwrap();
-    let output = Command::new(program())
-        .arg("check")
-        .arg("--config")
-        .arg(&file)
-        .output()
-        .unwrap();
-    assert!(
-        output.status.success(),
-        "{name}: {config}\n{}",
-        String::from_utf8_lossy(&output.stderr)
-    );
+    for is_health_check in [false, true] {
+        let mut check = Command::new(program());
+        check.args(["check", "--config"]).arg(&file);
+        if is_health_check {
+            check.arg("--ready");
+            check.env("SIZEGATE__ADMIN__BIND", ready_admin().to_string());
+        }
+        let output = check.output().unwrap();
+        assert!(
+            output.status.success(),
+            "{name}, {check:?}: {config}\n{}",
+            String::from_utf8_lossy(&output.stderr)
+        );
+    }
 }
 
 fn has_section(config: &str, key: &str) -> bool {
@@ -244,6 +270,17 @@ fn every_documented_configuration_is_valid() {
         }
     }
     assert!(count > 4, "{count}");
+}
+
+#[test]
+fn every_example_configuration_is_valid() {
+    let files = std::fs::read_dir(programs::repo().join("config")).unwrap();
+    let mut examples = Vec::from_iter(files.map(|file| Document::read(file.unwrap().path())));
+    examples.retain(|example| example.name().ends_with(".yaml"));
+    assert!(examples.len() >= 2);
+    for example in examples {
+        assert_accepted(&example.name(), &example.text);
+    }
 }
 
 #[test]

@@ -15,4 +15,11 @@ restart_under_load image image-load
 engine cp image:/licenses/THIRD-PARTY-NOTICES.gz "$work"
 zgrep -q 'package_name: tokio$' "$work/THIRD-PARTY-NOTICES.gz" || fail "the image lacks its licence notices"
 engine rm -f image >/dev/null
-echo "image: it is healthy, is scraped, refuses a record, and loses nothing on SIGTERM under load."
+
+# The manual's listener has Kafka's usual port.
+engine run -d --name image --cgroup-parent "/$cgroup" --add-host "kafka:$host" \
+  -e SIZEGATE__CLUSTER__BOOTSTRAP_SERVERS=kafka:9092 -e SIZEGATE__LISTENER__ADVERTISED_HOST=kafka.example.com \
+  -e SIZEGATE__LISTENER__BIND=0.0.0.0:9092 "sizegate:$version" >/dev/null 2>"$work/run.log" || fail "$(cat "$work/run.log")"
+eventually "the health check passes with a listener on port 9092" is_healthy image
+engine rm -f image >/dev/null
+echo "image: it is healthy, also on port 9092, is scraped, refuses a record, and loses nothing on SIGTERM under load."

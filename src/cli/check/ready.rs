@@ -15,13 +15,16 @@ use crate::cli::{ConfigArgs, FAILED, FINDINGS, FINE, USAGE, print, print_config_
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// The maximum size of the response. `/readyz` returns a few sentences.
 const MAX_RESPONSE_BYTES: usize = 16 * 1024;
+/// An address that satisfies the configuration, and is never contacted. No listener can have it (RFC 6761), so it is never
+/// taken for a loop.
+const UNUSED_BROKER: &str = "broker.invalid:9092";
 
 /// Checks the proxy that runs with this configuration.
 pub(super) fn run(args: &ConfigArgs) -> ExitCode {
     let mut args = args.clone();
-    // Only `admin.bind` matters: brokers may have been named on the command line of `run`.
+    // Only `admin.bind` matters, and the brokers may have been named on the command line of `run`.
     args.bootstrap_servers
-        .get_or_insert_with(|| "localhost:9092".to_owned());
+        .get_or_insert_with(|| UNUSED_BROKER.to_owned());
     let admin = match args.load() {
         Ok(config) => reachable(config.admin_bind),
         Err(errors) => {
