@@ -99,23 +99,25 @@ pub struct Families {
 
 impl Families {
     /// Groups `topics` into the declared families and, with `detect_by_name`, into detected ones. The caller must leave
-    /// out internal topics, which could otherwise be detected by their names.
+    /// out internal topics, which could otherwise be detected by their names. A reserved topic joins a family only if a
+    /// declaration names it without wildcards.
     pub(crate) fn among<'a, 'c>(
         declared: impl IntoIterator<Item = DeclaredFamily<'c>>,
         detect_by_name: bool,
         headroom_bytes: u64,
         topics: impl IntoIterator<Item = &'a Arc<str>>,
+        is_reserved: &dyn Fn(&str) -> bool,
     ) -> Self {
         let topics = TopicIndex::new(topics);
         let mut found: BTreeMap<Arc<str>, Family> = BTreeMap::new();
         for entry in declared {
-            for family in configured(&entry, &topics) {
+            for family in configured(&entry, &topics, is_reserved) {
                 // As with rules, the first entry that matches a main topic wins.
                 found.entry(Arc::clone(&family.main)).or_insert(family);
             }
         }
         if detect_by_name {
-            detect(&topics, &mut found);
+            detect(&topics, is_reserved, &mut found);
         }
         let mut families = Self {
             headroom_bytes,
@@ -225,17 +227,26 @@ type MembersByMain<'a> = BTreeMap<&'a Arc<str>, BTreeMap<&'a Arc<str>, MemberKin
 
 /// Resolves one declaration. A topic that matches the main pattern but is also a member under the same declaration is
 /// not a main topic: its own members join the family that it belongs to.
-fn configured(entry: &DeclaredFamily<'_>, topics: &TopicIndex<'_>) -> Vec<Family> {
+fn configured(
+    entry: &DeclaredFamily<'_>,
+    topics: &TopicIndex<'_>,
+    is_reserved: &dyn Fn(&str) -> bool,
+) -> Vec<Family> {
+    let matching = |pattern: &TopicPattern, main: &str| {
+        let mut found = topics.matching(pattern, main);
+        found.retain(|topic| matches!(pattern, TopicPattern::Exact(_)) || !is_reserved(topic));
+        found
+    };
     let mut members_by_main = MembersByMain::new();
     let mut absent: HashMap<&Arc<str>, Vec<String>> = HashMap::new();
-    for main in topics.matching(entry.main, MAIN) {
+    for main in matching(entry.main, MAIN) {
         let members = members_by_main.entry(main).or_default();
         for (kind, patterns) in [
             (MemberKind::DeadLetter, entry.dead_letter),
             (MemberKind::Retry, entry.retry),
         ] {
             for pattern in patterns {
-                let matching = topics.matching(pattern, main);
+                let matching = matching(pattern, main);
                 if matching.is_empty()
                     && let TopicPattern::Exact(name) = pattern
                 {
@@ -311,7 +322,11 @@ fn descendants<'a>(
 }
 
 /// Adds the topics whose names mark them as members, except those that the configuration already covers.
-fn detect(topics: &TopicIndex<'_>, found: &mut BTreeMap<Arc<str>, Family>) {
+fn detect(
+    topics: &TopicIndex<'_>,
+    is_reserved: &dyn Fn(&str) -> bool,
+    found: &mut BTreeMap<Arc<str>, Family>,
+) {
     let mut configured: HashMap<Arc<str>, Vec<Arc<str>>> = HashMap::new();
     for family in found.values() {
         for member in &family.members {
@@ -329,7 +344,7 @@ fn detect(topics: &TopicIndex<'_>, found: &mut BTreeMap<Arc<str>, Family>) {
         let Some(ImpliedFamily { main, kind }) = infer_family(topic, &exists) else {
             continue;
         };
-        let Some(main) = topics.get(&main) else {
+        let Some(main) = topics.get(&main).filter(|_| !is_reserved(topic)) else {
             continue;
         };
         // A detected member of a configured member joins that member's families.

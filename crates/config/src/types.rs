@@ -184,7 +184,24 @@ impl FamiliesConfig {
     /// Groups the existing `topics` into families. The caller must leave out internal topics, which could otherwise be
     /// detected by their names.
     pub fn among<'a>(&self, topics: impl IntoIterator<Item = &'a Arc<str>>) -> families::Families {
-        families::Families::among(self.declared(), self.detect, self.headroom_bytes, topics)
+        self.among_except(topics, &|_| false)
+    }
+
+    /// Groups topics like [`FamiliesConfig::among`]. A reserved topic is not detected, and matches no glob or regular
+    /// expression.
+    pub fn among_except<'a>(
+        &self,
+        topics: impl IntoIterator<Item = &'a Arc<str>>,
+        is_reserved: &dyn Fn(&str) -> bool,
+    ) -> families::Families {
+        let declared = self.declared();
+        families::Families::among(
+            declared,
+            self.detect,
+            self.headroom_bytes,
+            topics,
+            is_reserved,
+        )
     }
 
     pub(crate) fn declared(&self) -> impl Iterator<Item = families::DeclaredFamily<'_>> + Clone {

@@ -7,6 +7,7 @@
 mod claims;
 mod decision;
 mod matcher;
+mod own_topics;
 mod template;
 mod topic;
 
@@ -80,7 +81,7 @@ impl Policy {
         if !self.looks_for_families() {
             return None;
         }
-        let families = self.family_config.among(topics);
+        let families = self.families_among(&Vec::from_iter(topics));
         (families != self.families).then(|| Self {
             families,
             ..self.clone()

@@ -68,6 +68,39 @@ fn members_are_matched_among_existing_topics_by_name_glob_placeholder_and_regex(
 }
 
 #[test]
+fn only_an_exact_name_makes_a_fallback_or_side_topic_a_member() {
+    let config = |family: &str| {
+        format!(
+            "claim_check: {{store: 'file:///claims', keys: [{{id: k1, secret: 'a secret of thirty-two bytes, yes'}}]}}
+rules:
+  - {{name: scans, topics: [scans], action: offload, offload: {{above: 1KiB}}}}
+  - {{name: logs, topics: [logs], limits: {{record_bytes: 1KiB}}, action: divert, divert: {{topic: '{{topic}}-dlt'}}}}
+families: {{detect: true, members: [{family}]}}"
+        )
+    };
+    let names = "scans scans-retry-0 scans-retry-0-dlt scans.claim.missing scans-retry-0.claim.missing \
+                 logs logs-dlt logs-retry-0 logs-retry-0-dlt";
+    for retry in ["{main}-retry*", "/{main}-retry.*/"] {
+        // No rule diverts `scans`, so its `-dlt` topic is no side topic.
+        assert_eq!(
+            rendered(
+                &config(&format!("{{main: '*', retry: ['{retry}']}}")),
+                names
+            ),
+            [
+                "logs: logs-retry-0",
+                "scans: scans-retry-0 scans-retry-0-dlt"
+            ]
+        );
+    }
+    let exact = "{main: '*s', dead_letter: ['{main}-dlt', '{main}.claim.missing']}";
+    assert_eq!(
+        rendered(&config(exact), "logs logs-dlt scans scans.claim.missing"),
+        ["logs: logs-dlt+", "scans: scans.claim.missing+"]
+    );
+}
+
+#[test]
 fn a_main_topic_pattern_does_not_treat_members_as_main_topics() {
     let every = "families: {detect: false, members: [{main: '*', retry: ['{main}-retry-*'], dead_letter: ['{main}-dlt']}]}";
     assert_eq!(

@@ -22,6 +22,12 @@ impl TopicTemplate {
         }
     }
 
+    /// Returns the topic for which the template produces `name`, if the template names one.
+    pub(super) fn origin_of<'a>(&self, name: &'a str) -> Option<&'a str> {
+        let (before, after) = self.0.split_once("{topic}")?;
+        name.strip_prefix(before)?.strip_suffix(after)
+    }
+
     /// Returns whether a topic's records must stay unchanged, because it is internal to Kafka or the template names it.
     pub(super) fn is_exempt(&self, topic: &str) -> bool {
         topic.starts_with("__") || self.matches(topic)
