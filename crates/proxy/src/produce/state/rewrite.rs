@@ -183,7 +183,7 @@ pub(crate) enum DivertError {
     )]
     Compacted,
     #[error(
-        "the batch is idempotent, and divert.placeholder needs DescribeConfigs on the topic to rule out compaction"
+        "the batch is idempotent, and divert.placeholder needs Describe and DescribeConfigs on the topic to rule out compaction"
     )]
     MayBeCompacted,
     #[error(

@@ -31,6 +31,18 @@ pub(super) struct Oversized<'a> {
     pub placeholders: Vec<Placeholder<'a>>,
 }
 
+impl Oversized<'_> {
+    /// Returns the size of the other records and the placeholders, before compression.
+    fn kept_bytes(&self, open: &OpenBatch) -> u64 {
+        let others = open
+            .parts()
+            .filter(|(index, _)| self.indexes.binary_search(index).is_err())
+            .map(|(_, parts)| parts.record.len());
+        let placeholders = self.placeholders.iter().map(|it| it.bytes);
+        others.chain(placeholders).map(|bytes| bytes as u64).sum()
+    }
+}
+
 /// A position in a part, which holds a record or its placeholder.
 struct Kept<'a>(RecordParts, Option<&'a Placeholder<'a>>);
 
@@ -95,15 +107,19 @@ pub(super) fn divide(
         .unwrap_or(u64::MAX)
         .saturating_sub(header_bytes);
     // The broker's compressor may be worse than sizegate's, so a part must fit however badly it compresses. A batch that cannot
-    // be divided has no such choice, so it is measured instead.
-    let max_bytes = match stored_limit(batch, own) {
-        Some((codec, limit))
-            if !batch.is_sequenced() || !fits_converted(open, oversized, codec, limit.value) =>
-        {
-            max_bytes.min(safe_alone_bytes(limit.value, codec))
+    // be divided has no such choice, so it is measured if it exceeds that bound.
+    let max_bytes = stored_limit(batch, own).map_or(max_bytes, |(codec, limit)| {
+        let safe_bytes = safe_alone_bytes(limit.value, codec);
+        let fits = || {
+            oversized.kept_bytes(open) <= safe_bytes
+                || fits_converted(open, oversized, codec, limit.value)
+        };
+        if batch.is_sequenced() && fits() {
+            max_bytes
+        } else {
+            max_bytes.min(safe_bytes)
         }
-        _ => max_bytes,
-    };
+    });
     // A part with all the records is known to be too large.
     let whole = (!oversized.indexes.is_empty()).then_some(u64::MAX);
     if batch.is_sequenced() {

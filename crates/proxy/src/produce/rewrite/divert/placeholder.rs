@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use sizegate_cluster::LimitsError;
+use sizegate_cluster::{LimitsError, Lookup, TopicName};
 use sizegate_config::PLACEHOLDER_HEADER;
 use sizegate_protocol::batch::RecordParts;
 use sizegate_protocol::inspect::{Scratch, safe_alone_bytes};
@@ -127,10 +127,15 @@ pub(super) async fn text(
     };
     let unanswered =
         || DivertError::Transient("the topic's cleanup.policy is not known yet".to_owned());
-    let topic = batch.topic.known.as_ref().ok_or_else(unanswered)?;
+    let name = TopicName::Name(&batch.topic.name);
+    let topic = match shared.cluster.find_topic_at(name, batch.node_id).await {
+        Lookup::Found(topic) => topic,
+        Lookup::Hidden => return without_placeholders(batch, DivertError::MayBeCompacted),
+        Lookup::Absent | Lookup::Unreachable => return Err(unanswered()),
+    };
     let read = shared
         .cluster
-        .read_limits(topic, batch.node_id, MAX_LIMIT_AGE)
+        .read_limits(&topic, batch.node_id, MAX_LIMIT_AGE)
         .await;
     let obstacle = match (read, topic.cleanup()) {
         (Err(LimitsError::Forbidden), _) | (Ok(_), None) => DivertError::MayBeCompacted,

@@ -3,11 +3,14 @@
 use std::time::Duration;
 
 use serde_json::json;
+use sizegate_test_support::acl::Acl;
 use sizegate_test_support::admin::{TopicAcl, fetch_stored, init_producer_id};
 use sizegate_test_support::batch::{Batch, Codec};
 use sizegate_test_support::command::{self, Ran};
-use sizegate_test_support::kafka::SCRAM_512_USER;
-use sizegate_test_support::{Kafka, Part, Record, Sizegate, batch, eventually};
+use sizegate_test_support::kafka::{PLAIN_USER, SCRAM_512_USER};
+use sizegate_test_support::{
+    Kafka, KafkaOptions, LATEST_KAFKA, Part, Record, Sizegate, batch, eventually,
+};
 
 use super::{LIMIT, RULE, VERSION, counts, mixed, send, stored, topics};
 use crate::external::gates::invariants::live::{self, DESCRIBE_CONFIGS, WRITE};
@@ -242,13 +245,44 @@ fn a_topic_whose_configuration_is_hidden_gets_no_placeholder_until_that_is_grant
     };
     let text = send().text.unwrap();
     assert!(
-        text.contains("needs DescribeConfigs on the topic"),
+        text.contains("needs Describe and DescribeConfigs on the topic"),
         "{text}"
     );
     denial.delete(&kafka.node(1));
     eventually(PATIENCE, "the batch passes", || {
         (send().code == 0).then_some(())
     });
+}
+
+#[test]
+fn a_hidden_topic_gets_no_placeholder_and_its_side_topic_is_not_blamed() {
+    let options = KafkaOptions {
+        sasl: true,
+        ..KafkaOptions::default()
+    };
+    let kafka = Kafka::start(LATEST_KAFKA, options.with_acls_except_for(&[]));
+    let (main, side) = topics(&kafka);
+    Acl::named_in(&format!("Write on `{}`", side.name), SCRAM_512_USER.0)[0].create(&kafka);
+    Acl::named_in("Write on all topics", PLAIN_USER.0)[0].create(&kafka);
+    let sizegate = live::proxy(&kafka, "1s", &rule("{}"));
+    let (id, epoch) = init_producer_id(&kafka.node(1));
+    // The producer has its metadata from another replica, so this one has never seen the topic.
+    let send = |records: Batch| {
+        let parts = [Part::new(&main, records.build())];
+        let mut session = live::session(sizegate.node(kafka.node_ids()[0]));
+        session.produce(9, -1, &parts).remove(0)
+    };
+    let refused = send(mixed().producer(id, epoch, 0));
+    assert_eq!(refused.code, 10, "{refused:?}");
+    let text = refused.text.unwrap();
+    assert!(
+        text.contains("needs Describe and DescribeConfigs"),
+        "{text}"
+    );
+    assert_eq!(kafka.latest_offset(&side.name, 0), 0);
+    // A batch without sequence numbers needs no placeholder.
+    assert_eq!(send(mixed()).code, 0);
+    assert_ne!(kafka.latest_offset(&side.name, 0), 0);
 }
 
 #[test]
