@@ -8,6 +8,7 @@ use std::sync::Arc;
 use sizegate_net::{TlsPeer, tls_reason};
 use sizegate_protocol::wire::api::PROXY_PROTOCOL;
 
+use crate::advertised::Route;
 use crate::client::ClientInfo;
 use crate::pipeline::Close;
 use crate::shared::Shared;
@@ -128,7 +129,7 @@ fn detail(close: &Close) -> Option<String> {
         Close::Foreign(protocol) | Close::Plaintext(protocol) => Some((*protocol).to_owned()),
         Close::NoTls(why) | Close::ProxyHeader(why) => Some(why.clone()),
         Close::FrameTooLarge { api_key, .. } => Some(format!("api_key {api_key}")),
-        Close::Unreachable(error) => Some(error.to_string()),
+        Close::Unreachable { error, .. } => Some(error.to_string()),
         Close::ByBrokerOnLarge { .. } => Some("large Produce".to_owned()),
         Close::RefusedWithoutResponse
         | Close::RetryOverdue
@@ -312,15 +313,16 @@ fn write(info: &ClientInfo, close: &Close, detail: &str, shared: &Shared) {
                 "connection closed: timed out waiting for the rest of a request header"
             );
         }
-        Close::Unreachable(error) => {
+        Close::Unreachable { broker, error } => {
             tracing::warn!(
-                target: "sizegate::proxy::closed",
-                %client,
-                client_id,
-                reason,
-                %error,
-                "connection closed: no broker is reachable"
-            );
+                           target: "sizegate::proxy::closed",
+                           %client,
+                           client_id,
+                           reason,
+                           %error,
+                           "connection closed: {}",
+            match broker { Route::Bootstrap => "no broker is reachable".to_owned(), Route::Node(id) => format!("broker {id} is unreachable"), Route::Port(_) => "its port leads to no broker".to_owned() }
+                       );
         }
         Close::ByBrokerOnLarge { request_bytes, .. } => {
             tracing::warn!(

@@ -37,7 +37,7 @@ pub(super) async fn finish(
     if matches!(close, Close::Downstream(_)) {
         return;
     }
-    if matches!(close, Close::Unreachable(_)) && to_client.is_empty() {
+    if matches!(close, Close::Unreachable { .. }) && to_client.is_empty() {
         // A reset is closest to a refused connection. Some clients (franz-go) take an orderly close before the first
         // response for missing TLS or SASL, and do not retry.
         let _ = client.tcp().set_zero_linger();

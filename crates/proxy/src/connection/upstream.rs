@@ -98,13 +98,21 @@ impl Upstream {
     pub(super) fn confirm_broker(&mut self, shared: &Shared) -> Result<(), Close> {
         if !self.is_committed {
             let address = address_of(self.route, shared)
-                .ok_or_else(|| Close::Unreachable(no_such_broker(self.route, shared)))?;
+                .ok_or_else(|| self.unreachable(no_such_broker(self.route, shared), shared))?;
             if self.address != Some(address) {
                 return Err(Close::AddressLearned);
             }
             self.is_committed = true;
         }
         Ok(())
+    }
+
+    fn unreachable(&self, error: io::Error, shared: &Shared) -> Close {
+        let node_id = shared.advertised.resolve(self.route);
+        Close::Unreachable {
+            broker: node_id.map_or(self.route, Route::Node),
+            error,
+        }
     }
 
     /// Returns the id of the broker, if it is known.
@@ -168,7 +176,7 @@ impl Upstream {
         if let Connection::Connecting(connecting) = &mut self.connection
             && let Poll::Ready(connected) = connecting.as_mut().poll(cx)
         {
-            let connected = connected.map_err(Close::Unreachable)?;
+            let connected = connected.map_err(|error| self.unreachable(error, &ctx.shared))?;
             self.connection = Connection::Open(connected.stream);
             self.address = Some(connected.address);
             self.is_committed = !connected.is_substitute;

@@ -4,6 +4,8 @@ use std::io;
 
 use sizegate_protocol::wire::Malformed;
 
+use crate::advertised::Route;
+
 /// The smallest request that is suspected of exceeding `socket.request.max.bytes`. Nobody sets that limit lower, and most
 /// requests are smaller.
 const LARGE_REQUEST_BYTES: u32 = 256 * 1024;
@@ -36,8 +38,12 @@ pub(crate) enum Close {
     RetryOverdue,
     /// The broker did not accept the connection, because the client has not logged in.
     Unauthenticated,
-    /// No broker could be reached.
-    Unreachable(io::Error),
+    /// The connection's broker could not be reached.
+    Unreachable {
+        /// The broker's id if it is known, and otherwise the connection's route.
+        broker: Route,
+        error: io::Error,
+    },
     /// The connection went to another broker in order to learn the address of the client's own. The client reconnects.
     AddressLearned,
     /// The connection's port now stands for another broker. The client reconnects.
@@ -86,7 +92,7 @@ impl Close {
             Self::RefusedWithoutResponse => "refused_without_response",
             Self::RetryOverdue => "retry_overdue",
             Self::Unauthenticated => "unauthenticated",
-            Self::Unreachable(_) => "broker_unreachable",
+            Self::Unreachable { .. } => "broker_unreachable",
             Self::AddressLearned => "address_learned",
             Self::PortReassigned => "port_reassigned",
             Self::Idle => "idle",

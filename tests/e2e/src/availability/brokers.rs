@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, Mutex};
 
-use kafka_protocol::messages::ApiKey;
+use kafka_protocol::messages::{ApiKey, MetadataRequest};
 use sizegate_test_support::fixtures::bootstrap::{
     TOPICS, bootstrap, broker, hanging, with_metadata,
 };
@@ -68,6 +68,16 @@ fn readiness_follows_a_broker_that_hangs_and_recovers() {
     assert_eq!(sizegate.get("/livez").0, 200);
     hangs.store(false, SeqCst);
     sizegate.wait_until_ready();
+}
+
+#[test]
+fn the_log_names_the_one_broker_that_a_connection_cannot_reach() {
+    let broker = broker(|_, _| None);
+    let sizegate = Sizegate::before(&broker.bootstrap()).start();
+    drop(broker);
+    let mut connection = Connection::open(sizegate.node(1));
+    connection.send(&MetadataRequest::default(), 9);
+    sizegate.log_line(&["connection closed: broker 1 is unreachable"]);
 }
 
 #[test]

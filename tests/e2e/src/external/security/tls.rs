@@ -224,7 +224,7 @@ fn one_port_serves_all_brokers_by_sni() {
     Tls::open(&address, "b1.kafka.test", Some("client")).api_versions();
     // A broker that the cluster does not have, and a name that is nobody's: the log says which.
     Tls::open(&address, "b7.kafka.test", Some("client")).fails();
-    sizegate.log_line(&["no broker is reachable", "the cluster has no broker 7"]);
+    sizegate.log_line(&["broker 7 is unreachable", "the cluster has no broker 7"]);
     Tls::open(&address, "b01.kafka.test", Some("client")).fails();
     sizegate.log_line(&["b01.kafka.test", "does not match any name in listener.sni"]);
 }
