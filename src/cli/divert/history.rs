@@ -144,8 +144,10 @@ impl History {
         };
         // With `LogAppendTime`, a release before 0.7.0 recorded the time of writing, which differs for each retry.
         let first = times.partition_point(|ms| *ms < produced_ms.saturating_sub(earlier_ms));
+        // The producer's clock may be ahead of the side topic's.
+        let latest_ms = copy.timestamp_ms.max(produced_ms);
         times
-            .partition_point(|ms| *ms <= copy.timestamp_ms)
+            .partition_point(|ms| *ms <= latest_ms)
             .saturating_sub(first)
     }
 }

@@ -119,6 +119,20 @@ fn a_redrive_counts_after_its_own_copy_has_expired() {
 }
 
 #[test]
+fn a_redrive_counts_after_its_copy_has_expired_if_the_producers_clock_is_ahead() {
+    let produced_ms = TIME + 60_000;
+    for (original_ms, expected) in [(produced_ms, REPEAT), (produced_ms + 1, Waiting)] {
+        let mut copies = equal_copies("b");
+        copies[0].produced_ms = Some(produced_ms);
+        let history = History {
+            expired: [(copies[0].content, vec![original_ms])].into(),
+            ..History::default()
+        };
+        assert_eq!(by_default(&copies, &history), [expected]);
+    }
+}
+
+#[test]
 fn copies_without_a_timestamp_or_from_different_principals_are_not_repeats() {
     let mut copies = equal_copies("ab--");
     copies.iter_mut().for_each(|copy| copy.produced_ms = None);
