@@ -220,8 +220,18 @@ struct TopicsQuery {
     topic: Option<String>,
 }
 
+/// A topic or a group of refusals, and whether its family exempts it from the limits that it reports.
+#[derive(Serialize)]
+struct WithExemption<T> {
+    #[serde(flatten)]
+    row: T,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    is_exempt: bool,
+}
+
 async fn topics(
     State(state): State<AdminState>,
+    Extension(options): Extension<AdminOptions>,
     Extension(renderer): Extension<Renderer>,
     Params(query): Params<TopicsQuery>,
 ) -> Response {
@@ -230,7 +240,10 @@ async fn topics(
         let mut topics = (state.topics)();
         topics.retain(|view| wanted.as_ref().is_none_or(|topic| *topic == view.topic));
         topics.sort_by(|a, b| a.topic.cmp(&b.topic));
-        topics
+        Vec::from_iter(topics.into_iter().map(|row| WithExemption {
+            is_exempt: (options.is_exempt)(&row.topic),
+            row,
+        }))
     };
     renderer.list("topics", rows).await
 }
@@ -304,11 +317,22 @@ async fn refusals(
 
 async fn recent(
     State(state): State<AdminState>,
+    Extension(options): Extension<AdminOptions>,
     Extension(renderer): Extension<Renderer>,
 ) -> Response {
-    renderer
-        .list("groups", move || state.refusals.recent())
-        .await
+    let rows = move || {
+        Vec::from_iter(state.refusals.recent().into_iter().map(|row| {
+            // A member is exempt only from the limits on sizes.
+            let is_size = row
+                .gate
+                .is_some_and(|gate| !matches!(gate, Gate::Ratio | Gate::Codec | Gate::Frame));
+            WithExemption {
+                is_exempt: row.is_observed && is_size && (options.is_exempt)(&row.topic),
+                row,
+            }
+        }))
+    };
+    renderer.list("groups", rows).await
 }
 
 async fn families(

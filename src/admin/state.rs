@@ -70,6 +70,8 @@ pub(crate) struct AdminOptions {
     pub command_arguments: String,
     /// The features that are off because the control plane cannot log in.
     pub degradation: Arc<dyn Fn() -> Option<sizegate_cluster::Degradation> + Send + Sync>,
+    /// Returns whether a topic is a family member that only reports the size limits that it inherits.
+    pub is_exempt: Arc<dyn Fn(&str) -> bool + Send + Sync>,
 }
 
 impl Default for AdminOptions {
@@ -81,6 +83,7 @@ impl Default for AdminOptions {
             access: Arc::new(Access::default),
             warnings: Arc::new(Vec::new),
             degradation: Arc::new(|| None),
+            is_exempt: Arc::new(|_| false),
         }
     }
 }

@@ -70,7 +70,7 @@ pub(super) fn admin_state(
 /// Returns the admin server's warnings and its access control, which follows the active configuration.
 pub(super) fn admin_options(config: &Arc<ArcSwap<Config>>, shared: &Arc<Shared>) -> AdminOptions {
     let (config, shared) = (Arc::clone(config), Arc::clone(shared));
-    let cluster = shared.cluster.clone();
+    let (cluster, for_exempt) = (shared.cluster.clone(), Arc::clone(&shared));
     let (for_answer, answered) = (Arc::clone(&shared), Arc::clone(&config));
 
     AdminOptions {
@@ -82,6 +82,11 @@ pub(super) fn admin_options(config: &Arc<ArcSwap<Config>>, shared: &Arc<Shared>)
             .to_owned(),
         working_bytes: shared.memory.working_bytes,
         degradation: Arc::new(move || cluster.degradation()),
+        is_exempt: Arc::new(move |topic| {
+            let policy = for_exempt.policy.load();
+            policy.families().of_member(topic).next().is_some()
+                && policy.for_topic(topic).inherited.is_some()
+        }),
         access: Arc::new(move || {
             let config = config.load();
             Access {

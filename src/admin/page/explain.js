@@ -2,7 +2,7 @@
 
 import { ask, Missing } from "./ask.js";
 import { copyButton } from "./copy.js";
-import { el, linked, prose, show, table } from "./dom.js";
+import { el, link, linked, prose, show, table } from "./dom.js";
 import { number, parseSize } from "./words.js";
 
 export const label = "Explain";
@@ -69,10 +69,14 @@ const answer = (question, query = "") => ask.post(`/api/v1/explain${query}`, que
 async function diagnose(error, question) {
   const found = await ask.post("/api/v1/diagnose", { error, question }).catch((failed) => failed);
   if (found instanceof Error) return failure(found, question.topic);
+  const { topic } = found.question;
+  const isOpen = !found.refused_by && found.causes.some((cause) => cause.by === "sizegate");
   return [
     el("div", { class: "outcome over" },
       el("p", {}, prose(found.verdict)),
+      isOpen ? el("p", {}, link(`refusals${topic ? `?topic=${encodeURIComponent(topic)}` : ""}`, {}, `View the recent refusals${topic ? ` of ${topic}` : ""}`)) : null,
       found.safest && !found.is_answerable ? el("p", {}, prose(found.safest)) : null,
+      found.causes.length > 1 ? el("p", {}, el("strong", {}, "Possible causes:")) : null,
       el("ul", { class: "plain" }, found.causes.map(({ text, change }) => el("li", {}, el("p", {}, prose(text)), change && (!found.is_answerable || (found.refused_by === "client" && !found.question.max_request_size)) ? pasted(change) : null))),
       found.missing.length ? el("p", {}, `The message does not give the ${found.missing.join(" or the ")}. Add what you know above.`) : null),
     found.is_answerable ? await answer(found.question, `?producer=${encodeURIComponent(JSON.stringify(found.producer))}`) : null,

@@ -65,7 +65,7 @@ function one(family) {
       : "Alignment is not enforced: sizegate reports gaps and leaves the main topic’s limits unchanged."),
     fixes(family.members),
     rows.length ? table(`Family of ${family.main}`, ["Member", "Alignment", { label: "Limits (bytes)", kind: "third" }, { label: "Warnings", kind: "third" }], rows) : null,
-    family.absent.length ? el("p", { class: "neartext" }, `Configured topics that do not exist: ${family.absent.join(", ")}`) : null,
+    family.absent.length ? el("p", { class: "neartext" }, `Configured topics that do not exist, or are hidden from sizegate: ${family.absent.join(", ")}`) : null,
   ];
 }
 

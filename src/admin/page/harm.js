@@ -10,14 +10,15 @@ import { count } from "./words.js";
  * @property {number} last_ten_minutes
  * @property {number} last_hour
  * @property {boolean} [is_diverted]
+ * @property {boolean} [is_exempt]
  * @property {boolean} [producer_stops]
  * @property {number} [collateral_records]
  * @property {number} [diverted_records]
  */
 
 /**
- * Returns whether a group's refusals are those that `sizegate probe` provokes on its scratch topic.
- * @param {Group} group
+ * Returns whether a group or a topic's row belongs to a scratch topic, on which `sizegate probe` provokes refusals.
+ * @param {{ topic: string }} group
  * @returns {boolean}
  */
 export const isProbe = (group) => group.topic.startsWith("sizegate-probe-");
@@ -29,6 +30,7 @@ export const isProbe = (group) => group.topic.startsWith("sizegate-probe-");
  */
 const harm = (group) => [
   !isProbe(group),
+  !group.is_exempt,
   !group.is_observed,
   group.producer_stops,
   group.collateral_records,

@@ -5,8 +5,8 @@ import { byHarm, cost, isProbe } from "./harm.js";
 import { whose } from "./replicas.js";
 import { ago, clock, count, isInvalidTicket, number, size } from "./words.js";
 
-/** Returns the groups of the last ten minutes, most harmful first. */
-export const now = (groups) => groups.filter((group) => group.last_ten_minutes > 0).sort(byHarm);
+/** Returns the groups of the last ten minutes that need attention, most harmful first. */
+export const now = (groups) => groups.filter((group) => group.last_ten_minutes > 0 && !isProbe(group) && !group.is_exempt).sort(byHarm);
 
 const gateOf = (group) => group.gate ?? "broker";
 const verb = (group) => (group.is_diverted ? "had records diverted" : group.is_observed ? "would have been refused" : group.refused_by === "broker" ? "refused by the broker" : "refused");

@@ -2,7 +2,6 @@
 // changes, not of the former: it changes all the time.
 
 import { el, link, prose } from "./dom.js";
-import { isProbe } from "./harm.js";
 import { ago, clock, count, number, size } from "./words.js";
 import * as claims from "./claims.js";
 import { stuck } from "./consumers.js";
@@ -68,7 +67,7 @@ export function attention(state) {
   for (const trouble of [...replicas.troubles(state), ...claims.troubles(state)]) add(...trouble);
   const groups = now(state.recent);
   if (groups.length) {
-    const refused = groups.filter((group) => !group.is_observed && !group.is_diverted && !isProbe(group));
+    const refused = groups.filter((group) => !group.is_observed && !group.is_diverted);
     state.badges.refusals = { kind: refused.length ? "over" : "near", text: number(groups.length), words: `${groups.length === 1 ? "group" : "groups"} in the last 10 minutes` };
   }
   const gaps = misaligned(state.families);

@@ -64,7 +64,7 @@ function facts(topic) {
     ACTIONS[topic.action],
     batches ? `${count(forwarded(batches), "batch", "batches")} forwarded, ${number(batches.refused)} refused` : "no produce traffic since startup",
     batches?.offloaded ? `${number(batches.offloaded)} forwarded with offloaded values` : null,
-    batches?.diverted ? `${number(batches.diverted)} more had records diverted` : null,
+    batches?.diverted ? `${number(batches.diverted)} delivered with their oversized records diverted` : null,
     batches?.observed ? `${number(batches.observed)} would have been refused` : null,
   ].filter(Boolean);
   return el("p", { class: "facts" },

@@ -2,6 +2,7 @@
 
 import { el, link, table } from "./dom.js";
 import { gateLine, gates } from "./bars.js";
+import { isProbe } from "./harm.js";
 import { now } from "./recent.js";
 import { whose } from "./replicas.js";
 import { count, forwarded, number } from "./words.js";
@@ -78,7 +79,7 @@ function cells(topic, nearShare) {
       ? el("ul", { class: "gates" }, topic.gates.map((gate) => gateLine(gate, nearShare)))
       : el("span", { class: "quiet" }, "No limit is known. The broker enforces its own limit."),
     [batches ? number(forwarded(batches)) : el("span", { class: "quiet" }, "0"),
-      batches?.diverted ? el("span", { class: "neartext block" }, `${number(batches.diverted)} more had records diverted`) : null],
+      batches?.diverted ? el("span", { class: "neartext block" }, `${number(batches.diverted)} of them had records diverted`) : null],
     [el("span", { class: batches?.refused ? "overtext" : "quiet" }, number(batches?.refused ?? 0)),
       observed ? el("span", { class: "neartext block" }, `${number(observed)} observed`) : null],
   ];
@@ -110,9 +111,11 @@ function order(by) {
   return (a, b) => number(b) - number(a) || byName(a, b);
 }
 
-/** Ranks blocked topics first, then by recently lost records, refusals and the nearest gate. Topics without traffic come last. */
+/** Ranks blocked topics first, then by recently lost records, refusals and the nearest gate. Idle and scratch topics come last. */
 function urgency(topic) {
-  const refused = oversized(topic);
+  if (isProbe(topic)) return -1;
+  // A family member is meant to accept the records that it reports.
+  const refused = oversized(topic) - (topic.is_exempt ? topic.batches?.observed ?? 0 : 0);
   const nearest = Math.max(0, ...topic.gates.map((gate) => Math.min(1, gate.share ?? 0)));
   return (topic.isBlocked ? 1e9 : 0) + 100 * topic.harm + (refused > 0 ? 10 + Math.log10(1 + refused) : 0) + nearest + (topic.batches ? 0.001 : 0);
 }

@@ -48,8 +48,8 @@ export function clock(at) {
 /** `3 refusals`, `1 refusal`. */
 export const count = (n, one, many = `${one}s`) => `${number(n)} ${n === 1 ? one : many}`;
 
-/** Counts the batches of a topic that reached the broker with all their records. */
-export const forwarded = (batches) => batches.forwarded + batches.offloaded + batches.observed;
+/** Counts the batches of a topic whose records all reached the broker, in that topic or its side topic. */
+export const forwarded = (batches) => batches.forwarded + batches.offloaded + batches.observed + (batches.diverted ?? 0);
 
 export const GATES = {
   batch: "Wire size of one partition's batch, after compression",

@@ -376,7 +376,7 @@ mod tests {
         json!({
             "topic": "orders", "gate": "record", "client_id": client, "software": "x", "refused_by": "sizegate",
             "is_observed": false, "is_diverted": false, "collateral_records": 0,
-            "diverted_records": 0, "producer_stops": false,
+            "diverted_records": 0, "producer_stops": false, "is_exempt": false,
             "last_ten_minutes": minutes[2], "last_hour": minutes.iter().sum::<u32>(),
             "by_minute": minutes, "first_at": last_at, "last_at": last_at, "last_id": last_id,
         })

@@ -128,6 +128,7 @@ const TOPICS: Rows = Rows {
         ),
         ("topic_config", LocalOnly),
         ("codecs", LocalOnly),
+        ("is_exempt", Added(&Flag)),
         (
             "batches",
             Optional(&Object(&[
@@ -252,6 +253,7 @@ const GROUPS: Rows = Rows {
         ("collateral_records", Added(&Sum)),
         ("diverted_records", Added(&Sum)),
         ("producer_stops", Added(&Flag)),
+        ("is_exempt", Added(&Flag)),
         ("last_ten_minutes", Sum),
         ("last_hour", Sum),
         ("by_minute", SumEach),

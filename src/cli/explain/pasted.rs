@@ -55,6 +55,12 @@ pub(super) fn run(args: &ExplainArgs, error: &str, given: &Question) -> Result<R
             );
             known
         }
+        (Some(mut known), Latest::NotAsked)
+            if known.may_be_logged() && known.refused_by.is_none() =>
+        {
+            known.verdict += " To find the refusal, add the topic and --proxy, or explain the line from sizegate's log.";
+            known
+        }
         (Some(known), _) => known,
         (None, _) => {
             let reason = if is_truncated {

@@ -1,6 +1,7 @@
 //! Drives the page at `/` in Chromium with mouse and keyboard, against a real cluster with refusals and against a thousand
 //! topics with hostile names. The checks are in `tests/browser`.
 
+mod attention;
 mod harm;
 
 use std::net::SocketAddr;

@@ -206,8 +206,8 @@ fn verdict(found: &Found, party: Option<By>) -> String {
                     broker's log for \"Invalid receive\", and explain that line.".to_owned();
         }
         _ => {
-            return "The message does not say who refused the record. sizegate remembers its own refusals and the broker's: \
-                    add the topic and --proxy, or explain the line from its log.".to_owned();
+            return "The message does not say who refused the record. sizegate remembers its own refusals and the broker's."
+                .to_owned();
         }
     };
     let at_least = if found.has(Fact::AtLeast) {
@@ -269,6 +269,9 @@ impl Diagnosis {
                 .iter()
                 .map(|safest| format!("\n{}", paragraph("", safest))),
         );
+        if self.causes.len() > 1 {
+            text.push_str("\nPossible causes:\n");
+        }
         for cause in &self.causes {
             let label = if self.causes.len() > 1 { "- " } else { "" };
             let instruction = cause.change.as_ref().map_or("", |change| &change.text);

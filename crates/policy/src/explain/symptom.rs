@@ -10,7 +10,7 @@ use crate::Library;
 /// Describes what the producer reports, and which party that comes from.
 pub(super) fn describe(case: &Case<'_>, prediction: &Prediction) -> String {
     let Some(row) = prediction.refusal() else {
-        return "No check is certain to refuse these sizes. If the producer reports an error, pass it to --error.".to_owned();
+        return "No check is certain to refuse these sizes. If the producer reports an error, explain that error.".to_owned();
     };
     let what = &row.check.what;
     let Some(library) = case.question.profile().library else {

@@ -164,7 +164,7 @@ fn cases() -> Vec<Case> {
             triage: [Change, Fine, Fine, Fine, Look],
             words: &[
                 "max.request.size is checked before compression",
-                "select another with --client",
+                "or name another client",
             ],
         },
         Case {

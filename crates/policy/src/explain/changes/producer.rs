@@ -71,13 +71,26 @@ impl Plan {
                 grouped(records)
             )
         });
-        let place = settings.iter().flatten().next().map(|line| match (framework, question.known_profile()) {
-            (Some(framework), _) => format!("{}:", framework.setting_location(line.split('=').next().unwrap_or(line))),
-            (None, None) => "Set this in the producer if it uses the Java client (select another with --client):".to_owned(),
-            _ if self.codec.is_some() && profile.library == Some(Library::Kafkajs) => "Set this in send(), and register \
-                any codec other than gzip in CompressionCodecs:".to_owned(),
-            _ if profile.place.is_empty() => format!("Set this in the {} producer:", profile.label),
-            _ => format!("Set this in {}:", profile.place),
+        let place = settings.iter().flatten().next().map(|line| {
+            match (framework, question.known_profile()) {
+                (Some(framework), _) => format!(
+                    "{}:",
+                    framework.setting_location(line.split('=').next().unwrap_or(line))
+                ),
+                (None, None) => {
+                    "Set this in the producer if it uses the Java client (or name another client):"
+                        .to_owned()
+                }
+                _ if self.codec.is_some() && profile.library == Some(Library::Kafkajs) => {
+                    "Set this in send(), and register \
+                any codec other than gzip in CompressionCodecs:"
+                        .to_owned()
+                }
+                _ if profile.place.is_empty() => {
+                    format!("Set this in the {} producer:", profile.label)
+                }
+                _ => format!("Set this in {}:", profile.place),
+            }
         });
         let caveats = [
             (batch_bytes.is_some() && profile.batch_percent > 100)

@@ -1,0 +1,40 @@
+// The page asks for attention only where it is needed, and leads from an ambiguous error to the refusal.
+//
+// url= main= member= refusing=
+
+import { OPTIONS, assert, go, run } from "./driver.mjs";
+
+const { main, member, refusing } = OPTIONS;
+
+await run({
+  "a probe and an accepted dead letter need no attention": async (open) => {
+    const page = await open();
+    const alerts = await page.locator(".groups > li").allInnerTexts();
+    assert.deepEqual(alerts.map((alert) => alert.split(":")[0]), [refusing]);
+    await go(page, "#/refusals");
+    const history = await page.getByRole("table", { name: "Refusals in the last hour" }).innerText();
+    assert.ok(history.includes("sizegate-probe-") && history.includes(member), history);
+  },
+
+  "neither is more urgent than a topic that is near its limit": async (open) => {
+    const page = await open({ hash: "#/topics?show=used" });
+    const names = await page.locator("tbody .name").allInnerTexts();
+    assert.deepEqual(names.slice(0, 3), [refusing, main, member]);
+    assert.match(names[3], /^sizegate-probe-/);
+  },
+
+  "an ambiguous error has possible causes, no flag, and a link to the topic's refusals": async (open) => {
+    const page = await open({ hash: `#/explain?topic=${refusing}` });
+    await page.getByLabel("Error message").fill("Broker: Message size too large");
+    await page.getByRole("button", { name: "Explain" }).click();
+    const link = page.getByRole("link", { name: `View the recent refusals of ${refusing}` });
+    await link.waitFor();
+    const text = await page.locator(".result").innerText();
+    assert.match(text, /Possible causes:/);
+    assert.doesNotMatch(text, /--\w/);
+    await link.click();
+    const refusals = page.locator("article .head");
+    await refusals.first().waitFor();
+    assert.deepEqual((await refusals.allInnerTexts()).map((head) => head.includes(refusing)), [true]);
+  },
+});
