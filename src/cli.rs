@@ -30,6 +30,7 @@ pub mod completions;
 mod divert;
 pub mod explain;
 mod findings;
+mod hidden;
 mod man_pages;
 mod output;
 mod preflight;

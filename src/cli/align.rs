@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use clap::Args;
 use serde_json::json;
 use sizegate_cluster::{AlterFailure, CallError, Cluster, TopicConfigChange, TopicSelection};
-use sizegate_config::{Config, TopicPattern};
+use sizegate_config::Config;
 use sizegate_policy::findings::align::{AlignPlan, ConfigIncrease, plan};
 use sizegate_policy::findings::{AclResource, ClusterFacts, Commands, Comparison, Severity};
 use sizegate_protocol::text::{grouped, paragraph, row, shell_command, table_or_list};
@@ -14,7 +14,7 @@ use sizegate_protocol::vocabulary::{MAX_MESSAGE_BYTES, SEGMENT_BYTES};
 
 use super::check::Format;
 use super::findings::{describe, describe_unread};
-use super::{ConfigArgs, FAILED, FINDINGS, FINE, USAGE, print};
+use super::{ConfigArgs, FAILED, FINDINGS, FINE, USAGE, hidden, print};
 
 /// The maximum number of attempts to read the changes back. Brokers usually agree on a change within a second.
 const READ_BACK_ATTEMPTS: u32 = 20;
@@ -33,7 +33,7 @@ can close are reported as in `check --cluster`. With --apply, a warning among th
 Exit codes:
   0   All families are aligned, or the changes were applied
   1   Changes are planned, or some topics are missing or cannot be aligned
-  2   The command could not be completed
+  2   The command could not be completed, or a family's topic is hidden
   64  Invalid configuration or usage")]
 pub struct AlignArgs {
     /// The configuration arguments.
@@ -121,7 +121,7 @@ async fn align(
     cluster: &Cluster,
     commands: &Commands,
 ) -> Result<Applied, AlignError> {
-    let named = named(config);
+    let named = hidden::named_in_families(config);
     let facts = cluster
         .survey(TopicSelection::All(&named), commands)
         .await
@@ -134,7 +134,21 @@ async fn align(
             ..Applied::default()
         });
     }
-    let plan = plan(&comparison, args.ceiling, args.detected);
+    let mut plan = plan(&comparison, args.ceiling, args.detected);
+    let families = comparison.policy.families().all();
+    let mut members = comparison.unlisted_relatives();
+    members.retain(|name| {
+        let is_member = families.iter().any(|family| family.absent.contains(name));
+        (is_member || plan.missing.contains(name)) && !named.contains(name)
+    });
+    let hidden_members = cluster.hidden_topics(&Vec::from_iter(members)).await;
+    let hidden_members = hidden_members.map_err(AlignError::ClusterUnreadable)?;
+    let unread = |name: &String| hidden::unread(name, "DescribeConfigs", commands);
+    let mut unseen = facts.unseen.clone();
+    unseen.extend(hidden_members.iter().map(unread));
+    plan.missing.retain(|name| !hidden_members.contains(name));
+    plan.unread
+        .extend(facts.hidden.iter().cloned().chain(hidden_members));
     let in_force = if args.apply && !plan.changes.is_empty() {
         Some(apply(cluster, commands, &plan.changes).await?)
     } else {
@@ -143,27 +157,11 @@ async fn align(
     Ok(Applied {
         plan,
         in_force,
-        unseen: facts.unseen.clone(),
+        unseen,
         omitted: facts.omitted.clone(),
-        has_families: !comparison.policy.families().all().is_empty(),
+        has_families: !families.is_empty(),
         circles: Vec::new(),
     })
-}
-
-/// Returns the topics that the configured families name exactly. Requesting them by name tells hidden topics from
-/// absent ones.
-fn named(config: &Config) -> Vec<String> {
-    let families = config.families.members.iter();
-    let patterns = families.flat_map(|family| {
-        std::iter::once(&family.main)
-            .chain(&family.retry)
-            .chain(&family.dead_letter)
-    });
-    let names = patterns.filter_map(|pattern| match pattern {
-        TopicPattern::Exact(name) if !name.contains('{') => Some(name.clone()),
-        _ => None,
-    });
-    names.collect()
 }
 
 /// Validates the changes with a dry run, applies them, and polls until they are visible. Returns the values last read.

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use sizegate_cluster::{Cluster, ReadError, TopicReader, TopicScan};
-use sizegate_policy::findings::Commands;
+use sizegate_policy::findings::{AclResource, Commands};
 use sizegate_ticket::{OpenBatch, OpenBatchError};
 
 use super::output::read_error;
@@ -41,6 +41,18 @@ impl<'a> Source<'a> {
     pub(super) async fn reader(&self, topic: &str) -> Result<TopicReader, String> {
         let reader = self.cluster.reader(topic).await;
         reader.map_err(|error| self.describe(&error))
+    }
+
+    /// Fails if the broker says that the login may not write to a topic.
+    pub(super) async fn require_write(&self, topic: &str) -> Result<(), String> {
+        let denied = self.cluster.unwritable(&[topic.to_owned()]).await;
+        if denied.map_err(|error| error.to_string())?.is_empty() {
+            return Ok(());
+        }
+        let grant = self.commands.allow(&["Write"], AclResource::Topic(topic));
+        Err(format!(
+            "not authorized to write to topic {topic}. Grant: {grant}"
+        ))
     }
 
     /// Reads the batches that a topic has when the cursor reaches each partition.

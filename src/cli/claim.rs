@@ -11,6 +11,7 @@ mod doubt;
 mod erase;
 mod fallback;
 mod gc;
+mod hidden_holders;
 mod holders;
 mod mirrors;
 mod objects;

@@ -3,6 +3,7 @@
 //! Invariant: only `redrive --apply` writes, and only to the topic that the operator names.
 
 mod copy;
+mod hidden_origins;
 mod history;
 mod limits;
 mod list;

@@ -16,11 +16,13 @@ use std::time::Duration;
 
 use clap::Args;
 use serde_json::{Value, json};
-use sizegate_cluster::{Cluster, Lookup, ProbeResponse, TopicSelection};
+use sizegate_cluster::{Cluster, LimitsError, Lookup, ProbeResponse, TopicSelection};
 use sizegate_config::{Advertise, ClientTls, Config, HostPort};
 use sizegate_net::Connector;
 use sizegate_policy::findings::Commands;
-use sizegate_protocol::error_code::error_name;
+use sizegate_protocol::error_code::{
+    MESSAGE_TOO_LARGE, RECORD_LIST_TOO_LARGE, TOPIC_AUTHORIZATION_FAILED, error_name,
+};
 use sizegate_protocol::text::{grouped, paragraph, printable, row, table};
 use sizegate_protocol::vocabulary::{Action, Codec, Gate};
 use sizegate_proxy::Shared;
@@ -46,12 +48,12 @@ Without TOPIC, the command creates a scratch topic named `sizegate-probe-…` an
 up to a few dozen records are written to that topic and remain there. If the topic is not empty, the command asks \
 for confirmation on a terminal and prints a warning otherwise.
 
-The cluster.admin principal needs Create and Delete on the scratch topic and DescribeConfigs on the --like topic, or \
-Write on TOPIC.
+The cluster.admin principal needs Create, Write and Delete on the topic prefix `sizegate-probe-`, or Write on TOPIC. \
+To test a topic's own limits, it needs DescribeConfigs on that topic and on the --like topic.
 
 Exit codes:
   0   The probe completed
-  2   The probe could not be completed
+  2   The probe could not be completed, or tested no limit
   64  Invalid configuration or usage")]
 pub struct ProbeArgs {
     /// Existing topic to write to; a scratch topic is used if omitted
@@ -203,6 +205,9 @@ async fn probe_topic(
     args: &ProbeArgs,
 ) -> Result<ProbeReport, String> {
     let proxy = &shared.cluster;
+    if let Some(model) = args.like.as_ref().or(args.topic.as_ref()) {
+        target::warn_of_hidden_family(shared, model).await;
+    }
     let topic = target::prepare(proxy, args).await?;
     let steps = send_steps(shared, direct, &topic.name).await;
     let left_behind = if topic.is_scratch {
@@ -225,7 +230,7 @@ async fn probe_topic(
 async fn left_behind(proxy: &Cluster, name: &str) -> Option<String> {
     match proxy.delete_probe_topic(name).await {
         Ok(Ok(())) => None,
-        Ok(Err(error)) => Some(error),
+        Ok(Err(error)) => Some(format!("{error}; that needs the Delete permission")),
         Err(error) => Some(error.to_string()),
     }
 }
@@ -236,12 +241,24 @@ async fn send_steps(
     name: &str,
 ) -> Result<Vec<(Step, SendOutcome, SendOutcome)>, String> {
     let learned = shared.cluster.find_topic(name).await;
-    if let Lookup::Found(topic) = &learned {
-        // A topic becomes known shortly before its limits do. Without permission to read them, they stay unknown.
-        let _ = shared
-            .cluster
-            .read_limits(topic, None, Duration::ZERO)
-            .await;
+    match &learned {
+        Lookup::Found(topic) => {
+            // A topic becomes known shortly before its limits do.
+            let read = shared.cluster.read_limits(topic, None, Duration::ZERO);
+            if read.await == Err(LimitsError::Forbidden) {
+                eprintln!(
+                    "sizegate: warning: the limits of topic {name} are not tested, because reading them needs the \
+                     DescribeConfigs permission"
+                );
+            }
+        }
+        Lookup::Absent => return Err(format!("there is no topic {name}")),
+        Lookup::Hidden => {
+            return Err(format!(
+                "topic {name} is hidden, so nothing was tested: the Describe and Write permissions are required"
+            ));
+        }
+        Lookup::Unreachable => {}
     }
     let limits = ladder::limits(shared, name, &learned);
     let steps = ladder::steps(&limits);
@@ -277,7 +294,16 @@ async fn send_steps(
         };
         results.push((step, through, direct));
     }
-    Ok(results)
+    match results.first() {
+        Some((_, first, _))
+            if !results
+                .iter()
+                .any(|(_, through, _)| through.tests_a_limit()) =>
+        {
+            Err(first.describe_failure(name))
+        }
+        _ => Ok(results),
+    }
 }
 
 impl SendOutcome {
@@ -297,6 +323,28 @@ impl SendOutcome {
                 }
             }
         }
+    }
+
+    /// Returns whether the batch's size decided its fate.
+    fn tests_a_limit(&self) -> bool {
+        let Self::Response(response) = self else {
+            return false;
+        };
+        matches!(
+            response.error_code,
+            0 | MESSAGE_TOO_LARGE | RECORD_LIST_TOO_LARGE
+        ) || self.gate().is_some()
+    }
+
+    /// Describes an outcome that tests no limit.
+    fn describe_failure(&self, topic: &str) -> String {
+        let cause = match self {
+            Self::Response(response) if response.error_code == TOPIC_AUTHORIZATION_FAILED => {
+                format!("writing to topic {topic} needs the Write permission")
+            }
+            _ => format!("topic {topic} accepts no record ({})", self.error_text()),
+        };
+        format!("nothing was tested, because {cause}")
     }
 
     /// Describes the outcome for the table. The refusing gate may differ from the one under test if its limit is lower.

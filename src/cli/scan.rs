@@ -110,9 +110,16 @@ pub fn run(args: ScanArgs) -> ExitCode {
                 .is_none_or(|known| known.batch_limit().is_none())
         };
         gaps.extend(args.topic.iter().filter(is_unread).map(|topic| {
-            format!("the limits of topic {topic} could not be read, so they were not checked")
+            format!(
+                "the limits of topic {topic} could not be read, so they were not checked; that needs the DescribeConfigs \
+                 permission"
+            )
         }));
-        let families = suggest::Memberships::of(shared.policy.load().families());
+        let policy = shared.policy.load_full();
+        for topic in &args.topic {
+            gaps.extend(super::hidden::member_notes(topic, &policy, &shared.cluster).await?);
+        }
+        let families = suggest::Memberships::of(policy.families());
         Ok((tallies, gaps, families))
     });
     let (tallies, gaps, families) = match scanned {

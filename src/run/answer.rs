@@ -61,7 +61,13 @@ pub(super) fn answer(
         batch_limit_of: &|topic| Some(shared.cluster.topic(topic)?.batch_limit()?.0),
         unseen,
     };
-    explain::answer_for(question, producer, &known, &topic_facts)
+    let mut answer = explain::answer_for(question, producer, &known, &topic_facts)?;
+    let family = known.policy.families().of_main(&question.topic);
+    let unlisted = family.iter().flat_map(|family| &family.absent);
+    answer.notes.extend(unlisted.map(|member| {
+        format!("Not checked: the family member {member}, which does not exist or needs the Describe permission.")
+    }));
+    Ok(answer)
 }
 
 /// Reads the limits of a topic, its side topics and its family's members, until the cluster fails to answer.

@@ -5,11 +5,13 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
-use kafka_protocol::messages::{ApiKey, DescribeAclsRequest, MetadataRequest, TopicName};
+use kafka_protocol::messages::{
+    ApiKey, DescribeAclsRequest, DescribeAclsResponse, MetadataRequest, TopicName,
+};
 use sizegate_config::HostPort;
 use sizegate_net::{Connector, deadline_in, race};
 use sizegate_policy::findings::access::{AccessFacts, HostAcl};
-use sizegate_protocol::error_code::TOPIC_AUTHORIZATION_FAILED;
+use sizegate_protocol::error_code::{CLUSTER_AUTHORIZATION_FAILED, TOPIC_AUTHORIZATION_FAILED};
 
 use crate::call_error::CallError;
 use crate::handle::Cluster;
@@ -37,6 +39,13 @@ impl Cluster {
             client_connection_error: None,
             unwritable: Vec::new(),
         }
+    }
+
+    /// Returns whether the broker refuses to list its ACLs to sizegate's principal.
+    pub async fn are_acls_hidden(&self) -> bool {
+        // The filter only keeps the response small.
+        let response = self.describe_acls(Some("sizegate")).await;
+        response.is_ok_and(|response| response.error_code == CLUSTER_AUTHORIZATION_FAILED)
     }
 
     /// Returns those of `topics` to which the broker says that sizegate's principal may not write.
@@ -104,8 +113,11 @@ impl Cluster {
         metadata.cluster_id().map(str::to_owned)
     }
 
-    /// Lists the ACLs that name a host. A broker without an authorizer, or one that denies the request, lists none.
-    async fn host_acls(&self) -> Result<Vec<HostAcl>, CallError> {
+    /// Requests the ACLs of the resources with this name, or of all resources.
+    async fn describe_acls(
+        &self,
+        resource: Option<&'static str>,
+    ) -> Result<DescribeAclsResponse, CallError> {
         let mut link = self
             .0
             .control_plane
@@ -113,13 +125,18 @@ impl Cluster {
             .await?;
         let request = DescribeAclsRequest::default()
             .with_resource_type_filter(ANY)
-            .with_resource_name_filter(None)
+            .with_resource_name_filter(resource.map(Into::into))
             .with_pattern_type_filter(ANY)
             .with_principal_filter(None)
             .with_host_filter(None)
             .with_operation(ANY)
             .with_permission_type(ANY);
-        let response = link.call(&request, deadline_in(REQUEST_TIMEOUT)).await?;
+        link.call(&request, deadline_in(REQUEST_TIMEOUT)).await
+    }
+
+    /// Lists the ACLs that name a host. A broker without an authorizer, or one that denies the request, lists none.
+    async fn host_acls(&self) -> Result<Vec<HostAcl>, CallError> {
+        let response = self.describe_acls(None).await?;
         let resources = response.resources.iter();
         let acls = resources.flat_map(|resource| {
             let by_host = resource.acls.iter();

@@ -102,6 +102,23 @@ impl Cluster {
         Ok(facts)
     }
 
+    /// Returns those of these topics that the login may not describe. The broker does not say whether they exist.
+    ///
+    /// # Errors
+    /// No broker responded, or the connection failed.
+    pub async fn hidden_topics(&self, names: &[String]) -> Result<Vec<String>, CallError> {
+        let mut facts = ClusterFacts::default();
+        if !names.is_empty() {
+            let control_plane = &self.0.control_plane;
+            let mut link = control_plane
+                .open_unless_degraded(deadline_in(OPEN_TIMEOUT))
+                .await?;
+            add_named_topics(&mut link, names, &mut facts, &Commands::default()).await?;
+        }
+        facts.hidden.sort();
+        Ok(facts.hidden)
+    }
+
     /// Returns a topic's cached settings.
     pub fn known_facts(&self, topic: &Topic) -> TopicFacts {
         settings::known_facts(topic, self.0.control_plane.registry.inherited())

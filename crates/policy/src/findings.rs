@@ -20,6 +20,7 @@ pub mod facts;
 mod families;
 mod fix;
 pub mod governed;
+mod hidden;
 mod internal_topics;
 mod prerequisites;
 #[cfg(test)]
@@ -133,6 +134,8 @@ pub struct Comparison<'a> {
     commands: Commands,
     by_name: HashMap<&'a str, &'a TopicFacts>,
     replication: HashMap<String, Replication>,
+    /// Hidden topics in addition to [`ClusterFacts::hidden`]. They change only the wording of a finding.
+    hidden: Vec<String>,
 }
 
 impl<'a> Comparison<'a> {
@@ -150,6 +153,7 @@ impl<'a> Comparison<'a> {
             facts,
             commands: Commands::new(config),
             replication: HashMap::new(),
+            hidden: Vec::new(),
             by_name: facts
                 .topics
                 .iter()

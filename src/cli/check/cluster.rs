@@ -1,12 +1,15 @@
 //! `sizegate check --cluster`: compares the configuration with the live cluster. It needs no running proxy, so it can
 //! run in CI.
 
+use std::collections::BTreeSet;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use serde_json::json;
 use sizegate_cluster::{Cluster, TopicSelection};
-use sizegate_config::{Config, Ignore, TopicPattern};
+use sizegate_config::{Config, Ignore};
 use sizegate_net::Connector;
+use sizegate_policy::findings::claims::{HolderRole, holders};
 use sizegate_policy::findings::{
     Acknowledged, ClusterFacts, Commands, Comparison, Finding, Severity, acknowledge,
     find_with_access,
@@ -16,18 +19,20 @@ use sizegate_protocol::text::{counted, grouped, paragraph};
 use super::{FailOn, Format};
 use crate::cli::claim::audit;
 use crate::cli::findings::{describe, describe_unread};
-use crate::cli::{FAILED, FINDINGS, FINE, print, with_cluster};
+use crate::cli::{FAILED, FINDINGS, FINE, hidden, print, with_cluster};
 
 /// Runs the comparison and prints the findings.
 pub(super) fn run(config: &Config, fail_on: FailOn, output: Format) -> ExitCode {
-    let names = names(config);
+    let names = hidden::named_in(config);
     let found = with_cluster(config, async |cluster: &Cluster, commands: &Commands| {
         let survey = cluster.survey(TopicSelection::All(&names), commands).await;
         let facts = survey.map_err(|error| error.to_string())?;
         let comparison = Comparison::new(config, &facts)?;
         let replication = cluster.replication(&comparison.diverting_topics()).await;
-        let comparison =
-            comparison.with_replication(replication.map_err(|error| error.to_string())?);
+        let hidden = hidden::find(&comparison, cluster).await?;
+        let comparison = comparison
+            .with_replication(replication.map_err(|error| error.to_string())?)
+            .with_hidden(hidden);
         let mut access = cluster.survey_access().await;
         // Otherwise the survey has already connected as clients do.
         if config.control_plane_tls.is_some() || config.control_plane() != config.cluster {
@@ -52,6 +57,7 @@ pub(super) fn run(config: &Config, fail_on: FailOn, output: Format) -> ExitCode 
         let exempt = super::families::exempt_topics(&comparison.policy);
         advice.extend(tickets.notes);
         advice.extend(comparison.side_topic_notes());
+        advice.extend(permission_advice(&comparison, cluster).await?);
         advice.extend(
             cluster
                 .version_advice()
@@ -99,23 +105,29 @@ pub(super) fn run(config: &Config, fail_on: FailOn, output: Format) -> ExitCode 
     ExitCode::from(exit)
 }
 
-/// Returns the topics that the configuration names exactly. Requesting them by name tells hidden topics from absent
-/// ones.
-fn names(config: &Config) -> Vec<String> {
-    let rules = config.rules.iter().flat_map(|rule| &rule.topics);
-    let families = config.families.members.iter().flat_map(|family| {
-        std::iter::once(&family.main)
-            .chain(&family.retry)
-            .chain(&family.dead_letter)
-    });
-    let names = rules.chain(families).filter_map(|pattern| match pattern {
-        TopicPattern::Exact(name) if !name.contains('{') => Some(name.clone()),
-        _ => None,
-    });
-    let mut names: Vec<String> = names.collect();
-    names.sort();
-    names.dedup();
-    names
+/// Names the missing permissions that no finding covers.
+async fn permission_advice(
+    comparison: &Comparison<'_>,
+    cluster: &Cluster,
+) -> Result<Vec<String>, String> {
+    let mut held = holders(comparison, Duration::ZERO);
+    held.retain(|holder| holder.role == HolderRole::Fallback);
+    let mut written = BTreeSet::from_iter(held.iter().map(|holder| holder.holder.to_string()));
+    written.extend(comparison.config.refusals.topic.clone());
+    let denied = cluster.unwritable(&Vec::from_iter(written)).await;
+    let denied = denied.map_err(|error| error.to_string())?.into_iter();
+    let mut advice = Vec::from_iter(denied.map(|topic| {
+        format!(
+            "sizegate writes to topic {topic}, but cluster.admin lacks the Write permission on it"
+        )
+    }));
+    if cluster.are_acls_hidden().await {
+        advice.push(
+            "not checked: whether an ACL names a client's host, which needs the Describe permission on the cluster"
+                .to_owned(),
+        );
+    }
+    Ok(advice)
 }
 
 fn as_json(

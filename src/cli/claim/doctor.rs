@@ -19,9 +19,10 @@ use sizegate_protocol::vocabulary::FindingRule;
 use sizegate_store::{Failure, StoreCode};
 use sizegate_ticket::{FailureClass, Namespace, StoreKind};
 
+use super::hidden_holders::{self, HiddenHolder};
 use super::mirrors::OpenMirror;
 use super::{ClaimContext, CommandOutput, Common, audit, cluster_namespace, with_context};
-use crate::cli::{FINDINGS, FINE};
+use crate::cli::{FINDINGS, FINE, hidden};
 
 /// Arguments of `claim doctor`.
 #[derive(Debug, Args)]
@@ -145,8 +146,19 @@ pub(super) fn run(args: &DoctorArgs) -> ExitCode {
         let facts = cluster.survey(TopicSelection::All(&[]), commands).await;
         let facts = facts.map_err(|error| format!("the cluster could not be read: {error}"))?;
         let comparison = Comparison::new(context.config, &facts)?;
+        let hidden = hidden::find(&comparison, cluster).await?;
+        let hidden_holders = hidden_holders::among(&hidden, &comparison)?;
+        let comparison = comparison.with_hidden(hidden);
         let namespace = cluster_namespace(&context.claim.store.to_string(), cluster).await?;
         topics(&comparison, commands, &mut checks);
+        for HiddenHolder { unread, is_named } in hidden_holders {
+            if is_named {
+                checks.push("topics", Diagnosis::Warning, unread.what, unread.grant);
+            } else {
+                let said = format!("{}; that needs the Describe permission", unread.what);
+                checks.add("topics", Diagnosis::Skipped, said);
+            }
+        }
         keys::list(context, &mut checks);
         let audit = audit(&comparison, cluster).await;
         keys::verify(context, audit, &mut checks).await;

@@ -114,6 +114,9 @@ async fn redrive(
     // ones.
     all.sort_by_key(|entry| (entry.origin.partition, entry.origin.offset));
     let mut origin = Origin::open(topic, source).await?;
+    if args.apply {
+        source.require_write(topic).await?;
+    }
     mark_redriven(&mut origin, &mut all, args.apply).await?;
     let (mut statuses, mut seen) = (Vec::new(), HashSet::new());
     let mut progress = ProgressLine::new();

@@ -32,7 +32,7 @@ pub(super) struct References {
     pub topics: BTreeSet<String>,
     /// The topics of mirrors whose tickets were read, by cluster id.
     pub mirror_topics: BTreeMap<String, BTreeSet<String>>,
-    /// The topics that the cluster lists.
+    /// The topics that the cluster lists, and the hidden ones that may hold tickets.
     pub known: Vec<Arc<str>>,
     /// The cluster's keys, which are the same in both stores.
     pub namespace: Namespace,
@@ -77,6 +77,7 @@ impl References {
                 .topics
                 .iter()
                 .map(|topic| Arc::clone(&topic.name))
+                .chain(sources.unread.iter().map(|topic| topic.as_str().into()))
                 .collect(),
             covered: BTreeSet::new(),
             namespace,

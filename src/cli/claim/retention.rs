@@ -14,9 +14,10 @@ use sizegate_protocol::text::{row, table};
 use sizegate_protocol::vocabulary::FindingRule;
 
 use super::audit::{Audit, audit};
+use super::hidden_holders::{self, HiddenHolder};
 use super::{CommandOutput, Common, with_context};
-use crate::cli::findings::describe;
-use crate::cli::{FAILED, FINDINGS, FINE};
+use crate::cli::findings::{describe, describe_unread};
+use crate::cli::{FAILED, FINDINGS, FINE, hidden};
 
 /// Arguments of `claim retention-check`.
 #[derive(Debug, Args)]
@@ -33,7 +34,7 @@ objects for at least that long. A topic with lifetime: reference may have any re
 Exit codes:
   0   The retention is sufficient for all topics
   1   The retention is too short, or has less than a day's margin
-  2   The command could not be completed
+  2   The command could not be completed, or a rule's topic is hidden
   64  Invalid configuration or usage")]
 pub struct RetentionArgs {
     /// The shared arguments.
@@ -49,8 +50,10 @@ pub(super) fn run(args: &RetentionArgs) -> ExitCode {
         let facts = cluster.survey(TopicSelection::All(&[]), commands).await;
         let facts = facts.map_err(|error| format!("the cluster could not be read: {error}"))?;
         let comparison = Comparison::new(context.config, &facts)?;
+        let hidden = hidden::find(&comparison, cluster).await?;
         let mut output = outcome(
             &holders(&comparison, args.lag),
+            &hidden_holders::among(&hidden, &comparison)?,
             &facts,
             context.claim.retention,
         );
@@ -85,6 +88,7 @@ fn add_stored_tickets(output: &mut CommandOutput, mut audit: Audit) {
 
 fn outcome(
     holders: &[TicketHolder<'_>],
+    hidden: &[HiddenHolder],
     facts: &ClusterFacts,
     retention: Duration,
 ) -> CommandOutput {
@@ -124,9 +128,10 @@ fn outcome(
     let unread = holders
         .iter()
         .any(|holder| holder.need.is_none() && !holder.is_kept_by_reference());
-    let unseen = facts.unseen.iter().map(|unseen| &unseen.what);
+    let hidden_facts = hidden.iter().map(|holder| &holder.unread);
+    let unseen = facts.unseen.iter().chain(hidden_facts.clone());
     let is_not_offered = facts.unseen.is_empty() && !facts.omitted.is_empty();
-    let exit = if unread && !is_not_offered {
+    let exit = if unread && !is_not_offered || hidden.iter().any(|holder| holder.is_named) {
         FAILED
     } else if holders
         .iter()
@@ -141,7 +146,7 @@ fn outcome(
         duration_text(retention),
         table(&table_rows)
     );
-    if holders.is_empty() {
+    if holders.is_empty() && hidden.is_empty() {
         text.push_str("\nNo topic in the cluster matches an offload rule.\n");
     }
     if holders.iter().any(needs_reference) {
@@ -150,8 +155,8 @@ fn outcome(
              rule.\n",
         );
     }
-    for unseen in unseen.clone().filter(|_| unread) {
-        text.push_str(&format!("\nincomplete: {unseen}\n"));
+    for unseen in facts.unseen.iter().filter(|_| unread).chain(hidden_facts) {
+        text.push_str(&format!("\n{}", describe_unread(unseen)));
     }
     text.extend(
         facts
@@ -165,7 +170,7 @@ fn outcome(
         json: json!({
             "retention_seconds": retention.as_secs(),
             "topics": holders.iter().map(as_json).collect::<Vec<Value>>(),
-            "unseen": unseen.collect::<Vec<_>>(),
+            "unseen": unseen.map(|unseen| &unseen.what).collect::<Vec<_>>(),
         }),
         exit,
     }

@@ -10,6 +10,7 @@ use sizegate_ticket::Namespace;
 use super::ClaimContext;
 use super::doubt::Doubt;
 use super::holders::{ClusterView, Issuers};
+use crate::cli::hidden;
 
 /// The topics whose objects a command examines, in addition to those that a rule offloads or redeems.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,7 +62,10 @@ impl Sources {
             Extent::Named => BTreeSet::new(),
             Extent::Deleted | Extent::Stored => context.stored_topics(namespace).await?,
         };
-        let owners = owners(selection, view.comparison, &stored);
+        let mut owners = owners(selection, view.comparison, &stored);
+        if selection.topics.is_empty() {
+            owners.extend(hidden_owners(view, namespace, context).await?);
+        }
         let issuers = Issuers {
             cluster_id: view.id,
             topics: &owners,
@@ -92,6 +96,33 @@ fn owners(
     });
     let others = stored.chain(selection.topics).map(String::as_str);
     ruled.chain(others).map(str::to_owned).collect()
+}
+
+/// Returns the hidden topics that a rule offloads and that have objects. Warns about those without any, which may not exist.
+async fn hidden_owners(
+    view: &ClusterView<'_>,
+    namespace: &Namespace,
+    context: &ClaimContext<'_>,
+) -> Result<Vec<String>, String> {
+    let comparison = view.comparison;
+    let mut topics = hidden::named_in(comparison.config);
+    topics.retain(|topic| {
+        comparison.topic(topic).is_none() && redeem_settings(comparison, topic).is_some()
+    });
+    let topics = hidden::among(&topics, view.cluster).await?;
+    if topics.is_empty() {
+        return Ok(topics);
+    }
+    let stored = context.stored_topics(namespace).await?;
+    let (owners, unused): (Vec<_>, Vec<_>) =
+        topics.into_iter().partition(|topic| stored.contains(topic));
+    for topic in unused {
+        eprintln!(
+            "sizegate: warning: topic {topic} is hidden, but has no objects. Reading its tickets needs the Describe and Read \
+             permissions"
+        );
+    }
+    Ok(owners)
 }
 
 /// Rejects a topic on the command line that does not exist, unless it is a deleted one that the command may examine.

@@ -13,6 +13,7 @@ use sizegate_protocol::text::{
 };
 
 use super::copy::DivertedRecord;
+use super::hidden_origins::HiddenOrigin;
 use super::history::History;
 use super::plan::{Status, plan};
 use super::selection::Selection;
@@ -39,7 +40,7 @@ selected record. It also reports the records that redrive withholds, and the fla
 Exit codes:
   0   No record is waiting
   1   Records are waiting, or are withheld and are not repeats
-  2   The command could not be completed
+  2   The command could not be completed, or a hidden topic has diverted records
   64  Invalid configuration or usage")]
 pub(in crate::cli) struct ListArgs {
     /// Topics that the records were diverted from. Without any, all topics that a rule diverts
@@ -114,7 +115,12 @@ pub(super) fn run(args: &ListArgs) -> ExitCode {
         &args.topics,
         &args.selection,
         async |comparison, source| {
-            let listings = read_listings(args, comparison, source).await?;
+            let hidden = if args.topics.is_empty() {
+                HiddenOrigin::find_all(&args.selection, comparison, source).await?
+            } else {
+                Vec::new()
+            };
+            let listings = read_listings(args, &hidden, comparison, source).await?;
             let is_shown =
                 |listing: &&Listing| !args.topics.is_empty() || !listing.entries.is_empty();
             let mut texts = Vec::from_iter(
@@ -122,6 +128,11 @@ pub(super) fn run(args: &ListArgs) -> ExitCode {
                     .iter()
                     .filter(is_shown)
                     .map(|listing| listing.text(&args.selection, comparison)),
+            );
+            texts.extend(
+                hidden
+                    .iter()
+                    .map(|origin| origin.text(comparison.commands())),
             );
             if args.topics.is_empty() {
                 texts.push(format!(
@@ -131,12 +142,15 @@ pub(super) fn run(args: &ListArgs) -> ExitCode {
             }
             Ok(CommandOutput {
                 text: texts.join("\n"),
-                json: json!({"topics": listings.iter().map(Listing::to_json).collect::<Vec<_>>()}),
+                json: json!({
+                    "topics": listings.iter().map(Listing::to_json).collect::<Vec<_>>(),
+                    "hidden_topics": hidden,
+                }),
                 exit: exit_code(
                     listings
                         .iter()
                         .any(|listing| listing.open().next().is_some()),
-                    false,
+                    hidden.iter().any(HiddenOrigin::has_records),
                 ),
             })
         },
@@ -146,6 +160,7 @@ pub(super) fn run(args: &ListArgs) -> ExitCode {
 /// Reads the named topics' copies, or those of every topic that a rule diverts.
 async fn read_listings(
     args: &ListArgs,
+    hidden: &[HiddenOrigin],
     comparison: &Comparison<'_>,
     source: &Source<'_>,
 ) -> Result<Vec<Listing>, String> {
@@ -158,7 +173,7 @@ async fn read_listings(
             .map(|topic| topic.name.to_string());
         topics.extend(all.filter(|topic| !comparison.side_topics_of(topic).is_empty()));
     }
-    if topics.is_empty() {
+    if topics.is_empty() && hidden.is_empty() {
         return Err(
             "no rule diverts an existing topic: name a topic, or use --config with its rule"
                 .to_owned(),
@@ -260,7 +275,13 @@ impl Listing {
             return fitted_table(&rows) + &omitted;
         };
         rows.push(row(["largest", &counted(largest_bytes, "byte")]));
-        rows.push(row(["first expiry", &expiry]));
+        let is_unknown = self.open().any(|entry| entry.expiry == Expiry::Unknown);
+        let reason = if is_unknown && !comparison.facts.unseen.is_empty() {
+            " (reading the side topic's retention needs DescribeConfigs)"
+        } else {
+            ""
+        };
+        rows.push(row(["first expiry", &(expiry + reason)]));
         let command = format!(
             "sizegate divert redrive {}{}{}",
             self.topic,

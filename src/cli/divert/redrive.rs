@@ -11,7 +11,7 @@ use std::slice;
 use bytes::Bytes;
 use clap::Args;
 use serde_json::{Value, json};
-use sizegate_cluster::{Cluster, Producer, WriteError};
+use sizegate_cluster::{Producer, WriteError};
 use sizegate_policy::findings::{AclResource, Comparison};
 use sizegate_protocol::codec::Decoders;
 use sizegate_protocol::text::{paragraph, row, table_or_list};
@@ -121,7 +121,7 @@ pub(super) fn run(args: &RedriveArgs) -> ExitCode {
         slice::from_ref(&args.topic),
         &args.selection,
         async |comparison, source| {
-            check_access(args, comparison, source.cluster).await?;
+            check_access(args, comparison, source).await?;
             let mut found =
                 SideTopics::read_all(slice::from_ref(&args.topic), comparison, source).await?;
             let copies = found
@@ -155,32 +155,22 @@ pub(super) fn run(args: &RedriveArgs) -> ExitCode {
 async fn check_access(
     args: &RedriveArgs,
     comparison: &Comparison<'_>,
-    cluster: &Cluster,
+    source: &Source<'_>,
 ) -> Result<(), String> {
     let topic = &args.topic;
-    let grant = |operations: &[&str]| {
-        comparison
-            .commands()
-            .allow(operations, AclResource::Topic(topic))
-    };
     let is_unread = comparison
         .topic(topic)
         .is_none_or(|facts| facts.kept.cleanup.is_none());
     // A service that offers no settings to anyone leaves nothing unseen.
     if is_unread && !comparison.facts.unseen.is_empty() {
-        let grant = grant(&["DescribeConfigs", "Read"]);
+        let grant =
+            (source.commands).allow(&["DescribeConfigs", "Read"], AclResource::Topic(topic));
         return Err(format!(
             "the settings of topic {topic} cannot be read. Grant: {grant}"
         ));
     }
     if args.apply {
-        let denied = cluster.unwritable(slice::from_ref(topic)).await;
-        if !denied.map_err(|error| error.to_string())?.is_empty() {
-            return Err(format!(
-                "not authorized to write to topic {topic}. Grant: {}",
-                grant(&["Write"])
-            ));
-        }
+        source.require_write(topic).await?;
     }
     if comparison.config.origin.file.is_none() {
         eprintln!("sizegate: no configuration file was loaded, so no rules are applied");

@@ -7,7 +7,7 @@ use sizegate_cluster::Cluster;
 use sizegate_config::Config;
 use sizegate_policy::families::opening;
 use sizegate_policy::families::opening::TopicChange;
-use sizegate_policy::findings::{ClusterFacts, Commands, Setting};
+use sizegate_policy::findings::{ClusterFacts, Commands, Setting, UnreadFact};
 use sizegate_policy::lifetime::{
     RetentionChange, RetentionKey, RetentionOverrides, RetentionSettings,
 };
@@ -103,12 +103,14 @@ pub(super) fn run(args: &ExplainArgs) -> Result<ExitCode, Failure> {
             text: Some(text),
         };
     }
-    let mut gaps: Vec<&str> = facts
-        .unseen
-        .iter()
-        .map(|unseen| &*unseen.what)
-        .chain(facts.omitted.iter().map(String::as_str))
-        .chain(by_broker.as_ref().err().map(String::as_str))
+    let with_grant = |unseen: &UnreadFact| match &unseen.grant {
+        Some(grant) => format!("{}. Grant: {grant}", unseen.what),
+        None => unseen.what.clone(),
+    };
+    let unseen = Vec::from_iter(facts.unseen.iter().map(with_grant));
+    let mut gaps: Vec<&str> = (unseen.iter().chain(&facts.omitted))
+        .chain(by_broker.as_ref().err())
+        .map(String::as_str)
         .collect();
     if source::lacks_rules(config, &policy) {
         gaps.push(
@@ -183,6 +185,13 @@ fn ask_broker(
             .map_err(|error| error.to_string())
     });
     match answer.map_err(|error| unchecked(&error))? {
+        Err(failure) if failure.is_forbidden => {
+            let operation = if is_new { "Create" } else { "AlterConfigs" };
+            Err(unchecked(&format!(
+                "that needs the {operation} permission on topic {}",
+                args.topic
+            )))
+        }
         Err(failure) => Err(unchecked(&failure.why)),
         Ok(failure) => {
             Ok(failure.map(|failure| format!("the broker would answer {}", failure.why)))

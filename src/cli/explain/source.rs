@@ -15,7 +15,7 @@ use sizegate_policy::findings::{ClusterFacts, Commands, Comparison, TopicFacts};
 use sizegate_protocol::text::printable;
 
 use super::ExplainArgs;
-use crate::cli::{FAILED, FINDINGS, FINE, USAGE, with_cluster};
+use crate::cli::{FAILED, FINDINGS, FINE, USAGE, hidden, with_cluster};
 
 /// The timeout of a request to a proxy.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -151,6 +151,12 @@ pub(super) fn read(args: &ExplainArgs, topic: &str) -> Result<(Config, ClusterFa
             .list_topics()
             .await
             .map_err(|error| error.to_string())?;
+        // The survey tells whether one that is not listed is hidden.
+        topics.extend(
+            hidden::named_in_families(&config)
+                .into_iter()
+                .map(Arc::from),
+        );
         if !args.set.is_empty() {
             // With `--set`, the topic may not exist yet.
             topics.push(topic.into());
@@ -222,11 +228,11 @@ fn relatives(config: &Config, topics: &[Arc<str>], topic: &str) -> Vec<String> {
     names.extend(mains.map(|family| family.main.to_string()));
     let mut open: Vec<String> = names.iter().cloned().collect();
     while let Some(main) = open.pop() {
-        for member in families
-            .of_main(&main)
-            .iter()
-            .flat_map(|family| &family.members)
-        {
+        let Some(family) = families.of_main(&main) else {
+            continue;
+        };
+        names.extend(family.absent.iter().cloned());
+        for member in &family.members {
             if names.insert(member.topic.to_string()) {
                 open.push(member.topic.to_string());
             }

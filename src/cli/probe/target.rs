@@ -2,12 +2,14 @@
 
 use std::io::{self, IsTerminal as _};
 
-use sizegate_cluster::{Cluster, ReadError};
+use sizegate_cluster::{Cluster, Lookup, ReadError};
 use sizegate_policy::scratch_topic;
 use sizegate_protocol::text::counted;
+use sizegate_proxy::Shared;
 
 use super::ProbeArgs;
 use super::ladder::HEADER_NAME;
+use crate::cli::hidden;
 
 /// The topic that the probe records go to.
 pub(super) struct ProbeTopic {
@@ -31,6 +33,22 @@ pub(super) async fn prepare(proxy: &Cluster, args: &ProbeArgs) -> Result<ProbeTo
     })
 }
 
+/// Warns if the limits that a family gives to `model` cannot be tested, because it or a member is hidden.
+pub(super) async fn warn_of_hidden_family(shared: &Shared, model: &str) {
+    // The probe itself reports a proxy that does not answer.
+    let policy = shared.policy.load_full();
+    let notes = hidden::member_notes(model, &policy, &shared.cluster).await;
+    let mut notes = notes.unwrap_or_default();
+    if matches!(shared.cluster.find_topic(model).await, Lookup::Hidden) {
+        notes.push(format!(
+            "topic {model} is hidden, so its family is unknown; that needs the Describe permission"
+        ));
+    }
+    for note in notes {
+        eprintln!("sizegate: warning: {note}");
+    }
+}
+
 async fn create_scratch(proxy: &Cluster, model: Option<&str>) -> Result<String, String> {
     let unreached = |error| format!("request through the proxy failed: {error}");
     let (id, ..) = uuid::Uuid::new_v4().as_fields();
@@ -41,14 +59,19 @@ async fn create_scratch(proxy: &Cluster, model: Option<&str>) -> Result<String, 
         Some(model) => {
             let configs = proxy.configs_for_probe(model).await.map_err(unreached)?;
             configs.map_err(|error| {
-                format!("--like: cannot read the configuration of topic {model} ({error})")
+                format!(
+                    "--like: cannot read the configuration of topic {model} ({error}); that needs an existing topic and the \
+                     DescribeConfigs permission"
+                )
             })?
         }
     };
     let created = proxy.create_probe_topic_with(&name, &configs).await;
     created.map_err(unreached)?.map_err(|error| {
-        format!("cannot create the scratch topic {name} ({error}); specify an existing topic to write to: `sizegate probe \
-         TOPIC`")
+        format!(
+            "cannot create the scratch topic {name} ({error}), which needs the Create permission; alternatively, specify an \
+             existing topic to write to: `sizegate probe TOPIC`"
+        )
     })?;
     Ok(name)
 }

@@ -9,9 +9,12 @@ use sizegate_config::families::{Family, Member, TopicIndex};
 use sizegate_config::{MAIN, TopicPattern};
 
 use super::{
-    COMPRESSION_TYPE, ComparedValue, Comparison, Finding, FindingRule, Fix, Occurrence, Severity,
-    by_cause,
+    AclResource, COMPRESSION_TYPE, ComparedValue, Comparison, Finding, FindingRule, Fix,
+    Occurrence, Severity, by_cause,
 };
+
+/// The permissions that sizegate needs on a member.
+const MEMBER_OPERATIONS: [&str; 2] = ["Describe", "DescribeConfigs"];
 
 pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Occurrence>) {
     for family in comparison.policy.families().all() {
@@ -51,14 +54,28 @@ pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Occurrence>) {
             family
                 .absent
                 .iter()
-                .map(|absent| absent_member(family, absent)),
+                .map(|absent| absent_member(comparison, family, absent)),
         );
     }
 }
 
-fn absent_member(family: &Family, absent: &str) -> Occurrence {
-    let why = "The configuration lists a member of this topic's family that does not exist. If the member is created \
-               automatically, it gets the broker's default limit.";
+fn absent_member(comparison: &Comparison<'_>, family: &Family, absent: &str) -> Occurrence {
+    let (why, fix) = if comparison.is_hidden(absent) {
+        (
+            "A member of this topic's family is hidden from cluster.admin, so its existence and its limits are unknown.",
+            comparison.grant(&MEMBER_OPERATIONS, absent),
+        )
+    } else {
+        (
+            "The configuration lists a member of this topic's family that does not exist. If the member is created \
+             automatically, it gets the broker's default limit.",
+            Fix::naming(
+                "Create ",
+                &[absent],
+                " with the main topic's limits plus headroom, or correct the name",
+            ),
+        )
+    };
     Occurrence {
         severity: Severity::Warning,
         rule: FindingRule::FamilyMemberAbsent,
@@ -70,11 +87,7 @@ fn absent_member(family: &Family, absent: &str) -> Occurrence {
             "config",
         )],
         why: why.to_owned(),
-        fix: Fix::naming(
-            "Create ",
-            &[absent],
-            " with the main topic's limits plus headroom, or correct the name",
-        ),
+        fix,
         also: None,
     }
 }
@@ -85,14 +98,27 @@ pub(super) fn find_in_declarations(comparison: &Comparison<'_>, found: &mut Vec<
     let families = comparison.policy.families().all();
     let is_reported = |name: &String| families.iter().any(|family| family.absent.contains(name));
     let missing = missing_topics(comparison).into_iter();
-    found.extend(missing.filter(|name| !is_reported(name)).map(|name| Finding {
-        severity: Severity::Warning,
-        rule: FindingRule::FamilyMemberAbsent,
-        values: vec![ComparedValue::new("families.members", "topic", name.as_str(), "config")],
-        why: format!("The configuration lists {name} in a family, but no such topic exists, so nothing is aligned with it."),
-        fix: format!("Create {name}, or correct its name in families.members"),
-        topics: vec![name],
-        also: None,
+    found.extend(missing.filter(|name| !is_reported(name)).map(|name| {
+        let (why, fix) = if comparison.is_hidden(&name) {
+            (
+                "it is hidden from cluster.admin",
+                (comparison.commands()).allow(&MEMBER_OPERATIONS, AclResource::Topic(&name)),
+            )
+        } else {
+            (
+                "no such topic exists",
+                format!("Create {name}, or correct its name in families.members"),
+            )
+        };
+        Finding {
+            severity: Severity::Warning,
+            rule: FindingRule::FamilyMemberAbsent,
+            values: vec![ComparedValue::new("families.members", "topic", name.as_str(), "config")],
+            why: format!("The configuration lists {name} in a family, but {why}, so nothing is aligned with it."),
+            fix,
+            topics: vec![name],
+            also: None,
+        }
     }));
 }
 

@@ -2,6 +2,7 @@
 
 pub(crate) mod client_identity;
 pub(crate) mod client_rules;
+pub(crate) mod missing_permissions;
 pub(crate) mod permissions;
 pub(crate) mod secrets;
 pub(crate) mod slow_handshake;

@@ -109,15 +109,23 @@ fn missing_fallback(
         (RETENTION_MS, &retention_ms),
         (RetentionKey::SegmentMs.label(), &segment_ms),
     ];
+    let (state, fix) = if comparison.is_hidden(fallback) {
+        let operations = ["Describe", "DescribeConfigs", "Read", "Write"];
+        (
+            "is hidden from cluster.admin, and may not exist",
+            comparison.grant(&operations, fallback),
+        )
+    } else {
+        let create = |fallback: &str| comparison.commands().create_topic(fallback, &configs);
+        ("does not exist", Fix::command(fallback, create))
+    };
     Occurrence {
         severity: Severity::Error,
         rule: FindingRule::ClaimFallbackMissing,
         topics: topics.into_iter().map(str::to_owned).collect(),
         values: vec![ComparedValue::new("claim_check.fallback", "topic", claim.fallback.topic.as_str(), "config")],
-        why: "The topic's fallback topic does not exist or is not visible to cluster.admin. A record whose object is lost \
-              blocks its consumers."
-            .to_owned(),
-        fix: Fix::command(fallback, |fallback| comparison.commands().create_topic(fallback, &configs)),
+        why: format!("The topic's fallback topic {state}. A record whose object is lost blocks its consumers."),
+        fix,
         also: suggests_sharing.then(|| {
             "Kafka Streams adds internal topics as its topology changes. To cover them all with one fallback topic, set \
              claim_check: {fallback: {topic: claim.missing}} and create that topic"
