@@ -119,7 +119,11 @@ fn batch_remedy(violation: &Violation, facts: &BatchFacts, library: Option<Libra
     if matches!(cause, Cause::Batch(_) | Cause::Unknown)
         && let Some(rule) = raising_rule_for(violation, facts, library)
     {
-        return format!("{rule} {fewer} if it has no large records.");
+        let shrink = match cause {
+            Cause::Unknown => ", and shrink any record that is too large on its own",
+            _ => "",
+        };
+        return format!("{rule} {fewer} if it has no large records{shrink}.");
     }
     match cause {
         Cause::Batch(_) => format!("{fewer}{compress}, or {larger}."),

@@ -115,7 +115,7 @@ fn explain_recognises_a_client_by_its_id_and_says_when_it_assumes_java() {
     }
     let unknown = ask("checkout")["remedy"][0]["text"].to_string();
     assert!(
-        unknown.contains("if it uses the Java client") && unknown.contains("--client"),
+        unknown.contains("if it uses the Java client") && unknown.contains("name another client"),
         "{unknown}"
     );
 }
