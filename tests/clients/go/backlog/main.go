@@ -109,7 +109,8 @@ func withSarama(to target) send {
 }
 
 func withKafkaGo(to target) send {
-	transport := &kafka.Transport{TLS: to.tls}
+	// By default, every send fails if a busy machine takes five seconds for the login and the first metadata.
+	transport := &kafka.Transport{TLS: to.tls, DialTimeout: time.Minute, MetadataTTL: time.Minute}
 	if to.user != "" {
 		transport.SASL = kafkaplain.Mechanism{Username: to.user, Password: to.password}
 	}

@@ -1,12 +1,13 @@
 // Sends small records with a client's default settings and prints how many were delivered.
 //
-// client=franz|sarama bootstrap= topic= records= bytes= [large=INDEX large_bytes=]
+// client=franz|sarama|kafkago bootstrap= topic= records= bytes= [large=INDEX large_bytes=]
 //
 // Each value starts with its index in eight digits.
 package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log"
 	"math/rand"
@@ -15,6 +16,7 @@ import (
 	"strings"
 
 	"github.com/IBM/sarama"
+	"github.com/segmentio/kafka-go"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
@@ -53,6 +55,19 @@ func withSarama(bootstrap, topic string, values [][]byte) (failed int) {
 	return failed
 }
 
+func withKafkaGo(bootstrap, topic string, values [][]byte) (failed int) {
+	writer := &kafka.Writer{Addr: kafka.TCP(bootstrap), Topic: topic}
+	var messages []kafka.Message
+	for _, value := range values {
+		messages = append(messages, kafka.Message{Value: value})
+	}
+	// Without acknowledgements, only a failure to send is an error.
+	if err := errors.Join(writer.WriteMessages(context.Background(), messages...), writer.Close()); err != nil {
+		log.Fatal(err)
+	}
+	return 0
+}
+
 func main() {
 	options := map[string]string{}
 	for _, arg := range os.Args[1:] {
@@ -72,6 +87,6 @@ func main() {
 		random.Read(values[i])
 		copy(values[i], fmt.Sprintf("%08d", i))
 	}
-	send := map[string]func(string, string, [][]byte) int{"franz": withFranz, "sarama": withSarama}[options["client"]]
+	send := map[string]func(string, string, [][]byte) int{"franz": withFranz, "sarama": withSarama, "kafkago": withKafkaGo}[options["client"]]
 	fmt.Printf("{\"failed\": %d}\n", send(options["bootstrap"], options["topic"], values))
 }

@@ -43,6 +43,7 @@ fn program(client: &str) -> Program {
         "aiokafka" => Program::python("defaults.py").arg("client", "aiokafka"),
         "franz-go" => Program::go("defaults").arg("client", "franz"),
         "sarama" => Program::go("defaults").arg("client", "sarama"),
+        "kafka-go" => Program::go("defaults").arg("client", "kafkago"),
         "kafkajs" => Program::node("defaults.js"),
         _ => panic!("no program for {client}"),
     };
@@ -52,6 +53,8 @@ fn program(client: &str) -> Program {
 struct Outcome {
     /// The indexes of the records that the topic does not have.
     missing: Vec<usize>,
+    /// The number of records that the producer reported as failed.
+    failed: usize,
     diverted: usize,
     /// The offsets of the placeholders.
     placeholders: Vec<usize>,
@@ -75,14 +78,17 @@ fn send(sizegate: &Sizegate, program: Program, action: &str, large: &[usize]) ->
         .arg("large", large.join(","))
         .run();
     let failed = output.lines[0]["failed"].as_u64().unwrap() as usize;
-    let diverted = side.map_or(0, |side| kafka.latest_offset(&side.name, 0) as usize);
+    let diverted = || (side.as_ref()).map_or(0, |side| kafka.latest_offset(&side.name, 0) as usize);
+    let last = format!("{:08}", RECORDS - 1);
     // Reading through the proxy redeems the tickets.
     let stored = eventually(
         Duration::from_secs(60),
         "the acknowledged records are stored",
         || {
             let stored = values(&fetch_stored(&sizegate.bootstrap(), &topic, 0, 16 << 20));
-            (stored.len() + diverted + failed >= RECORDS).then_some(stored)
+            // A producer without acknowledgements does not count its lost records.
+            let has_last = (stored.last()).is_some_and(|value| value.starts_with(last.as_bytes()));
+            (has_last || stored.len() + diverted() + failed >= RECORDS).then_some(stored)
         },
     );
     let placeholders = (0..stored.len())
@@ -100,7 +106,8 @@ fn send(sizegate: &Sizegate, program: Program, action: &str, large: &[usize]) ->
         missing: (0..RECORDS)
             .filter(|index| stored.binary_search(index).is_err())
             .collect(),
-        diverted,
+        failed,
+        diverted: diverted(),
         placeholders,
         refusal: refusals
             .find(|refusal| refusal["topic"] == topic)
@@ -114,20 +121,25 @@ impl Outcome {
     fn assert_is(&self, cell: &str, large: usize, case: &str) {
         let Self {
             missing,
+            failed,
             diverted,
             placeholders,
             refusal,
         } = self;
+        let lacks_its_batch = || {
+            let first = large + 1 - refusal["record"].as_u64().unwrap() as usize;
+            let records = refusal["records"].as_u64().unwrap() as usize;
+            missing.iter().copied().eq(first..first + records)
+        };
         let is_true = match cell.trim_matches('*') {
             "Stored" => missing.is_empty(),
             "Diverted" | "Fails alone" => *missing == [large] && placeholders.is_empty(),
             "Replaced" => *missing == [large] && *placeholders == [large],
             // These records fit into one batch.
             "Its batch fails" | "Its batch and those waiting fail" => {
-                let first = large + 1 - refusal["record"].as_u64().unwrap() as usize;
-                let records = refusal["records"].as_u64().unwrap() as usize;
-                missing.iter().copied().eq(first..first + records)
+                lacks_its_batch() && *failed == missing.len()
             }
+            "Its batch is lost, without an error" => lacks_its_batch() && *failed == 0,
             "All later sends fail" => missing.iter().copied().eq(large..RECORDS),
             _ => panic!("unknown outcome {cell}"),
         };
@@ -151,7 +163,7 @@ fn the_manuals_table_holds_for_every_client_and_action() {
         .skip_while(|line| !line.starts_with(&heading))
         .skip(2);
     let rows: Vec<&str> = rows.take_while(|line| !line.is_empty()).collect();
-    assert_eq!(rows.len(), 8);
+    assert_eq!(rows.len(), 9);
     let store = Store::folder();
     let sizegate = proxy(&store);
     for row in rows {

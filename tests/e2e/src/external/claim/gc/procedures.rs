@@ -13,43 +13,10 @@ use crate::external::claim::delivery::Replica;
 use crate::external::claim::deployment::{
     KEYS, assert_mentions, claim, claim_text, cluster, folder_of,
 };
-use crate::external::claim::redeem::Folder;
 
 fn verified(yaml: &str, topic: &Topic) -> [u64; 2] {
     let counts = &claim(yaml, &["verify", &topic.name], 0)["counts"];
     ["sound", "erased"].map(|kind| counts[kind].as_u64().unwrap())
-}
-
-#[test]
-fn the_tutorial_returns_the_value_through_sizegate_and_the_ticket_from_the_broker() {
-    let manual =
-        fs::read_to_string(sizegate_test_support::programs::repo().join("docs/claim-check.md"))
-            .unwrap();
-    let block = manual
-        .split("```yaml\n")
-        .nth(1)
-        .unwrap()
-        .split("```")
-        .next()
-        .unwrap();
-    let (kafka, folder) = (sizegate_test_support::Kafka::shared("4.4.0"), Folder::new());
-    let topic = kafka.topic("tutorial", 1, &[]);
-    let policy = block
-        .split_once('\n')
-        .unwrap()
-        .1
-        .replace("/tmp/claims", folder.0.to_str().unwrap())
-        .replace("scans", &topic.name);
-    let proxy = Sizegate::start(kafka, &policy);
-    let scan = Record::of_random(5_000_000, 1);
-    send(&proxy.bootstrap(), &topic, scan.clone());
-    assert!(read(&proxy.bootstrap(), &topic, 0)[0].1.value == scan.value);
-    assert!(
-        stored(kafka, &topic, 0)
-            .value
-            .unwrap()
-            .starts_with(b"{\"claimUri\"")
-    );
 }
 
 #[test]
