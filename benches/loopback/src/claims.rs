@@ -299,8 +299,8 @@ impl Rig {
                 0 => measured(&peer, value_bytes * count, || {
                     self.offload_all(&peer, value_bytes, count)
                 }),
-                1 => self.plain(store, (Way::Put, How::Bare), value_bytes, count, round),
-                _ => self.plain(store, (Way::Put, How::Whole), value_bytes, count, round),
+                1 => self.plain(store, Way::Put, How::Bare, value_bytes, count, round),
+                _ => self.plain(store, Way::Put, How::Whole, value_bytes, count, round),
             };
             self.broker.clear();
             store.clear()?;
@@ -332,8 +332,8 @@ impl Rig {
                 }
                 Ok(turn)
             }
-            1 => self.plain(store, (Way::Get, How::Bare), value_bytes, count, round),
-            _ => self.plain(store, (Way::Get, How::Whole), value_bytes, count, round),
+            1 => self.plain(store, Way::Get, How::Bare, value_bytes, count, round),
+            _ => self.plain(store, Way::Get, How::Whole, value_bytes, count, round),
         });
         self.broker.clear();
         store.clear()?;
@@ -353,14 +353,7 @@ impl Rig {
     }
 
     /// A turn of the plain process.
-    fn plain(
-        &self,
-        store: &Store,
-        (way, how): (Way, How),
-        value_bytes: usize,
-        count: usize,
-        round: usize,
-    ) -> io::Result<Turn> {
+    fn plain(&self, store: &Store, way: Way, how: How, value_bytes: usize, count: usize, round: usize) -> io::Result<Turn> {
         let mut command = Command::new(std::env::current_exe()?);
         command
             .arg("plain")

@@ -145,7 +145,7 @@ impl Request {
 }
 
 /// What a figure is called.
-pub fn name(batch: &str, (request, rule): (Request, Rule)) -> String {
+pub fn name(batch: &str, request: Request, rule: Rule) -> String {
     format!("{batch} {}", request.label() + rule.label())
 }
 
@@ -176,20 +176,14 @@ pub fn check(medians: &Figures, baseline: &Figures) -> io::Result<()> {
 }
 
 /// Counts the instructions per request `runs` times. Returns the counts in ascending order.
-pub fn count(
-    programs: &Programs,
-    sink: &Sink,
-    batch_bytes: usize,
-    (request, rule): (Request, Rule),
-    runs: NonZeroUsize,
-) -> io::Result<Vec<u64>> {
+pub fn count(programs: &Programs, sink: &Sink, batch_bytes: usize, request: Request, rule: Rule, runs: NonZeroUsize) -> io::Result<Vec<u64>> {
     let ring = Arc::new(request.ring(batch_bytes));
     let share = if batch_bytes > LARGE_BYTES { 10 } else { 1 };
     let (few, more) = (FEW / share, MORE / share);
     let mut counts = Vec::new();
     for _ in 0..runs.get() {
-        let shorter = instructions(programs, sink, (&ring, rule), few)?;
-        let longer = instructions(programs, sink, (&ring, rule), few + more)?;
+        let shorter = instructions(programs, sink, &ring, rule, few)?;
+        let longer = instructions(programs, sink, &ring, rule, few + more)?;
         counts.push(longer.saturating_sub(shorter) / more);
     }
     counts.sort_unstable();
@@ -197,12 +191,7 @@ pub fn count(
 }
 
 /// Counts the instructions of a process that serves this many requests, one at a time.
-fn instructions(
-    programs: &Programs,
-    sink: &Sink,
-    (ring, rule): (&Arc<Ring>, Rule),
-    requests: u64,
-) -> io::Result<u64> {
+fn instructions(programs: &Programs, sink: &Sink, ring: &Arc<Ring>, rule: Rule, requests: u64) -> io::Result<u64> {
     // Callgrind writes one file per thread.
     let profiles = programs.directory.join("callgrind");
     if profiles.exists() {

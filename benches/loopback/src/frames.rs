@@ -241,16 +241,11 @@ pub fn all_topics() -> Vec<u8> {
 
 /// Produce with one batch for each of these partitions, acks −1.
 pub fn produce(correlation_id: i32, version: Version, batches: &[(i32, Vec<u8>)]) -> Vec<u8> {
-    produce_to((TOPIC, TOPIC_ID), correlation_id, version, batches)
+    produce_to(TOPIC, TOPIC_ID, correlation_id, version, batches)
 }
 
 /// The same for any topic.
-pub fn produce_to(
-    (topic, topic_id): (&str, Uuid),
-    correlation_id: i32,
-    version: Version,
-    batches: &[(i32, Vec<u8>)],
-) -> Vec<u8> {
+pub fn produce_to(topic: &str, topic_id: Uuid, correlation_id: i32, version: Version, batches: &[(i32, Vec<u8>)]) -> Vec<u8> {
     let mut body = header(0, version.number(), correlation_id);
     body.push(0); // transactional_id: null
     body.extend_from_slice(&(-1i16).to_be_bytes());
@@ -296,8 +291,7 @@ impl Large {
         record(&mut records, 0, &value);
         let batch = sealed(&records, 1, 0);
         let batch_bytes = batch.len();
-        let topic = (CLAIMS_TOPIC, CLAIMS_TOPIC_ID);
-        let frame = produce_to(topic, 0, Version::V13, &[(partition, batch)]);
+        let frame = produce_to(CLAIMS_TOPIC, CLAIMS_TOPIC_ID, 0, Version::V13, &[(partition, batch)]);
         // Behind the batch: tags of partition, topic and request.
         let batch_at = frame.len() - 3 - batch_bytes;
         // Behind the value: no headers.

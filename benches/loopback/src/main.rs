@@ -359,14 +359,14 @@ fn count(args: CountArgs) -> io::Result<()> {
         if !args.size.is_empty() && size.0 != args.size {
             continue;
         }
-        for case in CASES {
-            let name = count::name(size.0, case);
+        for (request, rule) in CASES {
+            let name = count::name(size.0, request, rule);
             let figure = baseline.as_ref().map(|figures| figures.get(&name).copied());
             let is_too_long = case.0 == Request::ProduceToMany && size.1 > 16 << 10;
             if figure == Some(None) || is_too_long {
                 continue;
             }
-            let counts = count::count(&programs, &sink, size.1, case, args.runs)?;
+            let counts = count::count(&programs, &sink, size.1, request, rule, args.runs)?;
             let median = counts[counts.len() / 2];
             let change = figure
                 .flatten()

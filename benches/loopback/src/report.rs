@@ -195,8 +195,8 @@ impl Report {
     ) -> Self {
         let mut cells = Vec::new();
         for case in cases {
-            for &load in case.group.loads() {
-                cells.extend(kinds.iter().map(|kind| cell(*kind, case, load, &samples)));
+            for &(connections, depth) in case.group.loads() {
+                cells.extend(kinds.iter().map(|kind| cell(*kind, case, connections, depth, &samples)));
             }
         }
         Self {
@@ -386,7 +386,7 @@ fn write_cpu(out: &mut String, cells: &[&Cell]) -> std::fmt::Result {
     Ok(())
 }
 
-fn cell(kind: Kind, case: &Case, (connections, depth): (usize, usize), all: &[Sample]) -> Cell {
+fn cell(kind: Kind, case: &Case, connections: usize, depth: usize, all: &[Sample]) -> Cell {
     let of = |kind: Kind| {
         let mut of: Vec<&Sample> = all
             .iter()

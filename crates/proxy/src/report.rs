@@ -36,20 +36,28 @@ pub(crate) struct Report {
     pub collateral: u64,
 }
 
+/// A batch as it arrived, for the reports about it.
+#[derive(Clone, Copy)]
+pub(crate) struct ReceivedBatch<'a> {
+    pub partition: i32,
+    pub bytes: &'a [u8],
+    pub client: &'a ClientInfo,
+}
+
 impl Shared {
     /// Builds the refusal for a measured batch.
     pub(crate) fn refusal(
         &self,
-        (topic, remedy): (&TopicHandle, Option<String>),
+        topic: &TopicHandle,
         facts: BatchFacts,
+        batch: ReceivedBatch<'_>,
         violation: Violation,
-        partition: i32,
         enforcement: Enforcement,
-        client: &ClientInfo,
+        remedy: Option<String>,
     ) -> Refusal {
         let place = TopicPartition {
             topic: Arc::clone(&topic.name),
-            partition,
+            partition: batch.partition,
         };
         let to_compress = self.remedy_for_uncompressed(&topic.name, &facts, &violation);
         Refusal::new(
@@ -62,7 +70,7 @@ impl Shared {
                 .as_deref()
                 .or(topic.policy.remedy.as_deref())
                 .or(to_compress.as_deref()),
-            (client.library(), client.framework()),
+            (batch.client.library(), batch.client.framework()),
         )
     }
 
@@ -153,12 +161,14 @@ impl Shared {
     pub(crate) fn report_invalid_ticket(
         &self,
         topic: &TopicHandle,
-        (partition, index): (i32, u32),
-        batch: &[u8],
+        batch: ReceivedBatch<'_>,
+        index: u32,
         text: &str,
-        client: &ClientInfo,
     ) {
-        let header = BatchHeader::read(batch).ok();
+        let ReceivedBatch {
+            partition, client, ..
+        } = batch;
+        let header = BatchHeader::read(batch.bytes).ok();
         self.publish(
             RefusalRecord {
                 id: self.next_refusal_id(),
@@ -268,7 +278,8 @@ impl Shared {
         topic: &TopicHandle,
         at: PartitionRequest,
         batch_bytes: u64,
-        (setting, setting_bytes): (FetchSetting, u64),
+        setting: FetchSetting,
+        setting_bytes: u64,
         client: &ClientInfo,
     ) {
         topic.metrics.fetch_oversized.inc();
@@ -291,7 +302,8 @@ impl Shared {
         &self,
         topic: &TopicHandle,
         at: PartitionRequest,
-        (batch_bytes, behind): (u64, Option<i64>),
+        batch_bytes: u64,
+        behind: Option<i64>,
         served: u64,
         client: &ClientInfo,
     ) {

@@ -156,9 +156,9 @@ impl TopicHandle {
 
     /// Returns what is needed to redeem the topic's tickets, unless they are never redeemed for this client.
     pub(crate) fn claim_topic(&self, shared: &Shared) -> Option<Arc<ClaimTopic>> {
-        let topic = (&self.name, self.known.as_deref());
         ClaimTopic::new(
-            topic,
+            &self.name,
+            self.known.as_deref(),
             &self.policy,
             self.redemption,
             shared.metrics.claims(),

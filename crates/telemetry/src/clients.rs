@@ -113,7 +113,10 @@ impl ConnectedClients {
     /// Returns all software seen since the start, ordered by open connections, most first.
     pub fn view(&self) -> Vec<ClientView> {
         let by_software = self.by_software.lock();
-        let mut views: Vec<_> = by_software.iter().map(view).collect();
+        let mut views: Vec<_> = by_software
+            .iter()
+            .map(|(label, software)| view(label, software))
+            .collect();
         views.sort_by(|a, b| {
             b.connections
                 .cmp(&a.connections)
@@ -123,7 +126,7 @@ impl ConnectedClients {
     }
 }
 
-fn view((label, software): (&String, &Software)) -> ClientView {
+fn view(label: &str, software: &Software) -> ClientView {
     let (name, version) = label.split_once('/').unwrap_or((label, ""));
     ClientView {
         software: name.into(),

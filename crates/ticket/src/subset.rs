@@ -102,7 +102,7 @@ impl<'a> Subset<'a> {
             self.batch.records(),
             parts.key_field.start..parts.value_field.end,
         )?;
-        self.push_fields(parts, key_and_value, (removed, removed_count), headers)
+        self.push_fields(parts, key_and_value, removed, removed_count, headers)
     }
 
     /// Appends a record like [`Subset::push`], with another value.
@@ -123,7 +123,7 @@ impl<'a> Subset<'a> {
         }
         put_varint(&mut fields, int32(replacement.value.len())?);
         fields.extend_from_slice(replacement.value);
-        let removed = if replacement.keeps_headers {
+        let (removed, removed_count) = if replacement.keeps_headers {
             (&[][..], 0)
         } else {
             (
@@ -131,14 +131,15 @@ impl<'a> Subset<'a> {
                 parts.headers_count as usize,
             )
         };
-        self.push_fields(parts, fields.into(), removed, headers)
+        self.push_fields(parts, fields.into(), removed, removed_count, headers)
     }
 
     fn push_fields(
         &mut self,
         parts: &RecordParts,
         key_and_value: Bytes,
-        (removed, removed_count): (&[Range<usize>], usize),
+        removed: &[Range<usize>],
+        removed_count: usize,
         headers: &[(&str, &str)],
     ) -> Result<(), RewriteError> {
         let records = self.batch.records();

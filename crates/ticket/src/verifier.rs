@@ -278,8 +278,9 @@ mod tests {
     fn verify(
         keys: Arc<Keys>,
         topic: &str,
-        (ticket, signature): (Ticket, String),
+        signed: (Ticket, String),
     ) -> Result<Location, Box<Rejection>> {
+        let (ticket, signature) = signed;
         let addresses = [
             (StoreKind::Age, STORE),
             (StoreKind::Reference, REFERENCE_STORE),

@@ -56,7 +56,7 @@ pub struct EraseArgs {
 pub(super) fn run(args: &EraseArgs) -> ExitCode {
     with_context(&args.common, async |context, cluster, commands| {
         let record = &args.record;
-        let found = find((record, GONE_ADVICE), context, cluster, commands).await?;
+        let found = find(record, GONE_ADVICE, context, cluster, commands).await?;
         let verified = match found.ticket {
             Some(Ok(verified)) => verified,
             Some(Err(rejection)) => {
@@ -72,8 +72,15 @@ pub(super) fn run(args: &EraseArgs) -> ExitCode {
         };
         let failed = store_error(verified.location.store);
         let before = object_state(context, &verified).await.map_err(&failed)?;
-        let own = (cluster, found.cluster_id.as_str());
-        let copies = Copies::find(record, &verified, context, own, commands).await;
+        let copies = Copies::find(
+            record,
+            &verified,
+            context,
+            cluster,
+            found.cluster_id.as_str(),
+            commands,
+        )
+        .await;
         let mut report = ErasureReport {
             args,
             context,

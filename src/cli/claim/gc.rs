@@ -136,8 +136,15 @@ pub(super) fn run(args: &GcArgs) -> ExitCode {
         } else {
             context.claim.mirrors.as_slice()
         };
-        let scope = (selection, mirrors);
-        let read = References::read(scope, context, cluster, commands, &mut progress).await?;
+        let read = References::read(
+            selection,
+            mirrors,
+            context,
+            cluster,
+            commands,
+            &mut progress,
+        )
+        .await?;
         let known = read.known.iter().map(|topic| &**topic);
         let mut plan = GcPlan {
             args,

@@ -79,8 +79,15 @@ pub(super) fn run(args: &OrphansArgs) -> ExitCode {
             also: &args.also,
             extent: Extent::Stored,
         };
-        let scope = (selection, context.claim.mirrors.as_slice());
-        let read = References::read(scope, context, cluster, commands, &mut progress).await?;
+        let read = References::read(
+            selection,
+            context.claim.mirrors.as_slice(),
+            context,
+            cluster,
+            commands,
+            &mut progress,
+        )
+        .await?;
         let known = read.known.iter().map(|topic| &**topic);
         let requested = args.topics.iter().map(String::as_str);
         let mut counted = OrphanCounter {
@@ -167,8 +174,8 @@ fn outcome(
         "OLDEST",
     ])];
     let mut examples = String::new();
-    for (place, counts) in counts {
-        let topic = &row_name(place);
+    for ((topic, store), counts) in counts {
+        let topic = &row_name(topic, *store);
         rows.push(row([
             topic,
             &grouped(counts.objects),

@@ -50,7 +50,8 @@ pub(super) struct References {
 impl References {
     /// Reads the tickets of every topic that may hold some, in this cluster and in `mirrors`.
     pub(super) async fn read(
-        (selection, mirrors): (Selection<'_>, &[Mirror]),
+        selection: Selection<'_>,
+        mirrors: &[Mirror],
         context: &ClaimContext<'_>,
         cluster: &Cluster,
         commands: &Commands,
@@ -122,7 +123,7 @@ impl References {
         let root = Finder::new(&self.namespace.root()).into_owned();
         let (mut has_references, mut largest_value_bytes) = (false, 0);
         let mut unknown_store = None;
-        let scanned = scan_topic((view.cluster, id), topic, progress, |record| {
+        let scanned = scan_topic(view.cluster, id, topic, progress, |record| {
             let has_keys = self.tickets.add(record, &root);
             has_references |= has_keys;
             largest_value_bytes = largest_value_bytes.max(record.value.len() as u64);
@@ -180,7 +181,7 @@ impl References {
         let root = Finder::new(&self.namespace.root()).into_owned();
         let topics = self.mirror_topics.entry(mirror.id.clone()).or_default();
         for topic in mirror.all_topics()? {
-            let scanned = scan_topic((&mirror.cluster, &mirror.id), topic, progress, |record| {
+            let scanned = scan_topic(&mirror.cluster, &mirror.id, topic, progress, |record| {
                 self.tickets.add(record, &root);
             });
             match scanned.await {
@@ -315,9 +316,9 @@ impl TopicNames {
 }
 
 /// Returns the name of a table row, which counts one topic's objects in one store.
-pub(super) fn row_name((topic, store): &(String, StoreKind)) -> String {
+pub(super) fn row_name(topic: &str, store: StoreKind) -> String {
     match store {
-        StoreKind::Age => topic.clone(),
+        StoreKind::Age => topic.to_owned(),
         StoreKind::Reference => format!("{topic} (reference store)"),
     }
 }

@@ -1,5 +1,6 @@
 //! Samples the oldest and newest tickets of topics, within fixed limits of time and bytes.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
@@ -106,10 +107,10 @@ impl Sampler<'_> {
                 continue;
             }
             let [_, widest] = WINDOWS;
-            let head = (start, end.min(start.saturating_add(widest)));
+            let head = start..end.min(start.saturating_add(widest));
             found.extend(self.search(&mut reader, partition, head, true).await?);
             for window in WINDOWS {
-                let tail = (start.max(end.saturating_sub(window)), end);
+                let tail = start.max(end.saturating_sub(window))..end;
                 if let Some(newest) = self.search(&mut reader, partition, tail, false).await? {
                     found.push(newest);
                     break;
@@ -128,10 +129,10 @@ impl Sampler<'_> {
         &self,
         reader: &mut TopicReader,
         partition: i32,
-        (from, end): (i64, i64),
+        offsets: Range<i64>,
         wants_first: bool,
     ) -> Result<Option<Sample>, ReadError> {
-        let mut scan = reader.scan_range(partition, from..end, MAX_BATCH_BYTES.into());
+        let mut scan = reader.scan_range(partition, offsets.clone(), MAX_BATCH_BYTES.into());
         let (mut last, mut bytes) = (None, 0_usize);
         while bytes < MAX_WINDOW_BYTES
             && let Some(scanned) = scan.next().await?
@@ -142,7 +143,7 @@ impl Sampler<'_> {
                 .parts()
                 .filter_map(|(_, parts)| self.ticket(&batch, &parts, partition));
             // A batch may start before the log does.
-            for sample in samples.filter(|sample| sample.seen.offset >= from) {
+            for sample in samples.filter(|sample| sample.seen.offset >= offsets.start) {
                 if wants_first {
                     return Ok(Some(sample));
                 }

@@ -107,7 +107,7 @@ pub(super) struct StoredRecord {
 
 pub(super) fn inspect(args: &InspectArgs) -> ExitCode {
     with_context(&args.common, async |context, cluster, commands| {
-        let found = find((&args.record, ""), context, cluster, commands).await?;
+        let found = find(&args.record, "", context, cluster, commands).await?;
         let object = match &found.ticket {
             Some(Ok(verified)) => match context.locate(verified).await {
                 Err(failure) if failure.class != FailureClass::Missing => {
@@ -127,7 +127,7 @@ pub(super) fn redeem(args: &RedeemArgs) -> ExitCode {
         output: Format::Table,
     };
     with_context(&common, async |context, cluster, commands| {
-        let found = find((&args.record, ""), context, cluster, commands).await?;
+        let found = find(&args.record, "", context, cluster, commands).await?;
         let no_value = |why: String| CommandOutput {
             text: String::new(),
             json: json!({"error": why}),
@@ -190,7 +190,8 @@ fn write(out: Option<&Path>, value: &Bytes) -> Result<(), String> {
 
 /// Reads a record and verifies its ticket. `advice` is appended to the error if Kafka has no such record.
 pub(super) async fn find(
-    (wanted, advice): (&Record, &str),
+    wanted: &Record,
+    advice: &str,
     context: &ClaimContext<'_>,
     cluster: &Cluster,
     commands: &Commands,

@@ -42,7 +42,8 @@ impl ScannedRecord<'_> {
 /// Reads every record that the partitions' leaders have when the scan starts. That includes aborted transactions, and
 /// the overwritten records that the log cleaner has not removed yet. Returns the number of unreadable batches.
 pub(super) async fn scan_topic(
-    (cluster, cluster_id): (&Cluster, &str),
+    cluster: &Cluster,
+    cluster_id: &str,
     topic: &str,
     progress: &mut ProgressLine,
     mut visit: impl FnMut(&ScannedRecord<'_>),

@@ -93,7 +93,7 @@ pub(super) fn run(args: &ExplainArgs) -> Result<ExitCode, Failure> {
         .collect();
     let policy = compile(config, facts, &change).map_err(|error| Failure::Other(FAILED, error))?;
     let mut outcome = judge(&policy, facts, &change, &retention_ops);
-    let by_broker = match ops.iter().find_map(invalid_value) {
+    let by_broker = match ops.iter().find_map(|(key, op)| invalid_value(key, op)) {
         None if outcome.verdict != Outcome::Refused => ask_broker(args, config, &ops, is_new),
         known => Ok(known),
     };
@@ -200,12 +200,12 @@ fn ask_broker(
 }
 
 /// Returns the reason why the broker would refuse the value of a size or retention config (`LogConfig`).
-fn invalid_value((key, op): &(String, ConfigOp)) -> Option<String> {
+fn invalid_value(key: &str, op: &ConfigOp) -> Option<String> {
     let ConfigOp::Set(value) = op else {
         return None;
     };
     let int = i64::from(i32::MAX);
-    let range = match &**key {
+    let range = match key {
         "max.message.bytes" => 0..=int,
         "max.decompressed.message.bytes" | "segment.bytes" => 1..=int,
         "retention.ms" => -1..=i64::MAX,

@@ -31,8 +31,9 @@ fn refuse(
     sizegate: &Sizegate,
     broker: &Broker,
     client_id: &str,
-    (name, version): (&str, &str),
+    software: (&str, &str),
 ) -> Option<String> {
+    let (name, version) = software;
     let mut connection = Connection::open(sizegate.bootstrap());
     connection.client_id = Some(client_id.to_owned());
     connection.api_versions(name, version);

@@ -112,7 +112,8 @@ pub fn set(connection: &mut Connection, topic: &str, ops: Ops<'_>) -> Told {
     change(connection, 1, &[(2, topic, ops)], false).remove(0)
 }
 
-pub fn is_refused((code, text): &Told, parts: &[&str]) {
+pub fn is_refused(told: &Told, parts: &[&str]) {
+    let (code, text) = told;
     assert_eq!(*code, 44, "{text}");
     for part in parts {
         assert!(text.contains(part), "{part}: {text}");

@@ -14,10 +14,8 @@ use crate::external::control_plane::{PATIENCE, Running};
 
 const ATTEMPTS: usize = 8;
 
-pub fn sasl<'a>(
-    mechanism: &'a str,
-    (username, password): (&'a str, &'a str),
-) -> Vec<(&'a str, &'a str)> {
+pub fn sasl<'a>(mechanism: &'a str, login: (&'a str, &'a str)) -> Vec<(&'a str, &'a str)> {
+    let (username, password) = login;
     vec![
         ("CLUSTER__ADMIN__SASL__MECHANISM", mechanism),
         ("CLUSTER__ADMIN__SASL__USERNAME", username),

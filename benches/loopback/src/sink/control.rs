@@ -143,7 +143,7 @@ pub fn metadata(request: MetadataRequest, version: i16, port: u16) -> MetadataRe
 
 fn topic_by_name(name: TopicName) -> MetadataResponseTopic {
     match TOPICS.into_iter().find(|ours| ours.0 == name.as_str()) {
-        Some(ours) => our_topic(ours),
+        Some((name, id)) => our_topic(name, id),
         None => MetadataResponseTopic::default()
             .with_name(Some(name))
             .with_error_code(UNKNOWN_TOPIC_OR_PARTITION),
@@ -152,7 +152,7 @@ fn topic_by_name(name: TopicName) -> MetadataResponseTopic {
 
 fn topic_by_id(id: Uuid) -> MetadataResponseTopic {
     match TOPICS.into_iter().find(|ours| ours.1 == id) {
-        Some(ours) => our_topic(ours),
+        Some((name, id)) => our_topic(name, id),
         None => MetadataResponseTopic::default()
             .with_name(None)
             .with_topic_id(id)
@@ -160,7 +160,7 @@ fn topic_by_id(id: Uuid) -> MetadataResponseTopic {
     }
 }
 
-fn our_topic((name, id): (&'static str, Uuid)) -> MetadataResponseTopic {
+fn our_topic(name: &'static str, id: Uuid) -> MetadataResponseTopic {
     let partitions = (0..PARTITIONS).map(|index| {
         MetadataResponsePartition::default()
             .with_partition_index(index)

@@ -129,8 +129,14 @@ impl Pipe {
     ) -> Poll<io::Result<usize>> {
         loop {
             ready!(from.poll_read_ready(cx))?;
-            let ends = (from, &self.ends.writer);
-            let filled = move_bytes(from, Interest::READABLE, ends, max_bytes, FLAGS);
+            let filled = move_bytes(
+                from,
+                Interest::READABLE,
+                from,
+                &self.ends.writer,
+                max_bytes,
+                FLAGS,
+            );
             if let Some(filled) = filled? {
                 self.bytes.increase_by(filled);
                 return Poll::Ready(Ok(filled));
@@ -153,8 +159,14 @@ impl Pipe {
             } else {
                 FLAGS
             };
-            let ends = (&self.ends.reader, to);
-            let drained = move_bytes(to, Interest::WRITABLE, ends, self.bytes, flags);
+            let drained = move_bytes(
+                to,
+                Interest::WRITABLE,
+                &self.ends.reader,
+                to,
+                self.bytes,
+                flags,
+            );
             if let Some(drained) = drained? {
                 self.bytes.decrease_by(drained);
                 return Poll::Ready(Ok(drained));
@@ -183,7 +195,8 @@ pub(crate) fn poll_send_more(
 fn move_bytes(
     socket: &TcpStream,
     interest: Interest,
-    (from, to): (impl AsFd, impl AsFd),
+    from: impl AsFd,
+    to: impl AsFd,
     max_bytes: usize,
     flags: SpliceFlags,
 ) -> io::Result<Option<usize>> {

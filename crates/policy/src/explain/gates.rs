@@ -163,7 +163,7 @@ fn violations(
 fn alone(case: &Case<'_>, record: &EstimatedRecord) -> Option<Violation> {
     let size = |_, _| Size::Exact(record.alone_at(Gate::Batch));
     case.policy
-        .judge_sized_record((0, &record.sizes()), size, &record.facts(), case.tightest)
+        .judge_sized_record(0, &record.sizes(), size, &record.facts(), case.tightest)
 }
 
 /// Returns the rows of a batch for which the offload threshold is not a limit.

@@ -125,13 +125,13 @@ pub(super) fn cures(original: &Case<'_>, changed: &Case<'_>) -> Vec<Cure> {
         let widened = gaps_in(changed)
             .into_iter()
             .filter(|gap| gap.is_open() && has_grown(gap));
-        cures.extend(widened.filter_map(|gap| close(changed, (main, member), &gap)));
+        cures.extend(widened.filter_map(|gap| close(changed, main, member, &gap)));
     }
     cures
 }
 
 /// Returns the cure for one gap.
-fn close(case: &Case<'_>, (main, member): (&str, &str), gap: &Gap) -> Option<Cure> {
+fn close(case: &Case<'_>, main: &str, member: &str, gap: &Gap) -> Option<Cure> {
     let needed_bytes = gap.member_bytes.saturating_add(gap.missing_bytes?);
     if gap.holder == LimitOwner::Writer {
         return Some(Cure::Raise(Target::Writer(main.to_owned()), needed_bytes));

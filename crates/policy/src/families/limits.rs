@@ -143,7 +143,8 @@ impl Policy {
                     let rule = limit.name.clone().unwrap_or_else(|| LIMITS.into());
                     lower(
                         &mut limits,
-                        (limit.gate, limit.value),
+                        limit.gate,
+                        limit.value,
                         member,
                         MemberLimit::Rule(rule),
                         headroom_bytes,
@@ -152,10 +153,10 @@ impl Policy {
             }
             // The member's producer enforces its own limit, regardless of what the topic accepts.
             if let Some(bytes) = family.writer_max_bytes {
-                let limit = (Gate::Estimate, bytes);
                 lower(
                     &mut limits,
-                    limit,
+                    Gate::Estimate,
+                    bytes,
                     member,
                     MemberLimit::Writer,
                     headroom_bytes,
@@ -217,7 +218,8 @@ impl Policy {
 /// Lowers the limit at a gate to a member's own limit minus headroom.
 fn lower(
     limits: &mut Vec<Limit>,
-    (gate, bytes): (Gate, u64),
+    gate: Gate,
+    bytes: u64,
     member: &Member,
     origin: MemberLimit,
     headroom: u64,

@@ -143,13 +143,15 @@ impl TopicPolicy {
         learned: Option<LearnedBatchLimit>,
     ) -> Option<Violation> {
         let size = |codec, limit_bytes| size_alone(record, codec, limit_bytes);
-        self.judge_sized_record(sizes, size, batch, learned)
+        let (index, sizes) = sizes;
+        self.judge_sized_record(index, sizes, size, batch, learned)
     }
 
     /// Like [`TopicPolicy::judge_record`], with a function that returns the record's wire size in a batch of its own.
     pub(crate) fn judge_sized_record(
         &self,
-        (index, sizes): (u32, &RecordSizes),
+        index: u32,
+        sizes: &RecordSizes,
         size_alone: impl FnOnce(Codec, u64) -> Size,
         batch: &BatchFacts,
         learned: Option<LearnedBatchLimit>,

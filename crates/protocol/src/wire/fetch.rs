@@ -198,7 +198,8 @@ impl BatchScanner {
             rest = after;
             self.head_bytes = self.head_bytes.saturating_add(wanted);
             if self.head_bytes == UP_TO_MAGIC_BYTES {
-                self.begin(partition_key, visitor);
+                let (topic, partition) = partition_key;
+                self.begin(topic, partition, visitor);
             }
         }
     }
@@ -231,11 +232,7 @@ impl BatchScanner {
         }
     }
 
-    fn begin<S: ResponseVisitor>(
-        &mut self,
-        (topic, partition): (TopicKey<'_>, i32),
-        visitor: &mut S,
-    ) {
+    fn begin<S: ResponseVisitor>(&mut self, topic: TopicKey<'_>, partition: i32, visitor: &mut S) {
         self.head_bytes = 0;
         let [o, p, q, r, s, t, u, v, a, b, c, d, _, _, _, _, magic] = self.head;
         let length = i32::from_be_bytes([a, b, c, d]);

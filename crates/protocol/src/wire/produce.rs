@@ -190,9 +190,9 @@ impl ProduceLayout {
             let records = r
                 .bytes(flexible, "records")?
                 .map(|records| last_read(r, records.len()));
-            self.end_partition(r, flexible, (index, entry_at, records))?;
+            self.end_partition(r, flexible, index, entry_at, records)?;
         }
-        self.end_topic(r, flexible, (key, first))
+        self.end_topic(r, flexible, key, first)
     }
 
     /// Reads the fields after a partition's records and adds the partition.
@@ -200,7 +200,9 @@ impl ProduceLayout {
         &mut self,
         r: &mut Reader<'_>,
         flexible: bool,
-        (index, entry_at, records): (i32, usize, Option<Range<usize>>),
+        index: i32,
+        entry_at: usize,
+        records: Option<Range<usize>>,
     ) -> Result<(), Malformed> {
         if flexible {
             self.skip_tags(r, "partition_tags")?;
@@ -218,7 +220,8 @@ impl ProduceLayout {
         &mut self,
         r: &mut Reader<'_>,
         flexible: bool,
-        (key, first): (Range<usize>, usize),
+        key: Range<usize>,
+        first: usize,
     ) -> Result<(), Malformed> {
         let tags_at = r.position();
         if flexible {

@@ -242,7 +242,8 @@ fn a_broker_list_that_exceeds_its_frame_is_malformed() {
 /// A response with the broker's address becomes the same with the proxy's; `written` takes node 3's host and port.
 #[track_caller]
 fn assert_rewritten<R: Encodable + HeaderVersion>(
-    (api_key, version): (i16, i16),
+    api_key: i16,
+    version: i16,
     written: impl Fn(StrBytes, i32) -> R,
 ) {
     assert!(addresses::is_rewritten_whole(api_key));
@@ -255,7 +256,7 @@ fn assert_rewritten<R: Encodable + HeaderVersion>(
 #[test]
 fn a_coordinator_gets_the_proxys_address_in_every_version() {
     for version in 0..=6 {
-        assert_rewritten((api::FIND_COORDINATOR, version), |host, port| {
+        assert_rewritten(api::FIND_COORDINATOR, version, |host, port| {
             let found = m::FindCoordinatorResponse::default();
             if version < 4 {
                 return found
@@ -275,7 +276,7 @@ fn a_coordinator_gets_the_proxys_address_in_every_version() {
 #[test]
 fn a_share_consumers_new_leader_gets_the_proxys_address() {
     use m::share_acknowledge_response::{NodeEndpoint, ShareAcknowledgeTopicResponse};
-    assert_rewritten((api::SHARE_ACKNOWLEDGE, 1), |host, port| {
+    assert_rewritten(api::SHARE_ACKNOWLEDGE, 1, |host, port| {
         let topic =
             ShareAcknowledgeTopicResponse::default().with_partitions(vec![Default::default(); 2]);
         let leader = NodeEndpoint::default()

@@ -274,10 +274,15 @@ impl FallbackWriter {
         let on_error = |error| {
             task.progress.send_replace(WriteState::Retrying(error));
         };
-        let counted = (&*write.wanted.counts, failure.label());
         if !self.was_written(&write).await
             && !self
-                .retry(&write.record, counted, on_error, || task.is_abandoned())
+                .retry(
+                    &write.record,
+                    &*write.wanted.counts,
+                    failure.label(),
+                    on_error,
+                    || task.is_abandoned(),
+                )
                 .await
         {
             self.state.lock().records.remove(id);
@@ -340,7 +345,8 @@ impl FallbackWriter {
     async fn retry(
         &self,
         record: &NewRecord,
-        (counts, class): (&ClaimCounts, &'static str),
+        counts: &ClaimCounts,
+        class: &'static str,
         on_error: impl Fn(String),
         is_abandoned: impl Fn() -> bool,
     ) -> bool {

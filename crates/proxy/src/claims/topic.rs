@@ -70,7 +70,8 @@ impl ClaimTopic {
     /// Creates the topic's claim-check state. Returns `None` if its tickets are never redeemed for the client that
     /// `policy` applies to.
     pub(crate) fn new(
-        (name, known): (&Arc<str>, Option<&sizegate_cluster::Topic>),
+        name: &Arc<str>,
+        known: Option<&sizegate_cluster::Topic>,
         policy: &TopicPolicy,
         redemption: Redemption,
         metrics: &Arc<ClaimMetrics>,

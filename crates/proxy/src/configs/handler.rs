@@ -112,7 +112,7 @@ impl ConfigsHandler {
                     let created = facts.map_or_else(Vec::new, |facts| {
                         facts.new_family_topics(&layout, &decision.kept, frame)
                     });
-                    apply(&request, &layout, decision, (created, guard), ctx, out);
+                    apply(&request, &layout, decision, created, guard, ctx, out);
                 }
                 out.hold(request.lease);
                 Flow::Continue
@@ -153,7 +153,8 @@ fn apply(
     Request { head, frame, .. }: &Request,
     layout: &ConfigRequestLayout,
     Decision { kept, refused }: Decision,
-    (created, guard): (Vec<Arc<str>>, Option<FamilyGuard>),
+    created: Vec<Arc<str>>,
+    guard: Option<FamilyGuard>,
     ctx: &Context,
     out: &mut impl Outbox<ForwardedConfigs>,
 ) {

@@ -37,7 +37,7 @@ impl Peers {
         responses: &Responses,
     ) {
         if self.sockets.is_none() && (!link.to_client.is_empty() || is_filling(link, responses)) {
-            self.charge_sockets(link, (requests, responses), None);
+            self.charge_sockets(link, requests, responses, None);
         }
     }
 
@@ -52,7 +52,8 @@ impl Peers {
         &mut self,
         blocked: &mut Blocked,
         link: &mut Link,
-        (requests, responses): (&Requests, &Responses),
+        requests: &Requests,
+        responses: &Responses,
         is_blocked: bool,
     ) {
         let (now, to_client, out) = (Instant::now(), &link.to_client, &link.out);
@@ -86,14 +87,15 @@ impl Peers {
             || blocked.is_queue_contended
             || holds_contended_output(link);
         let blocker = (client.map(Blocker::Client)).or(broker.map(Blocker::Broker));
-        self.charge_sockets(link, (requests, responses), blocker);
+        self.charge_sockets(link, requests, responses, blocker);
     }
 
     /// Measures the sockets. `stalled` is the peer that has made no progress since the last check.
     fn charge_sockets(
         &mut self,
         link: &mut Link,
-        (requests, responses): (&Requests, &Responses),
+        requests: &Requests,
+        responses: &Responses,
         stalled: Option<Blocker>,
     ) {
         let shared = &link.ctx.shared;

@@ -41,8 +41,13 @@ thread_local! {
     static MAX_IDLE_BYTES: Cell<usize> = const { Cell::new(MAX_IDLE_READ_BYTES) };
 }
 
-/// A buffer, and the size of its allocation. Its capacity does not include the slices that were split off.
-pub(super) type Borrowed = (BytesMut, usize);
+/// A read buffer.
+#[derive(Default)]
+pub(super) struct Borrowed {
+    pub buffer: BytesMut,
+    /// The size of the allocation. The buffer's capacity does not include the slices that were split off.
+    pub allocated_bytes: usize,
+}
 
 /// Limits the idle buffers of the current thread.
 pub(crate) fn limit_idle_read_bytes(bytes: usize) {
@@ -64,27 +69,32 @@ pub(super) fn borrow(frame_bytes: usize) -> Borrowed {
     // A buffer that is much larger would cost more than its borrower is charged.
     let sizes = bytes..=bytes.saturating_add(bytes / 2);
     let padded_bytes = bytes.saturating_add(PADDING_BYTES);
-    let (mut buffer, size) = BUFFERS.with_borrow_mut(|pool| {
-        let free = (pool.iter_mut())
-            .rposition(|(buffer, size)| sizes.contains(size) && buffer.try_reclaim(padded_bytes));
-        free.map_or_else(
-            || (BytesMut::with_capacity(padded_bytes), bytes),
-            |index| pool.remove(index),
-        )
+    let mut borrowed = BUFFERS.with_borrow_mut(|pool| {
+        let free = pool.iter_mut().rposition(|idle| {
+            sizes.contains(&idle.allocated_bytes) && idle.buffer.try_reclaim(padded_bytes)
+        });
+        let new = || Borrowed {
+            buffer: BytesMut::with_capacity(padded_bytes),
+            allocated_bytes: bytes,
+        };
+        free.map_or_else(new, |index| pool.remove(index))
     });
-    buffer.put_slice(&[0; PADDING_BYTES]);
-    buffer.advance(PADDING_BYTES);
-    (buffer, size)
+    borrowed.buffer.put_slice(&[0; PADDING_BYTES]);
+    borrowed.buffer.advance(PADDING_BYTES);
+    borrowed
 }
 
 /// Returns a new buffer with exactly this capacity.
 pub(super) fn allocate(bytes: usize) -> Borrowed {
-    (BytesMut::with_capacity(bytes), bytes)
+    Borrowed {
+        buffer: BytesMut::with_capacity(bytes),
+        allocated_bytes: bytes,
+    }
 }
 
 /// Returns an empty buffer to the pool, in place of the oldest ones. Slices of it may still be in use.
-pub(super) fn give_back((buffer, size): Borrowed) {
-    let max_bytes = MAX_IDLE_BYTES.get();
+pub(super) fn give_back(borrowed: Borrowed) {
+    let (size, max_bytes) = (borrowed.allocated_bytes, MAX_IDLE_BYTES.get());
     if size < READ_BUFFER_BYTES
         || size > max_bytes.min(MAX_POOLED_BYTES.saturating_add(SLACK_BYTES))
     {
@@ -94,7 +104,7 @@ pub(super) fn give_back((buffer, size): Borrowed) {
         if pool.len() == POOL_SIZE {
             pool.remove(0);
         }
-        pool.push((buffer, size));
+        pool.push(borrowed);
         free_excess(pool, max_bytes);
     });
 }
@@ -109,16 +119,16 @@ pub(super) fn trim_idle_read_buffers() {
 #[inline]
 fn free_excess(pool: &mut Vec<Borrowed>, max_bytes: usize) {
     // No single buffer above the limit enters the pool.
-    if pool.len() <= 1 || pool.iter().map(|(_, size)| size).sum::<usize>() <= max_bytes {
+    if pool.len() <= 1 || pool.iter().map(|idle| idle.allocated_bytes).sum::<usize>() <= max_bytes {
         return;
     }
     let mut idle_bytes = 0usize;
     pool.reverse();
-    pool.retain_mut(|(buffer, size)| {
-        if !buffer.try_reclaim(*size) {
+    pool.retain_mut(|idle| {
+        if !idle.buffer.try_reclaim(idle.allocated_bytes) {
             return true;
         }
-        idle_bytes = idle_bytes.saturating_add(*size);
+        idle_bytes = idle_bytes.saturating_add(idle.allocated_bytes);
         idle_bytes <= max_bytes
     });
     pool.reverse();
@@ -145,10 +155,10 @@ pub(super) fn poll_read_chunk(
 ) -> Poll<io::Result<Bytes>> {
     // Borrow a buffer only if there is something to read.
     ready!(from.poll_readable(cx))?;
-    let (mut buffer, size) = borrow(0);
-    let read = poll_read(from, cx, &mut buffer, max_bytes);
-    let chunk = buffer.split().freeze();
-    give_back((buffer, size));
+    let mut borrowed = borrow(0);
+    let read = poll_read(from, cx, &mut borrowed.buffer, max_bytes);
+    let chunk = borrowed.buffer.split().freeze();
+    give_back(borrowed);
     read.map_ok(|_| chunk)
 }
 
@@ -160,10 +170,10 @@ mod tests {
 
     /// Reads a frame into a buffer of the pool, and returns the buffer while the frame is in use.
     fn frame() -> Bytes {
-        let (mut buffer, size) = borrow(FRAME_BYTES);
-        buffer.resize(FRAME_BYTES, 0);
-        let frame = buffer.split().freeze();
-        give_back((buffer, size));
+        let mut borrowed = borrow(FRAME_BYTES);
+        borrowed.buffer.resize(FRAME_BYTES, 0);
+        let frame = borrowed.buffer.split().freeze();
+        give_back(borrowed);
         frame
     }
 

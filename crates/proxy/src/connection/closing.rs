@@ -21,7 +21,10 @@ pub(super) const LINGER: Duration = Duration::from_secs(10);
 const PEER_LINGER: Duration = Duration::from_secs(2);
 
 /// A socket and its unsent bytes.
-type Side<'a> = (Stream, &'a mut WriteQueue);
+pub(super) struct Side<'a> {
+    pub stream: Stream,
+    pub queue: &'a mut WriteQueue,
+}
 
 /// Flushes both queues for up to `linger`, then closes both sockets. `broker` is `None` if no broker was connected.
 ///
@@ -29,11 +32,15 @@ type Side<'a> = (Stream, &'a mut WriteQueue);
 /// when a write fails, so its socket is closed at once: every record that it sends until then is lost.
 pub(super) async fn finish(
     close: &Close,
-    (mut client, to_client): Side<'_>,
+    client: Side<'_>,
     awaits_responses: bool,
     linger: Duration,
     mut broker: Option<Side<'_>>,
 ) {
+    let Side {
+        stream: mut client,
+        queue: to_client,
+    } = client;
     if matches!(close, Close::Downstream(_)) {
         return;
     }
@@ -48,8 +55,8 @@ pub(super) async fn finish(
         Close::ByClient | Close::Stalled | Close::BrokerStalled | Close::Backlogged
     ) {
         // Only a reset frees the memory of a socket whose peer does not read.
-        if let Some((stream, to_broker)) = broker.take_if(|(_, queue)| !queue.is_empty()) {
-            *to_broker = WriteQueue::default();
+        if let Some(Side { stream, queue }) = broker.take_if(|side| !side.queue.is_empty()) {
+            *queue = WriteQueue::default();
             let _ = stream.tcp().set_zero_linger();
         }
         if !to_client.is_empty() {
@@ -58,10 +65,10 @@ pub(super) async fn finish(
         }
     }
     let flush = async {
-        if let Some((stream, to_broker)) = &mut broker
-            && !to_broker.is_empty()
+        if let Some(Side { stream, queue }) = &mut broker
+            && !queue.is_empty()
         {
-            let _ = poll_fn(|cx| to_broker.poll_write(stream, cx)).await;
+            let _ = poll_fn(|cx| queue.poll_write(stream, cx)).await;
         }
         let _ = poll_fn(|cx| to_client.poll_write(&mut client, cx)).await;
         let _ = poll_fn(|cx| Pin::new(&mut client).poll_shutdown(cx)).await;
@@ -73,7 +80,7 @@ pub(super) async fn finish(
             drop(client);
         };
         let from_broker = async {
-            if let Some((mut stream, _)) = broker.filter(|_| close.is_broker_usable()) {
+            if let Some(Side { mut stream, .. }) = broker.filter(|_| close.is_broker_usable()) {
                 let _ = poll_fn(|cx| Pin::new(&mut stream).poll_shutdown(cx)).await;
                 discard(&mut stream).await;
             }

@@ -28,7 +28,7 @@ impl Outbound {
         self.in_flight.push(Expected::new(head, since, awaited));
     }
 
-    fn send_probe(&mut self, (head, frame): (FrameHead, Vec<u8>), since: Instant, purpose: Probe) {
+    fn send_probe(&mut self, head: FrameHead, frame: Vec<u8>, since: Instant, purpose: Probe) {
         self.expect(&head, since, Awaited::Probe(Box::new(purpose)));
         self.to_broker.push(Bytes::from(frame));
     }
@@ -55,17 +55,18 @@ impl<S: Into<Awaited>> Outbox<S> for Outbound {
     }
 
     fn probe(&mut self, topics: &[&str], since: Instant, purpose: Probe) {
-        let request = if self.hides_permissions {
+        let (head, frame) = if self.hides_permissions {
             probe::request_without_permissions(topics)
         } else {
             probe::request(topics)
         };
-        self.send_probe(request, since, purpose);
+        self.send_probe(head, frame, since, purpose);
     }
 
     fn probe_ids(&mut self, ids: &[Uuid], since: Instant, purpose: Probe) {
         let ids = ids.iter().map(|id| id.into_bytes());
-        self.send_probe(probe::request_by_id(ids), since, purpose);
+        let (head, frame) = probe::request_by_id(ids);
+        self.send_probe(head, frame, since, purpose);
     }
 
     #[inline]

@@ -49,7 +49,8 @@ impl Session {
         shared: Arc<Shared>,
         stream: Stream,
         client: ClientInfo,
-        (route, port_watch): (Route, Option<PortWatch>),
+        route: Route,
+        port_watch: Option<PortWatch>,
         shutdown: CancellationToken,
     ) -> (ClientInfo, Close) {
         let mut session = Self::new(shared, stream, client, route, shutdown);
@@ -66,9 +67,15 @@ impl Session {
             _ => closing::LINGER,
         };
         session.release(&close);
-        let client = (session.link.client, &mut session.link.to_client);
+        let client = closing::Side {
+            stream: session.link.client,
+            queue: &mut session.link.to_client,
+        };
         let broker = session.link.upstream.into_stream();
-        let broker = broker.map(|stream| (stream, &mut session.link.out.to_broker));
+        let broker = broker.map(|stream| closing::Side {
+            stream,
+            queue: &mut session.link.out.to_broker,
+        });
         closing::finish(&close, client, awaits_responses, linger, broker).await;
         trim_idle_read_buffers();
         (session.link.ctx.client, close)
@@ -258,7 +265,8 @@ impl Session {
         (self.peers).observe(
             &mut blocked,
             link,
-            (&self.requests, &self.responses),
+            &self.requests,
+            &self.responses,
             is_blocked,
         );
         blocked

@@ -19,6 +19,7 @@ use self::sampling::Sampler;
 use self::stuck::{PartitionHistory, PositionVisitor, ServedPartition, StuckDetector};
 use super::session::{FetchSession, ObservedPartition};
 use crate::client::ClientInfo;
+use crate::pipeline::Context;
 use crate::shared::Shared;
 use crate::topics::{Resolved, TopicCache, TopicHandle};
 
@@ -135,18 +136,17 @@ impl FetchObserver {
         session: &mut FetchSession<PartitionHistory>,
         walker: &mut Walker,
         chunk: ResponseChunk<'_>,
-        topics: &mut TopicCache,
-        (shared, client, now): (&Shared, &ClientInfo, Instant),
+        ctx: &mut Context,
     ) -> Result<usize, Malformed> {
         let batches = &mut BatchVisitor {
             session: (self.in_flight == 1).then_some(session),
             sizes: &mut self.sizes,
             sampler: &mut self.sampler,
             detector: &mut self.detector,
-            topics,
-            shared,
-            client,
-            now,
+            topics: &mut ctx.topics,
+            shared: &ctx.shared,
+            client: &ctx.client,
+            now: ctx.now,
         };
         let visitor = &mut self.response.seen_by(batches);
         match chunk {
@@ -221,9 +221,15 @@ impl BatchVisitor<'_> {
             ),
         ];
         let exceeded = limits.into_iter().find(|(_, bytes)| wire_bytes > *bytes);
-        if let Some(limit) = exceeded {
-            self.shared
-                .report_oversized(handle, request, wire_bytes, limit, self.client);
+        if let Some((setting, setting_bytes)) = exceeded {
+            self.shared.report_oversized(
+                handle,
+                request,
+                wire_bytes,
+                setting,
+                setting_bytes,
+                self.client,
+            );
         }
         let is_large = wire_bytes >= TRACKED_BATCH_BYTES || exceeded.is_some();
         let served = ServedPartition {
@@ -236,7 +242,7 @@ impl BatchVisitor<'_> {
         };
         if let Some(times) = self.detector.on_first_batch(&served, history, is_large) {
             self.shared
-                .report_stuck(handle, request, (wire_bytes, None), times, self.client);
+                .report_stuck(handle, request, wire_bytes, None, times, self.client);
         }
         history.awaits_large()
     }
@@ -271,12 +277,8 @@ impl ResponseVisitor for BatchVisitor<'_> {
         }
     }
 
-    fn behind(
-        &mut self,
-        (topic, partition): (TopicKey<'_>, i32),
-        base_offset: i64,
-        wire_bytes: u64,
-    ) {
+    fn behind(&mut self, partition_key: (TopicKey<'_>, i32), base_offset: i64, wire_bytes: u64) {
+        let (topic, partition) = partition_key;
         if wire_bytes < TRACKED_BATCH_BYTES {
             return;
         }
@@ -300,9 +302,14 @@ impl ResponseVisitor for BatchVisitor<'_> {
             now: self.now,
         };
         if let Some(times) = self.detector.on_later_batch(&served, history, base_offset) {
-            let batch = (wire_bytes, Some(base_offset));
-            self.shared
-                .report_stuck(handle, request, batch, times, self.client);
+            self.shared.report_stuck(
+                handle,
+                request,
+                wire_bytes,
+                Some(base_offset),
+                times,
+                self.client,
+            );
         }
     }
 }

@@ -194,11 +194,7 @@ fn advance(
     consumer: &mut Consumer,
     ctx: &mut Context,
 ) -> Result<usize, Malformed> {
-    consumer.observer.read_response(
-        &mut consumer.session,
-        walker,
-        chunk,
-        &mut ctx.topics,
-        (&ctx.shared, &ctx.client, ctx.now),
-    )
+    consumer
+        .observer
+        .read_response(&mut consumer.session, walker, chunk, ctx)
 }

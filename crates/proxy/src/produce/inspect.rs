@@ -52,14 +52,13 @@ impl DeferredDecode {
     /// and only the metrics wanted a decode.
     pub(super) fn failed(&self, frame: &[u8], error: NoMemory) -> Decoded {
         let records = frame.get(self.records.clone()).unwrap_or_default();
-        let budget = (&mut 0, &mut Scratch::new());
-        let mut contents = inspect_batch(
-            &self.header,
+        let batch = BatchToInspect {
+            header: &self.header,
             records,
-            &self.limits,
-            InspectScope::VERDICT,
-            budget,
-        );
+            limits: &self.limits,
+            scope: InspectScope::VERDICT,
+        };
+        let mut contents = inspect_batch(batch, &mut 0, &mut Scratch::new());
         if contents.inspection.finding != InspectVerdict::Within {
             contents = Contents::of(Inspection::DECLINED);
             contents.error = Some(error);
@@ -212,13 +211,13 @@ pub(crate) fn inspect_deferred(
     let mut budget_bytes = MAX_DEFERRED_DECODE_BYTES;
     let inspect_one = |decode: &DeferredDecode| {
         let records = frame.get(decode.records.clone())?;
-        let mut contents = inspect_batch(
-            &decode.header,
+        let batch = BatchToInspect {
+            header: &decode.header,
             records,
-            &decode.limits,
-            decode.scope,
-            (&mut budget_bytes, scratch),
-        );
+            limits: &decode.limits,
+            scope: decode.scope,
+        };
+        let mut contents = inspect_batch(batch, &mut budget_bytes, scratch);
         if let InspectVerdict::Over(SizeViolation {
             record: Some(record),
             ..
@@ -243,15 +242,28 @@ pub(crate) fn inspect_deferred(
     decodes.iter().filter_map(inspect_one).collect()
 }
 
+/// A batch, the limits to compare it with, and the results that the caller needs.
+#[derive(Clone, Copy)]
+pub(super) struct BatchToInspect<'a> {
+    pub header: &'a BatchHeader,
+    pub records: &'a [u8],
+    pub limits: &'a ContentLimits,
+    pub scope: InspectScope,
+}
+
 /// Inspects a batch, or the legacy message set that `header` stands for, until its verdict is known and then as far as
 /// `scope` asks. Subtracts the decoded bytes from `budget_bytes`.
 pub(super) fn inspect_batch(
-    header: &BatchHeader,
-    records: &[u8],
-    limits: &ContentLimits,
-    scope: InspectScope,
-    (budget_bytes, scratch): (&mut u64, &mut Scratch),
+    batch: BatchToInspect<'_>,
+    budget_bytes: &mut u64,
+    scratch: &mut Scratch,
 ) -> Contents {
+    let BatchToInspect {
+        header,
+        records,
+        scope,
+        ..
+    } = batch;
     let before = scratch.decoders().produced_bytes();
 
     let contents = if let Some(limit_bytes) = scope.alone_bytes {
@@ -263,10 +275,10 @@ pub(super) fn inspect_batch(
             scratch.decoders(),
         ))
     } else if header.magic == 2 && header.codec() != Some(Codec::None) {
-        inspect_compressed(header, records, limits, (scope, *budget_bytes), scratch)
+        inspect_compressed(batch, *budget_bytes, scratch)
     } else {
         let effort = scope.effort_within(*budget_bytes);
-        inspect_in_two_passes(header, records, limits, (scope, effort), scratch)
+        inspect_in_two_passes(batch, effort, scratch)
     };
     let mut decoded_bytes = scratch.decoders().produced_bytes().saturating_sub(before);
     let was_decoded =
@@ -285,12 +297,16 @@ pub(super) fn inspect_batch(
 
 /// Does everything that `scope` asks for in one decode.
 fn inspect_compressed(
-    header: &BatchHeader,
-    records: &[u8],
-    limits: &ContentLimits,
-    (scope, budget_bytes): (InspectScope, u64),
+    batch: BatchToInspect<'_>,
+    budget_bytes: u64,
     scratch: &mut Scratch,
 ) -> Contents {
+    let BatchToInspect {
+        header,
+        records,
+        limits,
+        scope,
+    } = batch;
     let started = scope.samples.then(clock::now);
     let mut effort = scope.effort_within(budget_bytes);
     if scope.all_gates {
@@ -327,12 +343,16 @@ fn inspect_compressed(
 
 /// Inspects an uncompressed batch or a legacy message set, and checks all gates only if it exceeds a limit.
 fn inspect_in_two_passes(
-    header: &BatchHeader,
-    records: &[u8],
-    limits: &ContentLimits,
-    (scope, effort): (InspectScope, InspectOptions),
+    batch: BatchToInspect<'_>,
+    effort: InspectOptions,
     scratch: &mut Scratch,
 ) -> Contents {
+    let BatchToInspect {
+        header,
+        records,
+        limits,
+        scope,
+    } = batch;
     let inspect_with = |effort, scratch: &mut Scratch| match header.magic {
         ..2 => inspect_message_set(records, limits, effort, scratch),
         _ => inspect(header, records, limits, effort, scratch),

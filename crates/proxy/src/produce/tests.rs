@@ -106,7 +106,7 @@ fn produce_through(shared: &Arc<Shared>, batches: &[Vec<u8>]) -> Cost {
                         _lease: Arc::default(),
                     };
                     let selection =
-                        select_values(&job, (StoreKind::Age, &namespace), u64::MAX, &mut decoders);
+                        select_values(&job, StoreKind::Age, &namespace, u64::MAX, &mut decoders);
                     cost.offloaded += selection.unwrap().values.claims.len();
                 }
                 cost.planning_bytes = decoders.produced_bytes();

@@ -171,7 +171,7 @@ impl Upkeep {
                 && let Ok(used) = self.topics.store().used_keys(&namespace).await
             {
                 for key in &used {
-                    warn_if_missing(key, &rules, (self.store, &namespace));
+                    warn_if_missing(key, &rules, self.store, &namespace);
                 }
                 checked = Some(rules);
             }
@@ -238,11 +238,7 @@ fn log_listing(listing: TopicListing, store: &str) {
     }
 }
 
-fn warn_if_missing(
-    used: &UsedKey,
-    rules: &ClaimRules,
-    (store, namespace): (StoreKind, &Namespace),
-) {
+fn warn_if_missing(used: &UsedKey, rules: &ClaimRules, store: StoreKind, namespace: &Namespace) {
     let has_expired = store == StoreKind::Age
         && used
             .signed_at

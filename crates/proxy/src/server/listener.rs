@@ -252,7 +252,8 @@ async fn serve(
         Arc::clone(shared),
         client,
         client_info,
-        (route, watch),
+        route,
+        watch,
         shutdown,
     ))
     .await

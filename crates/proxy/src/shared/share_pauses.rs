@@ -126,7 +126,8 @@ mod tests {
         ));
         let policy = shared.policy.load().for_topic("t");
         let topic = ClaimTopic::new(
-            (&"t".into(), None),
+            &"t".into(),
+            None,
             &policy,
             Redemption::Always,
             shared.metrics.claims(),

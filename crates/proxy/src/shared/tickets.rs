@@ -58,7 +58,8 @@ impl Shared {
         &self,
         cpu: &CpuShare,
         records: Bytes,
-        (topic, verifier): (&Arc<str>, &Arc<Verifier>),
+        topic: &Arc<str>,
+        verifier: &Arc<Verifier>,
         budget_bytes: &mut u64,
         deadline: Instant,
     ) -> Result<Verified, VerifyError> {

@@ -79,10 +79,11 @@ fn broker_and_proxy() -> (Broker, Inside) {
 }
 
 fn assert_closes_one(
-    (broker, proxy): &(Broker, Inside),
+    peers: &(Broker, Inside),
     words: &[&str],
     send: impl Fn(&mut Connection, &Broker),
 ) {
+    let (broker, proxy) = peers;
     let mut neighbour = proxy.connect();
     assert_works(&mut neighbour, broker);
     let mut connection = proxy.connect();

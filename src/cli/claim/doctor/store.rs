@@ -61,7 +61,7 @@ pub(super) async fn try_store(store: &Store, namespace: &Namespace, checks: &mut
     missing(store, &namespace.trial(), checks).await;
     clock_and_list(store, &object_key, checks).await;
     let target = namespace.trial();
-    copy(store, (&object_key, &target), checks).await;
+    copy(store, &object_key, &target, checks).await;
     let version = store.version(&object_key).await;
     let deleted = [store.delete(&object_key).await, store.delete(&target).await];
     if let Some(failure) = deleted.into_iter().find_map(Result::err) {
@@ -99,7 +99,7 @@ async fn renew(store: &Store, object_key: &ObjectKey, checks: &mut Checks) {
 }
 
 /// Copies the trial object, as `gc` does to move an object to the trash.
-async fn copy(store: &Store, (from, to): (&ObjectKey, &ObjectKey), checks: &mut Checks) {
+async fn copy(store: &Store, from: &ObjectKey, to: &ObjectKey, checks: &mut Checks) {
     match store.copy(from, to).await {
         Ok(true) => checks.add(
             "copy",

@@ -84,7 +84,8 @@ impl Copies {
         record: &Record,
         verified: &VerifiedTicket,
         context: &ClaimContext<'_>,
-        own: (&Cluster, &str),
+        cluster: &Cluster,
+        own_id: &str,
         commands: &Commands,
     ) -> Self {
         let origin = &verified.location.origin;
@@ -96,8 +97,7 @@ impl Copies {
             root: Finder::new(&namespace.root()).into_owned(),
             found: Self::default(),
         };
-        let (_, own_id) = own;
-        if let Err(why) = search.own_cluster(own, commands).await {
+        if let Err(why) = search.own_cluster(cluster, own_id, commands).await {
             search.found.unread.push(why);
         }
         let mirrors = &context.claim.mirrors;
@@ -131,7 +131,8 @@ struct Search<'a> {
 impl Search<'_> {
     async fn own_cluster(
         &mut self,
-        (cluster, id): (&Cluster, &str),
+        cluster: &Cluster,
+        id: &str,
         commands: &Commands,
     ) -> Result<(), String> {
         let facts = cluster.survey(TopicSelection::All(&[]), commands).await;
@@ -171,8 +172,8 @@ impl Search<'_> {
         self.found.unread.extend(doubts);
         let mut progress = ProgressLine::new();
         for topic in &holders.read {
-            let scanned = scan_topic((view.cluster, view.id), topic, &mut progress, |record| {
-                self.note(view, (mirror, topic), record);
+            let scanned = scan_topic(view.cluster, view.id, topic, &mut progress, |record| {
+                self.note(view, mirror, topic, record);
             });
             let why = match scanned.await {
                 Ok(0) => {
@@ -191,7 +192,8 @@ impl Search<'_> {
     fn note(
         &mut self,
         view: &ClusterView<'_>,
-        (mirror, topic): (Option<&str>, &str),
+        mirror: Option<&str>,
+        topic: &str,
         record: &ScannedRecord<'_>,
     ) {
         let offset = record.batch.offset(record.parts).unwrap_or(-1);

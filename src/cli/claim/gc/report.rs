@@ -73,9 +73,9 @@ impl GcReport<'_> {
             "REMOVED",
             "BYTES",
         ])];
-        for (place, counts) in &self.counts {
+        for ((topic, store), counts) in &self.counts {
             rows.push(row([
-                &row_name(place),
+                &row_name(topic, *store),
                 &grouped(counts.objects),
                 &grouped(counts.with_ticket),
                 &grouped(counts.young),

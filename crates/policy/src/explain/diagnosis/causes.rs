@@ -92,7 +92,8 @@ impl Error<'_> {
     fn exceeded(
         &self,
         party: By,
-        (text, setting): (&str, &str),
+        text: &str,
+        setting: &str,
         target: Target,
         size_bytes: Option<u64>,
         default_bytes: u64,
@@ -159,13 +160,13 @@ impl Error<'_> {
         let own_bytes =
             record.and_then(|record| Some(client_limit(self.question, &record)?.size_bytes));
         let wire_bytes = record.map(|record| record.batch_bytes);
-        let producer = |setting| ("The record exceeds the producer's", setting);
         match suspect {
             Suspect::Refusal => self.refusal(),
             Suspect::Fixed(party, setting, text) => self.cause(party, setting, text, []),
             Suspect::Producer => self.exceeded(
                 By::Client,
-                producer(known(Some(profile.setting)).unwrap_or_default()),
+                "The record exceeds the producer's",
+                known(Some(profile.setting)).unwrap_or_default(),
                 Target::Producer,
                 own_bytes,
                 profile.default_bytes,
@@ -189,28 +190,32 @@ impl Error<'_> {
             }
             Suspect::Buffer => self.exceeded(
                 By::Client,
-                producer(name(profile.buffer)),
+                "The record exceeds the producer's",
+                name(profile.buffer),
                 Target::Buffer,
                 own_bytes,
                 32 << 20,
             ),
             Suspect::Response => self.exceeded(
                 By::Consumer,
-                ("A response exceeds the consumer's", name(profile.response)),
+                "A response exceeds the consumer's",
+                name(profile.response),
                 Target::Response,
                 wire_bytes,
                 100 << 20,
             ),
             Suspect::Fetch => self.exceeded(
                 By::Consumer,
-                ("A batch exceeds the consumer's", name(profile.fetch)),
+                "A batch exceeds the consumer's",
+                name(profile.fetch),
                 Target::Fetch,
                 wire_bytes,
                 1 << 20,
             ),
             Suspect::Socket => self.exceeded(
                 By::Broker,
-                ("The request exceeds the broker's", SOCKET_REQUEST_MAX_BYTES),
+                "The request exceeds the broker's",
+                SOCKET_REQUEST_MAX_BYTES,
                 Target::SOCKET,
                 wire_bytes,
                 100 << 20,
@@ -220,7 +225,8 @@ impl Error<'_> {
                             before the login exceeds the broker's";
                 self.exceeded(
                     By::Broker,
-                    (text, SASL_LIMIT),
+                    text,
+                    SASL_LIMIT,
                     Target::Brokers(SASL_LIMIT),
                     None,
                     0,
@@ -236,7 +242,8 @@ impl Error<'_> {
                 };
                 self.exceeded(
                     By::Broker,
-                    ("The batch exceeds the topic's", key.label()),
+                    "The batch exceeds the topic's",
+                    key.label(),
                     Target::Topic(self.topic(), key),
                     size_bytes,
                     default_bytes,

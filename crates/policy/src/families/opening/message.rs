@@ -45,15 +45,16 @@ pub fn refusal(
             };
             let requested = step.after.batch_bytes.filter(|_| is_main);
             let main_bytes = &requested.unwrap_or(*main_bytes);
-            let numbers = (*main_bytes, *member_bytes, *needed_bytes);
             let sentence = Sentence {
                 key: key.label(),
+                main_bytes: *main_bytes,
+                member_bytes: *member_bytes,
                 headroom_bytes,
             };
             if is_main {
-                sentence.of_main(&mut text, opened, numbers);
+                sentence.of_main(&mut text, opened);
             } else {
-                sentence.of_member(&mut text, first, numbers);
+                sentence.of_member(&mut text, first, *needed_bytes);
             }
             let (value, limit) = if is_main {
                 (*main_bytes, member_bytes.saturating_sub(headroom_bytes))
@@ -100,20 +101,19 @@ fn codec_sentence(text: &mut String, opened: &OpenedGap, is_main: bool, main: &s
 
 struct Sentence {
     key: &'static str,
+    main_bytes: u64,
+    member_bytes: u64,
     headroom_bytes: u64,
 }
 
 impl Sentence {
-    fn of_main(
-        &self,
-        text: &mut String,
-        opened: &[OpenedGap],
-        (main_bytes, member_bytes, _): (u64, u64, u64),
-    ) {
+    fn of_main(&self, text: &mut String, opened: &[OpenedGap]) {
         let Self {
             key,
+            main_bytes,
+            member_bytes,
             headroom_bytes,
-        } = self;
+        } = *self;
         let Some(first) = opened.first() else { return };
         let _ = write!(
             text,
@@ -122,7 +122,7 @@ impl Sentence {
             grouped(main_bytes),
             first.member,
             grouped(member_bytes),
-            grouped(*headroom_bytes),
+            grouped(headroom_bytes),
         );
         let sizes = opened.iter().filter_map(|opened| match opened.kind {
             GapKind::Size { needed_bytes, .. } => Some((&opened.member, needed_bytes)),
@@ -135,25 +135,22 @@ impl Sentence {
         text.push_str(", then repeat this change (no `sizegate align` is needed afterwards).");
     }
 
-    fn of_member(
-        &self,
-        text: &mut String,
-        opened: &OpenedGap,
-        (main_bytes, member_bytes, needed): (u64, u64, u64),
-    ) {
+    fn of_member(&self, text: &mut String, opened: &OpenedGap, needed: u64) {
         let Self {
             key,
+            main_bytes,
+            member_bytes,
             headroom_bytes,
-        } = self;
+        } = *self;
         let main = &opened.main;
         let _ = write!(
             text,
             "{key}={} is too small for its main topic {main}, which requires {} plus {} of headroom.",
             grouped(member_bytes),
             grouped(main_bytes),
-            grouped(*headroom_bytes),
+            grouped(headroom_bytes),
         );
-        let max_main_bytes = member_bytes.saturating_sub(*headroom_bytes);
+        let max_main_bytes = member_bytes.saturating_sub(headroom_bytes);
         let _ = match max_main_bytes {
             0 => write!(text, " Set {key} to at least {needed}."),
             _ => write!(

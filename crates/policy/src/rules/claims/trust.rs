@@ -200,7 +200,7 @@ mod tests {
         Trust::compile(&[], families, TopicTemplate::new("{topic}.claim.missing")).unwrap()
     }
 
-    fn allows(trust: &Trust, topic: &str, (cluster, origin): (&str, &str)) -> bool {
+    fn allows(trust: &Trust, topic: &str, cluster: &str, origin: &str) -> bool {
         let origin = Origin {
             cluster: cluster.to_owned(),
             topic: origin.to_owned(),
@@ -219,13 +219,13 @@ mod tests {
             for member in &members {
                 let trust = trust(&[family(main, member.clone(), true)]);
                 assert!(
-                    allows(&trust, "scans.dlq", ("own", "scans")),
+                    allows(&trust, "scans.dlq", "own", "scans"),
                     "{main} {member:?}"
                 );
-                assert!(!allows(&trust, "scans.dlq", ("other", "scans")));
-                assert!(!allows(&trust, "scans.dlq", ("own", "scan")));
-                assert!(!allows(&trust, "scans", ("own", "scans.dlq")));
-                assert!(!allows(&trust, "orders.dlq", ("own", "orders")));
+                assert!(!allows(&trust, "scans.dlq", "other", "scans"));
+                assert!(!allows(&trust, "scans.dlq", "own", "scan"));
+                assert!(!allows(&trust, "scans", "own", "scans.dlq"));
+                assert!(!allows(&trust, "orders.dlq", "own", "orders"));
                 assert!(!trust.accepts_copies("scans"));
                 assert_eq!(trust.accepts_copies("orders.dlq"), main == "/^scans$");
             }
@@ -241,10 +241,10 @@ mod tests {
             family("private*", exact("{main}.dlq"), false),
             family("*", TopicPattern::Glob("{main}.*".into()), true),
         ]);
-        assert!(allows(&trust, "b", ("own", "a")) && allows(&trust, "c", ("own", "b")));
-        assert!(!allows(&trust, "c", ("own", "a")));
-        assert!(allows(&trust, "public.dlq", ("own", "public")));
-        assert!(!allows(&trust, "private.dlq", ("own", "private")));
+        assert!(allows(&trust, "b", "own", "a") && allows(&trust, "c", "own", "b"));
+        assert!(!allows(&trust, "c", "own", "a"));
+        assert!(allows(&trust, "public.dlq", "own", "public"));
+        assert!(!allows(&trust, "private.dlq", "own", "private"));
         assert!(!trust.accepts_copies("public.claim.missing"));
     }
 }

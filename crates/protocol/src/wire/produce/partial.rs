@@ -92,9 +92,9 @@ impl ProduceLayout {
                     ));
                 }
                 r.take(bytes, "records")?;
-                self.end_partition(r, flexible, (index, entry_at, Some(records)))?;
+                self.end_partition(r, flexible, index, entry_at, Some(records))?;
             }
-            self.end_topic(r, flexible, (key, first))?;
+            self.end_topic(r, flexible, key, first)?;
         }
         Ok(PartialParse::Never)
     }

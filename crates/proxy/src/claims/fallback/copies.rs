@@ -54,9 +54,7 @@ impl FallbackWriter {
                      values, and they cannot be copied to the fallback topic yet: {error}"
                 );
             });
-            let counted = (&**topic.counts(), FailureClass::Transient.label());
-            let writes = records.iter().map(|(_, record)| writer.retry(record, counted, log,
-            || started.elapsed() >= COPY_TIMEOUT));
+            let writes = records.iter().map(|(_, record)| writer.retry(record, &**topic.counts(), FailureClass::Transient.label(), log, || started.elapsed()>= COPY_TIMEOUT));
             if join_all(writes).await.contains(&false) {
                 writer.state.lock().copied.clear();
                 return;

@@ -102,7 +102,7 @@ impl Input {
         let bytes = self.bytes.len();
         if bytes == 0 {
             if self.allocated_bytes > 0 {
-                self.move_to((BytesMut::new(), 0));
+                self.move_to(Borrowed::default());
             }
         } else if state.reserved_bytes().is_none() {
             let is_idle = self.is_exhausted || matches!(state, State::AwaitingMemory { .. });
@@ -141,15 +141,15 @@ impl Input {
 
     /// Copies the bytes into another buffer, and returns the current one to the worker.
     #[inline]
-    fn move_to(&mut self, (mut buffer, size): Borrowed) {
+    fn move_to(&mut self, mut other: Borrowed) {
         if !self.bytes.is_empty() {
-            buffer.extend_from_slice(&self.bytes);
+            other.buffer.extend_from_slice(&self.bytes);
             self.bytes.clear();
         }
-        let old = std::mem::replace(&mut self.bytes, buffer);
-        let old_size = std::mem::replace(&mut self.allocated_bytes, size);
-        if old_size > 0 {
-            buffers::give_back((old, old_size));
+        std::mem::swap(&mut self.bytes, &mut other.buffer);
+        std::mem::swap(&mut self.allocated_bytes, &mut other.allocated_bytes);
+        if other.allocated_bytes > 0 {
+            buffers::give_back(other);
         }
     }
 }
@@ -160,7 +160,10 @@ impl Input {
 fn allocate_outside_heap(bytes: usize) -> Borrowed {
     let mut buffer = Vec::<u8>::with_capacity(MAX_HEAP_BYTES);
     buffer.shrink_to(bytes);
-    (Bytes::from(buffer).into(), bytes)
+    Borrowed {
+        buffer: Bytes::from(buffer).into(),
+        allocated_bytes: bytes,
+    }
 }
 
 /// Returns whether a frame exceeds one read, and fits a buffer that the worker reuses.

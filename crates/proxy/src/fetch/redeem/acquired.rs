@@ -11,6 +11,7 @@ use bytes::Bytes;
 
 use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::wire::Malformed;
+use sizegate_protocol::wire::share_fetch::SharePartition;
 use sizegate_store::Failure;
 use sizegate_ticket::{Delivery, FailureClass, RewriteError, deliver};
 
@@ -36,9 +37,11 @@ impl Acquired {
     pub(crate) fn candidate(
         &self,
         entry: usize,
-        ((topic_id, index), topic): (([u8; 16], i32), Option<Arc<ClaimTopic>>),
+        partition: SharePartition,
+        topic: Option<Arc<ClaimTopic>>,
         claims: &Claims,
     ) -> Option<CandidatePartition> {
+        let (topic_id, index) = partition;
         let key = (OwnedKey::Id(topic_id), index);
         let candidate = CandidatePartition {
             entry,
@@ -46,7 +49,9 @@ impl Acquired {
             batches: candidates::batches(
                 &self.records,
                 &[],
-                (&key, topic.as_deref()),
+                &key.0,
+                key.1,
+                topic.as_deref(),
                 claims.ticket_free(),
             ),
             key,
@@ -103,8 +108,16 @@ fn split(job: &Job, partition: &ChosenPartition) -> Option<Split> {
         let own;
         (own, tickets) = tickets.split_at_checked(tickets.partition_point(|it| it.batch <= at))?;
         let (deliveries, unresolved) = plan(batch, own, &opened.requested);
-        let content = (u32::MAX, deliveries.as_slice());
-        records.extend(encode::encode(&batch.batch, content, job.codecs, values).ok()?);
+        records.extend(
+            encode::encode(
+                &batch.batch,
+                u32::MAX,
+                deliveries.as_slice(),
+                job.codecs,
+                values,
+            )
+            .ok()?,
+        );
         withheld.extend(only(batch, &unresolved).ok()?);
         spans.extend(unresolved.iter().map(|(_, offset)| (*offset, *offset)));
     }
@@ -235,8 +248,7 @@ fn copy_at_risk(job: &Job, partition: &ChosenPartition, offsets: &AcquiredOffset
                          archive the record"
                     ),
                 );
-                let copy =
-                    resolve::fallback_copy(topic, (&batch.batch, Some(&parts)), &id, &failure);
+                let copy = resolve::fallback_copy(topic, &batch.batch, Some(&parts), &id, &failure);
                 copies.push((id, copy));
             }
         }

@@ -136,7 +136,8 @@ fn work_bytes(partition: &ChosenPartition) -> usize {
 /// Returns the pieces of the response `frame` with the chosen partitions replaced.
 pub(super) fn splice(
     job: &Job,
-    (frame, layout): (&Bytes, &FetchResponseLayout),
+    frame: &Bytes,
+    layout: &FetchResponseLayout,
     chosen: &[ChosenPartition],
 ) -> Result<Vec<Bytes>, Malformed> {
     for partition in chosen {
@@ -194,7 +195,7 @@ fn replacement(job: &Job, partition: &ChosenPartition) -> Replacement {
                     .filter_map(|ticket| Some((ticket.record, delivery(ticket)?)));
                 let deliveries: Vec<(u32, Delivery)> = earlier.chain(tickets).collect();
                 let values = claims.handle().values();
-                match encode::encode(&batch.batch, (kept, &deliveries), job.codecs, values) {
+                match encode::encode(&batch.batch, kept, &deliveries, job.codecs, values) {
                     Ok(chain) => records.extend(chain),
                     // The batch would overflow its length field.
                     Err(_) => break,

@@ -16,8 +16,8 @@ use super::offsets::Requested;
 use super::request::TrackedFetch;
 use super::transactions::Transactions;
 use crate::claims::{ClaimTopic, Fingerprint, StoredBatch, TicketFreeBatches};
-use crate::shared::Shared;
-use crate::topics::{OwnedKey, Resolved, TopicCache};
+use crate::pipeline::Context;
+use crate::topics::{OwnedKey, Resolved};
 
 /// Returns the partitions that may contain tickets, in the order in which they are served, and the entries with records
 /// of topics that are not known to hold tickets.
@@ -25,13 +25,14 @@ pub(super) fn candidates(
     frame: &Bytes,
     layout: &FetchResponseLayout,
     request: &TrackedFetch,
-    (shared, topics, now): (&Shared, &mut TopicCache, std::time::Instant),
+    ctx: &mut Context,
 ) -> (Vec<CandidatePartition>, Vec<usize>) {
+    let (shared, topics) = (&*ctx.shared, &mut ctx.topics);
     let (mut found, mut ordinary) = (Vec::new(), Vec::new());
     let Some(claims) = &shared.claims else {
         return (found, ordinary);
     };
-    let is_in_doubt = shared.are_ticket_topics_in_doubt(now);
+    let is_in_doubt = shared.are_ticket_topics_in_doubt(ctx.now);
     let queue = request.queue();
     for topic_entry in &layout.topics {
         let entries = topic_entry.partitions.clone().filter_map(|entry| {
@@ -68,7 +69,9 @@ pub(super) fn candidates(
                 batches: batches(
                     &records,
                     aborted,
-                    (&key, topic.as_deref()),
+                    &key.0,
+                    key.1,
+                    topic.as_deref(),
                     claims.ticket_free(),
                 ),
                 key,
@@ -88,7 +91,9 @@ pub(super) fn candidates(
 pub(super) fn batches(
     records: &[u8],
     aborted: &[AbortedTransaction],
-    ((key, partition), topic): (&(OwnedKey, i32), Option<&ClaimTopic>),
+    key: &OwnedKey,
+    partition: i32,
+    topic: Option<&ClaimTopic>,
     ticket_free: &TicketFreeBatches,
 ) -> Vec<CandidateBatch> {
     let topic: &[u8] = match (topic, key) {
@@ -117,7 +122,7 @@ pub(super) fn batches(
             Some(header) => {
                 let id = ticket_free.id(StoredBatch {
                     topic,
-                    partition: *partition,
+                    partition,
                     base_offset: header.base_offset,
                     fingerprint: Fingerprint::of(&header),
                 });

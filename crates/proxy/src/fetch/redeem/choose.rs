@@ -148,7 +148,7 @@ fn choose_partition(opened: OpenedPartition, capacity: &mut Capacity<'_>) -> Cho
             ScannedBatch::Open(batch) => {
                 let mut tickets = Vec::new();
                 let selected =
-                    choose_records(&chosen.opened, (batch_index, batch), capacity, &mut tickets);
+                    choose_records(&chosen.opened, batch_index, batch, capacity, &mut tickets);
                 chosen.tickets.append(&mut tickets);
                 selected
             }
@@ -166,7 +166,8 @@ fn choose_partition(opened: OpenedPartition, capacity: &mut Capacity<'_>) -> Cho
 /// Selects records from one batch. Returns whether the whole batch is selected, and otherwise how many records are.
 fn choose_records(
     opened: &OpenedPartition,
-    (batch_index, batch): (usize, &TicketBatch),
+    batch_index: usize,
+    batch: &TicketBatch,
     capacity: &mut Capacity<'_>,
     chosen: &mut Vec<ChosenTicket>,
 ) -> (bool, u32) {
@@ -177,7 +178,12 @@ fn choose_records(
             return (false, record);
         }
         let status = tickets.next_if(|(index, _)| *index == record);
-        let at = (batch_index, batch, record, &parts);
+        let at = RecordAt {
+            batch_index,
+            batch,
+            record,
+            parts: &parts,
+        };
         match choose_record(opened, at, status.map(|(_, status)| status), capacity) {
             Choice::NoRoom => return (false, record),
             Choice::Selected(ticket) => chosen.extend(ticket),
@@ -203,7 +209,12 @@ fn choose_acquired(opened: &OpenedPartition, capacity: &mut Capacity<'_>) -> Vec
             let Some((_, status)) = tickets.next_if(|(index, _)| *index == record) else {
                 continue;
             };
-            let at = (batch_index, batch.as_ref(), record, &parts);
+            let at = RecordAt {
+                batch_index,
+                batch,
+                record,
+                parts: &parts,
+            };
             match choose_record(opened, at, Some(status), capacity) {
                 Choice::NoRoom => return chosen,
                 Choice::Selected(ticket) => chosen.extend(ticket),
@@ -220,6 +231,15 @@ fn choose_acquired(opened: &OpenedPartition, capacity: &mut Capacity<'_>) -> Vec
     chosen
 }
 
+/// A record, with its position in its batch and the batch's in its partition.
+#[derive(Clone, Copy)]
+struct RecordAt<'a> {
+    batch_index: usize,
+    batch: &'a TicketBatch,
+    record: u32,
+    parts: &'a RecordParts,
+}
+
 /// The decision about one record.
 enum Choice {
     /// The record exceeds a limit, or there is no memory for its value.
@@ -233,10 +253,16 @@ enum Choice {
 /// Decides about one requested record, and starts reading its value if it is a ticket.
 fn choose_record(
     opened: &OpenedPartition,
-    (batch_index, batch, record, parts): (usize, &TicketBatch, u32, &RecordParts),
+    at: RecordAt<'_>,
     status: Option<&TicketStatus>,
     capacity: &mut Capacity<'_>,
 ) -> Choice {
+    let RecordAt {
+        batch_index,
+        batch,
+        record,
+        parts,
+    } = at;
     let ticket = |id, state| ChosenTicket {
         batch: batch_index,
         record,

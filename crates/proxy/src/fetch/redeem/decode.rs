@@ -55,7 +55,8 @@ pub(super) struct BatchDecoder<'a> {
 
 impl<'a> BatchDecoder<'a> {
     pub(super) fn new(
-        (claims, cpu): (&'a Claims, &'a Cpu),
+        claims: &'a Claims,
+        cpu: &'a Cpu,
         decoders: &'a mut Decoders,
         stop_at: Instant,
         reserved: Option<OwnedSemaphorePermit>,

@@ -55,7 +55,8 @@ pub(super) fn max_encoded_bytes(batch: &OpenBatch, record_bytes: u64) -> u64 {
 /// is sent uncompressed, which needs none.
 pub(super) fn encode(
     batch: &OpenBatch,
-    (records, deliveries): (u32, &[(u32, Delivery)]),
+    records: u32,
+    deliveries: &[(u32, Delivery)],
     codecs: Codecs,
     memory: &ValueReader,
 ) -> Result<Vec<Bytes>, RewriteError> {

@@ -24,8 +24,7 @@ pub(crate) fn redeem_fetched(
 ) -> Result<Rewrite, Malformed> {
     request.queue().response_bytes = frame.len();
     let layout = FetchResponseLayout::read(&frame, version)?;
-    let context = (&*ctx.shared, &mut ctx.topics, ctx.now);
-    let (candidates, ordinary) = candidates::candidates(&frame, &layout, &request, context);
+    let (candidates, ordinary) = candidates::candidates(&frame, &layout, &request, ctx);
     if candidates.is_empty() {
         request.queue().record(std::iter::empty());
         let pieces = layout.splice(&frame, |_| None, &ctx.shared.advertised)?;
@@ -63,7 +62,7 @@ pub(crate) fn redeem_fetched(
             run::trim_cache(&job);
         }
         build::run(job.cpu.clone(), chosen, move |chosen| {
-            build::splice(&job, (&frame, &layout), chosen)
+            build::splice(&job, &frame, &layout, chosen)
         })
         .await
     })))

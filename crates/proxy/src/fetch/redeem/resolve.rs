@@ -20,7 +20,11 @@ use crate::claims::{ClaimTopic, FallbackWrite, RecordId};
 use crate::shared::Shared;
 
 /// The index of a partition, and of a ticket in that partition.
-type TicketIndex = (usize, usize);
+#[derive(Clone, Copy)]
+struct TicketIndex {
+    partition: usize,
+    ticket: usize,
+}
 
 /// Resolves as many tickets as the deadlines allow.
 pub(super) async fn resolve(job: &Job, chosen: &mut [ChosenPartition], deadlines: &Deadlines) {
@@ -30,7 +34,11 @@ pub(super) async fn resolve(job: &Job, chosen: &mut [ChosenPartition], deadlines
         .flat_map(|(partition_index, partition)| {
             let tickets = partition.tickets.iter().enumerate();
             tickets.filter_map(move |(ticket_index, ticket)| {
-                resolve_ticket(job, partition, ticket, (partition_index, ticket_index))
+                let index = TicketIndex {
+                    partition: partition_index,
+                    ticket: ticket_index,
+                };
+                resolve_ticket(job, partition, ticket, index)
             })
         })
         .collect();
@@ -102,14 +110,10 @@ fn is_failing(partition: &ChosenPartition) -> bool {
     !partition.tickets.iter().any(|ticket| is_pending(&ticket))
 }
 
-fn set_resolution(
-    chosen: &mut [ChosenPartition],
-    (partition_index, ticket_index): TicketIndex,
-    outcome: Resolution,
-) {
+fn set_resolution(chosen: &mut [ChosenPartition], index: TicketIndex, outcome: Resolution) {
     let ticket = chosen
-        .get_mut(partition_index)
-        .and_then(|partition| partition.tickets.get_mut(ticket_index));
+        .get_mut(index.partition)
+        .and_then(|partition| partition.tickets.get_mut(index.ticket));
     if let Some(ticket) = ticket {
         ticket.state = TicketState::Resolved(outcome);
     }
@@ -220,14 +224,15 @@ impl PendingTicket {
     fn record(&self, failure: &Failure) -> NewRecord {
         let found = self.batch.parts().nth(self.record as usize);
         let parts = found.as_ref().map(|(_, parts)| parts);
-        fallback_copy(&self.topic, (&self.batch, parts), &self.id, failure)
+        fallback_copy(&self.topic, &self.batch, parts, &self.id, failure)
     }
 }
 
 /// Builds the fallback record: the original key, ticket and headers, followed by headers with the origin and the error.
 pub(super) fn fallback_copy(
     topic: &ClaimTopic,
-    (batch, parts): (&OpenBatch, Option<&RecordParts>),
+    batch: &OpenBatch,
+    parts: Option<&RecordParts>,
     id: &RecordId,
     failure: &Failure,
 ) -> NewRecord {

@@ -72,7 +72,8 @@ async fn resolve_topic_ids(job: &mut Job) {
             let policy = policy.for_client(&topic.name, client);
             let redemption = Redemption::of(&policy, job.shared.holds_tickets(&topic.name));
             ClaimTopic::new(
-                (&topic.name, Some(&topic)),
+                &topic.name,
+                Some(&topic),
                 &policy,
                 redemption,
                 job.shared.metrics.claims(),

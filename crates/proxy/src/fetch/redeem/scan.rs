@@ -125,7 +125,8 @@ async fn open_once(
         let scan = open_all(
             &shared,
             &mut searched,
-            (stop_at, reserved.take()),
+            stop_at,
+            reserved.take(),
             scratch.decoders(),
         );
         (scan, searched)
@@ -151,7 +152,8 @@ fn work_bytes(candidates: &[CandidatePartition]) -> u64 {
 fn open_all(
     shared: &Shared,
     candidates: &mut [CandidatePartition],
-    (stop_at, reserved): (Instant, Option<OwnedSemaphorePermit>),
+    stop_at: Instant,
+    reserved: Option<OwnedSemaphorePermit>,
     decoders: &mut Decoders,
 ) -> Scan {
     let Some(claims) = &shared.claims else {
@@ -161,7 +163,7 @@ fn open_all(
     let mut opener = Opener {
         shared,
         namespace: namespace.as_deref(),
-        decoder: BatchDecoder::new((claims, &shared.cpu), decoders, stop_at, reserved),
+        decoder: BatchDecoder::new(claims, &shared.cpu, decoders, stop_at, reserved),
     };
     let partitions = candidates.iter_mut();
     let opened = partitions.filter_map(|candidate| opener.open_partition(candidate));

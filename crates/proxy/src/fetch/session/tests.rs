@@ -20,7 +20,8 @@ impl History for Offsets {
 
 /// Encodes and parses a version 7 request that fetches every partition from `offset`.
 fn request(
-    (id, epoch): (i32, i32),
+    id: i32,
+    epoch: i32,
     offset: i64,
     topics: Topics<'_>,
     forgotten: Topics<'_>,
@@ -50,12 +51,12 @@ fn track(
     offset: i64,
     topics: Topics<'_>,
 ) -> Result<Option<Arc<PartitionTable>>, Malformed> {
-    let (layout, frame) = request(id_and_epoch, offset, topics, &[]);
+    let (layout, frame) = request(id_and_epoch.0, id_and_epoch.1, offset, topics, &[]);
     session.track(&layout, &frame)
 }
 
 fn observe(session: &mut Session, epoch: i32, offset: i64, topics: Topics<'_>) {
-    let (layout, frame) = request((0, epoch), offset, topics, &[]);
+    let (layout, frame) = request(0, epoch, offset, topics, &[]);
     session.observe(&layout, &frame);
 }
 
@@ -183,7 +184,7 @@ proptest! {
             for (name, partitions) in &topics {
                 model.entry(name).or_default().extend(partitions.iter().map(|index| (*index, offset)));
             }
-            let (layout, frame) = request((7, i32::from(!is_full)), offset, &topics, &forgotten);
+            let (layout, frame) = request(7, i32::from(!is_full), offset, &topics, &forgotten);
             snapshots.push((session.track(&layout, &frame).unwrap().unwrap(), model.clone()));
         }
         for (table, model) in &snapshots {

@@ -37,7 +37,7 @@ pub(super) async fn protect(
     let cpu = CpuShare::new(&shared.cpu);
     let resolved = async {
         loop {
-            let candidate = acquired.candidate(0, (partition, Some(pause.topic())), claims);
+            let candidate = acquired.candidate(0, partition, Some(pause.topic()), claims);
             let is_deliverable = check_acquired(Job {
                 node_id: None,
                 shared: Arc::clone(&shared),

@@ -119,7 +119,8 @@ impl Backlog {
     pub(super) fn insert(
         &mut self,
         shared: &Arc<Shared>,
-        (key, topic): (PauseKey, Option<Arc<ClaimTopic>>),
+        key: PauseKey,
+        topic: Option<Arc<ClaimTopic>>,
         acquired: Acquired,
         lock_timeout: Duration,
     ) {

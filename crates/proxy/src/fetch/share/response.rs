@@ -184,7 +184,7 @@ impl TrackedShareFetch {
         let mut redeemed = BTreeMap::new();
         for (entry, records) in withheld.chain(fresh).enumerate() {
             job.with_records.push(entry);
-            let (topic, is_unknown) = claim_topic(records.partition, ctx);
+            let (topic, is_unknown) = claim_topic(records.partition.0, ctx);
             let expects_tickets = topic.as_ref().is_some_and(|topic| topic.expects_tickets);
             job.ordinary.extend((!expects_tickets).then_some(entry));
             let is_inspected = expects_tickets
@@ -192,14 +192,14 @@ impl TrackedShareFetch {
                 || (topic.is_some() && (is_in_doubt || records.is_from_backlog));
             let claims = job.shared.claims.as_ref().filter(|_| is_inspected);
             let candidate = claims.and_then(|claims| {
-                let partition = (records.partition, topic.clone());
-                (records.acquired).candidate(entry, partition, claims)
+                (records.acquired).candidate(entry, records.partition, topic.clone(), claims)
             });
             if candidate.is_some() && !records.is_from_backlog {
                 let key = (Arc::clone(&self.group), records.partition);
                 backlog.insert(
                     &job.shared,
-                    (key, topic),
+                    key,
+                    topic,
                     records.acquired.clone(),
                     lock_timeout,
                 );
@@ -254,7 +254,7 @@ impl TrackedShareFetch {
 }
 
 /// Returns a partition's topic if its tickets are redeemed for this client, and whether its id is unknown.
-fn claim_topic((id, _): SharePartition, ctx: &mut Context) -> (Option<Arc<ClaimTopic>>, bool) {
+fn claim_topic(id: [u8; 16], ctx: &mut Context) -> (Option<Arc<ClaimTopic>>, bool) {
     match ctx.topics.resolve(&ctx.shared, TopicKey::Id(id)) {
         Resolved::Topic(handle) => (handle.claim_topic(&ctx.shared), false),
         Resolved::Impossible => (None, false),

@@ -154,7 +154,8 @@ impl ShareSession {
         )))
     }
 
-    fn contains(&self, (id, index): &SharePartition) -> bool {
+    fn contains(&self, partition: &SharePartition) -> bool {
+        let (id, index) = partition;
         let topic = self.topics.get(id);
         topic.is_some_and(|topic| topic.partitions.contains(index))
     }

@@ -27,7 +27,8 @@ impl Evaluator {
         &self,
         refusal: Refusal,
         measured: &Measured,
-        (enforcement, error_code): (Enforcement, i16),
+        enforcement: Enforcement,
+        error_code: i16,
         client: &ClientInfo,
     ) -> (Refusal, u64) {
         let Measured {

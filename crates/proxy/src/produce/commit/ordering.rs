@@ -36,8 +36,9 @@ impl Evaluator {
     pub(super) fn hold_back_later_batches(&mut self, frame: &[u8], topics: &mut TopicCache) {
         let mut evaluated = std::mem::take(&mut self.evaluated);
         for evaluated in &mut evaluated {
-            let entry = (evaluated.topic_entry, evaluated.partition_entry);
-            let Some(batch) = self.batch_of(frame, entry) else {
+            let Some(batch) =
+                self.batch_of(frame, evaluated.topic_entry, evaluated.partition_entry)
+            else {
                 continue;
             };
             let keys = self.keys_of(&batch, topics);
@@ -56,11 +57,12 @@ impl Evaluator {
         &mut self,
         frame: &[u8],
         topics: &mut TopicCache,
-        entry: (usize, usize),
+        topic_entry: usize,
+        partition_entry: usize,
         error_code: i16,
         client: &ClientInfo,
     ) {
-        if let Some(batch) = self.batch_of(frame, entry) {
+        if let Some(batch) = self.batch_of(frame, topic_entry, partition_entry) {
             self.record_failed_batch(&batch, topics, error_code, client);
         }
     }
@@ -91,7 +93,8 @@ impl Evaluator {
     fn batch_of<'a>(
         &self,
         frame: &'a [u8],
-        (topic_entry, partition_entry): (usize, usize),
+        topic_entry: usize,
+        partition_entry: usize,
     ) -> Option<AddressedBatch<'a>> {
         let records = frame.get(records_of(&self.layout, partition_entry)?)?;
         let topic = self.layout.topics.get(topic_entry)?;

@@ -23,8 +23,8 @@ use crate::produce::evaluate::divert_obstacle;
 use crate::produce::evaluator::Evaluator;
 use crate::produce::inspect::MAX_SAMPLE_DECODED_BYTES;
 use crate::produce::state::{Attempt, DivertError, Measured, OffloadError};
-use crate::report::Report;
 use crate::report::refusal_topic::format_key;
+use crate::report::{ReceivedBatch, Report};
 use crate::topics::TopicHandle;
 
 /// The maximum length of `record_errors`. The record count comes from the peer and cannot be trusted.
@@ -40,11 +40,13 @@ impl Evaluator {
         &mut self,
         measured: &Measured,
         violation: Violation,
-        (partition, batch): (i32, &[u8]),
-        client: &ClientInfo,
+        batch: ReceivedBatch<'_>,
         now: Instant,
     ) -> PartitionResult {
         let Measured { topic, header, .. } = measured;
+        let ReceivedBatch {
+            partition, client, ..
+        } = batch;
         let obstacle = obstacle(measured);
         let is_transient = matches!(obstacle, Some(DivertError::Transient(_)));
         // No client resends a batch after POLICY_VIOLATION.
@@ -66,14 +68,14 @@ impl Evaluator {
             metrics.loops.inc();
         }
         metrics.violation(violation.limit.gate, violation.limit.source, Action::Reject);
-        let key = self.key_of_record(measured, &violation, batch);
+        let key = self.key_of_record(measured, &violation, batch.bytes);
         let learned = topic.learned();
         let others = describe_other_limits(
             &topic.policy,
             (&violation, &measured.facts),
             [learned.own, learned.family],
         );
-        let refusal = self.refusal(measured, violation, partition, Enforcement::Refused, client);
+        let refusal = self.refusal(measured, violation, batch, Enforcement::Refused);
         let refusal = refusal.with_note(&others, NO_FIELD);
         let note = match (obstacle, measured.attempt.as_deref()) {
             (Some(reason), _) => format!("Nothing was diverted, because {reason}."),
@@ -84,12 +86,8 @@ impl Evaluator {
             (None, _) => String::new(),
         };
         let refusal = refusal.with_note(&note, NO_FIELD);
-        let (refusal, collateral) = self.add_cost(
-            refusal,
-            measured,
-            (Enforcement::Refused, error_code),
-            client,
-        );
+        let (refusal, collateral) =
+            self.add_cost(refusal, measured, Enforcement::Refused, error_code, client);
         let report = Report {
             action: Action::Reject,
             error_code,
@@ -107,10 +105,9 @@ impl Evaluator {
         measured: &Measured,
         violation: Violation,
         also: Vec<Violation>,
-        (partition, batch): (i32, &[u8]),
-        client: &ClientInfo,
+        batch: ReceivedBatch<'_>,
     ) {
-        let topic = &measured.topic;
+        let (topic, client) = (&measured.topic, batch.client);
         let metrics = topic.refusal_metrics(&self.shared);
         metrics.observed.inc();
         let is_inherited = topic.policy.is_inherited(&violation);
@@ -165,9 +162,9 @@ impl Evaluator {
             };
             let limit = &violation.limit;
             metrics.violation(limit.gate, limit.source, Action::Observe);
-            let key = self.key_of_record(measured, &violation, batch);
+            let key = self.key_of_record(measured, &violation, batch.bytes);
             let error_code = error_code_of(measured, &violation, false, client);
-            let refusal = self.refusal(measured, violation, partition, enforcement, client);
+            let refusal = self.refusal(measured, violation, batch, enforcement);
             if is_additional {
                 self.shared.report_additional(&refusal, key, client);
                 continue;
@@ -175,7 +172,7 @@ impl Evaluator {
             let refusal = refusal.with_note(&note, NO_FIELD);
             let (refusal, collateral) = match enforcement {
                 Enforcement::Observed if !is_inherited => {
-                    self.add_cost(refusal, measured, (enforcement, error_code), client)
+                    self.add_cost(refusal, measured, enforcement, error_code, client)
                 }
                 _ => (refusal, 0),
             };
@@ -195,8 +192,7 @@ impl Evaluator {
         &self,
         topic: &TopicHandle,
         offload_error: OffloadError,
-        (partition, batch): (i32, &[u8]),
-        client: &ClientInfo,
+        batch: ReceivedBatch<'_>,
     ) -> PartitionResult {
         topic.refusal_metrics(&self.shared).refused.inc();
         let log = &self.shared.offload_log;
@@ -223,11 +219,10 @@ impl Evaluator {
                 let text = format!(
                     "sizegate: {problem} ({reason}): remove the header{alternative} (source=claim)"
                 );
-                let at = (partition, record);
                 self.shared
-                    .report_invalid_ticket(topic, at, batch, &text, client);
+                    .report_invalid_ticket(topic, batch, record, &text);
                 let flagged = vec![i32::try_from(record).unwrap_or(0)];
-                PartitionResult::refused(partition, INVALID_RECORD, text, flagged)
+                PartitionResult::refused(batch.partition, INVALID_RECORD, text, flagged)
             }
             OffloadError::Failed(failure) => {
                 let outcome = if self.acks().client_waits() {
@@ -241,7 +236,7 @@ impl Evaluator {
                      object store in time ({}); retry the request",
                     failure.code
                 );
-                PartitionResult::refused(partition, NOT_ENOUGH_REPLICAS, text, Vec::new())
+                PartitionResult::refused(batch.partition, NOT_ENOUGH_REPLICAS, text, Vec::new())
             }
         }
     }
@@ -251,11 +246,13 @@ impl Evaluator {
         &self,
         measured: &Measured,
         violation: Violation,
-        partition: i32,
+        batch: ReceivedBatch<'_>,
         enforcement: Enforcement,
-        client: &ClientInfo,
     ) -> Refusal {
         let Measured { topic, facts, .. } = measured;
+        let ReceivedBatch {
+            partition, client, ..
+        } = batch;
         let rule = match &topic.policy.codecs {
             Some(rule) if violation.limit.gate == Gate::Codec => rule,
             _ => {
@@ -263,14 +260,7 @@ impl Evaluator {
                 let remedy = self
                     .offload_remedy(measured, &violation, client)
                     .filter(|_| enforcement == Enforcement::Refused);
-                return shared.refusal(
-                    (topic, remedy),
-                    *facts,
-                    violation,
-                    partition,
-                    enforcement,
-                    client,
-                );
+                return shared.refusal(topic, *facts, batch, violation, enforcement, remedy);
             }
         };
         let place = TopicPartition {

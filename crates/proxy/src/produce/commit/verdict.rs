@@ -20,6 +20,7 @@ use crate::produce::evaluate::{FIRST_BATCH_VERSION, apply_frame_limit};
 use crate::produce::evaluator::Evaluator;
 use crate::produce::response::{ForwardedTally, RefusedPartition, Reply, SentBatches};
 use crate::produce::state::{Attempt, Evaluated, FrameLimit, Outcome, Progress};
+use crate::report::ReceivedBatch;
 
 /// The final decision on a Produce request.
 #[derive(Debug, Default)]
@@ -136,7 +137,8 @@ impl Evaluator {
                     self.record_failure(
                         frame,
                         topics,
-                        (topic_entry, partition_entry),
+                        topic_entry,
+                        partition_entry,
                         result.error_code,
                         client,
                     );
@@ -187,7 +189,8 @@ impl Evaluator {
         if let FrameLimit::Bytes(limit_bytes) = progress.frame_limit {
             let acks = self.acks();
             let reason = apply_frame_limit(
-                (&self.layout, acks),
+                &self.layout,
+                acks,
                 &mut self.evaluated,
                 request_bytes,
                 limit_bytes,
@@ -210,6 +213,11 @@ impl Evaluator {
         client: &ClientInfo,
     ) -> Fate {
         let (partition, now) = (at.partition, at.now);
+        let received = ReceivedBatch {
+            partition,
+            bytes: batch,
+            client,
+        };
         let refused = |code, text: &str| {
             Fate::Answer(PartitionResult::refused(
                 partition,
@@ -257,17 +265,17 @@ impl Evaluator {
                     self.count(&mut measured, batch, now);
                     measure_for_message(&mut measured, batch);
                     let also = std::mem::take(&mut measured.also);
-                    self.observe(&measured, violation, also, (partition, batch), client);
+                    self.observe(&measured, violation, also, received);
                     totals.verdict.sent.push(measured.sent(partition));
                     Fate::Forward(None)
                 }
                 Action::Reject | Action::Offload | Action::Redeem | Action::Divert => {
                     measure_for_message(&mut measured, batch);
-                    Fate::Answer(self.refuse(&measured, violation, (partition, batch), client, now))
+                    Fate::Answer(self.refuse(&measured, violation, received, now))
                 }
             },
             Outcome::OffloadError(topic, error) => {
-                Fate::Answer(self.offload_error(&topic, error, (partition, batch), client))
+                Fate::Answer(self.offload_error(&topic, error, received))
             }
             Outcome::NoRecords(_) => refused(
                 INVALID_RECORD,

@@ -18,7 +18,8 @@ pub(super) fn evaluate_alone(
     inspector: &mut Inspector<'_>,
     measured: Measured,
     learned: Learned,
-    (key, records): (usize, Range<usize>),
+    key: usize,
+    records: Range<usize>,
     bytes: &[u8],
 ) -> Outcome {
     let (policy, header) = (&measured.topic.policy, measured.header);

@@ -71,7 +71,8 @@ impl<'a> BatchEvaluator<'a> {
     /// Starts the evaluation of one request with the results of its earlier steps.
     pub(super) fn new(
         frame: &'a [u8],
-        (layout, acks): (&'a ProduceLayout, Acks),
+        layout: &'a ProduceLayout,
+        acks: Acks,
         decode: Decode,
         progress: &'a Progress,
     ) -> Self {
@@ -270,13 +271,7 @@ impl<'a> BatchEvaluator<'a> {
         match self.evaluate_contents(measured, partition_entry, records.clone(), bytes) {
             Outcome::Within(measured) => {
                 let key = Self::decode_key(partition_entry, ALONE_PASS);
-                evaluate_alone(
-                    &mut self.inspector,
-                    measured,
-                    learned,
-                    (key, records),
-                    bytes,
-                )
+                evaluate_alone(&mut self.inspector, measured, learned, key, records, bytes)
             }
             outcome => outcome,
         }

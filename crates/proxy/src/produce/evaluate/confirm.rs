@@ -83,7 +83,7 @@ impl Evaluator {
         progress: &mut Progress,
     ) -> Option<Phase> {
         let mut batches =
-            BatchEvaluator::new(frame, (&self.layout, self.acks()), self.decode, progress)
+            BatchEvaluator::new(frame, &self.layout, self.acks(), self.decode, progress)
                 .with_measures(self.measures.as_ref());
         batches.use_rules_only();
         for index in indexes {

@@ -21,7 +21,8 @@ const NOT_SPLIT: Outcome = Outcome::Error(
 /// Refuses the batches that the other gates let through, if the request is still too large for the broker. Returns
 /// the label under which the request is counted.
 pub(crate) fn apply_frame_limit(
-    (layout, acks): (&ProduceLayout, Acks),
+    layout: &ProduceLayout,
+    acks: Acks,
     outcomes: &mut [Evaluated],
     request_bytes: u64,
     limit_bytes: u64,

@@ -10,7 +10,7 @@ use sizegate_protocol::vocabulary::Codec;
 
 use crate::cpu::{MAX_INLINE_BYTES, count_inline_work, with_scratch};
 use crate::produce::inspect::{
-    Contents, Decoded, DeferredDecode, InspectScope, inspect_batch, parsing_bytes,
+    BatchToInspect, Contents, Decoded, DeferredDecode, InspectScope, inspect_batch, parsing_bytes,
 };
 use crate::produce::state::{Phase, Progress};
 
@@ -93,11 +93,15 @@ impl<'a> Inspector<'a> {
         limits: &ContentLimits,
         scope: InspectScope,
     ) -> Contents {
+        let batch = BatchToInspect {
+            header,
+            records: bytes,
+            limits,
+            scope,
+        };
         // With `never`, the configuration has no limit that needs a decode. Proofs from the header are still used.
         if self.decode == Decode::Never {
-            return with_scratch(|scratch| {
-                inspect_batch(header, bytes, limits, scope, (&mut 0, scratch))
-            });
+            return with_scratch(|scratch| inspect_batch(batch, &mut 0, scratch));
         }
         let scope = InspectScope {
             can_defer: !self.is_decode_exhausted(),
@@ -113,7 +117,7 @@ impl<'a> Inspector<'a> {
         let allowed_bytes = self.decode_left.checked_div(cost).unwrap_or(0);
         let mut left_bytes = allowed_bytes;
         let contents = with_scratch(|scratch| {
-            inspect_batch(header, bytes, limits, scope, (&mut left_bytes, scratch))
+            inspect_batch(BatchToInspect { scope, ..batch }, &mut left_bytes, scratch)
         });
         let spent_bytes = allowed_bytes.saturating_sub(left_bytes);
         self.decode_left = self

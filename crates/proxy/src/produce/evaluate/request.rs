@@ -41,13 +41,9 @@ impl Evaluator {
         let mut unknown_names: Option<BTreeSet<Arc<str>>> = None;
         let may_look_up =
             progress.resolution != Resolution::Complete && self.shared.cluster.is_reached();
-        let mut batches = BatchEvaluator::new(
-            frame,
-            (&self.layout, self.acks()),
-            policy.decode(),
-            progress,
-        )
-        .with_measures(self.measures.as_ref());
+        let mut batches =
+            BatchEvaluator::new(frame, &self.layout, self.acks(), policy.decode(), progress)
+                .with_measures(self.measures.as_ref());
         if self.layout.has_many_tags {
             batches.use_rules_only();
         }

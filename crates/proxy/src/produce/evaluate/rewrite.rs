@@ -111,7 +111,7 @@ pub(crate) fn judge(
     (layout.version, layout.is_transactional) = (FIRST_FLEXIBLE_VERSION, true);
     loop {
         let mut batches =
-            BatchEvaluator::new(records, (&layout, batch.acks), batch.decode, &progress)
+            BatchEvaluator::new(records, &layout, batch.acks, batch.decode, &progress)
                 .in_place_of(batch);
         let outcome = match limits {
             Limits::Enforced => batches.evaluate_under(&batch.topic, 0, 0..records.len()),

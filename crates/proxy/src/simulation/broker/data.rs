@@ -24,15 +24,21 @@ impl Cluster {
         for data in request.topic_data {
             let topic = topics()
                 .find(|(name, _)| *name == data.name.as_str() || topic_id(name) == data.topic_id);
-            let topic = topic.expect("a broker received a batch for an unknown topic");
+            let (topic, max_bytes) = topic.expect("a broker received a batch for an unknown topic");
             let mut answers = TopicProduceResponse::default()
                 .with_name(data.name)
                 .with_topic_id(data.topic_id);
             for partition in data.partition_data {
                 let batch = partition.records.expect("a broker received null records");
                 let records = records::read_ids(&batch, &mut self.decoders.lock());
-                let appended =
-                    self.append(received.broker, &topic, partition.index, &batch, &records);
+                let appended = self.append(
+                    received.broker,
+                    &topic,
+                    max_bytes,
+                    partition.index,
+                    &batch,
+                    &records,
+                );
                 self.world.history.lock().appends.push(Append {
                     at: self.world.now(),
                     attempt: received.attempt(),
@@ -59,7 +65,8 @@ impl Cluster {
     fn append(
         &self,
         broker: usize,
-        (topic, max_bytes): &(String, usize),
+        topic: &str,
+        max_bytes: usize,
         partition: i32,
         batch: &Bytes,
         ids: &[RecordId],
@@ -67,7 +74,7 @@ impl Cluster {
         let stored_bytes = stored_codec(topic).map_or(0, |codec| {
             records::stored_bytes(batch, codec, &mut self.decoders.lock())
         });
-        if batch.len().max(stored_bytes) > *max_bytes {
+        if batch.len().max(stored_bytes) > max_bytes {
             return Err(MESSAGE_TOO_LARGE);
         }
         let header = BatchHeader::read(batch).expect("a broker received a truncated batch");
@@ -76,7 +83,7 @@ impl Cluster {
                 .any(|fault| fault == FaultKind::Errors { after_append })
         };
         let mut producers = self.producers.lock();
-        let key = (topic.clone(), partition as usize);
+        let key = (topic.to_owned(), partition as usize);
         let is_leader = self.leader(topic, partition) == broker;
         if !is_leader || has_errors(false) {
             producers.expect_retry(&key, &header);

@@ -109,7 +109,7 @@ fn poll_if(is_ready: bool, waker: &mut Option<Waker>, cx: &Context<'_>) -> Poll<
 }
 
 impl End {
-    fn new((address, host): (SocketAddr, Host)) -> Self {
+    fn new(address: SocketAddr, host: Host) -> Self {
         Self {
             address,
             host,
@@ -255,7 +255,7 @@ pub(in crate::simulation) struct Connection {
 impl Connection {
     pub(super) fn open(clock: Clock, ends: [(SocketAddr, Host); 2], path: Path) -> [Endpoint; 2] {
         let state = Arc::new(Mutex::new(State {
-            ends: ends.map(End::new),
+            ends: ends.map(|(address, host)| End::new(address, host)),
             path,
             is_cut: false,
             client: None,

@@ -26,7 +26,7 @@ struct Mixed {
 }
 
 impl Mixed {
-    fn new(mut large: Case, (records, value_bytes): (u32, usize), position: usize) -> Self {
+    fn new(mut large: Case, records: u32, value_bytes: usize, position: usize) -> Self {
         large.topics.insert(BYSTANDER.to_owned(), 1_000_000);
         let small = Case {
             records,
@@ -55,7 +55,7 @@ impl Mixed {
         }
         let records = random.of(&[1, 3, 20, 60]);
         let position = random.place(records as usize + 1);
-        Self::new(case, (records, 1_000), position)
+        Self::new(case, records, 1_000, position)
     }
 
     fn batch(&self) -> Bytes {
@@ -235,7 +235,7 @@ fn a_batch_whose_parts_violate_the_codec_rule_is_refused_as_it_was_sent() {
         let rule = json!({"name": "logs", "topics": ["orders"], "action": action, "limits": limits, "codecs": codecs});
         let case = Case::new(json!({"rules": [rule]}), Codec::None, value_bytes);
         assert_eq!(
-            Mixed::new(case, (small_records, 1_000), 10).check(),
+            Mixed::new(case, small_records, 1_000, 10).check(),
             REFUSED,
             "{action} {limits}"
         );

@@ -67,7 +67,7 @@ fn stored(kafka: &Kafka, topic: &Topic) -> Vec<Value> {
         .collect()
 }
 
-fn counts(kafka: &Kafka, (main, side): (&Topic, &Topic)) -> (i64, i64) {
+fn counts(kafka: &Kafka, main: &Topic, side: &Topic) -> (i64, i64) {
     (
         kafka.latest_offset(&main.name, 0),
         kafka.latest_offset(&side.name, 0),
@@ -184,7 +184,7 @@ fn a_record_is_diverted_only_above_the_limit() {
     let overhead = Record::of_a(LIMIT).encode(0).len() - LIMIT;
     let records = [LIMIT - 1, LIMIT, LIMIT + 1].map(|bytes| Record::of_a(bytes - overhead));
     assert_eq!(send(&sizegate, &main, batch(records).build()).code, 0);
-    assert_eq!(counts(kafka, (&main, &side)), (2, 1));
+    assert_eq!(counts(kafka, &main, &side), (2, 1));
 }
 
 #[test]
@@ -202,7 +202,7 @@ fn sizegate_acknowledges_a_batch_whose_records_are_all_diverted() {
         .map(|response| (response.code, response.base_offset))
         .collect();
     assert_eq!(results, [(0, -1), (0, 0)], "{responses:?}");
-    assert_eq!(counts(kafka, (&main, &side)), (0, 25));
+    assert_eq!(counts(kafka, &main, &side), (0, 25));
 
     // Without acknowledgements, the connection stays open and later requests keep their order.
     connection.send_produce(9, 0, &parts[..1]);
@@ -213,7 +213,7 @@ fn sizegate_acknowledges_a_batch_whose_records_are_all_diverted() {
         &[Part::new(&main, batch([Record::value("x")]).build())],
     );
     assert_eq!((last[0].code, last[0].base_offset), (0, 2));
-    assert_eq!(counts(kafka, (&main, &side)), (3, 51));
+    assert_eq!(counts(kafka, &main, &side), (3, 51));
 }
 
 #[test]
@@ -232,7 +232,7 @@ fn a_record_above_the_topics_own_limit_is_diverted_to_a_larger_side_topic() {
             .build()
     };
     assert_eq!(send(&sizegate, &main, with(2_000_000)).code, 0);
-    assert_eq!(counts(kafka, (&main, &side)), (1, 1));
+    assert_eq!(counts(kafka, &main, &side), (1, 1));
     // The side topic does not divert to itself.
     assert_eq!(send(&sizegate, &side, with(6_000_000)).code, 10);
 }
@@ -243,7 +243,7 @@ fn observe_mode_and_explain_predict_the_diversion() {
     let (main, side) = topics(kafka);
     let sizegate = Sizegate::start(kafka, &format!("mode: observe\n{RULE}"));
     assert_eq!(send(&sizegate, &main, mixed().build()).code, 0);
-    assert_eq!(counts(kafka, (&main, &side)), (3, 0));
+    assert_eq!(counts(kafka, &main, &side), (3, 0));
     sizegate.log_line(&["would divert from", &main.name]);
 
     let yaml = format!(

@@ -22,8 +22,9 @@ fn fetch(
     version: i16,
     topic: &Topic,
     offset: i64,
-    (partition_max_bytes, max_bytes): (i32, i32),
+    limits: (i32, i32),
 ) -> usize {
+    let (partition_max_bytes, max_bytes) = limits;
     let topics = [(topic.clone(), vec![ask(0, offset, partition_max_bytes)])];
     let response = connection.ask(&asks(&topics, max_bytes), version);
     served(&response)

@@ -144,12 +144,13 @@ struct Query {
 }
 
 fn queries(dashboard: &str, topic: &str, gate: &str) -> Vec<Query> {
-    queries_over(dashboard, (topic, gate), [RANGE, RATE_INTERVAL], 1)
+    queries_over(dashboard, topic, gate, [RANGE, RATE_INTERVAL], 1)
 }
 
 fn queries_over(
     dashboard: &str,
-    (topic, gate): (&str, &str),
+    topic: &str,
+    gate: &str,
     [range, rate_interval]: [&str; 2],
     step_seconds: u32,
 ) -> Vec<Query> {

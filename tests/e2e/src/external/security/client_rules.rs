@@ -66,8 +66,9 @@ fn java(
     sizegate: &Sizegate,
     topic: &Topic,
     mechanism: &str,
-    (user, password): (&str, &str),
+    login: (&str, &str),
 ) -> Program {
+    let (user, password) = login;
     let module = match mechanism {
         "PLAIN" => "plain.Plain",
         "OAUTHBEARER" => "oauthbearer.OAuthBearer",

@@ -27,8 +27,10 @@ impl<'a> Placeholder<'a> {
     /// Returns the placeholder that keeps as much of a record as the limits allow. The headers are dropped before the key.
     fn fitting(
         job: &Job,
-        (open, parts): (&OpenBatch, &RecordParts),
-        (text, side_topic): (&'a str, &'a str),
+        open: &OpenBatch,
+        parts: &RecordParts,
+        text: &'a str,
+        side_topic: &'a str,
         scratch: &mut Scratch,
     ) -> Result<Self, DivertError> {
         let stored = stored_limit(&job.batch, job.batch.learned.own);
@@ -85,7 +87,8 @@ fn is_framed(value: &[u8]) -> bool {
 /// A framed value gets no placeholder, because that would stop every consumer in its deserializer.
 pub(super) fn for_records<'a>(
     job: &Job,
-    (open, records): (&OpenBatch, &[RecordParts]),
+    open: &OpenBatch,
+    records: &[RecordParts],
     destination: &'a Destination,
     scratch: &mut Scratch,
 ) -> Result<Vec<Placeholder<'a>>, DivertError> {
@@ -98,8 +101,7 @@ pub(super) fn for_records<'a>(
     if values.any(is_framed) && !is_framed(text.as_bytes()) {
         return without_placeholders(&job.batch, DivertError::Framed);
     }
-    let fitting =
-        |parts| Placeholder::fitting(job, (open, parts), (text, &destination.topic), scratch);
+    let fitting = |parts| Placeholder::fitting(job, open, parts, text, &destination.topic, scratch);
     records.iter().map(fitting).collect()
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use sizegate_policy::{BatchFacts, Limit, RecordSummary, Size, Violation};
-use sizegate_protocol::batch::{BATCH_HEADER_BYTES, RecordParts};
+use sizegate_protocol::batch::BATCH_HEADER_BYTES;
 use sizegate_protocol::inspect::{Scratch, safe_alone_bytes, size_alone};
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_protocol::vocabulary::trailer::MAX_TRAILER_BYTES;
@@ -14,7 +14,7 @@ use sizegate_ticket::{OpenBatch, OpenBatchError, Subset, has_header_name};
 use super::destination::Destination;
 use super::divide::{Oversized, converted, divide, stored_limit};
 use super::placeholder;
-use super::trailer::{Attribution, push_copy};
+use super::trailer::{Attribution, OpenRecord, push_copy};
 use crate::produce::rewrite::plan::{Job, Obstacle};
 use crate::produce::state::{DivertError, Diverted, Moved, Rewrite, ToRewrite};
 use crate::report::refusal_topic::format_key;
@@ -46,7 +46,12 @@ pub(crate) fn split(
     let (mut first, mut oversized, mut copies) = (None, Oversized::default(), None);
     let mut oversized_parts = Vec::new();
     for (index, parts) in open.parts() {
-        let Some(violation) = judge_record(batch, (&open, &facts), (index, &parts), &limits) else {
+        let record = OpenRecord {
+            open: &open,
+            index,
+            parts: &parts,
+        };
+        let Some(violation) = judge_record(batch, record, &facts, &limits) else {
             continue;
         };
         // A ticket is valid only in its own topic.
@@ -68,16 +73,18 @@ pub(crate) fn split(
         }
         let copies = copies.get_or_insert_with(|| Copies {
             open: &open,
+            batch,
+            attribution,
             destination,
             current: Subset::new(&open),
             finished: Vec::new(),
         });
-        copies.push((index, &parts), batch, attribution, &violation)?;
+        copies.push(record, &violation)?;
         first.get_or_insert((violation, parts.key));
     }
     if let Ok(destination) = destination {
         oversized.placeholders =
-            placeholder::for_records(job, (&open, &oversized_parts), destination, scratch)?;
+            placeholder::for_records(job, &open, &oversized_parts, destination, scratch)?;
     }
     let (first_part, later) = divide(job, &open, &oversized, scratch)?;
     if let Some(copies) = &mut copies {
@@ -109,14 +116,12 @@ pub(crate) fn split(
 /// Returns the violation of a record that fits into no part. `limits` are those on its size as it is sent and as it is stored.
 fn judge_record(
     batch: &ToRewrite,
-    (open, facts): (&OpenBatch, &BatchFacts),
-    (index, parts): (u32, &RecordParts),
+    record: OpenRecord<'_>,
+    facts: &BatchFacts,
     limits: &[Option<(Codec, Limit)>; 2],
 ) -> Option<Violation> {
-    let (policy, record) = (
-        &batch.topic.policy,
-        open.records().get(parts.record.clone())?,
-    );
+    let OpenRecord { open, index, parts } = record;
+    let (policy, record) = (&batch.topic.policy, record.bytes()?);
     let over = |(codec, limit): &(Codec, Limit)| {
         let size = if facts.codec == Some(*codec) {
             // The record gets a new offset in its part, which can change its compressed size.
@@ -152,22 +157,18 @@ const fn batch_bytes(records_bytes: usize) -> u64 {
 /// Packs copies into batches that the side topic accepts.
 struct Copies<'a> {
     open: &'a OpenBatch,
+    batch: &'a ToRewrite,
+    attribution: &'a Attribution,
     destination: &'a Destination,
     current: Subset<'a>,
     finished: Vec<Vec<Bytes>>,
 }
 
 impl Copies<'_> {
-    fn push(
-        &mut self,
-        (index, parts): (u32, &RecordParts),
-        batch: &ToRewrite,
-        attribution: &Attribution,
-        violation: &Violation,
-    ) -> Result<(), DivertError> {
+    fn push(&mut self, record: OpenRecord<'_>, violation: &Violation) -> Result<(), DivertError> {
         let limit_bytes = self.destination.limit_bytes;
-        if let Some(codec) = converted(batch, self.destination.compression)
-            && let Some(record) = self.open.records().get(parts.record.clone())
+        if let Some(codec) = converted(self.batch, self.destination.compression)
+            && let Some(record) = record.bytes()
             && record.len() as u64 > safe_alone_bytes(limit_bytes, codec)
             && let stored_bytes = size_alone(record, codec, u64::MAX).bytes()
             && stored_bytes > limit_bytes
@@ -179,16 +180,15 @@ impl Copies<'_> {
         let records_bytes = self
             .current
             .records_bytes()
-            .saturating_add(parts.record.len());
+            .saturating_add(record.parts.record.len());
         if batch_bytes(records_bytes).saturating_add(MAX_TRAILER_BYTES) > shared_bytes {
             self.flush()?;
         }
         Ok(push_copy(
             &mut self.current,
-            self.open,
-            (index, parts),
-            batch,
-            attribution,
+            record,
+            self.batch,
+            self.attribution,
             violation,
         )?)
     }

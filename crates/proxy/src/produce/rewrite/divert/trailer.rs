@@ -51,15 +51,29 @@ impl Attribution {
     }
 }
 
-/// Appends a record of `open` to `copies`, with a trailer that replaces those of earlier diversions.
+/// A record of a decompressed batch.
+#[derive(Clone, Copy)]
+pub(super) struct OpenRecord<'a> {
+    pub open: &'a OpenBatch,
+    pub index: u32,
+    pub parts: &'a RecordParts,
+}
+
+impl<'a> OpenRecord<'a> {
+    pub(super) fn bytes(self) -> Option<&'a [u8]> {
+        self.open.records().get(self.parts.record.clone())
+    }
+}
+
+/// Appends a record to `copies`, with a trailer that replaces those of earlier diversions.
 pub(super) fn push_copy(
     copies: &mut Subset<'_>,
-    open: &OpenBatch,
-    (index, parts): (u32, &RecordParts),
+    record: OpenRecord<'_>,
     batch: &ToRewrite,
     attribution: &Attribution,
     violation: &Violation,
 ) -> Result<(), RewriteError> {
+    let OpenRecord { open, index, parts } = record;
     // An unknown id is written as an empty value, so that a header of the client cannot take its place.
     let topic_id = batch.topic.known.as_ref().map(|topic| topic.id);
     let topic_id = topic_id.filter(|id| !id.is_nil());

@@ -81,7 +81,7 @@ pub(in crate::produce) async fn plan(
         turn.cpu.with(turn.cpu.workspace.without_waiting()),
     );
     let planning = cpu.run(Role::Producer, wire_bytes, move |scratch| {
-        let selection = select_values(&job, (store, &namespace), max_bytes, scratch.decoders())?;
+        let selection = select_values(&job, store, &namespace, max_bytes, scratch.decoders())?;
         let rewrite = selection.rewrite(
             &job,
             &selection.values.placeholders(&selection.issuer),
@@ -150,7 +150,8 @@ pub(super) fn no_memory(error: NoMemory) -> Obstacle {
 /// Opens a batch, which may have up to `max_bytes` after decompression, and selects the values to offload.
 pub(crate) fn select_values(
     job: &Job,
-    (store, namespace): (StoreKind, &Namespace),
+    store: StoreKind,
+    namespace: &Namespace,
     max_bytes: u64,
     decoders: &mut Decoders,
 ) -> Result<Selection, Obstacle> {

@@ -22,8 +22,14 @@ pub(crate) async fn verify(
             continue;
         };
         let records = pending.frame.slice(batch.records);
-        let verifier = (&batch.topic.name, &tickets.claims.verifier);
-        let verifying = shared.verify_tickets(cpu, records, verifier, &mut budget_bytes, deadline);
+        let verifying = shared.verify_tickets(
+            cpu,
+            records,
+            &batch.topic.name,
+            &tickets.claims.verifier,
+            &mut budget_bytes,
+            deadline,
+        );
         verifications.insert(batch.partition_entry, verifying.await);
     }
     pending.progress.verified = Some(Box::new(verifications));

@@ -30,7 +30,8 @@ fn explain(arguments: &[&str], input: &str) -> (i32, String) {
     )
 }
 
-fn assert_says((code, text): (i32, String), expected: i32, phrases: &[&str]) {
+fn assert_says(output: (i32, String), expected: i32, phrases: &[&str]) {
+    let (code, text) = output;
     assert!(
         code == expected && phrases.iter().all(|phrase| text.contains(phrase)),
         "{code}: {text}"

@@ -318,7 +318,8 @@ impl Model {
     /// Sends one batch and returns the offsets and ids of its records, if it is acknowledged.
     fn send(
         &mut self,
-        (replica, topic): (usize, usize),
+        replica: usize,
+        topic: usize,
         records: &[(&str, usize)],
         codec: Codec,
     ) -> Vec<(i64, String)> {
@@ -362,7 +363,7 @@ impl Model {
             })
             .collect();
         let (topic, codec) = (self.random.place(3), self.random.of(Codec::ALL));
-        self.send((replica, topic), &records, codec);
+        self.send(replica, topic, &records, codec);
     }
 
     /// Offloads one value, whatever the replica's rule is, and returns the offset and id of its record.
@@ -375,7 +376,7 @@ impl Model {
         let rule = self.replicas[replica].1.rule;
         self.reload(replica, |settings| settings.rule = Rule::Action("offload"));
         let records: Vec<_> = keys.iter().map(|key| (*key, 80_000)).collect();
-        let sent = self.send((replica, topic), &records, Codec::None);
+        let sent = self.send(replica, topic, &records, Codec::None);
         assert!(!sent.is_empty(), "the store is up");
         self.reload(replica, |settings| settings.rule = rule);
         sent
@@ -401,7 +402,7 @@ impl Model {
         let (overwritten, _) = self.offload_keys(replica, TABLE, &[first, second, second])[1];
         eventually(PATIENCE, "the log cleaner", || {
             // The cleaner skips the active segment, and only a write rolls it.
-            self.send((replica, TABLE), &[("filler", 16)], Codec::None);
+            self.send(replica, TABLE, &[("filler", 16)], Codec::None);
             (!self.stored_offsets(TABLE).contains(&overwritten)).then_some(())
         });
     }

@@ -19,7 +19,7 @@ fn rsyslog_loses_no_line() {
     lines.insert(20, "x".repeat(300_000));
     let _rsyslog = rsyslog_with_lines(&sizegate, &main, &[], &lines);
     eventually(PATIENCE, "all lines are stored", || {
-        (counts(kafka, (&main, &side)) == (40, 1)).then_some(())
+        (counts(kafka, &main, &side) == (40, 1)).then_some(())
     });
     let payloads = |topic| {
         stored(kafka, topic)
@@ -58,7 +58,7 @@ fn clients_without_idempotence_report_every_record_as_delivered() {
                 "{name}: {output:?}"
             );
             eventually(PATIENCE, name, || {
-                (counts(kafka, (&main, &side)) == expected).then_some(())
+                (counts(kafka, &main, &side) == expected).then_some(())
             });
         }
     }

@@ -86,7 +86,7 @@ fn the_records_that_remain_after_diverting_are_divided_unless_they_have_sequence
         .code,
         10
     );
-    assert_eq!(counts(kafka, (&main, &side)), (1_000, 1));
+    assert_eq!(counts(kafka, &main, &side), (1_000, 1));
     assert!(keys(kafka, &main).into_iter().eq(0..1_000));
 }
 

@@ -116,7 +116,7 @@ fn a_batch_that_diverting_cannot_fix_is_refused_and_nothing_is_copied() {
             "{response:?}"
         );
     }
-    assert_eq!(counts(kafka, (&main, &side)), (0, 0));
+    assert_eq!(counts(kafka, &main, &side), (0, 0));
 }
 
 #[test]
@@ -169,11 +169,11 @@ fn a_kill_between_the_two_writes_duplicates_the_copy_and_loses_nothing() {
         .arg("together", true)
         .spawn();
     relay.wait(PATIENCE);
-    assert_eq!(counts(kafka, (&main, &side)), (0, 1));
+    assert_eq!(counts(kafka, &main, &side), (0, 1));
     sizegate.end("KILL");
     sizegate.start_again();
     assert_eq!(producer.finish().where_is("ok", true).len(), 3);
-    assert_eq!(counts(kafka, (&main, &side)), (2, 2));
+    assert_eq!(counts(kafka, &main, &side), (2, 2));
 }
 
 #[test]

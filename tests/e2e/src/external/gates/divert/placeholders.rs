@@ -72,7 +72,7 @@ fn a_placeholder_keeps_its_records_position_timestamp_key_and_headers() {
                 (0, 0),
                 "{response:?}"
             );
-            assert_eq!(counts(kafka(), (&main, &side)), (3, 1));
+            assert_eq!(counts(kafka(), &main, &side), (3, 1));
             let placeholder = &stored(kafka(), &main)[1];
             assert_eq!(
                 json!(["payload", "key", "ts", "headers"].map(|field| &placeholder[field])),
@@ -127,7 +127,7 @@ fn a_retried_batch_is_stored_once_and_its_record_is_redriven_once() {
             "{response:?}"
         );
     }
-    assert_eq!(counts(kafka(), (&main, &side)), (3, 2));
+    assert_eq!(counts(kafka(), &main, &side), (3, 2));
     for _ in 0..2 {
         let ran = run(
             &format!("divert redrive {} --exceed-rule --apply", main.name),
@@ -163,10 +163,10 @@ fn a_batch_that_placeholders_cannot_fix_is_refused_before_anything_is_written() 
         .as_deref()
         .unwrap();
     assert!(text.contains("a copy would outlive an abort"), "{text}");
-    assert_eq!(counts(kafka(), (&main, &side)), (0, 0));
+    assert_eq!(counts(kafka(), &main, &side), (0, 0));
     // Without sequence numbers, the batch is divided.
     assert_eq!(send(&sizegate, &main, large().build()).code, 0);
-    assert_eq!(counts(kafka(), (&main, &side)), (3, 1));
+    assert_eq!(counts(kafka(), &main, &side), (3, 1));
 }
 
 #[test]
@@ -183,9 +183,9 @@ fn a_compacted_topic_gets_no_placeholder() {
         text.contains("divert.placeholder would replace the key's value"),
         "{text}"
     );
-    let (kept, copies) = counts(kafka(), (&main, &side));
+    let (kept, copies) = counts(kafka(), &main, &side);
     assert_eq!(send(&sizegate, &main, keyed().build()).code, 0);
-    assert_eq!(counts(kafka(), (&main, &side)), (kept + 1, copies + 1));
+    assert_eq!(counts(kafka(), &main, &side), (kept + 1, copies + 1));
     let own = rules.replace("logs*", &main.name);
     assert!(
         run("check --cluster", &own)
@@ -302,7 +302,7 @@ fn a_rule_without_the_key_names_it_and_every_prediction_agrees_with_the_proxy() 
     let observing = Sizegate::start(kafka(), &format!("mode: observe\n{}", rule("{}")));
     assert_eq!(send(&observing, &main, idempotent(mixed()).build()).code, 0);
     observing.log_line(&["sizegate would divert", "would see a placeholder"]);
-    assert_eq!(counts(kafka(), (&main, &side)), (3, 0));
+    assert_eq!(counts(kafka(), &main, &side), (3, 0));
     for (rules, code, scanned, explained) in [
         (
             RULE.to_owned(),

@@ -12,7 +12,7 @@ use super::{DASHBOARDS, promtool, queries_over};
 fn assert_shows(panel: &str, minute: u32, series: &[(&str, &str)], expected: &[(&str, f64)]) {
     let mut all = DASHBOARDS
         .into_iter()
-        .flat_map(|dashboard| queries_over(dashboard, ("orders", "record"), ["1h", "4m"], 60));
+        .flat_map(|dashboard| queries_over(dashboard, "orders", "record", ["1h", "4m"], 60));
     let query = all.find(|query| query.place.contains(panel)).unwrap();
     let process = [("build_info{}", "1x200")];
     let process = process

@@ -28,9 +28,9 @@ use super::{PATIENCE, fetch, offloading};
 
 /// The default `request.timeout.ms` of Kafka's clients. `scripts/bench.sh contention` measures the latency.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-const ACCEPTED: (&[i16], Wait) = (&[0], Wait::Deadline);
+const ACCEPTED: &[i16] = &[0];
 /// MESSAGE_TOO_LARGE (10), and INVALID_RECORD (87) for a client that keeps resending a refused batch.
-const REFUSED: (&[i16], Wait) = (&[10, 87], Wait::Deadline);
+const REFUSED: &[i16] = &[10, 87];
 
 /// The producers of bombs, and of valid batches that expand as much.
 const BOMB_PRODUCERS: u64 = 16;
@@ -119,7 +119,8 @@ impl Load {
         &self,
         topic: &Topic,
         batches: &[Bytes],
-        (codes, wait): (&[i16], Wait),
+        codes: &[i16],
+        wait: Wait,
         mut random: Random,
     ) {
         let (succeed, mut connection) = (self.expect_success("producer", topic), self.connect());
@@ -300,14 +301,17 @@ fn stress(limit_mib: usize, store: Option<S3>) {
             }
         });
         for index in 0..24 {
-            scope.spawn(move || load.produce(checked, valid, ACCEPTED, random(index)));
+            scope.spawn(move || {
+                load.produce(checked, valid, ACCEPTED, Wait::Deadline, random(index))
+            });
         }
         for index in 0..EXPANDING_PRODUCERS {
             scope.spawn(move || {
                 load.produce(
                     checked,
                     expanding,
-                    (ACCEPTED.0, Wait::InTurnFrom(0)),
+                    ACCEPTED,
+                    Wait::InTurnFrom(0),
                     random(50 + index),
                 )
             });
@@ -317,14 +321,25 @@ fn stress(limit_mib: usize, store: Option<S3>) {
                 load.produce(
                     checked,
                     expensive,
-                    (REFUSED.0, Wait::InTurnFrom(2)),
+                    REFUSED,
+                    Wait::InTurnFrom(2),
                     random(100 + index),
                 )
             });
         }
         for index in 0..4 {
-            scope.spawn(move || load.produce(checked, large, REFUSED, random(200 + index)));
-            scope.spawn(move || load.produce(diverted, mixed, ACCEPTED, random(400 + index)));
+            scope.spawn(move || {
+                load.produce(checked, large, REFUSED, Wait::Deadline, random(200 + index))
+            });
+            scope.spawn(move || {
+                load.produce(
+                    diverted,
+                    mixed,
+                    ACCEPTED,
+                    Wait::Deadline,
+                    random(400 + index),
+                )
+            });
             scope.spawn(move || {
                 load.connect()
                     .stream()
@@ -350,7 +365,9 @@ fn stress(limit_mib: usize, store: Option<S3>) {
             });
         }
         for index in (0..8).filter(|_| store.is_some()) {
-            scope.spawn(move || load.produce(values, large, ACCEPTED, random(500 + index)));
+            scope.spawn(move || {
+                load.produce(values, large, ACCEPTED, Wait::Deadline, random(500 + index))
+            });
             scope.spawn(move || {
                 load.consume(
                     values,

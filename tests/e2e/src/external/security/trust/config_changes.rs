@@ -17,7 +17,8 @@ const MAX: &str = "max.message.bytes";
 /// Sets configs of one resource, and returns the error code and message.
 fn set(
     address: &str,
-    (kind, name): (i8, &str),
+    kind: i8,
+    name: &str,
     configs: &[(&str, &str)],
     validate_only: bool,
 ) -> (i16, String) {
@@ -85,7 +86,8 @@ fn a_rule_that_observes_does_not_hide_one_that_rejects() {
     let raise = |bytes| {
         set(
             &sizegate.bootstrap(),
-            (BROKER, ""),
+            BROKER,
+            "",
             &[("message.max.bytes", bytes)],
             true,
         )
@@ -120,7 +122,7 @@ fn values_are_validated_as_the_broker_parses_them() {
         (&[(internal, "-5")], POLICY_VIOLATION),
         (&[("compression.type", " zstd\t")], 0),
     ] {
-        let attempt = |address: &str| set(address, (TOPIC, &topic.name), configs, true);
+        let attempt = |address: &str| set(address, TOPIC, &topic.name, configs, true);
         assert_eq!(
             attempt(&kafka.bootstrap()).0,
             0,
@@ -143,7 +145,7 @@ fn simultaneous_changes_to_one_family_are_serialized() {
         let (start, address) = (Barrier::new(2), sizegate.bootstrap());
         let change = |topic: &str, bytes: &str| {
             start.wait();
-            set(&address, (TOPIC, topic), &[(MAX, bytes)], false).0
+            set(&address, TOPIC, topic, &[(MAX, bytes)], false).0
         };
         // Each is valid alone; together the member takes less than its main topic.
         let mut codes = std::thread::scope(|scope| {
