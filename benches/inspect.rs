@@ -1,4 +1,4 @@
-//! What looking inside a batch costs: `cargo bench --bench inspect`.
+//! Measures the cost of inspecting a batch: `cargo bench --bench inspect`.
 //!
 //! * `walk`: records that lie there uncompressed, 100 bytes each (goal: 80 million a second).
 //! * `decode`: an exact inspection beside the bare decoder on the same payload (goal: 1.2 times its time).

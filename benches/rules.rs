@@ -1,4 +1,4 @@
-//! What ten thousand rules and a hundred thousand topics cost: a verdict (nothing more than with ten rules), resolving
+//! Measures these with ten thousand rules and a hundred thousand topics: a verdict (no slower than with ten rules), resolving
 //! a topic (once per session and topic), and reloading a changed configuration, which must be done within a second.
 //!
 //!     cargo bench --bench rules

@@ -1,4 +1,4 @@
-//! What counting costs: one batch (alone, and with a second thread on the same topic), beside the float histogram of
+//! Measures the cost of counting: one batch (alone, and with a second thread on the same topic), compared with the float histogram of
 //! the `prometheus` crate; the API histogram; and a scrape of a thousand topics.
 //!
 //!     cargo bench --bench telemetry

@@ -24,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 
 /// A guard against hanging.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// What a browser would run if it were shown as it is.
+/// Text that a browser would run if it were not escaped.
 const HOSTILE: &str = "<script>alert(1)</script>\"'&\r\nX-Injected: 1";
 
 fn view(topic: &str) -> TopicView {
@@ -551,7 +551,7 @@ async fn topics_are_listed_by_name_with_their_limits_and_sources() {
     );
 }
 
-/// Whoever answers once, with this.
+/// Starts a peer that sends this response once.
 async fn peer_that_says(answer: Vec<u8>) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();

@@ -1,4 +1,4 @@
-//! What others feel while many connections each send a bomb: a well-behaved client's latency before and meanwhile,
+//! Measures the effect of many connections that each send a bomb: a well-behaved client's latency before and meanwhile,
 //! and the proxy's largest resident memory.
 
 use std::io::{self, Write};
@@ -21,7 +21,7 @@ const BOMBERS: usize = 64;
 
 const MEASURE: Duration = Duration::from_secs(4);
 
-/// What is sent.
+/// The kind of bomb.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Bomb {
     /// A Produce of 64 MiB whose batch is over every limit, again and again.

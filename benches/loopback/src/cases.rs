@@ -1,4 +1,4 @@
-//! What is measured: every load that peers are compared under.
+//! Lists the loads under which the peers are compared.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ pub const SIZES: [(&str, usize); 5] = [
 /// Partitions in one request, 1 KiB for each.
 const PARTITIONS: [i32; 4] = [1, 20, 200, 1000];
 
-/// What a Fetch asks of its one partition, and the batches it is given.
+/// The bytes that each Fetch requests from its one partition, and the size of the batches that it receives.
 const FETCHES: [(&str, usize, usize); 7] = [
     ("64 KiB of 16 KiB", 64 << 10, 16 << 10),
     ("256 KiB of 16 KiB", 256 << 10, 16 << 10),

@@ -1,5 +1,5 @@
-//! What the claim check costs: sizegate offloading and redeeming, beside a process that puts and gets the same bytes with
-//! the same library; and what other sessions feel of it.
+//! Measures the cost of offloading and redeeming, compared with a process that puts and gets the same bytes with
+//! the same library, and their effect on other sessions.
 //!
 //! Invariants: no value is sent twice, so that every one is written; none is read from sizegate's cache, whose hits are
 //! counted and must not grow; what is compared is measured in turn, in every round.
@@ -582,7 +582,7 @@ fn joined(thread: thread::ScopedJoinHandle<'_, io::Result<()>>) -> io::Result<()
         .unwrap_or_else(|_| Err(io::Error::other("panicked")))
 }
 
-/// What sizegate spends on this.
+/// Measures the resources that sizegate uses during `work`.
 fn measured(peer: &Peer, bytes: usize, work: impl FnOnce() -> io::Result<()>) -> io::Result<Turn> {
     peer.check_port()?;
     let pid = peer.pid().ok_or_else(|| io::Error::other("no process"))?;

@@ -46,12 +46,12 @@ const SESSION: &str = "sizegate_proxy::connection::session";
 /// Instructions per request, by size and version.
 pub type Figures = BTreeMap<String, u64>;
 
-/// What the rule of the topic says beside its limit.
+/// The settings of the topic's rule, apart from its limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rule {
     /// Nothing.
     Plain,
-    /// What requests may set its topics' configs to: a Produce must not pay for it.
+    /// The rule restricts topic configs, which must not slow down a Produce request.
     Governed,
     /// Nothing; and what is compressed is decoded when it is needed, as offloading wants it.
     Decoding,
@@ -108,7 +108,7 @@ impl Rule {
     }
 }
 
-/// What is asked.
+/// The kind of request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Request {
     Produce(Version),
@@ -144,7 +144,7 @@ impl Request {
     }
 }
 
-/// What a figure is called.
+/// Returns the name of a figure.
 pub fn name(batch: &str, request: Request, rule: Rule) -> String {
     format!("{batch} {}", request.label() + rule.label())
 }

@@ -43,7 +43,7 @@ pub const FETCH_VERSION: i16 = 17;
 /// 2024-01-01; any time does.
 const TIMESTAMP_MS: i64 = 1_704_067_200_000;
 
-/// What the records' values hold.
+/// The content of the records' values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Content {
     /// Bytes that do not compress.

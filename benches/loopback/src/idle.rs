@@ -1,4 +1,4 @@
-//! What a connection costs a proxy in resident memory: open and silent, after little use, after more.
+//! Measures a proxy's resident memory for each connection: while it is silent, after little use, and after more.
 
 use std::io;
 use std::thread;

@@ -1,4 +1,4 @@
-//! What a limit inside batches costs: sizegate with the batch gate only, and beside it sizegate with
+//! Measures the cost of a limit on a batch's contents. It compares sizegate with only the batch gate, and with
 //! `uncompressed_bytes: 4MiB` as well, on the same batches in each codec.
 
 use std::io;

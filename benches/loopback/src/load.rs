@@ -13,14 +13,14 @@ use crate::frames::{self, Ring, TOPIC, Version};
 
 const SILENCE: Duration = Duration::from_secs(10);
 
-/// What is read at once: many responses to Produce, a part of one to Fetch. Smaller reads would make the load, not the
+/// The size of one read, which holds many Produce responses or a part of a Fetch response. Smaller reads would make the load, not the
 /// proxy, the slowest.
 const READ_BYTES: usize = 256 << 10;
 
-/// What of a response is looked at.
+/// The length of the part of a response that is checked.
 const HEAD_BYTES: usize = 64;
 
-/// What a run came to.
+/// The result of a run.
 #[derive(Debug, Default, Clone)]
 pub struct Outcome {
     /// Requests answered.
@@ -298,7 +298,7 @@ fn wanted(head: &[u8]) -> usize {
     }
 }
 
-/// What the prefix says.
+/// Reads a frame's length prefix.
 fn length(head: &[u8]) -> usize {
     head.first_chunk()
         .map_or(0, |prefix| u32::from_be_bytes(*prefix) as usize)

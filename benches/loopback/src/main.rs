@@ -56,11 +56,11 @@ enum Command {
     Run(RunArgs),
     /// Instructions per request, under callgrind.
     Count(CountArgs),
-    /// What others feel while 64 connections send bombs.
+    /// Measures other clients' latency while 64 connections send bombs.
     Bombs(BombsArgs),
-    /// What a limit inside batches costs, by codec.
+    /// Measures the cost of a limit on a batch's contents, by codec.
     Inside(InsideArgs),
-    /// What the claim check costs, beside plain PUTs and GETs of the same bytes.
+    /// Measures the cost of the claim check, compared with plain PUTs and GETs of the same bytes.
     Claims(claims::ClaimsArgs),
     /// A record limit on compressed batches, compared with HAProxy plus one decode.
     Decode(decode::DecodeArgs),
@@ -70,7 +70,7 @@ enum Command {
     Contention(contention::ContentionArgs),
     /// Forwarding and refreshing the metadata of a large cluster.
     Metadata(metadata::MetadataArgs),
-    /// What it is compared with: the bench starts this itself.
+    /// Runs a baseline. The benchmark starts this command itself.
     #[command(hide = true)]
     Plain(claims::plain::PlainArgs),
     /// Only the sink, until it is ended: for trying things by hand.
@@ -83,13 +83,13 @@ enum Command {
     Load(LoadArgs),
 }
 
-/// What the load sends.
+/// The requests that the load generator sends.
 #[derive(Args)]
 struct FrameArgs {
     /// Version of Produce: 9 names the topic, 13 bears its id.
     #[arg(long, value_enum, default_value = "13")]
     version: Version,
-    /// What the records hold.
+    /// The content of the records.
     #[arg(long, value_enum, default_value = "json")]
     content: Content,
 }

@@ -18,7 +18,7 @@ const START_DEADLINE: Duration = Duration::from_secs(30);
 
 const END_DEADLINE: Duration = Duration::from_secs(60);
 
-/// What is compared.
+/// The kinds of peer that are compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Kind {
     Direct,
@@ -57,7 +57,7 @@ pub struct Programs {
 }
 
 impl Programs {
-    /// What can be compared.
+    /// Returns the kinds of peer that are available.
     pub fn kinds(&self) -> Vec<Kind> {
         let mut kinds = vec![Kind::Direct, Kind::Haproxy];
         // What is decrypted cannot be spliced.
@@ -362,7 +362,7 @@ backend servers
     Ok(command)
 }
 
-/// What stands in sizegate's configuration beside what always does.
+/// The optional settings of sizegate's configuration.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct More<'a> {
     /// Limits beside the batch gate's.

@@ -30,7 +30,7 @@ impl Cpu {
     }
 }
 
-/// What neither the peer nor the rig spent, from a moment on.
+/// The CPU time that processes other than the peer and the benchmark have used since a starting point.
 pub struct Others {
     busy: Duration,
     rig: Cpu,

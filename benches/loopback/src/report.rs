@@ -36,7 +36,7 @@ pub struct Environment {
 }
 
 impl Environment {
-    /// What this machine and these programs say of themselves.
+    /// Describes this machine and these programs.
     pub fn of(programs: &Programs, plan: &crate::rounds::Plan) -> Self {
         let read = |path: &str| {
             fs::read_to_string(path)

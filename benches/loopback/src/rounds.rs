@@ -110,7 +110,7 @@ pub fn run(
     Ok(samples)
 }
 
-/// What clients send.
+/// The traffic that the clients send.
 pub struct Load<'a> {
     pub ring: &'a Arc<Ring>,
     pub connections: usize,

@@ -33,7 +33,7 @@ pub struct Sink {
     counts: Arc<Counts>,
 }
 
-/// What all workers together did.
+/// The totals of all workers.
 #[derive(Default)]
 struct Counts {
     requests: AtomicU64,

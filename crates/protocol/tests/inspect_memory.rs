@@ -30,7 +30,7 @@ use sizegate_test_support::inspect::make::{
 #[global_allocator]
 static ALLOCATOR: PeakAlloc = PeakAlloc;
 
-/// What `run` held at most beyond what was held before; 0 if it allocated nothing.
+/// Returns the peak of the additional memory that `run` holds; 0 if it allocates nothing.
 fn peak_bytes(run: impl FnOnce()) -> usize {
     let before = ALLOCATOR.current_usage();
     ALLOCATOR.reset_peak_usage();

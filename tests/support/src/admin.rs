@@ -1,4 +1,4 @@
-//! What tests ask of a cluster beside producing: topics, their configuration, offsets, stored batches.
+//! Sends the tests' requests other than Produce: for topics, their configuration, offsets and stored batches.
 
 use std::time::Duration;
 
@@ -192,7 +192,7 @@ pub fn alter_topic_config(address: &str, topic: &str, changes: &[(&str, Option<&
     }
 }
 
-/// What a broker tells of a topic's config, and whether it is the topic's own.
+/// Returns the value of a topic's config, and whether the topic overrides it.
 pub fn topic_config(address: &str, topic: &str, key: &str) -> (String, bool) {
     /// ConfigSource.TOPIC_CONFIG
     const SET_ON_TOPIC: i8 = 1;

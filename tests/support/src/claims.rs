@@ -1,4 +1,4 @@
-//! What a claim check does, and what goes wrong with it: values that come back, values that are lost, and a fallback topic
+//! Produces the claim check's normal and faulty cases: values that are redeemed, values that are lost, and a fallback topic
 //! that is not there.
 
 use std::fs;

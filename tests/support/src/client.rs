@@ -31,7 +31,7 @@ pub struct Topic {
     pub id: Uuid,
 }
 
-/// What one Produce request carries for one partition.
+/// One partition's entry in a Produce request.
 #[derive(Debug, Clone)]
 pub struct Part {
     /// The topic.
@@ -58,7 +58,7 @@ impl Part {
     }
 }
 
-/// What a Produce response says of one partition. Equal answers are equal to a client.
+/// One partition's entry in a Produce response. A client cannot tell equal ones apart.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Response {
     /// Name (to v12) or id (from v13), as the response has it.
@@ -247,7 +247,7 @@ impl Connection {
         Ok((correlation, responses(&response, version)))
     }
 
-    /// What the peer advertises; [`Connection::client_id`] stays, name and version are what a client would say.
+    /// Returns the API versions that the peer advertises. The request has this software's name, and [`Connection::client_id`].
     pub fn api_versions(&mut self, software: &str, software_version: &str) -> ApiVersionsResponse {
         let request = ApiVersionsRequest::default()
             .with_client_software_name(text(software))

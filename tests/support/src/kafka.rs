@@ -32,7 +32,7 @@ pub const GRANTED_USER: (&str, &str) = ("dave", "dave-pw");
 const START_LIMIT: Duration = Duration::from_secs(300);
 const READY: &str = "Kafka Server started";
 
-/// What kind of cluster to start.
+/// The settings of a cluster to start.
 #[derive(Debug, Clone)]
 pub struct KafkaOptions {
     /// Nodes 1 to n, each broker and controller.
@@ -294,7 +294,7 @@ impl Kafka {
         self.certs.as_ref().expect("started without tls")
     }
 
-    /// What a node logged so far.
+    /// Returns a node's log so far.
     pub fn log(&self, id: i32) -> String {
         assert!(self.options.apart.contains(&id), "{NOT_APART}");
         fs::read_to_string(self.find(id).dir.join("stdout")).unwrap_or_default()

@@ -1,7 +1,7 @@
-//! What the integration tests stand on: real brokers, the proxy as a process, a raw client that says exactly the
+//! Provides the parts of the integration tests: real brokers, the proxy as a process, a raw client that sends exactly the
 //! bytes a test wants, and real clients as programs. Nothing here asserts anything about sizegate.
 //!
-//! Whatever a test starts ends with it, even if the test panics or is interrupted ([`process`]).
+//! Every process that a test starts ends with it, even if the test panics or is interrupted ([`process`]).
 //!
 //! This crate does not depend on the proxy, policy or cluster crates, so a change in them does not recompile it.
 
@@ -91,7 +91,7 @@ pub fn at_last(attempt: impl Fn() -> Result<(), String>) {
     }
 }
 
-/// What tests share and what costs while it lives: it ends with the last of those that need it.
+/// An expensive resource that tests share. It is dropped when the last test that uses it ends.
 pub struct Lent<T> {
     state: Mutex<(usize, Option<Arc<T>>)>,
 }

@@ -121,12 +121,12 @@ impl Supervised {
         &self.dir
     }
 
-    /// What it wrote to stdout so far.
+    /// Returns the standard output so far.
     pub fn stdout(&self) -> String {
         read_lossy(&self.dir.join("stdout"))
     }
 
-    /// What it wrote to stderr so far.
+    /// Returns the standard error so far.
     pub fn stderr(&self) -> String {
         read_lossy(&self.dir.join("stderr"))
     }

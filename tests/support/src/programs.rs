@@ -90,11 +90,11 @@ pub struct Program {
 /// A program that ended.
 #[derive(Debug)]
 pub struct Output {
-    /// What it printed: one JSON value a line.
+    /// The program's standard output, with one JSON value on each line.
     pub lines: Vec<Value>,
     /// Exit code.
     pub code: i32,
-    /// What it wrote to stderr.
+    /// The program's standard error.
     pub stderr: String,
 }
 

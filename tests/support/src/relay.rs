@@ -35,7 +35,7 @@ pub enum Moment {
     Response,
 }
 
-/// What is held back.
+/// The point at which a frame is held back.
 pub type Step = (Sender, ApiKey, Moment);
 
 #[derive(Default)]

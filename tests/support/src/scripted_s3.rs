@@ -13,7 +13,7 @@ use crate::stores::is_marker;
 
 // ---- an S3 with a script ----
 
-/// What it does to the next request of a method.
+/// The server's fault for the next request with a method.
 #[derive(Debug, Clone)]
 pub enum Fault {
     /// A status and the code in the body.
@@ -42,7 +42,7 @@ pub enum Fault {
 
 #[derive(Default)]
 pub struct Bucket {
-    /// What becomes of every such request.
+    /// A method, and the fault for every request with it.
     always: Option<(String, Fault)>,
     /// Nobody may list: what is missing is denied.
     denies_missing: bool,
@@ -52,7 +52,7 @@ pub struct Bucket {
     faults: VecDeque<(String, Fault)>,
     /// Method and path of each request, and when it came.
     seen: Vec<(Instant, String)>,
-    /// What each upload says of its checksum.
+    /// The checksum that each upload declared.
     checksums: Vec<String>,
 }
 
@@ -107,7 +107,7 @@ impl S3 {
         looks
     }
 
-    /// What becomes of every such request from now on.
+    /// Sets the fault for every later request with this method.
     pub fn always(&self, method: &str, fault: Option<Fault>) {
         self.bucket.lock().unwrap().always = fault.map(|fault| (method.to_owned(), fault));
     }
@@ -147,7 +147,7 @@ impl S3 {
         )
     }
 
-    /// What each upload said of its checksum.
+    /// Returns the checksum that each upload declared.
     pub fn checksums(&self) -> Vec<String> {
         self.bucket.lock().unwrap().checksums.clone()
     }
@@ -312,7 +312,7 @@ fn is_scripted(path: &str) -> bool {
         .any(|part| path.contains(part))
 }
 
-/// What a request lists, if it does.
+/// Returns the prefix of a request that lists objects.
 fn listed_prefix(query: &str) -> Option<String> {
     let mut pairs = query.split('&').filter_map(|pair| pair.split_once('='));
     pairs

@@ -168,7 +168,7 @@ impl Sizegate {
         });
     }
 
-    /// What it logged so far, to both streams.
+    /// Returns the log so far, from both streams.
     pub fn log(&self) -> String {
         self.process.stdout() + &self.process.stderr()
     }

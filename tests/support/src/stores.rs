@@ -300,7 +300,7 @@ impl S3Client {
         }
     }
 
-    /// What it says it did; `None` when it could not, and ended.
+    /// Sends a request and returns the reply; `None` if the program failed and exited.
     fn ask(&mut self, request: &Value) -> Option<Vec<Value>> {
         writeln!(self.requests, "{request}").ok()?;
         let mut said = Vec::new();

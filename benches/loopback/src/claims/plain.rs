@@ -1,4 +1,4 @@
-//! What is compared with: a process of its own that puts and gets objects with the library that sizegate uses, and
+//! Provides the baseline: a separate process that puts and gets objects with the library that sizegate uses, and does
 //! nothing else.
 //!
 //! *Bare*: objects from memory to the store, or from the store to nowhere. *Whole*: with what no claim check can do
@@ -60,12 +60,12 @@ pub struct PlainArgs {
     /// How many at a time.
     #[arg(long)]
     connections: usize,
-    /// What its values differ by from those of other runs.
+    /// A number that makes the values differ from those of other runs.
     #[arg(long)]
     seed: u64,
 }
 
-/// What it tells.
+/// The baseline's report.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct Told {
     pub bytes: u64,

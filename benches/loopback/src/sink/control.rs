@@ -24,7 +24,7 @@ const TOPICS: [(&str, Uuid); 2] = [(TOPIC, TOPIC_ID), (CLAIMS_TOPIC, CLAIMS_TOPI
 /// This broker's node id.
 const NODE_ID: BrokerId = BrokerId(0);
 
-/// What this broker speaks: (key, oldest, newest).
+/// The APIs that this broker supports, each with its oldest and newest version.
 const SPOKEN: [(ApiKey, i16, i16); 5] = [
     (ApiKey::Produce, 3, 13),
     (ApiKey::Fetch, FETCH_VERSION, FETCH_VERSION),

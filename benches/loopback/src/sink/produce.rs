@@ -3,7 +3,7 @@
 //! The caller keeps the request's bytes *without* records (some 100 bytes) and is told, at each records field,
 //! how many bytes to throw away. The walk begins again after each: it is cheaper than it sounds.
 
-/// What the caller does next.
+/// The caller's next step.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Step {
     /// Bring more bytes.

@@ -69,7 +69,7 @@ fn spliced(layout: &ConfigRequestLayout, frame: &[u8], kept: &[usize]) -> Vec<u8
 /// Kind, name, and governed configs with their operations as text.
 type Told = (i8, String, Vec<(ConfigKey, String)>);
 
-/// What each resource of a layout does.
+/// Returns the changes of each resource in a layout.
 fn told(layout: &ConfigRequestLayout, frame: &[u8]) -> Vec<Told> {
     let resources = layout.resources.iter();
     let told = resources.map(|resource| {

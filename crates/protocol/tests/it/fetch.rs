@@ -193,7 +193,7 @@ impl ConsumerRequestVisitor for Position {
     }
 }
 
-/// What is seen of a request in every version of it, in whatever pieces it comes.
+/// Checks the positions that are read from every version of a request, however it is fragmented.
 fn position_of<R: Request>(requests: impl Fn(i16) -> R, expected: &[&str]) {
     let versions = R::VERSIONS;
     for version in versions.min..=versions.max {

@@ -29,7 +29,7 @@ const A_WHILE: Duration = Duration::from_millis(200);
 const OTHER: &str = "others";
 /// A batch of it: of a response in halves both are runs.
 const OTHER_BYTES: usize = 400_000;
-/// What is asked for, of a partition and in all.
+/// The fetch limit, for a partition and for the whole response.
 const MAX_BYTES: i32 = 50 << 20;
 /// As `proxy::claim_fetches` lowers them.
 const LOWERED: (i32, i32) = (64 << 10, 8 << 20);

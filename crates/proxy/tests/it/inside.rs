@@ -21,7 +21,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A proxy in front of a scripted broker, on threads of its own; ends when dropped.
 pub struct Inside {
-    /// What its sessions share.
+    /// The state that the proxy's sessions share.
     pub shared: Arc<Shared>,
     server: RunningServer,
     /// Its configuration but for what a test adds.
@@ -110,7 +110,7 @@ impl Inside {
         Connection::open(self.address)
     }
 
-    /// What SIGTERM does: nobody is accepted any more, and sessions end once what is in flight is answered.
+    /// Drains as SIGTERM does: no connection is accepted, and each session ends once its requests are answered.
     pub fn drain(&self) {
         self.server.drain();
     }

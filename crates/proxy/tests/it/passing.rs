@@ -127,7 +127,7 @@ fn a_multi_partition_produce_streams_once_its_last_batch_header_arrives() {
     proxy.wait_until_nothing_is_held();
 }
 
-/// What must not be begun before it is whole: named, the rules, and the frame.
+/// Returns the requests that must not be forwarded before they are complete, each as its name, its rules and its frame.
 fn held(broker: &Broker) -> Vec<(&'static str, &'static str, Vec<u8>)> {
     let (orders, other) = (broker.topic("orders"), broker.topic("other"));
     let nobody = Topic {
@@ -504,7 +504,7 @@ fn fetch(broker: &Broker, version: i16, correlation: i32, client_id: &str) -> Ve
     frame(&request, version, correlation, Some(client_id))
 }
 
-/// What the n-th Fetch of a connection is given: runs and none, one behind the other.
+/// Returns the batch sizes of each partition in a connection's nth Fetch response. Some partitions have none.
 fn served(nth: usize) -> Vec<Vec<usize>> {
     match nth % 8 {
         0 => vec![vec![MIB]],

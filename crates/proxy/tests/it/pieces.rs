@@ -8,7 +8,7 @@ use sizegate_test_support::fixtures::pieces::{
 
 use crate::inside::Inside;
 
-/// What each test waits for longer than.
+/// The idle timeout, which each test outlasts.
 const IDLE: Duration = Duration::from_secs(2);
 
 /// Kinds of requests, as the way their responses take through the proxy: passed, watched, rewritten in the tail, held and

@@ -1,4 +1,4 @@
-//! What a client does through the proxy: it sends a record, has one refused, sends another, and reads what is there.
+//! Sends a record through the proxy, has one refused, sends another, and reads the topic.
 //!
 //! `bootstrap= topic=`. One JSON line: the refusal's text, the values read.
 //! With `values=FILE`, the client only reads, and writes each value and a newline to `FILE`.

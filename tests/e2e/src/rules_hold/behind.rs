@@ -23,7 +23,7 @@ const MESSAGE_TOO_LARGE: i16 = 10;
 const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
 const UNKNOWN_TOPIC_ID: i16 = 100;
 
-/// What a broker says of the topic `orders`, whatever its log takes.
+/// The broker's description of the topic `orders`, which may differ from the limit that it applies.
 #[derive(Clone)]
 struct View {
     partitions: i32,

@@ -58,7 +58,7 @@ pub fn java_line(version: &str, set: &str) -> String {
     format!("java '{}'", arguments(version, set).join("' '"))
 }
 
-/// What Kafka's own reader makes of each batch (`tests/clients/reference`).
+/// Returns each batch as Kafka's own reader parses it (`tests/clients/reference`).
 pub fn read_by_kafka<T: DeserializeOwned>(version: &str, batches: &[impl AsRef<[u8]>]) -> Vec<T> {
     let program = Program::jvm("Reference", version, "reference");
     let mut framed = Vec::new();

@@ -17,7 +17,7 @@ use sizegate_test_support::inspect::make::{
 };
 use sizegate_test_support::programs::read_by_kafka;
 
-/// What `Reference.java` prints of one batch.
+/// The output of `Reference.java` for one batch.
 #[derive(Debug, serde::Deserialize)]
 struct Kafka {
     broker: Option<String>,
@@ -26,7 +26,7 @@ struct Kafka {
     estimate: Option<Vec<u64>>,
 }
 
-/// What we read: record, key, value, headers, estimate.
+/// The sizes that sizegate reads from each record: record, key, value, headers and estimate.
 type Sizes = Vec<[u64; 5]>;
 
 struct Ours {
@@ -391,7 +391,7 @@ fn corners() -> Vec<Vec<u8>> {
     out
 }
 
-/// What real clients wrote: ten of them, in five codecs.
+/// Returns batches that ten real clients wrote, in five codecs.
 fn clients() -> Vec<Vec<u8>> {
     let folder = sizegate_test_support::programs::repo().join("tests/data/batches");
     let files = fs::read_dir(folder)

@@ -46,7 +46,7 @@ fn record() -> impl Strategy<Value = Record> {
         })
 }
 
-/// What a reference computes from the content.
+/// Computes a record's expected sizes from its content.
 fn sizes(record: &Record, index: usize) -> RecordSizes {
     let length = |bytes: Option<&Vec<u8>>| bytes.map_or(0, Vec::len) as u64;
     let nullable = |bytes: Option<&Vec<u8>>| match bytes {

@@ -12,7 +12,7 @@ use sizegate_ticket::{KeyLayout, OffloadLimits, PlanOutcome, offload, plan_offlo
 
 use crate::claim_batches::{Kept, issuer, joined, kept, open, store};
 
-/// What `Reference.java` prints of one batch.
+/// The output of `Reference.java` for one batch.
 #[derive(Debug, serde::Deserialize)]
 struct Kafka {
     broker: Option<String>,

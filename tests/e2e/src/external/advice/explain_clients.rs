@@ -25,7 +25,7 @@ struct Case {
     content: &'static str,
     /// The producer's settings.
     settings: String,
-    /// What explain is told of them.
+    /// The question for `explain`.
     asked: Value,
     /// By whom, and by what.
     refused: Option<(&'static str, &'static str)>,
@@ -618,7 +618,7 @@ fn explain_quotes_the_error_that_each_client_shows_when_the_broker_disconnects()
     }
 }
 
-/// What the first step quotes is what the client showed.
+/// Checks that the first step quotes the error that the client showed.
 fn shows(response: &Value, seen: &Value, client: &str) {
     let step = response["remedy"][0]["text"].as_str().unwrap();
     let shown = seen["text"].as_str().unwrap();

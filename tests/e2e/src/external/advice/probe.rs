@@ -23,7 +23,7 @@ fn probe(bootstrap: &str, sizegate: &Sizegate, cluster: &str, more: &[&str]) -> 
     command::sizegate(&arguments, &yaml)
 }
 
-/// Who refused each rung is what the limits say: by the rule through sizegate, and past it by the broker alone.
+/// Checks that the rule decides each step through sizegate, and that only the broker's limit decides it directly.
 fn assert_rungs(json: &Value, broker_limit: u64) {
     let rungs = json["rungs"].as_array().unwrap();
     let gates: std::collections::BTreeSet<_> = rungs

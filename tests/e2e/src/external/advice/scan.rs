@@ -58,7 +58,7 @@ fn batches() -> Vec<Bytes> {
     batches
 }
 
-/// What is over at an offset: gate and size.
+/// The gate and size of each violation, by offset.
 type Over = BTreeMap<i64, Vec<(String, Value)>>;
 
 fn yaml(kafka: &Kafka) -> String {
@@ -80,7 +80,7 @@ fn sampled(kafka: &Kafka, topic: &str, one_in: u64) -> Value {
     command::sizegate(&arguments, &yaml(kafka)).json()
 }
 
-/// What was found does not depend on what was measured.
+/// Checks that sampling the sizes changes none of the findings.
 fn judges_all_and_measures_some(sampled: &Value, all: &Value, one_in: u64) {
     for same in ["found", "verdicts", "batches", "bytes", "records"] {
         assert_eq!(sampled[same], all[same], "{same}");

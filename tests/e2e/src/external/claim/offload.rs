@@ -151,7 +151,7 @@ pub fn originals(
         .collect()
 }
 
-/// What the broker sets in front of the checksum: base offset, and the leader's epoch.
+/// Clears the fields that the broker sets before the checksum: the base offset and the leader epoch.
 fn without_brokers_own(batch: &[u8]) -> Vec<u8> {
     let mut batch = batch.to_vec();
     batch[..8].fill(0);

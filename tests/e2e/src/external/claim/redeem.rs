@@ -110,7 +110,7 @@ pub fn large(bytes: usize, seed: u64) -> Record {
         .header("content-type", "image/png")
 }
 
-/// What one fetch asks.
+/// The parameters of one fetch.
 #[derive(Clone, Copy)]
 pub struct Ask {
     version: i16,
@@ -165,7 +165,7 @@ pub fn open(bytes: &Bytes) -> OpenBatch {
     OpenBatch::open(bytes, u64::MAX, &mut Decoders::new()).unwrap()
 }
 
-/// What the broker sets in front of the checksum: base offset, and the leader's epoch.
+/// Clears the fields that the broker sets before the checksum: the base offset and the leader epoch.
 fn without_brokers_own(batch: &[u8]) -> Vec<u8> {
     let mut batch = batch.to_vec();
     batch[..8].fill(0);
@@ -328,7 +328,7 @@ pub struct Fallen {
     pub at: (String, i32, i64),
 }
 
-/// What lies in a topic's fallback topic. Each has its ticket and its mark.
+/// Returns the records of a topic's fallback topic, and checks that each has its ticket and its marker.
 pub fn fallen(kafka: &Kafka, topic: &Topic) -> Vec<Fallen> {
     let name = format!("{}.claim.missing", topic.name);
     let mut all = Vec::new();

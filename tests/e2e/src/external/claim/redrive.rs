@@ -70,7 +70,7 @@ impl Story {
         assert_eq!(response[0].code, 0, "{:?}", response[0].text);
     }
 
-    /// What a group reads: key and sha256 of so many records; and what it committed.
+    /// Reads this many records as a group. Returns each one's key and SHA-256, and the committed offset.
     fn read(&self, program: Program, records: usize) -> (Vec<(String, String)>, i64) {
         let output = program
             .arg("bootstrap", self.sizegate.bootstrap())

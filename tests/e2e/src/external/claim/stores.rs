@@ -65,7 +65,7 @@ fn assert_is(object: &Object, ticket: &Ticket, value: &Bytes) {
     assert_eq!((ticket.sha256, ticket.size), (digest, value.len() as u64));
 }
 
-/// What `layout` says of a key below its topic's prefix.
+/// Checks that the part of a key below its topic's prefix follows `layout`.
 fn assert_layout(layout: &str, key: &str, digest: &Digest) {
     let parts: Vec<&str> = key.split('/').collect();
     match (layout, &parts[3..]) {
@@ -198,7 +198,7 @@ fn azurite_stores_the_produced_value_under_the_tickets_key() {
     }
 }
 
-/// What a store does, and what becomes of a batch that would also fit as it is.
+/// A store's behaviour, and the outcome for a batch that would also fit without offloading.
 struct Row {
     /// The description in assertion messages.
     name: &'static str,

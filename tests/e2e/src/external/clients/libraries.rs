@@ -82,7 +82,7 @@ fn records(output: &Output) -> Vec<&Value> {
     lines
 }
 
-/// What became of each record: `+` delivered, `-` not. Checks that the broker stores as many as were delivered.
+/// Returns `+` for each delivered record and `-` for each other. Checks that the broker stores as many as were delivered.
 fn fates(output: &Output, topic: &Topic) -> String {
     let fates: String = records(output)
         .iter()
@@ -125,7 +125,7 @@ fn our_text(topic: &Topic) -> String {
     format!("sizegate refused {}-0: ", topic.name)
 }
 
-/// Whatever the client shows, the log and `/api/v1/refusals` have the text.
+/// Checks that the log and `/api/v1/refusals` have the refusal's text, which the client may not show.
 fn is_in_log_and_api(topic: &Topic) {
     let sizegate = pair().1;
     sizegate.log_line(&[&our_text(topic), "error_code=10"]);

@@ -584,7 +584,7 @@ fn grant(kafka: &Kafka, line: &str) {
     kafka_tool(&line);
 }
 
-/// What follows `Grant:` or `grant` in a text.
+/// Returns the commands that follow `Grant:` or `grant` in a text.
 fn grants(text: &str) -> Vec<String> {
     let text = text.replace("\\\n", "");
     let commands = text

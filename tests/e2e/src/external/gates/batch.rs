@@ -37,7 +37,7 @@ fn produce(connection: &mut Connection, version: i16, topic: &Topic, bytes: usiz
         .remove(0)
 }
 
-/// What a broker stores of a batch: all of it, but for the base offset and the leader epoch, which are its own.
+/// Returns a batch without its base offset and leader epoch, which the broker sets.
 fn as_stored(batch: &[u8]) -> Vec<u8> {
     let mut batch = batch.to_vec();
     batch[..8].fill(0);

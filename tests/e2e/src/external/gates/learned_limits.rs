@@ -29,7 +29,7 @@ fn text(response: &Response) -> &str {
     text
 }
 
-/// What came of one batch: when it was sent and answered, and how.
+/// The times at which a batch was sent and answered, and the response.
 type Seen = (Instant, Instant, Response);
 
 /// Sends 2,500 bytes again and again until it is over.

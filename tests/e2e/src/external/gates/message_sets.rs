@@ -75,7 +75,7 @@ fn codes(response: &[u8], version: i16, topic: &str, partitions: usize) -> Vec<i
 
 const LIMIT: usize = 3_000;
 
-/// What a broker stores of one message of so many bytes with a null key: a batch of magic 2.
+/// Returns the size of the magic 2 batch in which a broker stores one message of this size with a null key.
 fn stored_bytes(magic: u8, bytes: usize) -> usize {
     let value = bytes - [26, 34][usize::from(magic)];
     batch([Record::of_a(value)]).build().len()

@@ -87,7 +87,7 @@ fn traffic(topics: &[Topic]) -> Vec<Vec<Part>> {
     requests
 }
 
-/// What is left of a refusal without what must differ: its number, its time, who sent it, what was done.
+/// Returns a refusal without the fields that must differ: its id, time, sender and action.
 fn verdict(refusal: &Value) -> BTreeMap<String, Value> {
     let mut fields: BTreeMap<String, Value> = serde_json::from_value(refusal.clone()).unwrap();
     for different in [
@@ -132,7 +132,7 @@ fn refusals(sizegate: &Sizegate) -> Vec<BTreeMap<String, Value>> {
         .collect()
 }
 
-/// What only observing tells of, by topic, gate and source.
+/// Counts the violations that only observe mode reports, by topic, gate and source.
 fn also(sizegate: &Sizegate) -> BTreeMap<String, f64> {
     let all = sizegate.json("/api/v1/refusals");
     let mut also = BTreeMap::new();

@@ -42,7 +42,7 @@ fn replace(connection: &mut Connection, version: i16, topic: &str, configs: Conf
     (found.error_code, message.to_owned())
 }
 
-/// What the broker itself says of a config, and whether it is the topic's own.
+/// Reads a config directly from the broker, and returns its value and whether the topic overrides it.
 fn value(kafka: &Kafka, topic: &str, key: &str) -> (String, bool) {
     sizegate_test_support::admin::topic_config(&kafka.bootstrap(), topic, key)
 }

@@ -21,7 +21,7 @@ use crate::dashboards::{DASHBOARDS, deploy};
 
 /// A guard against hanging.
 const PATIENCE: Duration = Duration::from_secs(300);
-/// What Grafana would put in place of these: several scrapes, and the whole run.
+/// The values of Grafana's variables: several scrapes, and the whole run.
 const RATE_INTERVAL: &str = "10s";
 const RANGE: &str = "60s";
 
@@ -240,8 +240,8 @@ fn every_query_of_every_dashboard_returns_data_from_a_real_run() {
     }
 }
 
-/// What of the rules is not as the trouble should make it: every rule evaluates, every recorded series has data, and
-/// what goes wrong is told of. What goes well is not told to be wrong.
+/// Lists the rules that do not reflect the injected faults. Every rule must evaluate, every recorded series must have data, and
+/// exactly the faults must raise alerts.
 fn rules_that_do_not_show_it(prometheus: &Prometheus) -> Vec<String> {
     let rules = |kind| -> Vec<Value> {
         let groups = prometheus.ask("rules", &[("type", kind)])["groups"].clone();

@@ -18,7 +18,7 @@ fn pair() -> (&'static Kafka, &'static Sizegate) {
     (kafka, PROXY.get_or_init(|| Sizegate::start(kafka, "")))
 }
 
-/// What the proxy says of a topic.
+/// Returns the proxy's reports of lingering producers for a topic.
 fn lingering(sizegate: &Sizegate, topic: &Topic) -> Vec<Value> {
     let all = sizegate.json("/api/v1/lingering");
     let all = all["lingering"].as_array().unwrap();

@@ -10,7 +10,7 @@ use sizegate_test_support::{
     Connection, KAFKA_VERSIONS, Kafka, KafkaOptions, Part, Program, Sizegate, Topic, batch_of_bytes,
 };
 
-/// Whoever a token without a signature says; it has no password.
+/// The subject of an unsigned token, which has no password.
 const DORA: (&str, &str) = ("dora", "");
 
 /// Sessions end after this unless they authenticate again (KIP-368).

@@ -40,7 +40,7 @@ pub enum End {
     Silent,
 }
 
-/// What came back: frames without their length prefix, the probe's left out.
+/// The response frames without their length prefixes, except for that of the probe.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Heard {
     pub frames: Vec<Vec<u8>>,

@@ -40,7 +40,7 @@ struct Life {
     partitions: i32,
 }
 
-/// What the test did to the cluster.
+/// The changes that the test has made to the cluster.
 struct World {
     kafka: Kafka,
     sizegate: Sizegate,
@@ -220,7 +220,7 @@ impl World {
         }
     }
 
-    /// What was stored of it is read first.
+    /// Deletes a topic after reading its records.
     fn delete(&self, life: &Life) {
         self.read_back(life);
         lock(&self.lives).remove(&life.topic.name);
