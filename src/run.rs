@@ -27,6 +27,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use self::certificates::Certificates;
+pub(crate) use self::learned::learn;
 pub use self::learned::with_learned;
 use self::notify::Notify;
 use self::reload::Reloader;

@@ -28,7 +28,14 @@ pub fn with_learned<T>(
     config: &Config,
     act: impl AsyncFnOnce(&Arc<Shared>) -> Result<T, String>,
 ) -> Result<T, String> {
-    let shared = build(config).map_err(|error| error.to_string())?;
+    learn(&build(config).map_err(|error| error.to_string())?, act)
+}
+
+/// Continues like [`with_learned`] from a state that is already built.
+pub(crate) fn learn<T>(
+    shared: &Arc<Shared>,
+    act: impl AsyncFnOnce(&Arc<Shared>) -> Result<T, String>,
+) -> Result<T, String> {
     let runtime = Builder::new_current_thread()
         .enable_all()
         .build()
@@ -36,12 +43,12 @@ pub fn with_learned<T>(
     let result = runtime.block_on(async {
         let shutdown = CancellationToken::new();
         let work = async {
-            wait_until_ready(&shared).await?;
-            act(&shared).await
+            wait_until_ready(shared).await?;
+            act(shared).await
         };
         tokio::select! {
             result = work => result,
-            () = track_cluster(&shared, &shutdown) => Err("the control plane stopped unexpectedly".to_owned()),
+            () = track_cluster(shared, &shutdown) => Err("the control plane stopped unexpectedly".to_owned()),
         }
     });
     if let Some(claims) = &shared.claims {

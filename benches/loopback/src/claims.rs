@@ -38,7 +38,7 @@ const CONNECTIONS: usize = 4;
 
 const SIZES: [(&str, usize); 2] = [("1 MiB", 1 << 20), ("5 MiB", 5 << 20)];
 
-/// Whose first byte is waited for.
+/// The size of the values for which the time to the first byte is measured.
 const FIRST_BYTES: usize = 300_000;
 const FIRST_COUNT: usize = 150;
 

@@ -193,7 +193,7 @@ struct InsideArgs {
 
 #[derive(Args)]
 struct LoadArgs {
-    /// Whom to load.
+    /// The address that receives the load.
     address: SocketAddr,
     #[arg(long, default_value_t = 4)]
     connections: usize,

@@ -15,7 +15,7 @@ use crate::read_ahead::ReadAhead;
 use crate::stream::Stream;
 use crate::tcp::TcpStream;
 use crate::tls::{BrokerTls, TlsConfigError};
-use crate::tls_errors::{TlsPeer, explain_tls_error_with_key};
+use crate::tls_errors::{CertificateNames, TlsPeer, explain_tls_error_with_key};
 use crate::{keepalive, socket_buffers, tls};
 
 /// The timeout for name resolution and TCP together. The Java client allows a broker 10 s
@@ -34,6 +34,8 @@ pub struct Connector {
     addresses: Arc<[(HostPort, HostPort)]>,
     /// The configuration key of the presented certificate, for error messages.
     certificate_key: &'static str,
+    /// The words for a peer that is not a broker, for error messages.
+    peer_certificate: Option<CertificateNames>,
     /// Whether `cluster.admin.tls` overrides more than the certificate, for error messages.
     has_overrides: bool,
     /// The size of each socket's receive buffer. `None` leaves it to the kernel.
@@ -52,6 +54,7 @@ impl Connector {
             own: SelfConnectionGuard::new(None),
             addresses: cluster.broker_addresses.clone().into(),
             certificate_key: TlsPeer::Broker.certificate_key(),
+            peer_certificate: None,
             has_overrides: false,
             socket_buffer_bytes: None,
         })
@@ -85,6 +88,24 @@ impl Connector {
     pub fn with_socket_buffer(self, socket_buffer_bytes: Option<u64>) -> Self {
         Self {
             socket_buffer_bytes,
+            ..self
+        }
+    }
+
+    /// Words the errors about the certificate of a peer that is not a broker. `subject` names that certificate, `ca` the source
+    /// of the trusted CAs, and `name_advice` the remedy for a certificate that is for another name.
+    pub fn with_peer_certificate(
+        self,
+        subject: &'static str,
+        ca: &'static str,
+        name_advice: &'static str,
+    ) -> Self {
+        Self {
+            peer_certificate: Some(CertificateNames {
+                subject,
+                ca,
+                name_advice,
+            }),
             ..self
         }
     }
@@ -157,7 +178,10 @@ impl Connector {
         match timeout_at(deadline, connector.connect(name, ReadAhead::new(tcp))).await {
             Ok(Ok(stream)) => Ok(Stream::Tls(Box::new(stream), registration)),
             Ok(Err(error)) => {
-                let mut error = explain_handshake_error(error, self.certificate_key);
+                let mut error = match self.peer_certificate.and_then(|names| names.reason(&error)) {
+                    Some(reason) => io::Error::new(error.kind(), reason),
+                    None => explain_handshake_error(error, self.certificate_key),
+                };
                 if self.has_overrides {
                     let hint = "cluster.admin.tls overrides cluster.tls for this connection";
                     error = io::Error::new(error.kind(), format!("{error}; {hint}"));

@@ -39,6 +39,40 @@ impl TlsPeer {
             Self::Broker => "cluster.tls.ca_file",
         }
     }
+
+    const fn certificate_names(self) -> CertificateNames {
+        CertificateNames {
+            subject: match self {
+                Self::Client => "the client's certificate",
+                Self::Broker => "the broker's certificate",
+            },
+            ca: self.ca_key(),
+            name_advice: "see cluster.tls.server_name and cluster.tls.verify_name",
+        }
+    }
+}
+
+/// The words with which an error refers to a peer's certificate, and to the settings that verify it.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct CertificateNames {
+    pub subject: &'static str,
+    pub ca: &'static str,
+    /// The remedy for a certificate that is for another name.
+    pub name_advice: &'static str,
+}
+
+impl CertificateNames {
+    /// Explains an error if it is about the peer's certificate.
+    pub(crate) fn reason(self, error: &io::Error) -> Option<String> {
+        let error = error.get_ref()?.downcast_ref::<Error>()?;
+        let Error::InvalidCertificate(cause) = error else {
+            return None;
+        };
+        Some(format!(
+            "{} ({error})",
+            describe_certificate_error(cause, self)
+        ))
+    }
 }
 
 /// Explains an error of a TLS stream or handshake. Returns `None` if it is not a TLS error.
@@ -76,7 +110,9 @@ fn describe(error: &Error, peer: TlsPeer, certificate_key: &str) -> String {
     let peer_name = peer.name();
     match error {
         Error::AlertReceived(alert) => describe_alert(*alert, peer, certificate_key),
-        Error::InvalidCertificate(error) => describe_certificate_error(error, peer),
+        Error::InvalidCertificate(error) => {
+            describe_certificate_error(error, peer.certificate_names())
+        }
         Error::NoCertificatesPresented => format!(
             "{peer_name} presented no certificate, but {} requires one",
             peer.ca_key()
@@ -129,11 +165,12 @@ fn describe_alert(alert: AlertDescription, peer: TlsPeer, certificate_key: &str)
     }
 }
 
-fn describe_certificate_error(error: &CertificateError, peer: TlsPeer) -> String {
-    let subject = match peer {
-        TlsPeer::Client => "the client's certificate",
-        TlsPeer::Broker => "the broker's certificate",
-    };
+fn describe_certificate_error(error: &CertificateError, names: CertificateNames) -> String {
+    let CertificateNames {
+        subject,
+        ca,
+        name_advice,
+    } = names;
     match error {
         CertificateError::ExpiredContext { time, not_after } => {
             let ago = time.as_secs().saturating_sub(not_after.as_secs());
@@ -148,7 +185,7 @@ fn describe_certificate_error(error: &CertificateError, peer: TlsPeer) -> String
         }
         CertificateError::Expired => format!("{subject} has expired"),
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
-            format!("{subject} is not signed by a CA in {}", peer.ca_key())
+            format!("{subject} is not signed by a CA in {ca}")
         }
         CertificateError::NotValidForNameContext {
             expected,
@@ -167,14 +204,11 @@ fn describe_certificate_error(error: &CertificateError, peer: TlsPeer) -> String
             format!(
                 "{subject} is marked as a CA (CA:TRUE), as `openssl req -x509` does by default: reissue it with `openssl req \
              -x509 -key server.key -subj /CN=HOST -days 365 -addext basicConstraints=CA:FALSE -addext \
-             subjectAltName={ANY_NAME} -out server.pem`, and put the new certificate in {}",
-                peer.ca_key()
+             subjectAltName={ANY_NAME} -out server.pem`, and put the new certificate in {ca}"
             )
         }
         CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
-            format!(
-                "{subject} is for another name: see cluster.tls.server_name and cluster.tls.verify_name"
-            )
+            format!("{subject} is for another name: {name_advice}")
         }
         CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
             format!("{subject} is for another purpose (its extended key usage)")

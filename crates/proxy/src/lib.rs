@@ -71,7 +71,7 @@ pub use produce::{ConfirmationCache, DryRun, DryRunResult, PredictedVerdict};
 pub use report::refusal_topic::RefusalTopic;
 pub use server::{
     BoundSockets, FamilyView, FixView, GapView, Listeners, MemberView, Readiness, RunningServer,
-    Server, StartError, StartOptions, build, instance_name, track_cluster,
+    Server, StartError, StartOptions, build, build_with, instance_name, track_cluster,
 };
 pub use shared::Shared;
 pub use shared::family_lock::FamilyLock;

@@ -41,7 +41,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-pub use self::build::{StartError, build, instance_name};
+pub use self::build::{StartError, build, build_with, instance_name};
 pub use self::control_plane::track_cluster;
 pub use self::family_view::{FamilyView, FixView, GapView, MemberView};
 pub use self::listener::{BoundSockets, Listeners};

@@ -1,9 +1,14 @@
 //! Chooses the CA that verifies the running proxy, and names the proxy in the errors of that verification.
 
+use std::sync::Arc;
+
 use sizegate_config::Config;
-use sizegate_net::Connector;
+use sizegate_net::{Connector, TlsConfigError};
+use sizegate_proxy::{Shared, build_with};
 
 use crate::cli::with_cluster;
+
+const CA_FLAG: &str = "--ca-file";
 
 /// Gives `through` the brokers' CA if the operator has named none and that CA verifies the proxy, as it does for most clients.
 pub(super) fn with_default_ca(through: Config, config: &Config) -> Config {
@@ -24,19 +29,24 @@ pub(super) fn with_default_ca(through: Config, config: &Config) -> Config {
     }
 }
 
-/// Rewords a certificate error, which calls the peer a broker because the probe treats the proxy as its cluster.
-pub(super) fn blame_proxy(error: &str, through: &Config) -> String {
-    if through.cluster.tls.is_none() {
-        return error.to_owned();
+/// Builds the state of a client of the proxy. Its TLS errors name the proxy and the probe's flags, and not a broker's settings.
+pub(super) fn client_of_proxy(through: &Config) -> Result<Arc<Shared>, String> {
+    // The brokers' connector has already read the other files.
+    match Connector::new(&through.cluster) {
+        Err(TlsConfigError::File { problem, .. }) => return Err(format!("{CA_FLAG}: {problem}")),
+        Err(TlsConfigError::NoPlatformCas) => {
+            return Err(format!(
+                "this system has no CA file; name one with {CA_FLAG} or SSL_CERT_FILE"
+            ));
+        }
+        _ => {}
     }
-    error
-        .replace(
-            "the broker's certificate",
+    let built = build_with(through, |connector| {
+        connector.with_peer_certificate(
             "sizegate's certificate (listener.tls.cert_file)",
-        )
-        .replace("cluster.tls.ca_file", "--ca-file")
-        .replace(
-            "see cluster.tls.server_name and cluster.tls.verify_name",
+            CA_FLAG,
             "pass that name with --through",
         )
+    });
+    built.map_err(|error| error.to_string())
 }

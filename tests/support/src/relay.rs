@@ -17,7 +17,7 @@ use kafka_protocol::protocol::{Decodable, Encodable};
 use super::client::text;
 use super::tcp;
 
-/// Whose request it is.
+/// The sender of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Sender {
     /// sizegate's own connections.

@@ -47,6 +47,17 @@ pub enum StartError {
 /// # Errors
 /// Returns [`StartError::Config`] if the configuration refers to something unusable.
 pub fn build(config: &Config) -> Result<Arc<Shared>, StartError> {
+    build_with(config, |control_plane| control_plane)
+}
+
+/// Builds the state like [`build`], and lets the caller adjust the control plane's connector.
+///
+/// # Errors
+/// See [`build`].
+pub fn build_with(
+    config: &Config,
+    adjust: fn(Connector) -> Connector,
+) -> Result<Arc<Shared>, StartError> {
     let config_error = |error: &dyn std::fmt::Display| StartError::Config(error.to_string());
     let own = SelfConnectionGuard::new(Some(OwnAddresses::new(config)));
     let memory = config.memory_plan();
@@ -62,7 +73,7 @@ pub fn build(config: &Config) -> Result<Arc<Shared>, StartError> {
     let control_plane = Connector::for_control_plane(config)
         .map_err(|e| config_error(&e))?
         .with_own(Arc::clone(connector.own()));
-    let cluster = Cluster::new(config, control_plane);
+    let cluster = Cluster::new(config, adjust(control_plane));
     let resources = Resources::new(&memory, cores());
 
     let budget_bytes = to_usize(memory.budget_bytes);
