@@ -46,7 +46,7 @@ pub(crate) enum HeaderVerdict {
 /// A request that has passed early. It is counted when its last byte arrives, so a truncated request is never counted.
 #[derive(Debug)]
 pub(crate) struct AcceptedRequest {
-    /// The client expects a response.
+    /// Whether the broker sends a response.
     pub broker_responds: bool,
     request_bytes: u64,
     /// The batches. There are none if the request passes unmeasured.

@@ -260,7 +260,6 @@ fn no_alter_configs_operation_can_set_a_value_that_the_rule_forbids() {
     }
 }
 
-/// Uses a dedicated broker, because it changes the defaults that topics inherit.
 #[test]
 fn an_override_outside_the_bounds_may_be_repeated_but_not_changed() {
     let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
@@ -281,6 +280,7 @@ fn an_override_outside_the_bounds_may_be_repeated_but_not_changed() {
     }
 }
 
+/// Uses a dedicated broker, because it changes the defaults that topics inherit.
 #[test]
 fn inherited_values_are_checked_for_new_topics_and_deleted_overrides() {
     let options = KafkaOptions::default().property("message.max.bytes", "50000");
