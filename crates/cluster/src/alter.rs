@@ -13,8 +13,8 @@ use sizegate_net::deadline_in;
 use crate::call_error::CallError;
 use crate::describe::TOPICS_PER_REQUEST;
 use crate::handle::Cluster;
-use crate::responses::failure_name;
-use crate::survey::{AUTHORIZATION_ERRORS, RESOURCE_TOPIC};
+use crate::responses::{AUTHORIZATION_ERRORS, failure_name};
+use crate::survey::RESOURCE_TOPIC;
 use crate::timeouts::{OPEN_TIMEOUT, REQUEST_TIMEOUT};
 
 /// `AlterConfigOp.OpType.SET`

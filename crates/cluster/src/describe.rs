@@ -23,8 +23,8 @@ use crate::call_error::CallError;
 use crate::limits::{LearnedLimit, Origin};
 use crate::link::Link;
 use crate::registry::Registry;
+use crate::responses::NOT_OFFERED_ERRORS;
 use crate::responses::failure_name;
-use crate::survey::NOT_OFFERED_ERRORS;
 use crate::topic::Topic;
 use crate::topic_configs::TopicConfigs;
 

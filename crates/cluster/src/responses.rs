@@ -6,14 +6,22 @@ use std::collections::HashMap;
 use bytes::Bytes;
 use sizegate_config::HostPort;
 use sizegate_protocol::error_code::{
-    INVALID_TOPIC_EXCEPTION, TOPIC_AUTHORIZATION_FAILED, UNKNOWN_TOPIC_ID,
-    UNKNOWN_TOPIC_OR_PARTITION, UNSUPPORTED_VERSION, error_name,
+    CLUSTER_AUTHORIZATION_FAILED, INVALID_REQUEST, INVALID_TOPIC_EXCEPTION,
+    TOPIC_AUTHORIZATION_FAILED, UNKNOWN_TOPIC_ID, UNKNOWN_TOPIC_OR_PARTITION, UNSUPPORTED_VERSION,
+    error_name,
 };
 use sizegate_protocol::wire::probe::WriteAccess;
 use sizegate_protocol::wire::{Malformed, MalformedReason, Reader};
 use uuid::Uuid;
 
 use crate::registry::TopicMetadata;
+
+/// The errors that mean a missing permission. Others, such as `ClusterConfigNotAllowed`, are reported as they are.
+pub(crate) const AUTHORIZATION_ERRORS: [i16; 2] =
+    [TOPIC_AUTHORIZATION_FAILED, CLUSTER_AUTHORIZATION_FAILED];
+
+/// The errors with which a service says that it does not offer a request.
+pub(crate) const NOT_OFFERED_ERRORS: [i16; 2] = [INVALID_REQUEST, UNSUPPORTED_VERSION];
 
 /// The supported Metadata versions. v4 is the oldest that cannot create topics (Kafka 0.11), v10 adds topic ids, v12
 /// adds lookups by id, and v13 is the newest in Kafka 4.4.

@@ -21,8 +21,7 @@ use sizegate_policy::findings::{
     AclResource, BrokerFacts, ClusterFacts, Commands, TopicFacts, UnreadFact,
 };
 use sizegate_protocol::error_code::{
-    CLUSTER_AUTHORIZATION_FAILED, INVALID_REQUEST, TOPIC_AUTHORIZATION_FAILED,
-    UNKNOWN_TOPIC_OR_PARTITION, UNSUPPORTED_VERSION,
+    TOPIC_AUTHORIZATION_FAILED, UNKNOWN_TOPIC_OR_PARTITION, UNSUPPORTED_VERSION,
 };
 use sizegate_protocol::vocabulary::SOCKET_REQUEST_MAX_BYTES;
 use tokio::task::JoinSet;
@@ -34,20 +33,13 @@ use crate::control_plane::ControlPlane;
 use crate::describe::TOPICS_PER_REQUEST;
 use crate::handle::Cluster;
 use crate::link::Link;
-use crate::responses::{Metadata, failure_name};
+use crate::responses::{AUTHORIZATION_ERRORS, Metadata, NOT_OFFERED_ERRORS, failure_name};
 use crate::timeouts::{OPEN_TIMEOUT, REQUEST_TIMEOUT};
 use crate::topic::Topic;
 
 /// `ConfigResource.Type`
 pub(crate) const RESOURCE_TOPIC: i8 = 2;
 const RESOURCE_BROKER: i8 = 4;
-
-/// The errors that mean a missing permission. Others, such as `ClusterConfigNotAllowed`, are reported as they are.
-pub(crate) const AUTHORIZATION_ERRORS: [i16; 2] =
-    [TOPIC_AUTHORIZATION_FAILED, CLUSTER_AUTHORIZATION_FAILED];
-
-/// The errors with which a service says that it does not offer a request.
-pub(crate) const NOT_OFFERED_ERRORS: [i16; 2] = [INVALID_REQUEST, UNSUPPORTED_VERSION];
 
 /// The topics that a survey reads.
 #[derive(Debug, Clone, Copy)]

@@ -47,6 +47,9 @@ pub const SHARE_ACKNOWLEDGE: i16 = 79;
 /// The API key of StreamsGroupHeartbeat.
 pub const STREAMS_GROUP_HEARTBEAT: i16 = 88;
 
+/// The maximum supported version of SaslAuthenticate.
+pub(super) const MAX_SASL_AUTHENTICATE_VERSION: i16 = 2;
+
 /// The maximum version of each API whose request sizegate parses or whose response it rewrites. The ApiVersions
 /// response is clamped to these versions, because a message that sizegate cannot read would let the client bypass the
 /// proxy or a rule. All other APIs are forwarded in any version.
@@ -59,7 +62,7 @@ const MAX_VERSIONS: [(i16, i16); 14] = [
     (FIND_COORDINATOR, 6),
     (SASL_HANDSHAKE, 1),
     (API_VERSIONS, 5),
-    (SASL_AUTHENTICATE, super::sasl::MAX_AUTHENTICATE_VERSION),
+    (SASL_AUTHENTICATE, MAX_SASL_AUTHENTICATE_VERSION),
     (CREATE_TOPICS, 7),
     (ALTER_CONFIGS, 2),
     (INCREMENTAL_ALTER_CONFIGS, 1),

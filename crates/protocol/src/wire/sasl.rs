@@ -18,7 +18,7 @@ pub enum Mechanism {
 }
 
 /// The maximum supported version of SaslAuthenticate requests and responses.
-pub const MAX_AUTHENTICATE_VERSION: i16 = 2;
+pub const MAX_AUTHENTICATE_VERSION: i16 = api::MAX_SASL_AUTHENTICATE_VERSION;
 
 /// The maximum length of a name. Longer names are ignored, because names are logged and matched against rules.
 const MAX_NAME_BYTES: usize = 256;
