@@ -77,7 +77,7 @@ pub(super) fn push_copy(
     // An unknown id is written as an empty value, so that a header of the client cannot take its place.
     let topic_id = batch.topic.known.as_ref().map(|topic| topic.id);
     let topic_id = topic_id.filter(|id| !id.is_nil());
-    let values: [&str; 11] = [
+    let values: [&str; count(LATEST)] = [
         &sequence(&batch.measured.header, index).unwrap_or_default(),
         &topic_id.map(|id| id.to_string()).unwrap_or_default(),
         &batch.topic.name,
@@ -91,8 +91,16 @@ pub(super) fn push_copy(
         &attribution.refusal_id,
     ];
     let trailer: Vec<_> = names(LATEST).zip(values).collect();
-    let (earlier, count) = find_trailers(Headers::of(parts, open.records()));
-    copies.push_without(parts, &earlier, count, &trailer)
+    let (earlier, earlier_count) = find_trailers(Headers::of(parts, open.records()));
+    copies.push_without(parts, &earlier, earlier_count, &trailer)
+}
+
+/// Returns the number of headers in a layout.
+const fn count(layout: &[&[&str]]) -> usize {
+    match layout {
+        [] => 0,
+        [first, rest @ ..] => first.len().saturating_add(count(rest)),
+    }
 }
 
 fn names(layout: &'static [&[&str]]) -> impl Iterator<Item = &'static str> {
