@@ -3,6 +3,7 @@
 //! `make update-surface` adds new entries. It never accepts a removal.
 
 mod declared;
+mod field_types;
 mod logs;
 mod rust;
 pub mod snapshot;
