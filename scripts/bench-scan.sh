@@ -16,7 +16,7 @@ dir=$(mktemp -d)
 trap 'end_process "${kafka:-}" 2>/dev/null; rm -rf "$dir"' EXIT
 port=$(free_ports 2)
 scripts/kafka/kafka-properties.sh "$dir" "$port"
-KAFKA_HEAP=1g scripts/kafka/kafka-node.sh 4.4.0 "$dir" >"$dir/log" 2>&1 </dev/null &
+KAFKA_HEAP=1g scripts/kafka/kafka-node.sh "$latest_kafka" "$dir" >"$dir/log" 2>&1 </dev/null &
 kafka=$!
 wait_for_line "$dir/log" "Kafka Server started" "$kafka"
 "$python" benches/scan.py "$SIZEGATE_BIN" "127.0.0.1:$port" "$dir" "$@"

@@ -6,7 +6,7 @@
 #   ladder   sends records around each limit to the instance that `up` started
 #   down     stops that instance
 #
-# KAFKA_VERSION selects the Kafka release (default: 4.4.0). SIZEGATE_BIN names a binary to use instead of building one.
+# KAFKA_VERSION selects the Kafka release (default: the latest tested). SIZEGATE_BIN names a binary to use instead of building one.
 # Everything listens on free ports of 127.0.0.1.
 set -euo pipefail
 cd "$(dirname "$0")/.."

@@ -36,8 +36,8 @@ step ./kafka-libs.sh 4.1.1 client
 step ./kafka-libs.sh 4.3.0 streams
 step ./kafka-libs.sh 4.3.0 connect
 step ./kafka-libs.sh 4.3.0 mirror
-step ./kafka-libs.sh 4.4.0 tools
-step ./kafka-distribution.sh 4.4.0
+step ./kafka-libs.sh "$latest_kafka" tools
+step ./kafka-distribution.sh "$latest_kafka"
 step ./kafka-libs.sh 4.3.0 spring
 step ./kafka-libs.sh 4.3.0 debezium
 for version in 3.9.1 4.3.0; do step ./java-classes.sh client "$version"; done

@@ -10,7 +10,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 . scripts/lib.sh
-broker=4.4.0 mode=table provoking=()
+broker=$latest_kafka mode=table provoking=()
 case ${1:-} in
   --errors) mode=errors && shift ;;
   --zookeeper) mode=zookeeper broker=$2 && shift 2 ;;
@@ -159,8 +159,8 @@ else
   codecs=$("$python" tests/compatibility/python/mixed.py "$bootstrap" "127.0.0.1:$port" "$dir/expected")
 fi
 
-versions=(3.9.1 4.1.1 4.3.0 4.4.0)
-[ $mode = table ] || versions=(4.4.0)
+versions=(3.9.1 4.1.1 4.3.0 "$latest_kafka")
+[ $mode = table ] || versions=("$latest_kafka")
 for version in "${versions[@]}"; do java_client "$version"; done
 one librdkafka "$(version_of confluent-kafka tests/clients/python/requirements.txt)" \
   "$python" tests/compatibility/python/client.py client=confluent

@@ -15,7 +15,7 @@ use sizegate_test_support::command::{Ran, sizegate};
 use sizegate_test_support::scripted_s3::{Fault, S3};
 use sizegate_test_support::stores::{Server, Store};
 use sizegate_test_support::{
-    Connection, Kafka, Part, Record, Sizegate, Topic, batch, eventually, unique,
+    Connection, Kafka, LATEST_KAFKA, Part, Record, Sizegate, Topic, batch, eventually, unique,
 };
 use sizegate_ticket::{Namespace, OpenBatch, Ticket};
 use tokio_util::sync::CancellationToken;
@@ -36,7 +36,7 @@ struct Setup {
 
 impl Setup {
     fn new(store: Store) -> Self {
-        let kafka = Kafka::shared("4.4.0");
+        let kafka = Kafka::shared(LATEST_KAFKA);
         let stem = unique("gc");
         Self {
             kafka,

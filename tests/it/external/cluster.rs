@@ -3,7 +3,7 @@
 
 use sizegate_cluster::{LearnedLimit, LimitsError, Lookup, Origin};
 use sizegate_protocol::vocabulary::{Codec, CompressionType, LimitSource};
-use sizegate_test_support::{KAFKA_VERSIONS, Kafka, KafkaOptions, eventually};
+use sizegate_test_support::{KAFKA_VERSIONS, Kafka, KafkaOptions, LATEST_KAFKA, eventually};
 use uuid::Uuid;
 
 use crate::external::control_plane::{PATIENCE, Running};
@@ -42,7 +42,7 @@ fn limits_come_with_their_sources() {
         assert_eq!(topic.partitions(), Some(3));
         assert_eq!(limits.batch_limit(), Some((1_048_588, LimitSource::Broker)));
         assert_eq!(limits.compression_type, Some(CompressionType::Producer));
-        let decompressed = (version == "4.4.0").then_some(LearnedLimit {
+        let decompressed = (version == LATEST_KAFKA).then_some(LearnedLimit {
             bytes: 2_147_483_639,
             origin: Origin::BrokerDefault,
         });

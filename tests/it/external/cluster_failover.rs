@@ -14,8 +14,8 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::{Decodable, HeaderVersion};
 use sizegate_test_support::client::{produce_request, text};
 use sizegate_test_support::{
-    Connection, Kafka, KafkaOptions, Lent, Part, Record, Sizegate, Topic, admin, batch,
-    batch_of_bytes, eventually, ports, unique,
+    Connection, Kafka, KafkaOptions, LATEST_KAFKA, Lent, Part, Record, Sizegate, Topic, admin,
+    batch, batch_of_bytes, eventually, ports, unique,
 };
 
 /// A guard against hanging, no measure.
@@ -33,7 +33,7 @@ struct Trio {
 fn trio() -> Arc<Trio> {
     static TRIO: Lent<Trio> = Lent::to_tests(6);
     TRIO.get(|| {
-        let kafka = Kafka::start("4.4.0", KafkaOptions::nodes(3));
+        let kafka = Kafka::start(LATEST_KAFKA, KafkaOptions::nodes(3));
         let sizegate = Sizegate::start(
             &kafka,
             "rules: [{name: small, topics: ['spread-*'], limits: {batch_bytes: 1000000}}]",

@@ -31,7 +31,8 @@ use sizegate_telemetry::{
 use sizegate_test_support::claims::{Claims, DEPOSITS, LOANS, RETURNS};
 use sizegate_test_support::programs::Output;
 use sizegate_test_support::{
-    Connection, Kafka, KafkaOptions, Part, Program, Record, Sizegate, Topic, batch, eventually,
+    Connection, Kafka, KafkaOptions, LATEST_KAFKA, Part, Program, Record, Sizegate, Topic, batch,
+    eventually,
 };
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
@@ -167,7 +168,7 @@ impl<'a> Shop<'a> {
     /// it sends again.
     fn linger(&self) {
         eventually(PATIENCE, "a record that lingers", || {
-            Program::java("TimedLoad", "4.4.0")
+            Program::java("TimedLoad", LATEST_KAFKA)
                 .arg("bootstrap", self.sizegate.bootstrap())
                 .arg("topic", PAYMENTS)
                 .arg("p.client.id", "payments-export")

@@ -8,7 +8,8 @@ use sizegate_cluster::{Position, ReadError, StoredBatch, TopicReader};
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::admin::{delete_records, fetch_stored, leader, set_quota};
 use sizegate_test_support::{
-    Connection, KAFKA_VERSIONS, Kafka, KafkaOptions, Part, Record, Topic, batch, eventually,
+    Connection, KAFKA_VERSIONS, Kafka, KafkaOptions, LATEST_KAFKA, Part, Record, Topic, batch,
+    eventually,
 };
 
 use crate::control_plane::{runtime, unpolled};
@@ -92,7 +93,7 @@ fn every_batch_is_read_once_in_order_and_unchanged() {
 
 #[test]
 fn an_offset_is_found_by_time() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("times", 1, &[("retention.ms", "-1")]);
     for seconds in [10, 20, 30] {
         let records = batch([Record::value("a"), Record::value("b")]);
@@ -114,7 +115,7 @@ fn an_offset_is_found_by_time() {
 
 #[test]
 fn read_errors_name_the_topic_partition_and_offset() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("unread", 1, LARGE);
     fill(kafka, &topic);
     runtime().block_on(async {
@@ -157,7 +158,7 @@ fn read_errors_name_the_topic_partition_and_offset() {
 
 #[test]
 fn records_deleted_during_a_read_are_skipped_and_counted() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("deleted", 1, LARGE);
     fill(kafka, &topic);
     runtime().block_on(async {

@@ -1,5 +1,6 @@
 //! Commands as a user types them: `sizegate …`, and those of Kafka's own tools that sizegate says to paste.
 
+use crate::LATEST_KAFKA;
 use std::process::Command;
 
 use super::process::new_dir;
@@ -55,7 +56,7 @@ fn run(mut command: Command, arguments: &[&str], yaml: &str) -> Ran {
     ran
 }
 
-/// Runs a line with `kafka-configs.sh`, `kafka-acls.sh` or `kafka-topics.sh` as a shell does, with the tools of Kafka 4.4.0. The shell parts
+/// Runs a line with `kafka-configs.sh`, `kafka-acls.sh` or `kafka-topics.sh` as a shell does, with the tools of the latest Kafka. The shell parts
 /// its words; then one JVM runs all of its commands.
 pub fn kafka_tool(line: &str) -> Ran {
     let dir = new_dir("tool");
@@ -67,7 +68,7 @@ pub fn kafka_tool(line: &str) -> Ran {
          kafka-topics.sh() {{ note org.apache.kafka.tools.TopicCommand \"$@\"; }}\n\
          {line}\n\
          exec {} Mains commands\n",
-        programs::java_line("4.4.0", "tools"),
+        programs::java_line(LATEST_KAFKA, "tools"),
     );
     let mut command = Command::new("bash");
     command.args(["-c", &script]).current_dir(&dir);

@@ -1,6 +1,6 @@
 //! The producers and consumers of the soak test.
 
-use sizegate_test_support::Program;
+use sizegate_test_support::{LATEST_KAFKA, Program};
 
 use super::{DIVERTING, LEARNED, REPLACING, RULED, TOPICS};
 
@@ -51,7 +51,7 @@ impl Client {
     pub fn program(self) -> Program {
         let named = |program: Program, name: &str| program.arg("client", name);
         match self {
-            Client::Java => Program::java_with("Soak", "4.4.0", "soak"),
+            Client::Java => Program::java_with("Soak", LATEST_KAFKA, "soak"),
             Client::Confluent => named(Program::python("soak.py"), "confluent"),
             Client::KafkaPython => named(Program::python("soak.py"), "kafka-python"),
             Client::Franz => named(Program::go_soak(), "franz"),

@@ -1,13 +1,13 @@
 //! The page ranks refusal groups by harm and counts diverted records. The checks are in `tests/browser/harm.mjs`.
 
-use sizegate_test_support::{Kafka, Part, Program, Record, Sizegate, Topic, batch};
+use sizegate_test_support::{Kafka, LATEST_KAFKA, Part, Program, Record, Sizegate, Topic, batch};
 
 use super::{BROWSING, NO_TIME, assert_all_passed, connect, send};
 
 #[test]
 fn lost_records_rank_first_and_diverted_records_are_counted() {
     const LARGE: usize = 40_000;
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let [noisy, lossy, logs, side] =
         ["noisy", "lossy", "logs", "side"].map(|name| kafka.topic(name, 1, &[]));
     let rules = format!(

@@ -19,8 +19,8 @@ use sizegate_test_support::claims::{Claims, LOANS, RETURNS};
 use sizegate_test_support::client::text;
 use sizegate_test_support::sizegate::program;
 use sizegate_test_support::{
-    Connection, Kafka, KafkaOptions, Part, Record, Sizegate, admin, batch, batch_of_bytes,
-    eventually, http,
+    Connection, Kafka, KafkaOptions, LATEST_KAFKA, Part, Record, Sizegate, admin, batch,
+    batch_of_bytes, eventually, http,
 };
 use tokio_util::sync::CancellationToken;
 
@@ -500,7 +500,7 @@ fn list_commands(sizegate: &mut Sizegate) -> Entries {
 
 #[test]
 fn json_fields_exit_codes_and_refusal_fields() {
-    let kafka = Kafka::start("4.4.0", KafkaOptions::default());
+    let kafka = Kafka::start(LATEST_KAFKA, KafkaOptions::default());
     let claims = Claims::new(&kafka);
     kafka.alter_topic_config(LOANS, &[("retention.ms", Some("86400000"))]);
     for name in [

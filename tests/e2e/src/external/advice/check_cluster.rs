@@ -7,7 +7,7 @@ mod many_topics;
 use serde_json::Value;
 use sizegate_test_support::command::{Ran, kafka_tool};
 use sizegate_test_support::{
-    Connection, Kafka, KafkaOptions, Part, Record, Sizegate, admin, batch, command,
+    Connection, Kafka, KafkaOptions, LATEST_KAFKA, Part, Record, Sizegate, admin, batch, command,
 };
 
 use crate::check_cluster::EXIT_FAILED;
@@ -74,7 +74,7 @@ fn value<'a>(finding: &'a Value, of: &str, key: &str) -> &'a Value {
 
 #[test]
 fn check_finds_misconfigured_topics_and_its_commands_fix_them() {
-    let kafka = Kafka::start("4.4.0", KafkaOptions::default());
+    let kafka = Kafka::start(LATEST_KAFKA, KafkaOptions::default());
     let create = |name: &str, configs: &[(&str, &str)]| {
         kafka.create_topic(name, 1, 1, configs);
     };

@@ -5,7 +5,7 @@ mod errors;
 
 use serde_json::{Value, json};
 use sizegate_test_support::command::Ran;
-use sizegate_test_support::{Kafka, Program, Sizegate, command, http};
+use sizegate_test_support::{Kafka, LATEST_KAFKA, Program, Sizegate, command, http};
 
 const MIB: u64 = 1 << 20;
 
@@ -228,7 +228,7 @@ fn the_explain_api_and_the_command_apply_the_same_family_limit() {
 #[test]
 fn explain_compresses_a_record_from_files_to_about_the_java_producers_size() {
     use kafka_protocol::records::RecordBatchDecoder;
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("explain-file", 1, &[]).name;
     let yaml = format!(
         "cluster: {{bootstrap_servers: [{:?}]}}\n",

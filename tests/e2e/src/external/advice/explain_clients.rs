@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use sizegate_test_support::{Kafka, KafkaOptions, Lent, Program, Sizegate, command, http, unique};
+use sizegate_test_support::{
+    Kafka, KafkaOptions, LATEST_KAFKA, Lent, Program, Sizegate, command, http, unique,
+};
 
 const MIB: usize = 1 << 20;
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -145,7 +147,7 @@ fn ground() -> Arc<Ground> {
     static GROUND: Lent<Ground> = Lent::to_tests(4);
     GROUND.get(|| {
         let options = KafkaOptions::default().property("socket.request.max.bytes", &SOCKET.to_string());
-        let kafka = Kafka::start("4.4.0", options);
+        let kafka = Kafka::start(LATEST_KAFKA, options);
         let stem = unique("cases");
         let wide = ("max.message.bytes", "8000000");
         for (name, configs) in [
@@ -386,7 +388,8 @@ fn code(what: &str) -> &'static str {
 }
 
 fn agree(sizegate: &Sizegate, cases: &[Case]) {
-    let mut program = Program::java("SendCases", "4.4.0").arg("bootstrap", sizegate.bootstrap());
+    let mut program =
+        Program::java("SendCases", LATEST_KAFKA).arg("bootstrap", sizegate.bootstrap());
     for (at, case) in cases.iter().enumerate() {
         program = program.arg(&format!("case.{at}"), case.argument());
     }
@@ -445,7 +448,7 @@ fn explain_predicts_a_refusal_at_the_brokers_socket_limit_to_the_byte() {
             case(&topic, SOCKET + 500_000, Some(("sizegate", "gate frame"))),
         ],
     );
-    assert_eq!(ground.kafka.version(), "4.4.0");
+    assert_eq!(ground.kafka.version(), LATEST_KAFKA);
 }
 
 /// Tests each client at its own limit and at the topic's, with its size formula, default limit and error message.
@@ -573,7 +576,7 @@ fn explain_quotes_the_error_that_each_client_shows_when_the_broker_disconnects()
     );
     // What the sockets' buffers may take at once; and more, so that the client is still writing.
     let (size, long) = (SOCKET + 100_000, 20 * MIB);
-    let java = Program::java("SendSizes", "4.4.0")
+    let java = Program::java("SendSizes", LATEST_KAFKA)
         .arg("values", size)
         .arg("p.max.request.size", 8 * MIB)
         // A connection that closes after that has words of its own: a busy machine takes seconds for the first.

@@ -2,13 +2,13 @@
 //! Streams.
 
 use sizegate_test_support::batch::Record;
-use sizegate_test_support::{Connection, Kafka, Part, Sizegate, batch, command};
+use sizegate_test_support::{Connection, Kafka, LATEST_KAFKA, Part, Sizegate, batch, command};
 
 const RULES: &str = "rules: [{name: small, topics: ['framework-*'], limits: {batch_bytes: 2000}}]";
 
 #[test]
 fn a_refusal_says_where_to_set_batch_size_in_the_clients_framework() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let sizegate = Sizegate::start(kafka, RULES);
     let topic = kafka.topic("framework", 1, &[]);
     for (client_id, place) in [
@@ -53,7 +53,7 @@ fn a_refusal_says_where_to_set_batch_size_in_the_clients_framework() {
 
 #[test]
 fn explain_says_where_to_set_max_request_size_in_each_framework() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("framework-own", 1, &[]).name;
     let yaml = format!(
         "cluster: {{bootstrap_servers: [{:?}]}}\n",

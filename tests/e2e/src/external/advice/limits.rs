@@ -8,7 +8,9 @@ use serde_json::Value;
 use sizegate_test_support::command::Ran;
 use sizegate_test_support::programs::{Output, java_line};
 use sizegate_test_support::sizegate::program;
-use sizegate_test_support::{Kafka, Program, Sizegate, Topic, admin, command, eventually};
+use sizegate_test_support::{
+    Kafka, LATEST_KAFKA, Program, Sizegate, Topic, admin, command, eventually,
+};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 const SMALL_RECORDS: usize = 2_000;
@@ -92,7 +94,7 @@ fn assert_largest_record_is_known(sizegate: &Sizegate, topic: &Topic) {
 
 #[test]
 fn suggested_limits_accept_rare_large_records_that_were_not_sampled() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("rare-large", 1, &[]);
     let observing = Sizegate::start(kafka, "");
     assert_eq!(send_mix(&observing, &topic, &[]), 0);
@@ -111,7 +113,7 @@ fn suggested_limits_accept_rare_large_records_that_were_not_sampled() {
 
 #[test]
 fn a_large_record_among_small_ones_in_its_batch_is_noticed() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("hidden-large", 1, &[]);
     let observing = Sizegate::start(kafka, "");
     assert_eq!(send_mix(&observing, &topic, &[("together", "true")]), 0);
@@ -122,12 +124,12 @@ fn a_large_record_among_small_ones_in_its_batch_is_noticed() {
 
 #[test]
 fn no_limit_is_suggested_for_unopened_compressed_batches_until_all_are_measured() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("compressed-large", 1, &[]);
     // Java compresses each of these values to a few hundred bytes. The last is more than a sample decompresses.
     let send = |sizegate: &Sizegate| {
         let values = format!("{}700000", "300,".repeat(100));
-        let output = Program::java("SendSizes", "4.4.0")
+        let output = Program::java("SendSizes", LATEST_KAFKA)
             .arg("bootstrap", sizegate.bootstrap())
             .arg("topic", &topic.name)
             .arg("values", values)
@@ -164,7 +166,7 @@ struct RealTopic {
 
 impl RealTopic {
     fn new() -> Self {
-        let kafka = Kafka::shared("4.4.0");
+        let kafka = Kafka::shared(LATEST_KAFKA);
         let topic = kafka.topic("orders.eu", 1, &[("max.message.bytes", "100000")]);
         let rules = format!(
             "rules:\n  - {{name: orders, topics: [{}], limits: {{value_bytes: 40000}}}}\n  \
@@ -287,7 +289,7 @@ fn probe_like_predicts_what_a_client_sees_and_leaves_the_real_topic_untouched() 
     let consumer = format!(
         "{} org.apache.kafka.tools.consumer.ConsoleConsumer --bootstrap-server {} --topic {name} --partition 0 --offset 0 \
          --max-messages {} --timeout-ms 60000 --formatter-property print.headers=true --formatter-property print.value=false",
-        java_line("4.4.0", "tools"),
+        java_line(LATEST_KAFKA, "tools"),
         real.kafka.bootstrap(),
         real.end_offset()
     );

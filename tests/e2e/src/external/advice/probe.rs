@@ -7,7 +7,9 @@ use serde_json::Value;
 use sizegate_test_support::command::Ran;
 use sizegate_test_support::fixtures::secured::{WRITE, allow, guarded};
 use sizegate_test_support::kafka::GRANTED_USER;
-use sizegate_test_support::{Connection, Kafka, Sizegate, admin, command, eventually};
+use sizegate_test_support::{
+    Connection, Kafka, LATEST_KAFKA, Sizegate, admin, command, eventually,
+};
 
 const RULES: &str = "rules: [{name: small, topics: ['*probe*'], limits: {record_bytes: 50000, value_bytes: 40000, key_bytes: 300, headers_bytes: 500}}]";
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -71,7 +73,7 @@ fn topics(kafka: &Kafka) -> Vec<String> {
 
 #[test]
 fn probe_reports_which_layer_refuses_each_size_and_deletes_its_temporary_topic() {
-    for kafka in ["3.9.1", "4.4.0"].map(Kafka::shared) {
+    for kafka in ["3.9.1", LATEST_KAFKA].map(Kafka::shared) {
         let sizegate = Sizegate::start(kafka, RULES);
         let ran = probe(&kafka.bootstrap(), &sizegate, "", &[]);
         assert_eq!(ran.code, 0, "{ran:?}");
@@ -85,7 +87,7 @@ fn probe_reports_which_layer_refuses_each_size_and_deletes_its_temporary_topic()
         });
     }
     // One that is named stays, with what was stored in it; the table says the same in words.
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let sizegate = Sizegate::start(kafka, RULES);
     let topic = kafka
         .topic(
@@ -117,7 +119,7 @@ fn probe_reports_which_layer_refuses_each_size_and_deletes_its_temporary_topic()
 
 #[test]
 fn probe_tolerates_unreachable_brokers_but_fails_on_an_unreachable_proxy() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let sizegate = Sizegate::start(kafka, RULES);
     let closed = sizegate_test_support::ports::free_ports(1);
     let nowhere = format!("127.0.0.1:{closed}");

@@ -8,15 +8,15 @@ use serde_json::{Value, json};
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::kafka::{PLAIN_USER, SCRAM_256_USER};
 use sizegate_test_support::{
-    Connection, Kafka, KafkaOptions, Part, Program, Record, Sizegate, Topic, batch, eventually,
-    http,
+    Connection, Kafka, KafkaOptions, LATEST_KAFKA, Part, Program, Record, Sizegate, Topic, batch,
+    eventually, http,
 };
 
 const PATIENCE: Duration = Duration::from_secs(120);
 
 fn pair() -> (&'static Kafka, &'static Sizegate) {
     static SIZEGATE: OnceLock<Sizegate> = OnceLock::new();
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let start = || {
         Sizegate::before(&kafka.bootstrap())
             .yaml(
@@ -393,7 +393,8 @@ fn a_brokers_refusal_of_a_malformed_batch_is_not_reported_as_a_size_error() {
 }
 
 fn java(sizegate: &Sizegate, cases: &[String]) -> sizegate_test_support::programs::Output {
-    let mut program = Program::java("SendCases", "4.4.0").arg("bootstrap", sizegate.bootstrap());
+    let mut program =
+        Program::java("SendCases", LATEST_KAFKA).arg("bootstrap", sizegate.bootstrap());
     for (at, case) in cases.iter().enumerate() {
         program = program.arg(&format!("case.{at}"), case);
     }
@@ -705,7 +706,7 @@ fn a_broker_disconnect_on_a_large_produce_is_logged_once_with_the_request_size()
     )
     .property("super.users", "User:ANONYMOUS")
     .property("socket.request.max.bytes", "500000");
-    let kafka = Kafka::start("4.4.0", options);
+    let kafka = Kafka::start(LATEST_KAFKA, options);
     let topic = kafka.create_topic("large", 1, 1, &[]);
     let (username, password) = SCRAM_256_USER;
     let sizegate = Sizegate::before(&kafka.sasl_bootstrap())

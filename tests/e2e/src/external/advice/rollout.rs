@@ -10,7 +10,7 @@ use sizegate_test_support::process::new_dir;
 use sizegate_test_support::sizegate::program;
 use sizegate_test_support::stores::Store;
 use sizegate_test_support::{
-    Connection, Kafka, KafkaOptions, Part, Record, Sizegate, Topic, batch, eventually,
+    Connection, Kafka, KafkaOptions, LATEST_KAFKA, Part, Record, Sizegate, Topic, batch, eventually,
 };
 
 use crate::suggest::stdout;
@@ -59,7 +59,7 @@ fn send_traffic(sizegate: &Sizegate, [main, retry, dead_letter]: &[Topic; 3]) {
 fn the_observed_traffic_passes_in_full_after_enforcing() {
     for source in ["sizegate suggest", "sizegate scan"] {
         // `check` reports on the whole cluster.
-        let kafka = Kafka::start("4.4.0", KafkaOptions::default());
+        let kafka = Kafka::start(LATEST_KAFKA, KafkaOptions::default());
         let main = kafka.create_topic("orders", 1, 1, &[]);
         let dir = new_dir("rollout");
         let file = dir.join("sizegate.yaml");
@@ -132,7 +132,7 @@ fn the_observed_traffic_passes_in_full_after_enforcing() {
 
 #[test]
 fn a_members_rule_below_the_headroom_is_an_error_and_does_not_stop_the_main_topic() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let main = kafka.topic("rollout", 1, &[]);
     let member = kafka
         .create_topic(&format!("{}-dlt", main.name), 1, 1, &[])
@@ -154,7 +154,7 @@ fn a_members_rule_below_the_headroom_is_an_error_and_does_not_stop_the_main_topi
 
 #[test]
 fn observe_mode_does_not_promise_to_offload_oversized_headers() {
-    let (kafka, store) = (Kafka::shared("4.4.0"), Store::folder());
+    let (kafka, store) = (Kafka::shared(LATEST_KAFKA), Store::folder());
     let topic = kafka.topic("rollout", 1, &[]);
     let rule =
         "rules: [{name: all, topics: ['*'], limits: {record_bytes: 128KiB}, action: offload}]";

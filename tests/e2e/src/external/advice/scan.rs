@@ -7,7 +7,7 @@ use serde_json::Value;
 use sizegate_test_support::batch::{Codec, Record};
 use sizegate_test_support::command::Ran;
 use sizegate_test_support::{
-    Connection, Kafka, Part, Sizegate, batch, batch_of_bytes, command, programs,
+    Connection, Kafka, LATEST_KAFKA, Part, Sizegate, batch, batch_of_bytes, command, programs,
 };
 
 const RULES: &str = "rules:\n\
@@ -118,7 +118,7 @@ fn found(scan: &Value, verdict: &str) -> Over {
 
 #[test]
 fn scan_gives_the_same_verdicts_as_producing_the_batches_through_sizegate() {
-    for version in ["4.3.0", "4.4.0"] {
+    for version in ["4.3.0", LATEST_KAFKA] {
         let kafka = Kafka::shared(version);
         let sizegate = Sizegate::start(kafka, RULES);
         for (kind, verdict) in [
@@ -246,7 +246,7 @@ fn tail(text: &str) -> (String, Value) {
 
 #[test]
 fn scan_reports_an_unknown_topic_and_conflicting_options() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let ran = scanned(kafka, "scan-there-is-none");
     assert_eq!(ran.code, 2, "{ran:?}");
     assert_eq!(ran.json()["error"], "there is no topic scan-there-is-none");
@@ -256,7 +256,7 @@ fn scan_reports_an_unknown_topic_and_conflicting_options() {
 
 #[test]
 fn scan_reads_only_the_requested_range_and_prints_offsets_but_no_record_content() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("scan-wire-part", 1, &[("max.message.bytes", "10000000")]);
     let mut direct = Connection::open(kafka.bootstrap());
     let secret = "a-secret-of-somebody".repeat(1_100);
@@ -302,7 +302,7 @@ fn scan_reads_only_the_requested_range_and_prints_offsets_but_no_record_content(
 fn scan_measures_a_batch_whose_uncompressed_size_exceeds_its_memory_limit() {
     const UNCOMPRESSED_BYTES: usize = 160 << 20;
     const DATA_KIB: usize = 128 << 10;
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("scan-deep-large", 1, &[("max.message.bytes", "10000000")]);
     let records = batch([Record::of_a(UNCOMPRESSED_BYTES)]).codec(Codec::Gzip);
     let uncompressed = records.uncompressed_bytes();

@@ -1,14 +1,14 @@
 //! `sizegate suggest`: from a file and from a running proxy, to rules that `check` accepts.
 
 use sizegate_test_support::{
-    Connection, Kafka, Part, Record, Sizegate, batch, batch_of_bytes, eventually,
+    Connection, Kafka, LATEST_KAFKA, Part, Record, Sizegate, batch, batch_of_bytes, eventually,
 };
 
 use crate::suggest::{check, sizegate, stdout};
 
 #[test]
 fn limits_suggested_from_a_running_proxy_accept_the_traffic_that_it_measured() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let sizegate_ = Sizegate::start(kafka, "inspection: {decode: always}");
     let topic = kafka.topic("suggested", 1, &[("retention.ms", "-1")]);
     let mut connection = Connection::open(sizegate_.bootstrap());
@@ -55,7 +55,7 @@ fn limits_suggested_from_a_running_proxy_accept_the_traffic_that_it_measured() {
 
 #[test]
 fn refused_and_diverted_traffic_is_disclosed_and_keeps_the_current_limit() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     for (action, disclosure) in [
         ("reject", "2 refused batches"),
         ("divert", "2 diverted records"),

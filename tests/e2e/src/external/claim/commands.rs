@@ -11,7 +11,9 @@ use sizegate_test_support::process::new_dir;
 use sizegate_test_support::scripted_s3::{Fault, S3};
 use sizegate_test_support::sizegate::program;
 use sizegate_test_support::stores::{Server, Store};
-use sizegate_test_support::{Connection, Kafka, Part, Record, Sizegate, batch, eventually};
+use sizegate_test_support::{
+    Connection, Kafka, LATEST_KAFKA, Part, Record, Sizegate, batch, eventually,
+};
 
 use crate::claim_commands::SECRET;
 use crate::external::claim::deployment::Deployment;
@@ -20,7 +22,7 @@ const PATIENCE: Duration = Duration::from_secs(120);
 
 /// Returns a deployment that offloads the topics `STEM-…` to a bucket of their own.
 fn deploy(server: Server) -> Deployment {
-    let deployment = Deployment::new(Kafka::shared("4.4.0"), "c", Store::bucket(server));
+    let deployment = Deployment::new(Kafka::shared(LATEST_KAFKA), "c", Store::bucket(server));
     deployment.with_rules(&format!(
         "rules:\n- name: large\n  topics: ['{}-*']\n  limits: {{record_bytes: 64KiB}}\n  \
          action: offload\n  offload: {{redeem: false}}",
@@ -197,7 +199,7 @@ fn verify_distinguishes_intact_missing_corrupt_and_forged_tickets() {
 /// The progress is one line, which is erased at the end.
 #[test]
 fn verify_shows_its_progress_on_a_terminal() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let s3 = S3::start();
     let topic = kafka.topic("progress", 1, &[]);
     let claims = format!(
@@ -402,7 +404,7 @@ fn doctor_reports_wrong_credentials_a_missing_bucket_and_a_bad_endpoint() {
 /// Without this permission, S3 reports a missing object as AccessDenied, which would hold its partition indefinitely.
 #[test]
 fn doctor_reports_a_missing_list_permission() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     kafka.topic(
         "claims",
         1,
@@ -446,7 +448,7 @@ fn doctor_reports_a_missing_list_permission() {
 /// The endpoint is scripted, because no GCS server is available to the tests.
 #[test]
 fn a_gcs_store_holds_values_and_doctor_reports_its_credential_errors() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let claims = |store: &str| {
         format!(
             "claim_check:\n{store}  keys: [{{id: k1, secret: '{SECRET}'}}]\n\

@@ -17,7 +17,7 @@ use sizegate_test_support::fixtures::batches::batches;
 use sizegate_test_support::relay::{Moment, Relay, Sender};
 use sizegate_test_support::scripted_s3::{Fault, S3};
 use sizegate_test_support::{
-    Connection, Kafka, Part, Record, Sizegate, Topic, batch, eventually, number_from,
+    Connection, Kafka, LATEST_KAFKA, Part, Record, Sizegate, Topic, batch, eventually, number_from,
 };
 
 use crate::external::claim::redeem::{
@@ -130,7 +130,7 @@ impl Producer {
 }
 
 fn killed_while_producing(step: Producing) {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let mut producer = Producer {
         kafka,
         relay: Relay::before(&kafka.bootstrap()),
@@ -298,7 +298,7 @@ impl Consumer {
 }
 
 fn killed_while_consuming(step: Consuming) {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let mut consumer = Consumer {
         kafka,
         relay: Relay::before(&kafka.bootstrap()),

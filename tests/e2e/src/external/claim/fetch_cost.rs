@@ -8,7 +8,9 @@ use sizegate_test_support::admin::{fetch_stored, init_producer_id};
 use sizegate_test_support::batch::{compress, random};
 use sizegate_test_support::fixtures::batches::batches;
 use sizegate_test_support::stores::Store;
-use sizegate_test_support::{Connection, Kafka, Part, Program, Record, Topic, batch, eventually};
+use sizegate_test_support::{
+    Connection, Kafka, LATEST_KAFKA, Part, Program, Record, Topic, batch, eventually,
+};
 
 use crate::external::claim::delivery::{Digests, PATIENCE, Replica, decode, offloading};
 use crate::external::claim::redeem::{Ask, open, sha256};
@@ -88,7 +90,7 @@ fn assert_within(percent: usize, cost: usize, baseline: usize) {
 
 #[test]
 fn ordinary_records_after_a_ticket_need_as_many_requests_and_bytes_as_without_the_rule() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let store = Store::folder();
     let proxy = Replica::start(kafka, &offloading(&store.yaml()));
     let mut connection = Connection::open(proxy.bootstrap());
@@ -113,7 +115,7 @@ fn ordinary_records_after_a_ticket_need_as_many_requests_and_bytes_as_without_th
 #[test]
 fn a_backlog_in_many_partitions_needs_as_many_requests_and_bytes_as_without_the_rule() {
     const PARTITIONS: usize = 16;
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let store = Store::folder();
     let proxy = Replica::start(kafka, &offloading(&store.yaml()));
     let mut connection = Connection::open(kafka.bootstrap());
@@ -130,7 +132,7 @@ fn a_backlog_in_many_partitions_needs_as_many_requests_and_bytes_as_without_the_
 
 #[test]
 fn a_zstd_topic_with_one_ticket_in_200_records_is_about_as_small_as_with_inline_values() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let store = Store::folder();
     let proxy = Replica::start(kafka, &offloading(&store.yaml()));
     let mut connection = Connection::open(proxy.bootstrap());
@@ -159,7 +161,7 @@ fn a_zstd_topic_with_one_ticket_in_200_records_is_about_as_small_as_with_inline_
 
 #[test]
 fn a_redeemed_batch_keeps_its_header_and_a_codec_that_the_consumer_reads() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let store = Store::folder();
     let proxy = Replica::start(kafka, &offloading(&store.yaml()));
     let (producer_id, epoch) = init_producer_id(&kafka.bootstrap());
@@ -227,7 +229,7 @@ fn imitation(stored: &[u8]) -> Bytes {
 
 #[test]
 fn a_duplicate_that_imitates_a_batch_with_a_ticket_does_not_hide_the_ticket() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let store = Store::folder();
     let proxy = Replica::start(kafka, &offloading(&store.yaml()));
     let mut connection = Connection::open(proxy.bootstrap());
@@ -253,12 +255,12 @@ fn a_duplicate_that_imitates_a_batch_with_a_ticket_does_not_hide_the_ticket() {
 
 #[test]
 fn a_read_committed_consumer_skips_the_aborted_records_among_compressed_batches() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let store = Store::folder();
     let proxy = Replica::start(kafka, &offloading(&store.yaml()));
     let topic = kafka.topic("claims", 1, &[]);
     let java = |class| {
-        let program = Program::java(class, "4.4.0").arg("bootstrap", proxy.bootstrap());
+        let program = Program::java(class, LATEST_KAFKA).arg("bootstrap", proxy.bootstrap());
         program.arg("topic", &topic.name)
     };
     let producer = java("Transactions").arg("p.compression.type", "zstd");

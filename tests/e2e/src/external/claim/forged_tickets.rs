@@ -15,7 +15,7 @@ use sizegate_test_support::fixtures::batches::batches;
 use sizegate_test_support::fixtures::tickets::{PATIENCE, VERSION, request};
 use sizegate_test_support::process::new_dir;
 use sizegate_test_support::{
-    Connection, Kafka, Part, Program, Record, batch, eventually, number_from,
+    Connection, Kafka, LATEST_KAFKA, Part, Program, Record, batch, eventually, number_from,
 };
 use sizegate_ticket::{Digest, OpenBatch, offset_delta};
 
@@ -30,7 +30,7 @@ fn many() -> u64 {
 #[test]
 fn three_consumers_read_more_than_the_memory_budget_without_busy_polling() {
     const VALUE: usize = 5 << 20;
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let folder = new_dir("claims");
     let mut sizegate = sizegate(&kafka.bootstrap(), &folder);
     let topic = kafka.topic("claims", 1, &[]);
@@ -105,12 +105,12 @@ fn take(
 #[test]
 fn read_committed_does_not_redeem_the_tickets_of_an_aborted_transaction() {
     const PAD: usize = 100_000;
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let folder = new_dir("claims");
     let sizegate = sizegate(&kafka.bootstrap(), &folder);
     let topic = kafka.topic("claims", 1, &[]);
     kafka.create_topic(&format!("{}.claim.missing", topic.name), 1, 1, &[]);
-    Program::java("Transactions", "4.4.0")
+    Program::java("Transactions", LATEST_KAFKA)
         .arg("bootstrap", sizegate.bootstrap())
         .arg("topic", &topic.name)
         .arg("large", 100)
@@ -129,7 +129,7 @@ fn read_committed_does_not_redeem_the_tickets_of_an_aborted_transaction() {
     let aborted = Digest::of(aborted.as_bytes()).hex();
     let object = eventually(PATIENCE, "its object", || find(&folder, &aborted));
     fs::remove_file(object).unwrap();
-    let output = Program::java("ReadAll", "4.4.0")
+    let output = Program::java("ReadAll", LATEST_KAFKA)
         .arg("bootstrap", sizegate.bootstrap())
         .arg("topic", &topic.name)
         .arg("p.isolation.level", "read_committed")
@@ -146,7 +146,7 @@ fn read_committed_does_not_redeem_the_tickets_of_an_aborted_transaction() {
         0
     );
     // Who reads what is not committed asks for it, and it falls.
-    let output = Program::java("ReadAll", "4.4.0")
+    let output = Program::java("ReadAll", LATEST_KAFKA)
         .arg("bootstrap", sizegate.bootstrap())
         .arg("topic", &topic.name)
         .run();

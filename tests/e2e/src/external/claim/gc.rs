@@ -19,8 +19,8 @@ use sizegate_protocol::batch::{BatchHeader, Headers};
 use sizegate_test_support::fixtures::batches::batches;
 use sizegate_test_support::stores::Store;
 use sizegate_test_support::{
-    Connection, Kafka, KafkaOptions, Part, Program, Record, Sizegate, Topic, admin, batch,
-    eventually,
+    Connection, Kafka, KafkaOptions, LATEST_KAFKA, Part, Program, Record, Sizegate, Topic, admin,
+    batch, eventually,
 };
 
 use crate::external::claim::deployment::{Deployment, KEYS, both_stores, claim, folder_of};
@@ -32,7 +32,7 @@ const OPTIONS: &str = "  grace: 1s\n  layout: content\n";
 
 /// Starts a proxy with both stores. It offloads topics that start with `STEM-age` by age, and `STEM-ref` by reference.
 fn deploy() -> Deployment {
-    let mut deployment = Deployment::with_both_stores(Kafka::shared("4.4.0"), "collect");
+    let mut deployment = Deployment::with_both_stores(Kafka::shared(LATEST_KAFKA), "collect");
     deployment.options = OPTIONS.to_owned();
     deployment.rules = rules(&deployment.stem);
     deployment.started()

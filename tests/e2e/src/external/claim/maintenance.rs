@@ -12,7 +12,7 @@ use std::time::Duration;
 use serde_json::Value;
 use sizegate_test_support::command::sizegate;
 use sizegate_test_support::stores::Store;
-use sizegate_test_support::{Connection, Kafka, Part, Record, Topic, batch};
+use sizegate_test_support::{Connection, Kafka, LATEST_KAFKA, Part, Record, Topic, batch};
 
 use crate::external::claim::deployment::{Deployment, WEEK};
 
@@ -20,7 +20,7 @@ const PATIENCE: Duration = Duration::from_secs(120);
 
 /// Starts a proxy that offloads the main topic.
 fn deploy(store: Store) -> Deployment {
-    deploy_on(Kafka::shared("4.4.0"), store, 1, &WEEK)
+    deploy_on(Kafka::shared(LATEST_KAFKA), store, 1, &WEEK)
 }
 
 fn deploy_on(

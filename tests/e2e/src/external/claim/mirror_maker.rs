@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 
 use sizegate_test_support::admin::metadata;
 use sizegate_test_support::programs::{Running, properties};
-use sizegate_test_support::{Connection, Kafka, Program, Sizegate, Topic, eventually, unique};
+use sizegate_test_support::{
+    Connection, Kafka, LATEST_KAFKA, Program, Sizegate, Topic, eventually, unique,
+};
 
 use crate::external::claim::deployment::WEEK;
 use crate::external::claim::redeem::{consume, sha256, value};
@@ -173,7 +175,7 @@ fn mirrored_tickets_are_redeemed_only_if_their_origin_is_trusted() {
     // The second cluster must not depend on the first one's proxy.
     drop(source_proxy);
 
-    let mut west = deploy(Kafka::shared("4.4.0")).with_store(&east.stores);
+    let mut west = deploy(Kafka::shared(LATEST_KAFKA)).with_store(&east.stores);
     west.keys = format!("[{TARGET_KEY}, {SOURCE_KEY}]");
     let mirror = MirrorMaker::start(east.kafka, west.kafka, &format!("{stem}-.*"));
     let [scans_copy, table_copy, undeclared_copy] =

@@ -15,7 +15,7 @@ use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::admin::{fetch_stored, init_producer_id};
 use sizegate_test_support::process::new_dir;
 use sizegate_test_support::{
-    Connection, Kafka, Part, Record, Sizegate, Topic, batch, eventually, number_from,
+    Connection, Kafka, LATEST_KAFKA, Part, Record, Sizegate, Topic, batch, eventually, number_from,
 };
 use sizegate_ticket::{
     Digest, Keys, Namespace, OpenBatch, SigningKey, TicketRecord, redeem, tickets,
@@ -192,7 +192,7 @@ fn large(bytes: usize, seed: u64) -> Record {
 
 #[test]
 fn large_values_are_replaced_by_tickets_and_stored_intact_with_every_codec() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let folder = Folder::new();
     let sizegate = folder.start(kafka, "");
     let mut connection = Connection::open(sizegate.bootstrap());
@@ -243,7 +243,7 @@ fn large_values_are_replaced_by_tickets_and_stored_intact_with_every_codec() {
 
 #[test]
 fn batches_of_one_request_are_offloaded_refused_or_forwarded_independently() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let folder = Folder::new();
     let sizegate = folder.start(kafka, "");
     let mut connection = Connection::open(sizegate.bootstrap());
@@ -298,7 +298,7 @@ fn batches_of_one_request_are_offloaded_refused_or_forwarded_independently() {
 
 #[test]
 fn a_retried_batch_reuses_its_object_and_is_stored_once() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let folder = Folder::new();
     let sizegate = folder.start(kafka, "");
     let topic = kafka.topic("again", 1, &[]);
@@ -325,7 +325,7 @@ fn a_retried_batch_reuses_its_object_and_is_stored_once() {
 /// Objects are retained for 16 days by default, of which one day allows for clock skew.
 #[test]
 fn the_retention_margin_of_each_topic_is_exported_as_a_metric() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let folder = Folder::new();
     let days = |days: u64| (days * 86_400_000).to_string();
     let topic = |retention: &str, policy: &str| {
@@ -358,7 +358,7 @@ fn the_retention_margin_of_each_topic_is_exported_as_a_metric() {
 
 #[test]
 fn an_object_whose_ticket_the_broker_refused_is_an_orphan() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let folder = Folder::new();
     let sizegate = folder.start(kafka, "");
     let topic = kafka.topic("orphan", 1, &[]);
@@ -380,7 +380,7 @@ fn an_object_whose_ticket_the_broker_refused_is_an_orphan() {
 
 #[test]
 fn a_forged_ticket_is_refused_with_invalid_record() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let folder = Folder::new();
     let sizegate = folder.start(kafka, "");
     let topic = kafka.topic("forged", 1, &[]);
@@ -411,7 +411,7 @@ fn broken(kafka: &Kafka, more: &str) -> (Sizegate, Folder) {
 
 #[test]
 fn a_store_failure_returns_a_retriable_error_and_the_batch_is_not_forwarded() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let (sizegate, _folder) = broken(kafka, "");
     let topic = kafka.topic("down", 2, &[]);
     let mut connection = Connection::open(sizegate.bootstrap());
@@ -436,7 +436,7 @@ fn a_store_failure_returns_a_retriable_error_and_the_batch_is_not_forwarded() {
 
 #[test]
 fn inline_if_fits_forwards_only_batches_within_the_limits_when_the_store_fails() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let (sizegate, _folder) = broken(kafka, ", above: 16KiB, on_store_failure: inline_if_fits");
     let topic = kafka.topic("inline", 2, &[]);
     let mut connection = Connection::open(sizegate.bootstrap());
@@ -462,7 +462,7 @@ fn rounds() -> u64 {
 
 #[test]
 fn a_crash_while_offloading_leaves_no_ticket_without_an_object() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let folder = Folder::new();
     let topic = kafka.topic("killed", 1, &[]);
     for round in 0..rounds() {
@@ -494,7 +494,7 @@ fn concurrent_offloads_larger_than_the_budget_use_at_most_twice_the_budget() {
     const CONNECTIONS: usize = 60;
     const BUDGET: u64 = 64 << 20;
     const VALUE: usize = 20 << 20;
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let folder = Folder::new();
     let yaml = format!("memory: {{budget: 64MiB}}\n{}", folder.yaml(""));
     let mut sizegate = Sizegate::before(&kafka.bootstrap())
@@ -528,7 +528,7 @@ fn concurrent_offloads_larger_than_the_budget_use_at_most_twice_the_budget() {
 
 #[test]
 fn observe_mode_reports_what_it_would_offload_and_forwards_the_batch_unchanged() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let folder = Folder::new();
     let yaml = format!("mode: observe\n{}", folder.yaml(", above: 16KiB"));
     let sizegate = Sizegate::start(kafka, &yaml);
@@ -580,7 +580,7 @@ fn observe_mode_reports_what_it_would_offload_and_forwards_the_batch_unchanged()
 /// The sizes that `explain` predicts are compared with the batches on the broker.
 #[test]
 fn explain_predicts_the_exact_size_after_offloading_and_which_layer_refuses() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let folder = Folder::new();
     let sizegate = folder.start(kafka, "");
     let topic = kafka.topic("explained", 1, &[]);

@@ -4,7 +4,7 @@
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 
 use bytes::Bytes;
-use sizegate_test_support::{Kafka, Program, Topic};
+use sizegate_test_support::{Kafka, LATEST_KAFKA, Program, Topic};
 use sizegate_ticket::redeem;
 
 use crate::external::claim::offload::{Folder, open, originals, stored, values};
@@ -27,7 +27,7 @@ fn list(sizes: &[usize], separator: &str, before: &str) -> String {
 
 #[test]
 fn real_producers_have_their_oversized_values_offloaded() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let folder = Folder::new();
     let sizegate = folder.start(kafka, "");
     let (usual, huge) = (
@@ -41,7 +41,7 @@ fn real_producers_have_their_oversized_values_offloaded() {
     for (client, program, sizes) in [
         (
             "Java, idempotent",
-            Program::java("SendSizes", "4.4.0")
+            Program::java("SendSizes", LATEST_KAFKA)
                 .arg("p.max.request.size", 24_000_000)
                 .arg("p.buffer.memory", 64_000_000),
             huge,
@@ -99,11 +99,11 @@ fn real_producers_have_their_oversized_values_offloaded() {
 
 #[test]
 fn a_transaction_commits_with_a_value_that_is_too_large() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let folder = Folder::new();
     let sizegate = folder.start(kafka, "");
     let topic = kafka.topic("transactional", 1, &[]);
-    let output = Program::java("Transactions", "4.4.0")
+    let output = Program::java("Transactions", LATEST_KAFKA)
         .arg("bootstrap", sizegate.bootstrap())
         .arg("topic", &topic.name)
         .arg("large", 3_000_000)

@@ -9,7 +9,7 @@ use sizegate_test_support::admin::fetch_stored;
 use sizegate_test_support::fixtures::batches::batches;
 use sizegate_test_support::programs::{properties, worker_properties};
 use sizegate_test_support::{
-    Connection, Kafka, Part, Program, Record, Sizegate, Topic, batch, eventually,
+    Connection, Kafka, LATEST_KAFKA, Part, Program, Record, Sizegate, Topic, batch, eventually,
 };
 
 use crate::external::claim::redeem::{Ask, Folder, consume, open, sha256, value};
@@ -25,7 +25,7 @@ fn produce(sizegate: &Sizegate, topic: &Topic, partition: i32, records: Vec<Reco
 
 #[test]
 fn a_kafka_streams_word_count_receives_the_original_values() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let folder = Folder::new();
     let sizegate = folder.start(kafka, "");
     let input = kafka.topic("claims", 2, &[]);
@@ -97,7 +97,7 @@ fn a_connect_sink_writes_originals() {
 #[test]
 fn a_group_that_rebalances_reads_every_original() {
     const RECORDS: usize = 48;
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let folder = Folder::new();
     let sizegate = folder.start(kafka, "");
     let topic = kafka.topic("claims", 4, &[]);
@@ -108,7 +108,7 @@ fn a_group_that_rebalances_reads_every_original() {
         }
     };
     send(0..RECORDS / 2);
-    let reading = Program::java("GroupRead", "4.4.0")
+    let reading = Program::java("GroupRead", LATEST_KAFKA)
         .arg("bootstrap", sizegate.bootstrap())
         .arg("topic", &topic.name)
         .arg("group", sizegate_test_support::unique("g"))
@@ -142,7 +142,7 @@ fn a_consumer_that_pauses_and_resumes_reads_every_original() {
             some.iter().cloned().map(Record::value).collect(),
         );
     }
-    let output = Program::java("Originals", "4.4.0")
+    let output = Program::java("Originals", LATEST_KAFKA)
         .arg("bootstrap", sizegate.bootstrap())
         .arg("topic", &topic.name)
         .arg("records", values.len())
@@ -190,7 +190,7 @@ fn a_redeemed_batch_keeps_its_log_append_time() {
 
 #[test]
 fn consumers_advance_past_a_batch_whose_last_record_was_compacted_away() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let folder = Folder::new();
     let sizegate = folder.start(kafka, "");
     let configs = [
@@ -235,7 +235,7 @@ fn consumers_advance_past_a_batch_whose_last_record_was_compacted_away() {
     assert_eq!(seen[&0], sha256(&value(100_000, 641)));
     assert_eq!(seen[&3], sha256(&value(100_000, 644)));
     assert!(!seen.contains_key(&2));
-    let output = Program::java("Originals", "4.4.0")
+    let output = Program::java("Originals", LATEST_KAFKA)
         .arg("bootstrap", sizegate.bootstrap())
         .arg("topic", &topic.name)
         .arg("records", 4)

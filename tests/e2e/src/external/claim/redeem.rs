@@ -219,7 +219,7 @@ fn every_fetch_version_returns_the_produced_records_byte_for_byte() {
 
 /// The programs that read, each with its name.
 fn readers() -> Vec<(&'static str, Program)> {
-    let java = || Program::java("Originals", "4.4.0");
+    let java = || Program::java("Originals", LATEST_KAFKA);
     vec![
         (
             "Java",
@@ -269,7 +269,7 @@ pub fn seen(lines: &[Value]) -> Vec<(i64, String)> {
 
 #[test]
 fn real_consumers_receive_the_original_values() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let folder = Folder::new();
     let sizegate = folder.start(kafka, "");
     let topic = kafka.topic("claims", 1, &[]);
@@ -303,7 +303,7 @@ fn real_consumers_receive_the_original_values() {
     }
     // From the middle of a batch, and back into the middle of another.
     for (name, program) in [
-        ("Java", Program::java("Originals", "4.4.0")),
+        ("Java", Program::java("Originals", LATEST_KAFKA)),
         ("librdkafka", Program::python("originals.py")),
     ] {
         let output = program
@@ -400,7 +400,7 @@ fn five_events(
 
 #[test]
 fn missing_and_corrupt_values_go_to_the_fallback_topic_and_the_others_are_delivered() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let folder = Folder::new();
     let sizegate = folder.start(kafka, SOON);
     for together in [false, true] {
@@ -408,7 +408,7 @@ fn missing_and_corrupt_values_go_to_the_fallback_topic_and_the_others_are_delive
         let expected: Vec<(i64, String)> =
             [0, 2, 4].map(|n| (n as i64, sha256(&events[n]))).to_vec();
         for (name, program) in [
-            ("Java", Program::java("Originals", "4.4.0")),
+            ("Java", Program::java("Originals", LATEST_KAFKA)),
             ("librdkafka", Program::python("originals.py")),
         ] {
             let output = program
@@ -492,7 +492,7 @@ pub fn consume_at(
 
 #[test]
 fn no_record_is_skipped_while_the_fallback_topic_rejects_writes() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let folder = Folder::new();
     let sizegate = folder.start(kafka, SOON);
     // No ticket fits into it.
@@ -534,7 +534,7 @@ fn no_record_is_skipped_while_the_fallback_topic_rejects_writes() {
 
 #[test]
 fn a_store_outage_holds_consumers_until_the_store_recovers() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let folder = Folder::new();
     let sizegate = folder.start(kafka, "");
     let topic = with_fallback(kafka, &[]);
@@ -578,7 +578,7 @@ fn rounds() -> u64 {
 
 #[test]
 fn a_crash_while_redeeming_skips_only_records_that_are_in_the_fallback_topic() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let folder = Folder::new();
     let topic = with_fallback(kafka, &[]);
     let values: Vec<Vec<u8>> = (0..40).map(|n| value(100_000, 200 + n)).collect();
@@ -651,7 +651,7 @@ fn a_crash_while_redeeming_skips_only_records_that_are_in_the_fallback_topic() {
 
 #[test]
 fn a_share_group_is_refused_where_it_would_lose_records() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let folder = Folder::new();
     let sizegate = folder.start(kafka, "  fallback: {on_corrupt: hold}\n");
     for (topic, expected) in [
@@ -694,7 +694,7 @@ fn a_share_group_is_refused_where_it_would_lose_records() {
 
 #[test]
 fn incremental_fetches_are_redeemed_and_another_connection_cannot_use_the_session() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let folder = Folder::new();
     // A family of another test that comes or goes would begin every fetch session again.
     let yaml = format!("families: {{detect: false}}\n{}", folder.yaml(""));
@@ -760,7 +760,7 @@ fn incremental_fetches_are_redeemed_and_another_connection_cannot_use_the_sessio
 
 #[test]
 fn followers_and_unselected_clients_do_not_receive_original_values() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let folder = Folder::new();
     let yaml = folder.yaml("").replace(
         "action: offload\n",
@@ -795,7 +795,7 @@ fn followers_and_unselected_clients_do_not_receive_original_values() {
 
 #[test]
 fn a_response_is_truncated_to_the_fetch_limits_and_every_record_still_arrives() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let folder = Folder::new();
     let sizegate = folder.start(kafka, "");
     let topic = kafka.topic("claims", 1, &[]);

@@ -8,7 +8,7 @@ use sizegate_test_support::batch::random;
 use sizegate_test_support::command::{Ran, sizegate};
 use sizegate_test_support::stores::{Server, Store};
 use sizegate_test_support::{
-    Connection, Kafka, Part, Program, Record, Sizegate, Topic, batch, unique,
+    Connection, Kafka, LATEST_KAFKA, Part, Program, Record, Sizegate, Topic, batch, unique,
 };
 use sizegate_ticket::Digest;
 
@@ -41,7 +41,7 @@ struct Story {
 
 impl Story {
     fn begin(store: Store) -> Self {
-        let kafka = Kafka::shared("4.4.0");
+        let kafka = Kafka::shared(LATEST_KAFKA);
         let sizegate = Sizegate::start(kafka, &yaml(&store));
         let topic = kafka.topic("claims", 1, &[]);
         kafka.create_topic(&format!("{}.claim.missing", topic.name), 1, 1, &[]);
@@ -115,7 +115,7 @@ impl Story {
 
 fn readers() -> [(&'static str, Program); 2] {
     [
-        ("Java", Program::java("Originals", "4.4.0")),
+        ("Java", Program::java("Originals", LATEST_KAFKA)),
         ("librdkafka", Program::python("originals.py")),
     ]
 }
@@ -201,13 +201,14 @@ fn lost_records_are_redriven_after_their_objects_are_restored_in_s3() {
 
 #[test]
 fn a_record_of_an_aborted_transaction_is_never_redriven() {
-    let (kafka, store) = (Kafka::shared("4.4.0"), Store::folder());
+    let (kafka, store) = (Kafka::shared(LATEST_KAFKA), Store::folder());
     let (sizegate, topic) = (
         Sizegate::start(kafka, &yaml(&store)),
         kafka.topic("claims", 1, &[]),
     );
     kafka.create_topic(&format!("{}.claim.missing", topic.name), 1, 1, &[]);
-    let producer = Program::java("Transactions", "4.4.0").arg("bootstrap", sizegate.bootstrap());
+    let producer =
+        Program::java("Transactions", LATEST_KAFKA).arg("bootstrap", sizegate.bootstrap());
     producer.arg("topic", &topic.name).arg("pad", 100_000).run();
     let value = |name: &str| format!("{name} {}", "x".repeat(100_000));
     let lost = ["aborted-1", "committed-3"]
@@ -221,7 +222,8 @@ fn a_record_of_an_aborted_transaction_is_never_redriven() {
         events: Vec::new(),
     };
     // This consumer has `read_uncommitted`, so it also brings the aborted record to the fallback topic.
-    let consumer = Program::java("Originals", "4.4.0").arg("bootstrap", story.sizegate.bootstrap());
+    let consumer =
+        Program::java("Originals", LATEST_KAFKA).arg("bootstrap", story.sizegate.bootstrap());
     consumer
         .arg("topic", &story.topic.name)
         .arg("records", 4)

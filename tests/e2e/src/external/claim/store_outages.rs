@@ -12,7 +12,7 @@ use kafka_protocol::messages::FetchRequest;
 use sizegate_test_support::fixtures::batches::batches;
 use sizegate_test_support::scripted_s3::{Fault, S3};
 use sizegate_test_support::{
-    Connection, Kafka, Part, Record, Sizegate, Topic, batch, command, eventually,
+    Connection, Kafka, LATEST_KAFKA, Part, Record, Sizegate, Topic, batch, command, eventually,
 };
 use tokio_util::sync::CancellationToken;
 
@@ -53,7 +53,7 @@ fn sum(sizegate: &Sizegate, topic: &Topic, name: &str) -> f64 {
 
 #[test]
 fn replicas_write_a_fallback_record_once_and_again_after_the_topic_is_recreated() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let folder = Folder::new();
     let topic = with_fallback(kafka, &[]);
     let values: Vec<Vec<u8>> = (1..=3).map(|n| value(100_000, 400 + n)).collect();
@@ -84,7 +84,7 @@ fn replicas_write_a_fallback_record_once_and_again_after_the_topic_is_recreated(
 #[test]
 fn concurrent_consumers_cause_at_most_one_fallback_record_per_replica() {
     const VALUES: usize = 9;
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let folder = Folder::new();
     let topic = with_fallback(kafka, &[]);
     let values: Vec<Vec<u8>> = (0..VALUES)
@@ -127,7 +127,7 @@ fn concurrent_consumers_cause_at_most_one_fallback_record_per_replica() {
 
 #[test]
 fn a_lost_value_holds_a_compacted_topic_and_check_reports_the_risk() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let folder = Folder::new();
     let sizegate = folder.start(kafka, SOON);
     let topic = kafka.topic("claims", 1, &[("cleanup.policy", "compact")]);
@@ -191,7 +191,7 @@ fn a_lost_value_holds_a_compacted_topic_and_check_reports_the_risk() {
 
 #[test]
 fn on_missing_pass_delivers_the_ticket_and_on_corrupt_hold_blocks_the_partition() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let folder = Folder::new();
     let claim = "  grace: 1s\n  fallback: {on_missing: pass, on_corrupt: hold}\n";
     let mut sizegate = folder.start(kafka, claim);
@@ -239,7 +239,7 @@ fn before_scripted(kafka: &Kafka, s3: &S3, more: &str) -> Sizegate {
 
 #[test]
 fn a_missing_object_is_retried_with_exponential_backoff_and_jitter() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let s3 = S3::start();
     let sizegate = before_scripted(kafka, &s3, "  grace: 2s\n");
     let topic = with_fallback(kafka, &[]);
@@ -274,7 +274,7 @@ fn a_missing_object_is_retried_with_exponential_backoff_and_jitter() {
 fn a_slow_download_is_shared_by_consumers_and_serves_their_next_fetch() {
     // A request to the store is given eight seconds, and a response waits for five of them.
     const IN_TIME: Duration = Duration::from_secs(8);
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let s3 = S3::start();
     let sizegate = before_scripted(kafka, &s3, "");
     let topic = kafka.topic("claims", 1, &[]);
@@ -315,7 +315,7 @@ fn a_slow_download_is_shared_by_consumers_and_serves_their_next_fetch() {
 /// A second record with the same ticket is read just after the first one went to the fallback topic.
 #[test]
 fn a_restored_object_is_found_immediately_for_the_next_record() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let folder = Folder::new();
     let topic = with_fallback(kafka, &[]);
     let sizegate = folder.start(kafka, SOON);
@@ -334,7 +334,7 @@ fn a_restored_object_is_found_immediately_for_the_next_record() {
 #[test]
 fn a_missing_bucket_holds_all_partitions_and_limits_retries_to_the_store() {
     const PARTITIONS: i32 = 20;
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let s3 = S3::start();
     let sizegate = before_scripted(kafka, &s3, "");
     let topic = kafka.topic("claims", PARTITIONS, &[]);
@@ -391,7 +391,7 @@ fn every_record_is_delivered_or_in_the_fallback_topic_despite_repeated_store_out
     const RECORDS: usize = 10_000;
     const VALUES: usize = 500;
     const LOST: usize = 5;
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let folder = Folder::new();
     // Tickets for small values: the store is asked for few, and every record is a ticket.
     let yaml = folder.yaml("  grace: 100ms\n");

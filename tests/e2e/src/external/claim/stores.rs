@@ -14,7 +14,7 @@ use sizegate_test_support::batch::random;
 use sizegate_test_support::scripted_s3::{Fault, S3};
 use sizegate_test_support::stores::{Azurite, Bucket, Object, Server};
 use sizegate_test_support::{
-    Connection, Kafka, Part, Program, Record, Sizegate, Topic, batch, eventually,
+    Connection, Kafka, LATEST_KAFKA, Part, Program, Record, Sizegate, Topic, batch, eventually,
 };
 use sizegate_ticket::{Digest, Keys, Namespace, OpenBatch, SigningKey, Ticket, tickets};
 
@@ -81,7 +81,7 @@ fn assert_layout(layout: &str, key: &str, digest: &Digest) {
 
 #[test]
 fn s3_stores_the_produced_value_under_the_tickets_key_in_every_layout() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let value = Bytes::from(random(1_500_000, 7));
     for server in Server::ALL {
         for layout in ["day", "content", "event"] {
@@ -131,7 +131,7 @@ fn s3_stores_the_produced_value_under_the_tickets_key_in_every_layout() {
 
 #[test]
 fn a_real_producer_offloads_into_each_s3() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     for server in Server::ALL {
         let bucket = Bucket::new(server);
         let sizegate = Sizegate::start(kafka, &yaml(&bucket.yaml(), ""));
@@ -159,7 +159,7 @@ fn a_real_producer_offloads_into_each_s3() {
 
 #[test]
 fn wrong_store_credentials_return_a_retriable_error_and_nothing_is_stored() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let bucket = Bucket::new(Server::S3sFs);
     let sizegate = Sizegate::start(kafka, &yaml(&bucket.yaml_as("another", "secret"), ""));
     let topic = kafka.topic("s3", 1, &[]);
@@ -175,7 +175,7 @@ fn wrong_store_credentials_return_a_retriable_error_and_nothing_is_stored() {
 
 #[test]
 fn azurite_stores_the_produced_value_under_the_tickets_key() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let azurite = Azurite::start();
     let sizegate = Sizegate::start(kafka, &yaml(&azurite.yaml(), ""));
     let topic = kafka.topic("azure", 1, &[]);
@@ -283,7 +283,7 @@ fn rows() -> Vec<Row> {
 
 #[test]
 fn each_store_failure_gives_the_producer_the_documented_response() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let docs = std::fs::read_to_string(
         sizegate_test_support::programs::repo().join("docs/reference/claim-check.md"),
     );
@@ -345,7 +345,7 @@ fn each_store_failure_gives_the_producer_the_documented_response() {
 
 #[test]
 fn an_unresponsive_store_is_retried_and_fails_within_the_request_timeout() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let s3 = S3::start();
     let sizegate = Sizegate::start(kafka, &yaml(&s3.yaml(), ""));
     let topic = kafka.topic("silent", 1, &[]);
@@ -373,7 +373,7 @@ fn an_unresponsive_store_is_retried_and_fails_within_the_request_timeout() {
 /// The proxy is killed after the store has written the object and before it responds.
 #[test]
 fn a_crash_during_an_upload_leaves_an_orphan_that_the_retry_reuses() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let s3 = S3::start();
     let topic = kafka.topic("killed", 1, &[]);
     let sent = [Part::new(

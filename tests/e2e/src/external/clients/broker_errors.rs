@@ -6,7 +6,7 @@ use serde_json::Value;
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::sizegate::program;
 use sizegate_test_support::{
-    Connection, Kafka, Part, Program, Record, Sizegate, batch, batch_of_bytes,
+    Connection, Kafka, LATEST_KAFKA, Part, Program, Record, Sizegate, batch, batch_of_bytes,
 };
 
 fn refusals(sizegate: &Sizegate, query: &str) -> Vec<Value> {
@@ -16,7 +16,7 @@ fn refusals(sizegate: &Sizegate, query: &str) -> Vec<Value> {
 
 #[test]
 fn batches_that_the_broker_refuses_are_attributed_to_it_and_excluded_from_size_metrics() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("stored", 1, &[("max.message.bytes", "3000")]);
     // The broker judges.
     let yaml = "limits: {batch_bytes: none, record_bytes: 8MiB}\ninspection: {decode: always}\n";
@@ -112,7 +112,7 @@ fn batches_that_the_broker_refuses_are_attributed_to_it_and_excluded_from_size_m
 
 #[test]
 fn clients_without_a_software_name_are_listed_by_client_id() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let sizegate = Sizegate::start(kafka, "");
     let topic = kafka.topic("unnamed", 1, &[]);
     let sent = Program::python("produce.py")

@@ -7,9 +7,11 @@ use std::time::Duration;
 
 use regex::Regex;
 use sizegate_test_support::process::new_dir;
-use sizegate_test_support::{Kafka, KafkaOptions, Program, Sizegate, eventually, programs};
+use sizegate_test_support::{
+    Kafka, KafkaOptions, LATEST_KAFKA, Program, Sizegate, eventually, programs,
+};
 
-const VERSION: &str = "4.4.0";
+const VERSION: &str = LATEST_KAFKA;
 const CLIENTS: [&str; 5] = ["java", "librdkafka", "franz", "sarama", "kafkajs"];
 const RECORDS: i64 = 4_000;
 const VALUE_BYTES: usize = 500;

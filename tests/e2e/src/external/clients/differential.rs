@@ -25,10 +25,10 @@ macro_rules! on_each_kafka {
                 super::$module::$test("4.3.0");
             })+
         }
-        mod kafka_4_4_0 {
+        mod latest_kafka {
             $(#[test]
             fn $test() {
-                super::$module::$test("4.4.0");
+                super::$module::$test(sizegate_test_support::LATEST_KAFKA);
             })+
         }
     };

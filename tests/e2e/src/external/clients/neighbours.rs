@@ -8,12 +8,12 @@ use sizegate_test_support::client::text;
 use sizegate_test_support::fixtures::tickets::values;
 use sizegate_test_support::stores::Store;
 use sizegate_test_support::{
-    Connection, Kafka, Part, Program, Record, Sizegate, batch, eventually, programs,
+    Connection, Kafka, LATEST_KAFKA, Part, Program, Record, Sizegate, batch, eventually, programs,
 };
 
 use crate::trust::claim_check;
 
-const VERSION: &str = "4.4.0";
+const VERSION: &str = LATEST_KAFKA;
 const RECORDS: usize = 3_000;
 /// Positions in the first, a middle and the last batch.
 const POSITIONS: [usize; 3] = [10, 1_500, 2_990];

@@ -178,7 +178,7 @@ fn an_older_java_client_fails_fast_instead_of_splitting_a_batch_forever() {
 
 #[test]
 fn python_producers_keep_working_after_a_refused_batch() {
-    let (kafka, sizegate) = pair("4.4.0");
+    let (kafka, sizegate) = pair(LATEST_KAFKA);
     for client in ["confluent", "kafka-python", "aiokafka"] {
         let topic = topic(kafka, 2_000);
         let output = Program::python("produce.py")

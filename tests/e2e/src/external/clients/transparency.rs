@@ -29,7 +29,7 @@ fn pair(version: &str) -> (&'static Kafka, &'static Sizegate) {
 fn trio() -> MutexGuard<'static, (Kafka, Sizegate)> {
     static TRIO: OnceLock<Mutex<(Kafka, Sizegate)>> = OnceLock::new();
     let start = || {
-        let kafka = Kafka::start("4.4.0", KafkaOptions::nodes(3).apart([2]));
+        let kafka = Kafka::start(LATEST_KAFKA, KafkaOptions::nodes(3).apart([2]));
         let sizegate = Sizegate::start(&kafka, "");
         Mutex::new((kafka, sizegate))
     };
@@ -342,7 +342,7 @@ fn killing_a_broker_under_load_loses_and_duplicates_no_acknowledged_record() {
     let trio = trio();
     let (kafka, sizegate) = &*trio;
     let topic = kafka.create_topic(&unique("load"), 6, 3, &[("min.insync.replicas", "2")]);
-    let load = java("IdempotentLoad", "4.4.0", sizegate)
+    let load = java("IdempotentLoad", LATEST_KAFKA, sizegate)
         .arg("topic", &topic.name)
         .arg("partitions", 6)
         .arg("records", 20_000)
@@ -377,7 +377,7 @@ fn killing_a_broker_under_load_loses_and_duplicates_no_acknowledged_record() {
         .map(Value::to_string)
         .collect();
     assert_eq!(acked.len(), 20_000);
-    let read = java("ReadAll", "4.4.0", sizegate)
+    let read = java("ReadAll", LATEST_KAFKA, sizegate)
         .arg("topic", &topic.name)
         .run();
     let stored = values(&read);

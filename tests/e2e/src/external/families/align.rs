@@ -7,7 +7,8 @@ use sizegate_test_support::command::{Ran, kafka_tool};
 use sizegate_test_support::kafka::SCRAM_256_USER;
 use sizegate_test_support::sizegate::program;
 use sizegate_test_support::{
-    Connection, Kafka, KafkaOptions, Part, Sizegate, batch_of_bytes, command, eventually,
+    Connection, Kafka, KafkaOptions, LATEST_KAFKA, Part, Sizegate, batch_of_bytes, command,
+    eventually,
 };
 
 use crate::align::FAILED;
@@ -495,7 +496,7 @@ fn the_command_that_explain_prints_aligns(kafka: &Kafka) {
 
 #[test]
 fn align_check_and_the_metric_agree_until_the_advice_is_followed() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let main = kafka.topic("agreed", 1, &[("max.message.bytes", "2097152")]);
     let member = kafka
         .create_topic(&format!("{}-dlt", main.name), 1, 1, &[])
@@ -538,7 +539,7 @@ fn align_check_and_the_metric_agree_until_the_advice_is_followed() {
 
 #[test]
 fn a_members_rule_that_the_headroom_uses_up_is_an_error() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let main = kafka.topic("used-up", 1, &[]).name;
     let member = kafka.create_topic(&format!("{main}-dlt"), 1, 1, &[]).name;
     for of_main in ["4KiB", "none"] {
@@ -573,7 +574,7 @@ fn guarded() -> Kafka {
         "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     )
     .property("super.users", "User:ANONYMOUS");
-    Kafka::start("4.4.0", options)
+    Kafka::start(LATEST_KAFKA, options)
 }
 
 /// Grants what a text says, as someone who may.
@@ -704,7 +705,7 @@ fn commands_report_missing_permissions_with_the_acls_that_grant_them() {
 
 #[test]
 fn align_check_and_the_metric_agree_on_the_limit_after_decompression() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let main = kafka
         .topic("inflated", 1, &[("max.message.bytes", "100000")])
         .name;

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use sizegate_test_support::batch::Codec;
 use sizegate_test_support::client::produce_request;
 use sizegate_test_support::{
-    Connection, Kafka, Part, Record, Response, Sizegate, Topic, batch, batch_of_bytes,
+    Connection, Kafka, LATEST_KAFKA, Part, Record, Response, Sizegate, Topic, batch, batch_of_bytes,
 };
 
 /// The dead-letter topic's limit minus the headroom.
@@ -12,7 +12,7 @@ const LIMIT: usize = 200_000 - 65_536;
 
 /// Starts a proxy for a main topic with default settings and a small dead-letter topic.
 fn family(member_configs: &[(&str, &str)], rules: &str) -> (Topic, Sizegate) {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let main = kafka.topic("records", 1, &[]);
     kafka.create_topic(&format!("{}-dlt", main.name), 1, 1, member_configs);
     let yaml = format!(

@@ -8,12 +8,13 @@ use sizegate_test_support::admin::create_topic;
 use sizegate_test_support::programs::Running;
 use sizegate_test_support::stores::Store;
 use sizegate_test_support::{
-    Connection, Kafka, Part, Program, Sizegate, Topic, batch_of_bytes, command, programs, unique,
+    Connection, Kafka, LATEST_KAFKA, Part, Program, Sizegate, Topic, batch_of_bytes, command,
+    programs, unique,
 };
 
 use crate::trust::claim_check;
 
-const VERSION: &str = "4.4.0";
+const VERSION: &str = LATEST_KAFKA;
 
 /// Returns the family that the manual prints, for this main topic.
 fn documented_family(main: &str) -> String {

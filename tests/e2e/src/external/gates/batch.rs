@@ -157,7 +157,7 @@ fn assert_text(text: &str, topic: &Topic, partition: i32, bytes: usize) {
 
 #[test]
 fn the_first_matching_rule_applies_regardless_of_pattern_type() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let exact = kafka.topic("orders", 1, &[]);
     let topics = ["orders", "orders.eu", "invoices", "other"].map(|stem| kafka.topic(stem, 1, &[]));
     let yaml = format!(
@@ -220,7 +220,7 @@ fn without_a_batch_limit_the_broker_decides_and_its_refusal_is_explained() {
 
 #[test]
 fn observing_refuses_nothing_and_counts_what_would_be_refused() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let rules = "rules:\n- {name: watched, topics: ['watched-*'], limits: {batch_bytes: 3000}, action: observe}\n\
                  - {name: strict, topics: ['strict-*'], limits: {batch_bytes: 3000}}\n";
     let by_action = Sizegate::start(kafka, rules);
@@ -293,7 +293,7 @@ fn observing_refuses_nothing_and_counts_what_would_be_refused() {
 
 #[test]
 fn a_rule_chooses_its_error_code_and_its_remedy() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let cases = [
         ("auto", 10, vec![]),
         ("MESSAGE_TOO_LARGE", 10, vec![]),
@@ -415,7 +415,7 @@ fn trailing_bytes_after_a_batch_do_not_bypass_the_batch_limit() {
 
 #[test]
 fn the_third_refusal_of_the_same_batch_is_a_loop_but_distinct_batches_are_not() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let sizegate = Sizegate::start(
         kafka,
         "rules: [{name: small, topics: ['loop-*'], limits: {batch_bytes: 3000}}]",
@@ -564,7 +564,7 @@ impl Transactions {
 
 #[test]
 fn every_refused_topic_is_answered_once_however_many_there_are() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let sizegate = Sizegate::start(
         kafka,
         "rules: [{name: small, topics: ['many-*'], limits: {batch_bytes: 3000}}]",

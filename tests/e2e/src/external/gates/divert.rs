@@ -11,10 +11,10 @@ use serde_json::Value;
 use sizegate_test_support::admin::fetch_stored;
 use sizegate_test_support::batch::Codec;
 use sizegate_test_support::{
-    Connection, Kafka, Part, Record, Response, Sizegate, Topic, batch, programs,
+    Connection, Kafka, LATEST_KAFKA, Part, Record, Response, Sizegate, Topic, batch, programs,
 };
 
-const VERSION: &str = "4.4.0";
+const VERSION: &str = LATEST_KAFKA;
 const LIMIT: usize = 32 * 1024;
 const RULE: &str =
     "rules: [{name: logs, topics: ['logs*'], limits: {record_bytes: 32KiB}, action: divert}]\n";

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::{
-    Connection, KAFKA_VERSIONS, Kafka, KafkaOptions, Part, Record, Response, Sizegate, Topic,
-    admin, batch, eventually, unique,
+    Connection, KAFKA_VERSIONS, Kafka, KafkaOptions, LATEST_KAFKA, Part, Record, Response,
+    Sizegate, Topic, admin, batch, eventually, unique,
 };
 
 use crate::external::limit_changes::{PATIENCE, SOON, applies, applies_at, fresh};
@@ -224,7 +224,7 @@ fn a_change_of_the_brokers_default_limit_applies_without_a_restart() {
 /// `message.max.bytes` can be set per broker. Another broker's smaller value must not cause a refusal.
 #[test]
 fn the_leaders_default_limit_applies_when_brokers_have_different_defaults() {
-    let kafka = Kafka::start("4.4.0", KafkaOptions::nodes(2));
+    let kafka = Kafka::start(LATEST_KAFKA, KafkaOptions::nodes(2));
     let sizegate = Sizegate::start(&kafka, "");
     for (id, limit) in [("1", "3000"), ("2", "5000")] {
         let broker = kafka.node(id.parse().unwrap());
@@ -400,7 +400,7 @@ fn a_brokers_refusal_of_a_batch_that_grew_when_rewritten_is_explained() {
 
 #[test]
 fn a_brokers_refusal_of_a_record_too_large_after_decompression_is_explained() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let sizegate = Sizegate::start(kafka, "");
     let topic = kafka.topic(
         "inflated",
@@ -437,7 +437,7 @@ fn a_brokers_refusal_of_a_record_too_large_after_decompression_is_explained() {
 
 #[test]
 fn a_brokers_refusal_of_a_null_key_on_a_compacted_topic_is_forwarded_unchanged() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let sizegate = Sizegate::start(kafka, "");
     let topic = kafka.topic("compacted", 1, &[("cleanup.policy", "compact")]);
     let sent = [Part::new(
@@ -453,7 +453,7 @@ fn a_brokers_refusal_of_a_null_key_on_a_compacted_topic_is_forwarded_unchanged()
 
 #[test]
 fn the_pending_summary_of_repeated_refusals_is_logged_on_sigterm() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("last-words", 1, &[]);
     let mut sizegate = Sizegate::start(kafka, "limits: {batch_bytes: 2000}");
     let mut connection = Connection::open(sizegate.bootstrap());
@@ -468,7 +468,7 @@ fn the_pending_summary_of_repeated_refusals_is_logged_on_sigterm() {
 
 #[test]
 fn a_broker_refusal_says_why_sizegate_knew_no_limit() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("unguarded", 1, &[]);
     let rules = format!(
         "rules: [{{name: open, topics: [{}], limits: {{batch_bytes: none}}}}]",

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use sizegate_protocol::vocabulary::{Codec, Gate};
 use sizegate_test_support::{
-    Connection, Kafka, Part, Record, Sizegate, Topic, batch, batch_of_bytes,
+    Connection, Kafka, LATEST_KAFKA, Part, Record, Sizegate, Topic, batch, batch_of_bytes,
 };
 
 /// Of each gate inside a batch.
@@ -56,7 +56,7 @@ fn send(connection: &mut Connection, topic: &Topic, records: bytes::Bytes) {
 
 #[test]
 fn sizes_near_a_limit_are_counted_at_every_gate_inside_a_batch() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let rules: String = GATES
         .iter()
         .map(|gate| {
@@ -85,7 +85,7 @@ fn sizes_near_a_limit_are_counted_at_every_gate_inside_a_batch() {
 /// Uses large limits and a single record that compresses to a small batch.
 #[test]
 fn a_large_record_is_counted_as_near_its_limit_in_every_codec() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let yaml = "rules:\n- {name: record, topics: ['record-*'], limits: {record_bytes: 64KiB}}\n\
                 - {name: large, topics: ['large-*'], limits: {record_bytes: 1MiB}}\n\
                 - {name: uncompressed, topics: ['uncompressed-*'], limits: {uncompressed_bytes: 4MiB}}\n";
@@ -108,7 +108,7 @@ fn a_large_record_is_counted_as_near_its_limit_in_every_codec() {
 
 #[test]
 fn sizes_near_a_limit_are_counted_for_batches_requests_and_ratios() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     for decode in ["when_needed", "always", "never"] {
         let yaml = format!(
             "near_limit: 0.5\ninspection: {{decode: {decode}}}\nrules:\n\
@@ -147,7 +147,7 @@ fn sizes_near_a_limit_are_counted_for_batches_requests_and_ratios() {
 
 #[test]
 fn the_codec_gate_never_counts_a_batch_as_near_its_limit() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let yaml = "near_limit: 0.5\nrules:\n- {name: codec, topics: ['codec-*'], codecs: {allow: [zstd], above: 20000}}\n";
     let sizegate = Sizegate::start(kafka, yaml);
     let mut connection = Connection::open(sizegate.bootstrap());

@@ -7,7 +7,8 @@ use std::time::Duration;
 use serde_json::Value;
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::{
-    Connection, Kafka, Part, Record, Sizegate, Topic, batch, batch_of_bytes, eventually,
+    Connection, Kafka, LATEST_KAFKA, Part, Record, Sizegate, Topic, batch, batch_of_bytes,
+    eventually,
 };
 
 /// A guard against hanging.
@@ -211,7 +212,7 @@ fn counts(
 
 #[test]
 fn observing_globally_or_per_rule_gives_the_same_verdicts_as_enforcing() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     // Every batch is measured: samples would differ.
     let json = "telemetry: {log: json}\ninspection: {decode: always}\n";
     let observed_rules = RULES.replace(
@@ -313,7 +314,7 @@ fn observing_globally_or_per_rule_gives_the_same_verdicts_as_enforcing() {
 /// A batch that exceeds several gates is reported at each of them, in the metric, the log and the API.
 #[test]
 fn observe_mode_reports_every_gate_that_would_refuse_a_batch() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let mut sizegate = Sizegate::start(
         kafka,
         "telemetry: {log: json}\nrules:\n- {name: all, topics: ['all-*'], action: observe, limits: {batch_bytes: 1000, \
@@ -393,7 +394,7 @@ fn observe_mode_reports_every_gate_that_would_refuse_a_batch() {
 /// Combines the codec gate with the batch gate and the value gate, including batches too large to decode in one turn.
 #[test]
 fn observe_mode_reports_a_codec_violation_in_addition_to_a_size_violation() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let codecs = "codecs: {allow: [lz4], above: 50000, unless_incompressible: false}";
     let yaml = format!(
         "rules:\n- {{name: wire, topics: ['wire-*'], action: observe, limits: {{batch_bytes: 1000}}, {codecs}}}\n\
@@ -437,7 +438,7 @@ const MARKER: &str = "xyzzy7marker";
 
 #[test]
 fn record_keys_values_and_headers_never_appear_in_errors_logs_metrics_or_the_api() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let yaml = format!(
         "telemetry: {{log: json, log_level: trace}}\ninspection: {{decode: always}}\n{RULES}"
     );

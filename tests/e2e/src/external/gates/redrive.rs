@@ -13,7 +13,8 @@ use std::time::{Duration, UNIX_EPOCH};
 use serde_json::{Value, json};
 use sizegate_test_support::batch::Codec;
 use sizegate_test_support::{
-    Connection, Kafka, Part, Record, Sizegate, Topic, batch, command, eventually, programs,
+    Connection, Kafka, LATEST_KAFKA, Part, Record, Sizegate, Topic, batch, command, eventually,
+    programs,
 };
 
 /// 2020-09-13T12:26:40Z
@@ -24,7 +25,7 @@ const LOW: &str = "limits: {record_bytes: 1000}";
 const HIGH: &str = "limits: {record_bytes: 1MiB}";
 
 fn kafka() -> &'static Kafka {
-    Kafka::shared("4.4.0")
+    Kafka::shared(LATEST_KAFKA)
 }
 
 /// An origin with two partitions, and its side topic.

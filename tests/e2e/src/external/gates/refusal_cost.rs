@@ -1,11 +1,11 @@
 //! A refusal reports and counts the valid records that fail with the batch, in observe mode too.
 
-use sizegate_test_support::{Kafka, Program, Sizegate};
+use sizegate_test_support::{Kafka, LATEST_KAFKA, Program, Sizegate};
 
 /// Sends five records in one batch, of which the third is too large. Returns the number that failed, the refused and
 /// collateral records in the metrics, and the message.
 fn send(program: Program, mode: &str) -> (usize, [f64; 2], String) {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("cost", 1, &[]).name;
     let sizegate = Sizegate::start(
         kafka,
@@ -78,7 +78,7 @@ fn an_idempotent_producer_is_advised_to_offload() {
 #[test]
 fn a_client_that_resends_the_other_records_loses_none() {
     let kafka_python = Program::python("produce.py").arg("client", "kafka-python");
-    for program in [Program::java("SendSizes", "4.4.0"), kafka_python] {
+    for program in [Program::java("SendSizes", LATEST_KAFKA), kafka_python] {
         let (lost, [_, collateral], text) = send(program, "enforce");
         assert_eq!((lost, collateral), (1, 0.0), "{text}");
         assert!(!text.contains("other records"), "{text}");

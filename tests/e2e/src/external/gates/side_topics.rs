@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use serde_json::Value;
 use sizegate_test_support::{
-    Connection, Kafka, KafkaOptions, Part, Program, Record, Sizegate, Topic, admin, batch, command,
-    eventually,
+    Connection, Kafka, KafkaOptions, LATEST_KAFKA, Part, Program, Record, Sizegate, Topic, admin,
+    batch, command, eventually,
 };
 
 const ORIGIN: [(&str, &str); 2] = [
@@ -46,7 +46,7 @@ fn follow_advice(kafka: &Kafka, main: &Topic) -> Value {
 
 #[test]
 fn the_proposed_side_topic_takes_a_line_of_3_mb() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let main = kafka.topic("lines", 1, &ORIGIN);
     assert_eq!(follow_advice(kafka, &main)["rule"], "divert_topic_unusable");
     let proxy = Sizegate::start(kafka, &rule(&main));
@@ -63,7 +63,7 @@ fn the_proposed_side_topic_takes_a_line_of_3_mb() {
 
 #[test]
 fn a_short_retention_is_reported_and_the_stated_size_can_be_diverted() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let main = kafka.topic("lines", 1, &ORIGIN);
     kafka.create_topic(
         &format!("{}.oversized", main.name),
@@ -102,7 +102,7 @@ fn a_short_retention_is_reported_and_the_stated_size_can_be_diverted() {
 #[test]
 fn a_side_topic_sets_min_insync_replicas_only_if_it_would_inherit_another_value() {
     let options = KafkaOptions::nodes(2).property("min.insync.replicas", "2");
-    let kafka = Kafka::start("4.4.0", options);
+    let kafka = Kafka::start(LATEST_KAFKA, options);
     for (name, replicas, own, expected) in [
         ("inherits", 2, None, ("2", false)),
         ("repeats", 2, Some("2"), ("2", false)),
@@ -121,7 +121,7 @@ fn a_side_topic_sets_min_insync_replicas_only_if_it_would_inherit_another_value(
 #[test]
 fn a_side_topic_gets_append_time_and_its_origins_replicas_or_advice_that_changes_no_exit_code() {
     let kafka = Kafka::start(
-        "4.4.0",
+        LATEST_KAFKA,
         KafkaOptions::nodes(3).property("default.replication.factor", "1"),
     );
     let main = kafka.create_topic("lines", 1, 3, &[("min.insync.replicas", "2")]);

@@ -876,7 +876,7 @@ fn config_requests_are_forwarded_unchecked_if_no_rule_restricts_configs() {
 /// Objects live 16 days unless said; a day of that is for clocks.
 #[test]
 fn a_topic_does_not_keep_tickets_for_longer_than_their_objects_are_kept() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let (stem, folder) = (unique("life"), new_dir("claims"));
     let rules = format!(
         "claim_check:\n  store: file://{}\n  keys: [{{id: k1, secret: 'a secret of thirty-two bytes, yes'}}]\n\

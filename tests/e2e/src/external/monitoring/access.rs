@@ -6,7 +6,7 @@ use std::process::{Command, Output};
 use serde_json::Value;
 use sizegate_test_support::sizegate::{Builder, program};
 use sizegate_test_support::{
-    Connection, Kafka, Part, Program, Sizegate, batch_of_bytes, eventually,
+    Connection, Kafka, LATEST_KAFKA, Part, Program, Sizegate, batch_of_bytes, eventually,
 };
 
 use crate::admin_access::{PATIENCE, Reply, read_reply, send_get};
@@ -53,7 +53,7 @@ fn with_token(kafka: &Kafka, file: &Path) -> Builder {
 fn the_token_protects_everything_except_health_and_metrics_and_can_be_rotated() {
     let dir = tempfile::tempdir().unwrap();
     let file = write_token(dir.path(), "token", TOKEN);
-    let mut sizegate = with_token(Kafka::shared("4.4.0"), &file).start();
+    let mut sizegate = with_token(Kafka::shared(LATEST_KAFKA), &file).start();
     for path in ["/livez", "/readyz", "/metrics"] {
         assert_eq!(get(&sizegate, path, None).status, 200, "{path}");
     }
@@ -105,7 +105,7 @@ fn the_token_protects_everything_except_health_and_metrics_and_can_be_rotated() 
 
 #[test]
 fn metrics_can_require_the_token_and_suggest_presents_it() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("tokened", 1, &[]);
     let dir = tempfile::tempdir().unwrap();
     let file = write_token(dir.path(), "token", TOKEN);
@@ -154,7 +154,7 @@ fn metrics_can_require_the_token_and_suggest_presents_it() {
 
 #[test]
 fn peers_present_the_token_and_a_browser_can_log_in_with_it() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let dir = tempfile::tempdir().unwrap();
     let mut peer = with_token(kafka, &write_token(dir.path(), "peer", TOKEN)).start();
     let sizegate = with_token(kafka, &write_token(dir.path(), "own", TOKEN))
@@ -192,7 +192,7 @@ fn peers_present_the_token_and_a_browser_can_log_in_with_it() {
 /// Dashboards query these buckets without setting `histograms`.
 #[test]
 fn every_size_histogram_has_buckets_by_default() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("bucketed", 1, &[]);
     let sizegate = Sizegate::start(kafka, "inspection: {decode: always}");
     let records = batch_of_bytes(5_000).base_timestamp(-1).build();

@@ -4,7 +4,7 @@
 #[test]
 fn an_admin_server_on_loopback_rejects_foreign_host_names() {
     use std::io::{Read, Write};
-    let kafka = sizegate_test_support::Kafka::shared("4.4.0");
+    let kafka = sizegate_test_support::Kafka::shared(sizegate_test_support::LATEST_KAFKA);
     let sizegate = sizegate_test_support::Sizegate::start(kafka, "");
     let ask = |path: &str, host: Option<&str>| {
         let mut stream = std::net::TcpStream::connect(sizegate.admin()).unwrap();

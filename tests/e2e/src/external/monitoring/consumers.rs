@@ -12,7 +12,7 @@ use sizegate_test_support::admin::metadata;
 use sizegate_test_support::fixtures::fetch::{ask, asks};
 use sizegate_test_support::programs::{properties, worker_properties};
 use sizegate_test_support::{
-    Connection, KAFKA_VERSIONS, Kafka, Part, Program, Record, Sizegate, Topic, batch,
+    Connection, KAFKA_VERSIONS, Kafka, LATEST_KAFKA, Part, Program, Record, Sizegate, Topic, batch,
     batch_of_bytes, eventually,
 };
 
@@ -128,7 +128,7 @@ fn fetched_batches_are_measured_and_forwarded_unchanged_in_every_version() {
 
 #[test]
 fn batches_above_a_consumers_fetch_limits_are_forwarded_and_reported_with_its_id() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let sizegate = Sizegate::start(kafka, "");
     for (version, limits, setting, bytes) in [
         (4, (1_024, 50 << 20), "max.partition.fetch.bytes", 1_024),
@@ -198,7 +198,7 @@ fn batches_above_a_consumers_fetch_limits_are_forwarded_and_reported_with_its_id
 
 #[test]
 fn a_consumer_that_repeatedly_fetches_a_large_batch_is_reported_as_stuck() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let sizegate = Sizegate::start(kafka, "");
     let topic = filled(kafka, &sizegate, "stuck", &[500, LARGE, 700]);
     for version in [4, 12, 13, 17] {
@@ -259,7 +259,7 @@ fn a_consumer_that_repeatedly_fetches_a_large_batch_is_reported_as_stuck() {
 
 #[test]
 fn partitions_omitted_from_an_incremental_fetch_are_still_tracked() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let sizegate = Sizegate::start(kafka, "");
     for version in [7, 12, 13, 17] {
         let topic = filled(kafka, &sizegate, "session", &[LARGE]);
@@ -298,7 +298,7 @@ fn partitions_omitted_from_an_incremental_fetch_are_still_tracked() {
 
 #[test]
 fn pipelined_fetches_are_counted_and_never_checked_against_another_requests_limits() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let sizegate = Sizegate::start(kafka, "");
     let topic = filled(kafka, &sizegate, "pipelined", &[LARGE, LARGE]);
     let mut connection = Connection::open(sizegate.bootstrap());
@@ -326,7 +326,7 @@ fn pipelined_fetches_are_counted_and_never_checked_against_another_requests_limi
 
 #[test]
 fn a_java_consumer_that_restarts_on_a_deserialisation_error_is_reported_as_stuck() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let sizegate = Sizegate::start(kafka, "");
     let topic = kafka.topic("failing", 1, LARGE_TOPIC);
     let mut connection = Connection::open(kafka.bootstrap().as_str());
@@ -337,7 +337,7 @@ fn a_java_consumer_that_restarts_on_a_deserialisation_error_is_reported_as_stuck
             0
         );
     }
-    let output = Program::java("FailingConsumer", "4.4.0")
+    let output = Program::java("FailingConsumer", LATEST_KAFKA)
         .arg("bootstrap", sizegate.bootstrap())
         .arg("topic", &topic.name)
         .arg("p.client.id", "importer")
@@ -355,7 +355,7 @@ fn a_java_consumer_that_restarts_on_a_deserialisation_error_is_reported_as_stuck
         ),
         (
             &"importer".into(),
-            &"apache-kafka-java/4.4.0".into(),
+            &format!("apache-kafka-java/{LATEST_KAFKA}").into(),
             &"max.partition.fetch.bytes".into()
         )
     );
@@ -408,7 +408,7 @@ fn stuck_at(client_id: &str, offset: i64) -> (String, i64, i64) {
 
 #[test]
 fn a_java_consumer_that_keeps_crashing_on_a_large_record_is_reported_as_stuck() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let sizegate = Sizegate::start(kafka, "");
     let topic = kafka.topic("halting", 1, LARGE_TOPIC);
     for value_bytes in [100, 1_900_000, 100] {
@@ -419,7 +419,7 @@ fn a_java_consumer_that_keeps_crashing_on_a_large_record_is_reported_as_stuck() 
         );
     }
     for _ in 0..4 {
-        Program::java("Returning", "4.4.0")
+        Program::java("Returning", LATEST_KAFKA)
             .arg("bootstrap", sizegate.bootstrap())
             .arg("topic", &topic.name)
             .arg("modes", "halt")
@@ -431,11 +431,11 @@ fn a_java_consumer_that_keeps_crashing_on_a_large_record_is_reported_as_stuck() 
 
 #[test]
 fn java_consumers_that_seek_or_restart_at_a_large_record_are_reported_as_stuck() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let sizegate = Sizegate::start(kafka, "");
     for (version, protocol) in [
-        ("4.4.0", "classic"),
-        ("4.4.0", "consumer"),
+        (LATEST_KAFKA, "classic"),
+        (LATEST_KAFKA, "consumer"),
         ("3.9.1", "classic"),
     ] {
         let topic = with_a_large_record(kafka, "returning");
@@ -461,10 +461,10 @@ fn java_consumers_that_seek_or_restart_at_a_large_record_are_reported_as_stuck()
 
 #[test]
 fn a_java_consumer_evicted_from_its_group_at_a_large_record_is_reported_as_stuck() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let sizegate = Sizegate::start(kafka, "");
     let topic = with_a_large_record(kafka, "slow");
-    Program::java("Returning", "4.4.0")
+    Program::java("Returning", LATEST_KAFKA)
         .arg("bootstrap", sizegate.bootstrap())
         .arg("topic", &topic.name)
         .arg("modes", "slow")
@@ -475,10 +475,10 @@ fn a_java_consumer_evicted_from_its_group_at_a_large_record_is_reported_as_stuck
 
 #[test]
 fn a_java_consumer_that_retries_a_buffered_record_is_not_reported_as_stuck() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let sizegate = Sizegate::start(kafka, "");
     let topic = with_a_large_record(kafka, "keeps");
-    let output = Program::java("Returning", "4.4.0")
+    let output = Program::java("Returning", LATEST_KAFKA)
         .arg("bootstrap", sizegate.bootstrap())
         .arg("topic", &topic.name)
         .arg("modes", "keeps")
@@ -490,11 +490,11 @@ fn a_java_consumer_that_retries_a_buffered_record_is_not_reported_as_stuck() {
 
 #[test]
 fn java_consumers_that_reread_for_legitimate_reasons_are_not_reported_as_stuck() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let sizegate = Sizegate::start(kafka, "");
     for (version, protocol, more) in [
-        ("4.4.0", "classic", ",rebalances"),
-        ("4.4.0", "consumer", ""),
+        (LATEST_KAFKA, "classic", ",rebalances"),
+        (LATEST_KAFKA, "consumer", ""),
         ("3.9.1", "classic", ",rebalances"),
     ] {
         let topic = with_a_large_record(kafka, "innocent");
@@ -514,12 +514,12 @@ fn java_consumers_that_reread_for_legitimate_reasons_are_not_reported_as_stuck()
 
 #[test]
 fn a_console_consumer_run_thrice_from_the_beginning_is_not_stuck() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let sizegate = Sizegate::start(kafka, "");
     let topic = with_a_large_record(kafka, "console");
     for _ in 0..3 {
         let main = "org.apache.kafka.tools.consumer.ConsoleConsumer";
-        let mut console = Program::kafka_tool(main, "4.4.0");
+        let mut console = Program::kafka_tool(main, LATEST_KAFKA);
         for arg in [
             "--bootstrap-server",
             &sizegate.bootstrap(),
@@ -541,7 +541,7 @@ fn a_console_consumer_run_thrice_from_the_beginning_is_not_stuck() {
 
 #[test]
 fn a_stuck_librdkafka_consumer_is_detected_despite_prefetching() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let sizegate = Sizegate::start(kafka, "");
     for mode in ["seek", "restart"] {
         let topic = with_a_large_record(kafka, "librdkafka");

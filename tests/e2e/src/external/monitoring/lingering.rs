@@ -6,9 +6,11 @@ use std::time::Duration;
 
 use serde_json::Value;
 use sizegate_test_support::programs::Output;
-use sizegate_test_support::{Kafka, Program, Sizegate, Topic, at_last, eventually, lock};
+use sizegate_test_support::{
+    Kafka, LATEST_KAFKA, Program, Sizegate, Topic, at_last, eventually, lock,
+};
 
-const VERSION: &str = "4.4.0";
+const VERSION: &str = LATEST_KAFKA;
 /// Partitions of the topics for mixed traffic.
 const PARTITIONS: i32 = 4;
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use sizegate_test_support::admin::{delete_topic, fetch_stored, metadata};
 use sizegate_test_support::{
-    Connection, Kafka, Part, Sizegate, Topic, batch_of_bytes, eventually, unique,
+    Connection, Kafka, LATEST_KAFKA, Part, Sizegate, Topic, batch_of_bytes, eventually, unique,
 };
 
 /// `telemetry.topics`
@@ -36,7 +36,7 @@ fn topics_in(series: &HashSet<String>) -> HashSet<String> {
 
 #[test]
 fn metric_cardinality_is_bounded_and_the_series_of_deleted_topics_are_removed() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let sizegate = Sizegate::before(&kafka.bootstrap())
         .cluster("admin: {refresh_interval: 1s}")
         .yaml(&format!("telemetry: {{topics: {LABELS}}}"))

@@ -7,11 +7,11 @@ use kafka_protocol::records::RecordBatchDecoder;
 use serde_json::{Value, json};
 use sizegate_test_support::batch::{Codec, Record};
 use sizegate_test_support::{
-    Connection, Kafka, Part, Sizegate, Topic, admin, batch, eventually, unique,
+    Connection, Kafka, LATEST_KAFKA, Part, Sizegate, Topic, admin, batch, eventually, unique,
 };
 
 const PATIENCE: Duration = Duration::from_secs(90);
-const KAFKA: &str = "4.4.0";
+const KAFKA: &str = LATEST_KAFKA;
 
 /// Key and value of each record of a topic.
 fn records(kafka: &Kafka, topic: &str) -> Vec<(String, Value)> {

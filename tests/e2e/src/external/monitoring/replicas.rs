@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use sizegate_test_support::{
-    Connection, Kafka, Part, Program, Record, Sizegate, Topic, batch, eventually,
+    Connection, Kafka, LATEST_KAFKA, Part, Program, Record, Sizegate, Topic, batch, eventually,
 };
 
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -53,7 +53,7 @@ fn look(sizegate: &Sizegate, topic: &str, phase: &str, gone: &str) {
 
 #[test]
 fn the_api_and_page_merge_two_replicas_and_report_one_that_is_killed() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("replicated", 1, &[]);
     let yaml = format!(
         "rules:\n  - name: small\n    topics: [{}]\n    limits: {{record_bytes: 64KiB}}",

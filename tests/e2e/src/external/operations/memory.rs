@@ -12,7 +12,9 @@ use kafka_protocol::messages::{FetchRequest, FetchResponse, TopicName};
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::client::{produce_request, responses, text};
 use sizegate_test_support::scripted_s3::{Fault, S3};
-use sizegate_test_support::{Connection, Kafka, Part, Record, Sizegate, Topic, batch, command};
+use sizegate_test_support::{
+    Connection, Kafka, LATEST_KAFKA, Part, Record, Sizegate, Topic, batch, command,
+};
 
 use self::batches::MIB;
 
@@ -46,7 +48,7 @@ fn offloading(store: &S3, topics: &[&Topic], above: &str) -> String {
 
 #[test]
 fn a_batch_too_large_for_the_memory_limit_names_the_setting_and_passes_once_it_is_raised() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("never-fits", 1, &[("max.message.bytes", "50000000")]);
     let window = batches::zstd_window(27, 130);
     let large = batches::ordinary(Codec::None, 30_000_000);
@@ -80,7 +82,7 @@ fn a_batch_too_large_for_the_memory_limit_names_the_setting_and_passes_once_it_i
 
 #[test]
 fn a_request_above_the_budget_is_still_streamed() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("streamed", 2, &[("max.message.bytes", "50000000")]);
     let part = |partition, bytes| Part::at(&topic, partition, batch([Record::of_a(bytes)]).build());
     for rules in [
@@ -105,7 +107,7 @@ fn a_request_above_the_budget_is_still_streamed() {
 
 #[test]
 fn two_hundred_consumers_of_an_offloading_topic_are_all_served_within_the_limit() {
-    let (kafka, store) = (Kafka::shared("4.4.0"), S3::start());
+    let (kafka, store) = (Kafka::shared(LATEST_KAFKA), S3::start());
     let topic = kafka.topic("consumers", 8, &[("retention.ms", "3600000")]);
     let yaml = format!(
         "memory: {{limit: 256MiB}}\nrules:\n{}",
@@ -135,7 +137,7 @@ fn two_hundred_consumers_of_an_offloading_topic_are_all_served_within_the_limit(
 
 #[test]
 fn retries_finish_an_offload_that_takes_longer_than_the_request_timeout() {
-    let (kafka, store) = (Kafka::shared("4.4.0"), S3::start());
+    let (kafka, store) = (Kafka::shared(LATEST_KAFKA), S3::start());
     let topic = kafka.topic("slow-store", 1, &[("retention.ms", "3600000")]);
     let proxy = Sizegate::start(
         kafka,
@@ -171,7 +173,7 @@ fn check_and_the_log_state_the_limits_and_warn_about_a_budget_that_cannot_fit() 
         &["check"],
         &format!("cluster: {{bootstrap_servers: ['localhost:9092']}}\n{memory}"),
     );
-    let proxy = Sizegate::start(Kafka::shared("4.4.0"), memory);
+    let proxy = Sizegate::start(Kafka::shared(LATEST_KAFKA), memory);
     for text in [&checked.out, &proxy.log()] {
         assert!(
             text.contains("256MiB (memory.limit), with a budget of 512MiB"),

@@ -302,7 +302,7 @@ fn without_describe_configs_a_placeholder_rule_acts_as_without_that_permission()
         (ApiKey::Metadata, 5),
         (ApiKey::InitProducerId, 1),
     ];
-    let kafka = sizegate_test_support::Kafka::shared("4.4.0");
+    let kafka = sizegate_test_support::Kafka::shared(sizegate_test_support::LATEST_KAFKA);
     let relay = OldBrokers::start(&[kafka.bootstrap()], VERSIONS);
     let topic = kafka.topic("old", 1, &[]);
     let side = kafka.create_topic(&format!("{}.oversized", topic.name), 1, 1, &[]);

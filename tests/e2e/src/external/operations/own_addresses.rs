@@ -2,7 +2,9 @@
 
 use serde_json::Value;
 use sizegate_test_support::kafka::KafkaOptions;
-use sizegate_test_support::{Connection, Kafka, Part, Record, Sizegate, batch, eventually, ports};
+use sizegate_test_support::{
+    Connection, Kafka, LATEST_KAFKA, Part, Record, Sizegate, batch, eventually, ports,
+};
 
 use crate::own_addresses::{PATIENCE, check, readiness};
 
@@ -11,7 +13,7 @@ fn a_broker_that_advertises_the_proxys_port_fails_readiness_and_causes_no_loop()
     let first = ports::free_ports(6);
     let advertised = format!("PLAIN://127.0.0.1:{first}");
     let options = KafkaOptions::default().property("advertised.listeners", &advertised);
-    let kafka = Kafka::start("4.4.0", options);
+    let kafka = Kafka::start(LATEST_KAFKA, options);
     let mut sizegate = Sizegate::before(&kafka.bootstrap())
         .env("SIZEGATE__LISTENER__NODE_PORTS__FIRST", &first.to_string())
         .start_unready();
@@ -52,7 +54,7 @@ fn a_broker_that_advertises_the_proxys_port_fails_readiness_and_causes_no_loop()
 
 #[test]
 fn a_broker_outside_node_ids_leaves_the_replica_ready_for_the_others() {
-    let kafka = Kafka::start("4.4.0", sizegate_test_support::KafkaOptions::nodes(2));
+    let kafka = Kafka::start(LATEST_KAFKA, sizegate_test_support::KafkaOptions::nodes(2));
     let sizegate = Sizegate::before(&kafka.bootstrap())
         .env("SIZEGATE__LISTENER__NODE_PORTS__NODE_IDS", "2-7")
         .start();

@@ -26,7 +26,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use sizegate_test_support::programs::Running;
-use sizegate_test_support::{Kafka, KafkaOptions, Program, Random, Sizegate, lock, number_from};
+use sizegate_test_support::{
+    Kafka, KafkaOptions, LATEST_KAFKA, Program, Random, Sizegate, lock, number_from,
+};
 
 use self::faults::Counts;
 use self::progress::Progress;
@@ -174,7 +176,7 @@ impl World {
         .property("broker.session.timeout.ms", "6000")
         // A change of leader loses records with `acks=0`, so only the faults may cause one.
         .property("auto.leader.rebalance.enable", "false");
-        let kafka = Kafka::start("4.4.0", options);
+        let kafka = Kafka::start(LATEST_KAFKA, options);
         let limit = batch_bytes(LIMITS[1]).to_string();
         for topic in TOPICS {
             let mut configs = vec![("min.insync.replicas", "2")];

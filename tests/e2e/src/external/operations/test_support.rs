@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use sizegate_test_support::batch::{Codec, Record, batch, batch_of_bytes};
 use sizegate_test_support::{
-    Connection, KAFKA_VERSIONS, Kafka, KafkaOptions, Part, Program, admin, eventually,
+    Connection, KAFKA_VERSIONS, Kafka, KafkaOptions, LATEST_KAFKA, Part, Program, admin, eventually,
 };
 
 #[test]
@@ -70,7 +70,7 @@ fn a_broker_rejects_a_wrong_crc_deduplicates_a_retry_and_applies_a_changed_limit
 
 #[test]
 fn with_acks_0_a_broker_stays_silent_on_success_and_closes_the_connection_on_error() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("acks0", 1, &[("max.message.bytes", "1000")]);
     let mut connection = Connection::open(kafka.bootstrap());
     connection.send_produce(9, 0, &[Part::new(&topic, batch_of_bytes(1_000).build())]);
@@ -127,7 +127,7 @@ fn a_killed_broker_restarts_with_its_data_and_another_can_join() {
 
 #[test]
 fn a_topic_on_a_shared_broker_is_deleted_when_its_test_ends_not_when_a_helper_thread_does() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let made_by = |thread: std::thread::Builder| {
         let made = thread.spawn(|| kafka.topic("goes", 1, &[]).name);
         made.unwrap().join().unwrap()
@@ -144,10 +144,10 @@ fn a_topic_on_a_shared_broker_is_deleted_when_its_test_ends_not_when_a_helper_th
 
 #[test]
 fn programs_that_share_a_jvm_have_separate_output_and_an_exception_is_a_failure() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("resident", 1, &[]);
     let program = || {
-        Program::java("SendSizes", "4.4.0")
+        Program::java("SendSizes", LATEST_KAFKA)
             .arg("bootstrap", kafka.bootstrap())
             .arg("topic", &topic.name)
     };

@@ -19,8 +19,8 @@ use sizegate_test_support::kafka::PLAIN_USER;
 use sizegate_test_support::process::new_dir;
 use sizegate_test_support::stores::Store;
 use sizegate_test_support::{
-    Connection, KAFKA_VERSIONS, Kafka, KafkaOptions, Part, Program, Record, Sizegate, Topic, admin,
-    batch, batch_of_bytes, command, eventually, oauth, unique,
+    Connection, KAFKA_VERSIONS, Kafka, KafkaOptions, LATEST_KAFKA, Part, Program, Record, Sizegate,
+    Topic, admin, batch, batch_of_bytes, command, eventually, oauth, unique,
 };
 
 use crate::trust::{claim_check, objects, offloading};
@@ -248,7 +248,7 @@ fn real_clients_retry_a_withheld_login_and_lose_no_record_with_acks_0() {
         ("sasl.password", password),
     ];
     let module = "org.apache.kafka.common.security.plain.PlainLoginModule";
-    let java = Program::java("SendSizes", "4.4.0")
+    let java = Program::java("SendSizes", LATEST_KAFKA)
         .arg("p.acks", 0)
         .arg("p.security.protocol", "SASL_PLAINTEXT")
         .arg("p.sasl.mechanism", "PLAIN")

@@ -1,7 +1,7 @@
 //! Debezium's schema history has a producer of its own, with settings of its own.
 
 use serde_json::Value;
-use sizegate_test_support::{Kafka, Program, Sizegate, Topic};
+use sizegate_test_support::{Kafka, LATEST_KAFKA, Program, Sizegate, Topic};
 
 use super::{advised_settings, config, explain, findings};
 
@@ -19,7 +19,7 @@ fn record(bootstrap: &str, topic: &Topic, bytes: u32, settings: &[(String, Strin
 
 #[test]
 fn the_settings_that_explain_names_let_a_large_schema_change_through() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic(
         "schemahistory.large",
         1,
@@ -66,7 +66,7 @@ fn the_settings_that_explain_names_let_a_large_schema_change_through() {
 
 #[test]
 fn a_limit_on_the_schema_history_is_found_and_its_fix_works() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("schema-changes.inventory", 1, &[]);
     let limits = "limits: {record_bytes: 64KiB}\n";
     let proxy = Sizegate::start(kafka, limits);
@@ -93,7 +93,7 @@ fn a_limit_on_the_schema_history_is_found_and_its_fix_works() {
 
 #[test]
 fn explain_recognises_a_client_by_its_id_and_says_when_it_assumes_java() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("unknown-client", 1, &[]);
     let config = config(kafka, "");
     let ask = |client_id: &str| {

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::{
-    Connection, Kafka, Part, Record, Sizegate, batch, command, eventually, fixtures, unique,
+    Connection, Kafka, LATEST_KAFKA, Part, Record, Sizegate, batch, command, eventually, fixtures,
+    unique,
 };
 
 use crate::external::claim::mirror_maker::MirrorMaker;
@@ -13,7 +14,7 @@ const PATIENCE: Duration = Duration::from_secs(240);
 
 #[test]
 fn mirror_maker_copies_the_record_after_either_advice() {
-    let (source, target) = (Kafka::shared("4.3.0"), Kafka::shared("4.4.0"));
+    let (source, target) = (Kafka::shared("4.3.0"), Kafka::shared(LATEST_KAFKA));
     let proxy = Sizegate::start(target, "");
     let stem = unique("mirrored");
     let topic = source.create_topic(&stem, 1, 1, &[]);

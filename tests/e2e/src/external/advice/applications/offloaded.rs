@@ -2,7 +2,9 @@
 
 use serde_json::Value;
 use sizegate_test_support::stores::Store;
-use sizegate_test_support::{Connection, Kafka, Part, Program, Record, Sizegate, Topic, batch};
+use sizegate_test_support::{
+    Connection, Kafka, LATEST_KAFKA, Part, Program, Record, Sizegate, Topic, batch,
+};
 
 use super::{advised_settings, config, explain, findings};
 
@@ -29,7 +31,7 @@ fn explain_value(config: &str, topic: &Topic, bytes: &str) -> Value {
 
 #[test]
 fn a_value_above_the_brokers_socket_limit_is_delivered_as_explain_advises() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let (store, topic) = (Store::folder(), kafka.topic("huge", 1, &[]));
     let claims = claims(&store, &topic, "");
     let default_frame = explain_value(&config(kafka, &claims), &topic, "105000000");
@@ -65,7 +67,7 @@ fn a_value_above_the_brokers_socket_limit_is_delivered_as_explain_advises() {
 
 #[test]
 fn the_consumers_limit_is_compared_with_what_the_consumer_receives() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let (store, topic) = (Store::folder(), kafka.topic("receive", 1, &[]));
     let redeemed = config(kafka, &claims(&store, &topic, ""));
     let explained = explain_value(&redeemed, &topic, "101000000");
@@ -94,7 +96,7 @@ fn the_consumers_limit_is_compared_with_what_the_consumer_receives() {
 
 #[test]
 fn explain_distinguishes_the_original_record_from_its_ticket() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let (store, topic) = (Store::folder(), kafka.topic("sent", 1, &[]));
     kafka.create_topic(&format!("{}-dlt", topic.name), 1, 1, &[]);
     let claims = claims(&store, &topic, "");

@@ -6,7 +6,7 @@ use std::time::Duration;
 use sizegate_test_support::admin::fetch_stored;
 use sizegate_test_support::process::{Supervised, new_dir};
 use sizegate_test_support::stores::Store;
-use sizegate_test_support::{Kafka, Program, Sizegate, Topic, eventually, programs};
+use sizegate_test_support::{Kafka, LATEST_KAFKA, Program, Sizegate, Topic, eventually, programs};
 
 type Start = fn() -> Program;
 
@@ -90,7 +90,7 @@ fn contains(records: &[u8], text: &str) -> bool {
 
 #[test]
 fn rsyslog_delivers_its_small_lines_with_the_advised_setting() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("syslog", 1, &[]);
     let proxy = Sizegate::start(kafka, &rule(&topic, ""));
     let unchanged = rsyslog(&proxy, &topic, &[]);
@@ -106,7 +106,7 @@ fn rsyslog_delivers_its_small_lines_with_the_advised_setting() {
 
 #[test]
 fn rsyslog_delivers_every_line_when_the_rule_offloads() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("syslog", 1, &[]);
     let store = Store::folder();
     let yaml = format!(
@@ -132,7 +132,7 @@ fn rsyslog_delivers_every_line_when_the_rule_offloads() {
 
 #[test]
 fn refusals_name_the_right_setting_for_other_clients_that_never_split_a_batch() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     // Each program's `max` argument sets the named setting.
     let clients: [(&str, Start); 3] = [
         ("ProducerBatchMaxBytes", || Program::go("franz")),

@@ -4,7 +4,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use sizegate_test_support::process::{Supervised, new_dir};
-use sizegate_test_support::{Kafka, Sizegate, Topic, command, eventually, programs};
+use sizegate_test_support::{Kafka, LATEST_KAFKA, Sizegate, Topic, command, eventually, programs};
 
 use super::{config, findings};
 
@@ -76,7 +76,7 @@ fn advice(kafka: &Kafka, topic: &Topic) -> String {
 
 #[test]
 fn syslog_ng_delivers_every_line_after_the_first_advice() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let advice = advice(kafka, &kafka.topic("syslog-ng", 1, &[]));
     let (action, _) = advice
         .strip_prefix("use action: ")
@@ -104,7 +104,7 @@ fn syslog_ng_delivers_every_line_after_the_first_advice() {
 
 #[test]
 fn syslog_ng_stops_after_the_second_advice_as_its_condition_warns() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let advice = advice(kafka, &kafka.topic("syslog-ng", 1, &[]));
     let (setting, condition) = advice
         .split_once(" Or set ")
@@ -130,7 +130,7 @@ fn syslog_ng_stops_after_the_second_advice_as_its_condition_warns() {
 
 #[test]
 fn diverting_is_not_advised_for_a_compacted_topic() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let advice = advice(
         kafka,
         &kafka.topic("syslog-ng", 1, &[("cleanup.policy", "compact")]),

@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use sizegate_test_support::process::{Supervised, new_dir};
 use sizegate_test_support::{
-    Connection, Kafka, Part, Sizegate, batch_of_bytes, command, eventually, http, programs, tcp,
+    Connection, Kafka, LATEST_KAFKA, Part, Sizegate, batch_of_bytes, command, eventually, http,
+    programs, tcp,
 };
 
 #[test]
 fn an_advertised_address_that_accepts_and_closes_is_named_by_check_and_probe() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("closing", 1, &[]);
     let (advertised, closing) = (kafka.node(1), tcp::listen(|_| Ok(())));
     let bootstrap = advertised.replace("127.0.0.1", "localhost");
@@ -48,7 +49,7 @@ fn an_advertised_address_that_accepts_and_closes_is_named_by_check_and_probe() {
 
 #[test]
 fn a_librdkafka_consumer_with_a_low_receive_limit_is_told_to_raise_it() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let (topic, proxy) = (kafka.topic("stuck", 1, &[]), Sizegate::start(kafka, ""));
     let parts = [Part::new(&topic, batch_of_bytes(900_000).build())];
     assert_eq!(

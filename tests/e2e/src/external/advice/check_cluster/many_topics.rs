@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use sizegate_test_support::command::kafka_tool;
-use sizegate_test_support::{Kafka, eventually, unique};
+use sizegate_test_support::{Kafka, LATEST_KAFKA, eventually, unique};
 
 use super::{check, findings, of};
 
@@ -12,7 +12,7 @@ const FAMILIES: usize = 6;
 
 #[test]
 fn many_small_dead_letter_topics_are_one_finding_whose_printed_loop_raises_them() {
-    let (kafka, stem) = (Kafka::shared("4.4.0"), unique("many"));
+    let (kafka, stem) = (Kafka::shared(LATEST_KAFKA), unique("many"));
     let members = Vec::from_iter((0..FAMILIES).map(|number| format!("{stem}-{number}-dlt")));
     for member in &members {
         kafka.create_topic(member.trim_end_matches("-dlt"), 1, 1, &[]);

@@ -4,7 +4,7 @@
 
 use serde_json::{Value, json};
 use sizegate_test_support::random::Random;
-use sizegate_test_support::{Kafka, Program, Sizegate, Topic, admin, command};
+use sizegate_test_support::{Kafka, LATEST_KAFKA, Program, Sizegate, Topic, admin, command};
 
 const CASES: usize = 10;
 
@@ -235,7 +235,7 @@ fn assert_aligned(kafka: &Kafka, case: &Case) {
 
 #[test]
 fn a_record_is_delivered_after_exactly_the_advised_changes() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let mut random = Random(43);
     let explain = |case: &Case, output: &str| {
         let (value, limit) = (case.value_bytes.to_string(), case.client.1.to_string());

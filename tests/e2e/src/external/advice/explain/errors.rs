@@ -4,7 +4,9 @@ use std::io::Write as _;
 use std::process::{Command, Stdio};
 
 use sizegate_test_support::sizegate::program;
-use sizegate_test_support::{Connection, Kafka, Part, Record, Sizegate, batch, command, http};
+use sizegate_test_support::{
+    Connection, Kafka, LATEST_KAFKA, Part, Record, Sizegate, batch, command, http,
+};
 
 /// Runs `explain` without a configuration, and returns the exit code and the output as one line.
 fn explain(arguments: &[&str], input: &str) -> (i32, String) {
@@ -40,7 +42,7 @@ fn assert_says(output: (i32, String), expected: i32, phrases: &[&str]) {
 
 #[test]
 fn explain_derives_every_required_change_from_a_refusal_that_names_every_limit() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("pasted", 1, &[]);
     let rules = format!(
         "rules: [{{name: small, topics: [{}], limits: {{record_bytes: 256KiB}}}}]",
@@ -133,7 +135,7 @@ fn explain_derives_every_required_change_from_a_refusal_that_names_every_limit()
 
 #[test]
 fn a_value_that_the_broker_cannot_parse_is_refused() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("units", 1, &[]);
     let arguments = [
         &*topic.name,
@@ -151,7 +153,7 @@ fn a_value_that_the_broker_cannot_parse_is_refused() {
 
 #[test]
 fn the_fix_for_a_rule_above_its_topic_leaves_no_finding() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("above", 1, &[]);
     let findings = || {
         let yaml = format!(
@@ -175,7 +177,7 @@ fn the_fix_for_a_rule_above_its_topic_leaves_no_finding() {
 
 #[test]
 fn the_broker_validates_a_change_without_making_it() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let (topic, servers) = (kafka.topic("validated", 1, &[]).name, kafka.bootstrap());
     let run = |name: &str, more: &[&str]| {
         explain(

@@ -19,7 +19,8 @@ use sizegate_test_support::random::Random;
 use sizegate_test_support::store_link::{Condition, StoreLink};
 use sizegate_test_support::stores::{Bucket, Server};
 use sizegate_test_support::{
-    Connection, Kafka, Part, Record, Topic, batch, command, eventually, number_from, unique,
+    Connection, Kafka, LATEST_KAFKA, Part, Record, Topic, batch, command, eventually, number_from,
+    unique,
 };
 
 use super::{PATIENCE, Received, Replica, SECRET, fetch};
@@ -142,7 +143,7 @@ fn folder(moves: usize) -> String {
 
 impl Model {
     fn start(seed: u64) -> Self {
-        let kafka = Kafka::shared("4.4.0");
+        let kafka = Kafka::shared(LATEST_KAFKA);
         let bucket = Bucket::new(Server::S3sFs);
         let (link, linked_store) = bucket.behind_link();
         let stem = unique("model");

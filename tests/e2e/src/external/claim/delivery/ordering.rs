@@ -2,7 +2,9 @@
 
 use sizegate_test_support::store_link::{Condition, StoreLink};
 use sizegate_test_support::stores::{Bucket, Server};
-use sizegate_test_support::{Connection, Kafka, Part, Program, Record, Topic, admin, batch};
+use sizegate_test_support::{
+    Connection, Kafka, LATEST_KAFKA, Part, Program, Record, Topic, admin, batch,
+};
 
 use super::{Replica, offloading, read};
 use crate::external::claim::redeem::sha256;
@@ -18,7 +20,7 @@ fn producers() -> [(&'static str, Program); 3] {
         .arg("linger", 0)
         .arg("c.batch.num.messages", 1)
         .arg("c.message.timeout.ms", 120_000);
-    let java = Program::java("SendSizes", "4.4.0")
+    let java = Program::java("SendSizes", LATEST_KAFKA)
         .arg("p.linger.ms", 0)
         .arg("p.batch.size", 1)
         .arg("p.delivery.timeout.ms", 120_000);
@@ -33,7 +35,7 @@ fn producers() -> [(&'static str, Program); 3] {
 /// Starts each producer while the store is down, calls `recover` once its first batch has failed, and compares the log
 /// with what the producer reported.
 fn first_batch_fails(recover: fn(&mut Replica, &StoreLink, &Bucket)) {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     for (name, producer) in producers() {
         let bucket = Bucket::new(Server::S3sFs);
         let (link, store) = bucket.behind_link();
@@ -78,13 +80,13 @@ fn real_producers_lose_nothing_when_they_retry_at_another_replica() {
 
 #[test]
 fn a_transaction_whose_first_batch_fails_commits_in_order() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let bucket = Bucket::new(Server::S3sFs);
     let (link, store) = bucket.behind_link();
     let topic = kafka.topic("claims", 1, &[]);
     let proxy = Replica::start(kafka, &offloading(&store));
     link.set(Condition::Down);
-    let running = Program::java("Transactions", "4.4.0")
+    let running = Program::java("Transactions", LATEST_KAFKA)
         .arg("bootstrap", proxy.bootstrap())
         .arg("topic", &topic.name)
         .arg("pad", 100_000)
@@ -134,7 +136,7 @@ impl<'a> Producer<'a> {
 
 #[test]
 fn later_sequences_fail_until_the_batch_is_resent_or_the_epoch_changes() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let bucket = Bucket::new(Server::S3sFs);
     let (link, store) = bucket.behind_link();
     let topic = kafka.topic("claims", 3, &[]);
@@ -167,7 +169,7 @@ fn later_sequences_fail_until_the_batch_is_resent_or_the_epoch_changes() {
 /// Leadership moves away while a batch is retried, and returns later.
 #[test]
 fn a_batch_that_was_retried_on_another_connection_does_not_block_the_first_one() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let bucket = Bucket::new(Server::S3sFs);
     let (link, store) = bucket.behind_link();
     let topic = kafka.topic("claims", 1, &[]);
@@ -195,7 +197,7 @@ fn a_batch_that_was_retried_on_another_connection_does_not_block_the_first_one()
 /// Without a claim check too: sizegate answers for a partition that does not exist yet if the batch breaks a rule.
 #[test]
 fn a_batch_for_a_partition_that_does_not_exist_yet_is_not_overtaken() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("growing", 1, &[]);
     let rule = "rules: [{name: r, topics: ['growing*'], limits: {batch_bytes: 1MiB}}]";
     let proxy = Replica::start(kafka, rule);

@@ -6,7 +6,7 @@ use sizegate_test_support::client::produce_request;
 use sizegate_test_support::store_link::Condition;
 use sizegate_test_support::stores::{Bucket, Server, Store};
 use sizegate_test_support::{
-    Connection, Kafka, Part, Program, Record, Topic, admin, batch, eventually, unique,
+    Connection, Kafka, LATEST_KAFKA, Part, Program, Record, Topic, admin, batch, eventually, unique,
 };
 
 use super::{
@@ -33,7 +33,7 @@ fn request(topic: &Topic, offsets: &[i64]) -> FetchRequest {
 
 #[test]
 fn fetch_min_bytes_does_not_delay_a_consumer_that_has_data_waiting() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let store = Store::folder();
     let topic = kafka.topic("claims", 1, &[]);
     let proxy = Replica::start(kafka, &offloading(&store.yaml()));
@@ -60,14 +60,14 @@ fn fetch_min_bytes_does_not_delay_a_consumer_that_has_data_waiting() {
 
 #[test]
 fn a_java_consumer_gets_its_partitions_in_turns() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let store = Store::folder();
     let topic = kafka.topic("claims", 3, &[]);
     let proxy = Replica::start(kafka, &offloading(&store.yaml()));
     for partition in 0..3 {
         produce(&proxy, &topic, partition, &values(6, 1_200_000));
     }
-    let output = Program::java("Originals", "4.4.0")
+    let output = Program::java("Originals", LATEST_KAFKA)
         .arg("bootstrap", proxy.bootstrap())
         .arg("topic", &topic.name)
         .arg("group", unique("g"))
@@ -87,7 +87,7 @@ fn a_java_consumer_gets_its_partitions_in_turns() {
 
 #[test]
 fn a_held_partition_does_not_starve_the_others() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let store = Store::folder();
     let topic = kafka.topic("claims", 3, &[]);
     let section = claim_check(&store.yaml()) + "  fallback: {on_missing: hold}\n";
@@ -117,7 +117,7 @@ fn a_held_partition_does_not_starve_the_others() {
 
 #[test]
 fn a_slow_consumer_with_an_ordinary_backlog_gets_its_values_although_others_fill_the_cache() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let store = Store::folder();
     let (topic, ordinary) = (kafka.topic("claims", 1, &[]), kafka.topic("plain", 1, &[]));
     let yaml = format!("memory: {{budget: 128MiB}}\n{}", offloading(&store.yaml()));
@@ -145,7 +145,7 @@ fn a_slow_consumer_with_an_ordinary_backlog_gets_its_values_although_others_fill
 
 #[test]
 fn a_topic_whose_id_was_unknown_keeps_its_fetch_size() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let store = Store::folder();
     let yaml = format!(
         "cluster: {{admin: {{refresh_interval: 1h}}}}\n{}",
@@ -170,7 +170,7 @@ fn a_topic_whose_id_was_unknown_keeps_its_fetch_size() {
 #[test]
 fn consumers_are_served_while_producers_wait_for_long_decodes() {
     const PRODUCERS: usize = 18;
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let store = Store::folder();
     let (topic, bombs) = (kafka.topic("claims", 1, &[]), kafka.topic("bombs", 1, &[]));
     let limit = "- {name: bombs, topics: ['bombs*'], limits: {uncompressed_bytes: 400MiB}}\n";
@@ -208,7 +208,7 @@ fn consumers_are_served_while_producers_wait_for_long_decodes() {
 #[test]
 fn a_slow_link_carries_each_value_once() {
     const VALUE_BYTES: usize = 3 * MIB;
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let bucket = Bucket::new(Server::S3sFs);
     let (link, store) = bucket.behind_link();
     let topic = kafka.topic("claims", 1, &[]);
@@ -242,7 +242,7 @@ fn a_slow_link_carries_each_value_once() {
 
 #[test]
 fn a_value_above_librdkafkas_receive_limit_is_logged_and_readable_after_raising_it() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let store = Store::folder();
     let topic = kafka.topic("claims", 1, &[]);
     let proxy = Replica::start(kafka, &offloading(&store.yaml()));

@@ -6,14 +6,16 @@ use std::time::Duration;
 
 use sizegate_test_support::store_link::Condition;
 use sizegate_test_support::stores::{Bucket, Server, Store};
-use sizegate_test_support::{Connection, Kafka, Part, Record, admin, batch, eventually};
+use sizegate_test_support::{
+    Connection, Kafka, LATEST_KAFKA, Part, Record, admin, batch, eventually,
+};
 
 use super::{PATIENCE, Replica, assert_held, claim_check, offloading, produce, read, rule, values};
 use crate::external::claim::redeem::{fallen, with_fallback};
 
 #[test]
 fn a_web_server_in_the_stores_place_holds_the_partition() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let bucket = Bucket::new(Server::S3sFs);
     let (link, store) = bucket.behind_link();
     let topic = with_fallback(kafka, &[]);
@@ -34,7 +36,7 @@ fn a_web_server_in_the_stores_place_holds_the_partition() {
 
 #[test]
 fn an_unmounted_volume_holds_the_partition_even_after_new_values_are_written() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let (store, elsewhere) = (Store::folder(), Store::folder());
     let (Store::Folder(folder), Store::Folder(volume)) = (&store, &elsewhere) else {
         unreachable!()
@@ -59,7 +61,7 @@ fn an_unmounted_volume_holds_the_partition_even_after_new_values_are_written() {
 
 #[test]
 fn an_empty_store_holds_the_tickets_of_topics_that_have_no_rule() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let (right, wrong) = (Store::folder(), Store::folder());
     let (Store::Folder(folder), Store::Folder(volume)) = (&right, &wrong) else {
         unreachable!()
@@ -95,7 +97,7 @@ fn an_empty_store_holds_the_tickets_of_topics_that_have_no_rule() {
 
 #[test]
 fn following_the_advice_for_an_empty_store_sends_its_records_to_the_fallback_topic() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let store = Store::folder();
     let Store::Folder(folder) = &store else {
         unreachable!()
@@ -117,7 +119,7 @@ fn following_the_advice_for_an_empty_store_sends_its_records_to_the_fallback_top
 fn only_a_ticket_younger_than_grace_waits_for_its_object() {
     use sizegate_ticket::{Keys, SigningKey, Ticket};
 
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let store = Store::folder();
     let topic = with_fallback(kafka, &[]);
     let section = claim_check(&store.yaml()).replace("grace: 1s", "grace: 1h");

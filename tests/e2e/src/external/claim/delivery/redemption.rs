@@ -6,7 +6,7 @@ use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::store_link::Condition;
 use sizegate_test_support::stores::{Bucket, Server, Store};
 use sizegate_test_support::{
-    Connection, Kafka, KafkaOptions, Part, Program, Record, admin, batch, eventually,
+    Connection, Kafka, KafkaOptions, LATEST_KAFKA, Part, Program, Record, admin, batch, eventually,
 };
 
 use super::{
@@ -17,7 +17,7 @@ use crate::external::claim::redeem::{Ask, seen, sha256};
 
 #[test]
 fn tickets_are_redeemed_after_their_rule_is_changed_or_removed() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let store = Store::folder();
     let topic = kafka.topic("claims", 1, &[]);
     let mut proxy = Replica::start(kafka, &offloading(&store.yaml()));
@@ -34,7 +34,7 @@ fn tickets_are_redeemed_after_their_rule_is_changed_or_removed() {
         assert_eq!(read(&proxy, &topic, 3), sent, "{rules}");
     }
     proxy.replace(&section);
-    let consumer = Program::java("Originals", "4.4.0").arg("records", 3);
+    let consumer = Program::java("Originals", LATEST_KAFKA).arg("records", 3);
     let consumer = consumer.arg("bootstrap", proxy.bootstrap());
     let output = consumer.arg("topic", &topic.name).run();
     assert!(seen(&output.lines).into_iter().eq(sent));
@@ -45,7 +45,7 @@ fn tickets_are_redeemed_after_their_rule_is_changed_or_removed() {
 
 #[test]
 fn action_redeem_stops_offloading_and_keeps_the_redeem_setting() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let store = Store::folder();
     let topic = kafka.topic("claims", 1, &[]);
     let mut proxy = Replica::start(kafka, &offloading(&store.yaml()));
@@ -65,7 +65,7 @@ fn action_redeem_stops_offloading_and_keeps_the_redeem_setting() {
 
 #[test]
 fn a_replica_without_the_rule_redeems_the_first_ticket_of_a_waiting_fetch() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     for store in [Store::folder(), Store::bucket(Server::S3sFs)] {
         let topic = kafka.topic("claims", 1, &[]);
         // With an empty store and no rule, a replica would inspect every topic anyway.
@@ -100,7 +100,7 @@ fn a_replica_without_the_rule_redeems_the_first_ticket_of_a_waiting_fetch() {
 
 #[test]
 fn a_topic_whose_marker_has_expired_is_still_redeemed_and_gets_a_new_one() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let store = Store::folder();
     let topic = kafka.topic("claims", 1, &[]);
     let mut proxy = Replica::start(kafka, &offloading(&store.yaml()));
@@ -120,7 +120,7 @@ fn a_topic_whose_marker_has_expired_is_still_redeemed_and_gets_a_new_one() {
 
 #[test]
 fn a_replica_that_cannot_list_the_store_holds_tickets_and_serves_other_topics() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let bucket = Bucket::new(Server::S3sFs);
     let (link, store) = bucket.behind_link();
     let (topic, ordinary) = (kafka.topic("claims", 1, &[]), kafka.topic("plain", 1, &[]));
@@ -155,7 +155,7 @@ fn a_replica_that_cannot_list_the_store_holds_tickets_and_serves_other_topics() 
 
 #[test]
 fn a_changed_or_removed_key_holds_its_tickets_until_it_is_restored() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let store = Store::folder();
     let topic = kafka.topic("claims", 1, &[]);
     let original = offloading(&store.yaml());
@@ -183,7 +183,7 @@ fn a_changed_or_removed_key_holds_its_tickets_until_it_is_restored() {
 
 #[test]
 fn a_secret_is_the_same_from_a_file_and_with_a_trailing_newline() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let store = Store::folder();
     let topic = kafka.topic("claims", 1, &[]);
     let with_secret =
@@ -200,7 +200,7 @@ fn a_secret_is_the_same_from_a_file_and_with_a_trailing_newline() {
 
 #[test]
 fn tickets_are_signed_for_the_new_id_after_the_cluster_is_rebuilt() {
-    let mut kafka = Kafka::start("4.4.0", KafkaOptions::default().apart([1]));
+    let mut kafka = Kafka::start(LATEST_KAFKA, KafkaOptions::default().apart([1]));
     let store = Store::folder();
     let topic = kafka.create_topic("claims", 1, 1, &[]);
     let mut proxy = Replica::start(&kafka, &offloading(&store.yaml()));
@@ -214,7 +214,7 @@ fn tickets_are_signed_for_the_new_id_after_the_cluster_is_rebuilt() {
 
 #[test]
 fn a_made_up_ticket_header_is_refused_on_every_redeemed_topic() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let store = Store::folder();
     let (topic, ordinary) = (kafka.topic("claims", 1, &[]), kafka.topic("plain", 1, &[]));
     let mut proxy = Replica::start(kafka, &offloading(&store.yaml()));
@@ -265,7 +265,7 @@ fn a_made_up_ticket_header_is_refused_on_every_redeemed_topic() {
 
 #[test]
 fn a_ticket_planted_before_the_rule_does_not_block_the_partition() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let store = Store::folder();
     let (source, topic) = (kafka.topic("claims", 1, &[]), kafka.topic("later", 1, &[]));
     let mut proxy = Replica::start(kafka, &offloading(&store.yaml()));
@@ -296,7 +296,7 @@ fn a_ticket_planted_before_the_rule_does_not_block_the_partition() {
 
 #[test]
 fn a_missing_fallback_topic_is_reported_until_it_is_created() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let store = Store::folder();
     let topic = kafka.topic("scans", 1, &[]);
     let fallback = format!("{}.claim.missing", topic.name);

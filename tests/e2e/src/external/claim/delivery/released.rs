@@ -5,7 +5,7 @@ use std::fs;
 use sizegate_test_support::fixtures::batches::batches;
 use sizegate_test_support::programs::repo;
 use sizegate_test_support::stores::{Bucket, Server, files_below};
-use sizegate_test_support::{Connection, Kafka, KafkaOptions, Part};
+use sizegate_test_support::{Connection, Kafka, KafkaOptions, LATEST_KAFKA, Part};
 
 use super::{Replica, SECRET, read};
 use crate::external::claim::redeem::sha256;
@@ -20,7 +20,7 @@ fn original(offset: usize) -> String {
 #[test]
 fn every_layout_and_encoding_is_redeemed_without_a_rule_or_a_marker() {
     let fixture = repo().join("tests/data/claims-v1");
-    let kafka = Kafka::start("4.4.0", KafkaOptions::default().cluster_id(CLUSTER_ID));
+    let kafka = Kafka::start(LATEST_KAFKA, KafkaOptions::default().cluster_id(CLUSTER_ID));
     let topic = kafka.create_topic("scans", 1, 1, &[("retention.ms", "-1")]);
     let mut direct = Connection::open(kafka.bootstrap());
     for stored in batches(&fs::read(fixture.join("scans-0.log")).unwrap().into()) {

@@ -11,7 +11,8 @@ use sizegate_test_support::programs::Running;
 use sizegate_test_support::store_link::Condition;
 use sizegate_test_support::stores::{Bucket, Server, Store};
 use sizegate_test_support::{
-    Connection, Kafka, KafkaOptions, Lent, Part, Program, Record, Topic, batch, eventually, unique,
+    Connection, Kafka, KafkaOptions, LATEST_KAFKA, Lent, Part, Program, Record, Topic, batch,
+    eventually, unique,
 };
 use sizegate_ticket::Namespace;
 
@@ -29,7 +30,7 @@ fn broker_with_short_locks() -> Arc<Kafka> {
     let options = KafkaOptions::nodes(1)
         .property("group.share.min.record.lock.duration.ms", &millis)
         .property("group.share.record.lock.duration.ms", &millis);
-    KAFKA.get(|| Kafka::start("4.4.0", options))
+    KAFKA.get(|| Kafka::start(LATEST_KAFKA, options))
 }
 
 /// Lets the broker's locks expire `count` times. Each period lasts until the proxy has answered another ShareFetch
@@ -51,7 +52,7 @@ fn on_missing(action: &str) -> String {
 }
 
 fn share_consumer(proxy: &Replica, topics: &[&Topic]) -> Program {
-    share_consumer_of("4.4.0", proxy, topics)
+    share_consumer_of(LATEST_KAFKA, proxy, topics)
 }
 
 fn share_consumer_of(version: &str, proxy: &Replica, topics: &[&Topic]) -> Program {
@@ -155,7 +156,7 @@ fn fallback_records(kafka: &Kafka, topic: &Topic) -> BTreeSet<(i64, String)> {
 
 #[test]
 fn values_arrive_on_their_first_delivery_and_missing_or_erased_ones_go_to_the_fallback_topic() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let store = Store::folder();
     let topic = with_fallback(kafka, &[]);
     let proxy = Replica::start(kafka, &offloading(&store.yaml()));
@@ -179,7 +180,7 @@ fn values_arrive_on_their_first_delivery_and_missing_or_erased_ones_go_to_the_fa
 
     // The clients use ShareFetch 1 and 2. A response has room for two of a batch's four values, so most
     // acknowledgements are sent while the partition is paused.
-    let consumers = ["4.1.1", "4.4.0"].map(|version| {
+    let consumers = ["4.1.1", LATEST_KAFKA].map(|version| {
         let program = share_consumer_of(version, &proxy, &[&topic]);
         program.arg("p.fetch.max.bytes", 400_000).spawn()
     });
@@ -203,7 +204,7 @@ fn values_arrive_on_their_first_delivery_and_missing_or_erased_ones_go_to_the_fa
 
 #[test]
 fn a_replica_without_the_rule_redeems_the_first_ticket_of_a_running_consumer() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let store = Store::folder();
     let topic = kafka.topic("claims", 1, &[]);
     let writer = Replica::start(kafka, &offloading(&store.yaml()));
@@ -373,7 +374,7 @@ fn a_batch_that_is_too_large_to_open_is_delivered_as_stored_before_it_can_be_arc
 
 #[test]
 fn hold_refuses_the_topic_and_pass_delivers_the_ticket_of_a_missing_value() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let store = Store::folder();
     let (topic, ordinary) = (kafka.topic("claims", 1, &[]), kafka.topic("plain", 1, &[]));
     let yaml =
@@ -404,7 +405,7 @@ fn hold_refuses_the_topic_and_pass_delivers_the_ticket_of_a_missing_value() {
 
 #[test]
 fn a_compacted_topic_is_refused_unless_both_actions_are_pass() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let store = Store::folder();
     let topic = kafka.topic("claims", 1, &[("cleanup.policy", "compact")]);
     let ordinary = kafka.topic("plain", 1, &[]);
@@ -425,7 +426,7 @@ fn a_compacted_topic_is_refused_unless_both_actions_are_pass() {
 
 #[test]
 fn a_rule_that_redeems_for_nobody_opens_a_former_ticket_topic_to_share_groups_despite_hold() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let store = Store::folder();
     let (topic, ordinary) = (kafka.topic("claims", 1, &[]), kafka.topic("plain", 1, &[]));
     let mut proxy = Replica::start(kafka, &offloading(&store.yaml()));

@@ -4,7 +4,7 @@ use std::fs;
 
 use sizegate_test_support::scripted_s3::{Fault, S3};
 use sizegate_test_support::stores::{Bucket, SECRET, Server};
-use sizegate_test_support::{Connection, Kafka, Part, Record, batch, eventually};
+use sizegate_test_support::{Connection, Kafka, LATEST_KAFKA, Part, Record, batch, eventually};
 
 use super::{PATIENCE, Replica, offloading, produce, read, values};
 
@@ -15,7 +15,7 @@ fn with_option(store: &str, option: &str) -> String {
 
 /// Produces a value twice, each at the first attempt, and reads both records.
 fn assert_stores_and_resends(store: &str, between: impl FnOnce()) {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("claims", 1, &[]);
     let proxy = Replica::start(kafka, &offloading(store));
     let mut connection = Connection::open(proxy.bootstrap());
@@ -73,7 +73,7 @@ fn the_configured_checksum_algorithm_is_used() {
 
 #[test]
 fn a_rotated_secret_file_of_the_store_is_used_without_a_restart() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let bucket = Bucket::new(Server::S3sFs);
     let topic = kafka.topic("claims", 1, &[]);
     let file = tempfile::NamedTempFile::new().unwrap();

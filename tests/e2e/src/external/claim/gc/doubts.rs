@@ -6,7 +6,7 @@ use serde_json::json;
 use sizegate_test_support::command::sizegate;
 use sizegate_test_support::stores::Store;
 use sizegate_test_support::{
-    Connection, Kafka, KafkaOptions, Part, Record, Sizegate, admin, batch, unique,
+    Connection, Kafka, KafkaOptions, LATEST_KAFKA, Part, Record, Sizegate, admin, batch, unique,
 };
 
 use super::{assert_holds, claim_check, cluster_id, deploy, object_of, rules, send, stored, value};
@@ -17,7 +17,7 @@ use crate::external::claim::redeem::Folder;
 
 #[test]
 fn a_ticket_above_the_high_watermark_protects_its_object() {
-    let mut kafka = Kafka::start("4.4.0", KafkaOptions::default().apart([2]));
+    let mut kafka = Kafka::start(LATEST_KAFKA, KafkaOptions::default().apart([2]));
     let follower = kafka.add_broker();
     let mut topics = (0..)
         .map(|n| kafka.create_topic(&format!("t-age{n}"), 1, 2, &[("min.insync.replicas", "2")]));

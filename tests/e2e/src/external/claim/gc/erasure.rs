@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use serde_json::{Value, json};
 use sizegate_test_support::stores::{Bucket, Server, Store, all_files_below};
-use sizegate_test_support::{Kafka, Record, Sizegate, eventually, unique};
+use sizegate_test_support::{Kafka, LATEST_KAFKA, Record, Sizegate, eventually, unique};
 
 use super::{
     PATIENCE, assert_holds, consume, deploy, digest, in_trash, object_of, read, rules, send,
@@ -189,7 +189,7 @@ fn gc_restores_a_value_that_was_produced_again_but_never_an_erased_one() {
 
 #[test]
 fn a_restore_that_races_with_an_erasure_deletes_its_copy() {
-    let (kafka, stem) = (Kafka::shared("4.4.0"), unique("erase"));
+    let (kafka, stem) = (Kafka::shared(LATEST_KAFKA), unique("erase"));
     let store = Arc::new(Store::bucket(Server::Moto));
     let topic = kafka.create_topic(&format!("{stem}-age"), 1, 1, &[]);
     let section = |store: &str| {
@@ -226,7 +226,7 @@ fn a_restore_that_races_with_an_erasure_deletes_its_copy() {
 
 #[test]
 fn erase_reports_old_versions_and_other_copies_of_the_value() {
-    let (kafka, stem) = (Kafka::shared("4.4.0"), unique("erase"));
+    let (kafka, stem) = (Kafka::shared(LATEST_KAFKA), unique("erase"));
     let bucket = Bucket::new(Server::Moto);
     let topic = kafka.create_topic(&format!("{stem}-age"), 1, 1, &[]);
     let dead_letters = kafka.create_topic(&format!("{stem}-age-dlt"), 1, 1, &[]);

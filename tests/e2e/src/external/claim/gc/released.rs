@@ -6,7 +6,7 @@ use std::process::Command;
 use sizegate_test_support::fixtures::batches::batches;
 use sizegate_test_support::programs::repo;
 use sizegate_test_support::stores::Store;
-use sizegate_test_support::{Connection, Kafka, KafkaOptions, Part, Sizegate};
+use sizegate_test_support::{Connection, Kafka, KafkaOptions, LATEST_KAFKA, Part, Sizegate};
 
 use super::{claim_check, read};
 use crate::external::claim::deployment::{assert_mentions, claim, cluster, diagnosed, folder_of};
@@ -15,7 +15,7 @@ use crate::external::claim::deployment::{assert_mentions, claim, cluster, diagno
 fn both_lifetimes_the_markers_and_the_fallback_records_of_release_0_2_0_are_read() {
     let fixture = repo().join("tests/data/claims-0.2.0");
     let kafka = Kafka::start(
-        "4.4.0",
+        LATEST_KAFKA,
         KafkaOptions::default().cluster_id("c2l6ZWdhdGUgdGVzdHMuLg"),
     );
     let mut direct = Connection::open(kafka.bootstrap());

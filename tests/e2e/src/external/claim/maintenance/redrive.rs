@@ -2,7 +2,7 @@
 
 use sizegate_test_support::admin::fetch_stored;
 use sizegate_test_support::stores::Store;
-use sizegate_test_support::{Kafka, Program, admin, eventually};
+use sizegate_test_support::{Kafka, LATEST_KAFKA, Program, admin, eventually};
 
 use super::{PATIENCE, deploy_on};
 use crate::external::claim::deployment::WEEK;
@@ -11,7 +11,12 @@ const PARTITIONS: i32 = 4;
 
 #[test]
 fn records_that_librdkafka_partitioned_return_to_their_partitions() {
-    let deployment = deploy_on(Kafka::shared("4.4.0"), Store::folder(), PARTITIONS, &WEEK);
+    let deployment = deploy_on(
+        Kafka::shared(LATEST_KAFKA),
+        Store::folder(),
+        PARTITIONS,
+        &WEEK,
+    );
     let (kafka, name) = (deployment.kafka, deployment.main_topic().name.as_str());
     let fallback = deployment.sibling(".claim.missing");
     // Partition -1 leaves the choice to librdkafka, which hashes keys differently from Java.

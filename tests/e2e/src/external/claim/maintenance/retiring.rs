@@ -8,7 +8,9 @@ use sizegate_test_support::admin::fetch_stored;
 use sizegate_test_support::batch::random;
 use sizegate_test_support::client::text;
 use sizegate_test_support::stores::Store;
-use sizegate_test_support::{Connection, Kafka, Part, Record, Sizegate, batch, eventually};
+use sizegate_test_support::{
+    Connection, Kafka, LATEST_KAFKA, Part, Record, Sizegate, batch, eventually,
+};
 
 use super::{PATIENCE, claim_findings, deploy, deploy_on, rule};
 use crate::external::claim::deployment::assert_mentions;
@@ -22,7 +24,7 @@ fn switching_to_action_redeem_clears_the_findings_and_keeps_old_values_readable(
         (("cleanup.policy", "compact"), 2),
         (("retention.ms", "-1"), 1),
     ] {
-        let deployment = deploy_on(Kafka::shared("4.4.0"), Store::folder(), 1, &[config]);
+        let deployment = deploy_on(Kafka::shared(LATEST_KAFKA), Store::folder(), 1, &[config]);
         let topic = deployment.main_topic();
         deployment.sibling(".claim.missing");
         let produce = |proxy: &Sizegate| {

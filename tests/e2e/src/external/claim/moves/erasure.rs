@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use sizegate_test_support::stores::Store;
-use sizegate_test_support::{Connection, Kafka, Topic, admin, eventually};
+use sizegate_test_support::{Connection, Kafka, LATEST_KAFKA, Topic, admin, eventually};
 use sizegate_ticket::Namespace;
 
 use super::{BY_REFERENCE, as_reference, first_from, folder_of};
@@ -46,7 +46,7 @@ fn fallback_records(kafka: &Kafka, fallback: &Topic) -> Vec<[String; 2]> {
 
 #[test]
 fn a_cached_value_is_skipped_after_its_erasure_whatever_on_missing_says() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let (store, topic) = (Store::folder(), kafka.topic("claims", 1, &[]));
     let fallback = create_fallback_topic(kafka, &topic);
     let config = |action| {
@@ -85,7 +85,7 @@ fn a_cached_value_is_skipped_after_its_erasure_whatever_on_missing_says() {
 
 #[test]
 fn a_compacted_topic_skips_an_erased_value_but_not_a_later_loss_of_the_same_value() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("claims", 1, &[("cleanup.policy", "compact")]);
     let (age, store) = (Store::folder(), Store::folder());
     let lines = format!(

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use sizegate_test_support::stores::Store;
-use sizegate_test_support::{Kafka, Record};
+use sizegate_test_support::{Kafka, LATEST_KAFKA, Record};
 use sizegate_ticket::{
     ContentType, Digest, Issuer, KeyLayout, Keys, Namespace, ObjectForm, SigningKey,
 };
@@ -21,7 +21,7 @@ const EAST_SECRET: &str = "the secret of the cluster in the east";
 
 #[test]
 fn a_ticket_is_valid_in_its_dead_letter_topic_only_if_the_family_trusts_it() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let store = Store::folder();
     let (main, other) = (kafka.topic("claims", 1, &[]), kafka.topic("claims", 1, &[]));
     let dead_letters = kafka.create_topic(&format!("{}.dlq", main.name), 1, 1, &[]);
@@ -104,7 +104,7 @@ fn issue_in_east(store: &Store, topic: &str, value: &[u8]) -> StoredTicket {
 
 #[test]
 fn a_trusted_origin_is_redeemed_without_a_rule_and_cannot_be_forged() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let store = Store::folder();
     let (copy, values) = (kafka.topic("copy", 1, &[]), values(3, 100_000));
     let genuine = issue_in_east(&store, "scans", &values[0]);

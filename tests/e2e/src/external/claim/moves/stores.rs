@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use sizegate_test_support::Kafka;
 use sizegate_test_support::stores::{Bucket, Server, Store};
+use sizegate_test_support::{Kafka, LATEST_KAFKA};
 
 use super::{BY_REFERENCE, StoredTicket, as_reference, folder_of, wait_for_listings};
 use crate::external::claim::delivery::{
@@ -12,7 +12,7 @@ use crate::external::claim::delivery::{
 
 #[test]
 fn tickets_of_earlier_buckets_are_redeemed_from_the_new_ones() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("claims", 1, &[]);
     let buckets = || [(); 2].map(|()| Bucket::new(Server::S3sFs));
     let lines = |[age, reference]: &[Bucket; 2]| age.yaml() + &as_reference(&reference.yaml());
@@ -48,7 +48,7 @@ fn tickets_of_earlier_buckets_are_redeemed_from_the_new_ones() {
 
 #[test]
 fn a_by_reference_topic_outlives_everything_in_the_expiring_store() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("claims", 1, &[("cleanup.policy", "compact")]);
     let (age, reference) = (Store::folder(), Store::folder());
     let lines = age.yaml() + &as_reference(&reference.yaml());

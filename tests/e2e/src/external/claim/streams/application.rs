@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 use sizegate_test_support::admin::topic_config;
 use sizegate_test_support::process::new_dir;
-use sizegate_test_support::{Kafka, Program, Sizegate, Topic, unique};
+use sizegate_test_support::{Kafka, LATEST_KAFKA, Program, Sizegate, Topic, unique};
 
 use super::{deploy, produce, rule};
 use crate::external::claim::redeem::{sha256, value};
 
-const VERSION: &str = "4.4.0";
+const VERSION: &str = LATEST_KAFKA;
 /// About twice the broker's `message.max.bytes`.
 const VALUE_BYTES: usize = 2_000_000;
 

@@ -3,7 +3,7 @@
 
 use serde_json::Value;
 use sizegate_test_support::admin::delete_records;
-use sizegate_test_support::{Connection, Kafka, eventually, unique};
+use sizegate_test_support::{Connection, Kafka, LATEST_KAFKA, eventually, unique};
 
 use super::{PATIENCE, deploy, produce, rule};
 use crate::external::claim::deployment::{Deployment, WEEK};
@@ -41,7 +41,7 @@ fn deploy_with_fallback(kafka: &'static Kafka) -> Deployment {
 
 #[test]
 fn the_config_gate_accepts_any_retention_after_its_advice_is_followed() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let stem = unique("gate");
     let existing = kafka.create_topic(&format!("{stem}-existing"), 1, 1, &WEEK);
     let mut deployment = deploy(kafka);
@@ -92,7 +92,7 @@ fn the_config_gate_accepts_any_retention_after_its_advice_is_followed() {
 
 #[test]
 fn the_checks_accept_any_retention_after_their_advice_is_followed() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let stem = unique("checked");
     let [compacted, long, unlimited] = UNCOVERED.map(|(name, config)| {
         kafka
@@ -159,7 +159,7 @@ fn the_checks_accept_any_retention_after_their_advice_is_followed() {
 
 #[test]
 fn tickets_from_before_a_switch_to_reference_are_reported_until_they_are_gone() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("switched", 1, &[("retention.ms", "-1")]);
     let mut deployment = deploy_with_fallback(kafka);
     for lifetime in ["age", "reference"] {
@@ -184,7 +184,7 @@ fn tickets_from_before_a_switch_to_reference_are_reported_until_they_are_gone() 
 
 #[test]
 fn compacting_a_topic_with_tickets_from_before_a_switch_to_reference_causes_warnings() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("compacting", 1, &WEEK);
     let mut deployment = deploy_with_fallback(kafka);
     let [_, sizegate] = ["age", "reference"].map(|lifetime| {
@@ -215,7 +215,7 @@ fn compacting_a_topic_with_tickets_from_before_a_switch_to_reference_causes_warn
 
 #[test]
 fn the_advice_for_the_topics_of_kafka_streams_leads_to_a_clean_check() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let stem = unique("app");
     let [changelog, repartition] = [
         ("changelog", ("cleanup.policy", "compact")),
@@ -268,7 +268,7 @@ fn the_advice_for_the_topics_of_kafka_streams_leads_to_a_clean_check() {
 
 #[test]
 fn the_proposed_fallback_topic_does_not_outlive_objects_that_expire() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("proposed", 1, &WEEK).name;
     let mut deployment = deploy(kafka);
     deployment.rules = format!("rules: [{}]", rule("large", &topic, "age"));
@@ -289,7 +289,7 @@ fn the_proposed_fallback_topic_does_not_outlive_objects_that_expire() {
 
 #[test]
 fn a_removed_key_is_reported_while_a_topic_may_keep_its_tickets_indefinitely() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("rotated", 1, &[("retention.ms", "-1")]);
     let mut deployment = deploy_with_fallback(kafka);
     deployment.rules = format!("rules: [{}]", rule("large", &topic.name, "reference"));

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use sizegate_test_support::kafka::KafkaOptions;
 use sizegate_test_support::{
-    Connection, Kafka, Part, Program, Record, Sizegate, admin, batch, command, eventually,
+    Connection, Kafka, LATEST_KAFKA, Part, Program, Record, Sizegate, admin, batch, command,
+    eventually,
 };
 
 use super::{HIGH, KEPT, TIME, Topics, kafka, large};
@@ -12,7 +13,7 @@ use super::{HIGH, KEPT, TIME, Topics, kafka, large};
 #[test]
 fn a_record_that_librdkafka_retried_during_an_outage_returns_once() {
     // A single broker ignores a `min.insync.replicas` that it cannot meet.
-    let mut kafka = Kafka::start("4.4.0", KafkaOptions::default().apart([2]));
+    let mut kafka = Kafka::start(LATEST_KAFKA, KafkaOptions::default().apart([2]));
     let follower = kafka.add_broker();
     let on_first_broker = |topic: &str| admin::leader(&kafka.node(1), topic, 0) == kafka.node(1);
     let create = |stem: &str, replicas, min_insync| {

@@ -14,11 +14,12 @@ use sizegate_test_support::claims::Claims;
 use sizegate_test_support::client::text;
 use sizegate_test_support::programs::Running;
 use sizegate_test_support::{
-    Connection, Kafka, Part, Program, Record, Sizegate, Topic, admin, batch, batch_of_bytes,
+    Connection, Kafka, LATEST_KAFKA, Part, Program, Record, Sizegate, Topic, admin, batch,
+    batch_of_bytes,
 };
 
 /// Of the Java producer.
-const VERSION: &str = "4.4.0";
+const VERSION: &str = LATEST_KAFKA;
 const TOPIC_LIMIT: &str = "2097152";
 /// Produce by name, with texts.
 const PRODUCE: i16 = 9;

@@ -2,8 +2,8 @@
 
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::{
-    Connection, Kafka, KafkaOptions, Part, Program, Record, Sizegate, Topic, batch, batch_of_bytes,
-    command, eventually,
+    Connection, Kafka, KafkaOptions, LATEST_KAFKA, Part, Program, Record, Sizegate, Topic, batch,
+    batch_of_bytes, command, eventually,
 };
 
 use super::{PATIENCE, batches};
@@ -17,7 +17,7 @@ fn sidecar(kafka: &Kafka, yaml: &str) -> Sizegate {
 /// Sends one record to each partition with the Java producer, in one request, and checks that each is stored once.
 fn assert_java_delivers(kafka: &Kafka, proxy: &Sizegate, partitions: usize, value_bytes: &str) {
     let topic = kafka.topic("spread", partitions as i32, &[]);
-    let producer = Program::java("SendSizes", "4.4.0")
+    let producer = Program::java("SendSizes", LATEST_KAFKA)
         .arg("bootstrap", proxy.bootstrap())
         .arg("topic", &topic.name);
     let output = producer
@@ -31,7 +31,7 @@ fn assert_java_delivers(kafka: &Kafka, proxy: &Sizegate, partitions: usize, valu
 
 #[test]
 fn a_java_request_above_the_memory_limit_is_delivered_to_a_topic_without_a_rule() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let proxy = sidecar(
         kafka,
         "rules: [{name: r, topics: [orders], limits: {record_bytes: 64KiB}}]",
@@ -48,7 +48,7 @@ fn a_java_request_above_the_memory_limit_is_delivered_to_a_topic_without_a_rule(
 #[test]
 fn a_request_above_the_brokers_limit_is_delivered_except_for_a_batch_that_cannot_fit_alone() {
     let kafka = Kafka::start(
-        "4.4.0",
+        LATEST_KAFKA,
         KafkaOptions::default().property("socket.request.max.bytes", "1046528"),
     );
     let (topic, proxy) = (
@@ -87,7 +87,7 @@ fn a_request_above_the_brokers_limit_is_delivered_except_for_a_batch_that_cannot
 
 #[test]
 fn the_parts_of_a_request_are_judged_one_by_one_and_keep_their_place_in_the_pipeline() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let (free, checked) = (
         kafka.topic("free", 2, &LARGE),
         kafka.topic("checked", 4, &[]),
@@ -136,7 +136,7 @@ fn the_parts_of_a_request_are_judged_one_by_one_and_keep_their_place_in_the_pipe
 
 #[test]
 fn a_batch_above_the_memory_limit_is_refused_for_memory_only_if_its_records_must_be_read() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let records = batch([Record::of_a(15_000_000)]).build();
     for (rule, refusal, skipped) in [
         (
@@ -174,7 +174,7 @@ fn a_batch_above_the_memory_limit_is_refused_for_memory_only_if_its_records_must
 
 #[test]
 fn concurrent_requests_that_each_need_a_large_window_are_all_accepted() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let (topic, proxy) = (
         kafka.topic("windows", 1, &LARGE),
         sidecar(kafka, "limits: {record_bytes: 64KiB}"),
@@ -194,7 +194,7 @@ fn concurrent_requests_that_each_need_a_large_window_are_all_accepted() {
 
 #[test]
 fn check_states_the_ceiling_for_diverting_and_a_higher_limit_raises_it() {
-    let kafka = Kafka::shared("4.4.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("ceiling", 1, &[]);
     kafka.create_topic(&format!("{}.oversized", topic.name), 1, 1, &LARGE);
     let rule =

@@ -134,7 +134,7 @@ fn a_loop_through_a_load_balancer_that_adds_a_header_is_detected() {
 
 #[test]
 fn a_required_header_must_be_sent() {
-    let kafka = sizegate_test_support::Kafka::shared("4.4.0");
+    let kafka = sizegate_test_support::Kafka::shared(sizegate_test_support::LATEST_KAFKA);
     let sizegate = Sizegate::before(&kafka.bootstrap())
         .listener("proxy_protocol: {trusted_networks: [127.0.0.1/32], required: true}")
         .start();

@@ -12,7 +12,7 @@ use sizegate_test_support::client::text;
 use sizegate_test_support::fixtures::secured::{WRITE, allow};
 use sizegate_test_support::kafka::{PLAIN_USER, SCRAM_256_USER};
 use sizegate_test_support::{
-    Connection, Kafka, KafkaOptions, Part, Sizegate, batch_of_bytes, eventually,
+    Connection, Kafka, KafkaOptions, LATEST_KAFKA, Part, Sizegate, batch_of_bytes, eventually,
 };
 
 use super::refusal;
@@ -160,7 +160,7 @@ fn every_accepted_login_has_the_brokers_principal_or_is_counted() {
         "listener.name.sasl.oauthbearer.sasl.jaas.config",
         &format!("{module} required unsecuredLoginStringClaim_sub=\"broker\";"),
     );
-    let kafka = Kafka::start("4.4.0", options);
+    let kafka = Kafka::start(LATEST_KAFKA, options);
     let yaml = format!(
         "{}\nrules: [{{name: named, topics: ['*'], clients: {{principals: ['*']}}}}]",
         super::LIMIT

@@ -7,7 +7,7 @@ use kafka_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
 use sizegate_test_support::client::text;
-use sizegate_test_support::{Connection, KAFKA_VERSIONS, Kafka, Program, Sizegate};
+use sizegate_test_support::{Connection, KAFKA_VERSIONS, Kafka, LATEST_KAFKA, Program, Sizegate};
 
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
@@ -164,12 +164,12 @@ fn topics_that_a_streams_group_asks_for_are_governed() {
     // The older broker speaks version 0 of the heartbeat, the newer one version 1.
     for (version, bytes) in [
         ("4.3.0", 2_097_153),
-        ("4.4.0", 2_097_153),
-        ("4.4.0", 2_097_152),
+        (LATEST_KAFKA, 2_097_153),
+        (LATEST_KAFKA, 2_097_152),
     ] {
         let kafka = Kafka::shared(version);
         let sizegate = Sizegate::start(kafka, rule);
-        let program = Program::java_with("StreamsWordCount", "4.4.0", "streams");
+        let program = Program::java_with("StreamsWordCount", LATEST_KAFKA, "streams");
         let state = program.dir().join("state");
         let done = program
             .arg("bootstrap", sizegate.bootstrap())

@@ -4,7 +4,8 @@ use sizegate_test_support::admin::TopicAcl;
 use sizegate_test_support::fixtures::secured::{DESCRIBE_CONFIGS, WRITE, allow};
 use sizegate_test_support::stores::Store;
 use sizegate_test_support::{
-    Connection, Kafka, KafkaOptions, Part, Record, Sizegate, Topic, batch, command, eventually,
+    Connection, Kafka, KafkaOptions, LATEST_KAFKA, Part, Record, Sizegate, Topic, batch, command,
+    eventually,
 };
 
 use super::{
@@ -134,7 +135,7 @@ fn nothing_is_diverted_for_an_anonymous_client_without_write_permission() {
             "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
         )
         .property("allow.everyone.if.no.acl.found", "true");
-    let kafka = Kafka::start("4.4.0", options);
+    let kafka = Kafka::start(LATEST_KAFKA, options);
     let topic = kafka.topic("anonymous", 1, &[]);
     let side = kafka.create_topic(&format!("{}.oversized", topic.name), 1, 1, &[]);
     // A topic with any ACL denies what is not granted.
