@@ -353,7 +353,15 @@ impl Rig {
     }
 
     /// A turn of the plain process.
-    fn plain(&self, store: &Store, way: Way, how: How, value_bytes: usize, count: usize, round: usize) -> io::Result<Turn> {
+    fn plain(
+        &self,
+        store: &Store,
+        way: Way,
+        how: How,
+        value_bytes: usize,
+        count: usize,
+        round: usize,
+    ) -> io::Result<Turn> {
         let mut command = Command::new(std::env::current_exe()?);
         command
             .arg("plain")

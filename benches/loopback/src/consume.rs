@@ -314,7 +314,13 @@ fn distinct_batches(codec: Codec) -> Vec<Vec<u8>> {
 }
 
 fn produce_request(partition: i32, batch: Vec<u8>) -> Vec<u8> {
-    frames::produce_to(CLAIMS_TOPIC, CLAIMS_TOPIC_ID, 0, Version::V13, &[(partition, batch)])
+    frames::produce_to(
+        CLAIMS_TOPIC,
+        CLAIMS_TOPIC_ID,
+        0,
+        Version::V13,
+        &[(partition, batch)],
+    )
 }
 
 /// Returns the offset after the last whole batch in a response for one partition.

@@ -176,7 +176,14 @@ pub fn check(medians: &Figures, baseline: &Figures) -> io::Result<()> {
 }
 
 /// Counts the instructions per request `runs` times. Returns the counts in ascending order.
-pub fn count(programs: &Programs, sink: &Sink, batch_bytes: usize, request: Request, rule: Rule, runs: NonZeroUsize) -> io::Result<Vec<u64>> {
+pub fn count(
+    programs: &Programs,
+    sink: &Sink,
+    batch_bytes: usize,
+    request: Request,
+    rule: Rule,
+    runs: NonZeroUsize,
+) -> io::Result<Vec<u64>> {
     let ring = Arc::new(request.ring(batch_bytes));
     let share = if batch_bytes > LARGE_BYTES { 10 } else { 1 };
     let (few, more) = (FEW / share, MORE / share);
@@ -191,7 +198,13 @@ pub fn count(programs: &Programs, sink: &Sink, batch_bytes: usize, request: Requ
 }
 
 /// Counts the instructions of a process that serves this many requests, one at a time.
-fn instructions(programs: &Programs, sink: &Sink, ring: &Arc<Ring>, rule: Rule, requests: u64) -> io::Result<u64> {
+fn instructions(
+    programs: &Programs,
+    sink: &Sink,
+    ring: &Arc<Ring>,
+    rule: Rule,
+    requests: u64,
+) -> io::Result<u64> {
     // Callgrind writes one file per thread.
     let profiles = programs.directory.join("callgrind");
     if profiles.exists() {

@@ -245,7 +245,13 @@ pub fn produce(correlation_id: i32, version: Version, batches: &[(i32, Vec<u8>)]
 }
 
 /// The same for any topic.
-pub fn produce_to(topic: &str, topic_id: Uuid, correlation_id: i32, version: Version, batches: &[(i32, Vec<u8>)]) -> Vec<u8> {
+pub fn produce_to(
+    topic: &str,
+    topic_id: Uuid,
+    correlation_id: i32,
+    version: Version,
+    batches: &[(i32, Vec<u8>)],
+) -> Vec<u8> {
     let mut body = header(0, version.number(), correlation_id);
     body.push(0); // transactional_id: null
     body.extend_from_slice(&(-1i16).to_be_bytes());
@@ -291,7 +297,13 @@ impl Large {
         record(&mut records, 0, &value);
         let batch = sealed(&records, 1, 0);
         let batch_bytes = batch.len();
-        let frame = produce_to(CLAIMS_TOPIC, CLAIMS_TOPIC_ID, 0, Version::V13, &[(partition, batch)]);
+        let frame = produce_to(
+            CLAIMS_TOPIC,
+            CLAIMS_TOPIC_ID,
+            0,
+            Version::V13,
+            &[(partition, batch)],
+        );
         // Behind the batch: tags of partition, topic and request.
         let batch_at = frame.len() - 3 - batch_bytes;
         // Behind the value: no headers.

@@ -362,7 +362,7 @@ fn count(args: CountArgs) -> io::Result<()> {
         for (request, rule) in CASES {
             let name = count::name(size.0, request, rule);
             let figure = baseline.as_ref().map(|figures| figures.get(&name).copied());
-            let is_too_long = case.0 == Request::ProduceToMany && size.1 > 16 << 10;
+            let is_too_long = request == Request::ProduceToMany && size.1 > 16 << 10;
             if figure == Some(None) || is_too_long {
                 continue;
             }

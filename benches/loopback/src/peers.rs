@@ -321,19 +321,40 @@ fn haproxy(programs: &Programs, address: SocketAddr, sink: SocketAddr) -> io::Re
         ),
         None => (String::new(), ""),
     };
-    haproxy_in_tcp_mode(programs, "haproxy.cfg", "", "", &format!("{address}{from_client}"), &format!("{sink}{to_sink}"))
+    haproxy_in_tcp_mode(
+        programs,
+        "haproxy.cfg",
+        "",
+        "",
+        &format!("{address}{from_client}"),
+        &format!("{sink}{to_sink}"),
+    )
 }
 
 /// Splices, whatever it takes the stream for, through pipes of a mebibyte: smaller ones cost it more.
 fn splicing(programs: &Programs, address: SocketAddr, sink: SocketAddr) -> io::Result<Command> {
     let global = "tune.pipesize 1048576";
     let defaults = "option splice-request\n    option splice-response";
-    haproxy_in_tcp_mode(programs, "haproxy-splicing.cfg", global, defaults, &address.to_string(), &sink.to_string())
+    haproxy_in_tcp_mode(
+        programs,
+        "haproxy-splicing.cfg",
+        global,
+        defaults,
+        &address.to_string(),
+        &sink.to_string(),
+    )
 }
 
 /// TCP mode, untuned but for the number of threads and what is given for its sections `global` and `defaults`, with this
 /// `bind` line and this `server` line. (It wants twice `maxconn` descriptors.)
-pub fn haproxy_in_tcp_mode(programs: &Programs, file: &str, global: &str, defaults: &str, bind: &str, server: &str) -> io::Result<Command> {
+pub fn haproxy_in_tcp_mode(
+    programs: &Programs,
+    file: &str,
+    global: &str,
+    defaults: &str,
+    bind: &str,
+    server: &str,
+) -> io::Result<Command> {
     let config = programs.directory.join(file);
     let threads = programs.threads;
     fs::write(

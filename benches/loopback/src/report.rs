@@ -196,7 +196,11 @@ impl Report {
         let mut cells = Vec::new();
         for case in cases {
             for &(connections, depth) in case.group.loads() {
-                cells.extend(kinds.iter().map(|kind| cell(*kind, case, connections, depth, &samples)));
+                cells.extend(
+                    kinds
+                        .iter()
+                        .map(|kind| cell(*kind, case, connections, depth, &samples)),
+                );
             }
         }
         Self {

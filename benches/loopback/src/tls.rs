@@ -61,7 +61,14 @@ impl Certificate {
 
 /// HAProxy that takes plain TCP and speaks TLS to `proxy`.
 pub fn front(programs: &Programs, address: SocketAddr, proxy: SocketAddr) -> io::Result<Command> {
-    haproxy_in_tcp_mode(programs, &format!("front-{}.cfg", proxy.port()), "", "", &address.to_string(), &format!("{proxy} ssl verify none ssl-min-ver TLSv1.3 ciphersuites {CIPHER}"))
+    haproxy_in_tcp_mode(
+        programs,
+        &format!("front-{}.cfg", proxy.port()),
+        "",
+        "",
+        &address.to_string(),
+        &format!("{proxy} ssl verify none ssl-min-ver TLSv1.3 ciphersuites {CIPHER}"),
+    )
 }
 
 /// Returns a HAProxy that accepts TLS and speaks plain TCP to `sink`.
@@ -71,8 +78,15 @@ pub fn back(
     address: SocketAddr,
     sink: SocketAddr,
 ) -> io::Result<Command> {
-    haproxy_in_tcp_mode(programs, &format!("back-{}.cfg", address.port()), "", "", &format!(
+    haproxy_in_tcp_mode(
+        programs,
+        &format!("back-{}.cfg", address.port()),
+        "",
+        "",
+        &format!(
             "{address} ssl crt {} ssl-min-ver TLSv1.3 ciphersuites {CIPHER}",
             certificate.both.display()
-        ), &sink.to_string())
+        ),
+        &sink.to_string(),
+    )
 }

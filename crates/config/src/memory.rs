@@ -215,8 +215,8 @@ impl MemoryPlan {
         let limit = (self.limit_text()).filter(|_| is_low && self.socket_buffer_bytes.is_none())?;
         Some(format!(
             "memory.socket_buffer is `system`, so each consumer that stops reading can hold 5 to 32 MiB of the memory \
-             limit of {limit}, depending on the kernel, and the process can be killed: remove the setting, or set a size such as 1MiB for a \
-             distant broker"
+             limit of {limit}, depending on the kernel, and the process can be killed: remove the setting, or set a \
+             size such as 1MiB for a distant broker"
         ))
     }
 

@@ -5,7 +5,8 @@
 //! | Job | Modules |
 //! |---|---|
 //! | Resolve the question | `case`, `record`, `limits`, `clients` |
-//! | Predict the outcome | `checks` (clients and brokers); `gates`, `offloaded` and `memory` (sizegate); `full_batch`, `members`, `symptom` |
+//! | Predict the outcome | `checks` (clients and brokers); `gates`, `offloaded` and `memory` (sizegate); `symptom` |
+//! | Predict the effect on other records | `full_batch`, `members` |
 //! | Advise | `changes`, from which `remedy` is derived; `divert` |
 //! | Read an error message | `diagnosis` |
 //! | Present the result | `answer`, `text`, `wrap` |

@@ -132,7 +132,7 @@ pub fn metadata(request: MetadataRequest, version: i16, port: u16) -> MetadataRe
                 None => topic_by_id(topic.topic_id),
             })
             .collect(),
-        _ => TOPICS.map(our_topic).to_vec(),
+        _ => TOPICS.map(|(name, id)| our_topic(name, id)).to_vec(),
     };
     MetadataResponse::default()
         .with_brokers(vec![broker])

@@ -38,7 +38,7 @@ pub fn response(request: &FetchRequest, version: i16) -> Option<Bytes> {
 }
 
 fn make(kind: Kind, version: i16) -> Option<Bytes> {
-let (partitions, records_bytes, batch_bytes) = kind;
+    let (partitions, records_bytes, batch_bytes) = kind;
     let count = usize::try_from(records_bytes.checked_div(batch_bytes)?).ok()?;
     let batch = |n| frames::batch(batch_bytes as usize, Content::Json, n as u64);
     let records = Bytes::from((0..count).flat_map(batch).collect::<Vec<u8>>());

@@ -109,8 +109,8 @@ pub fn answer_for(
     }
     if !explanation.rules_for_some_clients.is_empty() {
         notes.push(format!(
-            "These rules apply only to some clients and were not checked: \"{}\". To check them, run sizegate explain with --client-id, \
-             --principal or --client NAME/VERSION.",
+            "These rules apply only to some clients and were not checked: \"{}\". To check them, run sizegate explain \
+             with --client-id, --principal or --client NAME/VERSION.",
             explanation.rules_for_some_clients.join("\", \"")
         ));
     }

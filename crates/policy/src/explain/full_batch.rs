@@ -91,7 +91,8 @@ impl FullBatch {
         let checks = text::check_names(refusals)?;
         (self.bytes > case.question.profile().default_bytes).then(|| {
             format!(
-                "With a limit of {} bytes, the producer builds batches of small records that these checks would refuse: {checks}.",
+                "With a limit of {} bytes, the producer builds batches of small records that these \
+                 checks would refuse: {checks}.",
                 grouped(self.bytes)
             )
         })

@@ -139,7 +139,8 @@ fn batch_remedy(violation: &Violation, facts: &BatchFacts, library: Option<Libra
     }
 }
 
-/// Returns the rule for raising a producer's limit, if a batch of several records shows that this limit is raised and sizes the batches.
+/// Returns the rule for raising a producer's limit, if a batch of several records shows that this limit is raised and
+/// sizes the batches.
 pub fn raising_rule_for(
     violation: &Violation,
     facts: &BatchFacts,

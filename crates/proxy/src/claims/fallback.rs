@@ -278,7 +278,7 @@ impl FallbackWriter {
             && !self
                 .retry(
                     &write.record,
-                    &*write.wanted.counts,
+                    &write.wanted.counts,
                     failure.label(),
                     on_error,
                     || task.is_abandoned(),

@@ -314,15 +314,19 @@ fn write(info: &ClientInfo, close: &Close, detail: &str, shared: &Shared) {
             );
         }
         Close::Unreachable { broker, error } => {
+            let cause = match broker {
+                Route::Bootstrap => "no broker is reachable".to_owned(),
+                Route::Node(node_id) => format!("broker {node_id} is unreachable"),
+                Route::Port(_) => "its port leads to no broker".to_owned(),
+            };
             tracing::warn!(
-                           target: "sizegate::proxy::closed",
-                           %client,
-                           client_id,
-                           reason,
-                           %error,
-                           "connection closed: {}",
-            match broker { Route::Bootstrap => "no broker is reachable".to_owned(), Route::Node(id) => format!("broker {id} is unreachable"), Route::Port(_) => "its port leads to no broker".to_owned() }
-                       );
+                target: "sizegate::proxy::closed",
+                %client,
+                client_id,
+                reason,
+                %error,
+                "connection closed: {cause}"
+            );
         }
         Close::ByBrokerOnLarge { request_bytes, .. } => {
             tracing::warn!(

@@ -140,7 +140,8 @@ impl Plan {
         let paste = format!("name: {name:?}\ntopics: [{topic:?}]\n{paste}");
         if let Some(shared) = copy_of {
             let text = format!(
-                "sizegate's rule \"{shared}\" is not for {topic} alone. Insert a copy of that rule before it, and set this in the copy:"
+                "sizegate's rule \"{shared}\" is not for {topic} alone. Insert a copy of that rule before it, \
+                 and set this in the copy:"
             );
             return Change::new(Step::Topic, "rule_copy", Some(shared), &text, paste);
         }

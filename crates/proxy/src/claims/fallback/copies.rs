@@ -54,7 +54,9 @@ impl FallbackWriter {
                      values, and they cannot be copied to the fallback topic yet: {error}"
                 );
             });
-            let writes = records.iter().map(|(_, record)| writer.retry(record, &**topic.counts(), FailureClass::Transient.label(), log, || started.elapsed()>= COPY_TIMEOUT));
+            let (counts, class) = (topic.counts(), FailureClass::Transient.label());
+            let is_abandoned = || started.elapsed() >= COPY_TIMEOUT;
+            let writes = records.iter().map(|(_, record)| writer.retry(record, counts, class, log, is_abandoned));
             if join_all(writes).await.contains(&false) {
                 writer.state.lock().copied.clear();
                 return;
