@@ -257,7 +257,7 @@ fn inline_members(comparison: &Comparison<'_>, found: &mut Vec<Occurrence>) {
                 "config",
             )],
             why: "A consumer that receives an original value from the main topic writes it to the retry or dead-letter topic at \
-                  full size. That topic does not offload, so it either refuses the record or stores the whole value."
+                  full size. No offloading rule matches that topic, so it may refuse the record or store the whole value."
                 .to_owned(),
             fix: Fix::naming(
                 "Add a first rule with `action: offload` for ",

@@ -43,7 +43,7 @@ fn program(client: &str) -> Program {
         "aiokafka" => Program::python("defaults.py").arg("client", "aiokafka"),
         "franz-go" => Program::go("defaults").arg("client", "franz"),
         "sarama" => Program::go("defaults").arg("client", "sarama"),
-        "kafka-go" => Program::go("defaults").arg("client", "kafkago"),
+        "kafka-go (may reorder)" => Program::go("defaults").arg("client", "kafkago"),
         "kafkajs" => Program::node("defaults.js"),
         _ => panic!("no program for {client}"),
     };
@@ -53,6 +53,7 @@ fn program(client: &str) -> Program {
 struct Outcome {
     /// The indexes of the records that the topic does not have.
     missing: Vec<usize>,
+    is_in_order: bool,
     /// The number of records that the producer reported as failed.
     failed: usize,
     diverted: usize,
@@ -64,55 +65,82 @@ struct Outcome {
 
 /// Sends the records, and checks that the acknowledged ones are stored once and in order.
 fn send(sizegate: &Sizegate, program: Program, action: &str, large: &[usize]) -> Outcome {
+    let outcome = send_in_any_order(sizegate, program, action, large);
+    assert!(outcome.is_in_order);
+    outcome
+}
+
+/// Sends the records, and checks that the acknowledged ones are stored once.
+fn send_in_any_order(
+    sizegate: &Sizegate,
+    program: Program,
+    action: &str,
+    large: &[usize],
+) -> Outcome {
     let kafka = Kafka::shared(VERSION);
     let topic = kafka.topic(action, 1, &[]).name;
     let side = ["divert", "placeholder"]
         .contains(&action)
         .then(|| kafka.create_topic(&format!("{topic}.oversized"), 1, 1, &[]));
-    let large: Vec<String> = large.iter().map(ToString::to_string).collect();
+    let positions = Vec::from_iter(large.iter().map(ToString::to_string));
     let output = program
         .arg("bootstrap", sizegate.bootstrap())
         .arg("topic", &topic)
         .arg("records", RECORDS)
         .arg("bytes", 200)
-        .arg("large", large.join(","))
+        .arg("large", positions.join(","))
         .run();
     let failed = output.lines[0]["failed"].as_u64().unwrap() as usize;
     let diverted = || (side.as_ref()).map_or(0, |side| kafka.latest_offset(&side.name, 0) as usize);
-    let last = format!("{:08}", RECORDS - 1);
+    let refusal = || {
+        let refusals = sizegate.json("/api/v1/refusals");
+        let mut refusals = refusals["refusals"].as_array().unwrap().iter();
+        let latest = refusals.find(|refusal| refusal["topic"] == topic);
+        latest.cloned().unwrap_or_default()
+    };
+    // A producer without acknowledgements does not count its lost records.
+    let lost = || match refusal() {
+        refusal if failed == 0 && action == "reject" => {
+            refusal["records"].as_u64().unwrap_or(0) as usize
+        }
+        _ => failed,
+    };
     // Reading through the proxy redeems the tickets.
     let stored = eventually(
         Duration::from_secs(60),
         "the acknowledged records are stored",
         || {
             let stored = values(&fetch_stored(&sizegate.bootstrap(), &topic, 0, 16 << 20));
-            // A producer without acknowledgements does not count its lost records.
-            let has_last = (stored.last()).is_some_and(|value| value.starts_with(last.as_bytes()));
-            (has_last || stored.len() + diverted() + failed >= RECORDS).then_some(stored)
+            (stored.len() + diverted() + lost() >= RECORDS).then_some(stored)
         },
     );
+    let index_of = |value: &[u8]| match value {
+        b"PLACEHOLDER" => None,
+        value => Some(
+            str::from_utf8(&value[..8])
+                .unwrap()
+                .parse::<usize>()
+                .unwrap(),
+        ),
+    };
+    let mut stored = Vec::from_iter(stored.iter().map(|value| index_of(value)));
+    let position = |index: &Option<usize>| index.unwrap_or(large[0]);
+    let is_in_order = stored.is_sorted_by_key(position);
+    stored.sort_by_key(position);
     let placeholders = (0..stored.len())
-        .filter(|offset| stored[*offset] == b"PLACEHOLDER"[..])
+        .filter(|offset| stored[*offset].is_none())
         .collect();
-    let stored: Vec<usize> = stored
-        .iter()
-        .filter(|value| **value != b"PLACEHOLDER"[..])
-        .map(|value| str::from_utf8(&value[..8]).unwrap().parse().unwrap())
-        .collect();
+    let stored = Vec::from_iter(stored.into_iter().flatten());
     assert!(stored.is_sorted_by(|a, b| a < b), "{stored:?}");
-    let refusals = sizegate.json("/api/v1/refusals");
-    let mut refusals = refusals["refusals"].as_array().unwrap().iter();
     Outcome {
         missing: (0..RECORDS)
             .filter(|index| stored.binary_search(index).is_err())
             .collect(),
+        is_in_order,
         failed,
         diverted: diverted(),
         placeholders,
-        refusal: refusals
-            .find(|refusal| refusal["topic"] == topic)
-            .cloned()
-            .unwrap_or_default(),
+        refusal: refusal(),
     }
 }
 
@@ -125,6 +153,7 @@ impl Outcome {
             diverted,
             placeholders,
             refusal,
+            ..
         } = self;
         let lacks_its_batch = || {
             let first = large + 1 - refusal["record"].as_u64().unwrap() as usize;
@@ -169,7 +198,11 @@ fn the_manuals_table_holds_for_every_client_and_action() {
     for row in rows {
         let cells: Vec<&str> = row.split('|').skip(1).map(str::trim).collect();
         for (action, cell) in ACTIONS.iter().zip(&cells[1..]) {
-            let outcome = send(&sizegate, program(cells[0]), action, &[POSITIONS[1]]);
+            let outcome = send_in_any_order(&sizegate, program(cells[0]), action, &[POSITIONS[1]]);
+            assert!(
+                outcome.is_in_order || cells[0].ends_with("(may reorder)"),
+                "{row}"
+            );
             outcome.assert_is(cell, POSITIONS[1], &format!("{}, {action}", cells[0]));
         }
     }
