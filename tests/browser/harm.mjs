@@ -56,7 +56,7 @@ await run({
 
   "the list and the topic show one count of forwarded batches": async (open) => {
     const page = await open({ hash: `#/topics?q=${diverting}` });
-    assert.equal((await texts(page.locator("td[data-label='Forwarded batches']")))[0], "22 2 of them had records diverted");
+    assert.equal((await texts(page.locator("td[data-label='Forwarded batches']")))[0], "22 2 with diversions");
     await go(page, `#/topics/${diverting}`);
     const [view] = await texts(page.locator("#view"));
     assert.deepEqual(view.match(/\d+ (batches )?forwarded/g), ["22 batches forwarded"]);

@@ -77,7 +77,7 @@ async function diagnose(error, question) {
       isOpen ? el("p", {}, link(`refusals${topic ? `?topic=${encodeURIComponent(topic)}` : ""}`, {}, `View the recent refusals${topic ? ` of ${topic}` : ""}`)) : null,
       found.safest && !found.is_answerable ? el("p", {}, prose(found.safest)) : null,
       found.causes.length > 1 ? el("p", {}, el("strong", {}, "Possible causes:")) : null,
-      el("ul", { class: "plain" }, found.causes.map(({ text, change }) => el("li", {}, el("p", {}, prose(text)), change && (!found.is_answerable || (found.refused_by === "client" && !found.question.max_request_size)) ? pasted(change) : null))),
+      el("ul", { class: found.causes.length > 1 ? "" : "plain" }, found.causes.map(({ text, change }) => el("li", {}, el("p", {}, prose(text)), change && (!found.is_answerable || (found.refused_by === "client" && !found.question.max_request_size)) ? pasted(change) : null))),
       found.missing.length ? el("p", {}, `The message does not give the ${found.missing.join(" or the ")}. Add what you know above.`) : null),
     found.is_answerable ? await answer(found.question, `?producer=${encodeURIComponent(JSON.stringify(found.producer))}`) : null,
   ];

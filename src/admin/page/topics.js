@@ -79,7 +79,7 @@ function cells(topic, nearShare) {
       ? el("ul", { class: "gates" }, topic.gates.map((gate) => gateLine(gate, nearShare)))
       : el("span", { class: "quiet" }, "No limit is known. The broker enforces its own limit."),
     [batches ? number(forwarded(batches)) : el("span", { class: "quiet" }, "0"),
-      batches?.diverted ? el("span", { class: "neartext block" }, `${number(batches.diverted)} of them had records diverted`) : null],
+      batches?.diverted ? el("span", { class: "neartext block" }, `${number(batches.diverted)} with diversions`) : null],
     [el("span", { class: batches?.refused ? "overtext" : "quiet" }, number(batches?.refused ?? 0)),
       observed ? el("span", { class: "neartext block" }, `${number(observed)} observed`) : null],
   ];
