@@ -12,6 +12,13 @@ use sizegate_test_support::{eventually, http};
 
 pub const PATIENCE: Duration = Duration::from_secs(120);
 
+/// The starts of lines that are not part of a command's result. kcat names the file with its login, and sizegate prints its
+/// notice only if the cluster is slow to answer.
+const NOTICES: [&str; 2] = [
+    "% Reading configuration from file kcat.conf",
+    "sizegate: waiting for ",
+];
+
 pub struct Terminal {
     pub dir: PathBuf,
     /// The manual's addresses, paths and names, each with what stands for it in this run.
@@ -39,8 +46,8 @@ impl Terminal {
         let output = self.command(script).output().unwrap();
         let text = String::from_utf8(output.stdout).unwrap();
         assert_eq!(output.status.code(), Some(code), "{script}\n{text}");
-        // The guides show kcat without a login.
-        text.replace("% Reading configuration from file kcat.conf", "")
+        let is_shown = |line: &&str| !NOTICES.iter().any(|notice| line.starts_with(notice));
+        text.split_inclusive('\n').filter(is_shown).collect()
     }
 
     /// Runs the step's next commands, and compares their output with any that it shows. The step must state an exit code other than 0.
