@@ -8,6 +8,7 @@
 #   kill         kills a replica
 #   rollback     restarts the old pods during a bad upgrade, and rolls it back
 #   divert       runs the CronJob for `divert list`
+#   manual       upgrades with the manual's values for IPv6 and for socket buffers, and uninstalls
 #   upgrade      upgrades from the charts of earlier releases, which it reads from git, and uninstalls
 #   sidecar      runs deploy/kubernetes/sidecar.yaml
 #
@@ -30,7 +31,7 @@ PATH=$PATH:/usr/sbin:/sbin
 
 fail() { echo "check-kubernetes: $*" >&2 && exit 1; }
 
-[ $# -gt 0 ] || set -- install reload validation restart kill rollback divert upgrade sidecar
+[ $# -gt 0 ] || set -- install reload validation restart kill rollback divert manual upgrade sidecar
 for check in "$@"; do [ -f "scripts/release/kubernetes/checks/$check.sh" ] || fail "unknown check: $check"; done
 [ "$(id -u)" = 0 ] || fail "this needs root"
 version=$(sed -n 's/^version = "\(.*\)"$/\1/p' Cargo.toml)
