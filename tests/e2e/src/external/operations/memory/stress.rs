@@ -38,6 +38,9 @@ const EXPANDING_PRODUCERS: u64 = 4;
 /// Each of those has one request in flight. A request joins a queue for its frame's memory, for its first decode, and for the
 /// decode that expands, so each other producer can be ahead of it three times.
 const MAX_OVERTAKING: usize = 3 * (BOMB_PRODUCERS + EXPANDING_PRODUCERS) as usize;
+/// The producers of values of 16 MiB. The large pool admits two such requests at most, so four keep it full. Each holds its
+/// memory for seconds, and a decode that waits behind all of them times out after 20 seconds.
+const UPLOADING_PRODUCERS: u64 = 4;
 
 /// The requirement on a producer's waits.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -191,7 +194,7 @@ impl Drop for Ending<'_> {
 
 fn request(topic: &Topic, batch: &Bytes) -> Vec<u8> {
     let parts = [Part::new(topic, batch.clone())];
-    frame(&produce_request(None, -1, &parts), 9, 1, None).to_vec()
+    frame(&produce_request(None, -1, &parts), 9, 1, None)
 }
 
 fn stress(limit_mib: usize, store: Option<S3>) {
@@ -364,14 +367,16 @@ fn stress(limit_mib: usize, store: Option<S3>) {
                 assert!(consumed.is_ok(), "{interval:?}: {consumed:?}");
             });
         }
-        for index in (0..8).filter(|_| store.is_some()) {
+        for index in (0..UPLOADING_PRODUCERS).filter(|_| store.is_some()) {
             scope.spawn(move || {
                 load.produce(values, large, ACCEPTED, Wait::Deadline, random(500 + index))
             });
+        }
+        for index in (0..8).filter(|_| store.is_some()) {
             scope.spawn(move || {
                 load.consume(
                     values,
-                    &[0, 1, 2, 3].map(|step| (index as i64 + step) % 4),
+                    &[0, 1, 2, 3].map(|step| (index + step) % 4),
                     Duration::from_millis(10),
                 )
                 .unwrap()
