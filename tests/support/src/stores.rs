@@ -150,8 +150,9 @@ fn port_of(server: Server) -> u16 {
     let mut command = match server {
         Server::Moto => {
             let python = programs::script("install/object-stores.sh", &["moto"]);
-            let mut command = Command::new(python.with_file_name("moto_server"));
-            command.args(["-H", "127.0.0.1", "-p", &port_text]);
+            // Moto's launcher contains the path of the checkout that installed it, and checkouts can share a cache.
+            let mut command = Command::new(python);
+            command.args(["-m", "moto.server", "-H", "127.0.0.1", "-p", &port_text]);
             command
         }
         Server::S3sFs => {
