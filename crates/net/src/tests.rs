@@ -68,7 +68,7 @@ impl Certs {
     }
 }
 
-fn cluster(tls: Option<ClientTls>) -> Cluster {
+pub(crate) fn cluster(tls: Option<ClientTls>) -> Cluster {
     Cluster {
         broker_addresses: Vec::new(),
         bootstrap_servers: Vec::new(),

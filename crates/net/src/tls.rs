@@ -3,6 +3,7 @@
 //! Invariant: every error names the configuration key and the file.
 
 mod broker;
+mod key_updates;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -187,11 +188,9 @@ pub(crate) fn server(tls: &ServerTls) -> Result<Arc<ServerConfig>, TlsConfigErro
     Ok(Arc::new(config))
 }
 
-/// Returns the ring provider. aws-lc-rs measured 13% less CPU for 1 MiB batches and no gain for 1 KiB, but it needs a
-/// larger C build and adds 10 MB to the binary.
-#[expect(deprecated, reason = "ring has no post-quantum key exchange")]
+/// Returns the cryptography of every TLS connection in this crate.
 pub(crate) fn provider() -> Arc<rustls::crypto::CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
+    Arc::new(key_updates::provider())
 }
 
 fn rustls_error(key: &'static str) -> impl Fn(rustls::Error) -> TlsConfigError {

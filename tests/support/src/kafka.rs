@@ -53,6 +53,10 @@ pub struct KafkaOptions {
     pub is_optimized: bool,
     /// The address that the SASL listener advertises instead of its own.
     pub advertised_sasl: Option<String>,
+    /// The address that the TLS listener advertises instead of its own.
+    pub advertised_tls: Option<String>,
+    /// Further JVM options for nodes with their own process.
+    pub jvm_options: Vec<String>,
 }
 
 impl Default for KafkaOptions {
@@ -66,6 +70,8 @@ impl Default for KafkaOptions {
             cluster_id: None,
             is_optimized: false,
             advertised_sasl: None,
+            advertised_tls: None,
+            jvm_options: Vec::new(),
         }
     }
 }
@@ -308,6 +314,19 @@ impl Kafka {
         process.kill();
     }
 
+    /// Shuts a node down in an orderly way, as a rolling restart does.
+    pub fn shut_down(&self, id: i32) {
+        let Some(Life::Apart(mut process)) = lock(&self.find(id).life).take() else {
+            panic!("node {id}: {NOT_APART}");
+        };
+        process.signal("TERM");
+        assert!(
+            process.wait(START_LIMIT).is_some(),
+            "node {id} did not exit"
+        );
+        process.kill();
+    }
+
     /// Stops a node without ending it, as a long pause of its garbage collector would.
     pub fn pause(&self, id: i32) {
         self.signal(id, "STOP");
@@ -415,9 +434,11 @@ impl Kafka {
         fs::write(node.dir.join("server.properties"), self.properties(node)).unwrap();
         let life = if self.options.apart.contains(&node.id) {
             let mut command = self.script("kafka/kafka-node.sh", node);
+            let mut jvm_options = self.options.jvm_options.clone();
             if self.options.is_optimized {
-                command.env("KAFKA_JAVA_OPTS", "-XX:TieredStopAtLevel=4");
+                jvm_options.push("-XX:TieredStopAtLevel=4".to_owned());
             }
+            command.env("KAFKA_JAVA_OPTS", jvm_options.join(" "));
             Life::Apart(Supervised::spawn(&command, &node.dir))
         } else {
             let formatted = self.script("kafka/kafka-format.sh", node).output().unwrap();
@@ -504,10 +525,18 @@ impl Kafka {
             format!("{name}://127.0.0.1:{}", node.first_port + offset)
         };
         let mut bound = join(listeners.iter().map(address).collect());
-        let mut advertised = bound.clone();
-        if let Some(other) = &self.options.advertised_sasl {
-            advertised = advertised.replace(&address(&listeners[1]), &format!("SASL://{other}"));
-        }
+        let advertised = listeners.iter().map(|listener| {
+            let other = match listener.0 {
+                "SASL" => self.options.advertised_sasl.as_ref(),
+                "TLS" => self.options.advertised_tls.as_ref(),
+                _ => None,
+            };
+            other.map_or_else(
+                || address(listener),
+                |other| format!("{}://{other}", listener.0),
+            )
+        });
+        let advertised = join(advertised.collect());
         if node.is_controller {
             bound += &format!(",CONTROLLER://127.0.0.1:{}", node.first_port + 1);
         }

@@ -1,13 +1,15 @@
 // Reads records and says what each is.
 //
-// bootstrap= topic= records=5 client=franz|sarama [from=0] [seconds=60]
+// bootstrap= topic= records=5 client=franz|sarama [from=0] [seconds=60] [ca=]
 //
-// Reads partition 0. One JSON line a record.
+// Reads partition 0. One JSON line a record. With ca, franz uses TLS.
 package main
 
 import (
 	"context"
 	"crypto/sha256"
+	"crypto/tls"
+	"crypto/x509"
 	"encoding/hex"
 	"encoding/json"
 	"fmt"
@@ -43,12 +45,22 @@ func fail(err error) {
 }
 
 func (r reader) franz() {
-	client, err := kgo.NewClient(
+	options := []kgo.Opt{
 		kgo.SeedBrokers(strings.Split(r.options["bootstrap"], ",")...),
 		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{
 			r.options["topic"]: {0: kgo.NewOffset().At(r.from)},
 		}),
-	)
+	}
+	if ca := r.options["ca"]; ca != "" {
+		pem, err := os.ReadFile(ca)
+		if err != nil {
+			fail(err)
+		}
+		roots := x509.NewCertPool()
+		roots.AppendCertsFromPEM(pem)
+		options = append(options, kgo.DialTLSConfig(&tls.Config{RootCAs: roots}))
+	}
+	client, err := kgo.NewClient(options...)
 	if err != nil {
 		fail(err)
 	}
