@@ -168,9 +168,13 @@ fn cannot_print(error: &std::io::Error) -> ExitCode {
 
 /// Prints configuration errors to standard error, one per line.
 fn print_config_errors(errors: &ConfigErrors) {
+    eprintln!("{}", describe_config_errors(errors));
+}
+
+fn describe_config_errors(errors: &ConfigErrors) -> String {
     let count = errors.mistakes().len();
     let noun = if count == 1 { "error" } else { "errors" };
-    eprintln!("{errors}\nsizegate: {count} {noun} in the configuration");
+    format!("{errors}\nsizegate: {count} {noun} in the configuration")
 }
 
 /// Reports an error as JSON on standard output if `is_json`, and as text on standard error otherwise.

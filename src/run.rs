@@ -36,8 +36,8 @@ use crate::admin;
 use crate::version::VERSION;
 
 /// The time that the admin server and a running reload get to finish after the proxy has stopped. With the default drain
-/// timeout of 25 s and the proxy's final flush, shutdown stays within Kubernetes' default grace period of 30 s.
-const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
+/// timeout of 25 s and the final flushes of the proxy and the log, shutdown stays within Kubernetes' default of 30 s.
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(1);
 
 /// The command-line options that are not part of the configuration.
 #[derive(Debug, Clone)]

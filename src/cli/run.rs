@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use clap::Args;
 use sizegate_config::Config;
-use sizegate_telemetry::log;
+use sizegate_telemetry::log::{self, QueuedStderr};
 
 use super::{
-    ConfigArgs, FAILED, FINE, USAGE, allocator, preflight, print_config_errors, shared_certificate,
+    ConfigArgs, FAILED, FINE, USAGE, allocator, describe_config_errors, fail, preflight,
+    print_config_errors, shared_certificate,
 };
 use crate::run::{RunOptions, StartError, content_of};
 use crate::version::VERSION;
@@ -49,15 +50,26 @@ pub fn run(args: RunArgs) -> ExitCode {
             return ExitCode::from(USAGE);
         }
     };
-    let log_level = match log::init(config.telemetry.log, config.telemetry.log_level) {
+    // From here on, nothing may write to standard error directly, because its reader may block.
+    let stderr = match QueuedStderr::start() {
+        Ok(stderr) => stderr,
+        Err(error) => {
+            return fail(
+                false,
+                FAILED,
+                &format!("cannot start the log's thread: {error}"),
+            );
+        }
+    };
+    let log_level = match stderr.init_log(config.telemetry.log, config.telemetry.log_level) {
         Ok(level) => level,
         Err(error) => {
-            eprintln!("sizegate: {error}");
+            stderr.print_line(&format!("sizegate: {error}"));
             return ExitCode::from(USAGE);
         }
     };
     if log::is_for_terminal(config.telemetry.log) {
-        print_addresses(&config);
+        stderr.print_line(&describe_addresses(&config));
     }
     for advice in super::advice(&config)
         .into_iter()
@@ -80,26 +92,26 @@ pub fn run(args: RunArgs) -> ExitCode {
         return ExitCode::from(FINE);
     };
     let StartError::Config(_) = error else {
-        eprintln!("sizegate: {error}");
+        stderr.print_line(&format!("sizegate: {error}"));
         return ExitCode::from(FAILED);
     };
     // Report it as `check` does, with the file and line.
-    match preflight::check(&config) {
-        Err(errors) => print_config_errors(&errors),
-        Ok(()) => eprintln!("sizegate: {error}"),
-    }
+    stderr.print_line(&match preflight::check(&config) {
+        Err(errors) => describe_config_errors(&errors),
+        Ok(()) => format!("sizegate: {error}"),
+    });
     ExitCode::from(USAGE)
 }
 
-/// Prints the addresses that a person at a terminal needs, ahead of the log.
-fn print_addresses(config: &Config) {
-    let brokers = config
-        .cluster
-        .bootstrap_servers
-        .iter()
-        .map(ToString::to_string);
-    eprintln!("sizegate {VERSION} is starting. Press Ctrl-C to stop it.");
-    eprintln!("  Clients   {}", config.listener.bind);
-    eprintln!("  Brokers   {}", brokers.collect::<Vec<_>>().join(","));
-    eprintln!("  Web page  http://{}/\n", config.admin_bind);
+/// Lists the addresses that a person at a terminal needs, ahead of the log.
+fn describe_addresses(config: &Config) -> String {
+    let brokers = config.cluster.bootstrap_servers.iter();
+    let brokers = Vec::from_iter(brokers.map(ToString::to_string));
+    [
+        format!("sizegate {VERSION} is starting. Press Ctrl-C to stop it."),
+        format!("  Clients   {}", config.listener.bind),
+        format!("  Brokers   {}", brokers.join(",")),
+        format!("  Web page  http://{}/\n", config.admin_bind),
+    ]
+    .join("\n")
 }

@@ -19,8 +19,8 @@ pub(super) struct Certificates {
     /// The content seen at the last poll. A certificate and its key are two files, so they are loaded only
     /// after staying the same for one polling interval.
     last_polled: Option<ContentDigest>,
-    /// The reason why the files in `seen` are unusable.
-    error: Option<String>,
+    /// The warnings about the files in `seen`, or the reason why they are unusable.
+    loaded: Result<Vec<String>, String>,
 }
 
 impl Certificates {
@@ -29,7 +29,7 @@ impl Certificates {
         Self {
             seen: content(config).await,
             last_polled: None,
-            error: None,
+            loaded: Ok(Vec::new()),
         }
     }
 
@@ -37,57 +37,59 @@ impl Certificates {
     pub(super) async fn poll(
         &mut self,
         is_requested: bool,
-        config: &Config,
+        config: &Arc<Config>,
         shared: &Arc<Shared>,
     ) -> bool {
         let now = content(config).await;
         let is_stable = self.last_polled.replace(now) == Some(now);
         let is_due = if now == self.seen {
-            is_requested && self.error.is_some()
+            is_requested && self.loaded.is_err()
         } else {
             is_requested || is_stable
         };
         if is_due {
-            self.load(now, config, shared);
+            // Record unusable content too, so that the error is logged only once.
+            self.seen = now;
+            let (config, shared) = (Arc::clone(config), Arc::clone(shared));
+            let finished = tokio::task::spawn_blocking(move || load(&config, &shared)).await;
+            self.loaded = finished.unwrap_or_else(|panic| Err(panic.to_string()));
         }
         is_due
     }
 
     /// Returns the reason why the current files are not in use.
     pub(super) fn error(&self) -> Option<&str> {
-        self.error.as_deref()
-    }
-
-    fn load(&mut self, now: ContentDigest, config: &Config, shared: &Arc<Shared>) {
-        // Record unusable content too, so that the error is logged only once.
-        self.seen = now;
-        let listener = shared.acceptor.reload(config.listener.tls.as_ref());
-        let clients = shared.connector.reload(&config.cluster);
-        let cluster = clients.and(shared.cluster.reload_certificates(config));
-        self.error = listener.and(cluster).err().map(|error| error.to_string());
-        if self.error.is_none() {
-            shared
-                .certificates
-                .store(Arc::new(sizegate_net::certificate_expiries(config)));
-        }
+        self.loaded.as_ref().err().map(String::as_str)
     }
 
     /// Logs the result of the last attempt to load the files.
-    pub(super) fn log_result(&self, config: &Config) {
-        match &self.error {
-            None => {
+    pub(super) fn log_result(&self) {
+        match &self.loaded {
+            Ok(warnings) => {
                 tracing::info!(target: "sizegate::run::certificates", "certificates reloaded; new connections use them");
-                for warning in sizegate_net::expired_certificates(config) {
+                for warning in warnings {
                     tracing::warn!(target: "sizegate::run::certificates", "{warning}");
                 }
             }
-            Some(error) => tracing::error!(
+            Err(error) => tracing::error!(
                 target: "sizegate::run::certificates",
                 %error,
                 "the changed certificates are invalid; keeping the previous certificates"
             ),
         }
     }
+}
+
+/// Loads the files, and returns the warnings about them. A volume can hang, so this must not run on the thread that accepts
+/// clients.
+fn load(config: &Config, shared: &Shared) -> Result<Vec<String>, String> {
+    let listener = shared.acceptor.reload(config.listener.tls.as_ref());
+    let clients = shared.connector.reload(&config.cluster);
+    let cluster = clients.and(shared.cluster.reload_certificates(config));
+    listener.and(cluster).map_err(|error| error.to_string())?;
+    let expiries = sizegate_net::certificate_expiries(config);
+    shared.certificates.store(Arc::new(expiries));
+    Ok(sizegate_net::expired_certificates(config))
 }
 
 async fn content(config: &Config) -> ContentDigest {

@@ -91,7 +91,7 @@ impl Reloader {
                 self.publish(&applied, certificates.error());
             }
             if has_new_certificates {
-                certificates.log_result(&config);
+                certificates.log_result();
             }
             if has_new_config && let Err(mistakes) = &applied {
                 tracing::error!(

@@ -21,8 +21,20 @@ const HEAD_START: Duration = Duration::from_secs(1);
 /// The `options` of `resolv.conf` that apply.
 const SUPPORTED_OPTIONS: [&str; 4] = ["ndots:", "timeout:", "attempts:", "edns0"];
 
+/// Resolves `host` with these files. They are read on a blocking thread, because the caller serves clients and a container
+/// mounts them from a disk that can hang.
+pub(super) async fn lookup_in_files(
+    host: &str,
+    hosts_file: &str,
+    resolv_conf_file: &str,
+) -> io::Result<Vec<IpAddr>> {
+    let hosts = tokio::fs::read(hosts_file).await.unwrap_or_default();
+    let resolv_conf = tokio::fs::read(resolv_conf_file).await.unwrap_or_default();
+    lookup(host, &hosts, &resolv_conf, 53).await
+}
+
 /// Resolves `host` with the given contents of `/etc/hosts` and `/etc/resolv.conf`. IPv4 addresses come first.
-pub(super) async fn lookup(
+async fn lookup(
     host: &str,
     hosts: &[u8],
     resolv_conf: &[u8],
@@ -383,5 +395,21 @@ mod tests {
         for host in ["kafka", "my_kafka"] {
             assert_eq!(first(host, hosts, POD, port).await, "10.9.9.9", "{host}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_hosts_file_that_hangs_does_not_block_the_calling_thread() {
+        let dir = tempfile::tempdir().unwrap();
+        let fifo = dir.path().join("hosts").display().to_string();
+        let made = std::process::Command::new("mkfifo").arg(&fifo).status();
+        assert!(made.unwrap().success());
+        // Both run on this thread, and the read ends only after the write.
+        let (found, written) = tokio::join!(
+            biased;
+            lookup_in_files("kafka", &fifo, "/dev/null"),
+            tokio::fs::write(&fifo, "10.0.0.1 kafka\n"),
+        );
+        written.unwrap();
+        assert_eq!(found.unwrap(), [IpAddr::from([10, 0, 0, 1])]);
     }
 }

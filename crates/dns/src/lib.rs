@@ -32,9 +32,7 @@ pub async fn lookup_host(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     // glibc parses an IPv6 address with a zone, such as fe80::1%eth0, without NSS.
     #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
     if !host.contains(':') {
-        let read = |path| std::fs::read(path).unwrap_or_default();
-        let (hosts, resolv_conf) = (read("/etc/hosts"), read("/etc/resolv.conf"));
-        let found = builtin::lookup(host, &hosts, &resolv_conf, 53).await?;
+        let found = builtin::lookup_in_files(host, "/etc/hosts", "/etc/resolv.conf").await?;
         return Ok(found.into_iter().map(|ip| (ip, port).into()).collect());
     }
     Ok(tokio::net::lookup_host((host, port)).await?.collect())

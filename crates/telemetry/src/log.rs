@@ -10,6 +10,7 @@
 mod closes;
 mod line;
 mod offloads;
+mod queue;
 mod redeems;
 mod refusal_records;
 mod refusals;
@@ -30,6 +31,8 @@ use tracing_subscriber::{Layer, Registry, fmt, reload};
 pub use self::closes::CloseLog;
 use self::line::LineFormatter;
 pub use self::offloads::OffloadLog;
+pub use self::queue::QueuedStderr;
+pub(crate) use self::queue::dropped_lines;
 pub use self::redeems::RedeemLog;
 pub use self::refusal_records::{RefusalJson, RefusalRecords};
 pub use self::refusals::RefusalLog;
@@ -73,11 +76,19 @@ impl LevelHandle {
     }
 }
 
-/// Installs the global subscriber, which writes to standard error. `SIZEGATE_LOG` overrides `level`.
+/// Installs the global subscriber, which writes directly to standard error. `SIZEGATE_LOG` overrides `level`. A
+/// process that serves clients uses [`QueuedStderr`] instead.
 ///
 /// # Errors
 /// The variable is invalid, or logging is already set up.
 pub fn init(format: LogFormat, level: LogLevel) -> Result<LevelHandle, LogError> {
+    init_with(format, level, std::io::stderr)
+}
+
+fn init_with<W>(format: LogFormat, level: LogLevel, writer: W) -> Result<LevelHandle, LogError>
+where
+    W: for<'w> MakeWriter<'w> + Send + Sync + 'static,
+{
     let from_env = std::env::var(LEVEL_VARIABLE)
         .ok()
         .filter(|level| !level.trim().is_empty());
@@ -85,8 +96,7 @@ pub fn init(format: LogFormat, level: LogLevel) -> Result<LevelHandle, LogError>
         Some(from_env) => targets(from_env)?,
         None => targets_for_level(filter(level)),
     };
-    let (subscriber, filter) =
-        subscriber(format, is_for_terminal(format), targets, std::io::stderr);
+    let (subscriber, filter) = subscriber(format, is_for_terminal(format), targets, writer);
     tracing::subscriber::set_global_default(subscriber).map_err(|_| LogError::Twice)?;
     Ok(LevelHandle {
         filter,

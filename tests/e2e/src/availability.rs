@@ -1,5 +1,6 @@
 //! sizegate keeps serving under faults, and `/readyz` reports whether it can.
 
+mod blocked_io;
 pub mod brokers;
 mod connections;
 mod slow_tls;

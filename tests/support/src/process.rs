@@ -162,6 +162,18 @@ impl Supervised {
             .is_some_and(|rest| !rest.trim_start().starts_with(['Z', 'X']))
     }
 
+    /// Returns whether a thread with this name is runnable or waits for the disk.
+    pub fn is_thread_busy(&self, name: &str) -> bool {
+        let threads = fs::read_dir(format!("/proc/{}/task", self.pid))
+            .into_iter()
+            .flatten();
+        let states = ["R", "D"].map(|state| format!("({name}) {state} "));
+        threads.flatten().any(|thread| {
+            let stat = read_lossy(&thread.path().join("stat"));
+            states.iter().any(|state| stat.contains(state))
+        })
+    }
+
     /// Resident memory now, in bytes.
     pub fn rss_bytes(&self) -> u64 {
         self.status_bytes("VmRSS:")

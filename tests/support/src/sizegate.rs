@@ -98,6 +98,7 @@ pub struct Builder {
     env: Vec<(String, String)>,
     args: Vec<String>,
     file: Option<PathBuf>,
+    output: Option<PathBuf>,
 }
 
 impl Sizegate {
@@ -118,6 +119,7 @@ impl Sizegate {
             env: Vec::new(),
             args: Vec::new(),
             file: None,
+            output: None,
         }
     }
 
@@ -168,8 +170,11 @@ impl Sizegate {
         });
     }
 
-    /// Returns the log so far, from both streams.
+    /// Returns the log so far, from both streams, after the queued lines have been written.
     pub fn log(&self) -> String {
+        eventually(PATIENCE, "the log's thread is idle", || {
+            (!self.process.is_thread_busy("log")).then_some(())
+        });
         self.process.stdout() + &self.process.stderr()
     }
 
@@ -261,6 +266,12 @@ impl Builder {
         self
     }
 
+    /// Sends both output streams to this file, so that [`Sizegate::log`] stays empty.
+    pub fn output_to(mut self, path: &Path) -> Self {
+        self.output = Some(path.to_owned());
+        self
+    }
+
     /// Starts it and waits until it is ready.
     pub fn start(self) -> Sizegate {
         let sizegate = self.start_unready();
@@ -288,6 +299,13 @@ impl Builder {
         );
         let dir = new_dir("proxy");
         let mut command = Command::new(program());
+        if let Some(output) = &self.output {
+            command = Command::new("bash");
+            command
+                .args(["-c", "exec \"$@\" &>\"$0\""])
+                .arg(output)
+                .arg(program());
+        }
         let file = if let Some(file) = self.file {
             command.envs([
                 (

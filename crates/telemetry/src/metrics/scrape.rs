@@ -1,6 +1,7 @@
 //! Writes the metrics by topic, API and codec at each scrape, together with the gauges read from [`LiveState`].
 //!
-//! Invariant: a series appears only once it has counted something, except for the `forwarded` and `refused` batches.
+//! Invariant: a series appears only once it has counted something, except for the `forwarded` and `refused` batches
+//! and the dropped log lines.
 
 use std::sync::{Arc, OnceLock, Weak};
 
@@ -72,6 +73,9 @@ impl Scrape {
         metrics.extend(topic_sizes(&topics, histograms));
         metrics.extend(observed(&topics, histograms));
         metrics.extend(process(&self.process));
+        let mut dropped_lines = MetricFamily::counters(specs::LOG_LINES_DROPPED);
+        dropped_lines.counter(&[], crate::log::dropped_lines());
+        metrics.push(dropped_lines);
         if let Some(live_state) = live_state {
             metrics.extend(live_gauges(&*live_state, &topics));
             metrics.extend(family_gauges(&*live_state, self.topics.max_labels()));

@@ -129,7 +129,7 @@ pub(super) const FETCH_OVERSIZED: MetricSpec = (
 pub(super) const FETCH_STUCK: MetricSpec = (
     "fetch_stuck_total",
     "Times a consumer refetched a large batch that it had already received at least twice. Typical causes are running \
-     out of memory, a deserialisation error or a failing handler.",
+     out of memory, a deserialisation error or a failing handler. A consumer that pauses and resumes can count too.",
     &["topic"],
 );
 pub(super) const INSPECTION: MetricSpec = (
@@ -152,6 +152,11 @@ pub(super) const PROXY_SECONDS: MetricSpec = (
     "proxy_seconds",
     "Time that a request spends in the proxy, from reading its last byte until it is evaluated and forwarded.",
     &["api"],
+);
+pub(super) const LOG_LINES_DROPPED: MetricSpec = (
+    "log_lines_dropped_total",
+    "Log lines that were dropped because standard error was not read fast enough.",
+    &[],
 );
 pub(super) const CONTROL_PLANE_UP: MetricSpec = (
     "control_plane_up",

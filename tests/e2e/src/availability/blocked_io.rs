@@ -1,0 +1,142 @@
+//! A log that nobody reads, or a volume that hangs, stops neither the traffic nor the process's exit.
+
+use std::fs::{self, File};
+use std::io::{BufRead, BufReader, Write};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use serde_json::Value;
+use sizegate_test_support::certs::Certs;
+use sizegate_test_support::process::new_dir;
+use sizegate_test_support::scripted::Broker;
+use sizegate_test_support::sizegate::Builder;
+use sizegate_test_support::{Connection, Part, Record, Sizegate, batch};
+
+const TOPICS: [(&str, i32, u64); 1] = [("orders", 1, 1_000_000)];
+const MESSAGE_TOO_LARGE: i16 = 10;
+
+fn make_fifo(path: &Path) {
+    assert!(Command::new("mkfifo").arg(path).status().unwrap().success());
+}
+
+fn logging_proxy(broker: &Broker) -> Builder {
+    Sizegate::before(&broker.bootstrap())
+        .yaml("limits: {record_bytes: 1KiB}\ntelemetry: {log: json, log_level: debug}")
+}
+
+/// Starts a proxy whose standard output and error are one pipe, and returns the pipe's unread end.
+fn start_with_unread_log(broker: &Broker) -> (Sizegate, File) {
+    let pipe = new_dir("log").join("pipe");
+    make_fifo(&pipe);
+    // Opening a FIFO for both directions does not wait for the other end.
+    let unread = File::options().read(true).write(true).open(&pipe).unwrap();
+    (logging_proxy(broker).output_to(&pipe).start(), unread)
+}
+
+/// Sends a valid and an oversized record from a new client, which causes several log lines.
+fn serve_client(sizegate: &Sizegate, broker: &Broker, number: usize) {
+    let mut connection = Connection::open(sizegate.node(1));
+    connection.client_id = Some(format!("client-{number}-{}", "x".repeat(200)));
+    for (bytes, code) in [(100, 0), (2_000, MESSAGE_TOO_LARGE)] {
+        let part = Part::new(
+            &broker.topic("orders"),
+            batch([Record::of_a(bytes)]).build(),
+        );
+        assert_eq!(connection.produce(9, -1, &[part])[0].code, code);
+    }
+}
+
+fn dropped_lines(sizegate: &Sizegate) -> u64 {
+    sizegate.metrics().sum("log_lines_dropped_total", &[]) as u64
+}
+
+/// Serves clients until the pipe and the queue are full.
+fn fill_log(sizegate: &Sizegate, broker: &Broker) {
+    for number in 0..20_000 {
+        serve_client(sizegate, broker, number);
+        if number % 100 == 0 && dropped_lines(sizegate) >= 100 {
+            return;
+        }
+    }
+    panic!("the queue is not bounded");
+}
+
+#[test]
+fn clients_are_served_while_the_log_is_blocked_and_one_line_counts_the_dropped_ones() {
+    let broker = Broker::sound(&TOPICS);
+    let (mut sizegate, unread) = start_with_unread_log(&broker);
+    fill_log(&sizegate, &broker);
+    assert_eq!(sizegate.get("/readyz").0, 200);
+
+    let mut lines = BufReader::new(unread).lines().map(Result::unwrap);
+    let mut read_bytes = 0;
+    let report = lines.find_map(|line| {
+        read_bytes += line.len() + 1;
+        let line: Value = serde_json::from_str(&line).unwrap();
+        (line["target"] == "sizegate::telemetry::log").then_some(line)
+    });
+    assert_eq!(report.unwrap()["count"], dropped_lines(&sizegate));
+    // A pipe holds 64 KiB in addition to the queue.
+    assert!((1_000_000..1_130_000).contains(&read_bytes), "{read_bytes}");
+
+    sizegate.process().signal("TERM");
+    let mut rest = lines.take_while(|line| !line.contains("shutting down"));
+    assert_eq!(rest.find(|line| line.contains("were dropped")), None);
+}
+
+#[test]
+fn sigterm_ends_a_process_whose_log_is_blocked() {
+    let broker = Broker::sound(&TOPICS);
+    let (sizegate, _unread) = start_with_unread_log(&broker);
+    fill_log(&sizegate, &broker);
+    assert_eq!(sizegate.terminate(), 0);
+}
+
+#[test]
+fn a_reader_that_keeps_up_gets_every_debug_line_until_the_exit() {
+    const CLIENTS: usize = 3_000;
+    let broker = Broker::sound(&TOPICS);
+    let mut sizegate = logging_proxy(&broker).start();
+    (0..CLIENTS).for_each(|number| serve_client(&sizegate, &broker, number));
+    sizegate.end("TERM");
+    let log = sizegate.log();
+    assert!(log.len() > 1 << 20, "the log is smaller than the queue");
+    let closes = log.lines().filter(|line| line.contains("\"reason\":"));
+    assert_eq!(closes.count(), CLIENTS);
+    assert!(log.contains("shutting down") && !log.contains("were dropped"));
+}
+
+/// Replaces a file with a FIFO, whose readers wait as they do on a volume that hangs.
+fn hang(file: &Path) {
+    let fifo = PathBuf::from(format!("{}.new", file.display()));
+    make_fifo(&fifo);
+    fs::rename(fifo, file).unwrap();
+}
+
+#[test]
+fn clients_are_accepted_during_each_read_of_a_changed_certificate() {
+    let broker = Broker::sound(&TOPICS);
+    let certs = Certs::make(&new_dir("certs"));
+    let (cert, key) = (certs.cert("server"), certs.key("server"));
+    let tls = format!(
+        "tls: {{cert_file: {}, key_file: {}}}",
+        cert.display(),
+        key.display()
+    );
+    let sizegate = Sizegate::before(&broker.bootstrap()).listener(&tls).start();
+    let changed = fs::read_to_string(&cert).unwrap() + "\n";
+    hang(&cert);
+    while !sizegate.log().contains("certificates reloaded") {
+        // This returns once sizegate has opened the file.
+        let mut pending_read = File::options().write(true).open(&cert).unwrap();
+        // One thread accepts clients, answers the admin port and handles signals.
+        assert_eq!(sizegate.get("/livez").0, 200);
+        hang(&cert);
+        pending_read.write_all(changed.as_bytes()).unwrap();
+        assert!(
+            !sizegate.log().contains("are invalid"),
+            "{}",
+            sizegate.log()
+        );
+    }
+}
