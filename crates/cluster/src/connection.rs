@@ -289,7 +289,7 @@ impl Connection {
         match self.stream.read_exact(&mut prefix).await {
             Ok(_) => {}
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
-                return Err(self.closed(api, self.hint_at_close(api)));
+                return Err(self.closed_at(api));
             }
             Err(error) => return Err(io_error(self, error)),
         }
@@ -313,13 +313,15 @@ impl Connection {
         Ok(Bytes::from(response))
     }
 
-    fn hint_at_close(&self, api: ApiKey) -> &'static str {
-        match (api, self.sasl.load().as_deref()) {
+    /// Returns the error for a close instead of a response, with the usual cause.
+    pub(crate) fn closed_at(&self, api: ApiKey) -> CallError {
+        let hint = match (api, self.sasl.load().as_deref()) {
             (ApiKey::ApiVersions, _) => "; the listener may require TLS: is cluster.tls missing?",
             (ApiKey::SaslHandshake | ApiKey::SaslAuthenticate, _) => "",
             (_, None) => "; the listener may require SASL: is cluster.admin.sasl missing?",
             _ => "",
-        }
+        };
+        self.closed(api, hint)
     }
 
     fn closed(&self, api: ApiKey, hint: &'static str) -> CallError {

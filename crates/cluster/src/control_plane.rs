@@ -20,6 +20,7 @@ use crate::link::Link;
 use crate::live_brokers::LiveBrokers;
 use crate::ranking::Ranking;
 use crate::registry::{LookupKey, LookupStatus, Registry};
+use crate::rejections::Rejections;
 use crate::responses::Metadata;
 use crate::status::{OwnNode, StatusTracker, reached_a_broker};
 
@@ -46,6 +47,7 @@ pub(crate) struct ControlPlane {
     /// Whether the control plane uses the same listener and TLS settings as the sessions.
     connects_like_clients: bool,
     pub(crate) anonymous_broker: AnonymousBroker,
+    pub(crate) rejections: Arc<Rejections>,
 }
 
 impl ControlPlane {
@@ -72,6 +74,7 @@ impl ControlPlane {
                 && config.control_plane_tls.is_none()
                 && own.tls == config.cluster.tls,
             anonymous_broker: AnonymousBroker::default(),
+            rejections: Arc::default(),
         }
     }
 
@@ -80,9 +83,26 @@ impl ControlPlane {
         to: &HostPort,
         deadline: tokio::time::Instant,
     ) -> Result<Link, CallError> {
-        let sasl = self.sasl.load_full();
-        let link = Link::open(&self.connector, to, sasl.as_deref(), deadline).await?;
+        let link = match self.sasl.load_full() {
+            Some(sasl) => Link::open(&self.connector, to, Some(&sasl), deadline).await?,
+            None => {
+                self.open_without_login(&self.connector, to, deadline)
+                    .await?
+            }
+        };
         Ok(link.with_credentials(&self.sasl))
+    }
+
+    /// Opens a link whose Metadata requests are subject to [`Rejections`].
+    pub(crate) async fn open_without_login(
+        &self,
+        connector: &Connector,
+        to: &HostPort,
+        deadline: tokio::time::Instant,
+    ) -> Result<Link, CallError> {
+        let opened = Link::open(connector, to, None, deadline).await;
+        let link = opened.inspect_err(|_| self.rejections.record_outage(to))?;
+        Ok(link.with_rejections(&self.rejections))
     }
 
     /// Lists where a broker may be found: the last good address, the bootstrap servers in order, then the known brokers.

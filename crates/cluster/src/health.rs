@@ -151,12 +151,13 @@ impl ControlPlane {
         Ok(found)
     }
 
-    /// Finds a broker that serves Metadata without a login, or else one that answers ApiVersions.
+    /// Finds a broker that serves Metadata without a login, or else one that answers ApiVersions. A request that
+    /// is paused counts as a close, so it never keeps a broker trusted.
     async fn find_anonymously(&self, connector: &Connector) -> Result<HostPort, Vec<CallError>> {
         let request_metadata = async |to: HostPort| {
             let deadline = deadline_in(CHECK_TIMEOUT);
             let request = async {
-                let mut link = Link::open(connector, &to, None, deadline).await?;
+                let mut link = self.open_without_login(connector, &to, deadline).await?;
                 self.note_versions(&link);
                 link.brokers(deadline).await
             };

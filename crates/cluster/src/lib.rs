@@ -56,6 +56,7 @@ mod producer;
 mod ranking;
 mod reader;
 mod registry;
+mod rejections;
 mod responses;
 mod sasl;
 mod scram;

@@ -16,8 +16,9 @@ use tokio::time::Instant;
 
 use crate::call_error::CallError;
 use crate::connection::{Connection, ResponseSize};
+use crate::rejections::Rejections;
 use crate::responses::{self, Metadata};
-use crate::sasl;
+use crate::{clock, sasl};
 
 /// The maximum size of a Metadata response. A million partitions take about 45 MB. It is read in place, not decoded.
 const MAX_METADATA_BYTES: u32 = 256 << 20;
@@ -37,6 +38,8 @@ pub struct Link {
     /// Whether the broker accepts the password without its byte order mark and line ends; see [`Link::open`].
     trims_password: bool,
     reauthenticate_at: Option<Instant>,
+    /// The record of closes at Metadata, if the control plane has opened this link without a login.
+    rejections: Option<Arc<Rejections>>,
 }
 
 impl Link {
@@ -71,6 +74,7 @@ impl Link {
             connection: Connection::open(connector, to, sasl, deadline).await?,
             trims_password,
             reauthenticate_at: None,
+            rejections: None,
         };
         link.authenticate(deadline).await?;
         Ok(link)
@@ -79,6 +83,12 @@ impl Link {
     /// Makes later logins on this connection use whatever `credentials` holds by then.
     pub(crate) fn with_credentials(mut self, credentials: &Arc<ArcSwapOption<Sasl>>) -> Self {
         self.connection.sasl = Arc::clone(credentials);
+        self
+    }
+
+    /// Records the results of Metadata requests in `rejections`, and sends none while the address is paused.
+    pub(crate) fn with_rejections(mut self, rejections: &Arc<Rejections>) -> Self {
+        self.rejections = Some(Arc::clone(rejections));
         self
     }
 
@@ -124,7 +134,8 @@ impl Link {
             .await
     }
 
-    /// Sends a Metadata request and validates the response, which is then read in place.
+    /// Sends a Metadata request and validates the response, which is then read in place. While the address is paused,
+    /// this sends nothing and fails as the last request did.
     pub(crate) async fn metadata(
         &mut self,
         request: &MetadataRequest,
@@ -133,17 +144,22 @@ impl Link {
         self.reauthenticate_when_due(deadline).await?;
         let api = ApiKey::Metadata;
         let version = self.connection.version(api, responses::METADATA_VERSIONS)?;
-        let body = self
-            .connection
-            .exchange(
-                request,
-                api,
-                version,
-                ResponseSize::up_to(MAX_METADATA_BYTES),
-                deadline,
-            )
-            .await?;
-        let metadata = Metadata::check(body, version)
+        let (connection, rejections) = (&mut self.connection, self.rejections.as_deref());
+        if rejections.is_some_and(|known| known.is_paused(&connection.peer, clock::now())) {
+            return Err(connection.closed_at(api));
+        }
+        let size = ResponseSize::up_to(MAX_METADATA_BYTES);
+        let body = connection
+            .exchange(request, api, version, size, deadline)
+            .await;
+        match (rejections, &body) {
+            (Some(rejections), Ok(_)) => rejections.record_answer(&connection.peer),
+            (Some(rejections), Err(error)) if error.closed_at_metadata().is_some() => {
+                rejections.record_close(&connection.peer, clock::now());
+            }
+            _ => {}
+        }
+        let metadata = Metadata::check(body?, version)
             .map_err(|what| self.connection.malformed(api, what, ""))?;
         match responses::failure_name(metadata.error_code()) {
             None => Ok(metadata),
