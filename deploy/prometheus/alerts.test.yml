@@ -464,10 +464,10 @@ tests:
       - eval_time: 8m
         alertname: SizegateStuckConsumer
         exp_alerts:
-          - exp_labels: {severity: page, topic: orders}
+          - exp_labels: {severity: ticket, topic: orders}
             exp_annotations:
-              summary: "A consumer of orders is stuck on a large batch"
-              description: "The consumer keeps fetching the same offset. It may be out of memory or unable to read a record. For the partition, offset and client, see /api/v1/fetch"
+              summary: "A consumer of orders may be stuck on a large batch"
+              description: "The consumer keeps fetching the same offset. Check whether its group's offsets advance: a consumer that pauses and resumes can fetch records again, which is harmless. Otherwise it may be out of memory or unable to read a record. For the partition, offset and client, see /api/v1/fetch"
               runbook: "docs/troubleshooting.md#consumers"
       - eval_time: 10m
         alertname: SizegateLingering
@@ -565,10 +565,10 @@ tests:
       - eval_time: 8m
         alertname: SizegateStuckConsumer
         exp_alerts:
-          - exp_labels: {severity: page, topic: orders}
+          - exp_labels: {severity: ticket, topic: orders}
             exp_annotations:
-              summary: "A consumer of orders is stuck on a large batch"
-              description: "The consumer keeps fetching the same offset. It may be out of memory or unable to read a record. For the partition, offset and client, see /api/v1/fetch"
+              summary: "A consumer of orders may be stuck on a large batch"
+              description: "The consumer keeps fetching the same offset. Check whether its group's offsets advance: a consumer that pauses and resumes can fetch records again, which is harmless. Otherwise it may be out of memory or unable to read a record. For the partition, offset and client, see /api/v1/fetch"
               runbook: "docs/troubleshooting.md#consumers"
       - eval_time: 20m
         alertname: SizegateLingering

@@ -253,17 +253,22 @@ pub struct StuckConsumer {
 }
 
 /// The explanation for a consumer that is stuck at a large batch.
-const STUCK_NOTE: &str = "The consumer repeatedly fetches the same offset after receiving a large batch there. It \
- probably rejects the response as too large, runs out of memory, cannot deserialise a record in the batch, or fails \
- while handling one and seeks back. Check the consumer's log for the cause, then raise receive.message.max.bytes \
- (librdkafka) or the heap size (Java), use a dead-letter topic, or seek past the batch.";
+const STUCK_NOTE: &str = "The consumer repeatedly fetches the same offset after receiving a large batch there. Check \
+ whether its group's offsets advance: a consumer that pauses and resumes can fetch records again, which is harmless. \
+ Otherwise it probably rejects the response as too large, runs out of memory, cannot deserialise a record in the batch, \
+ or fails while handling one and seeks back. Check the consumer's log for the cause, then raise \
+ receive.message.max.bytes (librdkafka) or the heap size (Java), use a dead-letter topic, or seek past the batch.";
 
 /// The explanation for a stuck consumer when smaller batches precede the large one.
 const STUCK_BEFORE_BATCH_NOTE: &str = "The consumer repeatedly fetches the same offset, and one of the first batches \
- that it receives from there is large (see batch_offset). That batch, or a record before it, probably exceeds the \
- consumer's size limit or memory, cannot be deserialised, or fails in its handler. Check the consumer's log for the \
- cause, then raise receive.message.max.bytes (librdkafka) or the heap size (Java), use a dead-letter topic, or seek \
- past the batch.";
+ that it receives from there is large (see batch_offset). Check whether its group's offsets advance: a consumer that \
+ pauses and resumes can fetch records again, which is harmless. Otherwise that batch, or a record before it, probably \
+ exceeds the consumer's size limit or memory, cannot be deserialised, or fails in its handler. Check the consumer's log \
+ for the cause, then raise receive.message.max.bytes (librdkafka) or the heap size (Java), use a dead-letter topic, or \
+ seek past the batch.";
+
+/// The message of the periodic line for a consumer that has been reported before.
+const STILL_STUCK_NOTE: &str = "the consumer is still stuck, or it pauses and resumes: check whether its group's offsets advance";
 
 /// Returns the explanation for a stuck consumer. `is_behind` says whether smaller batches precede the large one.
 pub const fn stuck_note(is_behind: bool) -> &'static str {
@@ -302,12 +307,12 @@ impl Observation for StuckConsumer {
             client_id = self.consumer.client_id,
             software = self.consumer.software,
             address = self.consumer.address,
-            "{}", if more > 0 { "the consumer is still stuck" } else { self.note }
+            "{}", if more > 0 { STILL_STUCK_NOTE } else { self.note }
         );
     }
 
     fn log_rest(count: u64) {
-        warn!(target: "sizegate::fetch", count, "more consumers are stuck (too many to list separately)");
+        warn!(target: "sizegate::fetch", count, "more consumers may be stuck (too many to list separately)");
     }
 }
 

@@ -333,10 +333,10 @@ groups:
             )
           ) > 0
         for: 5m
-        labels: {severity: page}
+        labels: {severity: ticket}
         annotations:
-          summary: "A consumer of {{ $labels.topic }} is stuck on a large batch"
-          description: "The consumer keeps fetching the same offset. It may be out of memory or unable to read a record. For the partition, offset and client, see /api/v1/fetch"
+          summary: "A consumer of {{ $labels.topic }} may be stuck on a large batch"
+          description: "The consumer keeps fetching the same offset. Check whether its group's offsets advance: a consumer that pauses and resumes can fetch records again, which is harmless. Otherwise it may be out of memory or unable to read a record. For the partition, offset and client, see /api/v1/fetch"
           runbook: "docs/troubleshooting.md#consumers"
 
       - alert: SizegateLingering

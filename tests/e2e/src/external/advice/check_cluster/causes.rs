@@ -73,6 +73,11 @@ fn a_librdkafka_consumer_with_a_low_receive_limit_is_told_to_raise_it() {
         kcat
     };
     let _stuck = Supervised::spawn(&consumer(200_000), &new_dir("kcat"));
-    proxy.log_line(&["repeatedly fetches", "raise receive.message.max.bytes"]);
+    proxy.log_line(&[
+        "repeatedly fetches",
+        "offsets advance",
+        "pauses and resumes",
+        "raise receive.message.max.bytes",
+    ]);
     assert_eq!(consumer(1_000_000).output().unwrap().stdout, b"0");
 }
