@@ -169,6 +169,17 @@ impl ClaimContext<'_> {
         Ok(topics)
     }
 
+    /// Returns whether any store has an object of this topic other than its marker. Objects in the trash count.
+    async fn has_values(&self, namespace: &Namespace, topic: &str) -> Result<bool, String> {
+        for (kind, store) in self.stores.iter() {
+            let found = store.has_values(&namespace.prefix(topic)).await;
+            if found.map_err(store_error(kind))? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// Combines this configuration with the cluster that it belongs to.
     fn view<'a>(
         &'a self,

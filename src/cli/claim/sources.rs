@@ -64,7 +64,7 @@ impl Sources {
         };
         let mut owners = owners(selection, view.comparison, &stored);
         if selection.topics.is_empty() {
-            owners.extend(hidden_owners(view, namespace, context).await?);
+            settle_hidden(&mut owners, view, namespace, context).await?;
         }
         let issuers = Issuers {
             cluster_id: view.id,
@@ -98,31 +98,31 @@ fn owners(
     ruled.chain(others).map(str::to_owned).collect()
 }
 
-/// Returns the hidden topics that a rule offloads and that have objects. Warns about those without any, which may not exist.
-async fn hidden_owners(
+/// Makes a hidden topic an owner exactly if it has values. This covers the hidden `owners`, and the hidden topics that a rule
+/// offloads. One without values may have been deleted together with its ACLs, so it causes only a warning.
+async fn settle_hidden(
+    owners: &mut BTreeSet<String>,
     view: &ClusterView<'_>,
     namespace: &Namespace,
     context: &ClaimContext<'_>,
-) -> Result<Vec<String>, String> {
+) -> Result<(), String> {
     let comparison = view.comparison;
-    let mut topics = hidden::named_in(comparison.config);
-    topics.retain(|topic| {
-        comparison.topic(topic).is_none() && redeem_settings(comparison, topic).is_some()
-    });
-    let topics = hidden::among(&topics, view.cluster).await?;
-    if topics.is_empty() {
-        return Ok(topics);
+    let named = hidden::named_in(comparison.config).into_iter();
+    let mut unlisted = owners.clone();
+    unlisted.extend(named.filter(|topic| redeem_settings(comparison, topic).is_some()));
+    unlisted.retain(|topic| comparison.topic(topic).is_none());
+    for topic in hidden::among(&Vec::from_iter(unlisted), view.cluster).await? {
+        if context.has_values(namespace, &topic).await? {
+            owners.insert(topic);
+        } else {
+            eprintln!(
+                "sizegate: warning: topic {topic} is hidden, but has no objects. Reading its tickets needs the Describe and \
+                 Read permissions"
+            );
+            owners.remove(&topic);
+        }
     }
-    let stored = context.stored_topics(namespace).await?;
-    let (owners, unused): (Vec<_>, Vec<_>) =
-        topics.into_iter().partition(|topic| stored.contains(topic));
-    for topic in unused {
-        eprintln!(
-            "sizegate: warning: topic {topic} is hidden, but has no objects. Reading its tickets needs the Describe and Read \
-             permissions"
-        );
-    }
-    Ok(owners)
+    Ok(())
 }
 
 /// Rejects a topic on the command line that does not exist, unless it is a deleted one that the command may examine.

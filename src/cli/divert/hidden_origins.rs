@@ -53,6 +53,11 @@ impl HiddenOrigin {
         self.records.is_some_and(|records| records > 0)
     }
 
+    /// Returns whether its side topic is hidden too.
+    pub(super) const fn is_unread(&self) -> bool {
+        self.records.is_none()
+    }
+
     pub(super) fn text(&self, commands: &Commands) -> String {
         let topic = &self.topic;
         let what = match self.records {

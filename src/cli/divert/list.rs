@@ -40,7 +40,8 @@ selected record. It also reports the records that redrive withholds, and the fla
 Exit codes:
   0   No record is waiting
   1   Records are waiting, or are withheld and are not repeats
-  2   The command could not be completed, or a hidden topic has diverted records
+  2   The command could not be completed, a hidden topic has diverted records, or nothing was \
+listed and a topic is hidden together with its side topic
   64  Invalid configuration or usage")]
 pub(in crate::cli) struct ListArgs {
     /// Topics that the records were diverted from. Without any, all topics that a rule diverts
@@ -150,7 +151,10 @@ pub(super) fn run(args: &ListArgs) -> ExitCode {
                     listings
                         .iter()
                         .any(|listing| listing.open().next().is_some()),
-                    hidden.iter().any(HiddenOrigin::has_records),
+                    // A login that has lost its permissions sees nothing, which must not look like success.
+                    hidden.iter().any(|origin| {
+                        origin.has_records() || (listings.is_empty() && origin.is_unread())
+                    }),
                 ),
             })
         },

@@ -227,6 +227,61 @@ fn every_command_names_the_permission_that_it_lacks_and_fails_only_if_it_skipped
     assert!(faults.is_empty(), "{}", faults.join("\n"));
 }
 
+fn deny_describe(topic: &str) -> Acl {
+    Acl {
+        allows: false,
+        ..Acl::named_in(&format!("Describe on `{topic}`"), USER).remove(0)
+    }
+}
+
+#[test]
+fn scheduled_commands_fail_if_the_login_sees_nothing_but_not_for_a_hidden_topic_without_values() {
+    let cluster = Cluster::start();
+    let list = || cluster.run_all(&["divert list"]).remove(0);
+    // A removed topic and its side topic look hidden, which is no failure while another topic is listed.
+    for topic in ["logs", "logs.oversized"] {
+        deny_describe(topic).create(&cluster.kafka);
+    }
+    assert_eq!(list().code, 0, "{}", list().text);
+    let everything = deny_describe("*");
+    everything.create(&cluster.kafka);
+    let blind = list();
+    assert_eq!(blind.code, 2, "{}", blind.text);
+    assert!(
+        blind
+            .text
+            .contains("topic logs and its side topic are hidden"),
+        "{}",
+        blind.text
+    );
+    everything.delete(&cluster.kafka);
+
+    deny_describe("scans").create(&cluster.kafka);
+    let collecting = ["claim gc", "claim gc --gone-topics", "claim orphans"];
+    assert!(
+        cluster
+            .run_all(&collecting)
+            .iter()
+            .all(|output| output.code == 2)
+    );
+    cluster
+        .store
+        .keys()
+        .iter()
+        .filter(|key| key.contains("/dt="))
+        .for_each(|key| cluster.store.delete(key));
+    for output in cluster.run_all(&collecting) {
+        assert_eq!(output.code, 0, "{}", output.text);
+        assert!(
+            output
+                .text
+                .contains("topic scans is hidden, but has no objects"),
+            "{}",
+            output.text
+        );
+    }
+}
+
 /// Returns an output without its numbers, ids, line breaks and notice of a slow broker, which differ between runs.
 fn stable(output: &Output) -> (i32, String) {
     static VARIABLE: LazyLock<Regex> =

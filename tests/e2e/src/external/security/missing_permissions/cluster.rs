@@ -39,7 +39,7 @@ pub struct Output {
 pub struct Cluster {
     pub kafka: Kafka,
     dir: PathBuf,
-    _store: Store,
+    pub store: Store,
 }
 
 impl Cluster {
@@ -117,11 +117,7 @@ impl Cluster {
             PLAIN_USER.1
         );
         fs::write(dir.join("sizegate.yaml"), cluster + &yaml).unwrap();
-        Self {
-            kafka,
-            dir,
-            _store: store,
-        }
+        Self { kafka, dir, store }
     }
 
     /// Runs commands, four at a time, with a new proxy that has the login's current permissions.
