@@ -111,7 +111,8 @@ fn store_failures(shared: &Shared) -> impl Iterator<Item = String> {
     let store = shared.metrics.claims().view(|_| None).store;
     store.into_iter().filter_map(|view| {
         Some(format!(
-            "the object store is failing ({}: {} error, first {} s ago, last {} s ago): only offloaded topics are affected",
+            "the object store is failing ({}: {} error, first {} s ago, last {} s ago): offloaded topics are \
+             affected, and under heavy load their clients can delay the large batches of other topics",
             view.operation, view.failing?, view.failing_seconds?, view.failed_age_seconds?
         ))
     })

@@ -42,7 +42,7 @@ impl fmt::Display for Failure {
 
 impl std::error::Error for Failure {}
 
-/// The maximum length of [`Failure::text`]. A response body may be a whole HTML page.
+/// The maximum length of an error's message, and of its cause, in [`Failure::text`]. A response body may be a whole HTML page.
 const MAX_TEXT_CHARS: usize = 400;
 
 impl Failure {
@@ -112,11 +112,20 @@ impl Failure {
         // After its message, an S3 error document repeats parts of the request, such as the session token.
         let text = error.to_string();
         let text = text.split_inclusive("</Message>").next();
-        Self::new(
+        let mut failure = Self::new(
             class(error, &details),
             &details.code_name(error),
             text.unwrap_or_default(),
-        )
+        );
+        // The HTTP client's message is the same for a closed port and for an untrusted certificate.
+        let cause = causes(error)
+            .last()
+            .filter(|_| details.connection.is_some());
+        let cause = cause.map(|cause| one_line(&cause.to_string()));
+        if let Some(cause) = cause.filter(|cause| !failure.text.contains(cause)) {
+            failure.text = format!("{}: {cause}", failure.text);
+        }
+        failure
     }
 
     /// Returns whether the store reports that the object already exists. S3's 409 does not count: it only means that
@@ -186,16 +195,14 @@ impl ErrorDetails {
     }
 }
 
+/// Returns the causes of an error, the innermost last.
+fn causes(error: &Error) -> impl Iterator<Item = &(dyn std::error::Error + 'static)> {
+    std::iter::successors(error.source(), |&cause| cause.source())
+}
+
 /// Returns the kind of the transport error among the causes of `error`, if there is one.
 fn http_error(error: &Error) -> Option<HttpErrorKind> {
-    let mut source = error.source();
-    while let Some(error) = source {
-        if let Some(http) = error.downcast_ref::<HttpError>() {
-            return Some(http.kind());
-        }
-        source = error.source();
-    }
-    None
+    causes(error).find_map(|cause| Some(cause.downcast_ref::<HttpError>()?.kind()))
 }
 
 fn class(error: &Error, details: &ErrorDetails) -> FailureClass {

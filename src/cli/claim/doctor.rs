@@ -206,7 +206,8 @@ fn remedy(failure: &Failure, permission: &str, store: StoreKind) -> String {
         (FailureClass::Config, _) => format!("Grant {permission} (or your store's equivalent) to the credentials in use"),
         (FailureClass::Transient, _) => {
             "Check that the store is running and reachable from this host: store_options.endpoint, allow_http and the \
-             network. If no credentials are configured, the client requests them from the cloud's metadata service"
+             network. For a certificate from a private CA, set SSL_CERT_DIR to a directory with that CA. If no \
+             credentials are configured, the client requests them from the cloud's metadata service"
                 .to_owned()
         }
         (FailureClass::Missing | FailureClass::Corrupt, _) => {

@@ -211,6 +211,11 @@ impl Bucket {
         )
     }
 
+    /// Returns the server's address.
+    pub fn address(&self) -> String {
+        format!("127.0.0.1:{}", self.port)
+    }
+
     /// Starts a link to the server, and returns it with the configuration that reaches the bucket through it.
     pub fn behind_link(&self) -> (StoreLink, String) {
         let link = StoreLink::to(self.port);

@@ -3,6 +3,7 @@
 mod doctor;
 pub(crate) mod gateway;
 mod keys;
+mod private_ca;
 mod proof;
 mod redrive;
 mod retiring;

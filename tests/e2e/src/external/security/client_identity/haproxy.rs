@@ -16,6 +16,11 @@ pub struct Haproxy {
 impl Haproxy {
     /// Forwards each loopback port to a server, given as an address followed by options of HAProxy's `server` keyword.
     pub fn start(routes: &[(u16, String)]) -> Self {
+        Self::start_with(routes, "")
+    }
+
+    /// Starts HAProxy like [`Self::start`], with these options of its `bind` keyword.
+    pub fn start_with(routes: &[(u16, String)], bind_options: &str) -> Self {
         toolchain::require("HAProxy");
         let mut config =
             "global\n  nbthread 1\n  maxconn 100\ndefaults\n  mode tcp\n  timeout connect 60s\n  \
@@ -24,7 +29,7 @@ impl Haproxy {
         for (port, server) in routes {
             writeln!(
                 config,
-                "listen port{port}\n  bind 127.0.0.1:{port}\n  server target {server}"
+                "listen port{port}\n  bind 127.0.0.1:{port} {bind_options}\n  server target {server}"
             )
             .unwrap();
         }
