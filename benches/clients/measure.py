@@ -79,7 +79,7 @@ class Driver:
         return json.loads(answer)
 
 
-# The records per second of each round, or the latencies of all rounds, by case, direction and proxy.
+# The records per second or the p99 latency in milliseconds of each round, by case, direction and proxy.
 Samples = dict[tuple[Case, str, str], list[float]]
 
 
@@ -114,7 +114,7 @@ def measure(cases: list[Case], drivers: dict[str, Driver], routes: list[list[str
                     rates[case, direction, proxy].append(run(direction, port, topic, case))
             for proxy, port in proxies:
                 for direction, nanos in zip(DIRECTIONS, run("pace", port, case.paced(port), case)):
-                    latencies[case, direction, proxy].extend(nanos)
+                    latencies[case, direction, proxy].append(p99_ms(nanos))
     return rates, latencies
 
 
@@ -133,7 +133,7 @@ def report(cases: list[Case], proxies: list[str], rates: Samples, latencies: Sam
         return median(own / other for own, other in zip(rates[case, direction, proxy], rates[case, direction, control]))
 
     def p99_ratio(case: Case, direction: str, proxy: str, control: str = CONTROL) -> float:
-        return p99_ms(latencies[case, direction, proxy]) / p99_ms(latencies[case, direction, control])
+        return median(latencies[case, direction, proxy]) / median(latencies[case, direction, control])
 
     def summarise(control: str, compared: list[Case]) -> None:
         rows = []
@@ -155,7 +155,7 @@ def report(cases: list[Case], proxies: list[str], rates: Samples, latencies: Sam
             direction,
             *case.words()[:3],
             *(f"{median(rates[case, direction, route]) * case.size.record_bytes / 1e6:,.0f}" for route in routes),
-            *(f"{p99_ms(latencies[case, direction, route]):.1f}" for route in routes),
+            *(f"{median(latencies[case, direction, route]):.1f}" for route in routes),
         ]
         for direction, case in product(DIRECTIONS, plain)
     ]
@@ -169,7 +169,7 @@ def report(cases: list[Case], proxies: list[str], rates: Samples, latencies: Sam
             *case.words(),
             f"{median(rates[case, direction, CONTROL]):,.0f}",
             *(f"{rate_ratio(case, direction, proxy):.2f}" for proxy in proxies),
-            f"{p99_ms(latencies[case, direction, CONTROL]):.1f}",
+            f"{median(latencies[case, direction, CONTROL]):.1f}",
             *(f"{p99_ratio(case, direction, proxy):.2f}" for proxy in proxies),
         ]
         for direction, case in product(DIRECTIONS, cases)

@@ -83,7 +83,8 @@ spec:
             terminationGracePeriodSeconds: 5
           terminationMessagePolicy: FallbackToLogsOnError
           resources:
-            requests: {cpu: 50m, memory: 64Mi}
+            # A lower CPU request increases the latency on a busy node. For heavier traffic, see docs/performance.md#cpu.
+            requests: {cpu: 100m, memory: 64Mi}
             # sizegate sizes its buffers from this limit, so the sidecar needs its own. A pod's limit is shared with the application.
             limits: {memory: 128Mi}
           securityContext:
