@@ -207,11 +207,9 @@ class Reader:
         address, folder, name = uri.groups()
         origins = {"/".join(map(escape, pair)): pair for pair in [*self.trusted_origins, (self.cluster_id, self.topic)]}
         require(folder in origins, f"the ticket's origin {folder!r} is not trusted in this topic")
-        secrets = list(self.keys.values())
         if origins[folder][0] == self.cluster_id:
             require(key_id in self.keys, f"the key {key_id[:32]!r} is not configured")
-            secrets = [self.keys[key_id]]
-        expected = [candidate for secret in secrets for candidate in macs(secret, origins[folder], ticket)]
+        expected = [candidate for secret in self.keys.values() for candidate in macs(secret, origins[folder], ticket)]
         require(any(hmac.compare_digest(mac, candidate) for candidate in expected), "the signature does not match")
         require(address in self.stores, f"the store {address!r} is not configured")
         return self.stores[address], folder, name

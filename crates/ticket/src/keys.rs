@@ -272,7 +272,8 @@ impl Keys {
     }
 
     /// Verifies that `signature`, the value of a ticket header, was issued by one of the keys for this ticket and
-    /// topic.
+    /// topic. The id that it names must be configured, but its secret may now have another id: if a secret is replaced by
+    /// mistake, two secrets have signed under one id.
     ///
     /// # Errors
     /// Returns the check that failed.
@@ -284,24 +285,53 @@ impl Keys {
         signature: &[u8],
     ) -> Result<(), TicketVerifyError> {
         let (id, mac) = parse_signature(signature)?;
-        let key = self.by_id(id).ok_or(TicketVerifyError::UnknownKey)?;
-        let is_valid = key.has_signed(cluster, topic, ticket, &mac);
-        is_valid.then_some(()).ok_or(TicketVerifyError::WrongMac)
+        self.by_id(id).ok_or(TicketVerifyError::UnknownKey)?;
+        let key = self.find_signer(id, |key| key.has_signed(cluster, topic, ticket, &mac));
+        key.map(drop).ok_or(TicketVerifyError::WrongMac)
     }
 
-    /// Like [`Keys::verify`], but tries every key. Clusters choose their key ids independently, so another cluster's
-    /// secret may have to be configured under a different id.
+    /// Returns the key whose secret has issued `signature` for a ticket of `origin`, whichever id the signature names.
+    pub fn signer_of(
+        &self,
+        origin: &Origin,
+        ticket: &Ticket,
+        signature: &[u8],
+    ) -> Option<&SigningKey> {
+        let (id, mac) = parse_signature(signature).ok()?;
+        self.find_signer(id, |key| {
+            key.has_signed(&origin.cluster, &origin.topic, ticket, &mac)
+        })
+    }
+
+    /// Returns the first key that has signed, starting with the one that the signature names.
+    fn find_signer(
+        &self,
+        id: &str,
+        has_signed: impl Fn(&SigningKey) -> bool,
+    ) -> Option<&SigningKey> {
+        let others = self.iter().filter(|key| key.id != id);
+        self.by_id(id)
+            .into_iter()
+            .chain(others)
+            .find(|key| has_signed(key))
+    }
+
+    /// Returns whether [`Keys::verify`] accepts the tickets that a key has signed.
+    pub fn accepts(&self, used: &UsedKey) -> bool {
+        self.by_id(&used.id).is_some() && self.iter().any(|key| key.fingerprint == used.fingerprint)
+    }
+
+    /// Like [`Keys::verify`], but accepts an id that is not configured. Clusters choose their key ids independently, so
+    /// another cluster's secret may have to be configured under a different id.
     pub(crate) fn verify_under_any_id(
         &self,
         origin: &Origin,
         ticket: &Ticket,
         signature: &[u8],
     ) -> Result<(), TicketVerifyError> {
-        let (_, mac) = parse_signature(signature)?;
-        let has_signed =
-            |key: &SigningKey| key.has_signed(&origin.cluster, &origin.topic, ticket, &mac);
-        let is_valid = self.iter().any(has_signed);
-        is_valid.then_some(()).ok_or(TicketVerifyError::UnknownKey)
+        parse_signature(signature)?;
+        let key = self.signer_of(origin, ticket, signature);
+        key.map(drop).ok_or(TicketVerifyError::UnknownKey)
     }
 }
 
@@ -431,10 +461,43 @@ mod tests {
             only_new.verify("cl", "t", &ticket(), old.as_bytes()),
             Err(TicketVerifyError::UnknownKey)
         );
-        // One key's signature with another key's id.
-        let swapped = old.replacen("k1", "key2", 1);
+    }
+
+    #[test]
+    fn a_secret_verifies_under_any_configured_id_and_under_no_other() {
+        let signature = keys(&["k1"]).sign("cl", "t", &ticket());
+        let origin = Origin {
+            cluster: "cl".into(),
+            topic: "t".into(),
+        };
+        let both = keys(&["key2", "k1"]);
+        for (keys, id, expected) in [
+            (&both, "key2", Ok(())),
+            (&both, "k9", Err(TicketVerifyError::UnknownKey)),
+            (
+                &keys(&["key2", "key-3"]),
+                "key2",
+                Err(TicketVerifyError::WrongMac),
+            ),
+        ] {
+            let renamed = signature.replacen("k1", id, 1);
+            assert_eq!(
+                keys.verify("cl", "t", &ticket(), renamed.as_bytes()),
+                expected,
+                "{id}"
+            );
+            let used = UsedKey {
+                id: id.to_owned(),
+                fingerprint: key("k1").fingerprint(),
+                signed_at: std::time::UNIX_EPOCH,
+            };
+            assert_eq!(keys.accepts(&used), expected.is_ok(), "{id}");
+        }
+        let renamed = signature.replacen("k1", "key2", 1);
+        let signer = both.signer_of(&origin, &ticket(), renamed.as_bytes());
+        assert_eq!(signer.map(SigningKey::id), Some("k1"));
         assert_eq!(
-            both.verify("cl", "t", &ticket(), swapped.as_bytes()),
+            both.verify("cl", "u", &ticket(), renamed.as_bytes()),
             Err(TicketVerifyError::WrongMac)
         );
     }

@@ -374,8 +374,8 @@ mod tests {
     }
 
     #[test]
-    fn only_the_key_of_another_cluster_may_have_another_id() {
-        let renamed = || keys(&[("k1", 2), ("east-k1", 1)]);
+    fn only_a_ticket_of_another_cluster_may_name_an_id_that_is_not_configured() {
+        let renamed = || keys(&[("k2", 2), ("east-k1", 1)]);
         let issued = |cluster, topic| issue(STORE, cluster, topic, KeyLayout::Event);
         assert!(verify(renamed(), "copy", issued("east", "a")).is_ok());
         assert!(verify(renamed(), "a", issued("west", "a")).is_err());

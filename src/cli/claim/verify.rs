@@ -36,7 +36,7 @@ Examples:
 
 Unless --sizes-only is given, every object is downloaded and hashed, which incurs the store's read charges. Records \
 produced while the command runs are not checked. Erased values are counted, but are not a problem. The output also \
-counts the tickets of each signing key.
+counts the tickets that need each key, either because their header names it or because its secret verifies them.
 
 A ticket is `unknown_store` if it is genuine and its address is neither a current nor an earlier store. It is \
 `untrusted_origin` if it names another cluster or topic that the configuration does not trust here.
@@ -80,6 +80,8 @@ struct Tally {
     unknown_key: u64,
     /// The number of tickets that name each key.
     tickets_by_key: BTreeMap<String, u64>,
+    /// The number of valid tickets that name another key than the one whose secret verifies them, by the latter.
+    tickets_by_other_key: BTreeMap<String, u64>,
     /// The genuine tickets whose store is not configured.
     unknown_store: u64,
     /// The tickets that name another cluster or topic, which is not trusted.
@@ -188,15 +190,20 @@ impl TopicCheck<'_> {
             };
             tally.tickets = tally.tickets.saturating_add(1);
             let offset = batch.offset(&parts).unwrap_or(-1);
-            let key_id = mark_of(batch, &parts)
-                .and_then(key_id_of)
-                .unwrap_or_default();
+            let mark = mark_of(batch, &parts).unwrap_or_default();
+            let key_id = key_id_of(mark).unwrap_or_default();
             let keys = &mut tally.tickets_by_key;
             if keys.len() < MAX_KEPT || keys.contains_key(key_id) {
                 keys.entry(key_id.to_owned()).or_default().increment();
             }
             let rejection = match verdict {
                 Ok(verified) => {
+                    let origin = &verified.location.origin;
+                    let signer = self.context.keys.signer_of(origin, &verified.ticket, mark);
+                    if let Some(other) = signer.filter(|signer| signer.id() != key_id) {
+                        let tickets = tally.tickets_by_other_key.entry(other.id().to_owned());
+                        tickets.or_default().increment();
+                    }
                     sound.push((offset, verified));
                     continue;
                 }
@@ -305,6 +312,12 @@ fn outcome(topic: &str, tally: &Tally) -> CommandOutput {
     for (key, tickets) in tally.tickets_by_key.iter().take(MAX_SHOWN) {
         text.push_str(&format!(
             "Key {key:?} is needed for {}.\n",
+            counted(*tickets, "ticket")
+        ));
+    }
+    for (key, tickets) in &tally.tickets_by_other_key {
+        text.push_str(&format!(
+            "Key {key:?} is needed for {} whose header names another key. Keep both keys.\n",
             counted(*tickets, "ticket")
         ));
     }

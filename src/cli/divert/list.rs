@@ -40,8 +40,8 @@ selected record. It also reports the records that redrive withholds, and the fla
 Exit codes:
   0   No record is waiting
   1   Records are waiting, or are withheld and are not repeats
-  2   The command could not be completed, a hidden topic has diverted records, or nothing was \
-listed and a topic is hidden together with its side topic
+  2   The command could not be completed, a hidden topic has diverted records,
+      or nothing was listed and a topic is hidden together with its side topic
   64  Invalid configuration or usage")]
 pub(in crate::cli) struct ListArgs {
     /// Topics that the records were diverted from. Without any, all topics that a rule diverts

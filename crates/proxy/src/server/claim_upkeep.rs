@@ -245,21 +245,23 @@ fn warn_if_missing(used: &UsedKey, rules: &ClaimRules, store: StoreKind, namespa
             .elapsed()
             .is_ok_and(|age| age > rules.retention());
     let configured = rules.keys.iter().find(|key| key.id() == used.id);
-    let problem = match configured {
-        _ if has_expired => return,
-        Some(key) if key.fingerprint() == used.fingerprint => return,
-        Some(_) => "now has another secret",
-        None => "is no longer in claim_check.keys",
+    let (problem, fix) = match configured {
+        _ if has_expired || rules.keys.accepts(used) => return,
+        Some(_) => (
+            "now has another secret",
+            "its original secret is restored and its other secret is added with a new id",
+        ),
+        None => ("is no longer in claim_check.keys", "the key is restored"),
     };
     let message = match store {
         StoreKind::Age => format!(
             "a key that signed tickets within claim_check.retention {problem}: partitions will \
-             stop at these tickets until the key is restored"
+             stop at these tickets until {fix}"
         ),
         StoreKind::Reference => format!(
             "a key that signed tickets of claim_check.reference_store {problem}: partitions will \
-             stop at these tickets until the key is restored. If `sizegate claim verify` shows \
-             that no ticket needs it, delete {}",
+             stop at these tickets until {fix}. If `sizegate claim verify` shows that no ticket \
+             needs it, delete {}",
             namespace.uri(&namespace.key_marker(&used.id, &used.fingerprint))
         ),
     };

@@ -79,8 +79,9 @@ pub fn find_in_tickets<'a>(tickets: impl Iterator<Item = &'a SeenTicket>) -> Vec
                  redeemed."
             ),
             _ => format!(
-                "The ticket in {position} names key `{id}`, but its signature does not match that key's secret. Unless \
-                 the record is forged, the secret has changed, and the ticket cannot be redeemed."
+                "The ticket in {position} names key `{id}`, but its signature matches no configured secret. Unless \
+                 the record is forged, the key's secret has changed, and consumers wait at the ticket until its secret is \
+                 configured."
             ),
         };
         let topics: BTreeSet<&String> = tickets.iter().map(|ticket| &ticket.topic).collect();
@@ -151,8 +152,7 @@ fn retired_keys(
         };
         let id = &used.id;
         let (rule, state) = match keys.iter().find(|key| key.id() == id) {
-            _ if until.is_some_and(|until| until < now) => return None,
-            Some(key) if key.fingerprint() == used.fingerprint => return None,
+            _ if until.is_some_and(|until| until < now) || keys.accepts(used) => return None,
             Some(key) => (
                 FindingRule::ClaimKeyChanged,
                 format!("now has a different secret (fingerprint {})", key.fingerprint()),
@@ -165,8 +165,8 @@ fn retired_keys(
             topics: Vec::new(),
             values: vec![ComparedValue::new(format!("key {id}"), "fingerprint", used.fingerprint.as_str(), "store")],
             why: format!(
-                "Key `{id}` was still signing tickets at {}, but it {state}. Its tickets may exist {} and cannot \
-                 be redeemed.",
+                "Key `{id}` was still signing tickets at {}, but it {state}. Its tickets may exist {}, and \
+                 consumers wait at them until their secret is configured.",
                 rfc3339(used.signed_at),
                 until.map_or_else(|| "indefinitely".to_owned(), |until| format!("until {}", rfc3339(until)))
             ),
@@ -207,7 +207,7 @@ fn fix(rule: FindingRule, id: &str) -> String {
              expired"
         ),
         _ => format!(
-            "Restore the original secret of key `{id}`. To rotate a secret, add a key with a new id at the start of \
+            "Restore the original secret of key `{id}`, and add its other secret with a new id at the end of \
              claim_check.keys"
         ),
     }

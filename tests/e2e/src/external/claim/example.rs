@@ -170,6 +170,20 @@ fn the_test_vectors_of_the_specification_pass() {
 }
 
 #[test]
+fn a_ticket_may_name_another_configured_key_than_the_one_that_has_signed_it() {
+    let mut vectors = specification_vectors();
+    let mut plain = vectors["cases"][0].take();
+    plain["header"] = plain["header"]
+        .as_str()
+        .unwrap()
+        .replace(";k1;", ";w1;")
+        .into();
+    assert_eq!(plain["result"], "value");
+    vectors["cases"] = json!([plain]);
+    assert_vectors_pass(&vectors);
+}
+
+#[test]
 fn malformed_tickets_are_invalid_and_oversized_output_is_corrupt() {
     let mut vectors = specification_vectors();
     let cases = vectors["cases"].as_array().unwrap();

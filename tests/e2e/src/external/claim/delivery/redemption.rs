@@ -2,17 +2,20 @@
 
 use std::fs;
 
+use serde_json::json;
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::store_link::Condition;
 use sizegate_test_support::stores::{Bucket, Server, Store};
 use sizegate_test_support::{
-    Connection, Kafka, KafkaOptions, LATEST_KAFKA, Part, Program, Record, admin, batch, eventually,
+    Connection, Kafka, KafkaOptions, LATEST_KAFKA, Part, Program, Record, admin, batch, command,
+    eventually,
 };
 
 use super::{
     PATIENCE, Replica, SECRET, assert_held, claim_check, decode, fetch, offloading, produce, read,
     records_of, rule, values,
 };
+use crate::external::claim::deployment::{assert_mentions, claim, claim_text, cluster};
 use crate::external::claim::redeem::{Ask, seen, sha256};
 
 #[test]
@@ -179,6 +182,46 @@ fn a_changed_or_removed_key_holds_its_tickets_until_it_is_restored() {
         proxy.reload(&original);
         assert_eq!(read(&proxy, &topic, 1), sent);
     }
+}
+
+#[test]
+fn the_tickets_of_both_secrets_are_redeemed_after_following_the_log_about_an_overwritten_key() {
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    let store = Store::folder();
+    let topic = kafka.topic("claims", 1, &[]);
+    let original = offloading(&store.yaml());
+    let mut proxy = Replica::start(kafka, &original);
+    let mut sent = produce(&proxy, &topic, 0, &values(2, 100_000));
+    proxy.replace(&original.replace("yes", "no!"));
+    sent.extend(produce(&proxy, &topic, 0, &values(3, 110_000)));
+    let advice = "its original secret is restored and its other secret is added with a new id";
+    proxy.log_line(&["level=error", "k1", advice]);
+
+    let added = format!(
+        "'}}, {{id: k2, secret: '{}'}}]",
+        SECRET.replace("yes", "no!")
+    );
+    let both = original.replacen("'}]", &added, 1);
+    proxy.replace(&both);
+    assert_eq!(read(&proxy, &topic, 5), sent);
+    let yaml = cluster(kafka) + &both;
+    let counts = claim(&yaml, &["verify", &topic.name], 0)["counts"].take();
+    assert_eq!(counts["tickets_by_key"], json!({"k1": 5}));
+    assert_eq!(counts["tickets_by_other_key"], json!({"k2": 3}));
+    let listed = claim_text(&yaml, &["verify", &topic.name], 0).out;
+    assert_mentions(&listed, "Key \"k1\" is needed for 5 tickets");
+    assert_mentions(&listed, "Key \"k2\" is needed for 3 tickets");
+    let checked = command::sizegate(&["check", "--cluster"], &yaml).out;
+    assert!(!checked.contains("claim_key_"), "{checked}");
+
+    // The header's id must stay too.
+    let counts = claim(
+        &yaml.replace("id: k1", "id: k3"),
+        &["verify", &topic.name],
+        1,
+    )["counts"]
+        .take();
+    assert_eq!(counts["unknown_key"], 5);
 }
 
 #[test]
