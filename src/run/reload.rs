@@ -201,11 +201,18 @@ impl Reloader {
             level.set(reload.config.telemetry.log_level);
         }
         let details = changes::describe(&self.config.load(), &reload.config);
+        let (known_advice, advice) = (self.config.load().advice(), reload.config.advice());
         self.shared.cluster.reload_sasl(&reload.config);
         tokio::runtime::Handle::current().block_on(self.shared.learn_families_of(&policy));
         self.shared.set_policy(policy);
         self.config.store(Arc::new(reload.config));
         tracing::info!(target: "sizegate::run::reload", changed = reload.live.join(","), details, "configuration reloaded");
+        for advice in advice
+            .iter()
+            .filter(|advice| !known_advice.contains(advice))
+        {
+            tracing::warn!(target: "sizegate::run::reload", "{advice}");
+        }
         if !reload.needs_restart.is_empty() {
             tracing::warn!(
                 target: "sizegate::run::reload",

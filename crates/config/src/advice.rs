@@ -9,8 +9,8 @@ use url::{Host, Url};
 
 use self::redundant_limits::redundant_limits;
 use crate::{
-    Advertise, BatchLimit, ClaimCheck, Clients, Config, NamePattern, Redeem, Rule, SaslMechanism,
-    TokenSource, TopicPattern, size_text, trim_secret,
+    Advertise, BatchLimit, ClaimCheck, Clients, Config, Mode, NamePattern, Redeem, Rule,
+    SaslMechanism, TokenSource, TopicPattern, size_text, trim_secret,
 };
 
 /// The smallest value worth offloading. Smaller values are cheaper to keep in Kafka.
@@ -20,6 +20,7 @@ impl Config {
     /// Returns advice on this configuration, one or two sentences per entry. The list is usually empty.
     pub fn advice(&self) -> Vec<String> {
         let mut advice = Vec::new();
+        self.advise_on_mode(&mut advice);
         self.advise_on_address(&mut advice);
         self.advise_on_password(&mut advice);
         self.advise_on_globs(&mut advice);
@@ -61,6 +62,19 @@ impl Config {
                 .as_ref()
                 .is_some_and(|offload| offload.redeem != *redeem)
         })
+    }
+
+    fn advise_on_mode(&self, advice: &mut Vec<String>) {
+        let rules = self.rules.iter().filter(|_| self.mode == Mode::Observe);
+        let rewriting =
+            rules.filter(|rule| matches!(rule.action, Action::Offload | Action::Divert));
+        advice.extend(rewriting.map(|rule| {
+            format!(
+                "rule `{}` only observes, because `mode: observe` stops its action `{}`: a batch above the topic's own limit \
+                 fails at the broker. To observe only other rules, set `mode: enforce` and give them `action: observe`",
+                rule.name, rule.action
+            )
+        }));
     }
 
     fn advise_on_redeeming(&self, advice: &mut Vec<String>) {

@@ -1,23 +1,18 @@
 //! Summarises a valid configuration as tables that fit a terminal.
 
 use sizegate_config::{
-    Advertise, Bounds, ClaimCheck, Clients, Codecs, Config, FamilyConfig, Limits, NamePattern,
+    Advertise, Bounds, ClaimCheck, Clients, Codecs, Config, FamilyConfig, Mode, NamePattern,
     Redeem, Rule, TopicConfig, TopicPattern, duration_text, size_text,
 };
 use sizegate_protocol::text::{fitted_table, paragraph, row, table_or_list};
-use sizegate_protocol::vocabulary::{ErrorCode, MAX_MESSAGE_BYTES, SEGMENT_BYTES};
+use sizegate_protocol::vocabulary::{Action, ErrorCode, MAX_MESSAGE_BYTES, SEGMENT_BYTES};
 
 use crate::run::describe_broker_ports;
 
 pub(super) fn text(config: &Config, advice: &[String]) -> String {
     let mut text = fitted_table(&addresses(config)) + "\n";
     let mut rules = vec![row(["RULE", "SETTING", "VALUE"])];
-    rules.extend(
-        config
-            .rules
-            .iter()
-            .flat_map(|rule| rule_rows(rule, &config.limits)),
-    );
+    rules.extend(config.rules.iter().flat_map(|rule| rule_rows(rule, config)));
     rules.extend([
         row(["(limits)", "topics", "every other topic"]),
         row(["", "action", "reject"]),
@@ -214,11 +209,17 @@ fn offload_row(rule: &Rule, overriding: Option<&Rule>) -> Option<Vec<String>> {
     Some(row([&rule.name, &above, on_failure, &redeem]))
 }
 
-/// Lists a rule's settings, one per row. The limits include those that it inherits from `base`.
-fn rule_rows(rule: &Rule, base: &Limits) -> Vec<Vec<String>> {
+/// Lists a rule's settings, one per row. The limits include those that it inherits.
+fn rule_rows(rule: &Rule, config: &Config) -> Vec<Vec<String>> {
+    let action = match rule.action {
+        Action::Offload | Action::Divert if config.mode == Mode::Observe => {
+            format!("{} (only observes, because of the mode)", rule.action)
+        }
+        action => action.to_string(),
+    };
     let settings = [
         ("clients", rule.clients.as_ref().map(clients)),
-        ("action", Some(rule.action.to_string())),
+        ("action", Some(action)),
         ("side topic", rule.side_topic.clone()),
         (
             "placeholder",
@@ -228,7 +229,7 @@ fn rule_rows(rule: &Rule, base: &Limits) -> Vec<Vec<String>> {
             "error_code",
             (rule.error_code != ErrorCode::Auto).then(|| rule.error_code.to_string()),
         ),
-        ("limits", Some(rule.limits.with_base(base).text())),
+        ("limits", Some(rule.limits.with_base(&config.limits).text())),
         ("codecs", rule.codecs.as_ref().map(codecs)),
         ("topic_config", rule.topic_config.as_ref().map(topic_config)),
     ];

@@ -6,6 +6,7 @@ pub(crate) mod explain;
 pub(crate) mod explain_clients;
 pub(crate) mod frameworks;
 pub(crate) mod limits;
+pub(crate) mod observe_mode;
 pub(crate) mod probe;
 pub(crate) mod remedies;
 pub(crate) mod rollout;
