@@ -7,7 +7,7 @@
 //! | Resolve the question | `case`, `record`, `limits`, `clients` |
 //! | Predict the outcome | `checks` (clients and brokers); `gates`, `offloaded` and `memory` (sizegate); `symptom` |
 //! | Predict the effect on other records | `full_batch`, `members` |
-//! | Advise | `changes`, from which `remedy` is derived; `divert` |
+//! | Advise | `changes`, which follows `large_values` and from which `remedy` is derived; `divert` |
 //! | Read an error message | `diagnosis` |
 //! | Present the result | `answer`, `text`, `wrap` |
 //!

@@ -13,6 +13,7 @@
 //! | Check a batch | `rules::topic`, `codecs`, `violation` |
 //! | Check a config change | [`topic_config`], [`lifetime`], [`families::opening`] |
 //! | Report a refusal | `refusal`, `error_code`, `library`, `framework` |
+//! | Advise on large values | `large_values` |
 //! | Detect client problems | `loops` (endless resends), `linger` (delayed records), `stuck` (blocked consumers) |
 //! | Compare the configuration with a cluster | [`findings`] |
 //! | Predict who refuses a record | [`explain`] |
@@ -42,6 +43,7 @@ pub mod families;
 pub mod findings;
 mod framework;
 pub mod java;
+mod large_values;
 mod library;
 pub mod lifetime;
 mod linger;
@@ -60,13 +62,14 @@ pub use clients::{Client, ClientRules};
 pub use codecs::{CodecRule, RefusedCodec, producer_codec_setting};
 pub use error_code::error_code;
 pub use framework::Framework;
+pub use large_values::{MAX_REWRITE_TIME, room_for_offloading};
 pub use library::Library;
 pub use linger::{LingerDetector, LingerSuspect, RequestArrival, SentBatch};
 pub use loops::{LoopDetector, ResendKey};
 pub use refusal::{
     Enforcement, MEMORY_LIMIT, PLACEHOLDER_CONDITION, Refusal, TopicPartition, collateral_records,
     describe_batch, describe_cost, describe_loss, describe_other_limits, is_diverting_advisable,
-    is_record_at_fault, raising_rule_for, too_large_to_offload,
+    is_record_at_fault, offloading_remedy, raising_rule_for, too_large_to_offload,
 };
 pub use rules::{
     ClaimRules, LearnedBatchLimit, MemberBound, OffloadPolicy, Policy, TicketRule, TopicPolicy,

@@ -5,6 +5,8 @@
 
 use sizegate_protocol::vocabulary::labelled;
 
+use crate::large_values::raising_rule;
+
 labelled! {
     /// A client library whose behaviour is known.
     Library {
@@ -32,20 +34,6 @@ labelled! {
         OtelCollector = "otel-collector",
     }
 }
-
-/// Expands to the rule for raising a producer's limit for one record, if that setting also sizes its batches. It must be
-/// short enough for a refusal message.
-macro_rules! raising_rule {
-    ($setting:literal) => {
-        concat!(
-            $setting,
-            " also sizes batches, so give the topic with large records a producer of its own. Raise that topic's \
-             max.message.bytes to the same size, after its family's members. Raise any batch_bytes or uncompressed_bytes too, in \
-             a rule for that topic alone."
-        )
-    };
-}
-pub(crate) use raising_rule;
 
 /// Lower-case prefixes of software names (KIP-511) and default client ids. kafkajs and aiokafka report no software
 /// name.

@@ -19,7 +19,7 @@ pub use cost::{
     is_diverting_advisable, is_record_at_fault,
 };
 pub use others::describe_other_limits;
-pub use remedy::raising_rule_for;
+pub use remedy::{offloading_remedy, raising_rule_for};
 pub use sentence::MEMORY_LIMIT;
 pub use sentence::describe_batch;
 use sizegate_protocol::text::first_bytes;

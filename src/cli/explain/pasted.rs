@@ -97,7 +97,10 @@ pub(super) fn run(args: &ExplainArgs, error: &str, given: &Question) -> Result<R
             // Otherwise, the settings have changed since, or the error depends on something that the question lacks.
             let is_reproduced = reply.code == FINDINGS
                 && diagnosis.refused_by == reply.json.get("refused_by").and_then(Value::as_str);
-            let start = if is_reproduced {
+            // The message may not show that its topic offloads, in which case its own advice would be wrong.
+            let is_superseded = diagnosis.producer.refused_batch_bytes.is_some()
+                && reply.json.get("action").and_then(Value::as_str) == Some("offload");
+            let start = if is_reproduced || is_superseded {
                 diagnosis.headline() + "\nWith the current settings:\n"
             } else {
                 diagnosis.text()

@@ -309,14 +309,26 @@ fn ask_proxy(
     producer: &Producer,
 ) -> Result<Reply, Failure> {
     let form = if args.details { "details" } else { "summary" };
-    // A proxy of version 0.3.0 ignores an unknown parameter, but would reject an unknown field of the body.
-    let producer: String = json!(producer)
-        .to_string()
-        .bytes()
-        .flat_map(|byte| ["%".to_owned(), format!("{byte:02X}")])
-        .collect();
-    let path = format!("/api/v1/explain?text={form}&producer={producer}");
-    let mut json = request(args, url, &path, Some(json!(question)))?;
+    let ask = |producer: &Producer| {
+        // A proxy of version 0.3.0 ignores an unknown parameter, but would reject an unknown field of the body.
+        let producer: String = json!(producer)
+            .to_string()
+            .bytes()
+            .flat_map(|byte| ["%".to_owned(), format!("{byte:02X}")])
+            .collect();
+        let path = format!("/api/v1/explain?text={form}&producer={producer}");
+        request(args, url, &path, Some(json!(question)))
+    };
+    let mut json = ask(producer).or_else(|failure| {
+        // A proxy before version 0.9.0 rejects these fields.
+        let mut older = producer.clone();
+        (older.refused_batch_bytes, older.refused_batch_records) = (None, None);
+        older.has_old_format = false;
+        if older == *producer {
+            return Err(failure);
+        }
+        ask(&older)
+    })?;
     let Some(Value::String(text)) = json
         .as_object_mut()
         .and_then(|fields| fields.shift_remove("text"))

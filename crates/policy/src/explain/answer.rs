@@ -6,10 +6,11 @@ use sizegate_protocol::text::{paragraph, pasted_block};
 use super::case::{Case, Producer};
 use super::changes::{Change, draft};
 use super::checks::{CheckOutcome, Party, predict};
-use super::full_batch::FullBatch;
+use super::full_batch::{FullBatch, predict_refused_batch};
 use super::{BadQuestion, ExplainInputs, Explanation, Question, divert, limits, remedy, text};
 use crate::Framework;
 use crate::findings::TopicFacts;
+use crate::large_values::describe_upload;
 
 /// An [`Explanation`] and everything that must change.
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -56,7 +57,9 @@ pub fn answer_for(
         ));
     }
     let case = Case::new(question, producer, facts, topic_facts);
-    let prediction = question.has_sizes().then(|| predict(&case));
+    let prediction = question
+        .has_sizes()
+        .then(|| predict_refused_batch(&case).unwrap_or_else(|| predict(&case)));
     let predicted = prediction.as_ref();
     let solution = predicted.map(|found| draft::solve(&case, found, topic_facts));
     let draft::Solution {
@@ -97,9 +100,23 @@ pub fn answer_for(
     let full_batch = predicted
         .filter(|found| found.refusal().is_none())
         .and_then(|found| FullBatch::with_record(&case, found)?.describe(&case));
-    if let Some((refusal, rule)) = full_batch.zip(question.profile().raising_rule()) {
+    let (profile, needs) = (question.profile(), case.needs());
+    if let Some((refusal, rule)) = full_batch.zip(profile.raising_rule(&needs)) {
         notes.push(format!(
             "{refusal} That does not apply if another setting keeps its batches smaller. {rule}"
+        ));
+    }
+    // A refusal's changes include these settings.
+    let is_offloaded =
+        predicted.is_some_and(|found| found.offloaded.is_some() || found.is_of_small_records);
+    if is_offloaded && refused_by.is_none() && needs.rule.is_some() {
+        let settings = profile.upload_settings(&needs).iter();
+        let settings = Vec::from_iter(settings.map(|setting| setting.trim_end_matches(',')));
+        let colon = if settings.is_empty() { "" } else { ": " };
+        notes.push(format!(
+            "For offloading, {}{colon}{}.",
+            describe_upload(),
+            settings.join(" and ")
         ));
     }
     if question.framework() == Some(Framework::MirrorMaker)

@@ -4,8 +4,9 @@ use serde::{Deserialize, Serialize};
 use sizegate_config::Rule;
 use sizegate_protocol::vocabulary::Codec;
 
-use super::{ExplainInputs, Question};
+use super::{EstimatedRecord, ExplainInputs, Question};
 use crate::findings::{Setting, TopicFacts};
+use crate::large_values::{Needs, Situation, needs};
 use crate::{Client, ClientRules, Framework, LearnedBatchLimit, TopicPolicy};
 
 /// The identity and settings of the producer that a [`Question`] is about, as far as they are known.
@@ -24,6 +25,15 @@ pub struct Producer {
     /// Whether its own limits are left unchecked, for example because it has already sent the record.
     #[serde(default)]
     pub skips_own_limits: bool,
+    /// Whether it writes the record format from before Kafka 0.11, which sizegate can neither offload nor divert.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_old_format: bool,
+    /// The size before compression of a batch of several records that it has sent, and that was too large in total.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub refused_batch_bytes: Option<u64>,
+    /// The number of records in that batch.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub refused_batch_records: Option<u64>,
 }
 
 impl Producer {
@@ -59,7 +69,10 @@ impl<'a> Case<'a> {
             principal: producer.principal.as_deref(),
             software: producer.software.as_deref(),
         });
-        let policy = facts.policy.for_client(&question.topic, &client);
+        let mut policy = facts.policy.for_client(&question.topic, &client);
+        if producer.has_old_format {
+            (policy.offload, policy.side_topic) = (None, None);
+        }
         let own = facts
             .topic
             .and_then(TopicFacts::batch_limit)
@@ -87,6 +100,19 @@ impl<'a> Case<'a> {
             policy,
             ..*self
         }
+    }
+
+    /// Returns what the producer and the topic need for large values.
+    pub(super) fn needs(&self) -> Needs {
+        let has_several = self.question.records > Some(1);
+        let asked_bytes =
+            has_several.then(|| EstimatedRecord::of(self.question).uncompressed_bytes);
+        needs(Situation {
+            library: Some(self.question.library()),
+            offloads: self.policy.offload.is_some(),
+            limit_bytes: self.question.max_request_size,
+            batch_bytes: self.producer.refused_batch_bytes.or(asked_bytes),
+        })
     }
 
     /// Returns the rules that match clients by a name which the question does not give.

@@ -141,7 +141,8 @@ impl Row {
         self.cured_by(Cure::Raise(target, size_bytes))
     }
 
-    /// Marks a limit on a whole batch. If one record is within it, smaller batches are the cure.
+    /// Marks a limit on a whole batch. If one record is within it, smaller batches are a cure, and so is
+    /// [`Row::raise`]. [`Needs`](crate::large_values::Needs) chooses between them.
     pub(super) fn of_total(mut self, record: &EstimatedRecord, gate: Gate) -> Self {
         self.gate = Some(gate);
         let overhead_bytes = record.request_bytes.saturating_sub(record.batch_bytes);
@@ -153,6 +154,11 @@ impl Row {
             }
             _ => self,
         }
+    }
+
+    /// Returns whether several records exceed the limit only together.
+    pub(super) const fn is_total(&self) -> bool {
+        matches!(self.cure, Some(Cure::Batches(..)))
     }
 
     pub(super) fn is(&self, outcome: CheckOutcome) -> bool {
@@ -180,6 +186,8 @@ pub(super) struct Prediction {
     pub remark: Option<String>,
     /// The result depends on a compressed size that was not measured.
     pub is_guessed: bool,
+    /// The checks are those of the producer's batches of small records, instead of the record's.
+    pub is_of_small_records: bool,
 }
 
 impl Prediction {
@@ -217,6 +225,7 @@ pub(super) fn predict(case: &Case<'_>) -> Prediction {
         rows,
         remark: None,
         is_guessed,
+        is_of_small_records: false,
     };
     gates::predict(case, &mut prediction);
     if let Some(forwarded) = prediction.forwarded {

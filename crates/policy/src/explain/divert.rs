@@ -10,6 +10,9 @@ use crate::{Library, PLACEHOLDER_CONDITION, is_diverting_advisable};
 
 /// Returns the advice for a predicted refusal, if diverting would prevent it.
 pub(super) fn for_prediction(case: &Case<'_>, prediction: &Prediction) -> Option<String> {
+    if case.producer.has_old_format {
+        return None;
+    }
     let (question, first) = (case.question, prediction.refusal()?);
     let is_divertible =
         first.check.by == Party::Sizegate && !matches!(first.gate?, Gate::Frame | Gate::Codec);

@@ -1,4 +1,4 @@
-//! Checks the largest batch of small records that a producer builds, if its limit for one record also sizes its batches.
+//! Checks the largest batch of small records that a producer builds.
 
 use sizegate_protocol::text::grouped;
 use sizegate_protocol::vocabulary::Gate;
@@ -19,29 +19,8 @@ pub(super) struct FullBatch {
 impl FullBatch {
     /// Checks the full batch of a producer with this limit. Returns `None` if the limit does not size its batches.
     pub(super) fn of(case: &Case<'_>, bytes: u64) -> Option<Self> {
-        if !case.question.profile().sizes_batches() {
-            return None;
-        }
-        let with_records = |records: u64| Question {
-            topic: case.question.topic.clone(),
-            value_bytes: Some(1),
-            records: Some(u32::try_from(records).unwrap_or(u32::MAX).max(1)),
-            max_request_size: Some(bytes),
-            client: case.question.client.clone(),
-            client_id: case.question.client_id.clone(),
-            ..Question::default()
-        };
-        let question = with_records(smallest(bytes, |records| {
-            let one_more = with_records(records.saturating_add(1));
-            EstimatedRecord::of(&one_more).uncompressed_bytes > bytes
-        }));
-        // A ticket is larger than a small value, so offloading cannot shrink this batch.
-        let mut policy = case.policy.clone();
-        policy.offload = None;
-        let prediction = predict(&Case {
-            question: &question,
-            ..case.with_policy(policy)
-        });
+        case.needs().rule?;
+        let prediction = predict_small_records(case, bytes);
         // The codec is not a limit that could be raised.
         let obstacles = prediction
             .obstacles()
@@ -59,7 +38,7 @@ impl FullBatch {
             Some(Cure::Raise(Target::Producer, bytes)) => Some(with_margin(bytes)),
             _ => None,
         });
-        let bytes = raised_bytes.or(question.max_request_size);
+        let bytes = raised_bytes.or(case.needs().full_batch_bytes);
         Self::of(case, bytes.unwrap_or(question.profile().default_bytes))
     }
 
@@ -97,4 +76,62 @@ impl FullBatch {
             )
         })
     }
+}
+
+/// Predicts the outcome for a batch of small records with this size.
+fn predict_small_records(case: &Case<'_>, bytes: u64) -> Prediction {
+    let with_records = |records: u64| Question {
+        topic: case.question.topic.clone(),
+        value_bytes: Some(1),
+        records: Some(u32::try_from(records).unwrap_or(u32::MAX).max(1)),
+        max_request_size: Some(bytes),
+        client: case.question.client.clone(),
+        client_id: case.question.client_id.clone(),
+        ..Question::default()
+    };
+    let question = with_records(smallest(bytes, |records| {
+        let one_more = with_records(records.saturating_add(1));
+        EstimatedRecord::of(&one_more).uncompressed_bytes > bytes
+    }));
+    // A ticket is larger than a small value, so offloading cannot shrink this batch.
+    let mut policy = case.policy.clone();
+    policy.offload = None;
+    predict(&Case {
+        question: &question,
+        ..case.with_policy(policy)
+    })
+}
+
+/// Predicts the outcome for a producer whose batch was too large in total although its topic offloads. Returns `None` in any
+/// other case.
+///
+/// An error does not give the size of each record. It does prove that offloading could not save the batch, so the prediction
+/// is for small records: a full batch if the producer's limit sizes it, and otherwise one of the refused size.
+pub(super) fn predict_refused_batch(case: &Case<'_>) -> Option<Prediction> {
+    case.policy.offload.as_ref()?;
+    let (producer, needs) = (case.producer, case.needs());
+    let refused_bytes = producer.refused_batch_bytes?;
+    let default_bytes = needs.rule.map(|_| case.question.profile().default_bytes);
+    let bytes = needs
+        .full_batch_bytes
+        .or(default_bytes)
+        .unwrap_or(0)
+        .max(refused_bytes);
+    let mut prediction = predict_small_records(case, bytes);
+    let average_bytes = refused_bytes.div_ceil(producer.refused_batch_records.unwrap_or(1).max(1));
+    for row in &mut prediction.rows {
+        if let (Some(Cure::Batches(..)), Some(limit_bytes)) = (&row.cure, row.check.limit_bytes) {
+            row.cure = Some(Cure::of_total(
+                limit_bytes,
+                average_bytes.min(limit_bytes / 2),
+            ));
+        }
+    }
+    let record = EstimatedRecord::of(case.question);
+    Some(Prediction {
+        record,
+        forwarded: Some(record),
+        is_of_small_records: true,
+        ..prediction
+    })
 }

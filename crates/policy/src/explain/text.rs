@@ -9,11 +9,13 @@ use super::changes::{Cure, Step};
 use super::checks::{Check, CheckOutcome, Party, Prediction, Row};
 use super::full_batch::FullBatch;
 use super::{AdviceState, EstimatedRecord, Explanation};
+use crate::large_values::NOT_SHRINKABLE;
 
 /// Summarises the result in a few sentences.
 pub(super) fn verdict(case: &Case<'_>, prediction: &Prediction) -> String {
     let (record, topic) = (&prediction.record, &case.question.topic);
     let what = match record.records {
+        _ if prediction.is_of_small_records => "a full batch of small records".to_owned(),
         1 => "the record".to_owned(),
         records => format!("the batch of {}", counted(records.into(), "record")),
     };
@@ -87,6 +89,7 @@ fn refusal(case: &Case<'_>, prediction: &Prediction, first: &Row, what: &str) ->
     );
     let _ = match first.cure {
         Some(Cure::Codec(_)) => write!(text, " The size is allowed, but {}.", first.check.note),
+        _ if prediction.is_of_small_records => write!(text, " {NOT_SHRINKABLE}"),
         // The sizes come from an error about a whole batch, which does not show that its records are alike.
         Some(Cure::Batches(..)) if !first.has_ticket && case.producer.skips_own_limits => write!(
             text,
@@ -113,7 +116,7 @@ fn refusal(case: &Case<'_>, prediction: &Prediction, first: &Row, what: &str) ->
         text.push_str(" No later check would refuse it.");
     }
     // If the question is about such a batch, the sentences above have described it.
-    let full_batch = full_batch.filter(|_| !matches!(first.cure, Some(Cure::Batches(..))));
+    let full_batch = full_batch.filter(|_| !first.is_total());
     if let Some(sentence) = full_batch.and_then(|batch| batch.describe(case)) {
         let _ = write!(text, " {sentence}");
     }

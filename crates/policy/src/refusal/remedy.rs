@@ -4,7 +4,7 @@ use sizegate_protocol::vocabulary::{BATCHING_BYTES, Codec, Gate, LIMITS, LimitSo
 
 use super::cause::{Cause, cause, fits_without_headers, is_inflated_by_codec};
 use super::{MAX_NAME_BYTES, truncated};
-use crate::library::raising_rule;
+use crate::large_values::{NOT_SHRINKABLE, Situation, needs, room_for_offloading};
 use crate::{BatchFacts, Framework, Library, Limit, MemberLimit, Size, Violation};
 
 /// Returns the remedy to use if the rule has none.
@@ -146,20 +146,45 @@ pub fn raising_rule_for(
     facts: &BatchFacts,
     library: Option<Library>,
 ) -> Option<&'static str> {
+    let situation = situation_of(violation, facts, library)?;
+    needs(situation)
+        .rule
+        .filter(|_| situation.batch_bytes > Some(BATCHING_BYTES))
+}
+
+/// Returns the remedy for a batch of several records that is too large in total although its rule offloads.
+pub fn offloading_remedy(
+    violation: &Violation,
+    facts: &BatchFacts,
+    library: Option<Library>,
+) -> Option<String> {
+    let batch_bytes = situation_of(violation, facts, library)?.batch_bytes?;
+    let fewer = library.map_or(Library::FEWER_RECORDS_ANY, Library::fewer_records);
+    room_for_offloading(library, batch_bytes).or_else(|| Some(format!("{NOT_SHRINKABLE} {fewer}.")))
+}
+
+/// Returns what a refusal shows about its producer, if it is about the total size of several records.
+fn situation_of(
+    violation: &Violation,
+    facts: &BatchFacts,
+    library: Option<Library>,
+) -> Option<Situation> {
     let limit = &violation.limit;
     let is_total = matches!(limit.gate, Gate::Batch | Gate::Uncompressed)
         && !matches!(limit.source, LimitSource::Segment | LimitSource::Family)
         && violation.record.is_none()
+        && violation.unreadable.is_none()
         && facts.records > 1;
-    let bytes = facts
-        .uncompressed
-        .map_or(0, Size::bytes)
-        .max(facts.wire_bytes);
-    // By default, kafka-go reports neither its name nor a client id.
-    let unknown = raising_rule!("In clients such as kafka-go, the limit for a record");
-    library
-        .map_or(Some(unknown), Library::keep_large_records)
-        .filter(|_| is_total && bytes > BATCHING_BYTES)
+    is_total.then(|| Situation {
+        library,
+        batch_bytes: Some(
+            facts
+                .uncompressed
+                .map_or(0, Size::bytes)
+                .max(facts.wire_bytes),
+        ),
+        ..Situation::default()
+    })
 }
 
 /// Returns advice on which limit to raise.

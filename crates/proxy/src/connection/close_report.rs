@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use sizegate_net::{TlsPeer, tls_reason};
+use sizegate_protocol::wire::MalformedReason::UnsupportedVersion;
 use sizegate_protocol::wire::api::PROXY_PROTOCOL;
 
 use crate::advertised::Route;
@@ -102,6 +103,7 @@ fn count(close: &Close, shared: &Shared) {
         Close::MalformedRequest(malformed) | Close::MalformedResponse(malformed) => {
             shared.metrics.malformed(malformed.reason.label());
         }
+        Close::OldFetch(_) => shared.metrics.malformed(UnsupportedVersion.label()),
         Close::Foreign(protocol) => shared.metrics.frames_refused(protocol),
         Close::Plaintext(PROXY_PROTOCOL) => shared.metrics.frames_refused(PROXY_PROTOCOL),
         Close::Plaintext(_) => shared.metrics.frames_refused("plaintext"),
@@ -126,6 +128,7 @@ fn detail(close: &Close) -> Option<String> {
         Close::MalformedRequest(malformed) | Close::MalformedResponse(malformed) => {
             Some(format!("{}: {}", malformed.field, malformed.reason.label()))
         }
+        Close::OldFetch(topic) => Some(format!("Fetch of {topic} before version 4")),
         Close::Foreign(protocol) | Close::Plaintext(protocol) => Some((*protocol).to_owned()),
         Close::NoTls(why) | Close::ProxyHeader(why) => Some(why.clone()),
         Close::FrameTooLarge { api_key, .. } => Some(format!("api_key {api_key}")),
@@ -163,6 +166,19 @@ fn write(info: &ClientInfo, close: &Close, detail: &str, shared: &Shared) {
                 field = malformed.field,
                 problem = malformed.reason.label(),
                 "connection closed: the request does not follow the Kafka protocol"
+            );
+        }
+        Close::OldFetch(topic) => {
+            tracing::warn!(
+                target: "sizegate::proxy::closed",
+                %client,
+                client_id,
+                reason,
+                field = "api_version",
+                problem = UnsupportedVersion.label(),
+                topic = &**topic,
+                "connection closed: the topic {topic} uses the claim check, whose tickets sizegate can redeem only with Fetch \
+                 version 4 (Kafka 0.11) or later; upgrade the client"
             );
         }
         Close::MalformedResponse(malformed) => {

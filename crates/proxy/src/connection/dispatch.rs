@@ -180,7 +180,7 @@ pub(super) fn plan_request(
 pub(super) fn plan_response(
     expected: &mut Expected,
     ctx: &mut Context,
-) -> Result<ResponsePlan, Malformed> {
+) -> Result<ResponsePlan, Close> {
     if let Awaited::Fetch(forwarded) = &mut expected.awaited
         && !forwarded.needs_rewrite(ctx)?
     {

@@ -19,6 +19,7 @@ use super::link::Link;
 use crate::fetch::{ResponseStream, Rewrite};
 use crate::handshake::metadata::{self, MetadataTap};
 use crate::memory::budget::UNRESERVED_BYTES;
+use crate::pipeline::Close::{self, MalformedResponse};
 use crate::pipeline::{MIN_RESPONSE_SPLICE_BYTES, RESPONSE_HEAD_BYTES};
 use crate::produce::StoredTally;
 
@@ -44,17 +45,22 @@ pub(super) struct Responses {
 /// State transitions.
 impl Responses {
     /// Processes the input until it is used up or a response is being redeemed.
-    fn process(&mut self, link: &mut Link) -> Result<(), Malformed> {
+    fn process(&mut self, link: &mut Link) -> Result<(), Close> {
         while !self.input.is_empty() {
             match &mut self.state {
                 State::Head(partial) => {
                     if !(partial.is_empty()
                         && !link.handlers.produce.is_merging()
                         && self.forward_acknowledgements(link))
-                        && let Some((frame_bytes, id)) = self.next_head(&link.out.in_flight)?
+                        && let Some((frame_bytes, id)) = self
+                            .next_head(&link.out.in_flight)
+                            .map_err(MalformedResponse)?
                     {
-                        let expected = link.out.in_flight.pop_answered(id)?;
-                        self.start_response(expected, frame_bytes, link)?;
+                        let expected = link.out.in_flight.pop_answered(id);
+                        let mut expected = expected.map_err(MalformedResponse)?;
+                        let plan = dispatch::plan_response(&mut expected, &mut link.ctx)?;
+                        self.start_response(expected, plan, frame_bytes, link)
+                            .map_err(MalformedResponse)?;
                     }
                 }
                 State::Forwarding {
@@ -77,13 +83,9 @@ impl Responses {
                     let chunk = take(&mut self.input, remaining_bytes);
                     let is_last = *remaining_bytes == 0;
                     let emit = |bytes| link.to_client.push(bytes);
-                    (link.handlers.fetch).stream_response(
-                        stream,
-                        chunk,
-                        is_last,
-                        &mut link.ctx,
-                        emit,
-                    )?;
+                    (link.handlers.fetch)
+                        .stream_response(stream, chunk, is_last, &mut link.ctx, emit)
+                        .map_err(MalformedResponse)?;
                     if is_last {
                         self.end_streamed(link);
                     }
@@ -91,7 +93,7 @@ impl Responses {
                 State::Buffering(partial) | State::BufferingBrokers(partial) => {
                     let chunk = take(&mut self.input, &mut partial.missing_bytes());
                     partial.frame.extend_from_slice(&chunk);
-                    self.on_buffered(link)?;
+                    self.on_buffered(link).map_err(MalformedResponse)?;
                 }
                 State::Redeeming { .. } => break,
             }
@@ -169,13 +171,14 @@ impl Responses {
 
     fn start_response(
         &mut self,
-        mut expected: Expected,
+        expected: Expected,
+        plan: ResponsePlan,
         frame_bytes: usize,
         link: &mut Link,
     ) -> Result<(), Malformed> {
         let (is_complete, version) = (self.input.len() >= frame_bytes, expected.api_version);
         let is_fetch = Handler::of(expected.api_key).fetch_kind().is_some();
-        self.state = match dispatch::plan_response(&mut expected, &mut link.ctx)? {
+        self.state = match plan {
             ResponsePlan::Stream => State::Forwarding {
                 expected,
                 remaining_bytes: frame_bytes,

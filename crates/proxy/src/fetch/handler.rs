@@ -77,7 +77,7 @@ impl FetchHandler {
                         out.reply(&head, ctx.now, response.into());
                         return Flow::Continue;
                     }
-                    Err(malformed) => return Flow::Stop(Close::MalformedRequest(malformed)),
+                    Err(close) => return Flow::Stop(close),
                 }
             }
             parsed if fetch::VERSIONS.contains(&version) => {
@@ -112,13 +112,14 @@ impl FetchHandler {
         frame: &mut Bytes,
         version: i16,
         ctx: &mut Context,
-    ) -> Result<Option<Box<TrackedFetch>>, Malformed> {
+    ) -> Result<Option<Box<TrackedFetch>>, Close> {
         let consumer = self.consumer.get_or_insert_default();
         if fetch::VERSIONS.contains(&version) {
             consumer.observer.on_fetch_request();
         }
         ctx.refresh_topics();
-        let Some(partitions) = consumer.session.track(layout, frame)? else {
+        let partitions = consumer.session.track(layout, frame);
+        let Some(partitions) = partitions.map_err(Close::MalformedRequest)? else {
             return Ok(None);
         };
         let (shared, topics) = (&ctx.shared, &mut ctx.topics);
@@ -302,7 +303,7 @@ impl FetchHandler {
 impl ForwardedFetch {
     /// Returns whether the response that is starting must be buffered. The rules and the topics that hold tickets may have
     /// changed while the request was waiting at the broker.
-    pub(crate) fn needs_rewrite(&mut self, ctx: &mut Context) -> Result<bool, Malformed> {
+    pub(crate) fn needs_rewrite(&mut self, ctx: &mut Context) -> Result<bool, Close> {
         ctx.refresh_topics();
         match self {
             Self::Fetch(tracked) => tracked.is_inspected(&ctx.shared, &mut ctx.topics, ctx.now),

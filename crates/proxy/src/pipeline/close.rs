@@ -1,6 +1,7 @@
 //! The reasons for which a connection ends.
 
 use std::io;
+use std::sync::Arc;
 
 use sizegate_protocol::wire::Malformed;
 
@@ -21,6 +22,8 @@ pub(crate) enum Close {
     MalformedRequest(Malformed),
     /// The broker sent bytes that are not valid Kafka protocol.
     MalformedResponse(Malformed),
+    /// The client fetches this topic, which may hold tickets, with a version whose responses sizegate cannot rewrite.
+    OldFetch(Arc<str>),
     /// The client speaks this other protocol.
     Foreign(&'static str),
     /// The client speaks this protocol without TLS on a TLS port.
@@ -82,7 +85,7 @@ impl Close {
         match self {
             Self::ByClient => "client_closed",
             Self::ByBroker => "broker_closed",
-            Self::MalformedRequest(_) => "malformed_request",
+            Self::MalformedRequest(_) | Self::OldFetch(_) => "malformed_request",
             Self::MalformedResponse(_) => "malformed_response",
             Self::Foreign(_) => "foreign_protocol",
             Self::Plaintext(_) => "plaintext",

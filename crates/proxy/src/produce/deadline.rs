@@ -2,19 +2,18 @@
 
 use std::time::{Duration, Instant};
 
+use sizegate_policy::MAX_REWRITE_TIME;
+
 use crate::clock;
 
-/// The maximum time for one step. It is below the 30 s request timeout of most clients.
-const MAX_STEP_TIME: Duration = Duration::from_secs(24);
-
-/// Returns the deadline for a step that starts now: the request's timeout, capped at [`MAX_STEP_TIME`]. As at a broker, the time
-/// that a request has waited for its turn does not count.
+/// Returns the deadline for a step that starts now: the request's timeout, capped at [`MAX_REWRITE_TIME`]. As at a broker,
+/// the time that a request has waited for its turn does not count.
 pub(crate) fn deadline(timeout_ms: i32) -> Instant {
     let timeout = u64::try_from(timeout_ms).ok().filter(|millis| *millis > 0);
     after(
         timeout
-            .map_or(MAX_STEP_TIME, Duration::from_millis)
-            .min(MAX_STEP_TIME),
+            .map_or(MAX_REWRITE_TIME, Duration::from_millis)
+            .min(MAX_REWRITE_TIME),
     )
 }
 

@@ -74,6 +74,7 @@ func withFranz(to target) send {
 	}
 	to.apply(map[string]func(int){
 		"kgo.ProducerBatchMaxBytes(N),":               func(n int) { add(kgo.ProducerBatchMaxBytes(int32(n))) },
+		"kgo.ProducerLinger(N * time.Second),":        func(n int) { add(kgo.ProducerLinger(seconds(n))) },
 		"kgo.ProduceRequestTimeout(N * time.Second),": func(n int) { add(kgo.ProduceRequestTimeout(seconds(n))) },
 	})
 	client := must(kgo.NewClient(options...))
@@ -89,8 +90,10 @@ func withSarama(to target) send {
 	config.Net.SASL.Enable, config.Net.SASL.User, config.Net.SASL.Password = to.user != "", to.user, to.password
 	config.Net.TLS.Enable, config.Net.TLS.Config = to.tls != nil, to.tls
 	to.apply(map[string]func(int){
-		"config.Producer.MaxMessageBytes = N":       func(n int) { config.Producer.MaxMessageBytes = n },
-		"config.Producer.Timeout = N * time.Second": func(n int) { config.Producer.Timeout = seconds(n) },
+		"config.Producer.MaxMessageBytes = N":               func(n int) { config.Producer.MaxMessageBytes = n },
+		"config.Producer.Flush.Frequency = N * time.Second": func(n int) { config.Producer.Flush.Frequency = seconds(n) },
+		"config.Producer.Flush.MaxMessages = N":             func(n int) { config.Producer.Flush.MaxMessages = n },
+		"config.Producer.Timeout = N * time.Second":         func(n int) { config.Producer.Timeout = seconds(n) },
 	})
 	producer := must(sarama.NewAsyncProducer([]string{to.bootstrap}, config))
 	go func() {
@@ -123,6 +126,7 @@ func withKafkaGo(to target) send {
 	}
 	to.apply(map[string]func(int){
 		"writer.BatchBytes = N":                  func(n int) { writer.BatchBytes = int64(n) },
+		"writer.BatchSize = N":                   func(n int) { writer.BatchSize = n },
 		"writer.WriteTimeout = N * time.Second":  func(n int) { writer.WriteTimeout = seconds(n) },
 		"writer.RequiredAcks = kafka.RequireAll": func(int) { writer.RequiredAcks = kafka.RequireAll },
 	})

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use sizegate_config::{
     BatchLimit, Config, ConfiguredLimit, Limits, MemoryLimit, Rule, TopicPattern,
 };
+use sizegate_protocol::text::grouped;
 use sizegate_protocol::vocabulary::{Action, Codec, ErrorCode, Gate, LIMITS};
 
 use super::plan::NewRule;
@@ -16,7 +17,7 @@ use super::{
 };
 use crate::explain::case::{Case, Producer};
 use crate::explain::checks::CheckOutcome::{Diverts, MayRefuse, Offloads, Refuses, Unknown};
-use crate::explain::checks::{Party, Prediction, Row, predict};
+use crate::explain::checks::{Party, Prediction, predict};
 use crate::explain::full_batch::FullBatch;
 use crate::explain::{EstimatedRecord, ExplainInputs, Question, members, text};
 use crate::findings::{Commands, Setting, SettingSource, TopicFacts};
@@ -40,6 +41,9 @@ pub(in crate::explain) fn solve(
     first: &Prediction,
     topic_facts: &dyn Fn(&str) -> Option<TopicFacts>,
 ) -> Solution {
+    let needs = case.needs();
+    let is_refused = first.refusal().is_some();
+    let total = first.obstacles().find(|row| row.is_total());
     let mut draft = Draft {
         original: case,
         topic_facts,
@@ -48,11 +52,23 @@ pub(in crate::explain) fn solve(
         config: case.facts.config.clone(),
         plan: Plan {
             has_batch_limits: case.own.is_some(),
-            ..Plan::default()
+            ..Plan::new(needs, Some(false))
         },
-        full_batch_bytes: raised_limit_bytes(case, first),
+        full_batch_bytes: None,
     };
-    let is_refused = first.refusal().is_some();
+    let mut notes = Vec::new();
+    if total.is_some() && !needs.must_make_room {
+        // Later predictions are for the question's record, which does not show this obstacle.
+        let cures = first
+            .obstacles()
+            .filter(|row| row.is_total() && first.is_of_small_records);
+        let cures = cures.filter_map(|row| Some((row.check.limit_bytes?, row.cure.clone()?)));
+        if let Some((_, cure)) = cures.min_by_key(|(limit_bytes, _)| *limit_bytes) {
+            draft.plan.add(cure);
+        }
+    } else if is_refused {
+        notes.extend(draft.make_room(total.is_some()));
+    }
     // A limit that might refuse the record is raised too, but only if something must change anyway.
     for _ in (0..MAX_ROUNDS).take_while(|_| is_refused) {
         let prediction = draft.inspect(predict);
@@ -74,8 +90,10 @@ pub(in crate::explain) fn solve(
             ..Solution::default()
         };
     }
+    let last = draft.inspect(predict);
+    let is_offloaded = last.offloaded.is_some() || needs.must_make_room && total.is_some();
+    draft.plan.offloads = Some(is_refused && is_offloaded);
     draft.inspect(|changed| {
-        let last = predict(changed);
         let mut changes = draft
             .plan
             .changes(case.question, &Commands::new(case.facts.config));
@@ -120,22 +138,15 @@ pub(in crate::explain) fn solve(
             || last.has(Diverts)
             || is_new(Offloads)
             || last.is_guessed && !first.is_guessed;
-        let after = (is_refused && is_notable)
+        let after = (is_refused && is_notable && !first.is_of_small_records)
             .then(|| format!("After these changes: {}", text::verdict(changed, &last)));
+        notes.extend(after);
         Solution {
             changes,
-            notes: Vec::from_iter(after),
+            notes,
             caveats: misfits.caveats,
         }
     })
-}
-
-/// Returns the producer's limit for one record if it is already raised, unless the cure is to make its batches smaller.
-fn raised_limit_bytes(case: &Case<'_>, prediction: &Prediction) -> Option<u64> {
-    let is_total = |row: &Row| matches!(row.cure, Some(Cure::Batches(..)));
-    (case.question.max_request_size)
-        .filter(|bytes| *bytes > case.question.profile().default_bytes)
-        .filter(|_| !prediction.obstacles().any(is_total))
 }
 
 /// A copy of the producer's, sizegate's and the cluster's settings.
@@ -215,6 +226,31 @@ impl Draft<'_> {
             *setting = planned(Target::Topic(name.to_owned(), key)).or(setting.take());
         }
         Some(topic)
+    }
+
+    /// Plans room for the producer's full batches, if its limit sizes them and is raised, or if `is_total` says that its
+    /// batches are refused anyway. Returns a note if the limit had to be assumed.
+    fn make_room(&mut self, is_total: bool) -> Option<String> {
+        let (question, needs) = (self.original.question, self.plan.needs);
+        let profile = question.profile();
+        let raised_bytes = needs
+            .full_batch_bytes
+            .filter(|bytes| *bytes > profile.default_bytes);
+        let own_bytes = needs.full_batch_bytes.unwrap_or(profile.default_bytes);
+        let bytes = raised_bytes.or(is_total.then_some(own_bytes))?;
+        self.full_batch_bytes = Some(bytes);
+        let is_assumed = question.max_request_size != Some(bytes);
+        if raised_bytes.is_some() && (is_assumed || is_total) {
+            self.set(Target::Producer, bytes);
+        }
+        is_assumed.then(|| {
+            format!(
+                "These changes assume that the producer's {} is {} bytes. If it is higher, keep it, and explain again with \
+                 --max-request-size.",
+                profile.setting,
+                grouped(bytes)
+            )
+        })
     }
 
     /// Returns the cures for a full batch. If they raise a rule's limit, the topic first gets a rule of its own.

@@ -9,6 +9,7 @@ use super::{Change, Cure, MAX_LIMIT_BYTES, RuleKey, Step, Target, TopicKey, with
 use crate::Framework;
 use crate::explain::Question;
 use crate::findings::Commands;
+use crate::large_values::Needs;
 
 /// The settings that must change.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -18,6 +19,10 @@ pub(in crate::explain) struct Plan {
     pub(super) new_rules: BTreeMap<String, NewRule>,
     /// Whether `values` has every limit that a full batch of the producer needs.
     pub(super) has_batch_limits: bool,
+    /// The producer's needs for large values.
+    pub(super) needs: Needs,
+    /// Whether the topic offloads the producer's values, if that is known.
+    pub(super) offloads: Option<bool>,
     /// The size of a batch, and the number of records that fit into it.
     pub(super) batches: Option<(u64, u64)>,
     pub(super) request_bytes: Option<u64>,
@@ -33,6 +38,15 @@ pub(super) struct NewRule {
 }
 
 impl Plan {
+    /// Starts a plan for a producer with these needs. `offloads` says whether the topic offloads its values, if that is known.
+    pub(in crate::explain) fn new(needs: Needs, offloads: Option<bool>) -> Self {
+        Self {
+            needs,
+            offloads,
+            ..Self::default()
+        }
+    }
+
     pub(in crate::explain) fn add(&mut self, cure: Cure) {
         match cure {
             Cure::Raise(target, size) => self.set(target, with_margin(size)),
@@ -44,7 +58,7 @@ impl Plan {
         }
     }
 
-    pub(super) fn set(&mut self, target: Target, value: u64) {
+    pub(in crate::explain) fn set(&mut self, target: Target, value: u64) {
         let known = self.values.entry(target).or_default();
         *known = value.max(*known);
     }

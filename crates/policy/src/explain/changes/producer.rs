@@ -4,7 +4,7 @@ use sizegate_protocol::text::grouped;
 
 use super::{Change, Plan, Step, Target};
 use crate::explain::Question;
-use crate::library::raising_rule;
+use crate::large_values::{describe_upload, raising_rule};
 use crate::{Framework, Library, producer_codec_setting};
 
 /// The default limit of franz-go and sarama for a whole request.
@@ -51,13 +51,17 @@ impl Plan {
                 template => template.replace("$C", codec.label()),
             }),
         ];
+        let upload_settings = profile.upload_settings(&self.needs);
+        let upload_settings = upload_settings
+            .iter()
+            .filter(|_| self.offloads == Some(true));
+        let settings = Vec::from_iter(
+            (settings.into_iter().flatten())
+                .chain(upload_settings.map(|&setting| setting.to_owned())),
+        );
         let prefix = framework.map_or("", Framework::settings_prefix);
         let mut lines = Vec::new();
-        for line in settings
-            .iter()
-            .flatten()
-            .flat_map(|setting| setting.lines())
-        {
+        for line in settings.iter().flat_map(|setting| setting.lines()) {
             // Settings of the same section share its first line.
             let line = format!("{prefix}{line}");
             if !lines.contains(&line) {
@@ -71,8 +75,9 @@ impl Plan {
                 grouped(records)
             )
         });
-        let place = settings.iter().flatten().next().map(|line| {
-            match (framework, question.known_profile()) {
+        let place = settings
+            .first()
+            .map(|line| match (framework, question.known_profile()) {
                 (Some(framework), _) => format!(
                     "{}:",
                     framework.setting_location(line.split('=').next().unwrap_or(line))
@@ -90,8 +95,7 @@ impl Plan {
                     format!("Set this in the {} producer:", profile.label)
                 }
                 _ => format!("Set this in {}:", profile.place),
-            }
-        });
+            });
         let caveats = [
             (batch_bytes.is_some() && profile.batch_percent > 100)
                 .then_some("A chunk grows when it is encoded, so lower this value further if the output stalls."),
@@ -99,20 +103,10 @@ impl Plan {
                 .then_some("The setting below also limits a single record, so the client then rejects larger ones."),
             bounded_batch_bytes.map(|_| "The client does not start if its batch limit exceeds its write limit."),
         ];
-        let is_above_default = limit_bytes.is_some_and(|bytes| bytes > profile.default_bytes);
-        let raising_rule = profile.raising_rule().filter(|_| is_above_default).map(|rule| {
-            if self.has_batch_limits {
-                format!(
-                    "{} also sizes the batches of every topic, so give {} a producer of its own.",
-                    profile.setting, question.topic
-                )
-            } else {
-                rule
-            }
-        });
         let text = by_hand
             .into_iter()
-            .chain(raising_rule)
+            .chain(self.describe_room(question))
+            .chain(self.describe_upload().filter(|_| place.is_some()))
             .chain(caveats.into_iter().flatten().map(str::to_owned))
             .chain(place)
             .reduce(|first, second| first + " " + &second)?;
@@ -123,6 +117,44 @@ impl Plan {
             &text,
             lines.join("\n"),
         ))
+    }
+
+    /// Describes the room that the producer's full batches need, if the plan raises its limit or offers an alternative to that.
+    fn describe_room(&self, question: &Question) -> Option<String> {
+        let profile = question.profile();
+        let rule = profile.raising_rule(&self.needs)?;
+        if self.batches.is_some() {
+            let is_raised = self.needs.full_batch_bytes > Some(profile.default_bytes);
+            return is_raised.then(|| {
+                format!(
+                    "{rule} If the producer has no large records, make its batches smaller instead."
+                )
+            });
+        }
+        let limit_bytes = self.values.get(&Target::Producer);
+        limit_bytes.filter(|bytes| **bytes > profile.default_bytes)?;
+        Some(if self.has_batch_limits {
+            format!(
+                "{} also sizes the batches of every topic, so give {} its own producer. If you cannot, raise each of the \
+                 producer's topics in the same way.",
+                profile.setting, question.topic
+            )
+        } else {
+            rule
+        })
+    }
+
+    /// Describes what an upload needs, if the defaults of the producer's library may not allow it.
+    fn describe_upload(&self) -> Option<String> {
+        self.needs.rule?;
+        match self.offloads {
+            Some(true) => Some(format!("For offloading, {}.", describe_upload())),
+            None if self.values.contains_key(&Target::Producer) => Some(format!(
+                "If sizegate offloads the values, {}.",
+                describe_upload()
+            )),
+            _ => None,
+        }
     }
 
     /// Describes the plan's client settings without naming an option, for a client that is not known.

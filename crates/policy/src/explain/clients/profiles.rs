@@ -1,7 +1,7 @@
 //! The size settings of each client library and log shipper, in its own syntax.
 
 use crate::Library;
-use crate::library::raising_rule;
+use crate::large_values::{Needs, raising_rule};
 
 /// The settings of one client. In a template, `$B` stands for bytes, `$R` for records and `$C` for a codec. A template is empty
 /// if the client has no such setting.
@@ -41,16 +41,29 @@ impl Profile {
         )
     }
 
-    /// Returns whether the client's limit for one record also sizes its batches.
-    pub(in crate::explain) fn sizes_batches(&self) -> bool {
-        self.library.and_then(Library::keep_large_records).is_some()
+    /// Returns the whole rule for making room, if the client needs one. A program has its own name for its library's setting.
+    pub(in crate::explain) fn raising_rule(&self, needs: &Needs) -> Option<String> {
+        const SHARED: &str =
+            "If the topic cannot have its own producer, raise each of the producer's topics.";
+        const DIVIDED: &str = " These limits stay if sizegate divides the batches, as a diverting rule does without idempotence.";
+        let rule = match (needs.rule?, self.place) {
+            (rule, "") => rule.to_owned(),
+            _ => format!(raising_rule!("{}"), self.setting),
+        };
+        let divided = if needs.must_make_room { "" } else { DIVIDED };
+        Some(format!("{rule} {SHARED}{divided}"))
     }
 
-    /// Returns the rule for raising that limit, if it does.
-    pub(in crate::explain) fn raising_rule(&self) -> Option<String> {
-        const DIVIDED: &str = "These limits stay if sizegate divides the batches, as a diverting rule does without idempotence.";
-        self.sizes_batches()
-            .then(|| format!(concat!(raising_rule!("{}"), " {}"), self.setting, DIVIDED))
+    /// Returns the code that lets an upload finish. A program has its own syntax, which is not known.
+    pub(in crate::explain) const fn upload_settings(
+        &self,
+        needs: &Needs,
+    ) -> &'static [&'static str] {
+        if self.place.is_empty() {
+            needs.upload_settings
+        } else {
+            &[]
+        }
     }
 }
 

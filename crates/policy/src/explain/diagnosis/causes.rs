@@ -3,6 +3,7 @@
 //! Invariant: a value is advised without a condition only if the message proves that the current one is lower.
 
 use sizegate_protocol::error_code::{INVALID_RECORD, RECORD_LIST_TOO_LARGE};
+use sizegate_protocol::text::grouped;
 use sizegate_protocol::vocabulary::{Codec, Gate, LimitSource, SOCKET_REQUEST_MAX_BYTES};
 use sizegate_protocol::wire::api::foreign_protocol;
 
@@ -13,6 +14,7 @@ use crate::explain::changes::{Cure, MAX_LIMIT_BYTES, Plan, Target, TopicKey};
 use crate::explain::clients::{buffer_bytes, client_limit, name_in};
 use crate::explain::{EstimatedRecord, Question};
 use crate::findings::Commands;
+use crate::large_values::{NOT_SHRINKABLE, Needs, Situation, needs};
 use crate::{Library, Limit, MemberLimit};
 
 const SASL_LIMIT: &str = "sasl.server.max.receive.size";
@@ -23,6 +25,12 @@ pub(super) fn list(found: &Found, question: &Question) -> Vec<Cause> {
         found,
         question,
         record: question.has_sizes().then(|| EstimatedRecord::of(question)),
+        needs: needs(Situation {
+            library: Some(question.library()),
+            offloads: found.says(NOT_SHRINKABLE),
+            limit_bytes: question.max_request_size,
+            batch_bytes: found.refused_batch_bytes(),
+        }),
     };
     if let Some(text) = error.wrong_protocol() {
         return vec![error.cause(By::Protocol, "", &text, [])];
@@ -59,6 +67,7 @@ struct Error<'a> {
     found: &'a Found,
     question: &'a Question,
     record: Option<EstimatedRecord>,
+    needs: Needs,
 }
 
 impl Error<'_> {
@@ -69,8 +78,12 @@ impl Error<'_> {
         text: &str,
         cures: impl IntoIterator<Item = Cure>,
     ) -> Cause {
-        let mut plan = Plan::default();
+        let mut plan = Plan::new(self.needs, None);
         cures.into_iter().for_each(|cure| plan.add(cure));
+        self.planned(party, setting, text, &plan)
+    }
+
+    fn planned(&self, party: By, setting: &str, text: &str, plan: &Plan) -> Cause {
         let in_words = plan
             .client_change_in_words()
             .filter(|_| self.question.known_profile().is_none());
@@ -122,7 +135,10 @@ impl Error<'_> {
             None => " Raise it, or send less.",
         };
         // With a size, the change states the rule.
-        let rule = (self.question.profile().raising_rule())
+        let rule = self
+            .question
+            .profile()
+            .raising_rule(&self.needs)
             .filter(|_| target == Target::Producer && size_bytes.is_none())
             .map_or_else(String::new, |rule| format!(" {rule}"));
         let cures = [(target, size_bytes), (Target::Buffer, buffer)];
@@ -259,8 +275,12 @@ impl Error<'_> {
                     .map_or("Send fewer records at once".to_owned(), |name| {
                         format!("Limit {name} in {place} so that a batch fits the topic")
                     });
+                let unless = self
+                    .needs
+                    .rule
+                    .map_or("", |_| ", unless it has large records");
                 let text = format!(
-                    "The limit applies to a whole batch, so small records may be too large together. {advice}."
+                    "The limit applies to a whole batch, so small records may be too large together. {advice}{unless}."
                 );
                 self.cause(By::Broker, name(profile.batch), &text, [])
             }
@@ -362,6 +382,8 @@ impl Error<'_> {
                 "The topic's rule allows only certain codecs for large batches.",
                 codec.map(Cure::Codec),
             );
+        } else if found.says(NOT_SHRINKABLE) {
+            return self.not_shrinkable(&limit);
         } else if let Some(record_bytes) = found.number(Fact::Many) {
             return ours(
                 key,
@@ -423,6 +445,41 @@ impl Error<'_> {
             ),
         };
         ours(setting, &text, cure)
+    }
+
+    /// Describes a batch that is too large in total although its topic offloads.
+    fn not_shrinkable(&self, limit: &Limit) -> Cause {
+        let (profile, mut plan) = (self.question.profile(), Plan::new(self.needs, Some(true)));
+        let mut text = format!("The batch is too large in total. {NOT_SHRINKABLE}");
+        if self.needs.must_make_room {
+            let bytes = self.needs.full_batch_bytes.unwrap_or(profile.default_bytes);
+            if bytes > profile.default_bytes {
+                plan.set(Target::Producer, bytes);
+            } else {
+                text.extend(
+                    profile
+                        .raising_rule(&self.needs)
+                        .map(|rule| format!(" {rule}")),
+                );
+            }
+            if self.question.max_request_size != Some(bytes) {
+                text = format!(
+                    "{text} The message does not give the producer's limit, so keep it if it is above {}.",
+                    grouped(bytes)
+                );
+            }
+        } else {
+            let (bytes, records) = (
+                self.found.refused_batch_bytes(),
+                self.found.number(Fact::Records),
+            );
+            let average_bytes = bytes.unwrap_or(0).div_ceil(records.unwrap_or(1).max(1));
+            plan.add(Cure::of_total(
+                limit.value,
+                average_bytes.min(limit.value / 2),
+            ));
+        }
+        self.planned(By::Sizegate, limit.gate.limit_key(), &text, &plan)
     }
 
     /// Restores the limit that a refusal describes.

@@ -31,6 +31,7 @@ pub(super) fn derive(found: &Found, given: &Question) -> (Question, Producer) {
     question.max_request_size = given
         .max_request_size
         .or(found.number(Fact::Limit).filter(|_| is_suspect));
+    let refused_batch_bytes = found.refused_batch_bytes().filter(|_| !given.has_sizes());
     let producer = Producer {
         compression: text(Fact::Codec),
         idempotent: is_idempotent(found),
@@ -38,6 +39,9 @@ pub(super) fn derive(found: &Found, given: &Question) -> (Question, Producer) {
         // Another party's error shows that the producer's limits are large enough, but not what they are.
         skips_own_limits: !is_suspect && given.max_request_size.is_none(),
         principal: None,
+        has_old_format: found.says("record format from before Kafka 0.11"),
+        refused_batch_bytes,
+        refused_batch_records: refused_batch_bytes.and(found.number(Fact::Records)),
     };
     (question, producer)
 }

@@ -57,9 +57,16 @@ pub(super) struct Found {
     /// The size setting that an unknown sentence names.
     pub setting: Option<String>,
     facts: HashMap<Fact, String>,
+    /// The normalised text of sizegate's own message; empty for any other error.
+    refusal: String,
 }
 
 impl Found {
+    /// Returns whether sizegate's own message contains these words.
+    pub(super) fn says(&self, words: &str) -> bool {
+        self.refusal.contains(&normalise(words))
+    }
+
     pub(super) fn text(&self, fact: Fact) -> Option<&str> {
         self.facts.get(&fact).map(String::as_str)
     }
@@ -78,13 +85,30 @@ impl Found {
         self.text(Fact::Gate).and_then(Gate::from_label)
     }
 
-    /// Returns whether the sizes are those of several records, none of which is known to be too large.
-    pub(super) fn is_total(&self) -> bool {
-        let is_batch = matches!(self.gate(), None | Some(Gate::Batch | Gate::Uncompressed));
-        is_batch
+    /// Returns whether the sizes are those of a whole batch of several records.
+    fn is_of_several(&self) -> bool {
+        matches!(self.gate(), None | Some(Gate::Batch | Gate::Uncompressed))
             && self.number(Fact::Records) > Some(1)
             && !self.has(Fact::Alone)
-            && !self.has(Fact::Largest)
+    }
+
+    /// Returns whether the sizes are those of several records, none of which is known to be too large.
+    pub(super) fn is_total(&self) -> bool {
+        self.is_of_several() && !self.has(Fact::Largest)
+    }
+
+    /// Returns the size before compression, or a lower bound, if a batch of several records was refused for its total size.
+    pub(super) fn refused_batch_bytes(&self) -> Option<u64> {
+        let is_other = [
+            Fact::Observed,
+            Fact::Diverted,
+            Fact::Offloaded,
+            Fact::Unreadable,
+            Fact::Memory,
+        ];
+        let sizes = [Fact::Size, Fact::Batch, Fact::Uncompressed].map(|fact| self.number(fact));
+        let bytes = sizes.into_iter().max()?;
+        bytes.filter(|_| self.is_of_several() && !is_other.into_iter().any(|fact| self.has(fact)))
     }
 
     /// Returns the client's software, if sizegate has recorded it.
@@ -167,6 +191,7 @@ pub(super) fn find(text: &str, topic: &str) -> Option<Found> {
         found.add(error, Some(&groups));
         if *suspects.first()? == Suspect::Refusal {
             let message = message.get(..own_bytes(message))?;
+            found.refusal = String::from_utf8_lossy(message).into_owned();
             for (regex, _) in COMPILED
                 .iter()
                 .filter(|(_, means)| matches!(means, Means::Fields))

@@ -65,7 +65,7 @@ fn every_limit_on_a_batch_rises_to_the_producers_limit() {
             "{verdict}"
         );
         assert!(
-            producer.text.contains("give orders a producer of its own"),
+            producer.text.contains("give orders its own producer"),
             "{producer:?}"
         );
         assert!(
@@ -209,7 +209,7 @@ fn a_limit_that_is_already_raised_counts() {
         (Some(true), 0)
     );
     assert!(
-        offloaded.notes.concat().contains("a producer of its own"),
+        offloaded.notes.concat().contains("its own producer"),
         "{offloaded:?}"
     );
 }
@@ -240,9 +240,9 @@ fn a_pasted_error_gets_the_whole_rule() {
     let text = diagnose(error, &Question::default()).unwrap().text();
     let text = Vec::from_iter(text.split_whitespace()).join(" ");
     for words in [
-        "a producer of its own",
+        "its own producer",
         "after its family's members",
-        "in a rule for that topic alone",
+        "in a copy of the rule for that topic alone",
     ] {
         assert!(text.contains(words), "{text}");
     }

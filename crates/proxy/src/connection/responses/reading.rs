@@ -4,7 +4,6 @@ use std::io;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use sizegate_protocol::wire::Malformed;
 
 use super::state::State;
 use super::{Responses, send_rewritten};
@@ -28,7 +27,7 @@ impl Responses {
     ) -> Result<bool, Close> {
         if let Some(received) = link.upstream.take_received() {
             self.input = received;
-            self.process(link).map_err(Close::MalformedResponse)?;
+            self.process(link)?;
         }
         self.send_replies(link);
         let has_written = !link.to_client.is_empty();
@@ -36,8 +35,7 @@ impl Responses {
             return Ok(false);
         }
         let has_read = if self.is_redeeming() {
-            self.poll_redeeming(cx, link)
-                .map_err(Close::MalformedResponse)?
+            self.poll_redeeming(cx, link)?
         } else {
             !self.is_exhausted && self.poll_broker(cx, link)?
         };
@@ -66,12 +64,11 @@ impl Responses {
         if self.received_bytes(polled, link)?.is_none() {
             return Ok(false);
         }
-        let processed = if self.input.is_empty() {
-            self.on_buffered(link)
+        if self.input.is_empty() {
+            self.on_buffered(link).map_err(Close::MalformedResponse)?;
         } else {
-            self.process(link)
-        };
-        processed.map_err(Close::MalformedResponse)?;
+            self.process(link)?;
+        }
         if self.input.is_empty() && link.can_splice() {
             self.is_splicing = self.opaque_bytes(&link.handlers.fetch) >= MIN_RESPONSE_SPLICE_BYTES;
             if self.is_splicing {
@@ -182,11 +179,15 @@ impl Responses {
     }
 
     /// Sends the response that was being redeemed, once it is ready. Returns whether it was.
-    fn poll_redeeming(&mut self, cx: &mut Context<'_>, link: &mut Link) -> Result<bool, Malformed> {
+    fn poll_redeeming(&mut self, cx: &mut Context<'_>, link: &mut Link) -> Result<bool, Close> {
         let State::Redeeming { redeeming, .. } = &mut self.state else {
             return Ok(false);
         };
-        let Poll::Ready(pieces) = redeeming.as_mut().poll(cx)? else {
+        let Poll::Ready(pieces) = redeeming
+            .as_mut()
+            .poll(cx)
+            .map_err(Close::MalformedResponse)?
+        else {
             return Ok(false);
         };
         link.timers.on_activity();

@@ -9,13 +9,13 @@ use std::time::Instant;
 use parking_lot::{Mutex, MutexGuard};
 use sizegate_protocol::count::total;
 use sizegate_protocol::wire::fetch_request::FetchRequestLayout;
-use sizegate_protocol::wire::{Malformed, MalformedReason};
 
 use super::queue::PartitionQueue;
 
 use crate::claims::Redemption;
 use crate::fetch::session::PartitionTable;
 use crate::memory::budget::Growth;
+use crate::pipeline::Close;
 use crate::shared::Shared;
 use crate::topics::{OwnedKey, Resolved, TopicCache};
 
@@ -98,17 +98,26 @@ impl TrackedFetch {
         shared: &Shared,
         topics: &mut TopicCache,
         now: Instant,
-    ) -> Result<bool, Malformed> {
+    ) -> Result<bool, Close> {
         let is_in_doubt = shared.are_ticket_topics_in_doubt(now);
         let is_readable = sizegate_protocol::wire::fetch::VERSIONS.contains(&self.version);
         match self.classification.update(&self.partitions, shared, topics) {
             Redemption::Never => Ok(false),
             Redemption::WhenInDoubt => Ok(is_in_doubt && is_readable),
             Redemption::Always if is_readable => Ok(true),
-            Redemption::Always => Err(Malformed::new(
-                "api_version",
-                MalformedReason::UnsupportedVersion,
-            )),
+            Redemption::Always => {
+                let name =
+                    self.partitions
+                        .topics()
+                        .find_map(|key| match topics.resolve(shared, key) {
+                            Resolved::Topic(topic) if topic.redemption() == Redemption::Always => {
+                                Some(Arc::clone(&topic.name))
+                            }
+                            _ => None,
+                        });
+                // These versions name their topics, so only one that has resolved can require inspection.
+                Err(Close::OldFetch(name.unwrap_or_default()))
+            }
         }
     }
 

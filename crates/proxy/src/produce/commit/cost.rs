@@ -20,6 +20,10 @@ use crate::topics::TopicHandle;
 /// The argument of [`Refusal::with_note`] that adds nothing to the tail.
 pub(super) const NO_FIELD: (&str, u64) = ("", 0);
 
+/// The reason why no action helps a message set. `explain` recognises such a refusal by these words.
+const OLD_FORMAT: &str =
+    "The client writes the record format from before Kafka 0.11, which sizegate cannot rewrite.";
+
 impl Evaluator {
     /// Counts the records of a batch that is or would be refused with `error_code`, and adds those that the client loses
     /// to the message. Also returns their number.
@@ -62,7 +66,9 @@ impl Evaluator {
             .refusal_metrics(&self.shared)
             .refused_records(action, records, collateral);
         let policy = &topic.policy;
+        let is_old_format = header.magic != 2;
         let advised = match divert_obstacle(measured) {
+            _ if is_old_format => None,
             Some(_) => Some(Action::Offload),
             None => topic
                 .is_diverting_advisable(client.framework())
@@ -102,6 +108,11 @@ impl Evaluator {
                 client.library(),
                 advised,
             )
+        };
+        let note = if is_old_format {
+            format!("{note} {OLD_FORMAT}").trim_start().to_owned()
+        } else {
+            note
         };
         let is_final = error_code != MESSAGE_TOO_LARGE || is_record_at_fault(violation, facts);
         let stop = describe_stop(enforcement, measured, client)

@@ -5,8 +5,8 @@ use std::time::Instant;
 
 use sizegate_policy::{
     CodecRule, EXEMPT_MEMBER, Enforcement, LoopDetector, Refusal, RefusedCodec, ResendKey, Size,
-    TopicPartition, Violation, describe_other_limits, is_record_at_fault, java,
-    producer_codec_setting, raising_rule_for, too_large_to_offload,
+    TopicPartition, Violation, describe_other_limits, is_record_at_fault, java, offloading_remedy,
+    producer_codec_setting, too_large_to_offload,
 };
 use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::error_code::{INVALID_RECORD, NOT_ENOUGH_REPLICAS};
@@ -290,7 +290,8 @@ impl Evaluator {
         violation: &Violation,
         client: &ClientInfo,
     ) -> Option<String> {
-        measured.topic.policy.offload.as_ref()?;
+        let offload = measured.topic.policy.offload.as_ref();
+        offload.filter(|_| measured.header.magic == 2)?;
         if matches!(
             measured.attempt.as_deref(),
             Some(Attempt::TooLargeToOffload)
@@ -299,9 +300,8 @@ impl Evaluator {
                 self.shared.claims.as_ref()?.max_offloaded_bytes(),
             ));
         }
-        // Smaller batches would end the offloading.
-        if let Some(rule) = raising_rule_for(violation, &measured.facts, client.library()) {
-            return Some(rule.to_owned());
+        if let Some(remedy) = offloading_remedy(violation, &measured.facts, client.library()) {
+            return Some(remedy);
         }
         let record = violation.record.or(measured
             .facts

@@ -3,7 +3,7 @@
 use std::collections::{HashMap, HashSet};
 use std::time::SystemTime;
 
-use sizegate_policy::{Library, Size, describe_batch};
+use sizegate_policy::{Library, Size, describe_batch, room_for_offloading};
 use sizegate_protocol::error_code::{
     DUPLICATE_SEQUENCE_NUMBER, INVALID_RECORD, MESSAGE_TOO_LARGE, RECORD_LIST_TOO_LARGE,
     is_retriable,
@@ -255,8 +255,14 @@ fn cause(
         ),
         None => no_limit(),
     };
-    let raise = "raise the topic's max.message.bytes";
-    Some((cause, less(sent, library, Some(raise))))
+    let raise = || less(sent, library, Some("raise the topic's max.message.bytes"));
+    Some((cause, room(sent, library).unwrap_or_else(raise)))
+}
+
+/// Returns the advice to make room for the producer's batches, if smaller ones would end the offloading of its topic.
+fn room(sent: &SentBatch, library: Option<Library>) -> Option<String> {
+    sent.topic.policy.offload.as_ref()?;
+    room_for_offloading(library, sent.wire_bytes).filter(|_| sent.records > 1)
 }
 
 /// Returns advice to send less, followed by `alternative`. For a batch of several records, it is unknown whether a
@@ -264,6 +270,7 @@ fn cause(
 fn less(sent: &SentBatch, library: Option<Library>, or: Option<&str>) -> String {
     let less = match sent.records {
         ..=1 => "Send smaller records".to_owned(),
+        _ if room(sent, library).is_some() => "Send smaller records".to_owned(),
         _ => format!(
             "{}, or send smaller records",
             library.map_or(Library::FEWER_RECORDS_ANY, Library::fewer_records)

@@ -302,6 +302,11 @@ fn fetch_v3_closes_the_connection_for_an_offloaded_topic_and_works_for_others() 
         let why = [("reason", "malformed_request")];
         (sizegate.metrics().sum("connections_closed_total", &why) >= 1.0).then_some(())
     });
+    let line = sizegate.log_line(&["connection closed", &claims.name]);
+    assert!(
+        line.contains("claim check") && !line.contains("does not follow"),
+        "{line}"
+    );
     // Others of that client go on.
     let mut connection = Connection::open(sizegate.bootstrap());
     connection.send_bytes(&fetch_3(&others));

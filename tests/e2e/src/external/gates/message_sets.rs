@@ -6,9 +6,14 @@ use sizegate_test_support::batch::compress;
 use sizegate_test_support::fixtures::message_sets::{
     COMPRESSED, message, message_of_bytes, wrapper,
 };
+use sizegate_test_support::stores::Store;
 use sizegate_test_support::{
     Connection, ErrorKind, KAFKA_VERSIONS, Kafka, Record, Sizegate, admin, batch, batch_of_bytes,
+    command,
 };
+
+use crate::external::claim::delivery::{claim_check, rule};
+use crate::external::claim::deployment::cluster;
 
 const KAFKA: &str = "3.9.1";
 
@@ -410,5 +415,39 @@ fn with_kafka_4_an_old_produce_is_refused_by_a_rule_or_else_closes_the_connectio
             "size_bytes=3001",
             "rule=small",
         ]);
+    }
+}
+
+#[test]
+fn no_action_is_advised_for_a_message_set() {
+    let (kafka, store) = (Kafka::shared(KAFKA), Store::folder());
+    let mut messages = vec![message_of_bytes(1, 200); 40];
+    messages.insert(20, message_of_bytes(1, 300_000));
+    for action in ["reject", "offload"] {
+        let topic = kafka.topic("old", 1, &[]).name;
+        let yaml = claim_check(&store.yaml()) + &rule(&topic, action);
+        let sizegate = Sizegate::start(kafka, &yaml);
+        let mut connection = Connection::open(sizegate.bootstrap());
+        assert_ne!(
+            produce(&mut connection, 2, &topic, &[messages.concat()]),
+            [0]
+        );
+        let line = sizegate.log_line(&["sizegate refused"]);
+        assert!(
+            line.contains("40 other records") && line.contains("before Kafka 0.11"),
+            "{line}"
+        );
+        let explained =
+            command::sizegate(&["explain", "--error", &line], &(cluster(kafka) + &yaml)).out;
+        assert!(
+            explained.contains("sizegate refuses it first"),
+            "{explained}"
+        );
+        for text in [line, explained] {
+            assert!(
+                !text.contains("action: ") && !text.contains("ffloading"),
+                "{text}"
+            );
+        }
     }
 }
