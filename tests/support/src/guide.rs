@@ -99,7 +99,15 @@ impl Guide {
     pub fn part(&self, title: &str) -> Self {
         let mut parts = self.text.split("\n## ");
         let part = parts.find(|part| part.lines().next() == Some(title));
-        let text = format!("\n## {}", part.expect(title));
+        self.with_text(format!("\n## {}", part.expect(title)))
+    }
+
+    /// Returns the page as a reader applies it who has another name or value than the one that it shows.
+    pub fn replace(&self, shown: &str, own: &str) -> Self {
+        self.with_text(self.text.replace(shown, own))
+    }
+
+    fn with_text(&self, text: String) -> Self {
         Self {
             path: self.path.clone(),
             blocks: blocks(&text).collect(),

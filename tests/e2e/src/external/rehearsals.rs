@@ -9,6 +9,7 @@ mod clients;
 mod config_file;
 mod journeys;
 mod pages;
+mod pasted;
 mod raising;
 mod reader;
 mod terminal;

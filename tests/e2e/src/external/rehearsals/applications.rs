@@ -83,8 +83,8 @@ pub struct Applications {
     pub endpoint: Endpoint,
     /// The settings that the manual has changed in each producer.
     pub settings: HashMap<Client, String>,
-    /// The topic for which a client has a producer of its own. Only that producer has the client's settings.
-    pub own_producers: HashMap<Client, String>,
+    /// The topics for which a client has a separate producer. Only that producer has the client's settings.
+    pub own_producers: HashMap<Client, Vec<String>>,
     topics: Vec<Topic>,
     /// The broker's plain listener.
     broker: String,
@@ -172,10 +172,10 @@ impl Applications {
         self.rounds += 1;
         let producers = self.clients.iter().flat_map(|client| {
             let settings = self.settings.get(client).map_or("", String::as_str);
-            let own_topic = self.own_producers.get(client);
+            let own_topics = self.own_producers.get(client);
             let (changed, others): (Vec<_>, Vec<_>) =
                 (self.topics.iter().map(|topic| &topic.traffic))
-                    .partition(|traffic| own_topic.is_none_or(|own| *own == traffic.topic));
+                    .partition(|traffic| own_topics.is_none_or(|own| own.contains(&traffic.topic)));
             [(*client, settings, changed), (*client, "", others)]
         });
         let (round, endpoint, dir) = (self.rounds, &self.endpoint, &self.dir);

@@ -14,6 +14,14 @@ pub fn put_rule(file: &mut String, block: &str) {
     file.replace_range(place, rule);
 }
 
+/// Adds the entries of a block with the key `ignore` to a file.
+pub fn put_ignore(file: &mut String, block: &str) {
+    match file.find("\nignore:\n") {
+        Some(start) => file.replace_range(start + 1..start + "\nignore:\n".len(), block),
+        None => file.push_str(block),
+    }
+}
+
 /// Changes the text of one rule.
 pub fn edit_rule(file: &mut String, name: &str, edit: impl FnOnce(&mut String)) {
     let place = find_rule(file, name).expect(name);
@@ -22,7 +30,7 @@ pub fn edit_rule(file: &mut String, name: &str, edit: impl FnOnce(&mut String)) 
     file.replace_range(place, &rule);
 }
 
-fn find_rule(file: &str, name: &str) -> Option<std::ops::Range<usize>> {
+pub fn find_rule(file: &str, name: &str) -> Option<std::ops::Range<usize>> {
     let pattern = Regex::new(&format!("(?m)^  - name: \"?{name}\"?\n(    .*\n)*")).unwrap();
     Some(pattern.find(file)?.range())
 }

@@ -4,9 +4,11 @@ use sizegate_test_support::guide::Guide;
 
 use super::backlog::{Fate, Format, OVERSIZED_RECORDS, Traffic};
 use super::config_file::put_rule;
-use super::pages::rollout::Path;
-use super::pages::{claim_check, diverting, families, removal, rollout, secured_cluster};
-use super::reader::Reader;
+use super::pages::rollout::Choices;
+use super::pages::{
+    claim_check, claim_removal, diverting, families, removal, rollout, secured_cluster,
+};
+use super::reader::{Reader, UNMATCHED};
 
 /// Returns traffic for which `suggest` proposes the limits that the rollout shows.
 fn rolled_out(topic: &str) -> Traffic {
@@ -23,7 +25,13 @@ fn the_main_path_costs_only_the_records_that_its_pages_state() {
         reader.kafka.create_topic(topic, 1, 1, &[]);
     }
     secured_cluster::follow(&mut reader);
-    rollout::follow(&mut reader, Path::OwnRule);
+    let choices = Choices {
+        topic: "orders",
+        keeps_other_rules: false,
+        takes_suggestion: false,
+        blocks_direct_access: true,
+    };
+    rollout::follow(&mut reader, choices);
     diverting::follow(&mut reader, |reader| {
         reader.applications.add(Traffic {
             // The side topic must keep records whose event time is older than its retention.
@@ -35,23 +43,44 @@ fn the_main_path_costs_only_the_records_that_its_pages_state() {
     removal::follow(&mut reader);
 }
 
+/// Returns traffic with short backlogs, for a topic whose batches need not be full.
+fn light(topic: &str, format: Format) -> Traffic {
+    Traffic {
+        burst_records: 300,
+        ..Traffic::new(topic, format)
+    }
+}
+
 #[test]
 fn the_claim_check_costs_no_record_from_the_rollout_to_its_removal() {
-    let mut reader = Reader::new(false, rolled_out("scans"), &[]);
-    // This reader's topic and limit take the place of the rollout's.
-    let own = [
-        ("orders", "scans"),
-        ("131,072", "524,288"),
-        ("131,073", "524,289"),
-    ];
-    reader
-        .terminal
-        .replacements
-        .extend(own.map(|(shown, real)| (shown, real.to_owned())));
-    rollout::follow(&mut reader, Path::SuggestedRule);
+    let mut reader = Reader::new(true, rolled_out("orders"), &[]);
+    reader.applications.traffic(UNMATCHED).burst_records = 1_200;
+    for topic in families::MEMBERS.into_iter().chain(["logs", "payments"]) {
+        reader.kafka.create_topic(topic, 1, 1, &[]);
+    }
+    reader.add_at_broker(light(families::DEAD_LETTERS, Format::Avro));
+    secured_cluster::follow(&mut reader);
+    let choices = Choices {
+        topic: "orders",
+        keeps_other_rules: true,
+        takes_suggestion: false,
+        blocks_direct_access: false,
+    };
+    rollout::follow(&mut reader, choices);
     claim_check::tutorial(&mut reader);
     claim_check::enable(&mut reader);
-    claim_check::remove_from(&mut reader);
+    diverting::follow(&mut reader, |reader| {
+        reader.add_at_broker(light("logs", Format::Text));
+    });
+    reader.add_at_broker(rolled_out("payments"));
+    let choices = Choices {
+        topic: "payments",
+        takes_suggestion: true,
+        ..choices
+    };
+    rollout::follow(&mut reader, choices);
+    claim_check::rotate_key(&mut reader);
+    claim_removal::follow(&mut reader);
 }
 
 /// Returns a reader whose rule for `logs` has placeholders and this limit.

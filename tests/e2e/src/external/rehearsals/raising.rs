@@ -82,7 +82,7 @@ impl Setup {
         let (sizegate, mut applications) = self.start(settings);
         applications
             .own_producers
-            .insert(self.client, self.topic.clone());
+            .insert(self.client, vec![self.topic.clone()]);
         applications.send_backlogs(&format!(
             "{:?} with {settings} and {}",
             self.client,
@@ -134,7 +134,7 @@ fn the_changes_that_explain_lists_deliver_large_values_and_every_small_record() 
                 _ => panic!("{change}"),
             }
         }
-        let own_producer = format!("give {} a producer of its own", setup.topic);
+        let own_producer = format!("give {} its own producer", setup.topic);
         assert!(
             producer["text"].to_string().contains(&own_producer),
             "{producer}"
@@ -172,9 +172,9 @@ fn the_rule_in_a_refusal_delivers_large_values_and_every_small_record() {
         for refusal in refusals {
             for words in [
                 &format!("{subject} also sizes batches"),
-                "give the topic with large records a producer of its own",
-                "Raise that topic's max.message.bytes to the same size",
-                "uncompressed_bytes too, in a rule for that topic alone.",
+                "give the topic with large records its own producer",
+                "Raise that topic's max.message.bytes to that size",
+                "uncompressed_bytes too, in a copy of the rule for that topic alone.",
             ] {
                 assert!(
                     refusal["text"].to_string().contains(words),
@@ -199,6 +199,30 @@ fn the_rule_in_a_refusal_delivers_large_values_and_every_small_record() {
         setup.rules.insert(0, alone);
         setup.assert_harmless(settings);
     }
+}
+
+#[test]
+fn a_producer_of_several_topics_loses_nothing_if_each_of_them_is_raised() {
+    let steps = guide().part("Enabling offloading").steps();
+    let text = String::from_iter(steps.into_iter().map(|step| {
+        let text = step.text.clone();
+        step.skip();
+        text
+    }));
+    assert!(
+        text.contains("If you cannot, make the next two changes for each of the producer's topics")
+    );
+    let mut setup = Setup::new(Client::Sarama);
+    for topic in [&setup.topic, &setup.other_topic] {
+        let raise = guide().block("kafka-configs.sh").replace("scans", topic);
+        kafka_tool(&raise.replace("localhost:9092", &setup.kafka.bootstrap()));
+    }
+    merge(
+        &mut setup.rules[0],
+        "limits:\n  uncompressed_bytes: 10000000",
+    );
+    let (_sizegate, mut applications) = setup.start(&guide().block("config.Producer"));
+    applications.send_backlogs("with one producer");
 }
 
 #[test]

@@ -16,6 +16,7 @@ use sizegate_test_support::{Kafka, KafkaOptions, LATEST_KAFKA, eventually, http,
 use super::applications::Applications;
 use super::backlog::{Format, Traffic};
 use super::clients::{Endpoint, Security};
+use super::config_file::find_rule;
 use super::terminal::{self, PATIENCE, Terminal};
 
 /// The topic for which the reader never chooses a limit.
@@ -142,13 +143,14 @@ impl Reader {
     /// Passes each step of a guide to `follow`, after granting the permissions that it names.
     pub fn read(&mut self, guide: &Guide, mut follow: impl FnMut(&mut Self, Step)) {
         for step in guide.steps() {
-            self.grant(&step);
+            self.grant(&step.text);
             follow(self, step);
         }
     }
 
-    fn grant(&self, step: &Step) {
-        for acl in Acl::named_in(&self.terminal.local(&step.text), SCRAM_512_USER.0) {
+    /// Grants the permissions that a text names.
+    pub fn grant(&self, text: &str) {
+        for acl in Acl::named_in(&self.terminal.local(text), SCRAM_512_USER.0) {
             acl.create(&self.kafka);
         }
     }
@@ -166,7 +168,7 @@ impl Reader {
             .part("Permissions")
             .steps()
             .iter()
-            .for_each(|step| self.grant(step));
+            .for_each(|step| self.grant(&step.text));
         let secured = guide.block("admin:");
         let login = &secured[secured.find("  admin:").unwrap()..secured.find("listener:").unwrap()];
         self.create_file(&(block.replace("localhost:9092", "localhost:9094") + login));
@@ -212,8 +214,20 @@ impl Reader {
         terminal::stop(self.sizegate.take().unwrap());
     }
 
+    pub fn has_rule(&self, name: &str) -> bool {
+        find_rule(&self.file, name).is_some()
+    }
+
     pub fn metrics(&self) -> Metrics {
         Metrics::parse(&http::get(self.admin, "/metrics").unwrap().1)
+    }
+
+    /// Starts the consumer of a topic directly at the broker, wherever the producers connect.
+    pub fn add_at_broker(&mut self, traffic: Traffic) {
+        let direct = self.firewall.address.to_string();
+        let producers = std::mem::replace(&mut self.applications.endpoint.bootstrap, direct);
+        self.applications.add(traffic);
+        self.applications.endpoint.bootstrap = producers;
     }
 
     /// Points the producers at sizegate.

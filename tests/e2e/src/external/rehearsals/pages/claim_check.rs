@@ -1,19 +1,27 @@
-//! Follows the claim check's tutorial, the steps that enable offloading, and those that remove the claim check.
+//! Follows the claim check's tutorial, the steps that enable offloading for a family, and the rotation of its key.
+//!
+//! A change that prevents harm is made only if the step asks for it, so that the next backlog shows whether the step suffices.
 
 use std::fs;
+use std::time::{Duration, SystemTime};
 
 use sizegate_test_support::guide::{Guide, Step};
+use sizegate_test_support::stores::all_files_below;
 use sizegate_test_support::{admin, ports};
 
-use crate::external::rehearsals::backlog::OVERSIZED_RECORDS;
+use super::families::{DEAD_LETTERS, MEMBERS};
+use crate::external::claim::deployment::set_modified;
+use crate::external::rehearsals::backlog::{Fate, OVERSIZED_RECORDS};
 use crate::external::rehearsals::clients::{CLIENTS, GO_CLIENTS};
-use crate::external::rehearsals::config_file::{edit_rule, remove, set};
+use crate::external::rehearsals::config_file::{edit_rule, put_ignore, set};
 use crate::external::rehearsals::reader::Reader;
 use crate::external::rehearsals::terminal::{self, Terminal};
 
-const TOPIC: &str = "scans";
+/// The main topic, which takes the place of the guide's `scans`.
+pub const TOPIC: &str = "orders";
 /// The size that the guide allows in the producers and the topic.
-const LIMIT: &str = "10000000";
+pub const LIMIT: &str = "10000000";
+pub const CHECK: &str = "sizegate check --config sizegate.yaml --cluster";
 
 pub fn guide() -> Guide {
     Guide::read("docs/claim-check.md")
@@ -50,78 +58,102 @@ pub fn tutorial(reader: &mut Reader) {
         terminal.follow(&mut step, 0);
         terminal::stop(sizegate);
         terminal.follow(&mut step, 0);
-        reader
-            .terminal
-            .run("sizegate check --config sizegate.yaml --cluster", 0);
+        reader.terminal.run(CHECK, 0);
     });
 }
 
-pub fn enable(reader: &mut Reader) {
-    reader.read(
-        &guide().part("Enabling offloading"),
-        |reader, mut step| match step.title.as_str() {
-            "Enabling offloading" | "Set up retention" => {}
-            "Prerequisites" => fs::create_dir(reader.terminal.dir.join("store")).unwrap(),
-            "Add the store" => {
-                reader.terminal.follow(&mut step, 0);
-                reader.edit_and_restart(|file| file.push_str(&step.take("yaml")));
-            }
-            "Create the fallback topic" => drop(reader.terminal.follow(&mut step, 0)),
-            "Move the consumers" => reader.applications.move_consumers(|topic| topic == TOPIC),
-            "Add a rule" => {
-                step.expect("add only the last two lines to that rule");
-                let block = step.take("yaml");
-                let lines = Vec::from_iter(block.split_inclusive('\n'));
-                reader.edit(|file| {
-                    edit_rule(file, TOPIC, |rule| {
-                        rule.push_str(&lines[lines.len() - 2..].concat())
-                    })
-                });
-                reader.terminal.follow(&mut step, 0);
-                send_and_offload(reader, &step);
-            }
-            "Make room for full batches" => make_room(reader, &mut step),
-            "Raise the producers' limits" => {
-                for (client, language) in
-                    CLIENTS
-                        .into_iter()
-                        .zip(["properties", "properties", "go", "go", "go"])
-                {
-                    reader
-                        .applications
-                        .settings
-                        .insert(client, step.take(language));
-                }
-                reader.applications.traffic(TOPIC).oversized_bytes = 5_000_000;
-                send_and_offload(reader, &step);
-            }
-            _ => step.unknown(),
-        },
-    );
-    reader.terminal.run(
-        "sizegate check --config sizegate.yaml --cluster --ignore replica_fetch_below_limit",
-        0,
-    );
+/// Returns the main topic, and its members if the step includes them with these words.
+fn topics(step: &Step, words: &str) -> Vec<&'static str> {
+    let members = MEMBERS.into_iter().filter(|_| step.says(words));
+    [TOPIC].into_iter().chain(members).collect()
 }
 
-/// Makes only those changes that the step asks for, so that the next backlog shows whether they suffice.
-fn make_room(reader: &mut Reader, step: &mut Step) {
-    for (client, name) in GO_CLIENTS {
-        if step.says(name) && step.says("Give the topic a producer of its own") {
+pub fn enable(reader: &mut Reader) {
+    let guide = guide().part("Enabling offloading").replace("scans", TOPIC);
+    reader.read(&guide, |reader, mut step| match step.title.as_str() {
+        "Enabling offloading" | "Set up retention" => {}
+        "Prerequisites" => fs::create_dir(reader.terminal.dir.join("store")).unwrap(),
+        "Add the store" => {
+            reader.terminal.follow(&mut step, 0);
+            reader.edit_and_restart(|file| file.push_str(&step.take("yaml")));
+        }
+        "Create the fallback topics" => {
+            let create = step.take("sh");
+            for topic in topics(&step, "Repeat this step for each member") {
+                reader.grant(&step.text.replace(TOPIC, topic));
+                reader.terminal.run(&create.replace(TOPIC, topic), 0);
+            }
+        }
+        "Move the consumers" => {
+            let moved = topics(&step, "and of its members");
             reader
                 .applications
-                .own_producers
-                .insert(client, TOPIC.to_owned());
+                .move_consumers(|topic| moved.contains(&topic));
         }
-    }
-    reader.terminal.follow(step, 0);
-    if step.says("`uncompressed_bytes` applies, raise it to that size") {
-        reader.edit(|file| edit_rule(file, TOPIC, |rule| set(rule, "uncompressed_bytes", LIMIT)));
-    }
+        "Add a rule" => add_rule(reader, &mut step),
+        "Make room for full batches" => make_room(reader, &mut step),
+        "Raise the producers' limits" => {
+            let languages = ["properties", "properties", "go", "go", "go"];
+            for (client, language) in CLIENTS.into_iter().zip(languages) {
+                reader
+                    .applications
+                    .settings
+                    .insert(client, step.take(language));
+            }
+            for topic in [TOPIC, DEAD_LETTERS] {
+                reader.applications.traffic(topic).oversized_bytes = 5_000_000;
+            }
+            send_and_offload(reader, &step);
+        }
+        _ => step.unknown(),
+    });
+    reader.terminal.run(CHECK, 0);
 }
 
-/// Sends the backlogs, of which exactly the oversized values must be offloaded. A batch that exceeds a limit would have its
-/// small values offloaded too, and would fail if they were smaller than their tickets.
+fn add_rule(reader: &mut Reader, step: &mut Step) {
+    step.expect("add only the last two lines to that rule");
+    let block = step.take("yaml");
+    let lines = Vec::from_iter(block.split_inclusive('\n'));
+    let covered = topics(step, "Add the members to this rule's `topics`").join(", ");
+    reader.edit(|file| {
+        edit_rule(file, TOPIC, |rule| {
+            *rule = rule.replace(&format!("[{TOPIC}]"), &format!("[{covered}]"));
+            rule.push_str(&lines[lines.len() - 2..].concat());
+        });
+    });
+    for topic in topics(step, "and on each member") {
+        reader.grant(&format!("Read on `{topic}`"));
+    }
+    step.expect("`writer_max_request_size: none`");
+    reader.edit(|file| set(file, "writer_max_request_size", "none"));
+    reader.terminal.follow(step, 0);
+    reader.applications.traffic(TOPIC).fate = |_| Fate::Delivered;
+    send_and_offload(reader, step);
+}
+
+fn make_room(reader: &mut Reader, step: &mut Step) {
+    for (client, name) in GO_CLIENTS {
+        if step.says(name) && step.says("Give the topic its own producer") {
+            // The same producers write the dead letters.
+            let own = [TOPIC, DEAD_LETTERS].map(str::to_owned).into();
+            reader.applications.own_producers.insert(client, own);
+        }
+    }
+    let raise = step.take("sh");
+    for topic in topics(step, "after its family's members").into_iter().rev() {
+        reader.terminal.run(&raise.replace(TOPIC, topic), 0);
+    }
+    step.expect("the finding `replica_fetch_below_limit`");
+    reader.edit(|file| {
+        put_ignore(
+            file,
+            "ignore:\n  - {finding: replica_fetch_below_limit, reason: Full batches}\n",
+        )
+    });
+}
+
+/// Sends the backlogs, of which exactly the oversized values of the main topic and the dead-letter topic must be offloaded. A
+/// batch that exceeds a limit would have its small values offloaded too, and would fail if they were smaller than their tickets.
 fn send_and_offload(reader: &mut Reader, step: &Step) {
     let offloaded =
         |reader: &Reader| reader.metrics().sum("claim_offloaded_records_total", &[]) as usize;
@@ -129,54 +161,67 @@ fn send_and_offload(reader: &mut Reader, step: &Step) {
     reader.applications.send_backlogs(&step.title);
     assert_eq!(
         offloaded(reader) - before,
-        CLIENTS.len() * OVERSIZED_RECORDS,
+        2 * CLIENTS.len() * OVERSIZED_RECORDS,
         "{}: offloaded values",
         step.title
     );
 }
 
-/// Removes the claim check, and keeps sizegate.
-pub fn remove_from(reader: &mut Reader) {
-    let guide = Guide::read("docs/claim-operations.md").part("Removing the claim check");
-    reader.read(&guide, |reader, mut step| {
-        match step.title.as_str() {
-            "Removing the claim check" => return,
-            "Raise the limits" => {
-                reader.terminal.follow(&mut step, 0);
-                step.expect("every size in the rule's `limits`");
-                return reader
-                    .edit(|file| edit_rule(file, TOPIC, |rule| set(rule, r"\w+_bytes", LIMIT)));
-            }
-            "Stop offloading" => {
-                step.expect("`action: redeem`");
-                reader.edit(|file| edit_rule(file, TOPIC, |rule| set(rule, "action", "redeem")));
-            }
-            "Check the fallback topic" => return drop(reader.terminal.follow(&mut step, 0)),
-            "Wait for the tickets to expire" => {
-                // Deleting the records that the consumer has read stands in for the topic's retention.
-                admin::delete_records(
-                    &reader.kafka.bootstrap(),
-                    TOPIC,
-                    reader.kafka.latest_offset(TOPIC, 0),
-                );
-                return drop(reader.terminal.follow(&mut step, 0));
-            }
-            "Delete what is left" => {
-                step.expect("delete `claim_check` and the rules' `action` and `offload`");
-                reader.edit_and_restart(|file| {
-                    for key in ["claim_check", "    action", "    offload"] {
-                        remove(file, key);
-                    }
+/// Deletes the records that the family's consumers have read, which stands in for the topics' retention.
+pub fn expire_records(reader: &Reader) {
+    for topic in [TOPIC].into_iter().chain(MEMBERS) {
+        let end = reader.kafka.latest_offset(topic, 0);
+        admin::delete_records(&reader.kafka.bootstrap(), topic, end);
+    }
+}
+
+pub fn rotate_key(reader: &mut Reader) {
+    const OLD: &str = "{id: k1, secret_file: /run/secrets/claim-k1}";
+    let new = OLD.replace("k1", "k2");
+    let generate = guide().block("openssl").replace("k1", "k2");
+    reader.read(
+        &guide().part("Rotating keys").replace("scans", TOPIC),
+        |reader, mut step| {
+            let old = reader.terminal.local(OLD);
+            let set_keys = |reader: &mut Reader, keys: &[&str]| {
+                reader.edit(|file| {
+                    let start = file.find("  keys: ").unwrap();
+                    let end = start + file[start..].find('\n').unwrap();
+                    file.replace_range(start..end, &format!("  keys: [{}]", keys.join(", ")));
                 });
-                reader.terminal.run("rm -r store claim-k1", 0);
-                reader.kafka.delete_topic("scans.claim.missing");
-            }
-            _ => step.unknown(),
-        }
-        reader.applications.send_backlogs(&step.title);
-    });
-    reader.terminal.run(
-        "sizegate check --config sizegate.yaml --cluster --ignore replica_fetch_below_limit",
-        0,
+            };
+            let verify = step.take("sh");
+            let holders = topics(&step, "including members, fallback topics");
+            let is_old_key_listed = |reader: &Reader| {
+                let names = holders
+                    .iter()
+                    .flat_map(|topic| [(*topic).to_owned(), format!("{topic}.claim.missing")]);
+                let outputs =
+                    names.map(|name| reader.terminal.run(&verify.replace(TOPIC, &name), 0));
+                String::from_iter(outputs).contains("\"k1\"")
+            };
+            reader.terminal.run(&generate, 0);
+            step.expect("Add it to the end of `keys`");
+            set_keys(reader, &[&old, &new]);
+            step.expect("Move it to the front");
+            set_keys(reader, &[&new, &old]);
+            assert!(is_old_key_listed(reader));
+
+            step.expect("Wait for `claim_check.retention`");
+            expire_records(reader);
+            let store = reader.terminal.dir.join("store");
+            let marker = all_files_below(&store)
+                .into_iter()
+                .find(|file| file.contains("/=keys/k1."));
+            set_modified(
+                &store.join(marker.unwrap()),
+                SystemTime::now() - Duration::from_secs(16 * 86_400),
+            );
+            send_and_offload(reader, &step);
+            assert!(!is_old_key_listed(reader));
+            set_keys(reader, &[&new]);
+            reader.terminal.run(&verify, 0);
+            reader.terminal.run(CHECK, 0);
+        },
     );
 }

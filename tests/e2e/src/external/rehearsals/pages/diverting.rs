@@ -4,7 +4,7 @@ use sizegate_test_support::guide::{Guide, Step};
 
 use crate::external::rehearsals::backlog::Fate;
 use crate::external::rehearsals::clients::Client;
-use crate::external::rehearsals::config_file::{edit_rule, put_rule, set};
+use crate::external::rehearsals::config_file::{edit_rule, put_ignore, put_rule, set};
 use crate::external::rehearsals::reader::Reader;
 
 const CHECK: &str = "sizegate check --config sizegate.yaml --cluster";
@@ -72,7 +72,7 @@ fn leave_the_limit_raised(reader: &mut Reader, step: &mut Step) {
         .kafka
         .alter_topic_config("logs", &[("max.message.bytes", Some("5000000"))]);
     reader.terminal.run(CHECK, 1);
-    reader.edit(|file| file.push_str(&step.take("yaml")));
+    reader.edit(|file| put_ignore(file, &step.take("yaml")));
     reader.terminal.run(CHECK, 0);
     reader
         .kafka

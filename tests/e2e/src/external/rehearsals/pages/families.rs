@@ -5,7 +5,8 @@ use sizegate_test_support::guide::Guide;
 use crate::external::rehearsals::reader::Reader;
 
 /// The retry and dead-letter topics of `orders`.
-pub const MEMBERS: [&str; 2] = ["orders-retry-0", "orders-dlt"];
+pub const MEMBERS: [&str; 2] = ["orders-retry-0", DEAD_LETTERS];
+pub const DEAD_LETTERS: &str = "orders-dlt";
 
 pub fn follow(reader: &mut Reader) {
     reader.read(&Guide::read("docs/families.md"), |reader, mut step| match step.title.as_str() {

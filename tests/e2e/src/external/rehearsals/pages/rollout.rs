@@ -5,26 +5,42 @@ use sizegate_test_support::http;
 
 use super::families;
 use crate::external::rehearsals::backlog::Fate;
-use crate::external::rehearsals::config_file::{put_rule, remove, set};
+use crate::external::rehearsals::config_file::{edit_rule, put_rule, remove, set};
 use crate::external::rehearsals::reader::Reader;
 
-/// The ways in which the journeys' readers go through the guide.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Path {
-    /// The reader has a file with a rule, takes the guide's own rule, declares a family and blocks direct access.
-    OwnRule,
-    /// The reader has no file, and takes the suggested rule.
-    SuggestedRule,
+const OBSERVING: &str = "    action: observe\n";
+
+/// The choices that the guide leaves to its reader.
+#[derive(Clone, Copy)]
+pub struct Choices {
+    pub topic: &'static str,
+    /// Whether other rules must stay in effect, so that the topic's rule observes instead of the mode.
+    pub keeps_other_rules: bool,
+    /// Whether the reader takes the suggested rule. Otherwise the reader takes the guide's rule, and declares a family.
+    pub takes_suggestion: bool,
+    pub blocks_direct_access: bool,
 }
 
-pub fn follow(reader: &mut Reader, path: Path) {
-    reader.read(&Guide::read("docs/rollout.md"), |reader, mut step| {
+pub fn follow(reader: &mut Reader, choices: Choices) {
+    let topic = choices.topic;
+    let mut guide = Guide::read("docs/rollout.md").replace("orders", topic);
+    if choices.takes_suggestion {
+        guide = guide
+            .replace("131,072", "524,288")
+            .replace("131,073", "524,289");
+    }
+    if choices.keeps_other_rules {
+        // The other rules can add advice and ignored findings.
+        guide = guide.replace(
+            "Checked … and 1 broker: 0 errors, 0 warnings.",
+            "…0 errors, 0 warnings…",
+        );
+    }
+    reader.read(&guide, |reader, mut step| {
         match step.title.as_str() {
-            "Rollout" => return,
-            "Prerequisites" if path == Path::OwnRule => return step.skip(),
-            "Prerequisites" => return reader.create_file_with_login(&step.take("yaml")),
+            "Rollout" | "Prerequisites" => return step.skip(),
             "Check the configuration" => {
-                reader.edit(|file| file.push_str(&step.take("yaml")));
+                observe(reader, &mut step, choices);
                 reader.terminal.follow(&mut step, 0);
                 return;
             }
@@ -32,28 +48,15 @@ pub fn follow(reader: &mut Reader, path: Path) {
                 reader.start_sizegate(&step.take("sh"));
                 reader.move_producers();
             }
-            "Choose limits" => choose_limits(reader, &mut step, path),
+            "Choose limits" => choose_limits(reader, &mut step, choices),
             "Review the violations" => {
-                let (_, refusals) = http::get(reader.admin, "/api/v1/refusals").unwrap();
-                return assert_eq!(
-                    refusals.contains("would refuse"),
-                    path == Path::OwnRule,
-                    "{refusals}"
-                );
+                let path = format!("/api/v1/refusals?topic={topic}");
+                let (_, refusals) = http::get(reader.admin, &path).unwrap();
+                let has_violations = refusals.contains("would refuse");
+                return assert_eq!(has_violations, !choices.takes_suggestion, "{refusals}");
             }
-            "Enforce" => {
-                step.expect("Set `mode: enforce`");
-                reader.edit(|file| set(file, "mode", "enforce"));
-                if path == Path::OwnRule {
-                    step.expect("lose the other records of its batch");
-                    reader.applications.traffic("orders").fate = |_| Fate::Refused;
-                }
-                reader.terminal.follow(&mut step, 0);
-                reader
-                    .terminal
-                    .run("sizegate check --config sizegate.yaml --cluster", 0);
-            }
-            "Block direct access (optional)" if path == Path::SuggestedRule => return,
+            "Enforce" => enforce(reader, &mut step, choices),
+            "Block direct access (optional)" if !choices.blocks_direct_access => return,
             "Block direct access (optional)" => {
                 if step.says("Move the consumers") {
                     reader.applications.move_consumers(|_| true);
@@ -66,25 +69,71 @@ pub fn follow(reader: &mut Reader, path: Path) {
     });
 }
 
-fn choose_limits(reader: &mut Reader, step: &mut Step, path: Path) {
+/// Makes only those changes that the step asks for, so that the next backlog shows whether they suffice.
+fn observe(reader: &mut Reader, step: &mut Step, choices: Choices) {
+    let (topic, mut lines) = (choices.topic, step.take("yaml"));
+    let has_rule = reader.has_rule(topic);
+    reader.edit(|file| {
+        if choices.keeps_other_rules {
+            step.expect("omit `mode`");
+            remove(&mut lines, "mode");
+            if !has_rule {
+                step.expect(&format!(
+                    "add `{{name: {topic}, topics: [{topic}], action: observe}}`"
+                ));
+                put_rule(
+                    file,
+                    &format!("rules:\n  - name: {topic}\n    topics: [{topic}]\n{OBSERVING}"),
+                );
+            } else if step.says(&format!("give every rule for `{topic}` `action: observe`")) {
+                edit_rule(file, topic, |rule| rule.push_str(OBSERVING));
+            }
+        }
+        file.push_str(&lines);
+    });
+}
+
+fn choose_limits(reader: &mut Reader, step: &mut Step, choices: Choices) {
     let suggested = reader.terminal.follow(step, 0);
     reader.terminal.follow(step, 0);
-    let mut rule = step.take("yaml");
-    if path == Path::SuggestedRule {
-        let start = suggested
-            .find(&reader.terminal.local("  - name: \"orders\""))
-            .unwrap();
+    let (topic, mut rule) = (choices.topic, step.take("yaml"));
+    if choices.takes_suggestion {
+        let start = suggested.find(&format!("  - name: \"{topic}\"")).unwrap();
         let lines = suggested[start..].lines().enumerate();
         let own = lines.take_while(|(index, line)| *index == 0 || line.starts_with("    "));
         rule = own.fold("rules:\n".to_owned(), |rule, (_, line)| rule + line + "\n");
     }
-    step.expect("in place of any rule for `orders`, and remove the `inspection` line");
+    if choices.keeps_other_rules && !rule.contains(OBSERVING.trim_end()) {
+        rule.push_str(OBSERVING);
+    }
+    step.expect(&format!(
+        "in place of any rule for `{topic}`, and remove the `inspection` line"
+    ));
     reader.edit(|file| {
         put_rule(file, &rule);
         remove(file, "inspection");
     });
-    if path == Path::OwnRule {
+    if !choices.takes_suggestion {
         step.expect("(families.md) now");
         families::follow(reader);
     }
+}
+
+fn enforce(reader: &mut Reader, step: &mut Step, choices: Choices) {
+    step.expect("Set `mode: enforce`, or remove `action: observe` from the rule");
+    reader.edit(|file| {
+        if choices.keeps_other_rules {
+            edit_rule(file, choices.topic, |rule| remove(rule, "    action"));
+        } else {
+            set(file, "mode", "enforce");
+        }
+    });
+    if !choices.takes_suggestion {
+        step.expect("lose the other records of its batch");
+        reader.applications.traffic(choices.topic).fate = |_| Fate::Refused;
+    }
+    reader.terminal.follow(step, 0);
+    reader
+        .terminal
+        .run("sizegate check --config sizegate.yaml --cluster", 0);
 }
