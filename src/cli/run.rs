@@ -78,8 +78,10 @@ pub fn run(args: RunArgs) -> ExitCode {
         tracing::warn!(target: "sizegate::cli::run", "{advice}");
     }
     // The commands that the proxy advises name this file, and are run from other directories.
-    config.origin.file =
-        (config.origin.file).map(|path| std::path::absolute(&path).unwrap_or(path));
+    config.origin.file = config
+        .origin
+        .file
+        .map(|path| std::path::absolute(&path).unwrap_or(path));
     let options = RunOptions {
         drain_timeout: args.drain_timeout,
         workers: args.workers.map(usize::from),

@@ -76,7 +76,7 @@ impl Cluster {
         let has_moved = match &control_plane.client_listener {
             Some(listener) => listener.learn_nodes(all),
             // The broker may be behind, so only a refresh discards a broker and the settings that were read from it.
-            None if self.is_up() => (all.into_iter()).fold(false, |moved, (node_id, address)| {
+            None if self.is_up() => all.into_iter().fold(false, |moved, (node_id, address)| {
                 registry.learn_node(node_id, address) || moved
             }),
             None => registry.learn_nodes(all),

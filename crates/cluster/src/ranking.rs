@@ -24,7 +24,11 @@ impl Ranking {
     pub(crate) fn order(&self, bootstrap: &[HostPort], known: &[HostPort]) -> Vec<HostPort> {
         let mut history = self.0.lock();
         let mut seen = HashSet::new();
-        let mut all: Vec<HostPort> = (history.last_good.iter().chain(bootstrap).chain(known))
+        let mut all: Vec<HostPort> = history
+            .last_good
+            .iter()
+            .chain(bootstrap)
+            .chain(known)
             .filter(|to| seen.insert(*to))
             .cloned()
             .collect();

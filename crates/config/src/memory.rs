@@ -212,7 +212,9 @@ impl MemoryPlan {
     /// Returns a warning if a few sockets can fill the limit.
     pub(crate) fn socket_warning(&self) -> Option<String> {
         let is_low = self.limit_bytes? < LOW_LIMIT_BYTES;
-        let limit = (self.limit_text()).filter(|_| is_low && self.socket_buffer_bytes.is_none())?;
+        let limit = self
+            .limit_text()
+            .filter(|_| is_low && self.socket_buffer_bytes.is_none())?;
         Some(format!(
             "memory.socket_buffer is `system`, so each consumer that stops reading can hold 5 to 32 MiB of the memory \
              limit of {limit}, depending on the kernel, and the process can be killed: remove the setting, or set a \

@@ -185,7 +185,9 @@ impl Scalar for PlaceholderText {
     }
 
     fn read(text: &str) -> Result<Self, String> {
-        let is_off = (Self::OFF.iter()).any(|word| word.eq_ignore_ascii_case(text.trim()));
+        let is_off = Self::OFF
+            .iter()
+            .any(|word| word.eq_ignore_ascii_case(text.trim()));
         (text.len() <= Self::MAX_BYTES)
             .then(|| Self((!is_off).then(|| text.to_owned())))
             .ok_or_else(String::new)

@@ -144,7 +144,9 @@ mod tests {
             let mut params = rcgen::CertificateParams::default();
             params.distinguished_name = rcgen::DistinguishedName::new();
             if let Some(name) = common_name {
-                (params.distinguished_name).push(rcgen::DnType::CommonName, name);
+                params
+                    .distinguished_name
+                    .push(rcgen::DnType::CommonName, name);
             }
             subject(params.self_signed(&key).unwrap().der())
         };

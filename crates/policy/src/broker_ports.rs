@@ -129,7 +129,9 @@ impl BrokerPorts {
         let larger = (self.count.get()..=u16::MAX).skip(1);
         let separating = larger.filter_map(NonZeroU16::new).find(|count| {
             let mut used = BTreeSet::new();
-            (node_ids.iter()).all(|node_id| used.insert(own_offset(*node_id, *count)))
+            node_ids
+                .iter()
+                .all(|node_id| used.insert(own_offset(*node_id, *count)))
         });
         separating.map(NonZeroU16::get)
     }

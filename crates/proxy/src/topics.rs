@@ -208,7 +208,9 @@ impl TopicHandle {
         is_known
             && is_node_current
             && self.metrics.epoch() == self.metrics_epoch
-            && (self.without_tickets_at).is_none_or(|at| at == shared.ticket_generation())
+            && self
+                .without_tickets_at
+                .is_none_or(|at| at == shared.ticket_generation())
             && (self.members.is_empty() || self.are_members_current(shared))
     }
 

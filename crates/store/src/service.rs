@@ -162,7 +162,9 @@ async fn offload_all(
     let started = Instant::now();
     for marked in also_marked.into_iter().chain([topics]) {
         if let Err(failure) = marked.mark_for_upload(&prefix).await {
-            (uploader.metrics).store_request("put", failure.class.label(), started.elapsed());
+            uploader
+                .metrics
+                .store_request("put", failure.class.label(), started.elapsed());
             return Err(failure);
         }
     }

@@ -48,7 +48,10 @@ impl<T> Stores<T> {
     pub fn map<U>(&self, mut create: impl FnMut(StoreKind, &T) -> U) -> Stores<U> {
         Stores {
             age: create(StoreKind::Age, &self.age),
-            reference: (self.reference.as_ref()).map(|item| create(StoreKind::Reference, item)),
+            reference: self
+                .reference
+                .as_ref()
+                .map(|item| create(StoreKind::Reference, item)),
         }
     }
 }

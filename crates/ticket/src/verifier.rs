@@ -137,7 +137,10 @@ impl Verifier {
     /// Returns whether the tickets of `origin` are valid in `topic` of `cluster`.
     pub fn trusts(&self, cluster: &str, topic: &str, origin: &Origin) -> bool {
         (origin.cluster == cluster && origin.topic == topic)
-            || (self.trust.as_ref()).is_some_and(|trust| trust.allows(cluster, topic, origin))
+            || self
+                .trust
+                .as_ref()
+                .is_some_and(|trust| trust.allows(cluster, topic, origin))
     }
 
     /// Verifies a record of `topic` in `cluster`. Returns `None` if the record has no ticket header.

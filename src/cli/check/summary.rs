@@ -42,7 +42,10 @@ pub(super) fn text(config: &Config, advice: &[String]) -> String {
         text.push('\n');
         text.push_str(&fitted_table(&claim_check_rows(claim_check)));
     }
-    let offloads: Vec<_> = (config.rules.iter().enumerate())
+    let offloads: Vec<_> = config
+        .rules
+        .iter()
+        .enumerate()
         .filter_map(|(index, rule)| offload_row(rule, config.rule_overriding_redeem(index)))
         .collect();
     if !offloads.is_empty() {
@@ -78,7 +81,10 @@ fn addresses(config: &Config) -> Vec<Vec<String>> {
             format!("{bootstrap}:{advertised_port}, brokers {node}:{advertised_port}")
         }
     };
-    let proxy_protocol = (config.listener.proxy_protocol.as_ref())
+    let proxy_protocol = config
+        .listener
+        .proxy_protocol
+        .as_ref()
         .map_or("", |_| ", PROXY protocol from trusted networks");
     let tls = |present: bool| if present { " (TLS)" } else { "" };
     let memory = config.memory_plan();

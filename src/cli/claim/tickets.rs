@@ -375,7 +375,9 @@ fn describe_object(
     };
     let expected = ticket.object_bytes.unwrap_or(ticket.size);
     let expires = location.store == StoreKind::Age;
-    let left = (object.written.checked_add(context.claim.retention))
+    let left = object
+        .written
+        .checked_add(context.claim.retention)
         .and_then(|until| until.duration_since(SystemTime::now()).ok())
         .filter(|_| expires);
     let about = json!({

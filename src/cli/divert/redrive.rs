@@ -163,8 +163,9 @@ async fn check_access(
         .is_none_or(|facts| facts.kept.cleanup.is_none());
     // A service that offers no settings to anyone leaves nothing unseen.
     if is_unread && !comparison.facts.unseen.is_empty() {
-        let grant =
-            (source.commands).allow(&["DescribeConfigs", "Read"], AclResource::Topic(topic));
+        let grant = source
+            .commands
+            .allow(&["DescribeConfigs", "Read"], AclResource::Topic(topic));
         return Err(format!(
             "the settings of topic {topic} cannot be read. Grant: {grant}"
         ));

@@ -108,7 +108,9 @@ pub(super) fn run(args: &ExplainArgs) -> Result<ExitCode, Failure> {
         None => unseen.what.clone(),
     };
     let unseen = Vec::from_iter(facts.unseen.iter().map(with_grant));
-    let mut gaps: Vec<&str> = (unseen.iter().chain(&facts.omitted))
+    let mut gaps: Vec<&str> = unseen
+        .iter()
+        .chain(&facts.omitted)
         .chain(by_broker.as_ref().err())
         .map(String::as_str)
         .collect();

@@ -12,7 +12,11 @@ const CA_FLAG: &str = "--ca-file";
 
 /// Gives `through` the brokers' CA if the operator has named none and that CA verifies the proxy, as it does for most clients.
 pub(super) fn with_default_ca(through: Config, config: &Config) -> Config {
-    let brokers_ca = (config.cluster.tls.as_ref()).and_then(|tls| tls.ca_file.clone());
+    let brokers_ca = config
+        .cluster
+        .tls
+        .as_ref()
+        .and_then(|tls| tls.ca_file.clone());
     let mut candidate = through.clone();
     match &mut candidate.cluster.tls {
         Some(tls) if tls.ca_file.is_none() && brokers_ca.is_some() => tls.ca_file = brokers_ca,
@@ -20,7 +24,10 @@ pub(super) fn with_default_ca(through: Config, config: &Config) -> Config {
     }
     let connected = with_cluster(&candidate, async |cluster, _| {
         let connector = Connector::new(&candidate.cluster).map_err(|error| error.to_string())?;
-        (cluster.client_connection_error(connector).await).map_or(Ok(()), Err)
+        cluster
+            .client_connection_error(connector)
+            .await
+            .map_or(Ok(()), Err)
     });
     if connected.is_ok() {
         candidate

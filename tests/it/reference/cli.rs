@@ -99,8 +99,9 @@ fn section(command: &Command, shared: &[[String; 2]]) -> String {
     let (summary, details) = about.split_once("\n\n").unwrap_or((&about, ""));
     let usage = command.clone().render_usage().to_string();
     let usage = usage.trim_start_matches("Usage:").lines().map(str::trim);
-    let (common, own): (Vec<_>, Vec<_>) =
-        (arguments(command).into_iter()).partition(|row| shared.contains(row));
+    let (common, own): (Vec<_>, Vec<_>) = arguments(command)
+        .into_iter()
+        .partition(|row| shared.contains(row));
     let long_names = common.iter().map(|[name, _]| {
         let mut words = name.split(['`', ' ']);
         words

@@ -333,7 +333,9 @@ fn percent_decoded(path: &str) -> String {
 
 impl Bucket {
     fn list_folders(&self, prefix: &str) -> Response {
-        let folders: std::collections::BTreeSet<&str> = (self.objects.keys())
+        let folders: std::collections::BTreeSet<&str> = self
+            .objects
+            .keys()
             .filter_map(|key| key.strip_prefix("/bucket/")?.strip_prefix(prefix))
             .filter_map(|below| Some(below.split_once('/')?.0))
             .collect();

@@ -35,7 +35,9 @@ impl FetchedPartition {
                 records: Bytes::new(),
             });
         };
-        let partition = (layout.partitions.get(topic.partitions.clone()))
+        let partition = layout
+            .partitions
+            .get(topic.partitions.clone())
             .and_then(<[_]>::first)
             .ok_or(Malformed::new("partitions", MalformedReason::InvalidValue))?;
         Ok(Self {

@@ -37,7 +37,9 @@ impl Cluster {
                 .map(|topic| resource(RESOURCE_TOPIC, topic, &[MIN_IN_SYNC_REPLICAS]));
             let results = describe(&mut link, resources.collect()).await?;
             let min_in_sync = |topic: &str| {
-                let result = (results.iter()).find(|result| &*result.resource_name == topic)?;
+                let result = results
+                    .iter()
+                    .find(|result| &*result.resource_name == topic)?;
                 let mut configs = result.configs.iter();
                 let config = configs.find(|config| &*config.name == MIN_IN_SYNC_REPLICAS)?;
                 setting(config, number::<u64>)

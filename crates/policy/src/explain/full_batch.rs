@@ -60,13 +60,18 @@ impl FullBatch {
         let mut limits = [Gate::Batch, Gate::Uncompressed]
             .into_iter()
             .filter_map(|gate| case.policy.total(gate));
-        (self.obstacles.iter()).any(|row| row.check.by == Party::Sizegate && is_size(row))
+        self.obstacles
+            .iter()
+            .any(|row| row.check.by == Party::Sizegate && is_size(row))
             && limits.any(|limit| limit.value < self.bytes)
     }
 
     /// Names the checks that refuse the batch, if the producer's limit is above its default.
     pub(super) fn describe(&self, case: &Case<'_>) -> Option<String> {
-        let refusals = (self.obstacles.iter()).filter(|row| row.is(CheckOutcome::Refuses));
+        let refusals = self
+            .obstacles
+            .iter()
+            .filter(|row| row.is(CheckOutcome::Refuses));
         let checks = text::check_names(refusals)?;
         (self.bytes > case.question.profile().default_bytes).then(|| {
             format!(

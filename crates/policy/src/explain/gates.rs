@@ -60,7 +60,8 @@ pub(super) fn predict(case: &Case<'_>, prediction: &mut Prediction) {
         return;
     }
     let is_enforced = |row: &Row| {
-        (enforced.iter())
+        enforced
+            .iter()
             .any(|other| (other.gate, other.check.limit_bytes) == (row.gate, row.check.limit_bytes))
     };
     observed.retain(|row| !is_enforced(row) && !row.is(Unknown));

@@ -172,7 +172,8 @@ fn port_conflict(comparison: &Comparison<'_>, count: NonZeroU16) -> Option<Findi
     let brokers = comparison.facts.brokers.iter().map(|broker| broker.node_id);
     let ports = BrokerPorts::new(count, &brokers.collect::<Vec<_>>());
     let conflicts = ports.conflicts().iter();
-    let involved: BTreeSet<i32> = (conflicts.clone())
+    let involved: BTreeSet<i32> = conflicts
+        .clone()
         .flat_map(|conflict| [conflict.holder, conflict.node_id])
         .collect();
     let described: Vec<String> = conflicts.map(ToString::to_string).collect();

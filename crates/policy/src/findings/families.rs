@@ -102,7 +102,7 @@ pub(super) fn find_in_declarations(comparison: &Comparison<'_>, found: &mut Vec<
         let (why, fix) = if comparison.is_hidden(&name) {
             (
                 "it is hidden from cluster.admin",
-                (comparison.commands()).allow(&MEMBER_OPERATIONS, AclResource::Topic(&name)),
+                comparison.commands().allow(&MEMBER_OPERATIONS, AclResource::Topic(&name)),
             )
         } else {
             (

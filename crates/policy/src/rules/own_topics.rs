@@ -30,7 +30,9 @@ impl Policy {
     /// Returns whether a topic is a fallback topic, or the side topic of a topic that a rule diverts.
     fn is_own(&self, topic: &str, families: &Families) -> bool {
         let diverts_with = |origin: &str, template: &str| {
-            let mut rules = (self.rules_for_some_clients(origin)).chain(self.rule_for(origin));
+            let mut rules = self
+                .rules_for_some_clients(origin)
+                .chain(self.rule_for(origin));
             rules.any(|rule| rule.side_topic.as_deref() == Some(template))
         };
         let is_side_topic = |template: &str| {

@@ -280,7 +280,8 @@ impl TopicPolicy {
         self.inside_limits.sort_by_key(|limit| limit.gate);
         let tightest = to_deep_limits(&self.inside_limits);
         let total_bytes = self.total(Gate::Uncompressed).map(|limit| limit.value);
-        let alone_bytes = (tightest.uncompressed_bytes)
+        let alone_bytes = tightest
+            .uncompressed_bytes
             .filter(|bytes| Some(*bytes) != total_bytes)
             .map(|bytes| bytes.saturating_sub(BATCH_HEADER_BYTES as u64));
         self.inside = ContentLimits {
@@ -454,7 +455,7 @@ impl TopicPolicy {
         limits
             .saturating_add(names.sum())
             .saturating_add(members.sum())
-            .saturating_add((self.inherited.as_ref()).map_or(0, |policy| {
+            .saturating_add(self.inherited.as_ref().map_or(0, |policy| {
                 size_of::<Self>().saturating_add(policy.remembered_bytes())
             }))
             .saturating_add(

@@ -130,7 +130,8 @@ impl KnownConfigs {
 
     /// Returns whether `value` is the override in force.
     pub(super) fn has_override(&self, key: GovernedKey, value: &ConfigValue) -> bool {
-        (self.of(key)).is_some_and(|held| held.is_override && held.now.as_ref() == Some(value))
+        self.of(key)
+            .is_some_and(|held| held.is_override && held.now.as_ref() == Some(value))
     }
 }
 

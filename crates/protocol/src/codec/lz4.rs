@@ -147,7 +147,9 @@ fn decode_within<'a, O: DecodeSink>(
     };
     let max_bytes = at_ratio(MAX_RATIO as usize);
     let allowed_bytes = max_bytes.min(output.max_bytes());
-    let mut bytes = (at_ratio(USUAL_RATIO).max(output.output_bytes())).min(allowed_bytes);
+    let mut bytes = at_ratio(USUAL_RATIO)
+        .max(output.output_bytes())
+        .min(allowed_bytes);
     loop {
         match decode_block(block, output.space(bytes)?) {
             Ok(produced) => return Ok(output.space(produced)?),

@@ -44,7 +44,9 @@ impl Context {
     /// Returns the memory that the context will have touched when a frame has produced `output_bytes`.
     fn bytes_after(&self, output_bytes: usize) -> usize {
         let filled_bytes = self.filled_bytes.max(output_bytes);
-        (self.library.sizeof()).min(filled_bytes.saturating_add(CONTEXT_BYTES))
+        self.library
+            .sizeof()
+            .min(filled_bytes.saturating_add(CONTEXT_BYTES))
     }
 }
 
@@ -69,7 +71,9 @@ pub(super) fn decode<O: DecodeSink>(
 fn needed_bytes(context: &Context, payload: &[u8], max_output_bytes: u64) -> usize {
     let bound = upper_bound(Codec::Zstd, payload).map_or(u64::MAX, |bound| bound.at_most);
     let output_bytes = usize::try_from(bound.min(max_output_bytes)).unwrap_or(usize::MAX);
-    (context.bytes_after(output_bytes.saturating_add(CHUNK_BYTES))).saturating_add(CHUNK_BYTES)
+    context
+        .bytes_after(output_bytes.saturating_add(CHUNK_BYTES))
+        .saturating_add(CHUNK_BYTES)
 }
 
 fn decode_frames<O: DecodeSink>(

@@ -87,7 +87,9 @@ impl MetadataReader {
             partial.extend_from_slice(added);
             let unread_bytes = self.read_items(&partial, report)?.len();
             if unread_bytes < partial.len() {
-                chunk = (chunk.get(added.len().saturating_sub(unread_bytes)..)).unwrap_or_default();
+                chunk = chunk
+                    .get(added.len().saturating_sub(unread_bytes)..)
+                    .unwrap_or_default();
             } else if beyond.is_empty() {
                 self.partial = partial;
                 break;

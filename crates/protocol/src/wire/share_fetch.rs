@@ -203,7 +203,9 @@ impl ShareRequest {
 
 /// Iterates over the partitions of some topics.
 pub fn partitions(topics: &[ShareTopic]) -> impl Iterator<Item = SharePartition> + '_ {
-    (topics.iter()).flat_map(|topic| topic.partitions.iter().map(|index| (topic.id, *index)))
+    topics
+        .iter()
+        .flat_map(|topic| topic.partitions.iter().map(|index| (topic.id, *index)))
 }
 
 /// Groups partition entries by topic.

@@ -44,7 +44,9 @@ impl Peers {
     /// Returns whether the budget has selected the connection to free its sockets. Otherwise, the task is woken when it does.
     #[inline]
     pub(super) fn is_evicted(&mut self, cx: &mut Context<'_>) -> bool {
-        (self.sockets.as_mut()).is_some_and(|sockets| sockets.is_evicted(cx))
+        self.sockets
+            .as_mut()
+            .is_some_and(|sockets| sockets.is_evicted(cx))
     }
 
     /// Measures both peers, and adds their state to `blocked`.
@@ -57,7 +59,9 @@ impl Peers {
         is_blocked: bool,
     ) {
         let (now, to_client, out) = (Instant::now(), &link.to_client, &link.out);
-        let client = (self.client).stalled_since(!to_client.is_empty(), to_client.written(), now);
+        let client = self
+            .client
+            .stalled_since(!to_client.is_empty(), to_client.written(), now);
         // A broker reads no request while it sends a response, so a response is progress too.
         let produce = &link.handlers.produce;
         let broker = self.broker.stalled_since(
@@ -86,7 +90,7 @@ impl Peers {
         blocked.is_contended = blocked.is_upload_contended
             || blocked.is_queue_contended
             || holds_contended_output(link);
-        let blocker = (client.map(Blocker::Client)).or(broker.map(Blocker::Broker));
+        let blocker = client.map(Blocker::Client).or(broker.map(Blocker::Broker));
         self.charge_sockets(link, requests, responses, blocker);
     }
 
@@ -103,15 +107,17 @@ impl Peers {
             return;
         }
         // Linux doubles the size of a receive buffer.
-        let buffer_bytes =
-            (shared.memory.socket_buffer_bytes).map(|bytes| to_usize(bytes).saturating_mul(2));
+        let buffer_bytes = shared
+            .memory
+            .socket_buffer_bytes
+            .map(|bytes| to_usize(bytes).saturating_mul(2));
         let is_client_blocking = !link.to_client.is_empty();
         let client_bytes = socket_bytes(
             &link.client,
             is_client_blocking,
             buffer_bytes.filter(|_| requests.is_inside_frame()),
         );
-        let mut broker_bytes = (link.upstream.stream()).map_or(0, |broker| {
+        let mut broker_bytes = link.upstream.stream().map_or(0, |broker| {
             socket_bytes(
                 broker,
                 !link.out.to_broker.is_empty(),
@@ -128,7 +134,9 @@ impl Peers {
                 blocker = Blocker::RecentClient;
             }
         }
-        let sockets = (self.sockets).get_or_insert_with(|| SocketCharge::new(&shared.budget));
+        let sockets = self
+            .sockets
+            .get_or_insert_with(|| SocketCharge::new(&shared.budget));
         sockets.update(total([broker_bytes, client_bytes]), blocker);
     }
 }
@@ -143,7 +151,9 @@ fn socket_bytes(
     paused_buffer_bytes: Option<usize>,
 ) -> usize {
     let held_bytes = paused_buffer_bytes.filter(|_| stream.unread_bytes() > 0);
-    (stream.socket_bytes(is_write_blocked)).max(held_bytes.unwrap_or(0))
+    stream
+        .socket_bytes(is_write_blocked)
+        .max(held_bytes.unwrap_or(0))
 }
 
 /// Returns whether a long response is arriving in a bounded socket. On a busy CPU, it fills the socket before it is read.

@@ -65,7 +65,9 @@ pub(super) const fn read_bytes(is_memory_low: bool) -> usize {
 
 /// Returns an empty buffer with a capacity of at least [`READ_BUFFER_BYTES`], and with room for a frame of `frame_bytes`.
 pub(super) fn borrow(frame_bytes: usize) -> Borrowed {
-    let bytes = (frame_bytes.saturating_add(SLACK_BYTES)).max(READ_BUFFER_BYTES);
+    let bytes = frame_bytes
+        .saturating_add(SLACK_BYTES)
+        .max(READ_BUFFER_BYTES);
     // A buffer that is much larger would cost more than its borrower is charged.
     let sizes = bytes..=bytes.saturating_add(bytes / 2);
     let padded_bytes = bytes.saturating_add(PADDING_BYTES);

@@ -204,7 +204,9 @@ impl InFlight {
 
     /// Returns whether one of sizegate's own requests is unanswered.
     pub(super) fn has_probe(&self) -> bool {
-        (self.expected.iter()).any(|expected| matches!(expected.awaited, Awaited::Probe(_)))
+        self.expected
+            .iter()
+            .any(|expected| matches!(expected.awaited, Awaited::Probe(_)))
     }
 
     /// Returns whether the client can repeat every request.

@@ -76,7 +76,8 @@ impl Link {
     ) -> Result<Poll<()>, Close> {
         let queue = &mut self.out.to_broker;
         if self.upstream.stream().is_none() {
-            (self.upstream).poll_connect(cx, &self.client, queue, &self.ctx)?;
+            self.upstream
+                .poll_connect(cx, &self.client, queue, &self.ctx)?;
         }
         let Some(stream) = self.upstream.stream() else {
             return Ok(Poll::Pending);

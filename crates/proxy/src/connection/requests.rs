@@ -183,7 +183,10 @@ impl Requests {
             return Ok(false);
         }
         let is_memory_low = link.ctx.shared.budget.is_short();
-        match (self.input).poll_read(cx, &mut link.client, &self.state, is_memory_low) {
+        match self
+            .input
+            .poll_read(cx, &mut link.client, &self.state, is_memory_low)
+        {
             Poll::Pending => {
                 self.input.is_exhausted = true;
                 self.trim_input(link, is_memory_low);
@@ -379,7 +382,10 @@ impl Requests {
 
     /// Acts on the frame at the start of the input. Returns `false` if that needs more bytes.
     fn start_frame(&mut self, link: &mut Link) -> Result<bool, Close> {
-        match (self.framing).next(&self.input.bytes, link.ctx.shared.frame_bytes) {
+        match self
+            .framing
+            .next(&self.input.bytes, link.ctx.shared.frame_bytes)
+        {
             Ok(None) => return Ok(false),
             Ok(Some(FrameStart::Request(head))) => return self.start_request(head, link),
             Ok(Some(FrameStart::Token { .. })) if link.handlers.produce.has_queued() => {
@@ -435,7 +441,8 @@ impl Requests {
                     lease,
                 };
                 let flow = self.turns.charge(|| {
-                    (link.handlers).on_request(handler, request, &mut link.ctx, &mut link.out)
+                    link.handlers
+                        .on_request(handler, request, &mut link.ctx, &mut link.out)
                 });
                 self.follow(flow, link)?;
                 if handler == Handler::Sasl && link.handlers.sasl.is_waiting() {
@@ -518,7 +525,9 @@ impl Requests {
         } else if oversized.left() == 0
             && let State::Discarding(oversized) = std::mem::take(&mut self.state)
         {
-            (link.handlers.produce).on_oversized(*oversized, &mut link.ctx, &mut link.out);
+            link.handlers
+                .produce
+                .on_oversized(*oversized, &mut link.ctx, &mut link.out);
         }
     }
 

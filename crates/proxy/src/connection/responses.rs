@@ -83,7 +83,8 @@ impl Responses {
                     let chunk = take(&mut self.input, remaining_bytes);
                     let is_last = *remaining_bytes == 0;
                     let emit = |bytes| link.to_client.push(bytes);
-                    (link.handlers.fetch)
+                    link.handlers
+                        .fetch
                         .stream_response(stream, chunk, is_last, &mut link.ctx, emit)
                         .map_err(MalformedResponse)?;
                     if is_last {
@@ -119,7 +120,9 @@ impl Responses {
             count.increment();
             bytes.increase_by(frame.len());
             in_flight.pop_stored(&mut stored);
-            (link.handlers.produce).on_acknowledged(since, throttle_ms, &link.ctx);
+            link.handlers
+                .produce
+                .on_acknowledged(since, throttle_ms, &link.ctx);
         }
         if count > 0 {
             let latency = link.ctx.now.saturating_duration_since(since);
@@ -194,7 +197,7 @@ impl Responses {
                 State::Walking {
                     expected,
                     remaining_bytes: frame_bytes,
-                    stream: (link.handlers.fetch).begin_response(
+                    stream: link.handlers.fetch.begin_response(
                         kind,
                         version,
                         frame_bytes,
@@ -324,7 +327,9 @@ impl Responses {
         remaining_bytes.decrease_by(bytes);
         let is_last = *remaining_bytes == 0;
         if let Some(stream) = stream {
-            (link.handlers.fetch).on_spliced(stream, bytes, is_last, &mut link.ctx)?;
+            link.handlers
+                .fetch
+                .on_spliced(stream, bytes, is_last, &mut link.ctx)?;
         }
         self.is_splicing = self.opaque_bytes(&link.handlers.fetch) > 0;
         if is_last {
@@ -451,14 +456,18 @@ fn send_whole_fetch(
     link: &mut Link,
 ) -> Result<(), Malformed> {
     let emit = |bytes| link.to_client.push(bytes);
-    (link.handlers.fetch).on_whole_response(frame, kind, version, &mut link.ctx, emit)
+    link.handlers
+        .fetch
+        .on_whole_response(frame, kind, version, &mut link.ctx, emit)
 }
 
 /// Sends a Fetch or ShareFetch response that the claim check has rewritten. The pieces carry their own memory
 /// reservations.
 fn send_rewritten(pieces: Vec<Bytes>, expected: &Expected, link: &mut Link) {
     if let Some(kind) = Handler::of(expected.api_key).fetch_kind() {
-        (link.handlers.fetch).on_rewritten(&pieces, kind, expected.api_version, &mut link.ctx);
+        link.handlers
+            .fetch
+            .on_rewritten(&pieces, kind, expected.api_version, &mut link.ctx);
     }
     for piece in pieces {
         link.to_client.push_paid(piece);

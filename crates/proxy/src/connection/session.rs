@@ -122,7 +122,8 @@ impl Session {
         self.requests.on_wake();
         self.responses.on_wake();
         loop {
-            let progress = (self.requests)
+            let progress = self
+                .requests
                 .poll(cx, &mut self.link)
                 .and_then(|requests| Ok(self.responses.poll(cx, &mut self.link)? || requests));
             match progress {
@@ -242,7 +243,9 @@ impl Session {
         } else {
             self.requests.is_inside_frame().then_some(CHECK_INTERVAL)
         };
-        (self.link.timers).rearm(blocked.idle_time_left(idle_timeout), interval);
+        self.link
+            .timers
+            .rearm(blocked.idle_time_left(idle_timeout), interval);
         Ok(())
     }
 
@@ -262,7 +265,7 @@ impl Session {
         let queues = [&link.to_client, &link.out.to_broker];
         blocked.inactive = link.timers.inactive_for(link.ctx.now, queues);
         self.requests.observe(&mut blocked, link);
-        (self.peers).observe(
+        self.peers.observe(
             &mut blocked,
             link,
             &self.requests,

@@ -41,7 +41,9 @@ pub(crate) fn use_scratch(scratch: SharedScratch) {
 pub(crate) fn with_scratch<T>(work: impl FnOnce(&mut Scratch) -> T) -> T {
     SCRATCH.with_borrow(|scratch| {
         let mut scratch = scratch.lock();
-        (scratch.decoders()).allow(DecodeAllowance::new(INLINE_MEMORY_BYTES, u64::MAX));
+        scratch
+            .decoders()
+            .allow(DecodeAllowance::new(INLINE_MEMORY_BYTES, u64::MAX));
         let before = scratch.decoders().produced_bytes();
         let result = work(&mut scratch);
         count_inline_work(scratch.decoders().produced_bytes().saturating_sub(before));
@@ -68,7 +70,9 @@ pub(super) async fn try_run<T>(bytes: u64, work: &mut impl FnMut(&mut Scratch) -
 /// Runs `work` with this thread's decoders. Returns `None` if it decodes more than [`MAX_INLINE_BYTES`].
 pub(crate) fn with_inline_allowance<T>(work: impl FnOnce(&mut Scratch) -> T) -> Option<T> {
     with_scratch(|scratch| {
-        (scratch.decoders()).allow(DecodeAllowance::new(INLINE_MEMORY_BYTES, MAX_INLINE_BYTES));
+        scratch
+            .decoders()
+            .allow(DecodeAllowance::new(INLINE_MEMORY_BYTES, MAX_INLINE_BYTES));
         let result = work(scratch);
         scratch.decoders().shortage().is_none().then_some(result)
     })

@@ -192,7 +192,9 @@ impl FetchHandler {
     /// Observes the next bytes of a streamed request.
     pub(crate) fn observe_request(&mut self, chunk: &[u8], is_last: bool, ctx: &mut Context) {
         if let Some(consumer) = &mut self.consumer {
-            (consumer.observer).read_position_request(chunk, is_last, &ctx.shared, &mut ctx.client);
+            consumer
+                .observer
+                .read_position_request(chunk, is_last, &ctx.shared, &mut ctx.client);
         }
     }
 
@@ -294,8 +296,10 @@ impl FetchHandler {
     /// Estimates the memory that the tracked partitions use.
     pub(crate) fn memory_bytes(&self) -> usize {
         total([
-            (self.consumer.as_ref()).map_or(0, |consumer| consumer.session.memory_bytes()),
-            (self.share.as_ref()).map_or(0, |share| share.memory_bytes()),
+            self.consumer
+                .as_ref()
+                .map_or(0, |consumer| consumer.session.memory_bytes()),
+            self.share.as_ref().map_or(0, |share| share.memory_bytes()),
         ])
     }
 }

@@ -51,7 +51,9 @@ pub(crate) fn by_name<S>(
 /// Looks up the ids that this connection's Fetch or ShareFetch requests could not resolve. Call it before the request is
 /// queued: the broker responds in order, so the names are then known when the records arrive.
 pub(crate) fn before_fetch<S>(ctx: &mut Context, out: &mut impl Outbox<S>) {
-    let ids = (ctx.topics).take_unknown_ids(ctx.now, CONSUMER_LOOKUP_INTERVAL);
+    let ids = ctx
+        .topics
+        .take_unknown_ids(ctx.now, CONSUMER_LOOKUP_INTERVAL);
     if !ids.is_empty() {
         drop(by_id(&ids, ctx, out));
     }

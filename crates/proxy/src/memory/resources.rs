@@ -37,13 +37,16 @@ pub(crate) struct Resources {
 impl Resources {
     pub(crate) fn new(plan: &MemoryPlan, cores: usize) -> Self {
         let bytes = |bytes: Option<u64>| {
-            (bytes.and_then(|bytes| usize::try_from(bytes).ok())).unwrap_or(usize::MAX)
+            bytes
+                .and_then(|bytes| usize::try_from(bytes).ok())
+                .unwrap_or(usize::MAX)
         };
         let eighth = bytes(plan.working_bytes) / 8;
         let count = |bytes: usize, each: usize| bytes.checked_div(each).unwrap_or(0).max(1);
         let unshared_workers = count(bytes(plan.limit_bytes), BYTES_PER_WORKER).min(cores);
-        let taken_bytes =
-            (unshared_workers.saturating_mul(INLINE_MEMORY_BYTES)).saturating_sub(eighth);
+        let taken_bytes = unshared_workers
+            .saturating_mul(INLINE_MEMORY_BYTES)
+            .saturating_sub(eighth);
         Self {
             workers: unshared_workers.max(MIN_WORKERS).min(cores),
             inline_decoders: count(eighth, INLINE_MEMORY_BYTES).max(unshared_workers),

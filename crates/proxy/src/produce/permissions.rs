@@ -157,8 +157,9 @@ pub(crate) fn authorize(
             return std::future::pending().await;
         };
         for topic in topics {
-            let access =
-                (denials.get(&topic)).map_or(Access::Granted, |code| Access::Denied(*code));
+            let access = denials
+                .get(&topic)
+                .map_or(Access::Granted, |code| Access::Denied(*code));
             pending.progress.set_access(topic, access);
         }
         pending

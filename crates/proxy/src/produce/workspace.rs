@@ -79,7 +79,10 @@ pub(super) fn only_topic(
     let key = input
         .get(start.key.clone())
         .filter(|_| start.has_one_topic)?;
-    match (ctx.topics).resolve(&ctx.shared, encoded_key(key, head.api_version).ok()?) {
+    match ctx
+        .topics
+        .resolve(&ctx.shared, encoded_key(key, head.api_version).ok()?)
+    {
         Resolved::Topic(topic) => Some(topic),
         Resolved::UnknownId(_) | Resolved::Impossible => None,
     }

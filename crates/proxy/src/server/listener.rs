@@ -194,7 +194,9 @@ async fn client_address(
     shared: &Shared,
     shutdown: &CancellationToken,
 ) -> Result<SocketAddr, Close> {
-    let header = (shared.acceptor).read_proxy_header(stream, peer, shared.idle_timeout);
+    let header = shared
+        .acceptor
+        .read_proxy_header(stream, peer, shared.idle_timeout);
     let source = tokio::select! {
         biased;
         source = header => source,

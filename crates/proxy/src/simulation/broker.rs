@@ -62,7 +62,9 @@ impl Received {
     fn attempt(&self) -> Option<usize> {
         let api = ApiKey::try_from(self.header.request_api_key).unwrap();
         let is_attempt = matches!(api, ApiKey::Produce | ApiKey::Fetch | ApiKey::JoinGroup);
-        (self.client.filter(|_| is_attempt)).map(|_| self.header.correlation_id as usize)
+        self.client
+            .filter(|_| is_attempt)
+            .map(|_| self.header.correlation_id as usize)
     }
     fn decode<T: Decodable>(&self) -> T {
         let mut body = self.body.clone();
@@ -235,8 +237,10 @@ impl Cluster {
         let api = ApiKey::try_from(i16::from_be_bytes([body[0], body[1]])).unwrap();
         let header_version = api.request_header_version(i16::from_be_bytes([body[2], body[3]]));
         let header = RequestHeader::decode(&mut body, header_version).unwrap();
-        let client =
-            (header.client_id.as_ref()).and_then(|id| id.strip_prefix("client-")?.parse().ok());
+        let client = header
+            .client_id
+            .as_ref()
+            .and_then(|id| id.strip_prefix("client-")?.parse().ok());
         if let Some(client) = client {
             socket.connection().set_client(client);
         }

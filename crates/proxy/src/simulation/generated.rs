@@ -209,7 +209,7 @@ fn outcomes(history: &History) -> impl Iterator<Item = &'static str> {
         (
             "failed copy",
             failed().any(|append| append.attempt.is_none())
-                && (history.errors.iter()).any(|error| {
+                && history.errors.iter().any(|error| {
                     error
                         .message
                         .contains("the side topic could not be written")

@@ -59,8 +59,9 @@ impl Operator {
     pub(super) fn metric(&self, name: &str, label: &str) -> u64 {
         let sum = |shared: &Arc<Shared>| -> u64 {
             let metrics = shared.metrics.render().unwrap();
-            let series =
-                (metrics.lines()).filter(|line| line.starts_with(name) && line.contains(label));
+            let series = metrics
+                .lines()
+                .filter(|line| line.starts_with(name) && line.contains(label));
             series
                 .map(|line| line.rsplit_once(' ').unwrap().1.parse::<u64>().unwrap())
                 .sum()

@@ -308,7 +308,8 @@ impl Case {
         match change.kind {
             "topic" => {
                 // For a side topic that must be created, the text has the limit.
-                let (_, rest) = (paste.split_once("max.message.bytes="))
+                let (_, rest) = paste
+                    .split_once("max.message.bytes=")
                     .or_else(|| change.text.split_once("max.message.bytes of at least "))
                     .unwrap();
                 let bytes = rest.split('.').next().unwrap().parse().unwrap();

@@ -306,7 +306,10 @@ impl Uploader {
             uploader: &self,
             place: &place,
         };
-        let putting = (self.topics.store()).put(&place, &transfer.object, transfer.renew_after);
+        let putting = self
+            .topics
+            .store()
+            .put(&place, &transfer.object, transfer.renew_after);
         let put = match transfer.digest {
             Some(digest) => {
                 KnownDigest::new(transfer.object.clone(), digest)

@@ -92,8 +92,14 @@ impl Executor<'_> {
         match planned.step {
             GcAction::Restore => self.restore(store, planned).await,
             _ if !self.applies => Ok(StepOutcome::Done(MoveOutcome::Moved)),
-            GcAction::Remove => (store.remove_from_trash(key, listed).await).map(StepOutcome::Done),
-            GcAction::IntoTrash => (store.put_into_trash(key, listed).await).map(StepOutcome::Done),
+            GcAction::Remove => store
+                .remove_from_trash(key, listed)
+                .await
+                .map(StepOutcome::Done),
+            GcAction::IntoTrash => store
+                .put_into_trash(key, listed)
+                .await
+                .map(StepOutcome::Done),
         }
     }
 

@@ -422,7 +422,9 @@ impl Draft<'_> {
             name.push_str("-large");
         }
         let topic = topic.to_owned();
-        (self.plan.new_rules).insert(name.clone(), NewRule { topic, copy_of });
+        self.plan
+            .new_rules
+            .insert(name.clone(), NewRule { topic, copy_of });
         name
     }
 

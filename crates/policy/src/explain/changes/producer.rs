@@ -56,7 +56,9 @@ impl Plan {
             .iter()
             .filter(|_| self.offloads == Some(true));
         let settings = Vec::from_iter(
-            (settings.into_iter().flatten())
+            settings
+                .into_iter()
+                .flatten()
                 .chain(upload_settings.map(|&setting| setting.to_owned())),
         );
         let prefix = framework.map_or("", Framework::settings_prefix);

@@ -43,7 +43,9 @@ pub(super) fn advice(
 ) -> Option<Fix> {
     let facts = comparison.topic(side)?;
     let is_reported = facts.kept.time_limit() != Some(MaxRecordAge::ForEver)
-        && (origins.iter()).any(|origin| uses_append_time(origin) == Some(true));
+        && origins
+            .iter()
+            .any(|origin| uses_append_time(origin) == Some(true));
     (!uses_append_time(facts)? && !is_reported).then(|| {
         let change = format!("--add-config {TIMESTAMP_TYPE}=LogAppendTime");
         Fix::command(side, |side| comparison.commands().alter_topic(side, &change)).introduced_by(

@@ -45,7 +45,10 @@ impl Trust {
     /// Returns whether the tickets of any other cluster or topic may be valid in `topic`.
     pub(super) fn accepts_copies(&self, topic: &str) -> bool {
         let is_named = self.origins.iter().any(|entry| entry.applies_to(topic))
-            || (self.families.as_ref()).is_some_and(|families| families.may_be_member(topic));
+            || self
+                .families
+                .as_ref()
+                .is_some_and(|families| families.may_be_member(topic));
         is_named && !self.fallback.is_exempt(topic)
     }
 }

@@ -109,7 +109,9 @@ impl ShareResponse {
         mut changed: BTreeMap<SharePartition, ShareEntry>,
         map: &dyn AddressMap,
     ) -> Result<Vec<Bytes>, Malformed> {
-        let mut entries: Vec<_> = (self.partitions.iter())
+        let mut entries: Vec<_> = self
+            .partitions
+            .iter()
             .map(|old| (old.partition, (Some(old), changed.remove(&old.partition))))
             .collect();
         let added = changed.into_iter();

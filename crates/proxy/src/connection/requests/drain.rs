@@ -77,7 +77,9 @@ impl Requests {
 
     /// Returns the time for which a drain has waited only for requests that the client can repeat.
     pub(in crate::connection) fn repeatable_time(&self) -> Option<Duration> {
-        (self.drain.as_ref()).map(|drain| clock::since(drain.needed_at))
+        self.drain
+            .as_ref()
+            .map(|drain| clock::since(drain.needed_at))
     }
 
     /// Returns whether the next request may not start, because of a drain or of a failure that only a close can report.

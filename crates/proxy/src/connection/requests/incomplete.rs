@@ -35,7 +35,10 @@ impl Requests {
                 EarlyVerdict::Impossible
             }
             early => {
-                match (link.handlers.produce).early_verdict(&self.input.bytes, &head, &mut link.ctx)
+                match link
+                    .handlers
+                    .produce
+                    .early_verdict(&self.input.bytes, &head, &mut link.ctx)
                 {
                     None => early,
                     Some(HeaderVerdict::NeedsBytes(bytes)) => EarlyVerdict::NeedsBytes(bytes),
@@ -128,9 +131,14 @@ impl Requests {
             return false;
         }
         let ctx = &mut link.ctx;
-        let work_bytes =
-            (start.as_ref()).map_or(0, |start| workspace_bytes(input, &head, start, ctx));
-        if let Some(lease) = (ctx.shared.budget).try_reserve(purpose, frame_bytes, work_bytes) {
+        let work_bytes = start
+            .as_ref()
+            .map_or(0, |start| workspace_bytes(input, &head, start, ctx));
+        if let Some(lease) = ctx
+            .shared
+            .budget
+            .try_reserve(purpose, frame_bytes, work_bytes)
+        {
             self.start_buffering(frame_bytes, started, early, lease, link);
         } else if let Some(verdict) =
             start.and_then(|start| produce.accept_unmeasured(input, &head, &start, ctx))
@@ -148,7 +156,7 @@ impl Requests {
                 frame_bytes,
                 started,
                 early,
-                admission: (ctx.shared.budget).reserve(purpose, frame_bytes, work_bytes),
+                admission: ctx.shared.budget.reserve(purpose, frame_bytes, work_bytes),
             };
         }
         false

@@ -190,7 +190,9 @@ fn replacement(job: &Job, partition: &ChosenPartition) -> Replacement {
             }
             ScannedBatch::Open(batch) => {
                 let earlier = (0..batch.first).map(|record| (record, Delivery::LeftOut));
-                let tickets = (partition.tickets.iter())
+                let tickets = partition
+                    .tickets
+                    .iter()
                     .filter(|ticket| ticket.batch == at && ticket.record < kept)
                     .filter_map(|ticket| Some((ticket.record, delivery(ticket)?)));
                 let deliveries: Vec<(u32, Delivery)> = earlier.chain(tickets).collect();

@@ -158,7 +158,9 @@ fn search_and_open(
     max_bytes: u64,
     decoders: &mut Decoders,
 ) -> (TicketSign, Option<OpenBatch>) {
-    let records = (batch.header.as_ref())
+    let records = batch
+        .header
+        .as_ref()
         .and_then(|header| CompressedRecords::of(header, bytes))
         .filter(|compressed| compressed.max_bytes() <= max_bytes)
         .and_then(|compressed| LARGE_BUFFERS.decompress(&compressed, decoders));

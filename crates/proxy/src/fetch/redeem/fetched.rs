@@ -50,7 +50,7 @@ pub(crate) fn redeem_fetched(
     };
     Ok(Rewrite::Pending(Box::pin(async move {
         let chosen = run::resolve_tickets(&mut job).await;
-        let with_tickets = (chosen.iter()).map(|partition| {
+        let with_tickets = chosen.iter().map(|partition| {
             (
                 partition.opened.key.clone(),
                 build::delivered_bytes(partition),

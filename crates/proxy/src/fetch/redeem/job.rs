@@ -72,7 +72,9 @@ impl Job {
         let claims = self.shared.claims.as_ref();
         let memory_bytes = claims.map_or(0, |claims| claims.handle().values().capacity_bytes());
         let max_bytes = u64::try_from(self.max_bytes).unwrap_or(0);
-        (max_bytes.min(MAX_RESPONSE_BYTES)).min(memory_bytes / MEMORY_DIVISOR)
+        max_bytes
+            .min(MAX_RESPONSE_BYTES)
+            .min(memory_bytes / MEMORY_DIVISOR)
     }
 }
 

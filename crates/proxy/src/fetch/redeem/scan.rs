@@ -207,7 +207,9 @@ impl Opener<'_> {
                         opened.too_large_at = offset;
                         return Some(opened);
                     };
-                    (self.shared.redeem_log).log_unopened((&topic.name, opened.key.1, offset));
+                    self.shared
+                        .redeem_log
+                        .log_unopened((&topic.name, opened.key.1, offset));
                     None
                 }
                 Decoded::Ordinary | Decoded::TooLarge => None,

@@ -29,7 +29,9 @@ impl SharedBacklog {
     /// Locks the backlog, and removes the records that were abandoned meanwhile.
     pub(super) fn lock(&self) -> MutexGuard<'_, Backlog> {
         let mut backlog = self.0.lock();
-        (backlog.partitions).retain(|_, entry| entry.withheld.lock().is_some());
+        backlog
+            .partitions
+            .retain(|_, entry| entry.withheld.lock().is_some());
         backlog
     }
 }
@@ -106,7 +108,9 @@ impl Backlog {
     pub(super) fn bytes(&self) -> usize {
         let bytes = |withheld: &Withheld| withheld.acquired.records.len();
         let entries = self.partitions.values();
-        (entries.map(|entry| entry.withheld.lock().as_ref().map_or(0, bytes))).sum()
+        entries
+            .map(|entry| entry.withheld.lock().as_ref().map_or(0, bytes))
+            .sum()
     }
 
     /// Abandons the records of the partitions that `keep` rejects.
@@ -137,7 +141,10 @@ impl Backlog {
         self.partitions.insert(key.1, entry);
         let shared = Arc::clone(shared);
         let timeout = lock_timeout.checked_div(2).unwrap_or_default();
-        let token = (shared.claims.as_ref()).map(|claims| claims.fallbacks().protecting.token());
+        let token = shared
+            .claims
+            .as_ref()
+            .map(|claims| claims.fallbacks().protecting.token());
         tokio::spawn(async move {
             let _ = tokio::time::timeout(timeout, dropped).await;
             let (Some(withheld), Some(topic)) = (withheld.lock().take(), topic) else {

@@ -117,7 +117,9 @@ impl TrackedShareFetch {
                     response.lock_timeout_ms.saturating_sub(locked_ms).max(1);
             }
             let (mut changed, value_bytes) = self.settle(&shared, redeemed, splits);
-            (self.backlog.lock()).resize_window(acquired, value_bytes, response_bytes);
+            self.backlog
+                .lock()
+                .resize_window(acquired, value_bytes, response_bytes);
             let refused = self.refused.iter();
             changed.extend(refused.map(|(partition, why)| (*partition, ShareEntry::Refused(*why))));
             if let Some(at) = self.empty_response_at.filter(|_| !has_records) {
@@ -192,7 +194,9 @@ impl TrackedShareFetch {
                 || (topic.is_some() && (is_in_doubt || records.is_from_backlog));
             let claims = job.shared.claims.as_ref().filter(|_| is_inspected);
             let candidate = claims.and_then(|claims| {
-                (records.acquired).candidate(entry, records.partition, topic.clone(), claims)
+                records
+                    .acquired
+                    .candidate(entry, records.partition, topic.clone(), claims)
             });
             if candidate.is_some() && !records.is_from_backlog {
                 let key = (Arc::clone(&self.group), records.partition);

@@ -102,7 +102,9 @@ impl ShareSession {
         total([
             self.topics.len().saturating_mul(TOPIC_BYTES),
             partitions.sum::<usize>().saturating_mul(PARTITION_BYTES),
-            (self.paused.len()).saturating_mul(size_of::<SharePartition>()),
+            self.paused
+                .len()
+                .saturating_mul(size_of::<SharePartition>()),
             self.backlog.lock().bytes(),
         ])
     }
@@ -202,7 +204,9 @@ impl ShareSession {
             }
         }
         self.topics.retain(|_, topic| !topic.partitions.is_empty());
-        (self.backlog.lock()).retain(|partition| self.contains(partition));
+        self.backlog
+            .lock()
+            .retain(|partition| self.contains(partition));
     }
 
     /// Decides which partitions are paused for a request of `group`.
@@ -220,7 +224,7 @@ impl ShareSession {
                 .is_some_and(|it| compaction(it, &ctx.shared) != Compaction::Disabled);
             for partition in topic.partitions.iter().map(|index| (id, *index)) {
                 let is_paused_for_group = claim_topic.as_ref().is_some_and(|topic| {
-                    (ctx.shared.share_pauses).is_paused(
+                    ctx.shared.share_pauses.is_paused(
                         &(Arc::clone(group), partition),
                         topic,
                         is_opening,

@@ -143,6 +143,8 @@ impl Drop for HostBoundLogin {
                 "a login with {mechanism} failed: {outcome}. {explanation}"
             );
         };
-        (self.shared.close_log).log_close(client, client_id, REASON, mechanism, write);
+        self.shared
+            .close_log
+            .log_close(client, client_id, REASON, mechanism, write);
     }
 }

@@ -26,7 +26,10 @@ impl Growth {
         let wanted_bytes = usize::try_from(max_bytes.saturating_sub(BASIC_BYTES)).unwrap_or(0);
         let (share, mut bytes) = (budget.half(Party::Responses), 0);
         if wanted_bytes > 0 {
-            let room_bytes = (budget.large.free_bytes(share)).saturating_sub(share.max_bytes / 2);
+            let room_bytes = budget
+                .large
+                .free_bytes(share)
+                .saturating_sub(share.max_bytes / 2);
             budget.growth_bytes.update(Relaxed, Relaxed, |taken_bytes| {
                 bytes = wanted_bytes.min(room_bytes.saturating_sub(taken_bytes));
                 taken_bytes.saturating_add(bytes)

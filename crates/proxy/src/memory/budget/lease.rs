@@ -104,7 +104,10 @@ impl Lease {
             let bytes = match part {
                 Part::Backlog(backlog) => {
                     let excess_bytes = backlog.bytes.saturating_sub(max_bytes);
-                    (backlog.budget.backlog_bytes).fetch_sub(excess_bytes, Relaxed);
+                    backlog
+                        .budget
+                        .backlog_bytes
+                        .fetch_sub(excess_bytes, Relaxed);
                     backlog.bytes.decrease_by(excess_bytes);
                     backlog.bytes
                 }

@@ -248,7 +248,9 @@ impl Ledger {
         }
         let accounts = self.accounts.lock();
         let committed_bytes = accounts.committed_bytes(Need::work(0));
-        let share_bytes = (share.max_bytes).saturating_sub(accounts.held_by(share.party));
+        let share_bytes = share
+            .max_bytes
+            .saturating_sub(accounts.held_by(share.party));
         share_bytes.min(self.capacity_bytes.saturating_sub(committed_bytes))
     }
 
@@ -277,7 +279,9 @@ impl Ledger {
         let (mut accounts, need) = (self.accounts.lock(), Need::work(bytes));
         let fits = accounts.held_bytes() <= own_bytes
             || accounts.committed_bytes(need)
-                <= (self.capacity_bytes).max(accounts.committed_bytes(Need::work(0)));
+                <= self
+                    .capacity_bytes
+                    .max(accounts.committed_bytes(Need::work(0)));
         fits.then(|| {
             accounts.add(need);
             self.ticket(need, None)

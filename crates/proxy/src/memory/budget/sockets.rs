@@ -134,7 +134,8 @@ impl SocketCharge {
 
     /// Returns whether the connection must be closed. Otherwise, the task is woken when it must.
     pub(crate) fn is_evicted(&mut self, cx: &mut Context<'_>) -> bool {
-        (self.eviction).take_if(|eviction| Pin::new(eviction).poll(cx).is_ready());
+        self.eviction
+            .take_if(|eviction| Pin::new(eviction).poll(cx).is_ready());
         self.eviction.is_none()
     }
 }

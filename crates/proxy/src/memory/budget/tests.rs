@@ -77,7 +77,9 @@ fn an_ordinary_request_takes_whichever_pool_has_room_first() {
 #[test]
 fn neither_large_work_nor_the_backlog_nor_another_broker_blocks_an_ordinary_request() {
     let budget = budget();
-    let _large = (budget.try_reserve(LARGE, budget.max_frame_bytes(), 0)).unwrap();
+    let _large = budget
+        .try_reserve(LARGE, budget.max_frame_bytes(), 0)
+        .unwrap();
     let _backlog = budget.charge(100 * MIB);
     let stalled = fill(&budget, Purpose::Ordinary(Some(1)));
     let mut waiting = budget.reserve(Purpose::Ordinary(Some(1)), MIB, 0);
@@ -109,7 +111,9 @@ fn requests_and_responses_each_hold_half_of_the_large_pool_unless_one_is_larger(
     let half_bytes = budget.sizes.large_bytes / 2;
     for purpose in [LARGE, Purpose::Response] {
         assert_about(&fill(&budget, purpose), half_bytes);
-        let _larger = (budget.try_reserve(purpose, half_bytes as usize + 1, 0)).unwrap();
+        let _larger = budget
+            .try_reserve(purpose, half_bytes as usize + 1, 0)
+            .unwrap();
         assert!(fill(&budget, purpose).is_empty());
     }
 }

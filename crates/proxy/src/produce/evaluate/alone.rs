@@ -28,7 +28,11 @@ pub(super) fn evaluate_alone(
         return Outcome::Within(measured);
     };
     let safe_bytes = safe_alone_bytes(limit.value, codec);
-    if (measured.facts.largest).is_some_and(|largest| largest.record_bytes <= safe_bytes) {
+    if measured
+        .facts
+        .largest
+        .is_some_and(|largest| largest.record_bytes <= safe_bytes)
+    {
         return Outcome::Within(measured);
     }
     // These limits only identify the result, which is valid until the family's limit changes.

@@ -255,8 +255,9 @@ impl<'a> BatchEvaluator<'a> {
         let learned =
             topic_limit.leaving_own_to_broker(self.by_rules_only || header.is_transactional());
         let policy = &topic.policy;
-        let fits_alone =
-            (learned.alone_bytes(policy)).is_none_or(|limit| header.wire_bytes() <= limit);
+        let fits_alone = learned
+            .alone_bytes(policy)
+            .is_none_or(|limit| header.wire_bytes() <= limit);
         // The usual case. Build the result in place, because `Measured` has hundreds of bytes.
         if fits_alone && policy.codecs.is_none() && self.limits_inside(topic).is_none() {
             return Outcome::Within(Measured::new(topic, header, topic_limit));

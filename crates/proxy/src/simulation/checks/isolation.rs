@@ -87,7 +87,10 @@ fn describe_delay(
     let backoffs = run.history.clients[client].backoffs.iter();
     let backoff_ms: u64 = backoffs
         .map(|backoff| {
-            (backoff.end.min(*period.end())).saturating_sub(backoff.start.max(*period.start()))
+            backoff
+                .end
+                .min(*period.end())
+                .saturating_sub(backoff.start.max(*period.start()))
         })
         .sum();
     let max_ms = MAX_ADDED_MS + backoff_ms + (bytes / DIRECT_BYTES_PER_MS) as u64;

@@ -61,8 +61,12 @@ pub(super) fn is_close_reason_true(run: &Run<'_>, session: &Session) -> bool {
         run.faults(session.broker, session.period())
             .any(|fault| fault == kind)
     };
-    let attempts =
-        || (run.history.attempts.iter()).filter(|attempt| attempt.client == session.client);
+    let attempts = || {
+        run.history
+            .attempts
+            .iter()
+            .filter(|attempt| attempt.client == session.client)
+    };
     match session.close_reason {
         "client_closed" | "client_error" => {
             session.left_at <= session.closed_at && !session.was_disconnected

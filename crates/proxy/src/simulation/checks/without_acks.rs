@@ -75,7 +75,8 @@ fn has_lost_connection(run: &Run<'_>, attempt: &Attempt) -> bool {
     let read_at = session.connection.proxy_read_at(attempt.frame.end);
     // A slow broker may read its last requests long after the proxy has closed.
     let is_broker_slow = plan.service != Service::Normal
-        || (run.faults(session.broker, session.period()))
+        || run
+            .faults(session.broker, session.period())
             .any(|fault| matches!(fault, FaultKind::Slow { .. }));
     let delay_ms = if is_broker_slow { NEVER } else { 1000 };
     let period = session.opened_at..=session.closed_at.saturating_add(delay_ms);
@@ -83,7 +84,9 @@ fn has_lost_connection(run: &Run<'_>, attempt: &Attempt) -> bool {
         .closed_by_broker_at
         .iter();
     let is_closed_by_broker = closes.any(|at| period.contains(at));
-    let has_broker_failed = (run.faults(session.broker, period)).any(FaultKind::loses_connections);
+    let has_broker_failed = run
+        .faults(session.broker, period)
+        .any(FaultKind::loses_connections);
     let is_aborted =
         matches!(plan.habit, Habit::Vanish { exit, .. } if exit != Exit::Close) && read_at == NEVER;
     let is_drained = run.drain_of(session).is_some_and(|drain| {

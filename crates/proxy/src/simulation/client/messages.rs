@@ -170,8 +170,9 @@ impl<'a> Messages<'a> {
             let empty = TopicProduceData::default()
                 .with_name(TopicName(text(LOGS.name)))
                 .with_topic_id(topic_id(LOGS.name));
-            let repeated =
-                (parts.chunks(1)).flat_map(|part| produce_request(None, acks, part).topic_data);
+            let repeated = parts
+                .chunks(1)
+                .flat_map(|part| produce_request(None, acks, part).topic_data);
             request.topic_data = [empty.clone()]
                 .into_iter()
                 .chain(repeated)

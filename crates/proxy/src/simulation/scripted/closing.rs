@@ -43,8 +43,10 @@ fn a_silent_broker_is_given_up_after_thirty_seconds_only_if_others_wait_for_its_
             START - 10..=START - 10,
             scenario,
         ));
-        let given_up =
-            (history.sessions.iter()).filter(|session| session.close_reason == "broker_stalled");
+        let given_up = history
+            .sessions
+            .iter()
+            .filter(|session| session.close_reason == "broker_stalled");
         let first_at = given_up.map(|session| session.closed_at).min();
         assert_eq!(first_at.is_some(), is_contended, "{size}");
         assert!(

@@ -166,7 +166,9 @@ pub(crate) fn decode(mut records: Bytes, from: i64) -> (Vec<Received>, i64) {
             let headers = Headers::of(&parts, batch.records());
             received.push(Received {
                 offset: batch.offset(&parts).unwrap(),
-                headers: (headers.map(|of| (text(Some(of.name)), text(of.value)))).collect(),
+                headers: headers
+                    .map(|of| (text(Some(of.name)), text(of.value)))
+                    .collect(),
                 key: text(parts.key),
                 sha256: sha256(&batch.records()[parts.value.unwrap()]),
             });

@@ -44,7 +44,9 @@ fn request(topic: &Topic, offsets: &[i64]) -> FetchRequest {
             .clone()
             .with_partition(index)
             .with_fetch_offset(*offset);
-        (request.topics[0].partitions).push(partition.with_partition_max_bytes(MIB as i32));
+        request.topics[0]
+            .partitions
+            .push(partition.with_partition_max_bytes(MIB as i32));
     }
     request
 }
@@ -217,7 +219,9 @@ fn imitation(stored: &[u8]) -> Bytes {
     };
     let (zero, mut basis) = (crc_with(0), Vec::new());
     let reduce = |basis: &[(u32, u32)], start: (u32, u32)| {
-        (basis.iter()).fold(start, |it, by| it.min((it.0 ^ by.0, it.1 ^ by.1)))
+        basis
+            .iter()
+            .fold(start, |it, by| it.min((it.0 ^ by.0, it.1 ^ by.1)))
     };
     for bit in (0..32).map(|shift| 1 << shift) {
         basis.push(reduce(&basis, (crc_with(bit) ^ zero, bit)));

@@ -91,7 +91,10 @@ fn send_in_any_order(
         .arg("large", positions.join(","))
         .run();
     let failed = output.lines[0]["failed"].as_u64().unwrap() as usize;
-    let diverted = || (side.as_ref()).map_or(0, |side| kafka.latest_offset(&side.name, 0) as usize);
+    let diverted = || {
+        side.as_ref()
+            .map_or(0, |side| kafka.latest_offset(&side.name, 0) as usize)
+    };
     let refusal = || {
         let refusals = sizegate.json("/api/v1/refusals");
         let mut refusals = refusals["refusals"].as_array().unwrap().iter();

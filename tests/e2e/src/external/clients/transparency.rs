@@ -217,7 +217,7 @@ fn connect_copies_a_file_through_a_topic_into_another_file() {
         || {
             let arrived = std::fs::read_to_string(&sink).unwrap_or_default();
             assert!(running.is_running(), "{}", running.last_words());
-            (arrived.lines().eq(lines.iter())).then_some(())
+            arrived.lines().eq(lines.iter()).then_some(())
         },
     );
 }

@@ -41,7 +41,10 @@ fn compare(name: &str, scenario: impl Fn(&Kafka, &str, &dyn Fn()) -> u64) {
 /// Sends 800 kB with kafka-python, and returns the milliseconds that this took.
 fn send_as_bystander(address: &str, topic: &Topic) -> u64 {
     let program = Program::python("neighbours.py").arg("mode", "once");
-    let output = (program.arg("bootstrap", address).arg("topic", &topic.name)).run();
+    let output = program
+        .arg("bootstrap", address)
+        .arg("topic", &topic.name)
+        .run();
     output.only("acknowledged", 4)["millis"].as_u64().unwrap()
 }
 

@@ -173,9 +173,11 @@ impl Applications {
         let producers = self.clients.iter().flat_map(|client| {
             let settings = self.settings.get(client).map_or("", String::as_str);
             let own_topics = self.own_producers.get(client);
-            let (changed, others): (Vec<_>, Vec<_>) =
-                (self.topics.iter().map(|topic| &topic.traffic))
-                    .partition(|traffic| own_topics.is_none_or(|own| own.contains(&traffic.topic)));
+            let (changed, others): (Vec<_>, Vec<_>) = self
+                .topics
+                .iter()
+                .map(|topic| &topic.traffic)
+                .partition(|traffic| own_topics.is_none_or(|own| own.contains(&traffic.topic)));
             [(*client, settings, changed), (*client, "", others)]
         });
         let (round, endpoint, dir) = (self.rounds, &self.endpoint, &self.dir);

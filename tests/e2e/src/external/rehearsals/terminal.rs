@@ -29,9 +29,11 @@ pub struct Terminal {
 impl Terminal {
     /// Translates the manual's text for this run.
     pub fn local(&self, text: &str) -> String {
-        (self.replacements.iter()).fold(text.to_owned(), |text, (shown, real)| {
-            text.replace(shown, real)
-        })
+        self.replacements
+            .iter()
+            .fold(text.to_owned(), |text, (shown, real)| {
+                text.replace(shown, real)
+            })
     }
 
     fn command(&self, script: &str) -> Command {
