@@ -171,6 +171,56 @@ impl<'a, 'de> Deserializer<'de> for ValueAt<'a> {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Reported> {
+        visitor.visit_map(self.section(fields)?)
+    }
+
+    /// Reads a section with arbitrary keys.
+    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Reported> {
+        let ValueKind::Table(section) = &self.value.kind else {
+            return Err(self.wrong_type(&visitor));
+        };
+        let mut keys: Vec<(&String, &Value)> = section.iter().collect();
+        keys.sort_by_key(|(key, _)| *key);
+        let mut entries = Vec::new();
+        for (key, value) in keys {
+            if self.report_if_secret(key, value) {
+                continue;
+            }
+            let at = ValueAt {
+                value: Cow::Borrowed(value),
+                path: child_path(&self.path, key),
+                split_from: None,
+                context: self.context,
+            };
+            entries.push((Cow::Owned(key.clone()), at));
+        }
+        visitor.visit_map(SectionAccess {
+            entries: entries.into_iter(),
+            value: None,
+        })
+    }
+
+    /// Reads either a scalar or a section, whichever is present.
+    fn deserialize_newtype_struct<V: Visitor<'de>>(
+        self,
+        _name: &'static str,
+        visitor: V,
+    ) -> Result<V::Value, Reported> {
+        match self.value.kind {
+            ValueKind::Table(_) => visitor.visit_newtype_struct(self),
+            _ => self.deserialize_any(visitor),
+        }
+    }
+
+    serde::forward_to_deserialize_any! {
+        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf
+        option unit unit_struct tuple tuple_struct enum identifier ignored_any
+    }
+}
+
+impl ValueAt<'_> {
+    /// Returns the entries of a section with these keys, and reports any others. It is not generic, so it is compiled only once.
+    fn section(&self, fields: &'static [&'static str]) -> Result<SectionAccess<'_>, Reported> {
         let section = match &self.value.kind {
             ValueKind::Table(section) => section,
             _ => {
@@ -221,57 +271,12 @@ impl<'a, 'de> Deserializer<'de> for ValueAt<'a> {
                 }
             }
         }
-        visitor.visit_map(SectionAccess {
+        Ok(SectionAccess {
             entries: entries.into_iter(),
             value: None,
         })
     }
 
-    /// Reads a section with arbitrary keys.
-    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Reported> {
-        let ValueKind::Table(section) = &self.value.kind else {
-            return Err(self.wrong_type(&visitor));
-        };
-        let mut keys: Vec<(&String, &Value)> = section.iter().collect();
-        keys.sort_by_key(|(key, _)| *key);
-        let mut entries = Vec::new();
-        for (key, value) in keys {
-            if self.report_if_secret(key, value) {
-                continue;
-            }
-            let at = ValueAt {
-                value: Cow::Borrowed(value),
-                path: child_path(&self.path, key),
-                split_from: None,
-                context: self.context,
-            };
-            entries.push((Cow::Owned(key.clone()), at));
-        }
-        visitor.visit_map(SectionAccess {
-            entries: entries.into_iter(),
-            value: None,
-        })
-    }
-
-    /// Reads either a scalar or a section, whichever is present.
-    fn deserialize_newtype_struct<V: Visitor<'de>>(
-        self,
-        _name: &'static str,
-        visitor: V,
-    ) -> Result<V::Value, Reported> {
-        match self.value.kind {
-            ValueKind::Table(_) => visitor.visit_newtype_struct(self),
-            _ => self.deserialize_any(visitor),
-        }
-    }
-
-    serde::forward_to_deserialize_any! {
-        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf
-        option unit unit_struct tuple tuple_struct enum identifier ignored_any
-    }
-}
-
-impl ValueAt<'_> {
     /// Splits a list that is written as one comma-separated string.
     fn split(&self, expected: &dyn Expected) -> Result<Vec<Cow<'static, Value>>, Reported> {
         let origin = self.value.origin().map(str::to_owned);
