@@ -19,7 +19,7 @@ pub const OVERSIZED_RECORDS: usize = 3;
 
 /// Text that compresses as little as ids and hashes do.
 static TEXT: LazyLock<String> =
-    LazyLock::new(|| base64::engine::general_purpose::STANDARD.encode(random(4_500_000, 1)));
+    LazyLock::new(|| base64::engine::general_purpose::STANDARD.encode(random(8_000_000, 1)));
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Format {

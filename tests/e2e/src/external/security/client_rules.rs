@@ -7,7 +7,8 @@ use std::time::Duration;
 use serde_json::Value;
 use sizegate_test_support::kafka::{PLAIN_USER, SCRAM_256_USER, SCRAM_512_USER};
 use sizegate_test_support::{
-    Connection, KAFKA_VERSIONS, Kafka, KafkaOptions, Part, Program, Sizegate, Topic, batch_of_bytes,
+    Connection, KAFKA_VERSIONS, Kafka, KafkaOptions, Part, Program, Sizegate, Topic, at_last,
+    batch_of_bytes,
 };
 
 /// The subject of an unsigned token, which has no password.
@@ -206,15 +207,14 @@ fn producers_reauthenticate_through_sizegate_without_losing_records() {
         assert_eq!(acked, seconds * 100, "{mechanism}: {:?}", end["failed"]);
         let stored = guarded().latest_offset(&topic.name, 0) as u64;
         assert_eq!(stored, seconds * 100, "{mechanism}");
-        end["reauthenticated"].as_f64().unwrap() >= 1.0
-    };
-    let at_last = |mechanism, user| {
-        let is_any = (0..5).any(|_| produce(mechanism, user));
-        assert!(is_any, "{mechanism}: no connection authenticated again");
+        let has_reauthenticated = end["reauthenticated"].as_f64().unwrap() >= 1.0;
+        has_reauthenticated
+            .then_some(())
+            .ok_or(format!("{mechanism}: no connection authenticated again"))
     };
     std::thread::scope(|scope| {
-        scope.spawn(|| at_last("SCRAM-SHA-256", SCRAM_256_USER));
-        scope.spawn(|| at_last("OAUTHBEARER", DORA));
+        scope.spawn(|| at_last(|| produce("SCRAM-SHA-256", SCRAM_256_USER)));
+        scope.spawn(|| at_last(|| produce("OAUTHBEARER", DORA)));
     });
 }
 

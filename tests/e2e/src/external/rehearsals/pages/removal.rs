@@ -1,19 +1,37 @@
 //! Follows the guide to removing sizegate.
 
+use std::collections::HashMap;
+use std::mem::replace;
+
 use sizegate_test_support::eventually;
 use sizegate_test_support::guide::Guide;
 
 use crate::external::rehearsals::backlog::Fate;
+use crate::external::rehearsals::clients::Client;
 use crate::external::rehearsals::reader::Reader;
 use crate::external::rehearsals::terminal::PATIENCE;
+
+/// Sends a backlog from a log shipper whose limit was raised to 10 MB for sizegate, with lines of almost that size.
+fn ship_long_lines(reader: &mut Reader, step: &str) {
+    let applications = &mut reader.applications;
+    let clients = replace(&mut applications.clients, vec![Client::Librdkafka]);
+    let raised = HashMap::from([(Client::Librdkafka, "message.max.bytes=10000000".to_owned())]);
+    let settings = replace(&mut applications.settings, raised);
+    let bytes = replace(&mut applications.traffic("logs").oversized_bytes, 9_900_000);
+    applications.send_backlogs(step);
+    applications.traffic("logs").oversized_bytes = bytes;
+    (applications.clients, applications.settings) = (clients, settings);
+}
 
 /// Removes sizegate. No step may cost a record, and every acknowledged record must then be in its topic.
 pub fn follow(reader: &mut Reader) {
     reader.read(
         &Guide::read("docs/removing.md"),
         |reader, mut step| match step.title.as_str() {
-            "Removing sizegate" | "Remove the alerts" => {}
+            "Removing sizegate" => ship_long_lines(reader, &step.title),
+            "Remove the alerts" => {}
             "Raise the topics' limits" => {
+                step.expect("such as a log shipper's to 10 MB");
                 reader.terminal.follow(&mut step, 0);
                 reader.applications.send_backlogs(&step.title);
             }
@@ -33,6 +51,7 @@ pub fn follow(reader: &mut Reader) {
                 reader.stop_sizegate();
                 reader.kafka.delete_topic("logs.oversized");
                 reader.applications.send_backlogs(&step.title);
+                ship_long_lines(reader, &step.title);
             }
             _ => step.unknown(),
         },
