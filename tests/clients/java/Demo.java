@@ -46,8 +46,9 @@ public final class Demo {
         expect(false, "100,000 bytes", sizegate, record("orders", 100_000), "none");
 
         title("2. Compression does not hide a large record.");
-        expect(true, "900,000 bytes in zstd, directly to the broker", broker, record("orders", 900_000), "zstd");
-        expect(false, "The same through sizegate", sizegate, record("orders", 900_000), "zstd");
+        expect(true, "2,000,000 bytes in zstd, directly to the broker, which allows 1 MiB", broker, record("orders", 2_000_000), "zstd");
+        show(String.format("The broker measured only %,d bytes.", storedBytes("orders")));
+        expect(false, "The same through sizegate", sizegate, record("orders", 2_000_000), "zstd");
 
         title("3. A record is accepted only if its dead letter will fit. Both topics allow 1 MiB.");
         expect(false, "1,000,000 bytes to payments", sizegate, record("payments", 1_000_000), "none");
@@ -87,6 +88,15 @@ public final class Demo {
             show(what + ": refused.");
             // The bracketed fields repeat the sentence for programs.
             wrap("     | ", message.substring(0, message.lastIndexOf(" [gate=")));
+        }
+    }
+
+    /** Returns the size of a topic's log at the broker. */
+    private long storedBytes(String topic) throws ExecutionException, InterruptedException {
+        try (Admin admin = Admin.create(Map.of("bootstrap.servers", broker))) {
+            int id = admin.describeCluster().nodes().get().iterator().next().id();
+            var directory = admin.describeLogDirs(List.of(id)).allDescriptions().get().get(id).values().iterator().next();
+            return directory.replicaInfos().get(new TopicPartition(topic, 0)).size();
         }
     }
 
