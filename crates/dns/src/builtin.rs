@@ -213,12 +213,12 @@ mod tests {
 
     #[derive(Debug, Clone, Copy)]
     enum Server {
-        /// The n-th name has the address 10.0.0.n.
+        /// A server that resolves the n-th of these names to 10.0.0.n.
         Knows(&'static [&'static str]),
-        /// The same, but it answers only after its head start has ended.
+        /// A server that resolves names like `Knows`, but responds only after `HEAD_START` has elapsed.
         Slow(&'static [&'static str]),
         Fails(ResponseCode),
-        /// It refuses these names, and knows no others.
+        /// A server that returns `REFUSED` for these names and `NXDOMAIN` for all others.
         Refuses(&'static [&'static str]),
         Silent,
     }
@@ -275,7 +275,7 @@ mod tests {
         name_servers(&[Knows(names)]).await
     }
 
-    /// Resolves a name that follows three search domains, within the connect timeout.
+    /// Resolves `kafka.prod` with three search domains configured. Panics if that takes longer than the connect timeout.
     async fn resolved_by(servers: &[Server], options: &str) -> String {
         let port = name_servers(servers).await;
         let others = (2..=servers.len()).map(|n| format!("nameserver 127.0.0.{n}\n"));
@@ -403,7 +403,7 @@ mod tests {
         let fifo = dir.path().join("hosts").display().to_string();
         let made = std::process::Command::new("mkfifo").arg(&fifo).status();
         assert!(made.unwrap().success());
-        // Both run on this thread, and the read ends only after the write.
+        // Both futures run on this thread, and the read completes only after the write, so a blocking read would deadlock.
         let (found, written) = tokio::join!(
             biased;
             lookup_in_files("kafka", &fifo, "/dev/null"),

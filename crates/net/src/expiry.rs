@@ -40,7 +40,7 @@ mod tests {
 
     #[test]
     fn asn1_times_are_parsed_to_unix_seconds() {
-        // date -u -d "2049-12-31 23:59:59" +%s
+        // The expected values come from commands such as `date -u -d "2049-12-31 23:59:59" +%s`.
         for (tag, text, seconds) in [
             (UTC_TIME, "700101000000Z", 0),
             // RFC 5280 requires the seconds, but the parser accepts a time without them.
@@ -64,7 +64,7 @@ mod tests {
         params.not_after = rcgen::date_time_ymd(2031, 5, 17);
         let key = rcgen::KeyPair::generate().unwrap();
         let der = params.self_signed(&key).unwrap().der().to_vec();
-        // date -u -d 2031-05-17 +%s
+        // The expected value comes from `date -u -d 2031-05-17 +%s`.
         assert_eq!(not_after(&der), Some(1_936_742_400));
         for cut in 0..der.len() {
             let _ = not_after(&der[..cut]);

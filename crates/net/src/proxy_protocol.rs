@@ -104,7 +104,7 @@ mod tests {
         (peer.unwrap(), listener.accept().await.unwrap().0)
     }
 
-    /// Sends `header` and a payload in pieces, and returns the source and the bytes that remain.
+    /// Sends `header` and a payload in chunks. Returns the parsed source address and the bytes that remain unread.
     async fn read(header: &[u8], piece_bytes: usize) -> Result<(String, Vec<u8>), String> {
         let (mut peer, mut tcp) = pair().await;
         peer.set_nodelay(true).unwrap();

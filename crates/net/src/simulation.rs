@@ -1,4 +1,4 @@
-//! The interface of an in-memory network, on which the proxy's tests run it in simulated time.
+//! The interface of an in-memory network, which tests use to run the proxy in simulated time.
 //!
 //! A thread that has called [`install`] opens all its sockets on that network. Other threads use the kernel's sockets.
 
@@ -31,16 +31,16 @@ pub(crate) fn network() -> Option<Arc<dyn Network>> {
     NETWORK.with_borrow(Clone::clone)
 }
 
-/// The bounds on a socket's buffers.
+/// The size limits of a socket's buffers.
 #[derive(Debug, Clone, Copy)]
 pub struct BufferLimits {
-    /// `SO_RCVBUF`
+    /// The size of the receive buffer (`SO_RCVBUF`).
     pub receive_bytes: u64,
-    /// `TCP_NOTSENT_LOWAT`
+    /// The limit on unsent data in the send buffer (`TCP_NOTSENT_LOWAT`).
     pub unsent_bytes: u64,
 }
 
-/// An in-memory network. Without `limits`, a socket has the network's default buffers.
+/// An in-memory network. A socket that is opened without `limits` has the network's default buffer sizes.
 pub trait Network: Send + Sync {
     /// Binds `address`.
     fn listen(
@@ -62,7 +62,7 @@ pub trait Listener: fmt::Debug + Send + Sync {
     /// Returns the bound address.
     fn local_addr(&self) -> SocketAddr;
 
-    /// Yields the next connection.
+    /// Polls for the next incoming connection.
     fn poll_accept(&self, cx: &mut Context<'_>) -> Poll<Box<dyn Socket>>;
 }
 
@@ -77,7 +77,7 @@ pub trait Socket: AsyncRead + AsyncWrite + fmt::Debug + Send + Sync + Unpin {
     /// Completes when a read would not block.
     fn poll_read_ready(&self, cx: &mut Context<'_>) -> Poll<()>;
 
-    /// Reads without consuming.
+    /// Reads received bytes without consuming them.
     fn poll_peek(&self, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>>;
 
     /// Completes when the peer's close or reset has been delivered, even if bytes before it are unread.
@@ -86,18 +86,18 @@ pub trait Socket: AsyncRead + AsyncWrite + fmt::Debug + Send + Sync + Unpin {
     /// Returns whether the peer's close or reset has been delivered (`POLLRDHUP`).
     fn is_read_closed(&self) -> bool;
 
-    /// Returns the bytes in the receive buffer (`FIONREAD`).
+    /// Returns the number of bytes in the receive buffer (`FIONREAD`).
     fn unread_bytes(&self) -> usize;
 
     /// Returns the size of the receive buffer (`SO_RCVBUF`).
     fn receive_buffer_bytes(&self) -> usize;
 
-    /// Returns the written bytes that the peer's host has not received (`SIOCOUTQ`).
+    /// Returns the number of written bytes that the peer's host has not received (`SIOCOUTQ`).
     fn unsent_bytes(&self) -> usize;
 
-    /// Changes the bounds on the buffers.
+    /// Changes the size limits of the buffers.
     fn limit_buffers(&self, limits: BufferLimits);
 
-    /// Makes closing this socket reset the connection.
+    /// Sets `SO_LINGER` to zero, so that closing this socket resets the connection.
     fn set_zero_linger(&self);
 }

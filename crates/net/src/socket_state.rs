@@ -133,7 +133,7 @@ mod tests {
 
     #[test]
     fn a_receive_buffer_that_small_packets_have_filled_counts_as_a_whole() {
-        // 104 packets of 1,448 bytes fill 416 KiB if each has a page.
+        // 104 packets of 1,448 bytes use 416 KiB if the kernel allocates a 4 KiB page for each.
         assert_eq!(received_bytes(Some(104 * 1448), 425_984), 425_984);
     }
 

@@ -101,7 +101,7 @@ mod tests {
 
     use super::*;
 
-    /// Each pair is `getEncoded()` and `getName()` of an `X500Principal` in Java 25.
+    /// Each case holds the results of `getEncoded()` and `getName()` for an `X500Principal` in Java 25.
     #[test]
     fn distinguished_names_match_javas_x500_principal() {
         for (hex, expected) in [

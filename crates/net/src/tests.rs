@@ -241,7 +241,7 @@ async fn the_name_that_is_sent_and_the_name_that_is_verified_are_independent() {
     const OTHER: &str = "other.test";
     let certs = Certs::make();
     let acceptor = certs.acceptor(false);
-    // `server_name`, `sni_name` and `verify_name`, then the name that the server sees if the handshake succeeds.
+    // Each case has `[server_name, sni_name, verify_name]` and the name that the server sees, or `None` if the handshake fails.
     for (names, expected) in [
         ([None, Some(OTHER), None], Some(OTHER)),
         ([None, None, Some(VALID)], Some("localhost")),

@@ -270,7 +270,7 @@ mod tests {
     use super::*;
 
     fn reason(error: Error, peer: TlsPeer) -> String {
-        tls_reason(&io::Error::other(error), peer).expect("a reason")
+        tls_reason(&io::Error::other(error), peer).expect("a TLS error should have a reason")
     }
 
     #[test]

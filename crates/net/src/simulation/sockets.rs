@@ -1,4 +1,4 @@
-//! Socket types with the methods of Tokio's, which hold either a socket of the kernel or a simulated one.
+//! Replacements for Tokio's socket types. Each wraps either a kernel socket or a simulated socket.
 
 #![allow(missing_docs, reason = "Tokio documents these methods")]
 
@@ -41,7 +41,7 @@ impl TcpListener {
             }
             Self::Simulated(listener) => loop {
                 let socket = poll_fn(|cx| listener.poll_accept(cx)).await;
-                // A connection that was reset in the queue is skipped.
+                // Skip a connection that was reset while it was in the accept queue.
                 if let Ok(peer) = socket.peer_addr() {
                     return Ok((TcpStream::Simulated(socket), peer));
                 }
@@ -137,7 +137,7 @@ impl TcpStream {
     }
 }
 
-/// Calls a method on the pinned socket in use.
+/// Forwards a method call to the wrapped socket, which it pins.
 macro_rules! delegate {
     ($tcp:ident.$method:ident($($argument:expr),*)) => {
         match $tcp.get_mut() {
@@ -182,7 +182,7 @@ impl AsyncWrite for TcpStream {
         true
     }
 
-    /// Does nothing, because a socket has no buffer in the process.
+    /// Does nothing, because a socket has no user-space buffer.
     #[inline]
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))

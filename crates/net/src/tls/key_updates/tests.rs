@@ -1,4 +1,4 @@
-//! Tests the limit of records per key, and key updates with real peers at a reduced scale.
+//! Tests the limit on TLS records per key. The external tests check key updates against real peers, with reduced limits.
 
 #[cfg(feature = "external-tests")]
 mod external;
@@ -18,7 +18,7 @@ const JAVA_BYTES_PER_KEY: u64 = 1 << 37;
 const MAX_RECORD_BYTES: u64 = (1 << 14) + 256;
 
 thread_local! {
-    /// Overrides the limit in the TLS configurations that this thread builds.
+    /// An override for the limit on records per key in the TLS configurations that this thread builds.
     pub(super) static REDUCED_RECORDS_PER_KEY: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
@@ -39,7 +39,7 @@ fn client_tls(certs: &Certs) -> ClientTls {
     }
 }
 
-/// Returns the limits of the TLS 1.3 suites and those of the TLS 1.2 suites.
+/// Returns the confidentiality limits (records per key) of the TLS 1.3 cipher suites and of the TLS 1.2 cipher suites.
 fn limits(provider: &CryptoProvider) -> (Vec<u64>, Vec<u64>) {
     let (mut tls13, mut tls12) = (Vec::new(), Vec::new());
     for suite in &provider.cipher_suites {

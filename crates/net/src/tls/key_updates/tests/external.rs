@@ -1,4 +1,5 @@
-//! Relays real clients to a real broker, with TLS on both sides and with Java's limit and sizegate's reduced in proportion.
+//! Tests TLS key updates by relaying real clients to a real broker, with TLS on both sides. The per-key limits of Java and
+//! sizegate are reduced by the same factor.
 
 use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex};
@@ -15,9 +16,9 @@ use super::{JAVA_BYTES_PER_KEY, REDUCED_RECORDS_PER_KEY, client_tls, server_tls}
 use crate::tests::cluster;
 use crate::{Acceptor, Connector, TcpListener};
 
-/// The divisor of both limits. Java then reads 4 MiB with one key.
+/// The factor by which both per-key limits are reduced. Java's limit becomes 4 MiB.
 const SCALE: u64 = 1 << 15;
-/// The traffic of each client, which is nearly three times Java's reduced limit.
+/// The number of records that each producer sends. Their total size is nearly three times Java's reduced limit.
 const RECORDS: usize = 12;
 const VALUE_BYTES: usize = 990_000;
 
@@ -43,7 +44,7 @@ async fn relay(
             let mut broker = connector.connect(&broker).await.unwrap();
             let result =
                 copy_bidirectional_with_sizes(&mut client, &mut broker, 1 << 18, 1 << 18).await;
-            // A client that exits resets its connection. rustls reports its own errors as invalid data.
+            // Record only TLS errors, which rustls reports as `InvalidData`. A reset is expected when a client exits.
             if let Err(error) = result
                 && error.kind() == io::ErrorKind::InvalidData
             {
@@ -119,7 +120,7 @@ fn java_librdkafka_and_franz_go_keep_their_connections_beyond_javas_limit() {
     }
     assert_eq!(kafka.latest_offset(&topic.name, 0), 2 * RECORDS as i64);
 
-    // Java repeats its request for each record that was already on its way, so large responses provoke the most.
+    // Java repeats its key update request for each TLS record in flight, so large responses cause the most requests.
     let java_consumer = java("Originals").arg("p.max.partition.fetch.bytes", 32 << 20);
     for consumer in [java_consumer, librdkafka("originals.py"), franz] {
         let output = consumer.arg("records", 2 * RECORDS).run();
