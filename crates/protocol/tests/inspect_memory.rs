@@ -1,7 +1,7 @@
 //! Checks that inspection allocates a bounded amount regardless of declared sizes, and nothing once its buffers are warm.
 //!
-//! One test, because the allocator counts for all threads. zstd's C library allocates by itself; what it
-//! may is in `codec/zstd.rs`.
+//! The file has a single test, because the allocator counts the allocations of all threads. zstd's C library bypasses
+//! this allocator, and `codec/zstd.rs` documents its limits.
 
 #![allow(
     clippy::unwrap_used,
@@ -30,7 +30,7 @@ use sizegate_test_support::inspect::make::{
 #[global_allocator]
 static ALLOCATOR: PeakAlloc = PeakAlloc;
 
-/// Returns the peak of the additional memory that `run` holds; 0 if it allocates nothing.
+/// Returns the peak additional memory that `run` uses, or 0 if it allocates nothing.
 fn peak_bytes(run: impl FnOnce()) -> usize {
     let before = ALLOCATOR.current_usage();
     ALLOCATOR.reset_peak_usage();
@@ -38,7 +38,8 @@ fn peak_bytes(run: impl FnOnce()) -> usize {
     ALLOCATOR.peak_usage().saturating_sub(before)
 }
 
-/// lz4's largest block, two snappy pieces (one of them while it grows), the piece buffer, inflate's state.
+/// The maximum memory that inspection may allocate: the sum of the largest lz4 block, two snappy buffers (the old and the
+/// new one during a reallocation), the output buffer and the inflate state.
 const MOST_BYTES: usize = (4 << 20) + (4 << 20) + (128 << 10) + (256 << 10);
 
 #[test]
@@ -90,7 +91,7 @@ fn no_batch_makes_the_decoders_hold_more_than_a_fixed_amount() {
         });
         assert!(peak <= MOST_BYTES, "{peak} for a batch of {}", batch.len());
     };
-    // Sizes claimed in every way there is.
+    // Declare huge sizes in snappy blocks, xerial chunks, zstd frames and record counts.
     for claim in [
         [0xff, 0xff, 0xff, 0xff, 0x07],
         [0xff, 0xff, 0xff, 0xff, 0x0f],
@@ -128,7 +129,7 @@ fn no_batch_makes_the_decoders_hold_more_than_a_fixed_amount() {
             ),
         );
     }
-    // Whatever else may come.
+    // Arbitrary payloads must stay within the same bound.
     let scratch = std::cell::RefCell::new(scratch);
     let mut runner = TestRunner::new(ProptestConfig::with_cases(300));
     let any_payload = (

@@ -42,7 +42,7 @@ mod tests {
 
     #[test]
     fn the_incremental_checksum_is_the_same_for_every_split() {
-        // RFC 3720, appendix B.4: 32 bytes, 0 to 31.
+        // The test vector from RFC 3720, appendix B.4: the 32 bytes from 0 to 31.
         let bytes: Vec<u8> = (0..32).collect();
         for cut in 0..=bytes.len() {
             let (a, b) = bytes.split_at(cut);

@@ -399,7 +399,7 @@ mod tests {
         }
         // A truncated message is ignored.
         let mut stream = MessageStream::new(0);
-        let flow = stream.feed(&message(0, 0, 40)[..50], |_| panic!("not whole"));
+        let flow = stream.feed(&message(0, 0, 40)[..50], |_| panic!("incomplete message"));
         assert_eq!(
             (flow, stream.finish()),
             (Ok(ControlFlow::Continue(())), Err(RecordError::Truncated))

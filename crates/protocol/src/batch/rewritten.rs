@@ -75,7 +75,8 @@ mod tests {
 
     #[test]
     fn rewritten_record_sizes_use_the_first_timestamp_as_base_and_sequential_offsets() {
-        // No key, an empty value: 1 + 1 + 1 bytes of fields, 1 of attributes, 1 of length.
+        // The record has no key and an empty value. Its length, attributes, key length, value length and header count take
+        // one byte each. The timestamp delta and the offset delta add at least one byte each.
         let at = |timestamp_delta| RecordSizes {
             estimate_bytes: ESTIMATE_OVERHEAD_BYTES + 3,
             timestamp_delta,

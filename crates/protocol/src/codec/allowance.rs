@@ -113,7 +113,7 @@ mod tests {
         ] {
             let within = |bytes| decode(codec, &payload, DecodeAllowance::new(bytes, u64::MAX));
             let Some(Shortage::Memory(needed)) = within(3 * MIB) else {
-                panic!("{codec:?} fits");
+                panic!("{codec:?} should need more than 3 MiB");
             };
             assert!(needed <= at_most, "{codec:?}: {needed}");
             assert_eq!(within(needed), None, "{codec:?}");

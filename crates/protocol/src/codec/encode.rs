@@ -279,7 +279,7 @@ mod tests {
         out.0
     }
 
-    /// Returns data of which half is compressible.
+    /// Returns `len` bytes, half of which are compressible.
     fn plain(len: usize) -> Vec<u8> {
         let noise = |i: usize| (i.wrapping_mul(0x9E37_79B1) >> 13) as u8;
         (0..len)

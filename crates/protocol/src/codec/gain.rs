@@ -111,7 +111,7 @@ mod tests {
         for with in [Codec::Lz4, Codec::Snappy, Codec::Zstd, Codec::Gzip] {
             let gain = |payload: &[u8]| {
                 gain_percent(payload, Codec::None, with, &mut Decoders::default())
-                    .expect("readable")
+                    .expect("a valid payload")
             };
             assert_eq!(gain(&noise(1 << 20)), 0, "{with}");
             assert!(gain(&text) >= 40, "{with}: {}", gain(&text));
@@ -124,7 +124,7 @@ mod tests {
         let mut payload = vec![b' '; 100_000];
         payload.extend(noise(300_000));
         let gain = gain_percent(&payload, Codec::None, Codec::Lz4, &mut Decoders::default());
-        let gain = gain.expect("readable");
+        let gain = gain.expect("a valid payload");
         assert!((20..=30).contains(&gain), "{gain}");
     }
 
@@ -133,8 +133,8 @@ mod tests {
         let packed = |plain: &[u8]| {
             let mut encoder =
                 flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
-            encoder.write_all(plain).expect("memory");
-            encoder.finish().expect("memory")
+            encoder.write_all(plain).expect("writing to a Vec cannot fail");
+            encoder.finish().expect("writing to a Vec cannot fail")
         };
         for (plain, min, max) in [(vec![7; 400_000], 90, 100), (noise(400_000), 0, 0)] {
             let gain = gain_percent(
@@ -143,7 +143,7 @@ mod tests {
                 Codec::Lz4,
                 &mut Decoders::default(),
             );
-            let gain = gain.expect("readable");
+            let gain = gain.expect("a valid payload");
             assert!((min..=max).contains(&gain), "{gain}");
         }
         let broken = gain_percent(

@@ -278,7 +278,7 @@ mod tests {
             let answer = read_result(&frame, PERMISSIONS_VERSION).unwrap();
             assert!(answer.is_served);
             assert_eq!(answer.topics, [(&b"orders"[..], access)]);
-            // Everything except the cluster's operations, which are not read, must be present.
+            // Any truncation is an error, except in the last field (the cluster's authorized operations), which is not read.
             for cut in 0..frame.len() - 4 {
                 assert!(read_result(&frame[..cut], PERMISSIONS_VERSION).is_err());
             }

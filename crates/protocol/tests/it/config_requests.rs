@@ -53,7 +53,7 @@ fn decoded<R: Request>(frame: &[u8], version: i16) -> R {
         (7, Some(text("a client")))
     );
     let request = R::decode(&mut body, version).unwrap();
-    assert!(body.is_empty(), "nothing is left behind it");
+    assert!(body.is_empty(), "the request has trailing bytes");
     request
 }
 
@@ -66,7 +66,7 @@ fn spliced(layout: &ConfigRequestLayout, frame: &[u8], kept: &[usize]) -> Vec<u8
     bytes.collect()
 }
 
-/// Kind, name, and governed configs with their operations as text.
+/// A resource's type, its name, and its governed configs with their operations as text.
 type Told = (i8, String, Vec<(ConfigKey, String)>);
 
 /// Returns the changes of each resource in a layout.
@@ -103,7 +103,7 @@ fn told(layout: &ConfigRequestLayout, frame: &[u8]) -> Vec<Told> {
 }
 
 const CONFIGS: [(&str, Option<&str>); 6] = [
-    // Not governed.
+    // sizegate does not govern `min.insync.replicas`.
     ("min.insync.replicas", Some("1")),
     ("retention.ms", Some("1000")),
     ("max.message.bytes", Some("2000000")),
@@ -409,7 +409,7 @@ fn a_request_with_an_impossible_entry_count_is_malformed() {
         null.extend((-1i32).to_be_bytes());
         assert!(ConfigRequestLayout::read(&null, kind, version.into()).is_err());
     }
-    // More entries than any controller takes.
+    // This request has more entries than any controller accepts.
     let mut frame = head(44, 0);
     frame.extend(40_000u32.to_be_bytes());
     for _ in 0..40_000 {
@@ -428,7 +428,7 @@ proptest! {
     ) {
         for kind in [ConfigApi::Create, ConfigApi::Replace, ConfigApi::Change] {
             let mut frame = vec![0; 12];
-            // No client id, no tags, few entries: it comes further than pure noise.
+            // With a null client id, no tagged fields and a small entry count, parsing gets further than with random bytes.
             frame.extend([0xff, 0xff, 0, count]);
             frame.extend(&bytes);
             if let Ok(layout) = ConfigRequestLayout::read(&frame, kind, version) {

@@ -1,4 +1,4 @@
-//! Parses Fetch responses and the requests that position a consumer, in every version.
+//! Tests parsing of Fetch responses and of consumers' group and offset requests, in every version.
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::fetch_response::{
@@ -52,7 +52,7 @@ impl ResponseVisitor for Told {
     }
 }
 
-/// A response's body, from behind its correlation id.
+/// Encodes a response and returns the bytes after its correlation id.
 fn response_bytes(response: &FetchResponse, version: i16) -> Vec<u8> {
     let mut bytes = BytesMut::new();
     let header = ResponseHeader::default().with_correlation_id(9);
@@ -63,7 +63,7 @@ fn response_bytes(response: &FetchResponse, version: i16) -> Vec<u8> {
     bytes[4..].to_vec()
 }
 
-/// Partitions and their records.
+/// The index and the records of each partition.
 type Partitions = Vec<(i32, Option<Bytes>)>;
 
 fn serves(topics: Vec<(Topic, Partitions)>) -> FetchResponse {
@@ -136,7 +136,7 @@ fn batches_in_a_fragmented_fetch_response_are_counted_in_every_version() {
             assert_eq!(
                 told_of(&bytes, version, size).0,
                 expected,
-                "v{version} in pieces of {size}: the batch that was cut is not served"
+                "v{version} in pieces of {size}: the truncated batch must not be counted"
             );
         }
     }
@@ -193,7 +193,7 @@ impl ConsumerRequestVisitor for Position {
     }
 }
 
-/// Checks the positions that are read from every version of a request, however it is fragmented.
+/// Asserts that parsing a request reports the `expected` events, for every version and for several chunk sizes.
 fn position_of<R: Request>(requests: impl Fn(i16) -> R, expected: &[&str]) {
     let versions = R::VERSIONS;
     for version in versions.min..=versions.max {
@@ -208,7 +208,7 @@ fn position_of<R: Request>(requests: impl Fn(i16) -> R, expected: &[&str]) {
             assert_eq!(seen.0[0], client);
             assert_eq!(seen.0[1..], *expected, "{} v{version}", R::KEY);
         }
-        // Whatever else it is: no more than an error.
+        // A corrupted request may cause an error, but never a panic.
         for at in 0..bytes.len() {
             let mut broken = bytes.clone();
             broken[at] ^= 0xff;

@@ -1,4 +1,4 @@
-//! Measures message sets, the record format of Produce before version 3.
+//! Tests the inspection of message sets, the record format of Produce before version 3.
 
 use sizegate_protocol::inspect::{
     ContentLimits, InspectOptions, InspectVerdict, Proof, Scratch, inspect_message_set,
@@ -57,7 +57,7 @@ fn a_record_batch_inside_a_message_set_is_inspected() {
         };
         assert_eq!(found(1_000), InspectVerdict::Within);
         let InspectVerdict::Over(over) = found(1_001) else {
-            panic!("{codec:?}: not over")
+            panic!("{codec:?}: expected a violation")
         };
         assert_eq!((over.gate, over.record.unwrap().index), (Gate::Value, 2));
     }

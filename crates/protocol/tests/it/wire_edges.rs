@@ -37,7 +37,7 @@ fn response<R: Encodable + HeaderVersion>(response: &R, version: i16) -> Vec<u8>
     framed(&body)
 }
 
-/// One topic; each partition has 100 bytes of records.
+/// Builds a request for one topic, with 100 bytes of records in each partition.
 fn produce_request(partitions: usize) -> ProduceRequest {
     let partition = m::produce_request::PartitionProduceData::default()
         .with_records(Some(Bytes::from_static(&[0; 100])));
@@ -46,7 +46,7 @@ fn produce_request(partitions: usize) -> ProduceRequest {
     ProduceRequest::default().with_topic_data(vec![topic])
 }
 
-/// So many entries are read; one more, and many more, are too long.
+/// Asserts that `read` succeeds for `most` and fails with `TooLong` for `most + 1` and `most + 100`.
 #[track_caller]
 fn assert_most<T>(most: usize, read: impl Fn(usize) -> Result<T, Malformed>) {
     let reasons = [most, most + 1, most + 100].map(|n| read(n).err().map(|error| error.reason));
@@ -78,7 +78,7 @@ fn a_message_may_have_at_most_131072_partitions() {
         let fetched = FetchResponse::default().with_responses(vec![topic]);
         fetch_response::FetchResponseLayout::read(&response(&fetched, 4), 4)
     });
-    // Here the topic counts at once.
+    // In a ShareFetch request, the topic's own entry counts towards the limit together with its partitions.
     assert_most(MOST - 1, |n| {
         let topic = m::share_fetch_request::FetchTopic::default()
             .with_partitions(vec![Default::default(); n]);
@@ -112,7 +112,7 @@ fn a_partial_produce_with_more_than_1000_partitions_is_not_parsed_early() {
 #[test]
 fn partial_parsing_gives_up_if_the_topic_count_exceeds_the_frame_size() {
     let frame = request(&produce_request(1), 3);
-    // Head, null client id, null transactional id, acks, timeout.
+    // The topic count follows the frame head, the null client id, the null transactional id, acks and the timeout.
     let count_at = 12 + 2 + 2 + 2 + 4;
     let room = frame.len() - count_at - 4;
     for (topics, expected) in [
@@ -160,7 +160,7 @@ impl Visitor for Nobody {
     fn text(&mut self, _: &'static str, _: Option<&[u8]>) {}
 }
 
-/// Walks the front of a Produce request that has so many bytes behind its correlation id.
+/// Parses `front`, the start of a Produce request that has `message_bytes` bytes after its correlation id.
 fn walk(front: &[u8], version: i16, message_bytes: usize) -> Result<usize, Malformed> {
     Walker::new(&PRODUCE_REQUEST, version, message_bytes as u64).advance(front, &mut Nobody)
 }
@@ -177,7 +177,7 @@ fn the_streaming_parser_rejects_strings_longer_than_kafkas_maximum() {
 
 #[test]
 fn the_streaming_parser_rejects_a_count_or_field_that_exceeds_the_message() {
-    // Null client id, null transactional id, acks, timeout, 50 topics.
+    // The bytes encode a null client id, a null transactional id, acks, the timeout and a topic count of 50.
     let front = [255, 255, 255, 255, 0, 1, 0, 0, 0, 0, 0, 0, 0, 50];
     let reason = |bytes| walk(&front, 3, bytes).err().map(|error| error.reason);
     assert_eq!(reason(front.len() + 50), None);
@@ -198,7 +198,7 @@ impl AddressMap for Proxy {
     fn learn(&self, _: i32, _: &[u8], _: i32) {}
 }
 
-/// Brokers by id, host and port.
+/// Encodes a Metadata response that lists `brokers`, each given as id, host and port.
 fn metadata(brokers: [(i32, &str, i32); 3], version: i16) -> Vec<u8> {
     let brokers = brokers.map(|(id, host, port)| {
         m::metadata_response::MetadataResponseBroker::default()
@@ -213,7 +213,7 @@ fn metadata(brokers: [(i32, &str, i32); 3], version: i16) -> Vec<u8> {
 #[test]
 fn a_fragmented_broker_list_is_awaited_and_every_address_is_rewritten() {
     for version in 0..=13 {
-        // Neither id 0, nor an empty host, nor an id that is none lets an address pass.
+        // An address is rewritten even if its node id is 0 or -1, or if its host is empty.
         let frame = metadata([(0, "", 1), (1, "b1", 2), (-1, "b2", 3)], version);
         let proxied = [0, 1, -1].map(|id| (id, "proxy.example", 9_000 + id));
         let rewrite = |here| addresses::rewrite_metadata_head(&frame[..here], version, &Proxy);
@@ -239,7 +239,8 @@ fn a_broker_list_that_exceeds_its_frame_is_malformed() {
     }
 }
 
-/// A response with the broker's address becomes the same with the proxy's; `written` takes node 3's host and port.
+/// Asserts that rewriting a response replaces the broker's address with the proxy's and changes nothing else.
+/// `written` builds the response from the host and port of node 3.
 #[track_caller]
 fn assert_rewritten<R: Encodable + HeaderVersion>(
     api_key: i16,

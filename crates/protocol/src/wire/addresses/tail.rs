@@ -233,7 +233,7 @@ mod tests {
         endpoints.raw(&[7]);
         endpoints.raw(b"broker");
         endpoints.int32(9092);
-        // No rack, no tags.
+        // A null rack and no tagged fields.
         endpoints.raw(&[0, 0]);
         let endpoints = endpoints.into_part();
         w.unsigned_varint(NODE_ENDPOINTS_TAG);
@@ -264,7 +264,7 @@ mod tests {
     #[test]
     fn an_address_that_does_not_fit_is_left_out_and_the_other_fields_stay() {
         let rewritten = rewrite_tail_in_place(&tail(2), TailKind::Fetch, &Fixed(40)).unwrap();
-        // Three fields: the two empty ones, then the padding.
+        // Three tagged fields remain: the two empty unknown fields, followed by the padding field.
         assert_eq!(rewritten[..6], [3, 1, 0, 2, 0, 127]);
     }
 

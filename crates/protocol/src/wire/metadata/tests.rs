@@ -1,4 +1,4 @@
-//! Compares the reader with responses that `kafka-protocol` encodes.
+//! Tests `MetadataReader` on responses that `kafka-protocol` encodes.
 
 use kafka_protocol::messages::metadata_response::{
     MetadataResponsePartition, MetadataResponseTopic,

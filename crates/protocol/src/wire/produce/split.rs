@@ -344,7 +344,7 @@ mod tests {
     use super::super::tests::request;
     use super::*;
 
-    /// Splits a frame that arrives in pieces of this size, followed by the start of another.
+    /// Splits a frame that arrives in chunks of `piece_bytes` and is followed by the start of another frame.
     fn split(frame: &[u8], piece_bytes: usize, limit: usize) -> Option<Vec<u8>> {
         let start = RequestStart::read(frame, &FrameHead::read(frame).ok()?)?;
         let stream = [frame, b"next"].concat();

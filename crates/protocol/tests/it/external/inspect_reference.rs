@@ -120,7 +120,7 @@ fn ours(batch: &[u8], decoders: &mut Decoders) -> Result<Sizes, String> {
     }
 }
 
-/// A generator whose every run is the same.
+/// A deterministic pseudorandom number generator (xorshift).
 struct Dice(u64);
 
 impl Dice {
@@ -132,7 +132,7 @@ impl Dice {
     }
 }
 
-/// Payloads of every shape that encoders make, sound.
+/// Returns `bytes` as a well-formed payload in every layout that encoders produce.
 fn payloads(bytes: &[u8]) -> Vec<(Codec, Vec<u8>)> {
     use lz4_flex::frame::{BlockMode, BlockSize, FrameInfo};
     let (a, b) = bytes.split_at(bytes.len() / 3);
@@ -200,7 +200,7 @@ fn contents() -> Vec<Vec<Record>> {
     ]
 }
 
-/// Damages a payload in one of the ways that bytes get damaged, or that someone would damage them.
+/// Corrupts a payload at random: truncates or extends it, removes or inserts a byte, or flips a bit.
 fn damage(payload: &mut Vec<u8>, dice: &mut Dice) {
     if payload.is_empty() {
         return;
@@ -235,7 +235,7 @@ fn damage(payload: &mut Vec<u8>, dice: &mut Dice) {
     }
 }
 
-/// Batches made by hand for the corners.
+/// Returns batches that are constructed to cover edge cases.
 fn corners() -> Vec<Vec<u8>> {
     let mut out = Vec::new();
     let content = [value("one"), value(text(2, 500))];
@@ -244,7 +244,7 @@ fn corners() -> Vec<Vec<u8>> {
         for count in [-1, 0, 1, 3, i32::MAX] {
             out.push(batch_of(codec, &compress(codec, &bytes), count));
         }
-        // Declared lengths that lie, varints longer than they need be, negative lengths.
+        // Add records with wrong declared lengths, overlong varints and negative lengths.
         let body = sizegate_test_support::inspect::make::body(&value("five!"), 0);
         for declared in [-5, 0, body.len() as i64 - 1, body.len() as i64 + 1, 1 << 20] {
             out.push(batch_of(
@@ -292,7 +292,7 @@ fn corners() -> Vec<Vec<u8>> {
             out.push(ids.clone());
         }
     }
-    // An empty lz4 block behind the last record, within a value, and before a varint.
+    // Insert empty lz4 blocks after the last record, within a value, and before a varint.
     let block =
         |bytes: &[u8]| [&(bytes.len() as u32 | 0x8000_0000).to_le_bytes()[..], bytes].concat();
     let nothing = [1u8, 0, 0, 0, 0];
@@ -310,7 +310,7 @@ fn corners() -> Vec<Vec<u8>> {
             }
         }
     }
-    // Data behind an empty block behind the last record: nobody reads it.
+    // If an empty block follows the last record, any data after that block is never read.
     let behind = [
         &head[..],
         &block(&bytes),
@@ -320,8 +320,8 @@ fn corners() -> Vec<Vec<u8>> {
     ]
     .concat();
     out.push(batch_of(Codec::Lz4, &behind, 2));
-    // A broken header between xerial chunks, where Kafka's buffer of 2 KiB is full, and where it is not; before a
-    // varint, within a value, behind the last record.
+    // Insert broken headers between xerial chunks, both where Kafka's 2 KiB buffer is full and where it is not. The
+    // positions are before a varint, within a value, and after the last record.
     let broken = b"\x82SNAPPY\x01\0\0\0\x01\0\0\0\x01";
     let long = records(&[value(text(3, 2_030)), value(text(4, 5_000))]);
     for cut in (2_030..2_060).chain([4_095, 4_096, 4_097]) {
@@ -341,7 +341,8 @@ fn corners() -> Vec<Vec<u8>> {
         &[xerial(&bytes), broken.to_vec(), xerial_chunk(b"more")].concat(),
         2,
     ));
-    // A zstd frame cut behind a whole one: the end of the data, if both were read at once (131,075 bytes).
+    // Kafka treats a truncated zstd frame after a complete one as the end of the data, if both are in the same read of
+    // 131,075 bytes.
     let next = sizegate_test_support::inspect::make::encode(&value(noise(7, 300)), 1);
     for len in [10].into_iter().chain(131_044..131_058) {
         let first = zstd(&records(&[value(noise(8, len))]));
@@ -358,14 +359,15 @@ fn corners() -> Vec<Vec<u8>> {
         let skippable = [0x50u8, 0x2a, 0x4d, 0x18, 0xff, 0, 0, 0, 1];
         out.push(batch_of(Codec::Zstd, &[&first[..], &skippable].concat(), 1));
     }
-    // Gzip members so large that they end all around the edge of Java's 8 KiB buffer.
+    // These gzip members end at every position near the end of Java's 8 KiB buffer.
     for len in 8_050..8_200 {
         let a = records(&[value(noise(1, len))]);
         let b = sizegate_test_support::inspect::make::encode(&value("second"), 1);
         out.push(batch_of(Codec::Gzip, &[gzip(&a), gzip(&b)].concat(), 2));
         out.push(batch_of(Codec::Gzip, &[gzip(&a), gzip(&b)].concat(), 1));
     }
-    // Gzip whose trailer says too little or too much, alone, before rubbish, and before another member.
+    // These gzip payloads end with a size that is too small or too large. The wrong size is in the member's own trailer, in
+    // trailing garbage, or in the trailer of a second member.
     let content = [value(text(5, 30_000)), value("end")];
     let sound = gzip(&records(&content));
     for claim in [0u32, 1, 30_000, u32::MAX] {
@@ -420,7 +422,7 @@ fn corpus() -> Vec<Vec<u8>> {
                 }
                 out.push(batch_of(codec, &damaged, content.len() as i32));
             }
-            // The same damage before compression: sound payloads of unsound records.
+            // Corrupt the records before compression too, which gives valid payloads that hold invalid records.
             for _ in 0..rounds / 4 {
                 let mut damaged = bytes.clone();
                 damage(&mut damaged, &mut dice);
@@ -465,7 +467,7 @@ fn compare(version: &str, corpus: &[Vec<u8>], lines: &[Kafka]) {
             .unwrap();
         };
         match (&kafka.broker, &ours) {
-            (None, Err(_)) => differ("accepted by the broker, unreadable to us"),
+            (None, Err(_)) => differ("the broker accepts it, but sizegate cannot decode it"),
             (None, Ok(sizes)) => {
                 accepted += 1;
                 let walked: Vec<_> = sizes
@@ -473,13 +475,13 @@ fn compare(version: &str, corpus: &[Vec<u8>], lines: &[Kafka]) {
                     .map(|[_, key, value, ..]| [*key, *value])
                     .collect();
                 if kafka.walked.as_ref() != Some(&walked) {
-                    differ("the broker walks other records");
+                    differ("the broker reads different key or value sizes");
                 }
                 let records_bytes: u64 = sizes.iter().map(|[record, ..]| record).sum();
                 if let Some(bound) = false_bound(batch, records_bytes) {
-                    differ(&format!("a bound says {bound}"));
+                    differ(&format!("the upper bound {bound} is too low"));
                 }
-                // Small ones are enough, and a debug build takes its time over the others.
+                // Check verdicts only for small batches, because large ones are slow in a debug build.
                 if records_bytes < 20_000
                     && let Some(wrong) = wrong_verdict(batch, sizes, &mut scratch)
                 {
@@ -492,16 +494,16 @@ fn compare(version: &str, corpus: &[Vec<u8>], lines: &[Kafka]) {
         if let (Some(records), Ok(sizes)) = (&kafka.records, &ours)
             && !is_same_to_a_consumer(sizes, records, kafka.estimate.as_deref().unwrap())
         {
-            differ("a consumer reads other sizes");
+            differ("a consumer reads different sizes");
         }
-        // A batch of no records is empty to a consumer, whatever is in it, and refused by the broker. And what the
-        // broker's own walk cannot read does not reach a consumer.
+        // Two cases are exempt. A batch that declares no records looks empty to a consumer regardless of its payload, and
+        // the broker refuses it. A batch whose records the broker cannot parse never reaches a consumer.
         let is_read = kafka
             .records
             .as_ref()
             .is_some_and(|records| !records.is_empty());
         if is_read && kafka.walked.is_some() && ours.is_err() {
-            differ("readable to a consumer, unreadable to us");
+            differ("a consumer reads it, but sizegate cannot decode it");
         }
     }
     println!(
@@ -514,7 +516,7 @@ fn compare(version: &str, corpus: &[Vec<u8>], lines: &[Kafka]) {
     );
 }
 
-/// A bound below what is there: a batch could pass a limit by it.
+/// Returns an upper bound that is below the actual size, if there is one. Such a bound would let an oversized batch pass.
 fn false_bound(batch: &[u8], records_bytes: u64) -> Option<u64> {
     let codec = BatchHeader::read(batch).unwrap().codec().unwrap();
     let payload = &batch[BATCH_HEADER_BYTES..];
@@ -530,7 +532,8 @@ fn false_bound(batch: &[u8], records_bytes: u64) -> Option<u64> {
     .find(|at_most| *at_most < records_bytes)
 }
 
-/// Limits one below, at and one above what is there, each alone: only the first is exceeded.
+/// Tests each gate separately with limits of size − 1, size and size + 1, of which only the first must be exceeded.
+/// Returns a description of the first wrong verdict.
 fn wrong_verdict(batch: &[u8], sizes: &Sizes, scratch: &mut Scratch) -> Option<String> {
     let header = BatchHeader::read(batch).unwrap();
     let largest = |at: usize| sizes.iter().map(|sizes| sizes[at]).max().unwrap_or(0);
@@ -563,8 +566,8 @@ fn wrong_verdict(batch: &[u8], sizes: &Sizes, scratch: &mut Scratch) -> Option<S
         })
 }
 
-/// Every size is the same, but for a record whose length varint is longer than it need be: Kafka gives it the size it
-/// would have, we give it the size it has, so that the sizes of all records add up to what is there.
+/// Returns whether sizegate's sizes match those that a consumer reads. The size of a record with an overlong length varint
+/// may differ: Kafka assumes the shortest varint, but sizegate counts the actual bytes, so that the sizes add up to the total.
 fn is_same_to_a_consumer(ours: &Sizes, records: &[[u64; 4]], estimates: &[u64]) -> bool {
     ours.len() == records.len()
         && ours.len() == estimates.len()

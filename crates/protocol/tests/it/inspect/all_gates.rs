@@ -18,14 +18,14 @@ fn keyed(key_bytes: usize, value_bytes: usize) -> Record {
     }
 }
 
-/// Gate, size and the record's index.
+/// Returns a violation's gate, size and record index.
 pub fn told(over: &SizeViolation) -> (Gate, Size, Option<u32>) {
     (over.gate, over.size, over.record.map(|record| record.index))
 }
 
 #[test]
 fn each_gate_reports_its_first_oversized_record_with_the_exact_size() {
-    // The large values leave a decoder in many pieces. Sizes at their limits are not over.
+    // A decoder outputs the large values in many chunks. The first record is exactly at both limits, so it passes.
     let content = [
         keyed(10, 1_000),
         keyed(10, 700_000),
@@ -58,7 +58,7 @@ fn each_gate_reports_its_first_oversized_record_with_the_exact_size() {
         assert_eq!(
             overs(uncompressed, InspectOptions::VERDICT),
             [],
-            "nobody asked"
+            "violations are listed only with `with_all_gates`"
         );
     }
 }
@@ -85,7 +85,7 @@ fn a_partially_decoded_batch_reports_the_largest_record_seen_so_far() {
         );
         let seen = found.seen.map(|record| record.index);
         assert_eq!((found.largest, seen), (None, Some(index)));
-        assert!(!found.is_cut, "a limit ended it, not the effort");
+        assert!(!found.is_cut, "the size limit, not the budget, should stop the decode");
     }
 }
 

@@ -1,4 +1,4 @@
-//! A gibibyte of zeros in every codec, stopped at the limit.
+//! Tests that decoding a decompression bomb (1 GiB of zeros) stops at the limit, in every codec.
 
 use sizegate_protocol::inspect::{ContentLimits, InspectOptions, InspectVerdict, Undecodable};
 use sizegate_protocol::vocabulary::{Codec, Gate, Size};
@@ -49,7 +49,7 @@ fn a_gibibyte_of_zeros_in_any_codec_is_refused_without_unpacking_it() {
 #[test]
 fn xerial_chunks_that_claim_fifty_megabytes_and_hold_nothing_are_undecodable() {
     let mut payload = XERIAL_HEADER.to_vec();
-    // A block of four bytes that declares 50 MB.
+    // Each chunk holds a four-byte block that declares a size of 50 MB.
     for _ in 0..1_000 {
         payload.extend([0, 0, 0, 4, 0x80, 0xe1, 0xeb, 0x17]);
     }

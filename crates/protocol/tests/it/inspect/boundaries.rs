@@ -1,4 +1,4 @@
-//! limit − 1, limit, limit + 1: for every gate and every codec.
+//! Tests every gate in every codec with sizes of limit − 1, limit and limit + 1.
 
 use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::inspect::{
@@ -10,7 +10,7 @@ use sizegate_test_support::inspect::make::{
     COMPRESSED, Record, batch, judge, measure, noise, records, text, value,
 };
 
-/// Three records; the middle one is the largest in every respect.
+/// Returns three records. The middle one has the largest key, value and headers.
 pub fn content() -> Vec<Record> {
     let headers = vec![
         (b"trace".to_vec(), Some(noise(2, 300))),
@@ -31,7 +31,7 @@ pub fn content() -> Vec<Record> {
     ]
 }
 
-/// The middle record's size for each gate.
+/// Returns the size of the middle record of `content()`, as each gate measures it.
 pub fn sizes() -> [(Gate, u64); 5] {
     let record = 3 + 1 + 1 + 1 + (2 + 200) + (3 + 70_000) + 1 + (1 + 5) + (2 + 300) + (1 + 4) + 1;
     let estimate = 61 + 21 + (2 + 200) + (3 + 70_000) + 1 + (1 + 5) + (2 + 300) + (1 + 4) + 1;
@@ -72,7 +72,7 @@ pub fn limit(gate: Gate, bytes: u64) -> ContentLimits {
             ..ContentLimits::NONE
         },
         Gate::Batch | Gate::Ratio | Gate::Frame | Gate::Codec | Gate::Config => {
-            panic!("{gate} is no limit in bytes inside a batch")
+            panic!("{gate} is not a byte limit on a batch's content")
         }
     }
 }
@@ -170,7 +170,7 @@ fn a_record_far_over_its_limit_is_reported_with_a_lower_bound() {
         };
         assert!((65_536..whole as u64).contains(&bytes), "{codec}: {bytes}");
         assert_eq!(over.record.map(|record| record.index), Some(1), "{codec}");
-        // Nearly nothing behind the first violation was decoded: one lz4 block may be 4 MiB.
+        // Decoding stops soon after the first violation. The margin allows for one lz4 block of up to 4 MiB.
         assert!(
             found.decoded_bytes < 8_000_000,
             "{codec}: {}",
@@ -186,7 +186,7 @@ fn the_ratio_gate_looks_at_batches_above_one_mebibyte_only() {
         ..ContentLimits::NONE
     };
     for codec in COMPRESSED {
-        // 61 + a record of value, three bytes of varints around it and five of its own.
+        // The batch header takes 61 bytes. The record adds 11 to its value: two three-byte lengths and five one-byte fields.
         let mebibyte = batch(codec, &[value(vec![b'A'; 1024 * 1024 - 61 - 11])]);
         assert_eq!(
             measure(&mebibyte).uncompressed,
@@ -239,7 +239,7 @@ fn the_stricter_of_the_uncompressed_and_ratio_limits_is_reported() {
 
 #[test]
 fn the_largest_record_is_known_when_only_the_batch_is_over() {
-    // Two records of 20,008 bytes of body each in one batch (cases from the field).
+    // This is a real-world case: one batch holds two records, each with a body of 20,008 bytes.
     let batch = batch(
         Codec::None,
         &[value(noise(1, 20_000)), value(noise(2, 20_000))],
@@ -260,7 +260,7 @@ fn the_largest_record_is_known_when_only_the_batch_is_over() {
     assert_eq!(found.records, Some(2));
 }
 
-/// Every gate that the batch is over, with its size.
+/// Returns every gate whose limit the batch exceeds, with the measured size.
 fn all_overs(batch: &[u8], limits: &ContentLimits) -> Vec<(Gate, Size)> {
     let (header, mut scratch) = (BatchHeader::read(batch).unwrap(), Scratch::new());
     let effort = InspectOptions::VERDICT.with_all_gates();

@@ -33,7 +33,7 @@ fn each_batch(mut check: impl FnMut(&Expected, &[u8], &BatchHeader)) {
         .iter()
         .map(|e| (e.client.clone(), e.codec.clone()))
         .collect();
-    // Ten clients in five codecs.
+    // The index covers ten clients, each with five codecs.
     assert_eq!(clients.len(), 10 * 5, "{clients:?}");
     for expected in &index {
         let batch = fs::read(folder.join(&expected.file)).unwrap();
@@ -99,7 +99,7 @@ fn every_clients_batch_measures_exactly_as_recorded() {
     });
 }
 
-/// Feeds a walk in pieces of some size.
+/// A sink that feeds decoded bytes to a `RecordStream` in chunks of `piece_bytes` and collects the record sizes.
 struct Pieces {
     stream: RecordStream,
     piece_bytes: usize,

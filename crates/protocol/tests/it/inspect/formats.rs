@@ -11,14 +11,14 @@ use sizegate_test_support::inspect::make::{
     snappy_raw, text, value, xerial, xerial_chunk, zstd, zstd_sized,
 };
 
-/// Needs a decode whatever the payload's headers say.
+/// Limits that force a decode, regardless of the sizes that the payload's headers declare.
 const DEEP: ContentLimits = ContentLimits {
     record_bytes: Some(1_000_000),
     key_bytes: Some(0),
     ..ContentLimits::NONE
 };
 
-/// Records whose size a decode must find.
+/// Returns the encoded records that the test payloads hold, and their count.
 fn content() -> (Vec<u8>, i32) {
     let content: Vec<_> = (0..300).map(|i| value(text(i, 400))).collect();
     (records(&content), 300)
@@ -110,7 +110,7 @@ fn snappy_is_read_raw_and_in_xerial_chunks_with_repeated_headers() {
         Codec::Snappy,
         &[&XERIAL_HEADER[..], &XERIAL_HEADER, &xerial_chunk(&content)].concat(),
     );
-    // One block may be larger than what is decoded in one piece.
+    // A single block may be larger than the 32 KiB blocks that snappy-java writes.
     reads(
         Codec::Snappy,
         &[&XERIAL_HEADER[..], &xerial_chunk(&content)].concat(),
@@ -144,7 +144,7 @@ fn a_repeated_xerial_header_must_have_a_version_that_java_accepts() {
         &[xerial(a), second].concat(),
         DecodeError::Unsupported,
     );
-    // The first header's version nobody looks at.
+    // The version in the first header is not checked.
     let mut first = xerial(&content);
     first[11] = 0;
     reads(Codec::Snappy, &first);
@@ -152,15 +152,15 @@ fn a_repeated_xerial_header_must_have_a_version_that_java_accepts() {
 
 #[test]
 fn a_snappy_copy_may_reach_back_to_the_start_of_its_block() {
-    // Noise, then a copy of its first 64 bytes: an offset of four bytes that Google's encoder never writes. The largest
-    // block needs the sliding window.
+    // The block holds random bytes and then a copy of the first 64 of them. The copy has a four-byte offset, which Google's
+    // encoder never writes. The largest block is decoded through the sliding window.
     for filler in [100_000usize, 3 * 1024 * 1024, 9 * 1024 * 1024] {
         let plain = noise(7, filler);
         let record_head = records(&[value(plain.clone())]);
         let mut record = record_head.clone();
         let tail = &plain[..64];
         record.extend(records(&[value(tail.to_vec())]));
-        // Literal up to the tail, then the copy, then the last byte: the header count.
+        // Write a literal up to the second value, a copy for that value, and a literal for the last byte (the header count).
         let copied_at = record.len() - 65;
         let offset = copied_at - (record_head.len() - 1 - filler);
         let mut block = unsigned(record.len());
@@ -270,7 +270,7 @@ fn lz4_content_checksums_and_sizes_are_not_verified() {
         let info = FrameInfo::new().block_size(BlockSize::Max64KB);
         reads(Codec::Lz4, &lz4_claiming(&content, info, claim));
     }
-    // But the checksum must be there.
+    // The content checksum is not verified, but it must be present.
     frame.pop();
     fails(Codec::Lz4, &frame, DecodeError::Truncated);
 }
@@ -366,7 +366,7 @@ fn scanning_gzip_symbols_gives_the_exact_size_for_every_block_type() {
         noise(2, 200_000),
         skewed,
         [text(3, 40_000), noise(4, 40_000), vec![b'A'; 40_000]].concat(),
-        // Far more of some bytes than of others: codes of every length.
+        // Very uneven byte frequencies produce Huffman codes of every length.
         (0..16u32)
             .flat_map(|n| vec![n as u8; 1 << n])
             .rev()
@@ -382,7 +382,7 @@ fn scanning_gzip_symbols_gives_the_exact_size_for_every_block_type() {
     for content in &contents {
         for level in 0..=9 {
             let mut encoder = flate2::write::GzEncoder::new(Vec::new(), Compression::new(level));
-            // Flushed on the way: empty stored blocks between the others.
+            // Each flush inserts an empty stored block between the other blocks.
             for piece in content.chunks(50_000) {
                 encoder.write_all(piece).unwrap();
                 encoder.flush().unwrap();

@@ -155,7 +155,7 @@ fn measuring_sizes_changes_neither_the_verdict_nor_the_proof() {
             (0, Some(2)),
             "{codec}"
         );
-        // What cannot be read is no reason to refuse what no limit needs.
+        // An undecodable batch is not refused if no limit requires decoding it.
         let rubbish = look(
             &batch_of(codec, b"rubbish", 1),
             &ContentLimits::NONE,
@@ -201,7 +201,7 @@ fn a_decode_that_exhausts_its_budget_is_unfinished_and_can_be_retried() {
             "{codec}"
         );
         let expected = if codec == Codec::Snappy {
-            // Declared, and enforced.
+            // A snappy block declares its size and the decoder enforces it, so the size is exact without a full decode.
             Size::Exact(61 + records(&content).len() as u64)
         } else {
             Size::AtLeast(61 + 256 * 1024 + 1)

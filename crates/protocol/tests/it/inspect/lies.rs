@@ -9,7 +9,7 @@ use sizegate_test_support::inspect::make::{
     seal, snappy_raw, text, value, varint, zstd_sized,
 };
 
-/// Needs a decode whatever the payload's headers say.
+/// Limits that force a decode, regardless of the sizes that the payload's headers declare.
 const DEEP: ContentLimits = ContentLimits {
     record_bytes: Some(1_000_000),
     key_bytes: Some(0),
@@ -73,7 +73,7 @@ fn records_of_negative_length_and_negative_header_counts_are_undecodable() {
 
 #[test]
 fn a_truncated_record_is_undecodable_rather_than_over_its_limit() {
-    // 2 GiB of value claimed, five bytes there.
+    // The record declares a value of 2 GiB but holds only five bytes.
     let mut claim = vec![0, 0, 0];
     claim.extend(varint(-1));
     claim.extend(varint(i64::from(i32::MAX)));
@@ -170,7 +170,7 @@ fn a_zstd_frame_that_declares_less_or_more_than_it_holds_is_undecodable() {
 
 #[test]
 fn a_fake_gzip_trailer_does_not_hide_the_uncompressed_size() {
-    // Ten megabytes, and behind them bytes that look like a trailer of ten.
+    // The member holds 10 MB and is followed by a fake trailer that declares 10 bytes.
     let mut payload = compress(Codec::Gzip, &encode(&value(vec![b'A'; 10_000_000]), 0));
     payload.extend([1, 2, 3, 4, 10, 0, 0, 0]);
     let limits = ContentLimits {
@@ -237,8 +237,8 @@ fn the_largest_of_a_hundred_thousand_tiny_records_is_found() {
     }
 }
 
-/// zstd compares a frame's declared size with what came out when it decodes the last block, if that is not empty. Kafka
-/// accepts the first of these; of the second it decodes everything before it refuses it.
+/// zstd checks a frame's declared size only when it decodes the last block, and only if that block is not empty. Kafka
+/// therefore accepts the frame whose last block is empty, and refuses the other frame only after decoding all of it.
 #[test]
 fn a_zstd_frame_cannot_evade_a_limit_by_understating_its_size() {
     let long = records(&[value(vec![0; 30_000_000])]);

@@ -51,7 +51,7 @@ fn some_record() -> impl Strategy<Value = Record> {
     })
 }
 
-/// None, or about as much as there is.
+/// Generates either no limit or a limit in `about`, a range that is close to the sizes of the generated records.
 fn some_limit(about: std::ops::Range<u64>) -> impl Strategy<Value = Option<u64>> {
     proptest::option::of(about)
 }

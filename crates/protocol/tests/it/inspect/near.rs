@@ -1,4 +1,4 @@
-//! Near a limit: half of it, half of it and a byte, the limit, and a byte more, for every gate and every codec.
+//! Tests near-limit reporting for every gate and codec, with sizes around half of the limit and at the limit.
 
 use sizegate_protocol::inspect::{ContentLimits, InspectOptions, InspectVerdict};
 use sizegate_protocol::vocabulary::{Codec, Gate};
@@ -6,7 +6,7 @@ use sizegate_test_support::inspect::make::{batch, look, records, text, value};
 
 use super::boundaries::{content, limit, sizes};
 
-/// Exact in binary, so that no rounding decides: a size is near its limit when its double exceeds it.
+/// The share of a limit above which a size counts as near it. 0.5 is exact in binary, so rounding cannot affect a result.
 const HALF: f64 = 0.5;
 
 fn near(batch: &[u8], limits: &ContentLimits) -> (Vec<Gate>, InspectVerdict) {
@@ -14,7 +14,7 @@ fn near(batch: &[u8], limits: &ContentLimits) -> (Vec<Gate>, InspectVerdict) {
     (found.near.gates().collect(), found.finding)
 }
 
-/// By size alone: what is near at which limit.
+/// Asserts that `gate` is reported as near for limits from `size` to `2 * size - 1`, and not for larger limits.
 fn assert_near_at(batch: &[u8], gate: Gate, size: u64, limits: impl Fn(u64) -> ContentLimits) {
     for (limit_bytes, is_near) in [
         (size, true),
@@ -32,7 +32,7 @@ fn assert_near_at(batch: &[u8], gate: Gate, size: u64, limits: impl Fn(u64) -> C
             "{gate} {limit_bytes}"
         );
         let found = look(batch, &limits(limit_bytes), InspectOptions::VERDICT);
-        assert_eq!(found.near.gates().count(), 0, "nobody asked");
+        assert_eq!(found.near.gates().count(), 0, "near gates were not requested");
     }
 }
 
@@ -49,7 +49,7 @@ fn a_record_is_near_each_gate_above_its_share_of_the_limit() {
 #[test]
 fn a_single_record_batch_is_reported_near_the_limit_with_any_proof() {
     for value_bytes in [100u64, 5_000] {
-        // Length (2), attributes, two deltas, key length, value length (2), value, header count.
+        // The terms are the length, attributes, timestamp delta, offset delta, key length, value length, value and header count.
         let record = 2 + 1 + 1 + 1 + 1 + 2 + value_bytes + 1;
         for &codec in Codec::ALL {
             let batch = batch(codec, &[value(text(1, value_bytes as usize))]);
@@ -140,7 +140,7 @@ fn all_gates_near_their_limit_are_reported_together() {
     }
 }
 
-/// A decode that only serves `near` is optional, so a verdict that the headers prove still stands.
+/// A decode that is needed only for the near-limit check is optional, so a verdict that the headers prove remains valid.
 #[test]
 fn exhausting_the_budget_in_a_near_limit_check_does_not_change_the_verdict() {
     for &codec in Codec::ALL {

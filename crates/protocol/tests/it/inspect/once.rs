@@ -1,4 +1,4 @@
-//! A batch is decoded at most once, and the choice of decoder does not change its verdict.
+//! Tests that a batch is decoded at most once, and that the choice of decoder does not change its verdict.
 
 use lz4_flex::frame::{BlockSize, FrameInfo};
 use sizegate_protocol::batch::BatchHeader;
@@ -25,7 +25,7 @@ fn content(count: i32) -> Vec<u8> {
     records(&values)
 }
 
-/// Also returns the bytes that the decoders produced, including any that were discarded.
+/// Inspects a batch. Returns the result and the number of bytes that the decoders produced, including discarded bytes.
 fn counted(batch: &[u8], effort: InspectOptions) -> (Inspection, u64) {
     let header = BatchHeader::read(batch).unwrap();
     let mut scratch = Scratch::new();
@@ -127,7 +127,7 @@ fn a_later_gzip_member_with_the_same_size_as_the_first_is_decoded() {
     let mut values = vec![value(text(1, 100)); 800];
     values.push(value(text(2, 70_000)));
     let content = records(&values);
-    // The halves are equally long, so the payload's last four bytes match the first member too.
+    // The halves are equally long, so the size in the last member's trailer also matches the first member.
     let (first, rest) = content.split_at(content.len() / 2);
     let (odd, last) = rest.split_at(content.len() % 2);
     let payload = [gzip(first), gzip(odd), gzip(last)].concat();

@@ -21,7 +21,7 @@ impl DecodeSink for Bytes {
     }
 }
 
-/// Decodes a sound payload.
+/// Decodes a valid payload.
 pub fn decoded(codec: Codec, payload: &[u8]) -> Vec<u8> {
     let mut out = Bytes(Vec::new());
     let end = Decoders::new()
@@ -138,7 +138,7 @@ proptest! {
                 prop_assert!(bound.at_most >= length, "{} {:?}", codec, bound);
                 prop_assert!(!bound.is_exact || bound.at_most == length, "{} {:?}", codec, bound);
             }
-            // Asked for no more than there is, a scan leaves nothing to guess.
+            // If the ceiling equals the actual size, a scan returns exactly that size. Snappy and zstd have no scan.
             if let Some(bound) = scanned_bound(codec, &payload, length) {
                 prop_assert_eq!(bound.at_most, length, "{}", codec);
             } else {
@@ -218,7 +218,7 @@ proptest! {
 
 #[test]
 fn a_wrong_record_length_is_tolerated_only_in_a_compressed_batch() {
-    // The broker walks a compressed batch by fields and accepts this (`DefaultRecord.readPartiallyFrom`).
+    // The broker parses a compressed batch field by field, so it accepts a wrong length (`DefaultRecord.readPartiallyFrom`).
     let body = body(&sizegate_test_support::inspect::make::value("five!"), 0);
     for declared in [0, body.len() as i64 - 1, body.len() as i64 + 1, 1 << 30] {
         let bytes = [varint(declared), body.clone()].concat();
