@@ -138,7 +138,7 @@ mod tests {
     async fn a_known_digest_is_reused_only_for_the_same_buffer() {
         let object = Bytes::from(vec![7; 1000]);
         let equal = object.to_vec();
-        // A wrong digest shows whether the known one was reused.
+        // The known digest is deliberately wrong, so the result shows whether it was reused.
         let known = KnownDigest::new(object.clone(), Digest([1; 32]));
         let correct = Digest::of(&object).0;
         known
@@ -156,7 +156,7 @@ mod tests {
         assert_eq!(digest(&[&object]), correct);
     }
 
-    /// RFC 4231, test case 2.
+    /// Uses test case 2 of RFC 4231.
     #[test]
     fn the_hmac_matches_the_rfc_4231_test_vector() {
         let mut context = DigestProvider

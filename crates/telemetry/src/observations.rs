@@ -252,9 +252,9 @@ mod tests {
         observations.summarise();
         assert_eq!(lines(), [(1, 99)]);
         see(&observations, 2, 7);
-        assert_eq!(lines(), [(2, 0)], "2 was quiet for a minute");
+        assert_eq!(lines(), [(2, 0)], "key 2 had no repeats for a minute");
         see(&observations, 1, 7);
-        assert_eq!(lines(), [], "1 was not");
+        assert_eq!(lines(), [], "key 1 was repeated within the last minute");
         observations.summarise();
         assert_eq!(lines(), [(1, 1)]);
     }

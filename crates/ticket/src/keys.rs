@@ -431,7 +431,7 @@ mod tests {
         for (cluster, topic, ticket) in [
             ("cl", "u", ticket()),
             ("cm", "t", ticket()),
-            // The same bytes with a different boundary between two fields.
+            // The concatenated bytes are the same, but the boundary between the cluster and the topic differs.
             ("clt", "", ticket()),
             ("cl", "t", changed(|t| t.uri.push('b'))),
             ("cl", "t", changed(|t| t.size = 6)),

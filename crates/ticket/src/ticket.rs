@@ -281,7 +281,7 @@ mod tests {
     #[test]
     fn a_minimal_ticket_serialises_its_four_fields_in_order_in_233_bytes() {
         let json = ticket().to_json();
-        // sha256sum of `hello`.
+        // The SHA-256 digest of `hello`, computed with `sha256sum`.
         let sha = "2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c1fa7425e73043362938b9824";
         let uri = format!("file:///tmp/mq11/objstore/{sha}.json");
         let expected = format!(

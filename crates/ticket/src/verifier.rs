@@ -268,7 +268,7 @@ mod tests {
         (ticket, signature)
     }
 
-    /// Trusts topic `a` of cluster `east` in the topic `copy`.
+    /// A trust policy that lets the topic `copy` hold tickets that were issued for topic `a` of cluster `east`.
     #[derive(Debug)]
     struct EastInCopy;
 

@@ -38,7 +38,7 @@ fn store_on(s3: &S3, patience: RetryPolicy) -> Store {
         .with_retry_policy(patience)
 }
 
-/// Pauses that cost a test nothing; an attempt may take as long as a slow machine needs.
+/// Returns a retry policy with negligible backoff and an attempt timeout that is long enough for a slow machine.
 fn quick() -> RetryPolicy {
     RetryPolicy {
         attempts: 4,
@@ -63,7 +63,7 @@ fn place(topic: &str, value: &[u8]) -> ObjectKey {
     )
 }
 
-// ---- a folder ----
+// ---- File store ----
 
 fn folder_store(folder: &Path) -> Store {
     let uri = format!("file://{}", folder.display());
@@ -88,7 +88,7 @@ fn a_file_store_supports_put_get_head_list_and_delete() {
         );
         assert_eq!(store.put(&at, &value, DAY).await, Ok(PutOutcome::Created));
         assert_eq!(store.put(&at, &value, DAY).await, Ok(PutOutcome::There));
-        // As if every object were too old.
+        // With a maximum age of zero, the existing object is too old and is renewed.
         std::thread::sleep(Duration::from_millis(5));
         assert_eq!(
             store.put(&at, &value, Duration::ZERO).await,
@@ -157,7 +157,7 @@ fn an_unwritable_directory_is_a_configuration_failure() {
     let outside = tempfile::tempdir().unwrap();
     let folder = outside.path().join("claims");
     let store = folder_store(&folder);
-    // A file where the topic's folder would be: nobody can make it, not even root.
+    // A file takes the place of the cluster's directory, so not even root can create the topic's directory.
     fs::write(folder.join("cluster-1"), "in the way").unwrap();
     let value = Bytes::from_static(b"value");
     let at = place("orders", &value);
@@ -190,7 +190,7 @@ fn transient_failures_are_retried_until_the_request_succeeds() {
         assert_eq!(put, Ok(PutOutcome::Created), "{fault:?}");
         assert_eq!(s3.object(&at).as_deref(), Some(VALUE));
         assert_eq!(s3.seen("PUT"), 3, "{fault:?}");
-        // After a lost connection the object may exist, so each retry looks for it first.
+        // After a lost connection the object may exist, so each retry first checks for it with HEAD.
         let looks = if matches!(fault, Fault::Reset) { 2 } else { 0 };
         assert_eq!(s3.seen("HEAD"), looks, "{fault:?}");
 
@@ -283,7 +283,7 @@ fn an_existing_object_is_reused_only_if_it_is_recent_and_has_the_right_size() {
         assert_eq!(s3.object(&at).as_deref(), Some(VALUE));
         assert_eq!(s3.seen("HEAD"), 1);
     }
-    // The object is deleted between the two requests, so it is written again.
+    // The PUT reports that the object exists, but the HEAD finds nothing, as after a deletion. The object is written again.
     let s3 = S3::start();
     let at = place("orders", VALUE);
     s3.script("PUT", [Fault::Error(412, "PreconditionFailed")]);
@@ -328,7 +328,7 @@ fn a_truncated_body_is_retried_but_a_size_mismatch_is_not() {
     assert_eq!(s3.seen("GET"), 4);
 }
 
-/// The ticket and the object of a value.
+/// Returns the ticket, the object key and the object's content for an offloaded value.
 fn offloaded(value: &[u8], form: ObjectForm) -> (Ticket, ObjectKey, Vec<u8>) {
     let issuer = issuer("s3://bucket/claims");
     let digest = Digest::of(value);
@@ -368,7 +368,7 @@ fn a_value_that_does_not_match_its_ticket_is_reported_as_corrupt() {
         };
         s3.script("GET", [Fault::Tampered]);
         corrupt(&ticket, "a byte changed");
-        // What the signature does not cover is no way around it.
+        // A ticket with a wrong value size or object size does not bypass the check.
         for size in [0, 1, VALUE.len() as u64 - 1, VALUE.len() as u64 + 1] {
             let mut other = ticket.clone();
             other.size = size;
@@ -382,7 +382,7 @@ fn a_value_that_does_not_match_its_ticket_is_reported_as_corrupt() {
     }
 }
 
-// ---- the service ----
+// ---- Store service ----
 
 fn issuer(base: &str) -> Arc<Issuer> {
     Arc::new(Issuer {
@@ -407,7 +407,7 @@ fn upload(value: &Bytes, form: ObjectForm, lease: impl Send + 'static) -> Upload
 #[test]
 fn concurrent_uploads_of_the_same_object_are_coalesced() {
     let s3 = S3::start();
-    // The first attempt hangs until all have asked.
+    // The first attempt hangs until it times out, so all 20 uploads are requested while it is in flight.
     s3.script("PUT", [Fault::Silence]);
     let patience = RetryPolicy {
         attempt: Duration::from_secs(2),

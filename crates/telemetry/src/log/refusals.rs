@@ -327,10 +327,10 @@ mod tests {
         let lines = lines(|log| {
             log.log_refusal(&from("a", 1));
             log.log_refusal(&from("a", 2));
-            log.summarise(); // 1 counted
+            log.summarise(); // Reports one repeat.
             log.log_refusal(&from("a", 3));
-            log.summarise(); // 1 counted: not quiet yet
-            log.summarise(); // quiet
+            log.summarise(); // Reports one more repeat, so this minute is not quiet.
+            log.summarise(); // Ends a minute without refusals.
             log.log_refusal(&from("a", 4));
         });
         let sizes: Vec<_> = lines

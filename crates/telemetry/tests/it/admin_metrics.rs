@@ -8,7 +8,7 @@ use sizegate_telemetry::{Metrics, OTHER};
 use sizegate_test_support::fixtures::metrics::{asking, everything, use_everything};
 use sizegate_test_support::programs::repo;
 
-/// The text without the values.
+/// Returns the name and labels of every series in `text`, without the values.
 fn series(text: &str) -> HashSet<String> {
     let samples = text.lines().filter(|line| !line.starts_with('#'));
     samples
@@ -146,7 +146,7 @@ fn samples_have_the_recorded_values() {
     assert_eq!(value(&text, "sizegate_control_plane_up"), 0.0);
     assert!(
         !text.contains("limits_age_seconds"),
-        "unknown is not a number"
+        "an unknown age must not be exported"
     );
 }
 
@@ -217,7 +217,7 @@ fn a_topic_has_as_many_series_as_the_documentation_says() {
                 .any(|word| line.starts_with(&format!("| `{word}` |")))
         })
         .collect();
-    assert_eq!(found, rows, "as it should be:\n{}", rows.join("\n"));
+    assert_eq!(found, rows, "expected rows:\n{}", rows.join("\n"));
 }
 
 #[test]
@@ -276,7 +276,7 @@ fn a_deleted_topic_leaves_no_series_and_frees_its_label() {
     assert!(!metrics.render().unwrap().contains("topic=\"orders\""));
     assert!(old.is_forgotten() && metrics.known_topic("orders").is_none());
 
-    // A session that still holds the old handle brings nothing back.
+    // A session that still uses the old handle does not recreate the topic's series.
     use_everything(&old);
     assert!(!metrics.render().unwrap().contains("topic=\"orders\""));
     assert_eq!(metrics.topic("orders-2").label(), "orders-2");

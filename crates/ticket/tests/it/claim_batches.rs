@@ -50,7 +50,7 @@ pub fn joined(chain: Vec<Bytes>) -> Bytes {
     chain.concat().into()
 }
 
-/// Stores every value of a plan in a map, and gives the tickets.
+/// Stores every value that `plan` offloads in `objects`, and returns the signed tickets.
 pub fn store(
     batch: &OpenBatch,
     plan: &Plan,
@@ -58,7 +58,7 @@ pub fn store(
     objects: &mut HashMap<String, Bytes>,
 ) -> Vec<SignedTicket> {
     let mut put = |record: u32, value: Bytes, content_type: &ContentType| {
-        // One after the other.
+        // Give each ticket a later timestamp, as if the values were uploaded in sequence.
         let now = now() + Duration::from_millis(u64::from(record) * 13);
         let digest = Digest::of(&value);
         let place = issuer.object_key(&digest, plan.form, now);
@@ -85,12 +85,12 @@ pub fn store(
         .collect()
 }
 
-/// A batch as a broker may have kept it.
+/// A description of a batch as a broker may store it, including offset gaps from compaction.
 #[derive(Debug, Clone)]
 pub struct Kept {
-    /// Each with the gap in offsets in front of it.
+    /// The records, each with the number of offsets that are skipped before it.
     pub records: Vec<(Record, i32)>,
-    /// Of records behind the last one that a compaction took.
+    /// The number of records that compaction removed from the end of the batch.
     pub gone: i32,
     codec: Codec,
     is_xerial: bool,
@@ -133,7 +133,7 @@ impl Kept {
     }
 }
 
-/// Makes the checksum right.
+/// Recomputes the batch's CRC.
 fn seal(batch: &mut [u8]) {
     let crc = crc32c::crc32c(&batch[21..]);
     batch[17..21].copy_from_slice(&crc.to_be_bytes());
@@ -204,7 +204,7 @@ pub fn kept() -> impl Strategy<Value = Kept> {
         })
 }
 
-/// All of a header but length and checksum.
+/// Verifies the batch's length and CRC, and returns its header with those two fields set to zero.
 fn without_length(batch: &[u8]) -> BatchHeader {
     let mut header = BatchHeader::read(batch).unwrap();
     assert_eq!(header.write(), batch[..61]);
@@ -214,7 +214,7 @@ fn without_length(batch: &[u8]) -> BatchHeader {
     header
 }
 
-/// SigningKey, value and headers of each record, and the bytes of its head.
+/// The parts of each record: its head (attributes, timestamp delta and offset delta), key, value and headers.
 type Content = Vec<(Vec<u8>, Option<Vec<u8>>, Option<Vec<u8>>, Vec<u8>)>;
 
 fn content(batch: &OpenBatch) -> Content {
@@ -252,11 +252,11 @@ fn redeeming_is_the_inverse_of_offloading() {
     let offloaded = offloaded.get();
     assert!(
         offloaded > 200,
-        "{offloaded} of 400 had something to offload"
+        "only {offloaded} of 400 batches had a value to offload"
     );
 }
 
-/// False: nothing was to be offloaded.
+/// Asserts that offloading and then redeeming restores the batch. Returns `false` if the batch has no value to offload.
 fn there_and_back(kept: &Kept, layout: KeyLayout) -> bool {
     let issuer = issuer(layout);
     let original = kept.build();
@@ -288,7 +288,7 @@ fn there_and_back(kept: &Kept, layout: KeyLayout) -> bool {
             .any(|claim| claim.record as usize == record)
         {
             assert_eq!((&before.0, &before.1), (&after.0, &after.1));
-            // Ours is the last: the others stand where they stood.
+            // The `x-claim-check` header is appended, so the existing headers keep their positions.
             assert_eq!(after.3[..before.3.len()], before.3);
             let header = &after.3[before.3.len()..];
             assert_eq!(&header[..15], b"\x1ax-claim-check\x36");
@@ -304,7 +304,7 @@ fn there_and_back(kept: &Kept, layout: KeyLayout) -> bool {
         }
     }
 
-    // A second proxy, or the same one when the client asks again: what is a ticket already stays one.
+    // A ticket is never offloaded again, whether by a second proxy or by the same proxy when the client resends it.
     let again = plan_offload(&reopened, 100, &OffloadLimits::default(), &issuer);
     if let PlanOutcome::Offload(again) = again {
         let marked = |record| plan.claims.iter().any(|claim| claim.record == record);
@@ -343,12 +343,12 @@ fn a_value_above_the_threshold_is_offloaded_and_its_neighbours_are_not() {
 
 #[test]
 fn a_value_is_offloaded_only_if_its_ticket_makes_the_record_smaller() {
-    // A ticket of this issuer for a value of three digits, and its header.
+    // Measure a record that holds a ticket and its header. The ticket's length is the same for all three-digit value sizes.
     let opened = open(&batch([Record::of_a(900)]).build());
     let issuer = issuer(KeyLayout::Day);
     let PlanOutcome::Offload(plan) = plan_offload(&opened, 0, &OffloadLimits::default(), &issuer)
     else {
-        panic!("not planned");
+        panic!("expected an offload plan");
     };
     let tickets = plan.placeholders(&issuer);
     let small = joined(offload(&opened, &plan, &tickets).unwrap());
@@ -444,7 +444,7 @@ fn offloading_a_compressed_batch_is_planned_by_its_recompressed_size() {
                 }
                 forged => panic!("{forged:?}"),
             };
-            // One value fewer would be too much: each takes 20,000 bytes, and a ticket below 400.
+            // Offloading one value fewer would exceed the limit: a value takes about 20,000 bytes and a ticket less than 400.
             let stay = limit as usize / 20_100;
             let largest: Vec<u32> = (stay as u32..6).collect();
             assert_eq!(claims, largest, "{codec:?} {limit}");
@@ -494,7 +494,7 @@ fn a_ticket_that_fails_verification_is_reported_as_forged() {
     let opened = open(&batch([Record::of_a(9_000)]).build());
     let PlanOutcome::Offload(plan) = plan_offload(&opened, 0, &OffloadLimits::default(), &issuer)
     else {
-        panic!("not planned");
+        panic!("expected an offload plan");
     };
     let marked = |change: &dyn Fn(&mut Ticket), keys: &Keys, topic: &str| {
         let digest = Digest::of(b"value");
@@ -512,7 +512,7 @@ fn a_ticket_that_fails_verification_is_reported_as_forged() {
         plan_offload(&opened, 0, &OffloadLimits::default(), &issuer)
     };
     assert_eq!(judge(sound.clone()), PlanOutcome::Nothing);
-    // Headers that somebody added behind it are no forgery.
+    // A ticket remains valid if other headers are added after `x-claim-check`.
     assert_eq!(
         judge(sound.clone().header("x-retries", "1")),
         PlanOutcome::Nothing
@@ -561,7 +561,7 @@ fn a_ticket_that_fails_verification_is_reported_as_forged() {
         };
         assert_eq!(judge(record), forged);
     }
-    // The header alone says what is a ticket: JSON that looks like one is a value like any other.
+    // Only the header marks a record as a ticket. Without the header, a ticket's JSON is an ordinary value.
     let mut bare = sound;
     bare.headers.clear();
     let judged = open(&batch([bare]).build());
@@ -674,7 +674,7 @@ fn rewriting_rejects_tickets_or_values_that_do_not_match_the_records() {
     let opened = open(&batch([900, 5, 900].map(Record::of_a)).build());
     let PlanOutcome::Offload(plan) = plan_offload(&opened, 800, &OffloadLimits::default(), &issuer)
     else {
-        panic!("not planned");
+        panic!("expected an offload plan");
     };
     let signed = plan.placeholders(&issuer);
     let mismatch = Err(RewriteError::Mismatch);
@@ -689,7 +689,7 @@ fn rewriting_rejects_tickets_or_values_that_do_not_match_the_records() {
     }
     let small = open(&joined(offload(&opened, &plan, &signed).unwrap()));
     assert_eq!(redeem(&small, &[(1, value.clone())]), mismatch);
-    // One ticket may stay: what is not redeemed is passed on.
+    // A batch can be redeemed partially. The other ticket stays in the batch.
     let half = open(&joined(redeem(&small, &[(2, value.clone())]).unwrap()));
     let values: Vec<usize> = half
         .parts()

@@ -1,4 +1,4 @@
-//! `promtool` accepts every metric family.
+//! Tests that `promtool` accepts every metric family.
 
 use std::io::Write;
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! Kafka's own reader accepts batches whose values were replaced by tickets.
+//! Tests that Kafka's own reader accepts batches whose values were replaced by tickets.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 
@@ -26,7 +26,7 @@ fn kafka_reads_a_batch_with_tickets() {
     let mut corpus: Vec<(Kept, Bytes)> = Vec::new();
     while corpus.len() < 300 {
         let mut kept = kept().new_tree(&mut runner).unwrap().current();
-        // Every second one as a producer sends it, so that a broker takes it.
+        // Give every second batch the form in which a producer sends it, so that a broker accepts it.
         if corpus.len().is_multiple_of(2) {
             kept.records.iter_mut().for_each(|(record, gap)| {
                 *gap = 0;
