@@ -28,9 +28,9 @@ use crate::{Cluster, LimitsError, Lookup, Origin};
 const NOW: Duration = Duration::ZERO;
 /// A maximum age that is longer than any test.
 const ANY_AGE: Duration = Duration::from_secs(60);
-/// A timeout that guards against hanging.
+/// The timeout that keeps a failing test from hanging.
 const TEST_TIMEOUT: Duration = Duration::from_secs(60);
-/// The number of attempts at a timing-dependent check. An attempt on a machine that was too slow does not count.
+/// The maximum number of attempts at a timing-dependent check. The check is repeated if the machine was too slow.
 const ATTEMPTS: usize = 50;
 
 /// A control plane that runs until dropped.
@@ -68,7 +68,7 @@ impl Running {
     }
 
     async fn until_up(&self) {
-        self.until("up", |cluster| cluster.status().is_up).await;
+        self.until("the control plane is up", |cluster| cluster.status().is_up).await;
     }
 
     /// Waits until the control plane is up and has read every broker's settings, so that no background DescribeConfigs
@@ -77,7 +77,7 @@ impl Running {
         self.until_up().await;
         let registry = &self.cluster.0.control_plane.registry;
         let is_asked = |id| registry.node(id).is_some_and(|node| !node.frame.is_due());
-        self.until("quiet", |_| registry.node_ids().into_iter().all(is_asked))
+        self.until("every broker's settings are read", |_| registry.node_ids().into_iter().all(is_asked))
             .await;
     }
 }
@@ -213,12 +213,12 @@ async fn a_failed_topic_or_node_lookup_is_cached_until_the_negative_ttl_expires(
         }
         let received = broker.control_requests(ApiKey::Metadata) - before;
         let was_in_time = began.elapsed() < crate::registry::NEGATIVE_CACHE_TTL;
-        assert!(received <= 3 || !was_in_time, "asked {received} times");
+        assert!(received <= 3 || !was_in_time, "the broker received {received} Metadata requests");
         was_in_time && received == 3
     };
     let mut attempts = 0..ATTEMPTS;
     while !is_cached().await {
-        attempts.next().expect("a machine that is fast enough");
+        attempts.next().expect("at least one attempt should finish in time");
     }
     put_topic(&broker, "late", 8, None);
     tokio::time::sleep(crate::registry::NEGATIVE_CACHE_TTL + Duration::from_millis(50)).await;
@@ -245,7 +245,7 @@ async fn a_deleted_topic_is_retired_and_a_recreated_topic_gets_a_new_entry() {
     let broker = start_broker();
     put_topic(&broker, "orders", 1, None);
     put_topic(&broker, "gone", 2, None);
-    // A periodic refresh could read the id before the change and the limit after it, so the test starts the refresh.
+    // A periodic refresh could read the id before the change and the limit after it, so the test triggers the refresh.
     let running = run(&config_for(&broker));
     running.until_quiet().await;
     let cluster = &running.cluster;
@@ -257,7 +257,7 @@ async fn a_deleted_topic_is_retired_and_a_recreated_topic_gets_a_new_entry() {
     put_topic(&broker, "orders", 11, Some(5));
     cluster.0.control_plane.refresh_now.notify_one();
     running
-        .until("both changes", |cluster| {
+        .until("the deletion and the recreation are visible", |cluster| {
             let again = cluster.topic_by_id(Uuid::from_u128(11));
             again.is_some_and(|topic| topic.batch_limit().is_some())
                 && cluster.topic("gone").is_none()
@@ -344,7 +344,7 @@ async fn a_connection_that_the_broker_closed_meanwhile_is_replaced() {
         topic.is_some_and(|topic| topic.limits_age().is_some())
     };
     // Wait until the refresh, which has its own connection, has finished.
-    running.until("limits of orders", is_read).await;
+    running.until("the limits of orders are read", is_read).await;
     running.until_quiet().await;
     let topic = running.cluster.topic("orders").unwrap();
     let read = || running.cluster.read_limits(&topic, Some(1), NOW);
@@ -367,14 +367,14 @@ async fn the_status_reports_a_broker_outage_and_the_recovery() {
     running.until_up().await;
     drop(broker);
     running
-        .until("down", |cluster| !cluster.status().is_up)
+        .until("the control plane is down", |cluster| !cluster.status().is_up)
         .await;
     running
-        .until("unreached", |cluster| !cluster.is_reached())
+        .until("the cluster is unreachable", |cluster| !cluster.is_reached())
         .await;
     let error = running.cluster.status().error.unwrap();
     assert!(error.contains(&format!("127.0.0.1:{port}")), "{error}");
-    // Cached values stay.
+    // The cached values remain available during the outage.
     let orders = running.cluster.topic("orders").unwrap();
     assert!(orders.batch_limit().is_some());
     assert_eq!(
@@ -393,7 +393,7 @@ async fn reading_limits_from_an_unresponsive_broker_times_out() {
     put_topic(&broker, "orders", 1, None);
     let running = run(&config_for(&broker));
     running
-        .until("the topic", |cluster| cluster.topic("orders").is_some())
+        .until("the topic is known", |cluster| cluster.topic("orders").is_some())
         .await;
     let topic = running.cluster.topic("orders").unwrap();
     let began = Instant::now();
@@ -449,7 +449,7 @@ async fn a_broker_that_closes_the_connection_at_metadata_counts_as_reached_but_n
     let broker = start_scripted(when(ApiKey::Metadata, vec![Step::Close]));
     let running = run(&config_for(&broker));
     running
-        .until("an error", |cluster| cluster.status().error.is_some())
+        .until("an error is reported", |cluster| cluster.status().error.is_some())
         .await;
     assert!(running.cluster.is_reached());
     assert!(!running.cluster.status().is_up);
@@ -459,11 +459,12 @@ async fn a_broker_that_closes_the_connection_at_metadata_counts_as_reached_but_n
 async fn an_expired_sasl_session_is_reauthenticated_on_the_same_connection() {
     let mut attempts = 0..ATTEMPTS;
     while !authenticates_again().await {
-        attempts.next().expect("a machine that is fast enough");
+        attempts.next().expect("at least one attempt should finish in time");
     }
 }
 
-/// Returns `false` if the machine was too slow to send the early requests before the SASL session expired.
+/// Asserts that an expired SASL session is reauthenticated. Returns `false` if the machine was too slow to send the first
+/// requests well before the session expired.
 async fn authenticates_again() -> bool {
     const LIFETIME: Duration = Duration::from_millis(400);
     let broker = start_broker();

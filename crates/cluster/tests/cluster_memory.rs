@@ -1,6 +1,6 @@
 //! Measures the control plane's memory per topic on a cluster of 100,000 topics.
 //!
-//! One test, because the allocator counts for all threads.
+//! This binary has only one test, because the allocator counts the allocations of all threads.
 
 #![allow(
     clippy::unwrap_used,
@@ -57,6 +57,6 @@ fn a_cached_topic_takes_at_most_200_bytes_in_addition_to_its_name() {
     assert!(cluster.topic(&names[77]).is_some());
     assert!(cluster.topic_by_id(Uuid::from_u128(78)).is_some());
     let each = (held - name_bytes) / TOPICS;
-    println!("{each} bytes a topic beyond its name");
+    println!("{each} bytes per topic, excluding its name");
     assert!(each <= 200, "{each}");
 }

@@ -39,7 +39,7 @@ mod tests {
 
     #[test]
     fn murmur2_matches_kafkas_test_vectors() {
-        // `UtilsTest.testMurmur2`, kafka-clients 4.4.0.
+        // The vectors are from `UtilsTest.testMurmur2` in kafka-clients 4.4.0.
         for (key, hash) in [
             ("21", -973_932_308),
             ("foobar", -790_332_482),

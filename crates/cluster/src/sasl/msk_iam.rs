@@ -86,7 +86,7 @@ fn hex(bytes: &[u8]) -> String {
 mod tests {
     use super::*;
 
-    /// The signatures are those of aws-msk-iam-sasl-signer-python 1.0.2 (`tests/oauth/msk/sign.py`).
+    /// The expected signatures come from aws-msk-iam-sasl-signer-python 1.0.2 (`tests/oauth/msk/sign.py`).
     #[test]
     fn the_signature_equals_that_of_the_aws_signer() {
         let now = humantime::parse_rfc3339("2026-01-02T03:04:05Z").unwrap();

@@ -1,4 +1,4 @@
-//! Tests of the token sources against scripted HTTP servers on loopback. `tests/e2e` has those with real servers.
+//! Tests of the token sources against scripted HTTP servers on loopback. `tests/e2e` tests them against real servers.
 
 mod aws;
 mod oauth;
@@ -15,7 +15,7 @@ struct Server {
 }
 
 impl Server {
-    /// Starts a server whose `script` maps a request and its number, from 0, to a status and a body.
+    /// Starts a server whose `script` maps each request and its zero-based index to a status and a body.
     async fn start(script: impl Fn(&str, usize) -> (u16, String) + Send + 'static) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());

@@ -18,19 +18,19 @@ async fn cached_limits_keep_their_last_value_while_refreshes_fail() {
     // Only 4 bytes of a 100-byte frame arrive before the connection closes.
     let half: Script = |_| vec![Step::Send(vec![0, 0, 0, 100, 0, 0, 0, 1]), Step::Close];
     let script: [(&str, ApiKey, Script); 6] = [
-        ("closes at Metadata", ApiKey::Metadata, |_| {
+        ("closes the connection at Metadata", ApiKey::Metadata, |_| {
             vec![Step::Close]
         }),
-        ("closes at the configs", ApiKey::DescribeConfigs, |_| {
+        ("closes the connection at DescribeConfigs", ApiKey::DescribeConfigs, |_| {
             vec![Step::Close]
         }),
-        ("is gone in mid-response", ApiKey::Metadata, half),
+        ("truncates the Metadata response", ApiKey::Metadata, half),
         (
-            "is gone in mid-response of the configs",
+            "truncates the DescribeConfigs response",
             ApiKey::DescribeConfigs,
             half,
         ),
-        ("answers rubbish", ApiKey::DescribeConfigs, |request| {
+        ("sends a malformed response", ApiKey::DescribeConfigs, |request| {
             vec![Step::Send(request.raw_response(&[0xff; 40]))]
         }),
         ("is slow", ApiKey::Metadata, |_| vec![Step::Deaf]),
@@ -68,7 +68,7 @@ async fn cached_limits_keep_their_last_value_while_refreshes_fail() {
             })
             .await;
         let status = running.cluster.status();
-        // A silent broker has 30 s to respond; until then the data is merely old.
+        // An unresponsive broker times out only after 30 s. Until then, the control plane is up but its data is stale.
         assert!(!status.is_up || what == "is slow", "{what}: {status:?}");
         assert_eq!(
             topic.batch_limit(),
@@ -82,7 +82,7 @@ async fn cached_limits_keep_their_last_value_while_refreshes_fail() {
         is_on.store(false, Relaxed);
         if what != "is slow" {
             running
-                .until("what changed meanwhile", |cluster| {
+                .until("the changed limit is read", |cluster| {
                     let orders = cluster.topic("orders");
                     orders.is_some_and(|topic| {
                         topic.batch_limit() == Some((7_000, LimitSource::Topic))

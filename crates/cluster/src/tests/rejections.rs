@@ -11,7 +11,8 @@ use super::setup::{address_of, config_for, start_scripted};
 use super::{Running, run};
 use crate::clock;
 
-/// Starts a broker that closes at Metadata while the flag is set, and a control plane with its health check.
+/// Starts a broker, a control plane and its health check. While the returned flag is set, the broker closes the connection
+/// when it receives a Metadata request.
 fn start(closes: bool) -> (Broker, Arc<AtomicBool>, Running) {
     let closes = Arc::new(AtomicBool::new(closes));
     let for_script = Arc::clone(&closes);
@@ -29,14 +30,14 @@ fn start(closes: bool) -> (Broker, Arc<AtomicBool>, Running) {
     (broker, closes, running)
 }
 
-/// Requests health checks until the broker has received this many further requests of one kind.
+/// Triggers health checks until the broker has received `further` more requests for `api`.
 async fn check_until(running: &Running, broker: &Broker, api: ApiKey, further: usize) {
     let wanted = broker.control_requests(api) + further;
     let is_done = |cluster: &crate::Cluster| {
         cluster.note_connect_failure();
         broker.control_requests(api) >= wanted
     };
-    running.until("further requests", is_done).await;
+    running.until("the broker has received the requests", is_done).await;
 }
 
 #[tokio::test]
@@ -44,12 +45,12 @@ async fn a_paused_check_sends_only_api_versions_and_withdraws_the_trust_in_its_b
     let (broker, closes, running) = start(true);
     let (address, control_plane) = (address_of(&broker), &running.cluster.0.control_plane);
     let is_paused = || control_plane.rejections.is_paused(&address, clock::now());
-    running.until("paused", |_| is_paused()).await;
-    // This lets the requests that were in flight arrive.
+    running.until("requests are paused", |_| is_paused()).await;
+    // Wait for the in-flight requests to arrive.
     check_until(&running, &broker, ApiKey::ApiVersions, 3).await;
     let sent = broker.control_requests(ApiKey::Metadata);
 
-    // A link of another owner is not paused. Its response makes the broker trusted, as a racing request's could.
+    // The pause does not apply to a separate link. Use one to make the broker trusted, as a concurrent request could.
     closes.store(false, Ordering::SeqCst);
     let deadline = sizegate_net::deadline_in(super::TEST_TIMEOUT);
     let link = crate::Link::open(&control_plane.connector, &address, None, deadline);
@@ -58,7 +59,7 @@ async fn a_paused_check_sends_only_api_versions_and_withdraws_the_trust_in_its_b
     assert!(running.cluster.serves_anonymous(&address));
     check_until(&running, &broker, ApiKey::ApiVersions, 5).await;
     running
-        .until("untrusted", |cluster| !cluster.serves_anonymous(&address))
+        .until("the broker is no longer trusted", |cluster| !cluster.serves_anonymous(&address))
         .await;
     assert_eq!(broker.control_requests(ApiKey::Metadata), sent + 1);
     assert_eq!(running.cluster.health_error(), None);
@@ -67,7 +68,7 @@ async fn a_paused_check_sends_only_api_versions_and_withdraws_the_trust_in_its_b
     running.cluster.reload_sasl(&config_for(&broker));
     running.until_up().await;
     running
-        .until("trusted", |cluster| cluster.serves_anonymous(&address))
+        .until("the broker is trusted again", |cluster| cluster.serves_anonymous(&address))
         .await;
 }
 

@@ -1,4 +1,4 @@
-//! Tests with malformed responses.
+//! Tests how the control plane handles malformed responses.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
@@ -20,7 +20,7 @@ async fn first_error(
     put_topic(&broker, "orders", 1, None);
     let running = run(&config_for(&broker));
     running
-        .until("an error", |cluster| cluster.status().error.is_some())
+        .until("an error is reported", |cluster| cluster.status().error.is_some())
         .await;
     running.cluster.status().error.unwrap()
 }
@@ -29,13 +29,13 @@ async fn first_error(
 async fn impossible_array_counts_are_refused_before_decoding() {
     let huge_varint: &[u8] = &[0xff, 0xff, 0xff, 0xff, 0x0f];
     for (api, body) in [
-        // Error code, then a compact array of 4 G API keys.
+        // An error code, then a compact array that claims 4 billion API keys.
         (ApiKey::ApiVersions, [&[0, 0], huge_varint].concat()),
-        // Throttle time, then as many brokers.
+        // A throttle time, then an array that claims 4 billion brokers.
         (ApiKey::Metadata, [&[0; 4], huge_varint].concat()),
-        // Throttle time, then as many results.
+        // A throttle time, then an array that claims 4 billion results.
         (ApiKey::DescribeConfigs, [&[0; 4], huge_varint].concat()),
-        // Throttle time, one result without error or name, then as many configs.
+        // A throttle time, then one result that has no error or name and claims 4 billion configs.
         (
             ApiKey::DescribeConfigs,
             [&[0; 4], &[2, 0, 0, 0, 2, 1][..], huge_varint].concat(),
@@ -108,7 +108,7 @@ async fn an_oversized_length_prefix_is_refused_with_a_hint_for_tls_and_http() {
     for (prefix, hint) in [
         (vec![0x7f, 0xff, 0xff, 0xff], "too_long"),
         (vec![0xff, 0xff, 0xff, 0xff], "too_long"),
-        // A TLS alert, and a web server.
+        // The first prefix is a TLS alert, and the second is an HTTP response.
         (vec![0x15, 3, 3, 0, 2, 2, 70], "cluster.tls"),
         (b"HTTP/1.1 400 Bad Request".to_vec(), "HTTP server"),
     ] {

@@ -28,7 +28,7 @@ pub(super) fn cluster_with(topics: &[(&str, i32, u64)]) -> Cluster {
     }
 }
 
-/// Starts a broker for `cluster`. An unexpected request closes its connection with a panic.
+/// Starts a broker for `cluster`. An unexpected request causes a panic, which closes the connection.
 pub(super) fn start_serving(
     cluster: Cluster,
     script: impl Fn(&Request) -> Option<Vec<Step>> + Send + Sync + 'static,

@@ -13,7 +13,7 @@ use crate::sasl::token_cache::TokenCache;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Returns a client with an id of its own: caches outlive tests, and ports are reused.
+/// Returns a client with a unique id, because token caches outlive a test and ports are reused.
 fn client(server: &Server) -> ClientCredentials {
     ClientCredentials {
         token_endpoint: format!("{}/token?key=k3y", server.url),
@@ -62,7 +62,7 @@ async fn the_request_has_basic_authentication_and_a_form() {
     request_token(&client).await.unwrap();
     let request = &server.requests()[0];
     assert!(request.starts_with("POST /token?key=k3y HTTP/1.1\r\n"));
-    // The example of RFC 7617.
+    // The credentials are the example in RFC 7617.
     assert!(request.contains("authorization: Basic QWxhZGRpbjpvcGVuIHNlc2FtZQ==\r\n"));
     assert!(request.contains("content-type: application/x-www-form-urlencoded\r\n"));
     let form = "\r\n\r\ngrant_type=client_credentials&scope=api%3A%2F%2Fkafka%2F.default%20b";
@@ -78,7 +78,7 @@ async fn urlencode_encodes_the_id_and_the_secret() {
         ..client(&server)
     };
     request_token(&client).await.unwrap();
-    // `a%3Ab:s3cret%2B%2F`
+    // The credentials decode to `a%3Ab:s3cret%2B%2F`.
     assert!(server.requests()[0].contains("authorization: Basic YSUzQWI6czNjcmV0JTJCJTJG\r\n"));
 }
 
@@ -148,7 +148,7 @@ async fn concurrent_logins_share_one_request() {
 
 #[tokio::test]
 async fn a_transient_failure_is_retried_before_a_login_sees_it() {
-    // An attempt fails if the machine stalls for longer than retries stay unreported.
+    // Repeat the scenario, because a stall longer than `QUIET_RETRY_TIME` makes the cache report the failure.
     until(async || {
         let server = Server::start(|_, number| match number {
             0 => (503, String::new()),
