@@ -239,7 +239,7 @@ mod tests {
         TopicPattern::Glob(glob.to_owned()).matches(name)
     }
 
-    /// The definition of glob matching, over bytes or characters.
+    /// Matches a glob by naive recursion, over bytes or characters. This is the reference implementation.
     fn reference<T: Copy + PartialEq + From<u8>>(glob: &[T], name: &[T]) -> bool {
         match (glob, name) {
             ([], _) => name.is_empty(),
@@ -286,7 +286,7 @@ mod tests {
         }
     }
 
-    /// Parts of a glob, each with text that it may or may not match, so that many generated names match.
+    /// Pairs of a glob fragment and a name fragment. Most pairs match, so that many generated names match their glob.
     #[rustfmt::skip]
     const PARTS: [(&str, &str); 22] = [
         ("*", ""), ("*", "a"), ("*", "/b."), ("**", ""), ("**", "a/"), ("?", "a"), ("?", "/"), ("?", "é"), ("?", ""),

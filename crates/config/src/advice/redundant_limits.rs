@@ -156,20 +156,23 @@ mod tests {
         path
     }
 
-    /// Tests the boundary: the first limit of each pair can be exceeded on its own, and the second, one byte higher,
-    /// cannot.
+    /// Tests the boundary. A record can exceed a limit of `needed` without exceeding `other`. One byte higher, at
+    /// `redundant_from`, it cannot.
     #[test]
     fn a_limit_is_reported_as_redundant_only_if_it_can_never_refuse() {
         for (gate, needed, redundant_from, other) in [
-            // A record of 939 bytes makes a batch of 1,000.
+            // A record of 939 bytes makes a batch of 1,000 bytes.
             ("record_bytes", 938, 939, "uncompressed_bytes: 1000"),
-            // Length 2, attributes, deltas, length 2, 991 bytes, no key, no headers: 1,000.
+            // A key or value of 991 bytes makes a record of 1,000 bytes: two length prefixes take 2 bytes each, and
+            // five other fields take 1 each.
             ("value_bytes", 990, 991, "record_bytes: 1000"),
             ("key_bytes", 990, 991, "record_bytes: 1000"),
-            // Length 2, attributes, deltas, no key, no value, one header, no name, length 2: 989 left of 1,000.
+            // A header of 989 bytes makes a record of 1,000 bytes: two length prefixes take 2 bytes each, and
+            // seven other fields take 1 each.
             ("headers_bytes", 988, 989, "record_bytes: 1000"),
             ("value_bytes", 929, 930, "uncompressed_bytes: 1000"),
-            // 61 and 21, length 2, no key, no headers: 914 left of 1,000.
+            // A value of 914 bytes has an estimate of 1,000 bytes: 61 for the batch header, 21 for the record's overhead,
+            // 2 for the value's length, and 1 each for the null key and the header count.
             ("value_bytes", 913, 914, "estimate_bytes: 1000"),
         ] {
             let at = |limit: u64| redundant(&format!("{{{gate}: {limit}, {other}}}"));

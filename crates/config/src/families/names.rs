@@ -210,7 +210,7 @@ mod tests {
         r"m|h|d)?(-\d+(ms|s|m|h|d)?)?)?)$",
     );
 
-    /// Conventional names, each with its main topic and purpose.
+    /// Conventional names of retry and dead-letter topics, each with its main topic and kind.
     const NAMES: [(&str, &str, MemberKind); 34] = [
         ("orders-dlt", "orders", MemberKind::DeadLetter),
         ("orders.DLT", "orders", MemberKind::DeadLetter),
@@ -301,7 +301,7 @@ mod tests {
         }
         for layer in ["-dlt", "__dlq"] {
             let deep = format!("none{}", layer.repeat(48));
-            assert_eq!(infer_family(&deep, &exists), None, "and it ends soon");
+            assert_eq!(infer_family(&deep, &exists), None, "a long chain of suffixes should not resolve");
         }
     }
 

@@ -19,7 +19,8 @@ use tempfile::TempDir;
 
 const MINIMAL: &str = "cluster: {bootstrap_servers: [b:9092]}\n";
 
-/// A file `F` in a folder of its own, which `DIR` in its text stands for.
+/// Loads `text` from a file in a temporary directory. `DIR` stands for that directory in `text` and in the returned errors,
+/// and `F` stands for the file in the errors.
 fn load_with(
     text: &str,
     overrides: &Overrides,
@@ -62,13 +63,13 @@ fn load(text: &str) -> Result<Config, Vec<String>> {
     load_with(text, &Overrides::default(), &[])
 }
 
-/// A config that is fine, with these lines more.
+/// Loads the minimal configuration with `text` appended. Panics if it is invalid.
 fn with(text: &str) -> Config {
     load(&format!("{MINIMAL}{text}"))
         .unwrap_or_else(|mistakes| panic!("{text}\n{}", mistakes.join("\n")))
 }
 
-/// Asserts that a whole configuration has exactly one mistake, and that its line contains `expected`.
+/// Asserts that loading the complete configuration `text` fails with exactly one error, which contains `expected`.
 fn assert_one_mistake(text: &str, expected: &str) {
     let mistakes = load(text).expect_err(text);
     assert!(
@@ -77,7 +78,8 @@ fn assert_one_mistake(text: &str, expected: &str) {
     );
 }
 
-/// Every line of `expected`, and no other, is what is said about a config with `text` from line 2 on.
+/// Asserts that the minimal configuration with `text` appended fails with exactly the `expected` errors. `text` starts at
+/// line 2.
 fn refused(text: &str, expected: &[&str]) {
     let mistakes = load(&format!("{MINIMAL}{text}")).expect_err(text);
     assert_eq!(mistakes, expected, "\n{text}");

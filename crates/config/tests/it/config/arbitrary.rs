@@ -7,7 +7,7 @@ use sizegate_config::Overrides;
 
 use super::load;
 
-/// YAML-like text: pieces of real configs and of YAML's own syntax, in any order.
+/// Generates YAML-like text from configuration keys, values and YAML syntax, in random order.
 fn yamlish() -> impl Strategy<Value = String> {
     let mut pieces: Vec<String> = [
         "\n",

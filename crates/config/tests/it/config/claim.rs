@@ -1,4 +1,4 @@
-//! The section `claim_check` and a rule's `offload`.
+//! Tests the `claim_check` section and a rule's `offload` section.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use super::{MINIMAL, load, with};
 
 const SECRET: &str = "a secret of thirty-two bytes, yes";
 
-/// The least that offloading needs.
+/// Returns a minimal `claim_check` section with `more` appended.
 fn claim_check(more: &str) -> String {
     format!(
         "claim_check:\n  store: file:///var/lib/sizegate/claims\n  keys: [{{id: k1, secret: '{SECRET}'}}]\n{more}\n"
@@ -148,7 +148,7 @@ fn a_missing_or_short_key_says_how_to_generate_one() {
             "{keys}\n{mistakes:?}"
         );
     }
-    // The command prints 44 characters of base64.
+    // The suggested command prints 44 characters of base64, which must be accepted as a secret.
     let generated = format!("{}+/=", "A".repeat(41));
     let config = with(&with_keys(&format!(
         "keys: [{{id: a, secret: {generated}}}]"

@@ -130,7 +130,7 @@ fn contradictions_are_refused_at_the_key_that_has_to_change() {
     ] {
         refused(text, &[expected]);
     }
-    // Beside them: what looks alike and is fine.
+    // These configurations resemble the ones above but are valid.
     for text in [
         "listener: {frame_bytes: 512MiB}",
         "rules: [{name: a, topics: [t], limits: {batch_bytes: 100MiB}}]",
@@ -195,7 +195,7 @@ fn cyclic_families_are_rejected() {
             1,
             "a, b, c, a",
         ),
-        // By a glob, by `{main}`, and where both only warn.
+        // A cycle is also found through a glob, through `{main}`, and when both families have `alignment: warn`.
         (
             "{main: orders, retry: ['orders-*']}, {main: orders-retry, retry: [orders]}",
             0,
@@ -279,7 +279,7 @@ fn an_ignore_entry_requires_a_known_finding_and_a_reason() {
     );
     let wrong =
         load("cluster: {bootstrap_servers: [b:1]}\nignore: [{finding: overide, reason: x}]\n");
-    let wrong = wrong.expect_err("no such finding");
+    let wrong = wrong.expect_err("an unknown finding should be rejected");
     assert!(
         wrong.len() == 1
             && wrong[0].starts_with(
@@ -370,7 +370,7 @@ fn incomplete_or_invalid_tls_and_sasl_settings_are_rejected() {
     ] {
         assert_eq!(load(&text).expect_err(&text), expected, "{text}");
     }
-    let config = load(&tls("")).expect("TLS with the system's CAs");
+    let config = load(&tls("")).expect("an empty `tls` section should be valid");
     assert!(config.cluster.tls.is_some());
 }
 
@@ -406,7 +406,7 @@ fn incomplete_or_invalid_sni_settings_are_rejected() {
     match config.listener.advertise {
         Advertise::Sni {
             advertised_port, ..
-        } => assert_eq!(advertised_port, 9093, "the bind port if not said"),
+        } => assert_eq!(advertised_port, 9093, "the default should be the bind port"),
         other => panic!("{other:?}"),
     }
 }

@@ -1,4 +1,4 @@
-//! The `divert` section of a rule.
+//! Tests the `divert` section of a rule.
 
 use super::load;
 

@@ -212,7 +212,7 @@ fn errors_in_overrides_name_the_variable_or_the_flag() {
         bootstrap_servers: Some("kafka".to_owned()),
     };
     assert_eq!(
-        load_with(MINIMAL, &overrides, &[]).expect_err("no port"),
+        load_with(MINIMAL, &overrides, &[]).expect_err("an address needs a port"),
         [
             "--bootstrap-servers: cluster.bootstrap_servers[0]: `kafka` is not a host and a port, such as `kafka-1:9092` or \
           `[::1]:9092`: the port is missing"
@@ -236,7 +236,7 @@ fn variables_in_the_file_are_expanded_but_not_recursively() {
         config.rules[0].remedy.as_deref(),
         Some("pay ${WORD} in ${WORD}")
     );
-    // What the environment sets directly is text.
+    // Variables are not expanded in a value that comes from an environment override.
     let env = [("SIZEGATE__RULES__0__REMEDY", "${WORD}")];
     let text = format!("{MINIMAL}rules: [{{name: a, topics: [t]}}]\n");
     let config = load_with(&text, &Overrides::default(), &env).expect("a config");

@@ -19,7 +19,7 @@ fn bootstrap_servers_alone_give_a_valid_config_with_the_defaults() {
     };
     let sizegate_config =
         sizegate_config::load(None, &overrides, &Env::new(), sizegate_store::has_option)
-            .expect("a working start");
+            .expect("a valid configuration");
     let servers: Vec<String> = sizegate_config
         .cluster
         .bootstrap_servers
@@ -83,7 +83,7 @@ fn the_missing_bootstrap_servers_error_lists_the_three_ways_to_set_them() {
         &Env::new(),
         sizegate_store::has_option,
     )
-    .expect_err("no brokers");
+    .expect_err("bootstrap servers should be required");
     assert_eq!(
         errors.to_string(),
         "cluster.bootstrap_servers: is missing: name the Kafka brokers, such as `bootstrap_servers: [kafka-1:9092]` (or \
@@ -100,7 +100,7 @@ fn a_file_that_cannot_be_read_is_named() {
         &Env::new(),
         sizegate_store::has_option,
     )
-    .expect_err("no file");
+    .expect_err("a missing file should be an error");
     assert_eq!(
         errors.to_string(),
         "no/such/file.yaml: cannot be read: No such file or directory (os error 2)"
@@ -117,7 +117,7 @@ fn every_key_is_read() {
     );
     assert_eq!(
         sasl.password, "hunter2",
-        "the line end of a password file is not part of the password"
+        "a password file's trailing newline should be removed"
     );
     let tls = sizegate_config
         .cluster
@@ -296,7 +296,7 @@ fn a_rendered_config_round_trips_except_for_the_password() {
             assert!(!rendered.contains(&sasl.password));
             sasl.password = "(hidden)".to_owned();
         }
-        // The output states the budget that is in effect.
+        // The rendered configuration sets the effective budget explicitly.
         sizegate_config.memory_budget_bytes = sizegate_config.memory_plan().budget_bytes;
         sizegate_config.is_memory_budget_set = true;
         assert_eq!(again.as_ref(), Ok(&sizegate_config), "{rendered}");
@@ -309,7 +309,7 @@ fn a_password_is_never_shown() {
     for text in [format!("{config:?}"), format!("{:#}", config.to_json())] {
         assert!(text.contains("gate") && !text.contains("hunter2"), "{text}");
     }
-    // Nor where it stands in the wrong place, or under a misspelt key, or came from a variable.
+    // Errors also hide a password that is misplaced, has a misspelt key or comes from a variable.
     for text in [
         "cluster: {bootstrap_servers: [b:1], admin: {sasl: hunter2}}",
         "cluster: {bootstrap_servers: [b:1], admin: {sasl: {mechanism: PLAIN, username: u, pasword: hunter2}}}",

@@ -1,4 +1,4 @@
-//! The control plane's OAUTHBEARER settings.
+//! Tests the control plane's OAUTHBEARER settings.
 
 use sizegate_config::TokenSource;
 

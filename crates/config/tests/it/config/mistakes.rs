@@ -59,7 +59,7 @@ fn empty_or_invalid_client_selectors_are_rejected() {
 #[test]
 fn a_misspelt_key_is_not_also_reported_as_missing() {
     assert_eq!(
-        load("cluster: {bootstrap_server: [b:1]}\n").expect_err("misspelt"),
+        load("cluster: {bootstrap_server: [b:1]}\n").expect_err("a misspelt key should be rejected"),
         [
             "F:1: cluster.bootstrap_server: unknown key; did you mean `bootstrap_servers`? Keys allowed in this section: \
           bootstrap_servers, broker_addresses, tls, admin"
@@ -195,18 +195,18 @@ fn invalid_or_unsupported_yaml_is_rejected_with_its_line_number() {
         assert!(mistakes[0].starts_with(start), "{}", mistakes[0]);
     }
     assert_eq!(
-        load("just text").expect_err("text"),
+        load("just text").expect_err("plain text should be rejected"),
         ["F:1: must contain keys, such as `cluster:`"]
     );
     let deep = format!("a: {}", "[".repeat(100_000));
-    let mistakes = load(&deep).expect_err("too deep");
+    let mistakes = load(&deep).expect_err("deep nesting should be rejected");
     assert_eq!(mistakes.len(), 1, "{mistakes:?}");
-    let nothing = load("# nothing but a comment\n").expect_err("no brokers");
+    let nothing = load("# nothing but a comment\n").expect_err("bootstrap servers should be required");
     assert!(
         nothing[0].starts_with("F: cluster.bootstrap_servers: is missing"),
         "{nothing:?}"
     );
-    let long = load(&"#".repeat(8_388_609)).expect_err("too long");
+    let long = load(&"#".repeat(8_388_609)).expect_err("an oversized file should be rejected");
     assert_eq!(long, ["F: cannot be read: longer than 8388608 bytes"]);
 }
 
@@ -229,7 +229,7 @@ fn up_to_fifty_errors_are_reported_together_in_file_order() {
         ]
     );
     let many: String = (0..1_000).map(|i| format!("k{i}: 1\n")).collect();
-    let mistakes = load(&many).expect_err("many");
+    let mistakes = load(&many).expect_err("unknown keys should be rejected");
     assert_eq!(mistakes.len(), 51);
     assert_eq!(mistakes[50], "and more: only the first 50 are listed");
 }

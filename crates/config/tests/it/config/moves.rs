@@ -1,4 +1,4 @@
-//! The reference store, earlier stores, trusted origins and mirrors.
+//! Tests the settings for the reference store, earlier stores, trusted origins and mirrors.
 
 use super::{MINIMAL, assert_one_mistake, load};
 

@@ -68,7 +68,8 @@ fn a_reload_applies_reloadable_keys_and_lists_those_that_need_a_restart() {
             (&strings(&live), &strings(&needs_restart)),
             "{text}"
         );
-        // What is in force differs from the old in the live keys, from the new in those that need a restart.
+        // The effective configuration differs from the old one only in the live keys, and from the new one only in the keys
+        // that need a restart.
         let kept = sizegate_config::reload(&old, &reload.config);
         assert_eq!(
             (kept.live, kept.needs_restart),
@@ -93,7 +94,7 @@ fn a_reload_applies_reloadable_keys_and_lists_those_that_need_a_restart() {
     assert_eq!(
         reload.needs_restart,
         ["cluster.admin.sasl.password"],
-        "hidden, and compared all the same"
+        "a changed password should be detected although it is redacted"
     );
 }
 

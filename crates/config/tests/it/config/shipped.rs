@@ -1,4 +1,4 @@
-//! The files in `config/`.
+//! Tests the configuration files in `config/`.
 
 use saphyr_parser::{Event, Parser};
 use sizegate_config::{BatchLimit, ConfiguredLimit, Overrides};
@@ -11,7 +11,7 @@ fn read(name: &str) -> String {
     std::fs::read_to_string(path).expect(name)
 }
 
-/// Every line that is off, switched on: those that begin with `#` and no space.
+/// Uncomments the optional settings, which are the lines that start with `#` and no following space.
 fn switched_on(text: &str) -> String {
     let on = |line: &str| match line.split_once('#') {
         Some((indent, key)) if indent.trim().is_empty() && !key.starts_with(' ') => {
@@ -22,9 +22,9 @@ fn switched_on(text: &str) -> String {
     text.lines().map(on).collect()
 }
 
-/// The dotted paths of all keys of a YAML text, entries of lists as `[]`.
+/// Returns the dotted path of every key in a YAML document. A list entry is written as `[]`.
 fn keys(text: &str) -> Vec<String> {
-    // What is open: a list (`None`), or a section and the key whose value comes next.
+    // An enclosing YAML node: a list, or a section with the key whose value is being parsed.
     enum Open {
         List,
         Section(Option<String>),
@@ -92,7 +92,7 @@ fn commented_out_settings_in_the_reference_config_are_valid() {
         ("CLAIM_SECRET", "a secret of thirty-two bytes, yes"),
     ];
     let mistakes = load_with(&text, &Overrides::default(), &env)
-        .expect_err("alternatives, and files that are not here");
+        .expect_err("conflicting alternatives and missing files should be reported");
     for mistake in &mistakes {
         let expected = mistake.contains(": cannot read `/etc/sizegate/")
             || mistake.contains("password_file: cannot be combined with `password`")
@@ -116,7 +116,7 @@ fn the_minimal_config_equals_the_defaults() {
 
 #[test]
 fn the_libraryd_example_limits_values_to_64_kib() {
-    let config = load(&read("libraryd.yaml")).expect("the worked example");
+    let config = load(&read("libraryd.yaml")).expect("the example should be valid");
     assert_eq!(
         config.rules[0].limits.value_bytes,
         Some(ConfiguredLimit::At(65_536))

@@ -1,4 +1,4 @@
-//! Slips of the keyboard cause a warning or an error that says how to fix them.
+//! Tests that common typing mistakes cause a warning or an error that says how to fix them.
 
 use sizegate_config::{Env, Overrides};
 
