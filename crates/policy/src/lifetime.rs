@@ -292,7 +292,7 @@ mod tests {
         let retention = |days: i64| set(RetentionMs, days * DAY_MS);
         let segment = |days: i64| set(SegmentMs, days * DAY_MS);
         for (before, ops, is_refused) in [
-            // Objects are kept for 16 days: 8 of retention, 7 for the segment and one of margin.
+            // Objects are kept for 16 days, which covers 8 days of `retention.ms`, 7 of `segment.ms` and a one-day margin.
             (life(7, 7), vec![retention(8)], false),
             (life(7, 7), vec![retention(9)], true),
             (life(7, 7), vec![segment(9)], true),

@@ -178,7 +178,8 @@ mod tests {
         assert_eq!(estimate_of(1_048_588 - 61), 1_048_603);
         // A limit of 2,097,152 allows a value of 2,097,078 bytes, whose length takes four bytes.
         assert_eq!(estimate_of(2_097_152 - 61), 2_097_078 + 88);
-        // A record with a null key, a null value and no headers has seven bytes, three of which are content.
+        // A record with a null key, a null value and no headers has seven bytes. The estimate adds 82 bytes of overhead to the
+        // three that hold the key length, the value length and the header count.
         assert_eq!(estimate_of(7), 82 + 3);
     }
 }

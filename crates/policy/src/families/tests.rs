@@ -81,7 +81,7 @@ families: {{detect: true, members: [{family}]}}"
     let names = "scans scans-retry-0 scans-retry-0-dlt scans.claim.missing scans-retry-0.claim.missing \
                  logs logs-dlt logs-retry-0 logs-retry-0-dlt";
     for retry in ["{main}-retry*", "/{main}-retry.*/"] {
-        // No rule diverts `scans`, so its `-dlt` topic is no side topic.
+        // No rule diverts the records of `scans`, so its `-dlt` topic is not a side topic.
         assert_eq!(
             rendered(
                 &config(&format!("{{main: '*', retry: ['{retry}']}}")),
@@ -171,7 +171,7 @@ fn limit(policy: &TopicPolicy, gate: Gate) -> Option<(u64, LimitSource, Option<&
     Some((limit.value, limit.source, limit.name.as_deref()))
 }
 
-/// Returns the policy with a topic's limits, including those that it only reports.
+/// Returns a topic's policy, including the inherited limits that are reported but not enforced.
 fn reported(policy: &Policy, topic: &str) -> TopicPolicy {
     policy.for_topic(topic).for_offloading().clone()
 }
@@ -209,7 +209,7 @@ fn a_member_without_a_rule_inherits_the_main_topics_limits_plus_headroom() {
     assert_eq!(
         limit(&main, Gate::Record),
         rule(512 * KIB),
-        "no member leaves less"
+        "no member should lower the main topic's limit"
     );
     assert_eq!(limit(&main, Gate::Batch), rule(1024 * KIB));
 
@@ -297,11 +297,11 @@ families: {{members: [{{main: orders, retry: [orders-again], dead_letter: [lost]
     assert_eq!(main.inside.record_bytes, Some(36 * KIB));
     assert_eq!(main.inside.key_bytes, Some(300));
     let members: Vec<&str> = main.members.iter().map(|bound| &*bound.topic).collect();
-    assert_eq!(members, ["lost", "orders-again"], "the broker judges there");
+    assert_eq!(members, ["lost", "orders-again"], "the learned limits of both members should apply");
     assert_eq!(
         main.error_code,
         sizegate_protocol::vocabulary::ErrorCode::PolicyViolation,
-        "refused as its rule says"
+        "the error code should come from the main topic's rule"
     );
 
     // A member that only observes does not constrain its main topic.
@@ -344,7 +344,7 @@ families: {headroom: 1000, members: [{main: orders, retry: [a], dead_letter: [b]
     assert_eq!(of("orders", [None, None]), None);
     assert_eq!(of("orders", [Some(7000), None]), None.or(family(6000, "a")));
     assert_eq!(of("orders", [Some(7000), Some(6500)]), family(5500, "b"));
-    // A limit that the headroom uses up does not apply.
+    // A member's limit is ignored unless it exceeds the headroom.
     assert_eq!(of("orders", [Some(7000), Some(999)]), family(6000, "a"));
     assert_eq!(of("orders", [Some(7000), Some(1000)]), family(6000, "a"));
     assert_eq!(of("orders", [Some(7000), Some(1001)]), family(1, "b"));
@@ -387,7 +387,7 @@ families: {headroom: 100, members: [{main: 'a*', retry: ['b*']}, {main: 'b*', re
         "a1 b1",
     );
     let circles = policy.families().cycles();
-    assert_eq!(circles, [topics("a1 b1")], "one, told once");
+    assert_eq!(circles, [topics("a1 b1")], "the cycle should be reported once");
     for topic in ["a1", "b1"] {
         assert!(limit(&reported(&policy, topic), Gate::Record).is_some());
     }
@@ -473,7 +473,7 @@ fn writer_max_request_size_minus_headroom_caps_the_main_topics_estimate() {
         limit.map(|limit| {
             assert_eq!(limit.source, LimitSource::Family);
             assert_eq!(limit.member_limit, Some(crate::MemberLimit::Writer));
-            assert!(policy.is_configured(&limit), "nobody need confirm it");
+            assert!(policy.is_configured(&limit), "the limit should need no confirmation from the broker");
             (limit.value, limit.headroom_bytes)
         })
     };
@@ -492,12 +492,12 @@ fn writer_max_request_size_minus_headroom_caps_the_main_topics_estimate() {
     assert_eq!(
         estimate(&detected, "payments"),
         None,
-        "detected: it only warns"
+        "a detected family should only warn"
     );
     assert_eq!(
         estimate(&detected, "orders-dlt"),
         None,
-        "the member itself is free"
+        "the member itself should have no estimate limit"
     );
     // The gap is still reported: the writer's limit is smaller than what the topics accept.
     let large = |_: &str| Some(LearnedBatchLimit::own((10_000_000, LimitSource::Topic)));
@@ -506,7 +506,7 @@ fn writer_max_request_size_minus_headroom_caps_the_main_topics_estimate() {
         let writer_gap = gaps.iter().find(|gap| gap.holder == LimitOwner::Writer);
         writer_gap.map(|gap| gap.missing_bytes)
     };
-    // The record has 10,000,000 - 61 bytes, and the length of its 9,999,935-byte body takes four.
+    // The record has 10,000,000 - 61 bytes: a body of 9,999,935 bytes and a length prefix of four.
     let max_estimate = 10_000_000 - 61 - 4 - 3 + 82;
     let shortfall = Some(Some(max_estimate + 65_536 - 1_048_576));
     assert_eq!(missing(&detected, "payments", "payments-dlt"), shortfall);
@@ -645,7 +645,7 @@ fn grouping_topics_into_families_takes_less_than_quadratic_time() {
     // interrupts long runs more often.
     let best = |times: usize, mains: usize| {
         let all = || (0..times).map(|_| took(mains)).sum::<std::time::Duration>();
-        (0..5).map(|_| all()).min().expect("five")
+        (0..5).map(|_| all()).min().expect("five runs")
     };
     let (few, many) = (best(10, 400) / 10, best(1, 4000));
     // Ten times as many topics must not take a hundred times as long.

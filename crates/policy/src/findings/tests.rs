@@ -1,4 +1,4 @@
-//! Findings name the real cause, agree with `align`, and advise only configurations that load.
+//! Tests that findings name the real cause, agree with `align`, and recommend only valid configurations.
 
 mod causes;
 
@@ -20,7 +20,7 @@ fn cluster(topics: &[(&str, u64)]) -> ClusterFacts {
     }
 }
 
-/// Returns the first finding of a check. Panics if the configuration is invalid.
+/// Returns the first finding for `rule`. Panics if the configuration is invalid.
 fn first(rule: FindingRule, yaml: &str, facts: &ClusterFacts) -> Option<Finding> {
     let found = find(&Comparison::new(&config(yaml), facts).unwrap());
     found.into_iter().find(|finding| finding.rule == rule)
@@ -108,8 +108,8 @@ fn a_top_level_batch_limit_is_reported_if_no_topic_reaches_it() {
     }
 }
 
-/// Checks that a fix names each of these settings, and that setting them as it says removes the finding. Each setting is
-/// given as its key in the fix and its current value, which occurs once in `yaml`.
+/// Asserts that the finding's fix names each of `settings`, and that applying the fix removes the finding. Each setting is
+/// a pair of its key in the fix and its current value, which must occur once in `yaml`.
 #[track_caller]
 fn follow(rule: FindingRule, yaml: &str, facts: &ClusterFacts, settings: &[(&str, &str)]) {
     let fix = first(rule, yaml, facts).unwrap().fix;
@@ -208,7 +208,7 @@ fn a_record_limit_is_advised_only_for_the_members_final_limits_and_suits_the_sma
         before.contains("max.message.bytes=5308416") && !before.contains("record_bytes"),
         "{before}"
     );
-    // The record is the main topic's limit minus the batch header.
+    // The advised record limit is the main topic's limit minus the batch header.
     let after = advice(5_308_416);
     assert_eq!(
         Vec::from_iter(

@@ -220,7 +220,7 @@ mod tests {
         assert_eq!(expiring(&policy, "archive.scans"), Some("aged"));
         assert_eq!(expiring(&policy, "renamed"), Some("aged"));
         assert_eq!(expiring(&policy, "archive.table"), None);
-        // This cluster's rules say nothing about the tickets of another one.
+        // This cluster's rules do not determine the lifetime of another cluster's tickets.
         assert_eq!(expiring(&policy, "east.scans"), None);
     }
 }

@@ -111,13 +111,13 @@ fn linger_is_not_reported_without_a_baseline() {
     }
     assert!(
         connection.found.is_empty(),
-        "all are old alike: that may be skew"
+        "equally late batches may be due to clock skew"
     );
     let mut connection = Connection::new(0);
     connection.sends(0, 0, 12, 16_000);
     connection.sends(10, 10, 12, 16_000);
     connection.sends(1_000, 2_000, 1, LARGE);
-    assert!(connection.found.is_empty(), "two batches may be chance");
+    assert!(connection.found.is_empty(), "two batches are too few for a baseline");
 }
 
 #[test]
@@ -131,7 +131,7 @@ fn large_records_flushed_by_the_next_record_form_the_baseline() {
     assert_eq!(
         connection.found_ms(),
         [1_007, 1_007],
-        "three of them make a reference"
+        "three on-time records should form the baseline"
     );
 }
 
@@ -143,7 +143,7 @@ fn a_batch_that_may_be_within_batch_size_is_not_reported() {
     connection.sends(5_000, 6_000, 1, LARGE);
     assert!(
         connection.found.is_empty(),
-        "its batch.size is not below {LARGE}"
+        "a batch of two records shows that batch.size is at least {LARGE}"
     );
 }
 
@@ -153,7 +153,7 @@ fn a_short_wait_is_reported_only_when_repeated_and_a_very_short_wait_is_ignored(
     connection.sends(1_000, 1_203, 1, LARGE);
     assert!(connection.found.is_empty());
     connection.sends(2_000, 2_350, 1, LARGE);
-    assert!(connection.found.is_empty(), "another pause");
+    assert!(connection.found.is_empty(), "a wait of a different length is not a repetition");
     connection.sends(3_000, 3_207, 1, LARGE);
     assert_eq!(connection.found_ms(), [207]);
     for n in 4..20 {
@@ -200,7 +200,7 @@ fn a_client_pause_is_not_reported_as_linger() {
     connection.arrives(1_005, 2_001, 12, 16_000);
     connection.responds(2_000, 2_010, 0);
     connection.responds(2_001, 2_011, 0);
-    assert!(connection.found.is_empty(), "what came next was as late");
+    assert!(connection.found.is_empty(), "the next batch was equally late");
 }
 
 #[test]
@@ -217,13 +217,13 @@ fn waits_caused_by_slow_responses_throttling_in_flight_limits_or_slow_links_are_
     connection.sends(1_000, 2_010, 1, LARGE);
     assert!(
         connection.found.is_empty(),
-        "the broker asked for silence (KIP-219)"
+        "the broker throttled the client (KIP-219)"
     );
 
     let mut connection = Connection::with_baseline(0);
     connection.in_flight = 4;
     connection.sends(1_000, 2_000, 1, LARGE);
-    assert!(connection.found.is_empty(), "one more response to wait for");
+    assert!(connection.found.is_empty(), "the producer may have been at its in-flight limit");
 
     let mut connection = Connection::with_baseline(0);
     connection.request(100, 1_990);
@@ -232,7 +232,7 @@ fn waits_caused_by_slow_responses_throttling_in_flight_limits_or_slow_links_are_
     connection.sends(1_000, 2_000, 1, LARGE);
     assert!(
         connection.found.is_empty(),
-        "the line was busy for two seconds"
+        "the previous request took two seconds to send"
     );
 }
 
@@ -272,13 +272,13 @@ fn explicit_or_missing_timestamps_are_not_reported_as_linger() {
 
 #[test]
 fn a_record_overtaken_by_newer_ones_suspends_linger_detection_temporarily() {
-    // The record is stamped two seconds before it is sent, between small batches that are sent immediately.
+    // The large record's timestamp is two seconds old when it is sent, but the small batches before it were on time.
     let mut connection = Connection::with_baseline(0);
     connection.sends(1_000, 1_000, 12, 16_000);
     connection.sends(1_010, 1_010, 12, 16_000);
     connection.sends(-980, 1_020, 1, LARGE);
     assert!(connection.found.is_empty());
-    // The connection's timestamps are then distrusted, even without further evidence.
+    // The detector then distrusts the connection's timestamps, even for records that are not overtaken.
     connection.sends(4_000, 6_000, 1, LARGE);
     connection.sends(8_000, 10_000, 1, LARGE);
     assert!(connection.found.is_empty());
@@ -303,10 +303,10 @@ fn a_record_overtaken_by_only_one_request_is_still_reported() {
 fn the_baseline_expires() {
     let mut connection = Connection::with_baseline(0);
     connection.sends(1_000_000, 1_001_000, 1, LARGE);
-    assert!(connection.found.is_empty(), "clocks may have drifted since");
+    assert!(connection.found.is_empty(), "the baseline should have expired");
     connection.sends(1_100_000, 1_100_000, 12, 16_000);
     connection.sends(1_500_000, 1_501_000, 1, LARGE);
-    assert!(connection.found.is_empty(), "one batch in ten minutes");
+    assert!(connection.found.is_empty(), "one recent batch is too few for a baseline");
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// A process that reads one partition over one connection at a time.
+/// A simulated connection on which a consumer reads one partition.
 struct Connection<'a> {
     watch: &'a StuckConsumerTracker,
     consumer: ConsumerId,
@@ -120,7 +120,7 @@ fn a_consumer_that_seeks_back_is_detected_at_the_third_read_regardless_of_prefet
         }
         connection.reads(15);
     }
-    assert_eq!(connection.found, [3], "0 … 300 was read ahead each time");
+    assert_eq!(connection.found, [3], "offsets 100 to 300 were prefetched each time");
 }
 
 #[test]
@@ -219,18 +219,18 @@ fn rereading_from_the_beginning_counts_as_stuck_only_in_the_same_group_or_withou
         let mut console = Connection::open(&watch, now).in_group(&name).at_beginning();
         console.reads(0).reads(10).asks(20);
         assert!(console.ends().is_empty());
-        // A tool without a group.
+        // A tool such as kcat reads from the beginning without a group.
         let mut kcat = Connection::of(&watch, "rdkafka", now).at_beginning();
         kcat.reads(0).reads(10).asks(20);
         assert!(kcat.ends().is_empty());
     }
-    // A group that has no committed offsets and fails at its first batch.
+    // A group is stuck if it has no committed offsets and always fails at its first batch.
     let found = (0..3).flat_map(|_| {
         let first = Connection::of(&watch, "fresh", now).in_group("fresh");
         first.at_beginning().reads(0).asks(10).ends()
     });
     assert_eq!(found.collect::<Vec<_>>(), [3]);
-    // A consumer without a group that never gets any further.
+    // A consumer without a group is stuck if it never advances past its first batch.
     let found = (0..3).flat_map(|_| {
         let first = Connection::of(&watch, "heap", now);
         first.at_beginning().reads(0).ends()
@@ -253,7 +253,7 @@ fn seek_to_beginning_does_not_count_as_stuck() {
 fn rereads_after_a_rebalance_are_ignored_but_rereads_after_an_eviction_count() {
     let (watch, now) = watch();
     let mut connection = Connection::open(&watch, now);
-    // A new member joins twice.
+    // A new member sends JoinGroup twice: first without a member id, then with one.
     let begin = || {
         watch.groups.record_join(connection.consumer, false);
         watch.groups.record_join(connection.consumer, true);
@@ -331,7 +331,7 @@ fn a_hundred_thousand_consumers_are_tracked_separately_in_bounded_memory() {
         connection.reads(5).asks(10);
         connection.ends()
     };
-    // Every consumer starts twice in sequence. A sample is enough for the third start.
+    // Every consumer starts twice. Only a sample starts a third time, which is enough to check the detection rate.
     assert_eq!((0..CONSUMERS).flat_map(one).count(), 0);
     assert_eq!((0..CONSUMERS).flat_map(one).count(), 0);
     let third = CONSUMERS / 20;
@@ -356,7 +356,7 @@ fn closed_histories_stay_bounded_under_churn_and_retain_a_stuck_consumer() {
         one(&n.to_string());
         assert!(watch.left.len() <= capacity);
     }
-    assert_eq!(one("stuck"), [3], "it was seen twice, all others once");
+    assert_eq!(one("stuck"), [3], "the only consumer seen twice should not be evicted");
 }
 
 #[test]

@@ -198,7 +198,7 @@ fn replacing_all_overrides_validates_the_inherited_values_of_omitted_ones() {
     assert_eq!(
         faults(&change, Some(&known)),
         [],
-        "it inherited that before"
+        "a value that was already inherited should not be validated"
     );
     known.held[0].is_override = true;
     known.held[0].now = Some(ConfigValue::Bytes(1_000_000));

@@ -1,11 +1,11 @@
-//! Printed commands pass users' text to Kafka's tools unchanged.
+//! Tests that printed commands pass user and topic names to Kafka's tools unchanged.
 
 use std::process::Command;
 
 use sizegate_config::{Env, Overrides};
 use sizegate_policy::findings::{AclResource, Commands};
 
-/// Returns the arguments that a shell makes of a printed command.
+/// Returns the arguments of a printed command, as parsed by a shell.
 fn words(line: &str) -> Vec<String> {
     let (_, arguments) = line.split_once(' ').unwrap();
     let script = format!("printf '%s\\n' {arguments}");

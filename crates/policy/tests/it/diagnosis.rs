@@ -1,4 +1,4 @@
-//! `explain --error` on the errors that `scripts/test/compatibility.sh --errors` provoked in real clients.
+//! Tests `explain --error` with errors that `scripts/test/compatibility.sh --errors` captured from real clients.
 
 mod evidence;
 mod own_messages;
@@ -52,7 +52,7 @@ fn the_real_cause_is_always_listed_and_no_other_party_is_blamed() {
                 && (setting.is_none() || cause.setting.as_deref() == setting)),
             "{client}.{cause}: {found:#?}"
         );
-        // kafka-go has one message for its own limit and the broker's.
+        // kafka-go uses the same message for its own limit and for the broker's, so its cause is uncertain.
         let is_certain = text.contains("sizegate ")
             || matches!(&*cause, "segment" | "consumer" | "protocol")
             || cause == "client" && !client.starts_with("kafka-go");
@@ -179,7 +179,7 @@ fn a_line_may_be_wrapped_inside_an_escaped_colour() {
 
 #[test]
 fn a_limit_above_kafkas_maximum_is_not_advised() {
-    // The batch header takes 61 bytes, the two large lengths 5 each, and the record's five other fields 1 each.
+    // The overhead is 61 bytes for the batch header, 5 each for the record and value lengths, and 1 each for five other fields.
     let largest_bytes = i32::MAX as u64 - 76;
     for value_bytes in [largest_bytes - 1, largest_bytes, largest_bytes + 1] {
         let given = Question {

@@ -1,4 +1,4 @@
-//! Explanations of why a record is refused or accepted, including twenty cases from public reports.
+//! Tests the explanations of why a record is refused or accepted, including at least twenty cases from public reports.
 
 mod full_batches;
 mod safety;
@@ -35,7 +35,7 @@ fn configured(yaml: &str) -> Config {
     .unwrap_or_else(|errors| panic!("{errors}"))
 }
 
-/// A topic as a default broker has it.
+/// Returns a topic with Kafka's default settings.
 fn topic(name: &str) -> TopicFacts {
     TopicFacts {
         max_message_bytes: Some(Setting::of(1_048_588, SettingSource::Default)),
@@ -48,7 +48,7 @@ fn topic(name: &str) -> TopicFacts {
     }
 }
 
-/// With `max.message.bytes` of its own.
+/// Returns a topic that overrides `max.message.bytes`.
 fn own(name: &str, bytes: u64) -> TopicFacts {
     let chain = vec![
         Synonym {
@@ -98,7 +98,7 @@ fn answered(yaml: &str, topics: Vec<TopicFacts>, socket: u64, question: &Questio
     answer(question, &inputs, &|name| facts.topic(name).cloned()).unwrap()
 }
 
-/// Of `orders`: value, and what else is asked.
+/// Returns a question about a record for the topic `orders` with a value of `value_bytes`.
 fn ask(value_bytes: u64) -> Question {
     Question {
         topic: "orders".to_owned(),
@@ -114,17 +114,17 @@ fn with(question: Question, change: impl FnOnce(&mut Question)) -> Question {
 }
 
 struct Case {
-    /// The report, and who had it.
+    /// A description of the reported problem, with its source if known. It appears in failure messages.
     report: &'static str,
     yaml: &'static str,
     topics: Vec<TopicFacts>,
     question: Question,
     refused_by: Option<Party>,
-    /// In the verdict.
+    /// Phrases that the verdict must contain.
     verdict: &'static [&'static str],
-    /// State of each step of the triage: client, topic, broker, compression, side topics.
+    /// The expected state of each triage step: client, topic, broker, compression and side topics.
     triage: [AdviceState; 5],
-    /// Somewhere in what a person reads.
+    /// Phrases that the explanation's text or notes must contain.
     words: &'static [&'static str],
 }
 
@@ -134,7 +134,7 @@ fn cases() -> Vec<Case> {
     let none = || vec![topic("orders")];
     vec![
         Case {
-            report: "\"The message is 2097243 bytes when serialized which is larger than 1048576\": the producer alone",
+            report: "\"The message is 2097243 bytes when serialized which is larger than 1048576\": only the producer refuses",
             yaml: "",
             topics: vec![own("orders", 10 * MIB)],
             question: with(ask(2_097_155), |q| q.max_request_size = None),
@@ -152,7 +152,7 @@ fn cases() -> Vec<Case> {
             ],
         },
         Case {
-            report: "confluent-kafka-dotnet 1092: 1.88 MB, gzip, all defaults: the client judges before compression",
+            report: "confluent-kafka-dotnet 1092: 1.88 MB, gzip, all defaults: the client checks before compression",
             yaml: "",
             topics: none(),
             question: with(ask(1_880_000), |q| q.compressed_bytes = Some(513_774)),
@@ -168,7 +168,7 @@ fn cases() -> Vec<Case> {
             ],
         },
         Case {
-            report: "the same with a larger client limit: it passes, because the broker judges the compressed batch",
+            report: "1.88 MB, gzip, a larger client limit: the record passes, because the broker checks the compressed batch",
             yaml: "",
             topics: none(),
             question: with(ask(1_880_000), |q| {
@@ -239,7 +239,7 @@ fn cases() -> Vec<Case> {
             ],
         },
         Case {
-            report: "1,048,500 bytes of value: legal at the broker, refused by a default Java producer (+87 of estimate)",
+            report: "a 1,048,500-byte value: the broker allows it, but a default Java producer's estimate is 87 bytes larger",
             yaml: "",
             topics: none(),
             question: ask(1_048_500),
@@ -252,7 +252,7 @@ fn cases() -> Vec<Case> {
             words: &["max.request.size=1179648"],
         },
         Case {
-            report: "franz-go 1129: 120 MB that zstd makes 7 MB: refused before compression",
+            report: "franz-go 1129: 120 MB that zstd compresses to 7 MB: refused before compression",
             yaml: "",
             topics: vec![own("orders", 100_000_000)],
             question: with(ask(120_000_000), |q| {
@@ -273,7 +273,7 @@ fn cases() -> Vec<Case> {
             ],
         },
         Case {
-            report: "sarama 2797: records of 6.5 kB refused with \"Message was too large\": the batch is",
+            report: "sarama 2797: records of 6.5 kB refused with \"Message was too large\": their batch is too large",
             yaml: "",
             topics: vec![own("orders", 65_536)],
             question: with(ask(6_546), |q| q.records = Some(15)),
@@ -286,7 +286,7 @@ fn cases() -> Vec<Case> {
             words: &["a batch of 15 is 98,", "batch.size=58983"],
         },
         Case {
-            report: "sarama 1045: headers count: the value alone would fit",
+            report: "sarama 1045: the headers exceed their limit, although the value alone would fit",
             yaml: "rules: [{name: orders, topics: [orders], limits: {headers_bytes: 16KiB}}]",
             topics: none(),
             question: with(ask(1_000), |q| q.headers_bytes = Some(20_000)),
@@ -314,7 +314,7 @@ fn cases() -> Vec<Case> {
             ],
         },
         Case {
-            report: "the fourth passes",
+            report: "spring-kafka 1994: with four stack traces, the dead letter still fits",
             yaml: "",
             topics: vec![topic("orders"), topic("orders-dlt")],
             question: with(ask(1_000_000), |q| {
@@ -347,7 +347,7 @@ fn cases() -> Vec<Case> {
             ],
         },
         Case {
-            report: "main topic and dead-letter topic at 10 MB, the dead-letter producer at its default: it was the client",
+            report: "main topic and dead-letter topic at 10 MB, the dead-letter producer at its default: the client refuses",
             yaml: "",
             topics: vec![own("orders", 10_000_000), own("orders-dlt", 10_000_000)],
             question: with(ask(2_000_000), |q| {
@@ -379,7 +379,7 @@ fn cases() -> Vec<Case> {
             ],
         },
         Case {
-            report: "compressed, it and its dead letter fit: but dead letters are usually written uncompressed",
+            report: "the record and its dead letter fit if compressed, but dead letters are usually written uncompressed",
             yaml: "",
             topics: vec![topic("orders"), topic("orders-dlt")],
             question: with(ask(1_880_000), |q| {
@@ -395,7 +395,7 @@ fn cases() -> Vec<Case> {
             ],
         },
         Case {
-            report: "aligned, and the writer of the dead letter at its default: it would refuse by itself",
+            report: "the topics are aligned, but a dead-letter producer with default settings would refuse the record",
             yaml: "families: {members: [{main: orders, dead_letter: [orders-dlt]}]}",
             topics: vec![topic("orders"), own("orders-dlt", 1_114_124)],
             question: with(ask(1_048_300), |q| q.max_request_size = Some(8 * MIB)),
@@ -409,7 +409,7 @@ fn cases() -> Vec<Case> {
             ],
         },
         Case {
-            report: "a rule keeps the dead-letter topic small: it is named, and align has nothing to do with it",
+            report: "a rule limits the dead-letter topic: the explanation names the rule, because align cannot fix it",
             yaml: "rules: [{name: dead, topics: [orders-dlt], limits: {record_bytes: 100KiB}}]\n\
                    families: {members: [{main: orders, dead_letter: [orders-dlt]}]}",
             topics: vec![topic("orders"), own("orders-dlt", 1_114_124)],
@@ -424,7 +424,7 @@ fn cases() -> Vec<Case> {
             ],
         },
         Case {
-            report: "the same with alignment: enforce: told at the first send",
+            report: "main topic at 10 MB, dead-letter topic unset, alignment enforced: the first send is refused",
             yaml: "families: {members: [{main: orders, dead_letter: [orders-dlt], writer_max_request_size: none}]}",
             topics: vec![own("orders", 10_000_000), topic("orders-dlt")],
             question: with(ask(2_000_000), |q| q.max_request_size = Some(10_000_000)),
@@ -440,7 +440,7 @@ fn cases() -> Vec<Case> {
             ],
         },
         Case {
-            report: "redpanda 31362, KAFKA: gzip to a topic with compression.type=uncompressed is judged as stored",
+            report: "redpanda 31362, KAFKA: gzip to a topic with compression.type=uncompressed is checked as stored",
             yaml: "",
             topics: vec![TopicFacts {
                 compression_type: Some(Setting::of(
@@ -462,7 +462,7 @@ fn cases() -> Vec<Case> {
             words: &["sizegate forwarded a batch for …, but the broker refused it"],
         },
         Case {
-            report: "max.message.bytes raised, RECORD_LIST_TOO_LARGE all the same: segment.bytes",
+            report: "RECORD_LIST_TOO_LARGE although max.message.bytes was raised: the cause is segment.bytes",
             yaml: "",
             topics: vec![TopicFacts {
                 segment_bytes: Some(Setting::of(MIB, SettingSource::Topic)),
@@ -478,7 +478,7 @@ fn cases() -> Vec<Case> {
             ],
         },
         Case {
-            report: "TimeoutException after two minutes, no word of size: socket.request.max.bytes",
+            report: "TimeoutException after two minutes that mentions no size: the cause is socket.request.max.bytes",
             yaml: "",
             topics: vec![own("orders", 200_000_000)],
             question: with(ask(60_000_000), |q| {
@@ -514,7 +514,7 @@ fn cases() -> Vec<Case> {
             ],
         },
         Case {
-            report: "mode: observe: counted, and passes",
+            report: "in observe mode, the violation is counted and the record passes",
             yaml: "mode: observe\nrules: [{name: orders, topics: [orders], limits: {record_bytes: 64KiB}}]",
             topics: none(),
             question: ask(70_000),
@@ -527,7 +527,7 @@ fn cases() -> Vec<Case> {
             words: &["action observe"],
         },
         Case {
-            report: "consumers fall over after the limit was raised: nothing refuses, they need the memory",
+            report: "consumers crash after the limit was raised: no limit is exceeded, but they need more memory",
             yaml: "",
             topics: vec![own("orders", 200_000_000)],
             question: with(ask(40_000_000), |q| {
@@ -576,7 +576,7 @@ fn explain_diagnoses_the_cases_from_public_reports() {
     }
 }
 
-/// A value that each service on its way encodes as base64 once more.
+/// Each service in a pipeline encodes the value as base64 again, which makes it a third larger.
 #[test]
 fn a_value_that_grows_at_each_hop_is_refused_at_the_third() {
     let hop = |bytes: u64| bytes.div_ceil(3) * 4;
@@ -586,7 +586,7 @@ fn a_value_that_grows_at_each_hop_is_refused_at_the_third() {
         let question = with(ask(bytes), |q| q.max_request_size = max_request_size);
         response("", vec![topic("orders")], 50_000_000, &question)
     };
-    // By the producer itself as it comes out of the box; by us where it lets go what the topic does not take.
+    // A producer with default settings refuses the record itself. If its limit is raised, sizegate refuses the record.
     for (max_request_size, by, words) in [
         (
             None,
@@ -650,7 +650,7 @@ fn without_sizes_only_the_limits_are_explained() {
     assert!(found.text().contains("in force") && !found.text().contains("Check these in order"));
 }
 
-/// Nothing is known of the cluster.
+/// Returns inputs that have no information about the cluster.
 fn unseen<'a>(config: &'a Config, policy: &'a Policy) -> ExplainInputs<'a> {
     ExplainInputs {
         config,
@@ -680,7 +680,7 @@ fn an_unknown_limit_is_reported_as_unknown_and_not_as_a_pass() {
         found.verdict
     );
     assert!(found.text().contains("not known"));
-    // The rule's own number still holds.
+    // The rule's limit still applies, because it does not depend on the cluster.
     assert_eq!(
         explain(&ask(70_000), &facts).unwrap().refused_by,
         Some(Party::Sizegate)
@@ -741,7 +741,6 @@ fn invalid_questions_are_rejected_with_the_reason() {
     );
 }
 
-/// The largest sizes are handled without overflow.
 #[test]
 fn maximum_sizes_are_explained_without_overflow() {
     let most = i32::MAX.unsigned_abs().into();

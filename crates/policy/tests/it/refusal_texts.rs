@@ -6,7 +6,7 @@ use sizegate_policy::{
 use sizegate_protocol::inspect::RecordSummary;
 use sizegate_protocol::vocabulary::{Codec, Gate, Limit, LimitSource, MemberLimit, Size};
 
-/// 1,000 bytes, set by the rule `orders`.
+/// Returns a limit of 1,000 bytes, set by the rule `orders`.
 fn limit(gate: Gate) -> Limit {
     Limit {
         gate,
@@ -27,7 +27,7 @@ fn over(limit: Limit, bytes: u64) -> Violation {
     }
 }
 
-/// Of 1,010 bytes on the wire; nothing in it was measured.
+/// Returns a batch with a wire size of 1,010 bytes whose records were not measured.
 const fn batch(codec: Codec, records: i32) -> BatchFacts {
     BatchFacts {
         wire_bytes: 1_010,
@@ -66,7 +66,7 @@ fn text(violation: Violation, facts: BatchFacts, remedy: Option<&str>) -> String
     .text
 }
 
-/// Of that batch at the batch gate.
+/// Returns the refusal message for a batch of 1,010 bytes at the batch gate.
 fn on_the_wire(facts: BatchFacts) -> String {
     text(over(limit(Gate::Batch), 1_010), facts, None)
 }

@@ -49,7 +49,7 @@ fn created(topic: &str, after: BatchSettings) -> TopicChange {
     }
 }
 
-/// Returns the settings of topics that no step changes: the main topic's limit, and just enough for its members.
+/// Returns the settings of a topic that the request does not change. Each member has the smallest limit that is aligned.
 fn aligned(topic: &str) -> Option<BatchSettings> {
     match topic {
         "orders" => Some(with_limit(MAIN)),

@@ -1,4 +1,4 @@
-//! Generated rules and families: a limit that a member only inherits neither refuses a record nor lowers another limit.
+//! Property tests: a limit that a member only inherits neither refuses a record nor lowers another limit.
 
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
@@ -17,10 +17,10 @@ const GATES: [Gate; 7] = [
     Gate::Headers,
 ];
 
-/// `pay-retry` is both a member and a main topic.
+/// Two nested families, in which `pay-retry` is both a member and a main topic.
 const FAMILIES: &str = "families: {members: [{main: pay, retry: [pay-retry]}, {main: pay-retry, dead_letter: [pay-dlt]}]}";
 
-/// Patterns that match the main topic, so that a rule with them is no member's own.
+/// Patterns that all match the main topic, so a rule that uses them never counts as a member's own rule.
 const PATTERNS: [&str; 4] = ["pay", "'pay*'", "'/p.*/'", "pay, pay-retry, pay-dlt"];
 
 fn limits() -> impl Strategy<Value = String> {
@@ -70,7 +70,7 @@ proptest! {
             let [main, retry, dead_letter] =
                 ["pay", "pay-retry", "pay-dlt"].map(|topic| for_client(&with_family, topic, client_id));
             let main_alone = for_client(&alone, "pay", client_id);
-            // The member that is also a main topic keeps the bound that the writer of its dead letters gives it.
+            // `pay-retry` is also a main topic, so the `max.request.size` of its dead-letter producer still limits it.
             let enforced = |policy: &TopicPolicy| {
                 let limits = policy.configured().chain(&policy.totals).filter(|limit| limit.gate != Gate::Ratio);
                 Vec::from_iter(limits.map(|limit| (limit.value, limit.member_limit.clone())))

@@ -1,4 +1,4 @@
-//! Generated rules and families: the way in which a configuration is spelled does not change a limit.
+//! Property tests: equivalent ways of writing rules and families result in the same limits.
 
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
@@ -38,7 +38,7 @@ fn limits(rules: &[String], top_level: &str, member: &str) -> [Option<u64>; 4] {
 }
 
 fn rule(index: usize, topics: &str, kib: u64) -> String {
-    // A pattern of its own keeps a rule that earlier ones cover valid.
+    // A rule that can never match is invalid, so each rule gets one topic that no earlier rule matches.
     format!(
         "{{name: r{index}, topics: [{topics}, unused{index}], limits: {{record_bytes: {kib}KiB}}}}"
     )
@@ -65,7 +65,7 @@ proptest! {
         let top_level = format!("limits: {{record_bytes: {rest_kib}KiB}}");
         let found = limits(&rules, &top_level, MEMBERS[0]);
 
-        // The manual's rule: the member's first rule is its own unless it matches the main topic too.
+        // As documented, the first rule that matches a member is its own rule, unless that rule also matches the main topic.
         let main_kib = chosen.iter().find(|(at, _)| PATTERNS[*at].1).map_or(rest_kib, |(_, kib)| *kib);
         let own = chosen.iter().find(|(at, _)| PATTERNS[*at].2).filter(|(at, _)| !PATTERNS[*at].1);
         let member_kib = own.map_or(main_kib + 64, |(_, kib)| *kib);

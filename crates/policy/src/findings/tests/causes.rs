@@ -1,4 +1,4 @@
-//! One cause is one finding, and its fix covers every affected topic.
+//! Tests that each cause produces a single finding, whose fix covers every affected topic.
 
 use sizegate_protocol::vocabulary::{Codec, CompressionType};
 
@@ -163,7 +163,7 @@ fn more_topics_with_the_same_problems_add_no_finding() {
                     topic
                 });
                 let mut found = find(&Comparison::new(&config(yaml), &facts).unwrap());
-                // This one is about a name in the configuration, and shows it with the first main topic.
+                // Skip the finding for a configured name that matches no topic. It occurs once per name, not once per topic.
                 found.retain(|finding| {
                     finding
                         .values

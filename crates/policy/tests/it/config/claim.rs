@@ -1,4 +1,4 @@
-//! The section `claim_check` and a rule's `offload`.
+//! Tests which topics a rule with `action: offload` applies to.
 
 use sizegate_policy::Policy;
 
@@ -6,7 +6,7 @@ use super::with;
 
 const SECRET: &str = "a secret of thirty-two bytes, yes";
 
-/// The least that offloading needs.
+/// Returns a minimal `claim_check` section with `more` appended.
 fn claim_check(more: &str) -> String {
     format!(
         "claim_check:\n  store: file:///var/lib/sizegate/claims\n  keys: [{{id: k1, secret: '{SECRET}'}}]\n{more}\n"

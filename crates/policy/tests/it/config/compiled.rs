@@ -7,7 +7,7 @@ use sizegate_protocol::vocabulary::LimitSource;
 
 use super::with;
 
-/// In a cluster with the topics `a` and `dlt`.
+/// Compiles the policy for a cluster with the topics `a` and `dlt`.
 fn policy(text: &str) -> Policy {
     let policy = Policy::compile(&with(text)).unwrap();
     policy

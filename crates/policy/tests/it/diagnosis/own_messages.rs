@@ -1,4 +1,4 @@
-//! Every kind of message that sizegate writes is read back.
+//! Tests that `explain --error` recognizes every kind of message that sizegate writes.
 
 use std::path::Path;
 
@@ -26,7 +26,8 @@ fn limit(gate: Gate, source: LimitSource, member_limit: Option<MemberLimit>) -> 
     }
 }
 
-/// Returns the refusal of a batch with uncompressed records of these sizes, whose first record has `size` at the gate.
+/// Returns the refusal of an uncompressed batch whose records have the sizes in `records`. `size` is the size measured at
+/// the gate. A per-record gate blames the first record.
 fn refusal(enforcement: Enforcement, limit: Limit, size: u64, records: &[u64]) -> Refusal {
     let summaries = || {
         (0..).zip(records).map(|(index, bytes)| {
@@ -206,7 +207,7 @@ fn a_request_of_small_batches_needs_smaller_requests() {
     assert_eq!(diagnosed(&text).question.value_bytes, None);
 }
 
-/// Returns the first group of each match in the proxy's source code, with continued string literals joined.
+/// Returns the first capture group of each match in the source files at `path`. Multi-line string literals are joined first.
 fn literals(path: &Path, pattern: &Regex) -> Vec<String> {
     if let Ok(entries) = std::fs::read_dir(path) {
         return entries

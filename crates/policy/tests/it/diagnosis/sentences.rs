@@ -1,4 +1,4 @@
-//! The error sentences of clients, shippers and brokers, taken from their source code and given sizes of our own.
+//! Tests the diagnosis of error messages from the source code of clients, log shippers and brokers, with made-up sizes.
 
 use sizegate_policy::explain::{Question, diagnose};
 
@@ -10,7 +10,8 @@ const FETCH: &str =
 const CODE_10: &str =
     "The request included a message larger than the max message size the server will accept.";
 
-/// A text, the party to blame (empty if several are possible), words of the answer, and words that would be wrong.
+/// The test cases. Each has an error message, the responsible party (empty if several are possible), text that the
+/// diagnosis must contain, and text that it must not contain.
 #[rustfmt::skip]
 const CASES: &[(&str, &str, &str, &str)] = &[
     ("$JAVA at io.confluent.kafka.serializers.Send.run rdkafka", "client", "max.request.size=2359296", "message.max.bytes"),

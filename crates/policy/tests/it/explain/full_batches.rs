@@ -1,4 +1,5 @@
-//! A producer's limit that also sizes its batches is raised together with every limit that a full batch meets.
+//! Tests the advice for producers whose record size limit is also their batch size. Raising that limit requires raising every
+//! limit that applies to a full batch.
 
 use sizegate_policy::explain::{Answer, Question, diagnose};
 
@@ -107,7 +108,7 @@ fn no_later_check_refuses_only_if_the_full_batch_fits_to_the_byte() {
         )
     };
     let producer_bytes = value(&explain(MIB), "producer", "");
-    // A record of one byte takes at most ten.
+    // A record with a one-byte value takes at most ten bytes, so a full batch is within ten bytes of the producer's limit.
     for (bytes, fits) in [(producer_bytes - 11, false), (producer_bytes, true)] {
         let answer = explain(bytes);
         assert_eq!(

@@ -1,4 +1,4 @@
-//! The safest remedy comes first, and advice that a program would undo or defeat is not given.
+//! Tests that the safest remedy comes first, and that no change is advised that a program would revert or make ineffective.
 
 use sizegate_policy::explain::Question;
 use sizegate_policy::findings::{Cleanup, Setting, SettingSource, TopicFacts};
