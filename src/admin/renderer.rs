@@ -166,7 +166,7 @@ mod tests {
             let renderer = renderer.clone();
             async move { renderer.body(|| Ok(vec![0; 11])).await.is_ok() }
         });
-        // A waiting body takes what is left of the budget.
+        // The waiting body acquires the rest of the budget.
         while renderer.budget.available_permits() > 0 {
             tokio::task::yield_now().await;
         }
@@ -187,7 +187,7 @@ mod tests {
             Ok(Vec::new())
         });
         tokio::select! {
-            _ = request => panic!("the work cannot have ended"),
+            _ = request => panic!("the request should still be in progress"),
             _ = has_started => {}
         }
         assert_eq!(renderer.build_slot.available_permits(), 0);

@@ -95,7 +95,7 @@ mod tests {
             marker(1, 0),
             data(1),
         ];
-        // The log has deleted offset 9.
+        // Offset 9 has already been deleted from the log.
         let mut outcomes = Outcomes::of([9, 10, 11, 12, 15].into());
         for (offset, batch) in (10..).zip(log) {
             outcomes.add(&StoredBatch {

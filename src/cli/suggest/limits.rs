@@ -367,7 +367,7 @@ mod tests {
                     ..TARGET
                 };
                 let Proposal::Limit(found) = record(&sizes, &target) else {
-                    panic!("enough was measured");
+                    panic!("there are enough samples for a limit");
                 };
                 for (bytes, refuses) in [(found.bytes, found.refuses)]
                     .into_iter()
@@ -393,7 +393,7 @@ mod tests {
             }
         );
         let Proposal::Limit(large) = batch(&[(5_000, 1_000), (1_500_000, 3)], &TARGET) else {
-            panic!("above 1 MiB");
+            panic!("batches above 1 MiB should get a limit");
         };
         assert_eq!((large.bytes, large.refuses), (4_194_304, 0.0));
         assert_eq!(
@@ -405,7 +405,7 @@ mod tests {
             ..MeasuredTopic::default()
         };
         let Proposal::Limit(found) = suggest(&measured, &TARGET).uncompressed else {
-            panic!("enough was measured");
+            panic!("there are enough samples for a limit");
         };
         assert_eq!(found.bytes, BATCHING_BYTES);
     }
@@ -419,10 +419,10 @@ mod tests {
                 measured: 1_000.0,
                 all_within: Some(1_048_588)
             },
-            "the topic's own limit is that already"
+            "the topic's own limit already has this value"
         );
         let Proposal::Limit(found) = record(&sizes, &TARGET) else {
-            panic!("enough was measured");
+            panic!("there are enough samples for a limit");
         };
         assert_eq!(found.bytes, 2_097_152);
     }
@@ -440,7 +440,7 @@ mod tests {
             (4_000_000, 8_388_608),
         ] {
             let Proposal::Limit(found) = record(&[(largest, 1_000)], &TARGET) else {
-                panic!("enough was measured");
+                panic!("there are enough samples for a limit");
             };
             assert_eq!((found.bytes, found.refuses), (expected, 0.0), "{largest}");
             assert!(largest as f64 <= 0.8 * found.bytes as f64);
@@ -468,7 +468,7 @@ mod tests {
                     ..TARGET
                 };
                 let Proposal::Limit(found) = suggest(&measured, &target).record else {
-                    panic!("{bound} is a bound");
+                    panic!("the finite bound {bound} should yield a limit");
                 };
                 assert_eq!((found.bytes, found.tighter), (expected, None), "{bound}");
             }

@@ -61,7 +61,7 @@ mod tests {
 
     #[test]
     fn offloading_is_suggested_when_a_few_large_records_make_up_most_of_the_bytes() {
-        // 900 records of 1 KiB at most, 100 between 256 KiB and 512 KiB.
+        // 900 records have at most 1 KiB, and 100 have between 256 KiB and 512 KiB.
         let found = gain(
             &records(
                 &[(1 << 10, 900.0), (256 << 10, 900.0), (512 << 10, 1_000.0)],
@@ -83,12 +83,12 @@ mod tests {
         assert_eq!(
             gain(&records(&one, 1_000_001.0), 100.0),
             None,
-            "its share is small"
+            "one large record is too small a share of the bytes"
         );
         let large = [(64 << 10, 0.0), (1 << 20, 50.0)];
-        assert_eq!(gain(&records(&large, 50.0), 100.0), None, "too few");
+        assert_eq!(gain(&records(&large, 50.0), 100.0), None, "too few records were measured");
         assert_eq!(gain(&records(&[], 0.0), 0.0), None);
-        // Above every bound.
+        // Records above the highest bucket bound count as that bound.
         assert_eq!(
             gain(&records(&[(64 << 10, 0.0), (1 << 20, 0.0)], 200.0), 100.0)
                 .unwrap()

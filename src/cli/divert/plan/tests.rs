@@ -1,4 +1,4 @@
-//! Tests the decision on copies with every kind of history.
+//! Tests which diverted copies are redriven or withheld, for every kind of history.
 
 use uuid::Uuid;
 
@@ -12,7 +12,8 @@ const EARLIER: Status = Status::Withheld(Withheld::EarlierTopic);
 const NO_ID: Status = Status::Withheld(Withheld::NoRefusalId);
 const DELETED: Status = Status::Withheld(Withheld::OriginDeleted);
 
-/// Builds equal copies. Each character is a refusal id, and `-` stands for a copy of 0.3.0.
+/// Builds one copy of the same record for each character of `diversions`. The character is the copy's refusal id, and `-`
+/// stands for a copy written by sizegate 0.3.0, which has none.
 fn equal_copies(diversions: &str) -> Vec<DivertedRecord> {
     let copy = |(offset, id): (i64, char)| DivertedRecord {
         at: Position {
@@ -198,7 +199,7 @@ fn a_flag_overrides_only_its_own_reason() {
     assert_eq!(plan(&copies, &history, |_| true), [Waiting; 2]);
 }
 
-/// Builds equal copies from separate batches, each with this epoch and sequence number.
+/// Builds equal copies from separate batches, one for each pair of producer epoch and sequence number.
 fn numbered(numbers: &[(i16, i32)]) -> Vec<DivertedRecord> {
     let mut copies = equal_copies(&"abcdefgh"[..numbers.len()]);
     for (copy, &(epoch, number)) in copies.iter_mut().zip(numbers) {
