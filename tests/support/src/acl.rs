@@ -1,4 +1,4 @@
-//! Grants and revokes permissions on a real broker, and reads them from the manual's text.
+//! Grants and revokes permissions on a real broker, and parses the permissions that the manual lists.
 
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -26,11 +26,11 @@ const OPERATIONS: [&str; 12] = [
     "DescribeConfigs",
     "AlterConfigs",
 ];
-/// `AclPermissionType.ALLOW` and `DENY`
+/// The codes of `AclPermissionType.ALLOW` and `DENY`.
 const ALLOW: i8 = 3;
 const DENY: i8 = 2;
 
-/// The subject of a permission.
+/// The resource to which a permission applies.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Resource {
     /// One topic, or `*` for all.
@@ -39,7 +39,7 @@ pub enum Resource {
     Cluster,
 }
 
-/// An ACL for every host.
+/// An ACL that applies to all hosts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Acl {
     pub user: String,
@@ -49,7 +49,7 @@ pub struct Acl {
 }
 
 impl KafkaOptions {
-    /// Enforces ACLs for everyone but these users and the clients of the plain listener.
+    /// Enforces ACLs for everyone except these users and the clients of the plaintext listener.
     pub fn with_acls_except_for(self, users: &[&str]) -> Self {
         let users = users.iter().map(|user| format!(";User:{user}"));
         self.property(
@@ -64,7 +64,7 @@ impl KafkaOptions {
 }
 
 impl Acl {
-    /// Returns the permissions that a text names, as in "Read and Write on `orders`".
+    /// Parses the permissions that `text` lists, such as "Read and Write on `orders`".
     pub fn named_in(text: &str, user: &str) -> Vec<Self> {
         static PERMISSION: LazyLock<Regex> = LazyLock::new(|| {
             let operations = format!("(?:(?:{})(?:, | and )?)+", OPERATIONS[3..].join("|"));

@@ -1,4 +1,4 @@
-//! Sends the tests' requests other than Produce: for topics, their configuration, offsets and stored batches.
+//! Sends admin and read requests: manages topics and their configuration, and reads offsets and stored batches.
 
 use std::time::Duration;
 
@@ -36,11 +36,11 @@ use super::client::{Connection, Topic, text};
 use super::eventually;
 
 const PATIENCE: Duration = Duration::from_secs(60);
-/// ConfigResource.Type
+/// The codes of `ConfigResource.Type`.
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
 
-/// Cluster metadata with these topics only.
+/// Returns the cluster's metadata, limited to these topics.
 pub fn metadata(connection: &mut Connection, topics: &[&str]) -> MetadataResponse {
     let topics = topics
         .iter()
@@ -51,9 +51,8 @@ pub fn metadata(connection: &mut Connection, topics: &[&str]) -> MetadataRespons
     )
 }
 
-/// Creates a topic and waits until every broker knows it and the leader of every partition takes requests for it:
-/// right after CreateTopics another broker may not have heard of it, and a leader may still answer 6 although
-/// Metadata names it.
+/// Creates a topic, and waits until every broker lists it and every partition's leader accepts requests. Right after
+/// CreateTopics, a broker may not know the topic yet, and a leader may still return `NOT_LEADER_OR_FOLLOWER (6)`.
 pub fn create_topic(
     address: &str,
     name: &str,
@@ -89,7 +88,7 @@ pub fn create_topic(
     for broker in metadata(&mut connection, &[]).brokers {
         let broker = format!("{}:{}", broker.host, broker.port);
         eventually(PATIENCE, &format!("{broker} knows {name}"), || {
-            // One that was killed a moment ago is still named.
+            // Metadata may still list a broker that was just killed.
             let Ok(mut connection) = Connection::try_open(broker.as_str()) else {
                 return Some(());
             };
@@ -107,7 +106,7 @@ pub fn create_topic(
     topic
 }
 
-/// The address of a partition's leader, as `address` (a bootstrap list) tells it.
+/// Returns the address of a partition's leader. `address` is a comma-separated bootstrap list.
 pub fn leader(address: &str, topic: &str, partition: i32) -> String {
     eventually(
         PATIENCE,
@@ -128,14 +127,14 @@ pub fn leader(address: &str, topic: &str, partition: i32) -> String {
     )
 }
 
-/// The first address of a bootstrap list that takes a connection.
+/// Connects to the first reachable address in a bootstrap list.
 fn open_any(bootstrap: &str) -> Option<Connection> {
     bootstrap
         .split(',')
         .find_map(|address| Connection::try_open(address).ok())
 }
 
-/// The offset the next record of a partition will get.
+/// Returns the offset that the partition's next record will get.
 pub fn latest_offset(address: &str, topic: &str, partition: i32) -> i64 {
     eventually(
         PATIENCE,
@@ -159,7 +158,7 @@ pub fn latest_offset(address: &str, topic: &str, partition: i32) -> i64 {
     )
 }
 
-/// The batches stored in a partition from its start, as Fetch delivers them.
+/// Fetches a partition's batches from offset 0.
 pub fn fetch_stored(address: &str, topic: &str, partition: i32, max_bytes: i32) -> Bytes {
     let part = FetchPartition::default()
         .with_partition(partition)
@@ -180,8 +179,8 @@ pub fn fetch_stored(address: &str, topic: &str, partition: i32, max_bytes: i32) 
     part.records.clone().unwrap_or_default()
 }
 
-/// Sets (`Some`) or unsets (`None`) keys of a topic's configuration, and waits until this broker tells them: it says yes
-/// before it knows them itself.
+/// Sets (`Some`) or unsets (`None`) keys of a topic's configuration, and waits until the broker reports the new values. A
+/// broker acknowledges the change before it applies it.
 pub fn alter_topic_config(address: &str, topic: &str, changes: &[(&str, Option<&str>)]) {
     alter_config(address, TOPIC, topic, changes);
     for (key, value) in changes {
@@ -194,7 +193,7 @@ pub fn alter_topic_config(address: &str, topic: &str, changes: &[(&str, Option<&
 
 /// Returns the value of a topic's config, and whether the topic overrides it.
 pub fn topic_config(address: &str, topic: &str, key: &str) -> (String, bool) {
-    /// ConfigSource.TOPIC_CONFIG
+    /// The code of `ConfigSource.TOPIC_CONFIG`.
     const SET_ON_TOPIC: i8 = 1;
     let resource = DescribeConfigsResource::default()
         .with_resource_type(TOPIC)
@@ -207,7 +206,7 @@ pub fn topic_config(address: &str, topic: &str, key: &str) -> (String, bool) {
     (value, config.config_source == SET_ON_TOPIC)
 }
 
-/// Sets or unsets keys of a broker's dynamic configuration; an empty id is the cluster's default.
+/// Sets or unsets keys of a broker's dynamic configuration. An empty `id` selects the cluster-wide default.
 pub fn alter_broker_config(address: &str, id: &str, changes: &[(&str, Option<&str>)]) {
     alter_config(address, BROKER, id, changes);
 }
@@ -233,7 +232,7 @@ fn alter_config(address: &str, kind: i8, name: &str, changes: &[(&str, Option<&s
     );
 }
 
-/// Adds partitions, so that there are so many.
+/// Increases a topic's partition count to `count`.
 pub fn create_partitions(address: &str, topic: &str, count: i32) {
     let entry = CreatePartitionsTopic::default()
         .with_name(TopicName(text(topic)))
@@ -251,7 +250,7 @@ pub fn create_partitions(address: &str, topic: &str, count: i32) {
     );
 }
 
-/// Moves a partition of one replica to another broker, and waits until that one leads it.
+/// Moves a single-replica partition to broker `to`, and waits until that broker is its leader.
 pub fn move_partition(address: &str, topic: &str, partition: i32, to: i32) {
     let part = ReassignablePartition::default()
         .with_partition_index(partition)
@@ -279,7 +278,7 @@ pub fn move_partition(address: &str, topic: &str, partition: i32, to: i32) {
     });
 }
 
-/// A literal ACL on topics: who, on which (`*` is all), which AclOperation, and whether it allows or denies.
+/// An ACL on one topic, or on all topics if `topic` is `*`. `operation` is an `AclOperation` code.
 #[derive(Debug, Clone, Copy)]
 pub struct TopicAcl<'a> {
     pub principal: &'a str,
@@ -295,7 +294,7 @@ impl TopicAcl<'_> {
         if self.allows { 3 } else { 2 }
     }
 
-    /// Puts it in force.
+    /// Adds the ACL to the cluster.
     pub fn create(self, address: &str) {
         let acl = AclCreation::default()
             .with_resource_type(TOPIC)
@@ -310,7 +309,7 @@ impl TopicAcl<'_> {
         assert_eq!(response.results[0].error_code, 0, "{response:?}");
     }
 
-    /// Takes it away.
+    /// Removes the ACL from the cluster.
     pub fn delete(self, address: &str) {
         let filter = DeleteAclsFilter::default()
             .with_resource_type_filter(TOPIC)
@@ -326,7 +325,6 @@ impl TopicAcl<'_> {
     }
 }
 
-/// Deletes a topic.
 pub fn delete_topic(address: &str, topic: &str) {
     let state = DeleteTopicState::default().with_name(Some(TopicName(text(topic))));
     let request = DeleteTopicsRequest::default()
@@ -340,7 +338,7 @@ pub fn delete_topic(address: &str, topic: &str) {
     );
 }
 
-/// Deletes those of these topics that are still there.
+/// Deletes these topics, ignoring any that no longer exist.
 pub fn delete_if_there(address: &str, topics: &[Topic]) {
     let by_id = |topic: &Topic| {
         DeleteTopicState::default()
@@ -353,7 +351,7 @@ pub fn delete_if_there(address: &str, topics: &[Topic]) {
     Connection::open(address).ask(&request, 6);
 }
 
-/// A producer id and epoch for an idempotent producer without transactions.
+/// Returns a producer id and epoch for an idempotent producer without transactions.
 pub fn init_producer_id(address: &str) -> (i64, i16) {
     eventually(PATIENCE, "a producer id", || {
         let request = InitProducerIdRequest::default()

@@ -1,28 +1,28 @@
-//! Record batches (magic 2) built by hand, so that every byte and every lie in them is the test's own.
+//! Builds record batches (magic 2) byte by byte, so that a test controls every field and can make any of them invalid.
 
 use std::io::Write;
 
 use bytes::Bytes;
 pub use sizegate_protocol::vocabulary::Codec;
 
-/// Bytes of a batch before its records.
+/// The size of a batch's header, which precedes its records.
 pub const HEADER_BYTES: usize = 61;
 
 /// One record of a batch.
 #[derive(Debug, Clone, Default)]
 pub struct Record {
-    /// `None` is a null key.
+    /// The key, or `None` for a null key.
     pub key: Option<Vec<u8>>,
-    /// `None` is a null value.
+    /// The value, or `None` for a null value.
     pub value: Option<Vec<u8>>,
-    /// Name and value.
+    /// The name and value of each header.
     pub headers: Vec<(String, Option<Vec<u8>>)>,
-    /// Milliseconds after the batch's base timestamp.
+    /// The record's timestamp, in milliseconds after the batch's base timestamp.
     pub timestamp_delta: i64,
 }
 
 impl Record {
-    /// A record with a null key.
+    /// Returns a record with this value and a null key.
     pub fn value(value: impl Into<Vec<u8>>) -> Self {
         Self {
             value: Some(value.into()),
@@ -30,29 +30,29 @@ impl Record {
         }
     }
 
-    /// A record of so many 'A's, null key.
+    /// Returns a record with a null key, whose value is the letter `A` repeated `value_bytes` times.
     pub fn of_a(value_bytes: usize) -> Self {
         Self::value(vec![b'A'; value_bytes])
     }
 
-    /// A record of so many seeded random bytes, null key: nothing compresses it.
+    /// Returns a record with a null key, whose value is seeded random bytes and therefore incompressible.
     pub fn of_random(value_bytes: usize, seed: u64) -> Self {
         Self::value(random(value_bytes, seed))
     }
 
-    /// With a key.
+    /// Sets the key.
     pub fn key(mut self, key: impl Into<Vec<u8>>) -> Self {
         self.key = Some(key.into());
         self
     }
 
-    /// With one more header.
+    /// Appends a header.
     pub fn header(mut self, name: &str, value: impl Into<Vec<u8>>) -> Self {
         self.headers.push((name.to_string(), Some(value.into())));
         self
     }
 
-    /// As encoded at `offset_delta`, its length varint included: what the record gate measures.
+    /// Encodes the record, including its length varint. The record gate measures this size.
     pub fn encode(&self, offset_delta: i32) -> Vec<u8> {
         let mut body = vec![0];
         put_varint(&mut body, self.timestamp_delta);
@@ -71,7 +71,7 @@ impl Record {
     }
 }
 
-/// Seeded noise (xorshift*): the same bytes for the same seed, everywhere.
+/// Returns `len` pseudorandom bytes (xorshift*). A seed gives the same bytes on every platform.
 pub fn random(len: usize, seed: u64) -> Vec<u8> {
     let mut state = seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1;
     let mut out = Vec::with_capacity(len + 8);
@@ -85,7 +85,7 @@ pub fn random(len: usize, seed: u64) -> Vec<u8> {
     out
 }
 
-/// A batch in the making: sound unless told otherwise.
+/// A builder for a record batch. The batch is valid by default.
 #[derive(Debug, Clone)]
 pub struct Batch {
     records: Vec<Record>,
@@ -104,7 +104,7 @@ pub struct Batch {
     trailing: Vec<u8>,
 }
 
-/// A sound batch of these records: codec none, no producer id.
+/// Returns a builder for a valid batch of these records, without compression or a producer id.
 pub fn batch(records: impl IntoIterator<Item = Record>) -> Batch {
     Batch {
         records: records.into_iter().collect(),
@@ -124,8 +124,9 @@ pub fn batch(records: impl IntoIterator<Item = Record>) -> Batch {
     }
 }
 
-/// An uncompressed batch with exactly so many wire bytes (69 at least): one record, or two where the length
-/// varints leave a hole (no record has 8,194 bytes: a body of 8,191 makes 8,193, one of 8,192 makes 8,195).
+/// Returns an uncompressed batch whose wire size is exactly `wire_bytes` (at least 69). The batch has one record, or two if
+/// the length varint makes that size impossible. For example, no record has 8,194 bytes: a body of 8,191 bytes gives 8,193,
+/// and a body of 8,192 gives 8,195.
 pub fn batch_of_bytes(wire_bytes: usize) -> Batch {
     for first in [vec![], vec![Record::of_a(1)]] {
         for overhead in HEADER_BYTES + 7..HEADER_BYTES + 32 {
@@ -144,84 +145,84 @@ pub fn batch_of_bytes(wire_bytes: usize) -> Batch {
 }
 
 impl Batch {
-    /// Compresses the records: one gzip member, raw snappy, one lz4 frame, one zstd frame.
+    /// Sets the codec. The records become one gzip member, raw snappy block, lz4 frame or zstd frame.
     pub fn codec(mut self, codec: Codec) -> Self {
         self.codec = codec;
         self
     }
 
-    /// As an idempotent producer would send it.
+    /// Sets the fields that an idempotent producer sends.
     pub fn producer(mut self, id: i64, epoch: i16, base_sequence: i32) -> Self {
         (self.producer_id, self.producer_epoch, self.base_sequence) = (id, epoch, base_sequence);
         self
     }
 
-    /// Part of a transaction.
+    /// Marks the batch as transactional.
     pub fn transactional(mut self) -> Self {
         self.attributes |= 1 << 4;
         self
     }
 
-    /// The time of the first record, in milliseconds.
+    /// Sets the timestamp of the first record, in milliseconds.
     pub fn base_timestamp(mut self, millis: i64) -> Self {
         self.base_timestamp = millis;
         self
     }
 
-    /// A base offset other than 0, which a broker refuses.
+    /// Sets the base offset. A broker refuses any value other than 0.
     pub fn base_offset(mut self, base_offset: i64) -> Self {
         self.base_offset = base_offset;
         self
     }
 
-    /// A magic other than 2.
+    /// Overrides the magic byte, which is 2 by default.
     pub fn magic(mut self, magic: i8) -> Self {
         self.magic = magic;
         self
     }
 
-    /// Attribute bits to set beside the codec's.
+    /// Sets attribute bits in addition to those of the codec.
     pub fn attributes(mut self, bits: i16) -> Self {
         self.attributes |= bits;
         self
     }
 
-    /// A record count that need not be true.
+    /// Overrides the record count in the header, so that it can differ from the actual count.
     pub fn count(mut self, count: i32) -> Self {
         self.count = Some(count);
         self
     }
 
-    /// These bytes in place of the (compressed) records.
+    /// Replaces the encoded and compressed records with these bytes.
     pub fn payload(mut self, payload: impl Into<Vec<u8>>) -> Self {
         self.payload = Some(payload.into());
         self
     }
 
-    /// A batch length field that need not be true.
+    /// Overrides the batch length field, so that it can differ from the actual length.
     pub fn length(mut self, length: i32) -> Self {
         self.length = Some(length);
         self
     }
 
-    /// A CRC that does not match.
+    /// Makes the CRC invalid.
     pub fn crc_wrong(mut self) -> Self {
         self.crc_wrong = true;
         self
     }
 
-    /// Bytes behind the batch, not counted by its length field.
+    /// Appends bytes after the batch that its length field does not count.
     pub fn trailing(mut self, bytes: impl Into<Vec<u8>>) -> Self {
         self.trailing = bytes.into();
         self
     }
 
-    /// 61 + the records before compression.
+    /// Returns the size of the header and the uncompressed records.
     pub fn uncompressed_bytes(&self) -> usize {
         HEADER_BYTES + self.encoded_records().len()
     }
 
-    /// The batch's bytes: the `records` field of a Produce partition.
+    /// Encodes the batch, as in the `records` field of a Produce request.
     pub fn build(self) -> Bytes {
         let count = self.count.unwrap_or(self.records.len() as i32);
         let payload = match &self.payload {
@@ -253,7 +254,7 @@ impl Batch {
 
         let mut out = Vec::with_capacity(covered.len() + 21 + self.trailing.len());
         out.extend(self.base_offset.to_be_bytes());
-        // Behind the length: leader epoch 4, magic 1, CRC 4.
+        // The length also counts the leader epoch (4 bytes), the magic (1) and the CRC (4).
         out.extend(
             self.length
                 .unwrap_or(covered.len() as i32 + 9)
@@ -276,7 +277,7 @@ impl Batch {
     }
 }
 
-/// The records of a batch as `codec` writes them.
+/// Compresses a batch's encoded records with `codec`.
 #[allow(
     clippy::disallowed_types,
     clippy::disallowed_methods,

@@ -1,4 +1,4 @@
-//! A certificate authority for one test run, and leaves it signed. PEM, keys as PKCS#8 (Kafka takes no other).
+//! Generates a certificate authority and leaf certificates as PEM files. Keys use PKCS#8, the only format that Kafka accepts.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,15 +8,15 @@ use rcgen::{
     KeyUsagePurpose,
 };
 
-/// Files in one folder.
+/// A directory of generated certificates and keys.
 #[derive(Debug, Clone)]
 pub struct Certs {
     dir: PathBuf,
 }
 
 impl Certs {
-    /// Makes an authority and the leaves `server` (localhost, 127.0.0.1, ::1, `*.kafka.test`) and `client`, and
-    /// `expired`, which was both until 2021.
+    /// Generates an authority and three leaf certificates: `server` (localhost, 127.0.0.1, ::1, `*.kafka.test`), `client` and
+    /// `expired`. The last is for both servers and clients, and expired in 2021.
     pub fn make(dir: &Path) -> Self {
         fs::create_dir_all(dir).unwrap();
         let ca_key = KeyPair::generate().unwrap();
@@ -43,7 +43,7 @@ impl Certs {
             let pem = params.signed_by(&key, &issuer).unwrap().pem();
             fs::write(dir.join(format!("{name}.crt")), &pem).unwrap();
             fs::write(dir.join(format!("{name}.key")), key.serialize_pem()).unwrap();
-            // Kafka's PEM key store: key and chain in one file.
+            // Kafka's PEM key store holds the key and the certificate chain in one file.
             fs::write(
                 dir.join(format!("{name}.pem")),
                 format!("{}{pem}{ca_pem}", key.serialize_pem()),
@@ -73,22 +73,22 @@ impl Certs {
         }
     }
 
-    /// The authority's certificate.
+    /// Returns the path of the authority's certificate.
     pub fn ca(&self) -> PathBuf {
         self.dir.join("ca.pem")
     }
 
-    /// A leaf's certificate: `server`, `client` or `expired`.
+    /// Returns the path of a leaf certificate: `server`, `client` or `expired`.
     pub fn cert(&self, leaf: &str) -> PathBuf {
         self.dir.join(format!("{leaf}.crt"))
     }
 
-    /// A leaf's private key.
+    /// Returns the path of a leaf certificate's private key.
     pub fn key(&self, leaf: &str) -> PathBuf {
         self.dir.join(format!("{leaf}.key"))
     }
 
-    /// A leaf's private key and chain in one file, for Kafka and its Java clients.
+    /// Returns the path of a PEM key store with a leaf's private key and chain, for Kafka and its Java clients.
     pub fn store(&self, leaf: &str) -> PathBuf {
         self.dir.join(format!("{leaf}.pem"))
     }

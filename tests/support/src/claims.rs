@@ -1,5 +1,4 @@
-//! Produces the claim check's normal and faulty cases: values that are redeemed, values that are lost, and a fallback topic
-//! that is not there.
+//! Generates claim check traffic that covers redeemed values, missing objects and a missing fallback topic.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -7,17 +6,17 @@ use std::path::{Path, PathBuf};
 use super::process::new_dir;
 use super::{Connection, Kafka, Part, Record, Sizegate, Topic, admin, batch};
 
-/// Produce by name, with texts.
+/// The Produce version to use. It identifies topics by name and supports error messages.
 const PRODUCE: i16 = 9;
 
-/// All of it comes back.
+/// The topic whose values are all redeemed.
 pub const LOANS: &str = "loans";
-/// Its objects are deleted, and its tickets go to the fallback topic.
+/// The topic whose objects are deleted, so that its tickets go to the fallback topic.
 pub const RETURNS: &str = "returns";
-/// The same, and it has no fallback topic.
+/// The topic whose objects are deleted and that has no fallback topic.
 pub const DEPOSITS: &str = "deposits";
 
-/// Three topics whose values go to a folder.
+/// Three topics whose values are offloaded to a local directory.
 pub struct Claims {
     store: PathBuf,
     topics: [Topic; 3],
@@ -39,7 +38,7 @@ impl Claims {
         }
     }
 
-    /// The configuration's section.
+    /// Returns the `claim_check` section of the configuration.
     pub fn section(&self) -> String {
         format!(
             "claim_check:\n  store: file://{}\n  keys: [{{id: k1, secret: 'a secret of thirty-two bytes, yes'}}]\n  grace: 0s\n",
@@ -47,14 +46,14 @@ impl Claims {
         )
     }
 
-    /// An entry of `rules`.
+    /// Returns the entry of `rules` that offloads the three topics.
     pub fn rule(&self) -> String {
         format!(
             "  - name: loans\n    topics: [{LOANS}, {RETURNS}, {DEPOSITS}]\n    limits: {{record_bytes: 64KiB}}\n    action: offload\n"
         )
     }
 
-    /// One round of it.
+    /// Produces and fetches one round of traffic. `round` seeds the values.
     pub fn make(&self, sizegate: &Sizegate, round: u64) {
         let mut connection = Connection::open(sizegate.node(1).as_str());
         for topic in &self.topics {
@@ -68,7 +67,8 @@ impl Claims {
         let part = Part::new(&self.topics[0], records.base_timestamp(-1).build());
         let responses = connection.produce(PRODUCE, 1, &[part]);
         assert_eq!(responses[0].code, 87, "{:?}", responses[0].text);
-        // A batch that the broker refuses when its object is written: sequence numbers are left out.
+        // The second batch skips sequence numbers, so the broker refuses it with `OUT_OF_ORDER_SEQUENCE_NUMBER (45)` after
+        // its object has been written.
         let (id, epoch) = admin::init_producer_id(&sizegate.bootstrap());
         for (sequence, code) in [(0, 0), (3, 45)] {
             let large = Record::of_random(100_000, 1_000_000 + 10 * round + sequence as u64);
@@ -86,7 +86,7 @@ impl Claims {
         read(LOANS);
         read(RETURNS);
         if round % 3 == 1 {
-            // Nothing comes, after a while.
+            // This fetch returns no records, and only after a delay.
             read(DEPOSITS);
         }
     }

@@ -1,7 +1,6 @@
-//! A raw Kafka client: any request at any version, any bytes at all, several in flight. Blocking, one connection.
+//! A blocking, single-connection Kafka client that can send any request at any version, or arbitrary bytes, with pipelining.
 //!
-//! It decodes with `kafka-protocol` only what brokers and sizegate answer; a test that wants to send nonsense
-//! sends bytes.
+//! The client decodes responses with `kafka-protocol`. To send a malformed request, use [`Connection::send_bytes`].
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpStream, ToSocketAddrs};
@@ -19,36 +18,32 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
 use uuid::Uuid;
 
-/// How long a response may take before a test fails: a guard against hanging.
+/// The timeout for a response. It only keeps a test from hanging.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// A topic as Produce names it: by name up to v12, by id from v13.
+/// A topic's name and id. Produce uses the name up to v12, and the id from v13.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Topic {
-    /// Its name.
     pub name: String,
-    /// Its id.
     pub id: Uuid,
 }
 
 /// One partition's entry in a Produce request.
 #[derive(Debug, Clone)]
 pub struct Part {
-    /// The topic.
     pub topic: Topic,
-    /// Partition index.
     pub partition: i32,
-    /// The `records` field; `None` is null.
+    /// The `records` field, or `None` for null.
     pub records: Option<Bytes>,
 }
 
 impl Part {
-    /// Partition 0 of `topic`.
+    /// Returns an entry for partition 0 of `topic`.
     pub fn new(topic: &Topic, records: Bytes) -> Self {
         Self::at(topic, 0, records)
     }
 
-    /// Any partition.
+    /// Returns an entry for the given partition of `topic`.
     pub fn at(topic: &Topic, partition: i32, records: Bytes) -> Self {
         Self {
             topic: topic.clone(),
@@ -58,51 +53,50 @@ impl Part {
     }
 }
 
-/// One partition's entry in a Produce response. A client cannot tell equal ones apart.
+/// One partition's entry in a Produce response. Entries that compare equal are indistinguishable to a client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Response {
-    /// Name (to v12) or id (from v13), as the response has it.
+    /// The topic's name (up to v12) or id (from v13).
     pub topic: String,
-    /// Partition index.
     pub partition: i32,
-    /// Kafka's error code, 0 for none.
+    /// Kafka's error code, or 0 on success.
     pub code: i16,
-    /// `error_message` (from v8).
+    /// The `error_message` field (from v8).
     pub text: Option<String>,
-    /// Batch index and message (from v8).
+    /// The index in the batch and the error message of each invalid record (from v8).
     pub record_errors: Vec<(i32, Option<String>)>,
-    /// −1 when refused.
+    /// The offset of the first record, or −1 if the batch was refused.
     pub base_offset: i64,
-    /// −1 unless the topic stamps.
+    /// The append time, or −1 unless the topic uses `LogAppendTime`.
     pub log_append_time_ms: i64,
-    /// −1 for early refusals (from v5).
+    /// The log start offset (from v5), or −1 if the batch was refused before it reached the log.
     pub log_start_offset: i64,
 }
 
-/// The end of a connection, as a client sees it.
+/// The reason why a read returned no response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ErrorKind {
-    /// The peer closed it.
+    /// The peer closed the connection.
     Closed,
-    /// Nothing came in time.
+    /// The read timed out.
     Silent,
 }
 
-/// One connection.
+/// A client connection to a broker or to the proxy.
 pub struct Connection {
     stream: TcpStream,
     next_correlation: i32,
-    /// Sent with every request.
+    /// The client id that is sent with every request.
     pub client_id: Option<String>,
 }
 
 impl Connection {
-    /// Connects. Nothing is sent yet.
+    /// Connects without sending anything, and panics on failure.
     pub fn open(address: impl ToSocketAddrs) -> Self {
         Self::try_open(address).unwrap_or_else(|error| panic!("connect: {error}"))
     }
 
-    /// Connects, or says why not.
+    /// Connects without sending anything, and returns the error on failure.
     pub fn try_open(address: impl ToSocketAddrs) -> io::Result<Self> {
         let address = address
             .to_socket_addrs()?
@@ -113,7 +107,7 @@ impl Connection {
         Ok(Self::over(stream))
     }
 
-    /// Over a connection that is there.
+    /// Wraps an established TCP connection.
     pub fn over(stream: TcpStream) -> Self {
         Self {
             stream,
@@ -122,16 +116,15 @@ impl Connection {
         }
     }
 
-    /// The socket.
     pub fn stream(&self) -> &TcpStream {
         &self.stream
     }
 
-    /// Sends `request` and returns its response. Nothing else may be in flight.
+    /// Sends `request` and returns its response. No other request may be in flight.
     pub fn ask<R: Request>(&mut self, request: &R, version: i16) -> R::Response {
         let sent = self.send(request, version);
         let (correlation, response) = self.receive::<R::Response>(version);
-        assert_eq!(correlation, sent, "the response to another request");
+        assert_eq!(correlation, sent, "the response has the wrong correlation id");
         response
     }
 
@@ -144,7 +137,7 @@ impl Connection {
         correlation
     }
 
-    /// The next response, which must be of this kind: correlation id and body.
+    /// Reads the next response, which must have type `R`, and returns its correlation id and body.
     pub fn receive<R: Decodable + HeaderVersion>(&mut self, version: i16) -> (i32, R) {
         match self.try_receive(version) {
             Ok(response) => response,
@@ -152,7 +145,7 @@ impl Connection {
         }
     }
 
-    /// The next response, or how the connection ended.
+    /// Reads the next response, or returns an error if the connection closes or the read times out.
     pub fn try_receive<R: Decodable + HeaderVersion>(
         &mut self,
         version: i16,
@@ -161,12 +154,12 @@ impl Connection {
         let header = ResponseHeader::decode(&mut body, R::header_version(version))
             .expect("a response header");
         let response = R::decode(&mut body, version)
-            .unwrap_or_else(|error| panic!("undecodable answer: {error}"));
-        assert!(body.is_empty(), "{} bytes behind the response", body.len());
+            .unwrap_or_else(|error| panic!("cannot decode the response: {error}"));
+        assert!(body.is_empty(), "{} trailing bytes after the response", body.len());
         Ok((header.correlation_id, response))
     }
 
-    /// Sends bytes as they are; that the peer closed meanwhile is no error here, reading will tell.
+    /// Sends raw bytes. A connection that the peer has closed is not an error here, because the next read reports it.
     pub fn send_bytes(&mut self, bytes: &[u8]) {
         if let Err(error) = self.stream.write_all(bytes) {
             let closed = matches!(
@@ -177,12 +170,12 @@ impl Connection {
         }
     }
 
-    /// The next whole frame, without its length prefix.
+    /// Reads the next frame and returns it without its length prefix.
     pub fn read_frame(&mut self) -> Result<Vec<u8>, ErrorKind> {
         self.read_frame_within(PATIENCE)
     }
 
-    /// As [`Self::read_frame`], waiting no longer than `limit` for its first byte.
+    /// Reads the next frame like [`Self::read_frame`], but waits at most `limit` for it to begin.
     pub fn read_frame_within(&mut self, limit: Duration) -> Result<Vec<u8>, ErrorKind> {
         let mut prefix = [0; 4];
         self.read_exact(&mut prefix, limit)?;
@@ -205,12 +198,12 @@ impl Connection {
             })
     }
 
-    /// Says that nothing more will be sent; answers can still be read.
+    /// Shuts down the write side of the socket. Responses can still be read.
     pub fn half_close(&mut self) {
         self.stream.shutdown(Shutdown::Write).unwrap();
     }
 
-    /// Whether the peer closes within `limit` without another byte.
+    /// Returns whether the peer closes the connection within `limit`. Panics if the peer sends any data.
     pub fn is_closed_within(&mut self, limit: Duration) -> bool {
         let start = Instant::now();
         let mut byte = [0];
@@ -218,36 +211,37 @@ impl Connection {
             Err(ErrorKind::Closed) => true,
             Err(ErrorKind::Silent) => false,
             Ok(()) => panic!(
-                "a byte ({}) after {:?} where a close was expected",
+                "received a byte ({}) after {:?}, but expected a close",
                 byte[0],
                 start.elapsed()
             ),
         }
     }
 
-    /// Produces and returns the responses sorted by topic and partition. acks must not be 0.
+    /// Sends a Produce request and returns the responses, sorted by topic and partition. `acks` must not be 0.
     pub fn produce(&mut self, version: i16, acks: i16, parts: &[Part]) -> Vec<Response> {
-        assert_ne!(acks, 0, "acks=0 has no response: send_produce");
+        assert_ne!(acks, 0, "acks=0 has no response: use send_produce");
         let correlation = self.send_produce(version, acks, parts);
         let (answered, responses) = self
             .receive_produce(version)
             .unwrap_or_else(|end| panic!("no response: {end:?}"));
-        assert_eq!(answered, correlation, "the response to another request");
+        assert_eq!(answered, correlation, "the response has the wrong correlation id");
         responses
     }
 
-    /// Sends a Produce request and returns its correlation id. Parts of one topic in a row share an entry.
+    /// Sends a Produce request and returns its correlation id. Consecutive parts of the same topic share a topic entry.
     pub fn send_produce(&mut self, version: i16, acks: i16, parts: &[Part]) -> i32 {
         self.send(&produce_request(None, acks, parts), version)
     }
 
-    /// The next response, which must be to a Produce: correlation id, and responses sorted by topic and partition.
+    /// Reads the next Produce response, and returns its correlation id and its entries, sorted by topic and partition.
     pub fn receive_produce(&mut self, version: i16) -> Result<(i32, Vec<Response>), ErrorKind> {
         let (correlation, response) = self.try_receive::<ProduceResponse>(version)?;
         Ok((correlation, responses(&response, version)))
     }
 
-    /// Returns the API versions that the peer advertises. The request has this software's name, and [`Connection::client_id`].
+    /// Returns the API versions that the peer advertises. The request identifies the client software with this name and
+    /// version.
     pub fn api_versions(&mut self, software: &str, software_version: &str) -> ApiVersionsResponse {
         let request = ApiVersionsRequest::default()
             .with_client_software_name(text(software))
@@ -275,7 +269,7 @@ impl Connection {
     }
 }
 
-/// A Produce request; parts of one topic in a row share an entry.
+/// Builds a Produce request. Consecutive parts of the same topic share a topic entry.
 pub fn produce_request(
     transactional_id: Option<&str>,
     acks: i16,
@@ -305,7 +299,7 @@ pub fn produce_request(
         .with_topic_data(topics)
 }
 
-/// A whole frame: length prefix, header, body.
+/// Encodes a request as a complete frame: length prefix, header and body.
 pub fn frame<R: Request>(
     request: &R,
     version: i16,
@@ -317,12 +311,12 @@ pub fn frame<R: Request>(
         .with_request_api_version(version)
         .with_correlation_id(correlation)
         .with_client_id(client_id.map(text));
-    // Behind room for the length.
+    // Reserve four bytes for the length prefix.
     let mut buffer = vec![0; 4];
     header
         .encode(&mut buffer, R::header_version(version))
         .expect("an encodable header");
-    // Produce leaves the name out at v13 and the id out below: both may be set.
+    // A Produce request may have both a topic name and an id: the encoder omits the field that the version lacks.
     request
         .encode(&mut buffer, version)
         .unwrap_or_else(|error| panic!("not encodable at v{version}: {error}"));
@@ -331,7 +325,7 @@ pub fn frame<R: Request>(
     buffer
 }
 
-/// The responses in a Produce response, sorted by topic and partition.
+/// Returns the partition entries of a Produce response, sorted by topic and partition.
 pub fn responses(response: &ProduceResponse, version: i16) -> Vec<Response> {
     let mut found = Vec::new();
     for topic in &response.responses {
@@ -369,7 +363,7 @@ pub fn responses(response: &ProduceResponse, version: i16) -> Vec<Response> {
     found
 }
 
-/// Protocol text.
+/// Converts a string to the string type of `kafka-protocol`.
 pub fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_string())
 }

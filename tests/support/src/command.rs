@@ -1,4 +1,4 @@
-//! Commands as a user types them: `sizegate …`, and those of Kafka's own tools that sizegate says to paste.
+//! Runs commands as a user would: `sizegate` itself, and the Kafka tool commands that it suggests.
 
 use crate::LATEST_KAFKA;
 use std::process::Command;
@@ -6,19 +6,18 @@ use std::process::Command;
 use super::process::new_dir;
 use super::programs;
 
-/// A command that ended.
+/// The exit code and output of a finished command.
 #[derive(Debug)]
 pub struct Ran {
-    /// Exit code.
     pub code: i32,
-    /// Standard output.
+    /// The standard output.
     pub out: String,
-    /// Standard error.
+    /// The standard error.
     pub err: String,
 }
 
 impl Ran {
-    /// Standard output as JSON.
+    /// Parses the standard output as JSON.
     pub fn json(&self) -> serde_json::Value {
         serde_json::from_str(&self.out).unwrap_or_else(|error| panic!("{error}: {self:?}"))
     }
@@ -33,12 +32,12 @@ impl Ran {
     }
 }
 
-/// Runs `sizegate` with these arguments and a config file of this text.
+/// Runs `sizegate` with these arguments and a config file that contains `yaml`.
 pub fn sizegate(arguments: &[&str], yaml: &str) -> Ran {
     run(Command::new(super::sizegate::program()), arguments, yaml)
 }
 
-/// As [`sizegate`], and it ends where it asks for more memory of its own than so many KiB, its threads' stacks included.
+/// Runs the command like [`sizegate`], but limits its private memory, including thread stacks, to `data_kib` KiB.
 pub fn sizegate_within(data_kib: usize, arguments: &[&str], yaml: &str) -> Ran {
     let mut shell = Command::new("bash");
     shell.args(["-c", "ulimit -d \"$0\" && exec \"$@\""]);
@@ -56,8 +55,8 @@ fn run(mut command: Command, arguments: &[&str], yaml: &str) -> Ran {
     ran
 }
 
-/// Runs a line with `kafka-configs.sh`, `kafka-acls.sh` or `kafka-topics.sh` as a shell does, with the tools of the latest Kafka. The shell parts
-/// its words; then one JVM runs all of its commands.
+/// Runs a shell command line that calls `kafka-configs.sh`, `kafka-acls.sh` or `kafka-topics.sh` of the latest Kafka release.
+/// Bash splits the line into arguments, and then a single JVM runs all of the commands.
 pub fn kafka_tool(line: &str) -> Ran {
     let dir = new_dir("tool");
     let script = format!(
@@ -78,7 +77,7 @@ pub fn kafka_tool(line: &str) -> Ran {
     ran
 }
 
-/// Returns a shell that stops at the first error, and has sizegate, the test clients and the tools of Kafka's distribution.
+/// Returns a shell command that stops at the first error and has sizegate, the test clients and Kafka's tools on its `PATH`.
 pub fn shell(script: &str) -> Command {
     let python = programs::script("install/python-env.sh", &[]);
     let kcat = programs::script("install/debian.sh", &["kcat"]);
@@ -98,7 +97,7 @@ pub fn shell(script: &str) -> Command {
     command
 }
 
-/// Asserts that the guide to explaining errors or the reference on families quotes this output of a command exactly.
+/// Asserts that `docs/explain.md` or `docs/reference/rules.md` quotes this command output exactly.
 pub fn docs_show(output: &str) {
     let guides = ["docs/explain.md", "docs/reference/rules.md"];
     let docs = guides.map(|path| std::fs::read_to_string(programs::repo().join(path)).unwrap());

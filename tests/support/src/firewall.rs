@@ -35,7 +35,7 @@ impl Firewall {
         self.state.server.set(server).unwrap();
     }
 
-    /// Sets whether every connection ends at its next bytes.
+    /// Blocks or unblocks traffic. While traffic is blocked, a connection is closed as soon as it carries data.
     pub fn set_blocked(&self, is_blocked: bool) {
         self.state.is_blocked.store(is_blocked, Ordering::Relaxed);
     }

@@ -4,24 +4,24 @@ use std::collections::VecDeque;
 
 use crate::programs::repo;
 
-/// The fenced blocks of a page of the manual, each with its language.
+/// A page of the manual, with its fenced code blocks and their languages.
 pub struct Guide {
     path: String,
     text: String,
     blocks: Vec<(String, String)>,
 }
 
-/// A section of a guide. Its blocks must be taken in their order, and dropping it fails the test if one is left.
+/// A section of a guide. Its code blocks must be taken in order, and dropping it fails the test if any remain.
 pub struct Step {
-    /// Its heading, without a number.
+    /// The heading, without its number.
     pub title: String,
-    /// Its text, without line breaks.
+    /// The text, without line breaks.
     pub text: String,
     blocks: VecDeque<(String, String)>,
 }
 
 impl Step {
-    /// Returns whether the step contains these words, wherever its lines break.
+    /// Returns whether the step contains these words, ignoring line breaks.
     pub fn says(&self, words: &str) -> bool {
         self.text.contains(words)
     }
@@ -54,15 +54,15 @@ impl Step {
         })
     }
 
-    /// Leaves out an optional step.
+    /// Skips an optional step.
     pub fn skip(mut self) {
         self.blocks.clear();
     }
 
-    /// Fails, because the test does not know this step.
+    /// Fails the test because it does not handle this step.
     #[track_caller]
     pub fn unknown(&self) -> ! {
-        panic!("the test does not know the step {:?}", self.title)
+        panic!("the test does not handle the step {:?}", self.title)
     }
 }
 
@@ -102,7 +102,7 @@ impl Guide {
         self.with_text(format!("\n## {}", part.expect(title)))
     }
 
-    /// Returns the page as a reader applies it who has another name or value than the one that it shows.
+    /// Returns the page with an example name or value replaced, as readers would substitute their own.
     pub fn replace(&self, shown: &str, own: &str) -> Self {
         self.with_text(self.text.replace(shown, own))
     }
@@ -135,8 +135,8 @@ impl Guide {
         self.blocks[self.position(words)].1.clone()
     }
 
-    /// Asserts that the block after the command with these words is its output. `…` stands for any text, and the amount of
-    /// white space is ignored.
+    /// Asserts that the block after the command containing `words` matches `output`. In the block, `…` matches any text.
+    /// Differences in whitespace are ignored.
     #[track_caller]
     pub fn assert_shows(&self, words: &str, output: &str) {
         let (language, shown) = &self.blocks[self.position(words) + 1];

@@ -1,18 +1,18 @@
-//! A GET, for the admin server.
+//! A minimal blocking HTTP client, mainly for the admin server.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-/// A guard against hanging.
+/// A timeout that only keeps a test from hanging.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Status and body of `GET path`; an error when nobody listens or the response is cut.
+/// Sends `GET path` and returns the status and body. Fails if the connection fails or the response head is incomplete.
 pub fn get(address: SocketAddr, path: &str) -> std::io::Result<(u16, String)> {
     request(address, "GET", path, "")
 }
 
-/// Status and body of a request with `body`, sent as JSON.
+/// Sends a request with a JSON body, and returns the response's status and body.
 pub fn request(
     address: SocketAddr,
     method: &str,

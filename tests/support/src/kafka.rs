@@ -1,4 +1,4 @@
-//! Real Kafka brokers (KRaft, combined roles), on free ports of 127.0.0.1, in folders of their own.
+//! Runs real Kafka brokers (KRaft, combined roles) on free ports of 127.0.0.1, each in its own directory.
 
 mod host;
 
@@ -19,34 +19,34 @@ use super::client::{Connection, Topic};
 use super::process::{Supervised, new_dir};
 use super::{admin, eventually, lock, ports, programs, toolchain, unique};
 
-/// Users of a broker with `sasl`: PLAIN.
+/// The name and password of the PLAIN user on a broker with `sasl`.
 pub const PLAIN_USER: (&str, &str) = ("alice", "alice-pw");
-/// SCRAM-SHA-256.
+/// The name and password of the SCRAM-SHA-256 user.
 pub const SCRAM_256_USER: (&str, &str) = ("bob", "bob-pw");
-/// SCRAM-SHA-512.
+/// The name and password of the SCRAM-SHA-512 user.
 pub const SCRAM_512_USER: (&str, &str) = ("carol", "carol-pw");
-/// SCRAM-SHA-256, for tests that grant rights on a broker where others count what the two above may see.
+/// A second SCRAM-SHA-256 user, to whom tests may grant permissions. Other tests count the topics that bob and carol can see.
 pub const GRANTED_USER: (&str, &str) = ("dave", "dave-pw");
 
-/// A broker that is not up by then never will be: ten times what a loaded machine of two cores takes.
+/// The timeout for a broker's startup: ten times what a loaded two-core machine needs.
 const START_LIMIT: Duration = Duration::from_secs(300);
 const READY: &str = "Kafka Server started";
 
 /// The settings of a cluster to start.
 #[derive(Debug, Clone)]
 pub struct KafkaOptions {
-    /// Nodes 1 to n, each broker and controller.
+    /// The number of nodes. Their ids start at 1, and each is both a broker and a controller.
     pub nodes: i32,
-    /// A listener for SASL (PLAIN, SCRAM) without TLS, and with TLS if `tls` is set too.
+    /// Whether to add a SASL listener (PLAIN and SCRAM). If `tls` is also set, there is a second one over TLS.
     pub sasl: bool,
-    /// A listener for TLS.
+    /// Whether to add a TLS listener.
     pub tls: bool,
-    /// Further lines of server.properties, which win over ours.
+    /// Additional entries for `server.properties`, which override the defaults.
     pub properties: Vec<(String, String)>,
-    /// The nodes with a process of their own: only they can be killed or paused, and have a log. Others share a JVM with
-    /// the nodes of other tests.
+    /// The nodes that run in their own process. Only these can be killed or paused, and only these have a log. The other
+    /// nodes share a JVM with the nodes of other tests.
     pub apart: Vec<i32>,
-    /// The cluster's id; a random one by default.
+    /// The cluster's id, which is random by default.
     pub cluster_id: Option<String>,
     /// Whether nodes with their own process use the JVM's optimizing compiler. Only that compiler uses the CPU's AES
     /// instructions, so a broker without it is saturated by a few megabytes of TLS per second.
@@ -55,7 +55,7 @@ pub struct KafkaOptions {
     pub advertised_sasl: Option<String>,
     /// The address that the TLS listener advertises instead of its own.
     pub advertised_tls: Option<String>,
-    /// Further JVM options for nodes with their own process.
+    /// Additional JVM options for nodes with their own process.
     pub jvm_options: Vec<String>,
 }
 
@@ -77,7 +77,7 @@ impl Default for KafkaOptions {
 }
 
 fn random_cluster_id() -> String {
-    // The format tool takes an id that begins with '-' for an option.
+    // The format tool would mistake an id that begins with '-' for an option.
     let mut id = *uuid::Uuid::new_v4().as_bytes();
     id[0] &= 0x7f;
     base64::engine::general_purpose::URL_SAFE_NO_PAD.encode(id)
@@ -90,7 +90,7 @@ impl KafkaOptions {
         self
     }
 
-    /// So many nodes.
+    /// Returns the default options with this number of nodes.
     pub fn nodes(nodes: i32) -> Self {
         Self {
             nodes,
@@ -98,33 +98,33 @@ impl KafkaOptions {
         }
     }
 
-    /// With a process of its own for each of these nodes.
+    /// Runs each of these nodes in its own process.
     pub fn apart(mut self, ids: impl IntoIterator<Item = i32>) -> Self {
         self.apart.extend(ids);
         self
     }
 
-    /// With one more line of server.properties.
+    /// Adds an entry to `server.properties`.
     pub fn property(mut self, key: &str, value: &str) -> Self {
         self.properties.push((key.to_string(), value.to_string()));
         self
     }
 }
 
-/// A cluster; ends when dropped, or with the test process.
+/// A running cluster. It stops when it is dropped or when the test process exits.
 pub struct Kafka {
     version: String,
     options: KafkaOptions,
     cluster_id: String,
     voters: String,
     nodes: Vec<Node>,
-    /// In the first node's folder, which is removed with it.
+    /// The certificates, which are stored in the first node's directory and removed with it.
     certs: Option<Certs>,
     is_shared: bool,
 }
 
-/// The topics that a test made on shared brokers, by the broker's address; they are deleted when its thread ends. Every
-/// proxy that starts has all topics described: left there, they were more than half of a shared broker's work.
+/// The topics that a test created on shared brokers, by broker address. They are deleted when the test's thread exits. Every
+/// proxy describes all topics at startup, so leftover topics would cause more than half of a shared broker's load.
 #[derive(Default)]
 struct TopicsOfTest(HashMap<String, Vec<Topic>>);
 
@@ -134,7 +134,7 @@ thread_local! {
 
 impl TopicsOfTest {
     fn add(address: String, topic: &Topic) {
-        // A thread without a name is a test's helper, and ends before the test does.
+        // An unnamed thread was spawned by a test and exits before the test does, so it must not delete topics.
         if std::thread::current().name().is_some() {
             TOPICS_OF_TEST
                 .with_borrow_mut(|all| all.0.entry(address).or_default().push(topic.clone()));
@@ -145,7 +145,7 @@ impl TopicsOfTest {
 impl Drop for TopicsOfTest {
     fn drop(&mut self) {
         for (address, topics) in &self.0 {
-            // A panic that leaves a thread's destructor would abort all tests.
+            // A panic that escapes a thread-local destructor would abort the whole test process.
             let _ = std::panic::catch_unwind(|| admin::delete_if_there(address, topics));
         }
     }
@@ -153,16 +153,16 @@ impl Drop for TopicsOfTest {
 
 struct Node {
     id: i32,
-    /// PLAIN, CONTROLLER, SASL, TLS, SASLTLS in a row.
+    /// The first of five consecutive ports: PLAIN, CONTROLLER, SASL, TLS and SASLTLS.
     first_port: u16,
     is_controller: bool,
-    /// Kept over kills; removed with the cluster.
+    /// The node's directory, which survives a kill and is removed with the cluster.
     dir: PathBuf,
-    /// `None` while it is down.
+    /// The running node, or `None` while the node is down.
     life: Mutex<Option<Life>>,
 }
 
-/// Where a node runs.
+/// A running node, either in its own process or in the shared JVM.
 enum Life {
     Apart(Supervised),
     Hosted(Guest),
@@ -179,7 +179,7 @@ impl Node {
 }
 
 impl Kafka {
-    /// Starts a cluster and waits until every node says that it serves.
+    /// Starts a cluster and waits until every node is ready.
     pub fn start(version: &str, options: KafkaOptions) -> Self {
         toolchain::require("a Kafka broker");
         let count = options.nodes;
@@ -210,7 +210,7 @@ impl Kafka {
             options,
             is_shared: false,
         };
-        // The jars first, so that the nodes do not wait for each other's download.
+        // Install the jars first, so that the nodes do not wait for each other's downloads.
         programs::script("install/kafka-libs.sh", &[version, "broker"]);
         kafka.nodes.iter().for_each(|node| kafka.launch(node));
         kafka
@@ -221,18 +221,18 @@ impl Kafka {
         kafka
     }
 
-    /// The single broker of this version that tests of one binary share. Use [`Self::topic`] for names of your
-    /// own, and change nothing that another test could notice. Topics go with the test that made them.
+    /// Returns the single-node cluster of this version that all tests of a binary share. Use [`Self::topic`] for unique topic
+    /// names, and change nothing that another test could observe. A test's topics are deleted when the test ends.
     pub fn shared(version: &str) -> &'static Self {
         toolchain::require("a Kafka broker");
         static SHARED: Mutex<Option<HashMap<String, &'static Kafka>>> = Mutex::new(None);
-        // A test that failed to start it must not fail the rest by poison: they try again.
+        // Ignore poisoning: if one test fails to start the broker, the next test tries again.
         let mut shared = lock(&SHARED);
         let shared = shared.get_or_insert_default();
         if let Some(kafka) = shared.get(version) {
             return kafka;
         }
-        // Apart, because tests send it what may take all of its memory.
+        // The broker gets its own process, because some tests send requests that may exhaust its memory.
         let options = KafkaOptions::default().apart([1]);
         let kafka = Box::leak(Box::new(Self::start(version, options)));
         kafka.is_shared = true;
@@ -240,34 +240,34 @@ impl Kafka {
         kafka
     }
 
-    /// The release.
+    /// Returns the Kafka release.
     pub fn version(&self) -> &str {
         &self.version
     }
 
-    /// All nodes' plain addresses, comma-separated.
+    /// Returns the plaintext addresses of all nodes, separated by commas.
     pub fn bootstrap(&self) -> String {
         self.addresses(0)
     }
 
-    /// All nodes' controller addresses.
+    /// Returns the controller addresses of all nodes.
     pub fn controllers(&self) -> String {
         self.addresses(1)
     }
 
-    /// All nodes' SASL addresses (no TLS).
+    /// Returns the addresses of all nodes for SASL without TLS.
     pub fn sasl_bootstrap(&self) -> String {
         assert!(self.options.sasl, "started without sasl");
         self.addresses(2)
     }
 
-    /// All nodes' TLS addresses (no SASL).
+    /// Returns the addresses of all nodes for TLS without SASL.
     pub fn tls_bootstrap(&self) -> String {
         assert!(self.options.tls, "started without tls");
         self.addresses(3)
     }
 
-    /// All nodes' addresses with SASL over TLS.
+    /// Returns the addresses of all nodes for SASL over TLS.
     pub fn sasl_tls_bootstrap(&self) -> String {
         assert!(
             self.options.sasl && self.options.tls,
@@ -285,17 +285,17 @@ impl Kafka {
         all.join(",")
     }
 
-    /// The ids of all nodes, those that joined later included.
+    /// Returns the ids of all nodes, including those that were added later.
     pub fn node_ids(&self) -> Vec<i32> {
         self.nodes.iter().map(|node| node.id).collect()
     }
 
-    /// One node's plain address.
+    /// Returns the plaintext address of one node.
     pub fn node(&self, id: i32) -> String {
         format!("127.0.0.1:{}", self.find(id).first_port)
     }
 
-    /// The certificates of a cluster with `tls`.
+    /// Returns the certificates of a cluster that was started with `tls`.
     pub fn certs(&self) -> &Certs {
         self.certs.as_ref().expect("started without tls")
     }
@@ -306,7 +306,7 @@ impl Kafka {
         fs::read_to_string(self.find(id).dir.join("stdout")).unwrap_or_default()
     }
 
-    /// Kills a node as a power cut would.
+    /// Kills a node with SIGKILL.
     pub fn kill(&self, id: i32) {
         let Some(Life::Apart(process)) = lock(&self.find(id).life).take() else {
             panic!("node {id}: {NOT_APART}");
@@ -314,7 +314,7 @@ impl Kafka {
         process.kill();
     }
 
-    /// Shuts a node down in an orderly way, as a rolling restart does.
+    /// Shuts a node down gracefully, as a rolling restart does.
     pub fn shut_down(&self, id: i32) {
         let Some(Life::Apart(mut process)) = lock(&self.find(id).life).take() else {
             panic!("node {id}: {NOT_APART}");
@@ -327,12 +327,12 @@ impl Kafka {
         process.kill();
     }
 
-    /// Stops a node without ending it, as a long pause of its garbage collector would.
+    /// Suspends a node with SIGSTOP, which simulates a long garbage collection pause.
     pub fn pause(&self, id: i32) {
         self.signal(id, "STOP");
     }
 
-    /// Lets a paused node go on: for a moment it is behind the others.
+    /// Resumes a paused node, which briefly lags behind the others.
     pub fn resume(&self, id: i32) {
         self.signal(id, "CONT");
     }
@@ -344,7 +344,8 @@ impl Kafka {
         process.signal(name);
     }
 
-    /// Replaces a single node that runs apart with an empty cluster that has a new id and the same address.
+    /// Replaces a single-node cluster with an empty one that has a new id and the same address. The node must have its own
+    /// process.
     pub fn rebuild(&mut self) {
         self.kill(1);
         fs::remove_dir_all(self.find(1).dir.join("data")).unwrap();
@@ -352,7 +353,7 @@ impl Kafka {
         self.restart(1);
     }
 
-    /// Starts a killed node again, on its old ports and data, and waits until it serves.
+    /// Restarts a killed node with the same ports and data, and waits until it is ready.
     pub fn restart(&self, id: i32) {
         let node = self.find(id);
         let starts = self.log(id).matches(READY).count();
@@ -361,7 +362,7 @@ impl Kafka {
         self.wait_until_all_are_known();
     }
 
-    /// Adds a node that is a broker only, and returns its id.
+    /// Adds a node that has only the broker role, and returns its id.
     pub fn add_broker(&mut self) -> i32 {
         let id = self.nodes.iter().map(|node| node.id).max().unwrap_or(0) + 1;
         let node = Node {
@@ -378,12 +379,12 @@ impl Kafka {
         id
     }
 
-    /// Creates a topic `stem-xxxxxxxx` with one replica, ready to be produced to.
+    /// Creates a topic named `stem-xxxxxxxx` with one replica, and waits until it accepts records.
     pub fn topic(&self, stem: &str, partitions: i32, configs: &[(&str, &str)]) -> Topic {
         self.create_topic(&unique(stem), partitions, 1, configs)
     }
 
-    /// Creates a topic, ready to be produced to.
+    /// Creates a topic, and waits until it accepts records.
     pub fn create_topic(
         &self,
         name: &str,
@@ -403,17 +404,17 @@ impl Kafka {
         admin::alter_topic_config(&self.any(), topic, changes);
     }
 
-    /// Sets or unsets keys of a broker's dynamic configuration; an empty id is the cluster's default.
+    /// Sets or unsets keys of a broker's dynamic configuration. An empty `id` selects the cluster-wide default.
     pub fn alter_broker_config(&self, id: &str, changes: &[(&str, Option<&str>)]) {
         admin::alter_broker_config(&self.any(), id, changes);
     }
 
-    /// Deletes a topic.
     pub fn delete_topic(&self, topic: &str) {
         admin::delete_topic(&self.any(), topic);
     }
 
-    /// The offset the next record of a partition will get: for a partition without transactions, records stored.
+    /// Returns the offset that the partition's next record will get. Without transactions, this is the number of records
+    /// appended.
     pub fn latest_offset(&self, topic: &str, partition: i32) -> i64 {
         admin::latest_offset(&self.any(), topic, partition)
     }
@@ -448,7 +449,7 @@ impl Kafka {
         *lock(&node.life) = Some(life);
     }
 
-    /// A script that formats this node's folder.
+    /// Returns the command that runs one of the scripts that format this node's directory.
     fn script(&self, name: &str, node: &Node) -> Command {
         let mut command = Command::new(programs::repo().join("scripts").join(name));
         command
@@ -476,13 +477,13 @@ impl Kafka {
             Life::Apart(process) => process,
             Life::Hosted(guest) => return guest.wait_until_up(),
         };
-        eventually(START_LIMIT, &format!("node {} serves", node.id), || {
+        eventually(START_LIMIT, &format!("node {} is ready", node.id), || {
             if process.stdout().matches(READY).count() >= starts {
                 return Some(());
             }
             assert!(
                 process.is_running(),
-                "node {} ended at its start\n{}",
+                "node {} exited during startup\n{}",
                 node.id,
                 process.last_words()
             );
@@ -490,13 +491,13 @@ impl Kafka {
         });
     }
 
-    /// Waits until every node that is up tells clients of all that are: a node serves before the others have heard.
+    /// Waits until every running node lists all running nodes in its metadata. A node is ready before the others know of it.
     fn wait_until_all_are_known(&self) {
         let up: Vec<&Node> = self.nodes.iter().filter(|node| node.is_up()).collect();
         for node in &up {
             eventually(
                 START_LIMIT,
-                &format!("node {} knows the others", node.id),
+                &format!("node {} lists the other nodes", node.id),
                 || {
                     let address = format!("127.0.0.1:{}", node.first_port);
                     let mut connection = Connection::try_open(address).ok()?;
@@ -582,11 +583,11 @@ impl Kafka {
             "num.network.threads=2".into(),
             "num.io.threads=4".into(),
             "log.cleaner.dedupe.buffer.size=4194304".into(),
-            // Who waits for compaction does not wait for 15 s.
+            // The default backoff would delay tests that wait for compaction by up to 15 s.
             "log.cleaner.backoff.ms=500".into(),
-            // Tests send records of any time: their age must not delete them half a minute later.
+            // Tests send records with arbitrary timestamps, which time-based retention would delete after half a minute.
             "log.retention.ms=-1".into(),
-            // Else a controller writes a record that says nothing twice a second, which is half of what an idle node costs.
+            // By default, a controller writes a no-op record twice a second, which causes half of an idle node's load.
             "metadata.max.idle.interval.ms=0".into(),
         ];
         if self.options.sasl {
@@ -633,7 +634,7 @@ impl Kafka {
 impl Drop for Kafka {
     fn drop(&mut self) {
         for node in &self.nodes {
-            // One that is up takes its folder with it.
+            // A running node removes its own directory when it is dropped.
             if lock(&node.life).take().is_none() {
                 let _ = fs::remove_dir_all(&node.dir);
             }

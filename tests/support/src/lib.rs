@@ -1,7 +1,7 @@
-//! Provides the parts of the integration tests: real brokers, the proxy as a process, a raw client that sends exactly the
-//! bytes a test wants, and real clients as programs. Nothing here asserts anything about sizegate.
+//! Provides the building blocks of the integration tests: real brokers, the proxy as a process, a raw client that sends
+//! arbitrary bytes, and real clients as programs. Assertions about sizegate belong in the tests, not in this crate.
 //!
-//! Every process that a test starts ends with it, even if the test panics or is interrupted ([`process`]).
+//! Every process that a test starts is killed when the test ends, even if the test panics or is interrupted ([`process`]).
 //!
 //! This crate does not depend on the proxy, policy or cluster crates, so a change in them does not recompile it.
 
@@ -56,17 +56,17 @@ pub use programs::Program;
 pub use random::Random;
 pub use sizegate::Sizegate;
 
-/// The Kafka release for tests of sizegate's own behaviour, and the only one that `make test` uses. `scripts/lib.sh` names
-/// it too.
+/// The Kafka release for tests of sizegate's own behaviour, and the only one that `make test` uses. It must match the release
+/// in `scripts/lib.sh`.
 pub const LATEST_KAFKA: &str = "4.4.0";
 
 /// The Kafka releases for tests whose result depends on how the broker behaves.
 pub const KAFKA_VERSIONS: [&str; 2] = ["4.3.0", LATEST_KAFKA];
 
-/// Asks `probe` again and again until it answers `Some`.
+/// Polls `probe` until it returns `Some`, and returns that value.
 ///
-/// Panics with `what` after `limit`, which is a guard against hanging and no measure: give it tens of seconds,
-/// test machines are slow at times.
+/// Panics with `what` after `limit`. The limit only keeps a test from hanging and must not be used to measure speed. Allow
+/// tens of seconds, because test machines can be slow.
 pub fn eventually<T>(limit: Duration, what: &str, mut probe: impl FnMut() -> Option<T>) -> T {
     let start = Instant::now();
     loop {
@@ -74,13 +74,13 @@ pub fn eventually<T>(limit: Duration, what: &str, mut probe: impl FnMut() -> Opt
             return found;
         }
         assert!(start.elapsed() < limit, "{what}: not within {limit:?}");
-        // What takes seconds is asked for less often: asking takes the cores from those who are waited for.
+        // Back off during long waits, because polling takes CPU time from the processes that the test is waiting for.
         let pause = start.elapsed() / 10;
         std::thread::sleep(pause.clamp(Duration::from_millis(10), Duration::from_millis(100)));
     }
 }
 
-/// Demands that one of five attempts at what depends on real time succeeds. What is wrong with the proxy is wrong in all.
+/// Runs a timing-dependent check up to five times, and panics if every attempt fails. A real defect fails all of them.
 pub fn at_last(attempt: impl Fn() -> Result<(), String>) {
     const ATTEMPTS: usize = 5;
     let mut failures = Vec::new();
@@ -97,14 +97,14 @@ pub struct Lent<T> {
 }
 
 impl<T> Lent<T> {
-    /// For so many tests, each of which asks once. One more than that starts it again for itself.
+    /// Creates a resource for `count` tests that each call [`Self::get`] once. Any further call starts a separate instance.
     pub const fn to_tests(count: usize) -> Self {
         Self {
             state: Mutex::new((count, None)),
         }
     }
 
-    /// It, started by whoever asks first.
+    /// Returns the resource, and creates it with `start` if it is not running.
     pub fn get(&self, start: impl FnOnce() -> T) -> Arc<T> {
         let mut state = lock(&self.state);
         let (left, shared) = &mut *state;
@@ -117,12 +117,12 @@ impl<T> Lent<T> {
     }
 }
 
-/// Locks what tests share: one that failed meanwhile must not fail the rest by poison.
+/// Locks a mutex and ignores poisoning, so that one failed test does not fail the others.
 pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A number that a person sets in the environment, for what takes longer by hand.
+/// Returns the number in an environment variable, or `default`. Developers set these variables for longer manual runs.
 pub fn number_from(variable: &str, default: u64) -> u64 {
     std::env::var(variable).map_or(default, |text| {
         let number = text.parse();
@@ -130,7 +130,7 @@ pub fn number_from(variable: &str, default: u64) -> u64 {
     })
 }
 
-/// A name that no other test uses: `stem-xxxxxxxx`.
+/// Returns a name that no other test uses: `stem-xxxxxxxx`.
 pub fn unique(stem: &str) -> String {
     let id = uuid::Uuid::new_v4().simple().to_string();
     format!("{stem}-{}", &id[..8])

@@ -22,18 +22,18 @@ use crate::process::{Supervised, new_dir};
 use crate::programs::{repo, script};
 use crate::{Connection, KAFKA_VERSIONS, Kafka, KafkaOptions, Program, eventually, http, unique};
 
-/// A guard against hanging.
+/// A timeout that only keeps a test from hanging.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// Returns the shared broker with [`options`]. `bootstrap()` needs no login, so the broker's own helpers work;
-/// `sasl_bootstrap()` and `sasl_tls_bootstrap()` accept only OAUTHBEARER.
+/// Returns the shared broker that uses [`options`]. `bootstrap()` needs no authentication, so the helper methods of [`Kafka`]
+/// work. `sasl_bootstrap()` and `sasl_tls_bootstrap()` accept only OAUTHBEARER.
 pub fn kafka() -> &'static Kafka {
     static KAFKA: OnceLock<Kafka> = OnceLock::new();
     KAFKA.get_or_init(|| Kafka::start(KAFKA_VERSIONS[1], options()))
 }
 
-/// Returns the options of a cluster whose SASL listeners accept only the server's tokens. A session ends when its token
-/// expires. The nodes must not run apart.
+/// Returns the options of a cluster whose SASL listeners accept only the OAuth server's tokens. A session ends when its token
+/// expires. The nodes must run in the shared JVM.
 pub fn options() -> KafkaOptions {
     const PACKAGE: &str = "org.apache.kafka.common.security.oauthbearer";
     let issuer = format!("http://{}", server());

@@ -1,8 +1,8 @@
-//! Free ports. They lie below the range that the kernel gives to outgoing connections (32768 and up), so no
-//! client can sit on one between this look and its use, and a killed broker finds its port free again.
+//! Allocates free ports. They are below the kernel's ephemeral range (32768 and up), so an outgoing connection cannot take a
+//! port before it is used, or while a killed broker is down.
 //!
-//! Ports go out in blocks. A block belongs to the test process that listens on its first port until it ends: a
-//! broker binds seconds after this look, and another test run on the same machine must not take its ports meanwhile.
+//! Ports are reserved in blocks. A test process locks a block by listening on its first port until the process exits. A
+//! broker binds its ports seconds after they are allocated, and the lock keeps other test runs from taking them meanwhile.
 
 use std::collections::hash_map::RandomState;
 use std::hash::{BuildHasher, Hasher};
@@ -10,24 +10,24 @@ use std::net::TcpListener;
 use std::ops::Range;
 use std::sync::Mutex;
 
-/// The demo's scripts take theirs above (`scripts/lib.sh`).
+/// The ports that tests use. The demo's scripts use higher ones (`scripts/lib.sh`).
 const RANGE: Range<u16> = 20_000..30_976;
-/// The first is the lock, the others go out.
+/// The number of ports in a block. The first port is the lock, and the others are allocated to tests.
 const BLOCK: u16 = 33;
-/// So many random blocks belong to somebody else: there are none left.
+/// The number of random blocks to try before concluding that none is free.
 const TRIES: usize = 10_000;
 
 struct Block {
     ports: Range<u16>,
-    /// The block is this process's as long as it listens.
+    /// The listener that reserves the block for this process.
     _lock: TcpListener,
 }
 
 static BLOCKS: Mutex<Vec<Block>> = Mutex::new(Vec::new());
 
-/// The first of `count` free ports in a row on 127.0.0.1; at most 32. They are this process's until it ends.
+/// Reserves `count` consecutive free ports (at most 32) on 127.0.0.1 until the process exits, and returns the first.
 pub fn free_ports(count: u16) -> u16 {
-    assert!(count < BLOCK, "{count} ports in a row");
+    assert!(count < BLOCK, "cannot reserve {count} consecutive ports");
     let mut blocks = super::lock(&BLOCKS);
     loop {
         for block in blocks.iter_mut() {
@@ -37,7 +37,7 @@ pub fn free_ports(count: u16) -> u16 {
                 let bound = wanted
                     .clone()
                     .find(|port| TcpListener::bind(("127.0.0.1", *port)).is_err());
-                // Behind what this gives out, or behind the port that something else sits on.
+                // Continue after the allocated ports, or after the port that is already in use.
                 block.ports.start = bound.map_or(wanted.end, |port| port + 1);
                 if bound.is_none() {
                     return first;
@@ -45,11 +45,11 @@ pub fn free_ports(count: u16) -> u16 {
             }
         }
         let found = (0..TRIES).find_map(|_| lock_a_block());
-        blocks.push(found.expect("a block of ports that nobody has"));
+        blocks.push(found.expect("a free block of ports"));
     }
 }
 
-/// A random block, unless somebody has it.
+/// Locks a random block, or returns `None` if it is already taken.
 fn lock_a_block() -> Option<Block> {
     let random = RandomState::new().build_hasher().finish();
     let number = (random % u64::from(RANGE.len() as u16 / BLOCK)) as u16;

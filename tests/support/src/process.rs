@@ -1,10 +1,10 @@
-//! Processes that end when the test that started them ends, however it ends.
+//! Runs child processes that are killed when their test ends, even if the test panics or is killed.
 //!
-//! Each runs under a small shell that waits on a pipe from this process: the pipe closes when [`Supervised`] is
-//! dropped, when the test binary exits (statics are never dropped) and when it is killed; then the shell kills
-//! its child and removes the child's folder. The shell has a process group of its own, so Ctrl-C reaches the
-//! test alone and the rest follows. `PR_SET_PDEATHSIG` would not do: it fires when the starting *thread* ends,
-//! and a broker shared by many tests outlives the thread that started it.
+//! Each child runs under a small shell that waits on a pipe from this process. The pipe closes when [`Supervised`] is
+//! dropped, when the test binary exits (statics are never dropped) or when the test binary is killed. The shell then kills
+//! the child and removes its directory. The shell has its own process group, so it survives Ctrl-C and can still clean up.
+//! `PR_SET_PDEATHSIG` is unsuitable: it fires when the spawning *thread* exits, and a shared broker outlives the thread that
+//! started it.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
@@ -26,7 +26,7 @@ code=$?
 exit $code
 "#;
 
-/// A running process with a folder of its own, which holds its `stdout`, `stderr` and temporary files.
+/// A running process with its own directory, which holds its `stdout`, `stderr` and temporary files.
 pub struct Supervised {
     shell: Child,
     pipe: Option<ChildStdin>,
@@ -35,7 +35,7 @@ pub struct Supervised {
     name: String,
 }
 
-/// A new folder, gone when this process is.
+/// Creates a directory that is removed when the test process exits.
 pub fn new_dir(stem: &str) -> PathBuf {
     static ROOT: LazyLock<(PathBuf, Child)> = LazyLock::new(removed_with_this_process);
     let dir = ROOT.0.join(super::unique(stem));
@@ -43,8 +43,8 @@ pub fn new_dir(stem: &str) -> PathBuf {
     dir
 }
 
-/// A folder under the system's temporary one, and the shell that removes it when the pipe from this process closes. What
-/// is killed at the same time may still write: it tries for some seconds.
+/// Creates a temporary directory, and starts a shell that removes it when this process exits. The shell retries for a few
+/// seconds, because child processes that are being killed may still write to the directory.
 fn removed_with_this_process() -> (PathBuf, Child) {
     const REMOVER: &str = r#"
 read -r word
@@ -66,7 +66,7 @@ until rm -rf "$1" 2>/dev/null || [ $tries -ge 50 ]; do tries=$((tries + 1)); sle
 }
 
 impl Supervised {
-    /// Starts `command` (program, arguments and environment are taken from it); `dir` exists.
+    /// Starts the program of `command` with its arguments and environment. `dir` must exist.
     pub fn spawn(command: &Command, dir: &Path) -> Self {
         let name = command.get_program().to_string_lossy().into_owned();
         if !name.contains('/') {
@@ -75,7 +75,7 @@ impl Supervised {
         let mut shell = Command::new("sh");
         shell.arg("-c").arg(SUPERVISOR).arg("supervisor").arg(dir);
         shell.arg(command.get_program()).args(command.get_args());
-        // What is killed does not tidy up.
+        // A killed process cannot remove its temporary files, so keep them in the directory that is removed afterwards.
         shell.env("TMPDIR", dir);
         for (key, value) in command.get_envs() {
             match value {
@@ -100,7 +100,7 @@ impl Supervised {
         let pid = line
             .trim()
             .parse()
-            .expect("the supervisor says the child's process id");
+            .expect("the supervisor prints the child's process id");
         let pipe = shell.stdin.take();
         Self {
             shell,
@@ -111,12 +111,10 @@ impl Supervised {
         }
     }
 
-    /// The process id.
     pub fn pid(&self) -> u32 {
         self.pid
     }
 
-    /// Its folder.
     pub fn dir(&self) -> &Path {
         &self.dir
     }
@@ -131,14 +129,14 @@ impl Supervised {
         read_lossy(&self.dir.join("stderr"))
     }
 
-    /// Empties both: it appends to them.
+    /// Truncates the standard output and standard error files. This is safe because the process opens them in append mode.
     pub fn clear_output(&self) {
         for stream in ["stdout", "stderr"] {
             fs::write(self.dir.join(stream), "").unwrap();
         }
     }
 
-    /// Both, for a message about a failure: the last lines.
+    /// Returns the last lines of the standard output and standard error, for a failure message.
     pub fn last_words(&self) -> String {
         let tail = |text: String| {
             let lines: Vec<&str> = text.lines().collect();
@@ -151,12 +149,12 @@ impl Supervised {
         )
     }
 
-    /// Whether it still runs: a zombie does not.
+    /// Returns whether the process is still running. A zombie counts as not running.
     pub fn is_running(&self) -> bool {
         let Ok(stat) = fs::read_to_string(format!("/proc/{}/stat", self.pid)) else {
             return false;
         };
-        // pid (name) state …: the name may hold anything, so look behind its last bracket.
+        // The format is `pid (name) state …`. The name may contain any character, so split at the last parenthesis.
         stat.rsplit(')')
             .next()
             .is_some_and(|rest| !rest.trim_start().starts_with(['Z', 'X']))
@@ -174,18 +172,18 @@ impl Supervised {
         })
     }
 
-    /// Resident memory now, in bytes.
+    /// Returns the current resident memory in bytes.
     pub fn rss_bytes(&self) -> u64 {
         self.status_bytes("VmRSS:")
     }
 
-    /// The most resident memory it ever had, in bytes.
+    /// Returns the peak resident memory in bytes.
     pub fn peak_rss_bytes(&self) -> u64 {
         self.status_bytes("VmHWM:")
     }
 
     fn status_bytes(&self, key: &str) -> u64 {
-        self.try_status_bytes(key).expect("a process that runs")
+        self.try_status_bytes(key).expect("a running process")
     }
 
     fn try_status_bytes(&self, key: &str) -> Option<u64> {
@@ -194,7 +192,7 @@ impl Supervised {
         Some(kib.trim().trim_end_matches(" kB").parse::<u64>().unwrap() * 1024)
     }
 
-    /// Resident memory in bytes and open descriptors now; `None` when it does not run.
+    /// Returns the resident memory in bytes and the number of open file descriptors, or `None` if the process has exited.
     pub fn takes(&self) -> Option<(u64, u64)> {
         let rss_bytes = self.try_status_bytes("VmRSS:")?;
         let descriptors = fs::read_dir(format!("/proc/{}/fd", self.pid)).ok()?.count();
@@ -216,7 +214,7 @@ impl Supervised {
         );
     }
 
-    /// Waits until it ended by itself and returns its exit code; `None` when it still runs after `limit`.
+    /// Waits for the process to exit and returns its exit code, or `None` if it is still running after `limit`.
     pub fn wait(&mut self, limit: Duration) -> Option<i32> {
         let start = Instant::now();
         while self.is_running() {
@@ -228,7 +226,7 @@ impl Supervised {
         Some(self.end("keep"))
     }
 
-    /// Kills it at once, as a machine that loses power would; its folder stays.
+    /// Kills the process with SIGKILL and keeps its directory.
     pub fn kill(mut self) {
         self.end("keep");
         self.dir = PathBuf::new();
@@ -236,7 +234,7 @@ impl Supervised {
 
     fn end(&mut self, word: &str) -> i32 {
         if let Some(mut pipe) = self.pipe.take() {
-            // The shell may be gone already; then there is nothing to tell it.
+            // Ignore the error: the shell may have exited already.
             let _ = writeln!(pipe, "{word}");
         }
         self.shell

@@ -1,7 +1,7 @@
-//! Real clients as programs (`tests/clients/`), and the scripts that prepare what they need (`scripts/`).
+//! Runs real clients as programs (`tests/clients/`), and the scripts that install their dependencies (`scripts/`).
 //!
-//! Every program takes `key=value` arguments, prints JSON objects, one a line, and exits with 0 when it could do
-//! its job; refused records are part of the job.
+//! Every program takes `key=value` arguments, prints one JSON object per line, and exits with 0 on success. A refused record
+//! does not count as a failure.
 
 mod java;
 mod resident;
@@ -18,7 +18,7 @@ use serde_json::Value;
 use super::process::{Supervised, new_dir};
 use super::toolchain;
 
-/// The repository.
+/// Returns the repository's root directory.
 pub fn repo() -> &'static Path {
     let package = Path::new(env!("CARGO_MANIFEST_DIR"));
     package.ancestors().nth(2).unwrap()
@@ -59,8 +59,8 @@ pub fn properties(dir: &Path, name: &str, lines: &[String]) -> PathBuf {
     path
 }
 
-/// The properties of a [`Program::connect_worker`], with this converter for keys and values; its REST API is at `port`, or
-/// at any for 0.
+/// Writes the properties file of a [`Program::connect_worker`] that uses this converter for keys and values. The worker's
+/// REST API listens on `port`, or on any free port if `port` is 0.
 pub fn worker_properties(dir: &Path, bootstrap: &str, converter: &str, port: u16) -> PathBuf {
     let lines = [
         format!("bootstrap.servers={bootstrap}"),
@@ -77,28 +77,28 @@ pub fn worker_properties(dir: &Path, bootstrap: &str, converter: &str, port: u16
     properties(dir, "worker", &lines)
 }
 
-/// A program to be run.
+/// A builder for a program that a test runs.
 pub struct Program {
     name: String,
     command: Command,
     dir: PathBuf,
     limit: Duration,
-    /// Whether [`Self::run`] may take a JVM that other programs have run in.
+    /// Whether [`Self::run`] may reuse a JVM in which other programs have run.
     shares_jvm: bool,
 }
 
-/// A program that ended.
+/// The output of a finished program.
 #[derive(Debug)]
 pub struct Output {
     /// The program's standard output, with one JSON value on each line.
     pub lines: Vec<Value>,
-    /// Exit code.
+    /// The program's exit code.
     pub code: i32,
     /// The program's standard error.
     pub stderr: String,
 }
 
-/// A program that runs.
+/// A running program.
 pub struct Running {
     name: String,
     process: Supervised,
@@ -106,7 +106,7 @@ pub struct Running {
 }
 
 impl Program {
-    /// A script of `tests/clients/python`.
+    /// Prepares a script in `tests/clients/python`.
     pub fn python(file: &str) -> Self {
         let python = script("install/python-env.sh", &[]);
         let mut program = Self::new(file, &python.display().to_string());
@@ -117,7 +117,7 @@ impl Program {
         program
     }
 
-    /// A script of `tests/stores`, with the Python that has boto3.
+    /// Prepares a script in `tests/stores`, using the Python environment that has boto3.
     pub fn stores(file: &str) -> Self {
         let python = script("install/object-stores.sh", &["moto"]);
         let mut program = Self::new(file, &python.display().to_string());
@@ -128,7 +128,7 @@ impl Program {
         program
     }
 
-    /// A script of `tests/clients/node`.
+    /// Prepares a script in `tests/clients/node`.
     pub fn node(file: &str) -> Self {
         let modules = script("install/node-env.sh", &[]);
         let mut program = Self::new(file, "node");
@@ -142,7 +142,7 @@ impl Program {
         program
     }
 
-    /// A script of `tests/browser`, which drives a real Chromium.
+    /// Prepares a script in `tests/browser`, which drives a real Chromium.
     pub fn browser(file: &str) -> Self {
         let modules = script("install/browser-env.sh", &[]);
         let mut program = Self::new(file, "node");
@@ -151,12 +151,12 @@ impl Program {
         program
     }
 
-    /// A program of `tests/clients/go`, by its folder.
+    /// Prepares the program in the directory `tests/clients/go/NAME`.
     pub fn go(name: &str) -> Self {
         Self::go_of("tests/clients/go", name)
     }
 
-    /// The Go client of `make soak`.
+    /// Prepares the Go client of `make soak`.
     pub fn go_soak() -> Self {
         Self::go_of("tests/compatibility/go", "soak")
     }
@@ -177,37 +177,37 @@ impl Program {
         }
     }
 
-    /// One `key=value` argument.
+    /// Adds a `key=value` argument.
     pub fn arg(mut self, key: &str, value: impl std::fmt::Display) -> Self {
         self.command.arg(format!("{key}={value}"));
         self
     }
 
-    /// One argument as it is.
+    /// Adds an argument verbatim.
     pub fn raw_arg(mut self, arg: impl AsRef<std::ffi::OsStr>) -> Self {
         self.command.arg(arg);
         self
     }
 
-    /// One environment variable.
+    /// Sets an environment variable.
     pub fn env(mut self, key: &str, value: &str) -> Self {
         self.command.env(key, value);
         self.shares_jvm = false;
         self
     }
 
-    /// Its folder: for files it reads or writes.
+    /// Returns the directory for the program's input and output files.
     pub fn dir(&self) -> &Path {
         &self.dir
     }
 
-    /// How long it may take before it is killed and the test fails (300 s unless said).
+    /// Sets the timeout after which the program is killed and the test fails. The default is 300 s.
     pub fn limit(mut self, limit: Duration) -> Self {
         self.limit = limit;
         self
     }
 
-    /// Runs it to its end; it must exit with 0.
+    /// Runs the program to completion, and asserts that it exits with 0.
     pub fn run(self) -> Output {
         let name = self.name.clone();
         let output = self.run_any();
@@ -219,7 +219,7 @@ impl Program {
         output
     }
 
-    /// Runs it to its end, whatever its exit code.
+    /// Runs the program to completion, and accepts any exit code.
     pub fn run_any(self) -> Output {
         if self.shares_jvm {
             resident::run(&self)
@@ -228,7 +228,7 @@ impl Program {
         }
     }
 
-    /// Starts it.
+    /// Starts the program without waiting for it.
     pub fn spawn(self) -> Running {
         let process = Supervised::spawn(&self.command, &self.dir);
         Running {
@@ -240,22 +240,22 @@ impl Program {
 }
 
 impl Running {
-    /// The whole lines it printed so far.
+    /// Returns the complete lines that the program has printed so far.
     pub fn lines(&self) -> Vec<Value> {
         let text = self.process.stdout();
         let whole = text.rfind('\n').map_or("", |end| &text[..end]);
         whole.lines().map(|line| self.parse(line)).collect()
     }
 
-    /// The first line for which `wanted` holds, once there is one.
+    /// Waits for a line that satisfies `wanted`, and returns the first such line.
     pub fn line(&self, what: &str, wanted: impl Fn(&Value) -> bool) -> Value {
         super::eventually(self.limit, &format!("{}: {what}", self.name), || {
-            // In this order: it may print the line and end between the two.
+            // Check the process first: in the other order, it could print the line and exit between the two checks.
             let running = self.process.is_running();
             let found = self.lines().into_iter().find(|line| wanted(line));
             assert!(
                 found.is_some() || running,
-                "{} ended before {what}\n{}",
+                "{} exited before {what}\n{}",
                 self.name,
                 self.process.last_words()
             );
@@ -263,7 +263,7 @@ impl Running {
         })
     }
 
-    /// The directory with its files and its output.
+    /// Returns the directory with the program's files and output.
     pub fn dir(&self) -> &Path {
         self.process.dir()
     }
@@ -273,22 +273,21 @@ impl Running {
         self.process.signal(name);
     }
 
-    /// Whether it still runs.
     pub fn is_running(&self) -> bool {
         self.process.is_running()
     }
 
-    /// The end of what it wrote, for a message about a failure.
+    /// Returns the last lines of the program's output, for a failure message.
     pub fn last_words(&self) -> String {
         self.process.last_words()
     }
 
-    /// Waits for its end, whatever it prints; its exit code.
+    /// Waits for the program to exit and returns its exit code, without parsing its output.
     pub fn end(&mut self) -> i32 {
         let start = Instant::now();
         self.process.wait(self.limit).unwrap_or_else(|| {
             panic!(
-                "{} still runs after {:?}\n{}",
+                "{} is still running after {:?}\n{}",
                 self.name,
                 start.elapsed(),
                 self.process.last_words()
@@ -296,7 +295,7 @@ impl Running {
         })
     }
 
-    /// Waits for its end.
+    /// Waits for the program to exit and returns its parsed output.
     pub fn finish(mut self) -> Output {
         let code = self.end();
         self.output(code)
@@ -318,12 +317,12 @@ impl Running {
 
     fn parse(&self, line: &str) -> Value {
         serde_json::from_str(line)
-            .unwrap_or_else(|error| panic!("{} printed no JSON ({error}): {line}", self.name))
+            .unwrap_or_else(|error| panic!("{} printed invalid JSON ({error}): {line}", self.name))
     }
 }
 
 impl Output {
-    /// The lines whose `field` is `value`.
+    /// Returns the lines whose `field` equals `value`.
     pub fn where_is(&self, field: &str, value: impl Into<Value>) -> Vec<&Value> {
         let value = value.into();
         self.lines
@@ -332,7 +331,7 @@ impl Output {
             .collect()
     }
 
-    /// The only line whose `field` is `value`.
+    /// Returns the line whose `field` equals `value`, and asserts that there is exactly one.
     pub fn only(&self, field: &str, value: impl Into<Value>) -> &Value {
         let value = value.into();
         let found = self.where_is(field, value.clone());

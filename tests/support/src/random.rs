@@ -1,10 +1,10 @@
-//! Seeded choices: the same for the same seed, whatever the machine.
+//! Provides seeded random choices, which are the same on every machine for a given seed.
 
-/// A linear congruential generator (Knuth's MMIX), of which the upper bits are used.
+/// A linear congruential generator (Knuth's MMIX) that uses only the upper bits of its state.
 pub struct Random(pub u64);
 
 impl Random {
-    /// A number below `n`.
+    /// Returns a number in `0..n`.
     pub fn below(&mut self, n: u64) -> u64 {
         self.0 = self
             .0
@@ -13,28 +13,28 @@ impl Random {
         (self.0 >> 33) % n
     }
 
-    /// A place among `n`.
+    /// Returns an index in `0..n`.
     pub fn place(&mut self, n: usize) -> usize {
         self.below(n as u64) as usize
     }
 
-    /// A number from `least` to `most`.
+    /// Returns a number between the two bounds, inclusive.
     pub fn between(&mut self, least: usize, most: usize) -> usize {
         least + self.place(most - least + 1)
     }
 
-    /// True once in so many times.
+    /// Returns true with a probability of 1/`n`.
     pub fn one_in(&mut self, n: u64) -> bool {
         self.below(n) == 0
     }
 
-    /// One of these; `None` of none, which takes a number too.
+    /// Returns a random element, or `None` if the slice is empty. The generator advances in both cases.
     pub fn pick<T: Clone>(&mut self, from: &[T]) -> Option<T> {
         let at = self.place(from.len().max(1));
         from.get(at).cloned()
     }
 
-    /// One of these.
+    /// Returns a random element of a non-empty slice.
     pub fn of<T: Copy>(&mut self, choices: &[T]) -> T {
         choices[self.place(choices.len())]
     }

@@ -22,16 +22,16 @@ use super::tcp;
 pub enum Sender {
     /// sizegate's own connections.
     ControlPlane,
-    /// A client's.
+    /// A connection that sizegate forwards for a client.
     Session,
 }
 
-/// Where it is held back.
+/// The phase of an exchange at which the relay holds back a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Moment {
-    /// Before the broker has it.
+    /// The request is held back before it reaches the broker.
     Request,
-    /// The broker has done it, and its response is held back.
+    /// The broker has processed the request, and its response is held back.
     Response,
 }
 
@@ -51,7 +51,7 @@ struct Trap {
 }
 
 impl Trap {
-    /// Whether this is what is waited for; then it is caught, and nothing else is.
+    /// Returns whether the trap is armed for this step. If so, disarms the trap and notifies the waiting test.
     fn catches(&self, step: Step) -> bool {
         let mut state = self.state.lock().unwrap();
         let is_it = state.armed == Some(step);
@@ -71,7 +71,7 @@ pub struct Relay {
 }
 
 impl Relay {
-    /// In front of a broker.
+    /// Starts a relay in front of a broker.
     pub fn before(broker: &str) -> Self {
         let trap = Arc::<Trap>::default();
         let (shared, broker) = (Arc::clone(&trap), broker.to_owned());
@@ -91,12 +91,12 @@ impl Relay {
         Self { address, trap }
     }
 
-    /// Its address, as `bootstrap_servers` takes it.
+    /// Returns the relay's address in the format of `bootstrap_servers`.
     pub fn bootstrap(&self) -> String {
         self.address.to_string()
     }
 
-    /// Holds back the next of these, for good.
+    /// Arms the relay to hold back the next frame that matches `step`. That frame is never forwarded.
     pub fn arm(&self, step: Step) {
         *self.trap.state.lock().unwrap() = State {
             armed: Some(step),
@@ -104,7 +104,7 @@ impl Relay {
         };
     }
 
-    /// Waits until it is held back.
+    /// Waits until the relay has held back a frame.
     pub fn wait(&self, limit: Duration) {
         let start = Instant::now();
         let mut state = self.trap.state.lock().unwrap();
@@ -154,7 +154,7 @@ impl Asked {
     }
 }
 
-/// One connection.
+/// The state of one relayed connection.
 struct Link {
     trap: Arc<Trap>,
     asked: Mutex<VecDeque<Asked>>,
@@ -175,7 +175,7 @@ impl Link {
             };
             let step = asked.and_then(|asked| asked.step(moment));
             if step.is_some_and(|step| self.trap.catches(step)) {
-                // Whoever waits for it is killed.
+                // Block until the connection closes. The test kills the process that is waiting for this frame.
                 return from.read_exact(&mut [0]);
             }
             if let Some(asked) = asked
@@ -188,7 +188,7 @@ impl Link {
         }
     }
 
-    /// Returns the response with this address for every broker.
+    /// Returns the response with every broker's address replaced by the relay's.
     fn named(&self, mut response: Bytes, key: ApiKey, version: i16) -> Bytes {
         let header_version = key.response_header_version(version);
         let header = ResponseHeader::decode(&mut response, header_version).unwrap();

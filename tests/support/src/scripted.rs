@@ -1,8 +1,9 @@
-//! A broker that answers as a script says: soundly, twice, out of order, with rubbish, in halves, or never.
+//! A mock broker whose responses a script controls. It can respond normally, twice, out of order, with garbage, in pieces, or
+//! never.
 //!
-//! A request of the control plane (its client id is `sizegate`, or begins with `sizegate-`) is answered soundly and
-//! never shown to the script, so a test says only what its own connection meets. A broker whose metadata is behind has a
-//! script for that ([`Broker::start_behind`]).
+//! Requests from the control plane, whose client id is `sizegate` or starts with `sizegate-`, get normal responses and bypass
+//! the script. A test therefore scripts only its own connections. To script the control plane too, for example to simulate
+//! stale metadata, use [`Broker::start_behind`].
 
 mod cluster;
 
@@ -28,20 +29,18 @@ use tokio_util::sync::CancellationToken;
 pub use self::cluster::{Cluster, ScriptedTopic};
 use super::client::{Topic, text};
 
-/// One request as it arrived.
+/// A request that the broker has received.
 #[derive(Debug, Clone)]
 pub struct Request {
-    /// Which connection, counted from 0 (the control plane's are counted too).
+    /// The zero-based index of the connection, counting the control plane's connections too.
     pub connection: usize,
-    /// Which request of that connection, counted from 0.
+    /// The zero-based index of the request on its connection.
     pub nth: usize,
-    /// −1 where the frame is too short for a request.
+    /// The API key, or −1 if the frame is too short to be a request.
     pub api_key: i16,
-    /// Of the request.
     pub version: i16,
-    /// Of the request.
     pub correlation_id: i32,
-    /// Without its length prefix.
+    /// The frame without its length prefix.
     pub body: Bytes,
 }
 
@@ -50,11 +49,11 @@ pub struct Request {
 pub enum Step {
     /// Writes these bytes.
     Send(Vec<u8>),
-    /// Waits.
+    /// Sleeps for this duration.
     Wait(Duration),
-    /// Waits until the test says so.
+    /// Waits until the test cancels the token.
     Until(CancellationToken),
-    /// Tells the test how far it has come: counts one up.
+    /// Increments the counter, so that the test can observe the script's progress.
     Tell(Arc<AtomicUsize>),
     /// Closes the connection.
     Close,
@@ -62,12 +61,12 @@ pub enum Step {
     Deaf,
 }
 
-/// A function that answers one request; `None` is the sound answer.
+/// A function that returns the steps for one request, or `None` for the default response.
 pub type Script = dyn Fn(&Request, &Cluster) -> Option<Vec<Step>> + Send + Sync;
 
 /// A running scripted broker. By default, it is node 1 and the only node.
 pub struct Broker {
-    /// The view with which it started. Scripts also see the changes of [`Self::update`].
+    /// The broker's initial view of the cluster. Scripts also see later changes by [`Self::update`].
     pub cluster: Cluster,
     current: Arc<Mutex<Arc<Cluster>>>,
     control_counts: Arc<Mutex<HashMap<i16, usize>>>,
@@ -75,14 +74,14 @@ pub struct Broker {
     open: Arc<AtomicUsize>,
     arriving: Arc<Arriving>,
     peers: Arc<Mutex<Vec<SocketAddr>>>,
-    /// Until this is cancelled the control plane is not answered.
+    /// The token that must be cancelled before the broker responds to the control plane.
     held: Arc<Mutex<CancellationToken>>,
     stop: CancellationToken,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Broker {
-    /// Starts it, with `topics` (name, partitions, `max.message.bytes`).
+    /// Starts a broker with `topics` (name, partitions, `max.message.bytes`) and a script for client requests.
     pub fn start(
         topics: &[(&str, i32, u64)],
         script: impl Fn(&Request, &Cluster) -> Option<Vec<Step>> + Send + Sync + 'static,
@@ -90,7 +89,7 @@ impl Broker {
         Self::start_behind(topics, script, |_, _| None)
     }
 
-    /// As [`Self::start`]; what the control plane asks is shown to a script of its own.
+    /// Starts a broker like [`Self::start`], with a second script for the control plane's requests.
     pub fn start_behind(
         topics: &[(&str, i32, u64)],
         script: impl Fn(&Request, &Cluster) -> Option<Vec<Step>> + Send + Sync + 'static,
@@ -156,17 +155,17 @@ impl Broker {
         }
     }
 
-    /// One that answers everything soundly.
+    /// Starts a broker that gives the default response to every request.
     pub fn sound(topics: &[(&str, i32, u64)]) -> Self {
         Self::start(topics, |_, _| None)
     }
 
-    /// Its address, as `bootstrap_servers` takes it.
+    /// Returns the broker's address in the format of `bootstrap_servers`.
     pub fn bootstrap(&self) -> String {
         self.cluster.address.to_string()
     }
 
-    /// A topic by name.
+    /// Returns the topic with this name.
     pub fn topic(&self, name: &str) -> Topic {
         self.cluster
             .topics
@@ -188,19 +187,19 @@ impl Broker {
         counts.get(&(api_key as i16)).copied().unwrap_or(0)
     }
 
-    /// Answers the control plane no more until the token is cancelled.
+    /// Withholds all responses to the control plane until the returned token is cancelled.
     pub fn hold_control_plane(&self) -> CancellationToken {
         let token = CancellationToken::new();
         *self.held.lock().unwrap() = token.clone();
         token
     }
 
-    /// Requests of clients (not of the control plane) so far.
+    /// Returns the client requests received so far, excluding those of the control plane.
     pub fn received(&self) -> Vec<Request> {
         self.received.lock().unwrap().clone()
     }
 
-    /// Requests of clients with this key so far.
+    /// Returns the client requests with this API key that have been received so far.
     pub fn received_of(&self, api_key: ApiKey) -> Vec<Request> {
         self.received()
             .into_iter()
@@ -208,33 +207,33 @@ impl Broker {
             .collect()
     }
 
-    /// Where each connection so far came from.
+    /// Returns the source address of every connection accepted so far.
     pub fn peers(&self) -> Vec<SocketAddr> {
         self.peers.lock().unwrap().clone()
     }
 
-    /// Bytes here of requests that are not whole yet, without their length prefixes.
+    /// Returns the number of bytes received for requests that are still incomplete, excluding their length prefixes.
     pub fn arriving(&self) -> usize {
         self.arriving.bytes.load(Ordering::SeqCst)
     }
 
-    /// Requests that were cut off.
+    /// Returns the number of requests whose connection closed before they were complete.
     pub fn cut_off(&self) -> usize {
         self.arriving.cut_off.load(Ordering::SeqCst)
     }
 
-    /// Connections open now.
+    /// Returns the number of open connections.
     pub fn open_connections(&self) -> usize {
         self.open.load(Ordering::SeqCst)
     }
 }
 
-/// When it is dropped nobody listens at its address any more, and nobody else will.
+/// Dropping the broker closes its listener. The port stays reserved, so no other test will listen on it.
 impl Drop for Broker {
     fn drop(&mut self) {
         self.stop.cancel();
         if let Some(thread) = self.thread.take() {
-            // A script that panicked has told its test already.
+            // Ignore the result: if a script panicked, its test has already seen the failure.
             let _ = thread.join();
         }
     }
@@ -252,7 +251,7 @@ struct Serving {
     held: Arc<Mutex<CancellationToken>>,
 }
 
-/// Requests that are not whole yet.
+/// Counters for partly received requests.
 #[derive(Default)]
 struct Arriving {
     bytes: AtomicUsize,
@@ -287,7 +286,7 @@ async fn serve(listener: TcpListener, serving: Arc<Serving>) {
         connections += 1;
         serving.open.fetch_add(1, Ordering::SeqCst);
         tokio::spawn(async move {
-            // The peer may go away at any moment: that is what these tests are about.
+            // Ignore I/O errors: these tests expect the peer to disconnect at any time.
             let _ = talk(stream, &serving, connection).await;
             serving.open.fetch_sub(1, Ordering::SeqCst);
         });
@@ -353,7 +352,8 @@ async fn talk(mut stream: TcpStream, serving: &Serving, connection: usize) -> st
 }
 
 impl Request {
-    /// Its connections introduce themselves with a name of their own, then all go by the same.
+    /// Returns whether the control plane sent the request. Its client id is `sizegate-…` for the first request of a
+    /// connection, and `sizegate` afterwards.
     fn is_of_control_plane(&self) -> bool {
         let is_named = |id: &[u8]| id == b"sizegate" || id.starts_with(b"sizegate-");
         self.client_id().is_some_and(is_named)
@@ -366,7 +366,7 @@ impl Request {
         self.body.get(10..10 + length)
     }
 
-    /// A whole response frame to this request.
+    /// Encodes a complete response frame for this request.
     pub fn response<R: Encodable + HeaderVersion>(&self, response: &R) -> Vec<u8> {
         let mut body = BytesMut::new();
         response.encode(&mut body, self.version).unwrap();
@@ -390,7 +390,7 @@ impl Request {
         frame.to_vec()
     }
 
-    /// The request, decoded.
+    /// Decodes the request as type `R`.
     pub fn decode<R: kafka_protocol::protocol::Request>(&self) -> R {
         let mut body = self.body.clone();
         RequestHeader::decode(&mut body, R::header_version(self.version)).unwrap();
@@ -444,7 +444,7 @@ pub fn sound(request: &Request, cluster: &Cluster) -> Option<Vec<u8>> {
     }
 }
 
-/// Success for every partition asked.
+/// Returns a Produce response that reports success for every partition in the request.
 pub fn produced(asked: &ProduceRequest, version: i16) -> ProduceResponse {
     let topics = asked.topic_data.iter().map(|topic| {
         let partitions = topic.partition_data.iter().map(|partition| {

@@ -11,32 +11,30 @@ use tokio_util::sync::CancellationToken;
 
 use crate::stores::is_marker;
 
-// ---- an S3 with a script ----
-
-/// The server's fault for the next request with a method.
+/// A fault that the server injects into a request.
 #[derive(Debug, Clone)]
 pub enum Fault {
-    /// A status and the code in the body.
+    /// Responds with this HTTP status and S3 error code.
     Error(u16, &'static str),
-    /// The connection is closed before anything is said.
+    /// Closes the connection without processing the request or responding.
     Reset,
-    /// The head promises all of the object, the connection ends in the middle.
+    /// Declares the object's full length, but closes the connection halfway through the body.
     Cut,
-    /// Nothing at all.
+    /// Keeps the connection open without processing the request or responding.
     Silence,
-    /// The object as it should be, with a byte changed.
+    /// Returns the object with one byte changed.
     Tampered,
-    /// The request is done, and the connection closed before that is said.
+    /// Processes the request, then closes the connection without responding.
     DoneAndReset,
-    /// The request is done, and nothing is said of it.
+    /// Processes the request, but never responds.
     DoneAndSilence,
-    /// The connection is closed before the request's body is read.
+    /// Closes the connection before reading the request's body.
     ResetInTheMiddle,
-    /// The request is done, a second late.
+    /// Processes the request after a delay of one second. Works only with [`S3::always`].
     Late,
-    /// None: for one among others.
+    /// Processes the request normally. This lets a script skip a request.
     Sound,
-    /// None, when the test says so; until then it is seen as `HELD`.
+    /// Processes the request after the test cancels the token. [`S3::seen`] counts the waiting request as `HELD`.
     Held(CancellationToken),
 }
 
@@ -44,13 +42,13 @@ pub enum Fault {
 pub struct Bucket {
     /// A method, and the fault for every request with it.
     always: Option<(String, Fault)>,
-    /// Nobody may list: what is missing is denied.
+    /// Whether listing is denied. As on S3, a missing object then returns 403 instead of 404.
     denies_missing: bool,
-    /// A write with `If-None-Match` gets 501.
+    /// Whether a write with `If-None-Match` fails with 501.
     lacks_conditional_writes: bool,
     objects: HashMap<String, (Vec<u8>, SystemTime)>,
     faults: VecDeque<(String, Fault)>,
-    /// Method and path of each request, and when it came.
+    /// The arrival time, method and path of each request.
     seen: Vec<(Instant, String)>,
     /// The checksum that each upload declared.
     checksums: Vec<String>,
@@ -93,7 +91,7 @@ impl S3 {
             .count()
     }
 
-    /// When each object was asked for in its place, by its path.
+    /// Returns the times of all GET requests by path, excluding those for the trash.
     pub fn looks(&self) -> BTreeMap<String, Vec<Instant>> {
         let mut looks: BTreeMap<String, Vec<Instant>> = BTreeMap::new();
         for (at, seen) in &self.bucket.lock().unwrap().seen {
@@ -112,7 +110,7 @@ impl S3 {
         self.bucket.lock().unwrap().always = fault.map(|fault| (method.to_owned(), fault));
     }
 
-    /// From now on nobody may list.
+    /// Denies listing from now on, so that a missing object returns 403 instead of 404.
     pub fn deny_missing(&self) {
         self.bucket.lock().unwrap().denies_missing = true;
     }
@@ -122,13 +120,13 @@ impl S3 {
         self.bucket.lock().unwrap().lacks_conditional_writes = true;
     }
 
-    /// Deletes the objects of all values.
+    /// Deletes all objects except for markers.
     pub fn forget(&self) {
         let objects = &mut self.bucket.lock().unwrap().objects;
         objects.retain(|key, _| is_marker(key));
     }
 
-    /// `store:` and `store_options:` of a `claim_check`, two spaces in.
+    /// Returns the `store` and `store_options` keys of `claim_check`, indented by two spaces.
     pub fn yaml(&self) -> String {
         format!(
             "  store: s3://bucket/claims\n  store_options: {{endpoint: 'http://127.0.0.1:{}', region: eu-west-1, \
@@ -137,7 +135,7 @@ impl S3 {
         )
     }
 
-    /// The same as Google's: with a service account that needs no token.
+    /// Returns the YAML that configures this server as Google Cloud Storage, with a service account that needs no token.
     pub fn google_yaml(&self) -> String {
         let account = "{\"private_key\": \"p\", \"private_key_id\": \"i\", \"client_email\": \"e\", \"disable_oauth\": true}";
         format!(
@@ -152,7 +150,7 @@ impl S3 {
         self.bucket.lock().unwrap().checksums.clone()
     }
 
-    /// Counts the objects of values.
+    /// Returns the number of objects, excluding markers.
     pub fn objects(&self) -> usize {
         let objects = &self.bucket.lock().unwrap().objects;
         objects.keys().filter(|key| !is_marker(key)).count()
@@ -220,7 +218,7 @@ impl S3 {
         response.write(stream, &method);
     }
 
-    /// The next fault, if it comes before the request's body is read.
+    /// Takes the next fault if it applies before the request's body is read.
     fn before_the_body(&self, method: &str, path: &str) -> Option<Fault> {
         let mut bucket = self.bucket.lock().unwrap();
         let seen = match bucket.faults.front().filter(|_| is_scripted(path)) {
@@ -264,7 +262,7 @@ impl S3 {
         let there = bucket.objects.get(path).cloned();
         let response = match (method, there) {
             ("GET" | "HEAD", None) if bucket.denies_missing => Response::error(403, "AccessDenied"),
-            // Of many at a time, by their keys.
+            // DeleteObjects lists the keys in the request body.
             ("POST", _) if path.contains("?delete") => {
                 let body = String::from_utf8(body).unwrap();
                 for key in body.split("<Key>").skip(1) {
@@ -393,7 +391,7 @@ impl Response {
         let (status, object, written, sent) = match self {
             Self::Close => return,
             Self::Silence => {
-                // Until the other side has had enough.
+                // Block until the client closes the connection.
                 let _ = stream.read(&mut [0]);
                 return;
             }
@@ -417,7 +415,7 @@ impl Response {
     }
 }
 
-/// RFC 9110, section 5.6.7.
+/// Formats a Unix time as an HTTP date (RFC 9110, section 5.6.7).
 fn http_date(seconds: u64) -> String {
     let at = sizegate_protocol::text::rfc3339(UNIX_EPOCH + Duration::from_secs(seconds));
     let months = [

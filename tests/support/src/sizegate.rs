@@ -1,4 +1,4 @@
-//! The proxy under test, as a process of its own.
+//! Runs the proxy under test as a separate process.
 
 use std::fmt::Write;
 use std::net::SocketAddr;
@@ -12,9 +12,9 @@ use super::process::{Supervised, new_dir};
 use super::programs::repo;
 use super::{eventually, http, ports};
 
-/// A guard against hanging.
+/// A timeout that only keeps a test from hanging.
 const PATIENCE: Duration = Duration::from_secs(120);
-/// Ports for nodes 1 to 6: room for brokers that join later.
+/// The number of ports reserved for nodes, which leaves room for brokers that are added later.
 const NODE_PORTS: u16 = 6;
 
 /// Returns the path of the binary under test: `sizegate` in the target directory, unless `SIZEGATE_BIN` names another
@@ -45,8 +45,8 @@ pub fn program() -> &'static str {
     })
 }
 
-/// Brings the binary in this directory up to date if Cargo runs the end-to-end package, which does not depend on it. The scripts
-/// build it themselves, and set `BINARY_IS_BUILT`.
+/// Builds the binary in this directory when Cargo runs the end-to-end package directly, because that package does not depend
+/// on the binary. The test scripts build the binary themselves and set `BINARY_IS_BUILT`.
 fn build_if_cargo_has_not(directory: &Path) {
     let is_e2e = std::env::var_os("CARGO_PKG_NAME").is_some_and(|name| name == "sizegate-e2e");
     let cargo = std::env::var_os("CARGO")
@@ -79,7 +79,7 @@ fn build_if_cargo_has_not(directory: &Path) {
     );
 }
 
-/// A running `sizegate run`; ends when dropped, or with the test process.
+/// A running `sizegate run` process. It is killed when it is dropped or when the test process exits.
 pub struct Sizegate {
     process: Supervised,
     command: Command,
@@ -87,7 +87,7 @@ pub struct Sizegate {
     admin: SocketAddr,
 }
 
-/// A sizegate to be started.
+/// A builder for a sizegate process.
 pub struct Builder {
     bootstrap: String,
     listener: String,
@@ -102,12 +102,13 @@ pub struct Builder {
 }
 
 impl Sizegate {
-    /// In front of `kafka`, with `yaml` below the addresses: `rules:`, `limits:`, `mode:` … Ready when it returns.
+    /// Starts sizegate in front of `kafka` and waits until it is ready. `yaml` adds top-level keys, such as `rules` or
+    /// `mode`.
     pub fn start(kafka: &Kafka, yaml: &str) -> Self {
         Self::before(&kafka.bootstrap()).yaml(yaml).start()
     }
 
-    /// In front of any addresses.
+    /// Returns a builder for a sizegate in front of these bootstrap servers.
     pub fn before(bootstrap: &str) -> Builder {
         Builder {
             bootstrap: bootstrap.to_string(),
@@ -123,47 +124,47 @@ impl Sizegate {
         }
     }
 
-    /// The clients' bootstrap address.
+    /// Returns the bootstrap address for clients.
     pub fn bootstrap(&self) -> String {
         format!("127.0.0.1:{}", self.first_port)
     }
 
-    /// The address that stands for one broker.
+    /// Returns the proxy's address for the broker with this node id.
     pub fn node(&self, id: i32) -> String {
         format!("127.0.0.1:{}", self.first_port + id as u16)
     }
 
-    /// The admin server.
+    /// Returns the admin server's address.
     pub fn admin(&self) -> SocketAddr {
         self.admin
     }
 
-    /// Status and body of a GET on the admin server.
+    /// Sends a GET request to the admin server, and returns the status and body.
     pub fn get(&self, path: &str) -> (u16, String) {
         http::get(self.admin, path)
             .unwrap_or_else(|error| panic!("GET {path}: {error}\n{}", self.process.last_words()))
     }
 
-    /// The JSON that a GET answers with 200.
+    /// Sends a GET request to the admin server, asserts that the status is 200, and parses the body as JSON.
     pub fn json(&self, path: &str) -> serde_json::Value {
         let (status, body) = self.get(path);
         assert_eq!(status, 200, "GET {path}: {body}");
         serde_json::from_str(&body).unwrap_or_else(|error| panic!("GET {path}: {error}: {body}"))
     }
 
-    /// All metrics now, with all histograms.
+    /// Scrapes the metrics, including all histograms.
     pub fn metrics(&self) -> Metrics {
         let (status, body) = self.get("/metrics?histograms=all");
         assert_eq!(status, 200, "GET /metrics: {body}");
         Metrics::parse(&body)
     }
 
-    /// Waits until it is ready; [`Builder::start`] did already.
+    /// Waits until `/readyz` returns 200. [`Builder::start`] already does this.
     pub fn wait_until_ready(&self) {
-        eventually(PATIENCE, "sizegate ready", || {
+        eventually(PATIENCE, "sizegate is ready", || {
             assert!(
                 self.process.is_running(),
-                "sizegate ended at its start\n{}",
+                "sizegate exited during startup\n{}",
                 self.process.last_words()
             );
             matches!(http::get(self.admin, "/readyz"), Ok((200, _))).then_some(())
@@ -178,7 +179,7 @@ impl Sizegate {
         self.process.stdout() + &self.process.stderr()
     }
 
-    /// The first log line that holds all of `words`, once there is one.
+    /// Waits for a log line that contains all of `words`, and returns the first such line.
     pub fn log_line(&self, words: &[&str]) -> String {
         eventually(PATIENCE, &format!("a log line with {words:?}"), || {
             let log = self.log();
@@ -188,48 +189,48 @@ impl Sizegate {
         })
     }
 
-    /// The process: memory, signals, exit code.
+    /// Returns the process, for measuring its memory, sending signals or reading its exit code.
     pub fn process(&mut self) -> &mut Supervised {
         &mut self.process
     }
 
-    /// Ends it by a signal (`KILL`, `TERM`) and waits until it has ended.
+    /// Sends a signal (`KILL` or `TERM`) and waits for the process to exit.
     pub fn end(&mut self, signal: &str) {
         self.process.signal(signal);
         let ended = self.process.wait(PATIENCE);
-        assert!(ended.is_some(), "does not end: {}", self.log());
+        assert!(ended.is_some(), "sizegate did not exit: {}", self.log());
     }
 
-    /// Starts it again at its addresses once it has ended, and waits until it is ready. Only of a [`Builder::file`]: another
-    /// configuration went with the process.
+    /// Restarts an exited sizegate at the same addresses, and waits until it is ready. This requires [`Builder::file`],
+    /// because a generated config file is deleted together with the old process's directory.
     pub fn start_again(&mut self) {
         self.process = Supervised::spawn(&self.command, &new_dir("proxy"));
         self.wait_until_ready();
     }
 
-    /// Asks it to end (SIGTERM) and returns its exit code.
+    /// Sends SIGTERM, waits for the process to exit and returns its exit code.
     pub fn terminate(mut self) -> i32 {
         self.process.signal("TERM");
         self.process
             .wait(PATIENCE)
-            .unwrap_or_else(|| panic!("did not end: {}", self.log()))
+            .unwrap_or_else(|| panic!("sizegate did not exit: {}", self.log()))
     }
 }
 
 impl Builder {
-    /// Top-level YAML below the addresses.
+    /// Sets the top-level YAML that follows the generated `cluster`, `listener` and `admin` sections.
     pub fn yaml(mut self, yaml: &str) -> Self {
         self.yaml = yaml.to_string();
         self
     }
 
-    /// Further lines of the `listener` section, e.g. `frame_bytes: 1MiB`.
+    /// Adds a line to the `listener` section, such as `frame_bytes: 1MiB`.
     pub fn listener(mut self, line: &str) -> Self {
         let _ = writeln!(self.listener, "  {line}");
         self
     }
 
-    /// Brokers are told apart by name at one port: `listener.sni`, with these names.
+    /// Configures `listener.sni` with these host names, so that all brokers share one port.
     pub fn sni(mut self, bootstrap: &str, node: &str) -> Self {
         self.advertise = Some(format!("sni: {{bootstrap: {bootstrap}, node: \"{node}\"}}"));
         self
@@ -241,26 +242,26 @@ impl Builder {
         self
     }
 
-    /// Further lines of the `cluster` section.
+    /// Adds a line to the `cluster` section.
     pub fn cluster(mut self, line: &str) -> Self {
         let _ = writeln!(self.cluster, "  {line}");
         self
     }
 
-    /// An environment variable.
+    /// Sets an environment variable.
     pub fn env(mut self, key: &str, value: &str) -> Self {
         self.env.push((key.to_string(), value.to_string()));
         self
     }
 
-    /// A further command-line argument.
+    /// Adds a command-line argument.
     pub fn arg(mut self, arg: &str) -> Self {
         self.args.push(arg.to_string());
         self
     }
 
-    /// A configuration as it is shipped, by its path in the repository: the addresses are overridden by the
-    /// environment, further YAML is not used.
+    /// Uses an existing config file, given by its path in the repository. Environment variables override its addresses, and
+    /// any YAML that was set on this builder is ignored.
     pub fn file(mut self, path: &str) -> Self {
         self.file = Some(super::programs::repo().join(path));
         self
@@ -272,14 +273,14 @@ impl Builder {
         self
     }
 
-    /// Starts it and waits until it is ready.
+    /// Starts sizegate and waits until it is ready.
     pub fn start(self) -> Sizegate {
         let sizegate = self.start_unready();
         sizegate.wait_until_ready();
         sizegate
     }
 
-    /// Starts it and returns at once.
+    /// Starts sizegate without waiting until it is ready.
     pub fn start_unready(self) -> Sizegate {
         let first_port = ports::free_ports(NODE_PORTS + 2);
         let admin_port = first_port + NODE_PORTS + 1;
@@ -348,7 +349,7 @@ impl Builder {
     }
 }
 
-/// Name, labels, value.
+/// A sample's metric name, labels and value.
 type Sample = (String, Vec<(String, String)>, f64);
 
 /// One scrape of `/metrics`.
@@ -358,7 +359,7 @@ pub struct Metrics {
 }
 
 impl Metrics {
-    /// Reads the text format.
+    /// Parses the Prometheus text format.
     pub fn parse(text: &str) -> Self {
         let lines = text
             .lines()
@@ -368,7 +369,8 @@ impl Metrics {
         }
     }
 
-    /// The sum of all samples of `name` (with the `sizegate_` prefix left out) that bear these labels; 0 if none.
+    /// Returns the sum of the samples of `name` that have these labels, or 0 if there are none. `name` omits the `sizegate_`
+    /// prefix.
     pub fn sum(&self, name: &str, labels: &[(&str, &str)]) -> f64 {
         let name = format!("sizegate_{name}");
         let has = |have: &Vec<(String, String)>| {
@@ -383,7 +385,7 @@ impl Metrics {
             .sum()
     }
 
-    /// Whether there is any sample of `name`.
+    /// Returns whether the metric `name` has any sample.
     pub fn has(&self, name: &str) -> bool {
         let name = format!("sizegate_{name}");
         self.samples.iter().any(|(n, ..)| *n == name)
@@ -409,7 +411,7 @@ fn parse_sample(line: &str) -> (String, Vec<(String, String)>, f64) {
         loop {
             match chars
                 .next()
-                .unwrap_or_else(|| panic!("an open label: {line}"))
+                .unwrap_or_else(|| panic!("unterminated label value: {line}"))
             {
                 '"' => break,
                 '\\' => text.extend(

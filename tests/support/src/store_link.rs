@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 
 use super::{lock, tcp};
 
-/// The link's treatment of requests.
+/// The way in which the link treats traffic.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Condition {
-    /// They reach the store.
+    /// Requests reach the store.
     #[default]
     Up,
     /// Connections are closed.
@@ -28,7 +28,7 @@ pub enum Condition {
 #[derive(Default)]
 struct State {
     condition: Mutex<Condition>,
-    /// When the throttled link is free again.
+    /// The time at which the throttled link can carry more data.
     free_at: Mutex<Option<Instant>>,
     sent_bytes: AtomicU64,
     received_bytes: AtomicU64,
@@ -64,7 +64,7 @@ impl StoreLink {
         *lock(&self.state.condition) = condition;
     }
 
-    /// Returns the bytes that have gone to the store and come from it.
+    /// Returns the number of bytes sent to the store and the number received from it.
     pub fn traffic_bytes(&self) -> (u64, u64) {
         let state = &self.state;
         (

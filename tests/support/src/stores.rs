@@ -1,4 +1,4 @@
-//! Real object stores: two S3 servers, which differ, and a client for them that is not sizegate's.
+//! Runs real object stores (two different S3 servers and Azurite), and accesses them with clients independent of sizegate's.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Lines, Write};
@@ -14,17 +14,17 @@ use super::programs::{self, Program};
 use super::store_link::StoreLink;
 use super::{eventually, http, ports, unique};
 
-/// A guard against hanging: Python starts slowly on a machine that has much to do.
+/// A timeout that only keeps a test from hanging. It is long because Python starts slowly on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(180);
 const KEY: &str = "access-key";
 pub const SECRET: &str = "secret-key-of-the-tests";
 
-/// Which S3 server.
+/// An S3 server implementation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Server {
-    /// Keeps objects in memory; takes a wrong checksum.
+    /// Stores objects in memory and accepts wrong checksums.
     Moto,
-    /// Keeps them in files; checks signatures and checksums.
+    /// Stores objects in files, and validates signatures and checksums.
     S3sFs,
 }
 
@@ -32,19 +32,18 @@ impl Server {
     pub const ALL: [Self; 2] = [Self::Moto, Self::S3sFs];
 }
 
-/// A bucket of one's own on a server that tests share.
+/// One test's bucket on a shared server.
 pub struct Bucket {
     port: u16,
-    /// Its name.
     pub name: String,
 }
 
-/// Azurite's own account, which its documentation publishes.
+/// Azurite's default account, whose name and key are published in its documentation.
 const AZURE_ACCOUNT: &str = "devstoreaccount1";
 const AZURE_KEY: &str =
     "Eby8vdM02xNOcqFlqUwJPLlmEtlCDXJ1OUzFT50uSRZ6IFsuFq2UVErCz4I6tq/K1SZFPTOtr/KBHBeksoGMGw==";
 
-/// A container on an Azurite of its own.
+/// A container on a dedicated Azurite server.
 pub struct Azurite {
     port: u16,
     _process: Supervised,
@@ -61,10 +60,10 @@ impl Azurite {
             .args(["--skipApiVersionCheck", "--silent", "--location"])
             .arg(&dir);
         let process = Supervised::spawn(&command, &dir);
-        eventually(PATIENCE, "Azurite answers", || {
+        eventually(PATIENCE, "Azurite responds", || {
             assert!(
                 process.is_running(),
-                "Azurite ended\n{}",
+                "Azurite exited\n{}",
                 process.last_words()
             );
             http::get(([127, 0, 0, 1], port).into(), "/").ok()
@@ -81,7 +80,7 @@ impl Azurite {
         format!("http://127.0.0.1:{}/{AZURE_ACCOUNT}", self.port)
     }
 
-    /// `store:` and `store_options:` of a `claim_check`, two spaces in.
+    /// Returns the `store` and `store_options` keys of `claim_check`, indented by two spaces.
     pub fn yaml(&self) -> String {
         format!(
             "  store: az://claims/all\n  store_options: {{endpoint: '{}', account_name: {AZURE_ACCOUNT}, \
@@ -90,7 +89,7 @@ impl Azurite {
         )
     }
 
-    /// All objects, by key.
+    /// Returns all objects except for markers, in key order.
     pub fn objects(&self) -> Vec<Object> {
         Object::values(&self.ask("list"))
     }
@@ -107,13 +106,13 @@ impl Azurite {
     }
 }
 
-/// An object as the other client sees it.
+/// An object as the independent client reports it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Object {
     pub key: String,
     pub size: u64,
     pub sha256: String,
-    /// As the store keeps it, in base64.
+    /// The checksum that the store keeps, in base64.
     pub checksum: Option<String>,
 }
 
@@ -169,10 +168,10 @@ fn port_of(server: Server) -> u16 {
     };
     command.env("RUST_LOG", "warn");
     let process = Supervised::spawn(&command, &dir);
-    eventually(PATIENCE, &format!("{server:?} answers"), || {
+    eventually(PATIENCE, &format!("{server:?} responds"), || {
         assert!(
             process.is_running(),
-            "{server:?} ended\n{}",
+            "{server:?} exited\n{}",
             process.last_words()
         );
         http::get(([127, 0, 0, 1], port).into(), "/").ok()
@@ -182,12 +181,12 @@ fn port_of(server: Server) -> u16 {
 }
 
 impl Bucket {
-    /// An empty one.
+    /// Creates an empty bucket with a unique name.
     pub fn new(server: Server) -> Self {
         Self::named(server, &unique("claims"))
     }
 
-    /// Creates an empty bucket with a name that no other test uses.
+    /// Creates an empty bucket with this name, which no other test may use.
     pub fn named(server: Server, name: &str) -> Self {
         let bucket = Self {
             port: port_of(server),
@@ -197,12 +196,12 @@ impl Bucket {
         bucket
     }
 
-    /// `store:` and `store_options:` of a `claim_check`, two spaces in.
+    /// Returns the `store` and `store_options` keys of `claim_check`, indented by two spaces.
     pub fn yaml(&self) -> String {
         self.yaml_as(KEY, SECRET)
     }
 
-    /// With other credentials.
+    /// Returns the same configuration as [`Self::yaml`], but with these credentials.
     pub fn yaml_as(&self, key: &str, secret: &str) -> String {
         format!(
             "  store: s3://{}/all\n  store_options: {{endpoint: 'http://127.0.0.1:{}', region: us-east-1, \
@@ -226,7 +225,7 @@ impl Bucket {
         (link, yaml)
     }
 
-    /// All objects, by key.
+    /// Returns all objects except for markers, in key order.
     pub fn objects(&self) -> Vec<Object> {
         let mut objects: Vec<Object> = Object::values(&self.ask("list", &[]));
         objects.sort_by(|a, b| a.key.cmp(&b.key));
@@ -281,8 +280,8 @@ impl Bucket {
     }
 }
 
-/// The S3 client of all tests: one process, because loading boto3 takes longer than what is asked of it. It ends when its
-/// stdin does, which is when this process ends.
+/// The S3 client that all tests share, because loading boto3 takes longer than the requests do. The client exits when its
+/// standard input closes, which happens when the test process exits.
 static CLIENT: Mutex<Option<S3Client>> = Mutex::new(None);
 
 struct S3Client {
@@ -306,7 +305,7 @@ impl S3Client {
         }
     }
 
-    /// Sends a request and returns the reply; `None` if the program failed and exited.
+    /// Sends a request and returns the reply, or `None` if the program failed and exited.
     fn ask(&mut self, request: &Value) -> Option<Vec<Value>> {
         writeln!(self.requests, "{request}").ok()?;
         let mut said = Vec::new();
@@ -319,7 +318,7 @@ impl S3Client {
     }
 }
 
-/// A store of one's own, of whatever kind, as it is seen without sizegate. Keys are those below the store's folder.
+/// One test's store of either kind, accessed without going through sizegate. Keys are relative to the store's folder.
 pub enum Store {
     Folder(PathBuf),
     Bucket(Bucket),
@@ -345,7 +344,7 @@ impl Store {
         Self::Bucket(Bucket::new(server))
     }
 
-    /// `store:` and `store_options:` of a `claim_check`, two spaces in.
+    /// Returns the `store` and `store_options` keys of `claim_check`, indented by two spaces.
     pub fn yaml(&self) -> String {
         match self {
             Self::Folder(folder) => format!("  store: file://{}\n", folder.display()),
@@ -353,7 +352,7 @@ impl Store {
         }
     }
 
-    /// The key of every object, ascending.
+    /// Returns the sorted keys of all objects except for markers.
     pub fn keys(&self) -> Vec<String> {
         let mut keys = match self {
             Self::Folder(folder) => files_below(folder),
@@ -404,18 +403,18 @@ impl Store {
 /// Returns whether a key or path is that of a marker, which sizegate keeps in addition to the values' objects.
 pub fn is_marker(key: impl AsRef<std::path::Path>) -> bool {
     let mut parts = key.as_ref().iter().filter_map(|part| part.to_str());
-    // A file that is being written has a suffix.
+    // Match by prefix, because a file that is still being written has a suffix.
     parts.any(|part| part.starts_with("=topic") || part == "=keys")
 }
 
-/// Returns the files below a folder except for markers, relative to it and in order.
+/// Returns the sorted relative paths of all files under a folder, except for markers.
 pub fn files_below(folder: &std::path::Path) -> Vec<String> {
     let mut files = all_files_below(folder);
     files.retain(|file| !is_marker(file));
     files
 }
 
-/// Returns the files below a folder, relative to it and in order.
+/// Returns the sorted relative paths of all files under a folder.
 pub fn all_files_below(folder: &std::path::Path) -> Vec<String> {
     let mut files = Vec::new();
     let mut folders = vec![folder.to_path_buf()];

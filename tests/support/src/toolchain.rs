@@ -39,7 +39,7 @@ pub fn installed(program: &str) -> &str {
     program
 }
 
-/// Declares that the running test uses what `scripts/NAME` installs.
+/// Declares that the running test uses the tools that `scripts/NAME` installs.
 pub(crate) fn require_script(name: &str, args: &[&str]) {
     let script = format!("scripts/{name} {}", args.join(" "));
     require(&script);

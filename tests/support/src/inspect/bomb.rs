@@ -1,4 +1,4 @@
-//! Makes bombs: a gibibyte of zeros in every codec.
+//! Builds decompression bombs: 1 GiB of zeros in every codec.
 
 use std::io::Write;
 
@@ -8,7 +8,7 @@ use super::make::{XERIAL_HEADER, varint, xerial_chunk};
 
 const GIBIBYTE: usize = 1 << 30;
 
-/// A record that holds `zeros` zeros, before the zeros and behind them.
+/// Returns the bytes before and after the value in a record whose value is `zeros` zero bytes.
 fn record_around(zeros: usize) -> (Vec<u8>, Vec<u8>) {
     let mut head = vec![0, 0, 0];
     head.extend(varint(-1));
@@ -18,7 +18,7 @@ fn record_around(zeros: usize) -> (Vec<u8>, Vec<u8>) {
     (record, vec![0])
 }
 
-/// Writes the record's pieces into an encoder.
+/// Writes a record whose value is `zeros` zero bytes to an encoder.
 fn write_record(out: &mut impl Write, zeros: usize) {
     let (head, tail) = record_around(zeros);
     out.write_all(&head).unwrap();
@@ -30,7 +30,7 @@ fn write_record(out: &mut impl Write, zeros: usize) {
 }
 
 fn gzip_bomb() -> Vec<u8> {
-    // Members of 4 MiB, repeated: to compress a gibibyte takes long.
+    // Repeat one gzip member of 4 MiB, because compressing 1 GiB would be slow.
     let (head, tail) = record_around(GIBIBYTE);
     let member = |write: &dyn Fn(&mut dyn Write)| {
         let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::new(1));
@@ -52,7 +52,7 @@ fn zstd_bomb() -> Vec<u8> {
     encoder.finish().unwrap()
 }
 
-/// One frame: the head in a stored block, one compressed block of zeros again and again, the tail.
+/// Returns one lz4 frame that repeats a compressed block of zeros, with the record's head and tail in uncompressed blocks.
 fn lz4_bomb() -> Vec<u8> {
     let (head, tail) = record_around(GIBIBYTE);
     let mut frame = vec![0x04, 0x22, 0x4d, 0x18, 0x60, 0x70, 0x73];
@@ -81,7 +81,7 @@ fn xerial_bomb() -> Vec<u8> {
     payload
 }
 
-/// One raw block of a gibibyte: a literal, and copies of what is one byte back.
+/// Returns one raw snappy block that expands to 1 GiB: a literal, followed by copies with an offset of one byte.
 fn snappy_bomb() -> Vec<u8> {
     let (head, tail) = record_around(GIBIBYTE);
     let mut declared = head.len() + GIBIBYTE + tail.len();
@@ -103,7 +103,7 @@ fn snappy_bomb() -> Vec<u8> {
     block
 }
 
-/// The payload of one record of a gibibyte, in the codecs that pack it into some megabytes at most.
+/// Returns the payload of one 1 GiB record in each codec that compresses it to a few megabytes at most.
 pub fn small_bombs() -> [(Codec, Vec<u8>); 3] {
     [
         (Codec::Gzip, gzip_bomb()),
@@ -112,7 +112,7 @@ pub fn small_bombs() -> [(Codec, Vec<u8>); 3] {
     ]
 }
 
-/// The same in snappy, 50 MB: in chunks, and in one block.
+/// Returns the payload of one 1 GiB record in snappy (about 50 MB), both with xerial framing and as one raw block.
 pub fn snappy_bombs() -> [(Codec, Vec<u8>); 2] {
     [
         (Codec::Snappy, xerial_bomb()),

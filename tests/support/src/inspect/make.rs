@@ -1,4 +1,4 @@
-//! Makes batches: sound ones, and ones that say whatever a test wants them to say.
+//! Builds valid batches, and batches with arbitrary header fields and payloads.
 
 use std::io::Write;
 
@@ -6,10 +6,10 @@ use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::inspect::{ContentLimits, InspectOptions, Inspection, Scratch, inspect};
 use sizegate_protocol::vocabulary::Codec;
 
-/// The codecs that compress.
+/// Every codec except `none`.
 pub const COMPRESSED: [Codec; 4] = [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd];
 
-/// One record's content; `Default` is null key, null value, no headers.
+/// The content of one record. The default has a null key, a null value and no headers.
 #[derive(Clone, Debug, Default)]
 pub struct Record {
     pub key: Option<Vec<u8>>,
@@ -17,7 +17,7 @@ pub struct Record {
     pub headers: Vec<(Vec<u8>, Option<Vec<u8>>)>,
 }
 
-/// A record with a null key and this value.
+/// Returns a record with a null key and this value.
 pub fn value(value: impl Into<Vec<u8>>) -> Record {
     Record {
         value: Some(value.into()),
@@ -25,7 +25,7 @@ pub fn value(value: impl Into<Vec<u8>>) -> Record {
     }
 }
 
-/// A VARINT.
+/// Encodes a zig-zag varint.
 pub fn varint(n: i64) -> Vec<u8> {
     let mut raw = ((n << 1) ^ (n >> 63)) as u64;
     let mut out = Vec::new();
@@ -47,7 +47,7 @@ fn bytes_field(out: &mut Vec<u8>, bytes: Option<&[u8]>) {
     }
 }
 
-/// A record's body: what its length counts.
+/// Encodes a record without its length prefix.
 pub fn body(record: &Record, offset_delta: usize) -> Vec<u8> {
     let mut out = vec![0];
     out.extend(varint(0));
@@ -62,7 +62,7 @@ pub fn body(record: &Record, offset_delta: usize) -> Vec<u8> {
     out
 }
 
-/// One record as encoded.
+/// Encodes a record with its length prefix.
 pub fn encode(record: &Record, offset_delta: usize) -> Vec<u8> {
     let body = body(record, offset_delta);
     let mut out = varint(body.len() as i64);
@@ -70,13 +70,13 @@ pub fn encode(record: &Record, offset_delta: usize) -> Vec<u8> {
     out
 }
 
-/// Records one behind the other.
+/// Encodes records and concatenates them.
 pub fn records(records: &[Record]) -> Vec<u8> {
     let encoded: Vec<Vec<u8>> = records.iter().zip(0..).map(|(r, i)| encode(r, i)).collect();
     encoded.concat()
 }
 
-/// A batch with a right checksum around a payload that is already compressed, or is not.
+/// Wraps `payload` in a batch with a valid CRC. The payload is used unchanged, whatever the codec.
 pub fn batch_of(codec: Codec, payload: &[u8], count: i32) -> Vec<u8> {
     let mut out = Vec::with_capacity(61 + payload.len());
     out.extend(0i64.to_be_bytes());
@@ -104,13 +104,13 @@ pub fn batch_of(codec: Codec, payload: &[u8], count: i32) -> Vec<u8> {
     out
 }
 
-/// Makes the checksum right.
+/// Recomputes the batch's CRC.
 pub fn seal(batch: &mut [u8]) {
     let crc = crc32c::crc32c(&batch[21..]);
     batch[17..21].copy_from_slice(&crc.to_be_bytes());
 }
 
-/// A sound batch.
+/// Returns a valid batch of these records.
 pub fn batch(codec: Codec, content: &[Record]) -> Vec<u8> {
     batch_of(
         codec,
@@ -169,19 +169,19 @@ pub fn lz4_with(bytes: &[u8], info: lz4_flex::frame::FrameInfo) -> Vec<u8> {
     encoder.finish().unwrap()
 }
 
-/// Without content size, as most clients stream it.
+/// Compresses with zstd and omits the content size from the frame header, as most clients do because they stream.
 pub fn zstd(bytes: &[u8]) -> Vec<u8> {
     let mut encoder = zstd::stream::write::Encoder::new(Vec::new(), 3).unwrap();
     encoder.write_all(bytes).unwrap();
     encoder.finish().unwrap()
 }
 
-/// With content size.
+/// Compresses with zstd and includes the content size in the frame header.
 pub fn zstd_sized(bytes: &[u8]) -> Vec<u8> {
     zstd::bulk::compress(bytes, 3).unwrap()
 }
 
-/// Bytes that compress to about a third: repeatable, no two seeds alike.
+/// Returns seeded JSON lines that compress to about a third of their size.
 pub fn text(seed: u64, len: usize) -> Vec<u8> {
     let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
     let mut out = Vec::with_capacity(len + 64);
@@ -201,7 +201,7 @@ pub fn text(seed: u64, len: usize) -> Vec<u8> {
     out
 }
 
-/// Bytes that do not compress.
+/// Returns seeded, incompressible bytes.
 pub fn noise(seed: u64, len: usize) -> Vec<u8> {
     let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
     (0..len)
@@ -214,23 +214,23 @@ pub fn noise(seed: u64, len: usize) -> Vec<u8> {
         .collect()
 }
 
-/// Inspects with a scratch of its own.
+/// Inspects a batch with a new scratch buffer.
 pub fn look(batch: &[u8], limits: &ContentLimits, effort: InspectOptions) -> Inspection {
     let header = BatchHeader::read(batch).unwrap();
     inspect(&header, batch, limits, effort, &mut Scratch::new())
 }
 
-/// Inspects for a verdict.
+/// Inspects a batch, doing only the work that the limits require.
 pub fn judge(batch: &[u8], limits: &ContentLimits) -> Inspection {
     look(batch, limits, InspectOptions::VERDICT)
 }
 
-/// All measures, no limits.
+/// Takes all measurements of a batch, without applying limits.
 pub fn measure(batch: &[u8]) -> Inspection {
     look(batch, &ContentLimits::NONE, InspectOptions::MEASURES)
 }
 
-/// An lz4 frame whose declared content size is `claim`, its header checksum right.
+/// Returns an lz4 frame that declares a content size of `claim` and has a valid header checksum.
 pub fn lz4_claiming(bytes: &[u8], info: lz4_flex::frame::FrameInfo, claim: u64) -> Vec<u8> {
     let mut frame = lz4_with(bytes, info.content_size(Some(bytes.len() as u64)));
     frame[6..14].copy_from_slice(&claim.to_le_bytes());

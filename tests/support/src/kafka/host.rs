@@ -1,5 +1,5 @@
-//! Runs nodes that no test kills in one JVM for each release (`tests/clients/java/host`): there a start takes a fifth of
-//! the CPU.
+//! Runs the nodes that no test kills in one shared JVM per Kafka release (`tests/clients/java/host`). Starting a node there
+//! takes a fifth of the CPU time that a new JVM needs.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
@@ -13,22 +13,22 @@ use crate::process::{Supervised, new_dir};
 use crate::programs::{repo, script};
 use crate::{eventually, lock, ports};
 
-/// By release: its port and its process.
+/// The port and process of each shared JVM, by Kafka release.
 static HOSTS: Mutex<BTreeMap<String, (u16, Supervised)>> = Mutex::new(BTreeMap::new());
 
-/// A node in such a JVM. When this is dropped it ends, and its folder is removed.
+/// A node in a shared JVM. Dropping it stops the node and removes its directory.
 pub(super) struct Guest {
     version: String,
     stream: TcpStream,
 }
 
 impl Guest {
-    /// Begins to start the node of a formatted folder.
+    /// Starts the node in an already formatted directory, without waiting for it.
     pub(super) fn launch(version: &str, dir: &Path) -> Self {
         let mut hosts = lock(&HOSTS);
         let host = hosts.entry(version.to_owned());
         let (port, _) = host.or_insert_with(|| start(version));
-        let mut stream = TcpStream::connect(("127.0.0.1", *port)).expect("the brokers' JVM lives");
+        let mut stream = TcpStream::connect(("127.0.0.1", *port)).expect("the shared JVM is running");
         writeln!(stream, "{}", dir.display()).unwrap();
         Self {
             version: version.to_owned(),
@@ -36,7 +36,7 @@ impl Guest {
         }
     }
 
-    /// Waits until it serves.
+    /// Waits until the node is ready.
     pub(super) fn wait_until_up(&self) {
         self.stream.set_read_timeout(Some(START_LIMIT)).unwrap();
         if let Err(error) = (&self.stream).read_exact(&mut [0]) {

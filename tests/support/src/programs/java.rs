@@ -7,12 +7,12 @@ use serde::de::DeserializeOwned;
 use super::{Program, repo, script};
 
 impl Program {
-    /// A class of `tests/clients/java`, with kafka-clients of release `version`.
+    /// Prepares a class in `tests/clients/java`, with kafka-clients of release `version`.
     pub fn java(class: &str, version: &str) -> Self {
         Self::java_with(class, version, "client")
     }
 
-    /// A class of `tests/clients/java/SET`, with the jars of that set: `streams`, `kafka4`, `spring`.
+    /// Prepares a class in `tests/clients/java/SET`, with the jars of that set: `streams`, `kafka4` or `spring`.
     pub fn java_with(class: &str, version: &str, set: &str) -> Self {
         Self {
             shares_jvm: true,
@@ -20,24 +20,24 @@ impl Program {
         }
     }
 
-    /// A class of `tests/clients/java`, with all that a broker has: tokens need Jackson, which is the application's to
-    /// bring.
+    /// Prepares a class in `tests/clients/java`, with all of the broker's jars. OAuth tokens need Jackson, which
+    /// kafka-clients does not include.
     pub fn java_beside_broker(class: &str, version: &str) -> Self {
         Self::jvm(class, version, "broker")
     }
 
-    /// One of Kafka's own tools, by its main class.
+    /// Prepares one of Kafka's own tools, given its main class.
     pub fn kafka_tool(main: &str, version: &str) -> Self {
         Self::jvm(main, version, "tools")
     }
 
-    /// A worker of Kafka Connect with Kafka's own plugins and those in `tests/clients/java/connect`.
+    /// Prepares a Kafka Connect worker with Kafka's own plugins and those in `tests/clients/java/connect`.
     pub fn connect_worker(version: &str) -> Self {
         let main = "org.apache.kafka.connect.cli.ConnectStandalone";
         Self::jvm(main, version, "connect")
     }
 
-    /// MirrorMaker 2 in its dedicated mode. Its only argument is the path of `mm2.properties`.
+    /// Prepares MirrorMaker 2 in dedicated mode. Its only argument is the path of `mm2.properties`.
     pub fn mirror_maker(version: &str) -> Self {
         let main = "org.apache.kafka.connect.mirror.MirrorMaker";
         Self::jvm(main, version, "mirror")
@@ -45,7 +45,7 @@ impl Program {
 
     fn jvm(class: &str, version: &str, set: &str) -> Self {
         let mut program = Self::new(&format!("{class} {version}"), "java");
-        // Native libraries are unpacked there.
+        // The JVM unpacks native libraries into its temporary directory.
         let folder = format!("-Djava.io.tmpdir={}", program.dir.display());
         let command = program.command.arg(folder);
         command.args(arguments(version, set)).arg(class);
@@ -53,7 +53,7 @@ impl Program {
     }
 }
 
-/// `java` with all that stands before a main class of this set, for a shell.
+/// Returns a shell-quoted `java` command for this set of jars, to which the caller appends a main class.
 pub fn java_line(version: &str, set: &str) -> String {
     format!("java '{}'", arguments(version, set).join("' '"))
 }
@@ -73,7 +73,8 @@ pub fn read_by_kafka<T: DeserializeOwned>(version: &str, batches: &[impl AsRef<[
     serde_json::from_value(lines.into()).unwrap()
 }
 
-/// Options, then the class path. Every path begins as a plain client's does, so one archive of classes serves all sets.
+/// Returns the JVM options, followed by the class path. Every class path starts with that of a plain client, so that all sets
+/// can use the same class data sharing archive.
 fn arguments(version: &str, set: &str) -> Vec<String> {
     let (classes, jars) = match set {
         "client" => (None, "client"),
@@ -82,7 +83,8 @@ fn arguments(version: &str, set: &str) -> Vec<String> {
         "reference" => (Some(set), "broker"),
         _ => (Some(set), set),
     };
-    // The reference allocates and clears whatever a lying batch claims. No batch holds that much: it fails either way.
+    // Kafka's reader allocates and zeroes any size that a malformed batch declares. Such a batch fails with any heap size, so
+    // a small heap is sufficient.
     let heap = if set == "reference" { "128m" } else { "1g" };
     let programs = script("install/java-classes.sh", &["client", version]);
     let client = script("install/kafka-libs.sh", &[version, "client"]);

@@ -1,4 +1,4 @@
-//! Runs Java clients in JVMs that stay for the next one (`tests/clients/java/Resident.java`), one at a time in each.
+//! Runs Java clients in reusable JVMs (`tests/clients/java/Resident.java`). Each JVM runs one client at a time.
 
 use std::ffi::OsStr;
 use std::io::{Read, Write};
@@ -10,7 +10,7 @@ use super::{Output, Program, Running};
 use crate::lock;
 use crate::process::Supervised;
 
-/// JVMs that wait for a program; the one that waited longest gives way.
+/// The pool of idle JVMs. When it is full, the JVM that has been idle the longest is evicted.
 static IDLE: Mutex<Vec<Jvm>> = Mutex::new(Vec::new());
 const MOST_IDLE: usize = 10;
 
@@ -20,7 +20,7 @@ struct Jvm {
     running: Running,
 }
 
-/// Runs `java OPTIONS -cp CLASS_PATH CLASS ARGUMENTS` to its end.
+/// Runs `java OPTIONS -cp CLASS_PATH CLASS ARGUMENTS` to completion.
 pub(super) fn run(program: &Program) -> Output {
     let words: Vec<&str> = program
         .command
@@ -49,7 +49,7 @@ impl Jvm {
         Some(idle.remove(at))
     }
 
-    /// In the folder of its first program. `options` end with the class path.
+    /// Starts a JVM in the directory of its first program. `options` must end with the class path.
     fn start(first: &Program, options: &[&str]) -> Self {
         let mut command = Command::new("java");
         command.args(options).arg("Resident");
@@ -66,7 +66,7 @@ impl Jvm {
         }
     }
 
-    /// Runs a class with its arguments; `false` if that ends the JVM.
+    /// Runs a class with its arguments, and returns whether the JVM is still running afterwards.
     fn stays_after(&self, main: &[&str]) -> bool {
         let Running {
             name,
@@ -81,7 +81,7 @@ impl Jvm {
         match stream.read_to_end(&mut Vec::new()) {
             Ok(bytes) => bytes == 1,
             Err(error) => panic!(
-                "{name} has not ended within {limit:?}: {error}\n{}",
+                "{name} did not finish within {limit:?}: {error}\n{}",
                 process.last_words()
             ),
         }

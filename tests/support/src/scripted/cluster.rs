@@ -1,4 +1,4 @@
-//! A scripted broker's view of its cluster, and the responses that follow from it.
+//! A scripted broker's view of its cluster, and the responses that are derived from it.
 
 use std::net::SocketAddr;
 
@@ -25,9 +25,9 @@ const STATIC_BROKER_CONFIG: i8 = 4;
 /// A topic of the scripted cluster.
 #[derive(Debug, Clone)]
 pub struct ScriptedTopic {
-    /// Name and id.
+    /// The topic's name and id.
     pub topic: Topic,
-    /// How many partitions.
+    /// The number of partitions.
     pub partitions: i32,
     /// `max.message.bytes`, if the topic overrides it.
     pub max_message_bytes: Option<u64>,
