@@ -1,4 +1,4 @@
-//! Real clients, and comparisons with a direct connection.
+//! Tests with real clients, and comparisons with a direct connection to the broker.
 
 pub(crate) mod broker_errors;
 pub(crate) mod defaults;

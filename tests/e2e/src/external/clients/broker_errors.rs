@@ -1,4 +1,4 @@
-//! How sizegate reports batches that the broker refuses, and clients that send no software name.
+//! Tests how sizegate reports batches that the broker refuses, and clients that send no software name.
 
 use std::process::Command;
 
@@ -18,7 +18,7 @@ fn refusals(sizegate: &Sizegate, query: &str) -> Vec<Value> {
 fn batches_that_the_broker_refuses_are_attributed_to_it_and_excluded_from_size_metrics() {
     let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("stored", 1, &[("max.message.bytes", "3000")]);
-    // The broker judges.
+    // With these limits, sizegate forwards every batch and only the broker refuses any.
     let yaml = "limits: {batch_bytes: none, record_bytes: 8MiB}\ninspection: {decode: always}\n";
     let sizegate = Sizegate::start(kafka, yaml);
     let mut connection = Connection::open(sizegate.bootstrap());
@@ -29,7 +29,7 @@ fn batches_that_the_broker_refuses_are_attributed_to_it_and_excluded_from_size_m
     };
     send(batch_of_bytes(1_000).build(), 0);
     send(batch_of_bytes(50_000).build(), 10);
-    // Two records declared, one there: INVALID_RECORD.
+    // The header declares two records but the batch has one, so the broker returns INVALID_RECORD (87).
     let lie = batch([Record::of_a(700)]).codec(Codec::Gzip).count(2);
     send(lie.build(), 87);
     send(batch_of_bytes(1_200).build(), 0);
@@ -71,7 +71,7 @@ fn batches_that_the_broker_refuses_are_attributed_to_it_and_excluded_from_size_m
         1
     );
 
-    // Neither the largest size nor what `suggest` reads is what nobody stored.
+    // Refused batches count neither towards the largest sizes nor towards the histograms that `suggest` reads.
     let view = sizegate.json(&format!("/api/v1/topics?topic={name}"));
     let largest = &view["topics"][0]["largest"];
     assert_eq!(largest["batch_bytes"], 1_200, "{view}");
@@ -106,7 +106,7 @@ fn batches_that_the_broker_refuses_are_attributed_to_it_and_excluded_from_size_m
     let said = String::from_utf8_lossy(&suggested.stdout).into_owned();
     let suggested: Value = serde_json::from_str(&said).unwrap();
     let record = &suggested["topics"][0]["record_bytes"];
-    // The floor of what is suggested: of the 50,000 bytes that nobody stored it would be above them.
+    // This is the minimum that `suggest` proposes. If the refused batch counted, the suggestion would exceed 50,000 bytes.
     assert_eq!(record["bytes"], 16_384, "{said}");
 }
 
@@ -122,7 +122,7 @@ fn clients_without_a_software_name_are_listed_by_client_id() {
         .arg("values", 100)
         .run();
     sent.only("ok", true);
-    // As segmentio's and old ones: no ApiVersions at all.
+    // Like segmentio's kafka-go and old clients, this connection reports no software name. It sends no ApiVersions request.
     let mut connection = Connection::open(sizegate.bootstrap());
     connection.client_id = Some("tinyclient".into());
     let part = Part::new(&topic, batch([Record::of_a(10)]).build());

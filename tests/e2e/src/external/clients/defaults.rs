@@ -1,4 +1,4 @@
-//! Every policy that is shipped or printed in the manual lets clients with default settings fill their batches.
+//! Tests that every policy that is shipped or printed in the manual lets clients with default settings fill their batches.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -117,12 +117,12 @@ fn small_records_pass_every_published_policy_as_they_pass_a_direct_connection() 
             kafka.create_topic(&format!("{topic}{suffix}"), 1, 1, &[]);
         }
     }
-    // For each client, the number of records that failed and the number that were stored.
+    // Returns, for each client, the number of records that failed and the number that were stored.
     let results = |bootstrap: &str, topic: &str| {
         CLIENTS.map(|client| {
             let before = kafka.latest_offset(topic, 0);
             let failed = send(client, bootstrap, topic);
-            // With acks=1, the high watermark may follow the response.
+            // With acks=1, the high watermark may advance only after the response.
             let stored = eventually(Duration::from_secs(60), "the records are stored", || {
                 let stored = kafka.latest_offset(topic, 0) - before;
                 (stored + failed as i64 >= RECORDS).then_some(stored)

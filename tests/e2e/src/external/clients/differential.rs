@@ -1,7 +1,7 @@
-//! The same bytes get the same responses from a real broker and through sizegate, except for sizegate's error messages.
+//! Tests that the same bytes get the same responses from a real broker and through sizegate, apart from error messages.
 //!
-//! Each case is sent to mirrored topics over both paths, followed by a probe that distinguishes a live connection from a
-//! closed or hung one. A case declares each expected difference as an [`Intended`].
+//! Each case is sent over both paths, to identically configured topics. A probe request follows it, to distinguish a live
+//! connection from a closed or hung one. A case declares each expected difference as an [`Intended`].
 
 #![expect(
     clippy::disallowed_fields,
@@ -16,7 +16,7 @@ mod rest;
 mod together;
 mod ways;
 
-/// Each of these functions as one test per Kafka release.
+/// Defines one test per Kafka release for each of these functions.
 macro_rules! on_each_kafka {
     ($($module:ident::$test:ident),+ $(,)?) => {
         mod kafka_4_3_0 {

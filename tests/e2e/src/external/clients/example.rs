@@ -1,5 +1,5 @@
-//! The acceptance steps of the worked example, `config/libraryd.yaml`, with a real Java producer. Each step is compared
-//! with a direct connection.
+//! Runs the acceptance steps of the worked example, `config/libraryd.yaml`, with a real Java producer. Each step is
+//! compared with a direct connection.
 
 use std::time::Duration;
 
@@ -8,10 +8,10 @@ use sizegate_test_support::{Kafka, KafkaOptions, LATEST_KAFKA, Program, Sizegate
 
 const PATIENCE: Duration = Duration::from_secs(60);
 const EVENTS: &str = "library.events";
-/// The agreement: an event is at most 64 KiB serialised.
+/// The example's agreed maximum size of a serialised event.
 const AGREED: usize = 64 << 10;
 
-/// Sends events of these sizes, one by one, with the producer's defaults and what `more` sets.
+/// Sends events of these sizes one at a time. `more` overrides the producer's default settings.
 fn send(bootstrap: &str, values: &str, content: &str, more: &[(&str, &str)]) -> Output {
     let mut program = Program::java("SendSizes", LATEST_KAFKA)
         .arg("bootstrap", bootstrap)
@@ -24,14 +24,14 @@ fn send(bootstrap: &str, values: &str, content: &str, more: &[(&str, &str)]) -> 
     program.run()
 }
 
-/// The text of the only failure.
+/// Returns the error message of the only failed record.
 fn refusal(output: &Output) -> &str {
     let failed = output.only("ok", false);
     assert_eq!(failed["exception"], "RecordTooLargeException", "{failed}");
     failed["text"].as_str().unwrap()
 }
 
-/// It is our refusal, with the rule's remedy and `facts` in its tail.
+/// Asserts that `text` is a refusal by sizegate, and that it contains the rule's remedy and `facts`.
 fn assert_ours(text: &str, facts: &str) {
     assert!(
         text.starts_with("sizegate refused library.events-0: "),
@@ -63,7 +63,7 @@ fn the_worked_example_enforces_its_limits_on_a_java_producer() {
     let stored = || kafka.latest_offset(EVENTS, 0);
     let large_requests = ("max.request.size", "16777216");
 
-    // Just under, exactly, and just over.
+    // Send values of one byte below the limit, exactly the limit, and one byte above it.
     let sizes = format!("{},{AGREED},{}", AGREED - 1, AGREED + 1);
     let output = send(&guarded, &sizes, "random", &[]);
     let fates: Vec<bool> = output.lines[..3]
@@ -78,9 +78,9 @@ fn the_worked_example_enforces_its_limits_on_a_java_producer() {
     );
     assert_eq!(stored(), 2);
     send(&direct, &sizes, "random", &[]);
-    assert_eq!(stored(), 5, "without sizegate nobody minds");
+    assert_eq!(stored(), 5, "the broker alone accepts all three");
 
-    // Over the broker's: the producer itself, and one that would let it go.
+    // The producer itself rejects a record above the broker's limit, unless its `max.request.size` is raised.
     let over = 1_100_000;
     let output = send(&guarded, &over.to_string(), "random", &[]);
     let text = refusal(&output);
@@ -90,25 +90,25 @@ fn the_worked_example_enforces_its_limits_on_a_java_producer() {
     );
     assert_eq!(output.lines[0]["local"], true);
     let output = send(&guarded, &over.to_string(), "random", &[large_requests]);
-    // The cheapest gate that refuses is named: the batch alone is too large for the broker, and its dead letter was
-    // before.
+    // The refusal names `batch`, the cheapest gate that fails. The batch is too large for the broker, but the limit that is
+    // derived from the dead-letter topic is lower still.
     assert_ours(
         refusal(&output),
         "[gate=batch size_bytes=1100074 limit_bytes=983052 source=family member=library.events-dlt headroom_bytes=65536 ",
     );
     let output = send(&direct, &over.to_string(), "random", &[large_requests]);
-    assert!(!refusal(&output).contains("sizegate"), "the broker's own");
+    assert!(!refusal(&output).contains("sizegate"), "the broker itself refuses it");
     assert_eq!(stored(), 5);
 
-    // Passes only compressed, and is over before.
+    // The broker accepts this record once it is compressed, but sizegate checks the uncompressed value.
     let squeezed = [large_requests, ("compression.type", "zstd")];
     let output = send(&direct, &over.to_string(), "a", &[large_requests]);
-    assert!(!refusal(&output).contains("sizegate"), "the broker's own");
+    assert!(!refusal(&output).contains("sizegate"), "the broker itself refuses it");
     send(&direct, &over.to_string(), "a", &squeezed).only("ok", true);
-    assert_eq!(stored(), 6, "without sizegate it passes");
+    assert_eq!(stored(), 6, "the broker alone accepts the compressed record");
     let output = send(&guarded, &over.to_string(), "a", &squeezed);
     let text = refusal(&output);
-    // Its size stands before it, and is told to the byte.
+    // A record stores its value's length before the value, so the refusal has the exact size.
     assert_ours(
         text,
         "[gate=value size_bytes=1100000 limit_bytes=65536 source=rule rule=library-events ",

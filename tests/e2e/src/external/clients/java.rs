@@ -1,4 +1,4 @@
-//! Each main feature with one real broker and Kafka's Java client. `make test` runs these tests.
+//! Tests each main feature with one real broker and Kafka's Java client. `make test` runs these tests.
 
 use serde_json::Value;
 use sizegate_test_support::kafka::{SCRAM_256_USER, SCRAM_512_USER};
@@ -96,7 +96,7 @@ fn each_size_gate_accepts_its_limit_and_refuses_and_counts_one_byte_more() {
         let producer = producer(&proxy, &topic, &[10; 3])
             .arg(part, list(&sizes))
             .arg("p.compression.type", codec);
-        // Decompression stops at the limit, so that size is a lower bound.
+        // Decompression stops at the limit, so the `uncompressed` gate reports a lower bound.
         let size = if gate == "uncompressed" {
             "at_least_bytes"
         } else {
@@ -166,7 +166,7 @@ fn the_config_gate_refuses_a_topic_limit_above_the_rules_maximum() {
 fn a_family_refuses_a_record_that_its_dead_letter_topic_could_not_store() {
     let main = unique("java");
     let topic = kafka().create_topic(&main, 1, 1, &[]);
-    // The default headroom of 65,536 bytes leaves 1,000.
+    // Subtracting the default headroom of 65,536 bytes leaves a limit of 1,000 bytes for the main topic.
     kafka().create_topic(
         &format!("{main}-dlt"),
         1,

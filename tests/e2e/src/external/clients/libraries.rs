@@ -1,5 +1,5 @@
-//! How each client library handles a refused batch of five records whose middle record is oversized. These tests verify
-//! the behaviour described in docs/reference/clients.md.
+//! Tests how each client library handles a refused batch of five records whose middle record is oversized. These tests
+//! verify the behaviour described in docs/reference/clients.md.
 
 use std::sync::OnceLock;
 
@@ -7,8 +7,8 @@ use serde_json::Value;
 use sizegate_test_support::programs::Output;
 use sizegate_test_support::{Kafka, Program, Sizegate, Topic};
 
-/// `guilty*`: one record may have 2,000 bytes. `large*`: 20,000, more than a Java producer's usual `batch.size`.
-/// `whole*`: a batch may have 2,000 bytes.
+/// The rules, by topic prefix. `guilty*` limits a record to 2,000 bytes. `large*` limits a record to 20,000 bytes, which is
+/// more than a Java producer's default `batch.size`. `whole*` limits a batch to 2,000 bytes.
 const RULES: &str = r#"
 rules:
   - {name: guilty, topics: ["guilty*"], limits: {batch_bytes: none, record_bytes: 2000}}
@@ -16,11 +16,11 @@ rules:
   - {name: whole, topics: ["whole*"], limits: {batch_bytes: 2000}}
 "#;
 
-/// Values of the five records: the middle one is too large for `guilty*`.
+/// The value sizes of five records, of which the middle one is too large for `guilty*`.
 const ONE_GUILTY: &str = "100,100,3000,100,100";
-/// No record is too large for `whole*`; together they are.
+/// The value sizes of five records that each fit the limit of `whole*`, but exceed it together.
 const NONE_GUILTY: &str = "500,500,500,500,500";
-/// Both, with the beginning of the topic's name.
+/// Both lists of sizes, each with the prefix of the topics whose limit it exceeds.
 const BOTH: [(&str, &str); 2] = [("guilty", ONE_GUILTY), ("whole", NONE_GUILTY)];
 
 fn pair() -> (&'static Kafka, &'static Sizegate) {
@@ -42,7 +42,7 @@ fn run(program: Program, topic: &Topic, values: &str) -> Output {
         .run()
 }
 
-/// All five in one batch: the producer lingers until it is flushed.
+/// Sends `values` with the Java producer, followed by one small record. The long `linger.ms` puts `values` into one batch.
 fn java(version: &str, topic: &Topic, values: &str) -> Output {
     let program = Program::java("SendSizes", version)
         .arg("p.linger.ms", 10_000)
@@ -50,7 +50,7 @@ fn java(version: &str, topic: &Topic, values: &str) -> Output {
     run(program, topic, values)
 }
 
-/// One record before and two after with the same producer, the first for the sake of its state.
+/// Sends `values` with a Python producer, with one record before them and two after. The first initializes the producer's state.
 fn python(client: &str, idempotent: bool, topic: &Topic, values: &str) -> Output {
     let program = Program::python("produce.py")
         .arg("client", client)
@@ -61,7 +61,7 @@ fn python(client: &str, idempotent: bool, topic: &Topic, values: &str) -> Output
     run(program, topic, values)
 }
 
-/// The same for each, at once: what takes time is that a Python client lingers before each record.
+/// Runs `hold` on all cases in parallel, because a Python client spends most of its time lingering before each record.
 fn at_once<T: Sync>(cases: &[T], hold: impl Fn(&T) + Sync) {
     std::thread::scope(|scope| {
         for case in cases {
@@ -71,7 +71,7 @@ fn at_once<T: Sync>(cases: &[T], hold: impl Fn(&T) + Sync) {
     });
 }
 
-/// The lines about records, in the order of the records.
+/// Returns the output lines that describe records, in record order.
 fn records(output: &Output) -> Vec<&Value> {
     let mut lines: Vec<&Value> = output
         .lines
@@ -82,7 +82,7 @@ fn records(output: &Output) -> Vec<&Value> {
     lines
 }
 
-/// Returns `+` for each delivered record and `-` for each other. Checks that the broker stores as many as were delivered.
+/// Returns `+` for each delivered record and `-` for each failed one. Asserts that the broker has as many as were delivered.
 fn fates(output: &Output, topic: &Topic) -> String {
     let fates: String = records(output)
         .iter()
@@ -92,12 +92,12 @@ fn fates(output: &Output, topic: &Topic) -> String {
     assert_eq!(
         pair().0.latest_offset(&topic.name, 0),
         delivered,
-        "stored, of {fates}"
+        "the number of stored records for {fates}"
     );
     fates
 }
 
-/// Class and text of each failure.
+/// Returns the exception class and message of each failed record.
 fn failures(output: &Output) -> Vec<(&str, &str)> {
     records(output)
         .iter()
@@ -133,7 +133,7 @@ fn is_in_log_and_api(topic: &Topic) {
     assert!(status == 200 && body.contains(&our_text(topic)), "{body}");
 }
 
-/// Every failed record bears `exception`, and none of our text.
+/// Asserts that every failed record has this `exception` class, and a message with `words` but without sizegate's text.
 fn all_say_only(output: &Output, exception: &str, words: &str) {
     for (class, text) in failures(output) {
         assert_eq!(class, exception);
@@ -163,7 +163,7 @@ fn java_4_1s_batch_splitting_loop_is_ended_at_the_second_refusal() {
     for ((stem, values), gate) in BOTH.into_iter().zip(["gate=record", "gate=batch"]) {
         let topic = topic(&format!("{stem}-java41"));
         let output = java("4.1.1", &topic, values);
-        // It cannot be helped: it never makes the batch smaller.
+        // This client never makes the batch smaller, so all five records fail.
         assert_eq!(fates(&output, &topic), "-----+");
         for (class, text) in failures(&output) {
             assert_eq!(class, "InvalidRecordException");
@@ -301,8 +301,8 @@ fn kafkajs_fails_the_whole_send_and_if_idempotent_silently_loses_a_later_record(
         is_in_log_and_api(&topic);
     }
 
-    // Of the second send, partition 0 was accepted. kafkajs takes all of it for failed and uses the sequence
-    // numbers of partition 0 again: the broker takes the third send for a repetition.
+    // The broker accepted partition 0 of the second send. kafkajs treats the whole send as failed and reuses the sequence
+    // numbers of partition 0, so the broker discards the third send as a duplicate.
     let two = topic("guilty-kafkajs");
     let output = send(&two, true, "0:100,1:100;0:100,1:3000;0:100");
     let fates = [0, 1, 2].map(|n| output.only("send", n)["ok"].clone());
@@ -310,7 +310,7 @@ fn kafkajs_fails_the_whole_send_and_if_idempotent_silently_loses_a_later_record(
     assert_eq!(
         pair().0.latest_offset(&two.name, 0),
         2,
-        "the first and the second send's"
+        "only the first two sends are stored"
     );
     assert_eq!(pair().0.latest_offset(&two.name, 1), 1);
 }

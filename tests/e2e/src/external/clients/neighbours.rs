@@ -1,4 +1,4 @@
-//! The effect of an oversized record on the other records of a producer with default settings and a full pipeline.
+//! Tests how an oversized record affects the other records of a producer with default settings and a full pipeline.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::trust::claim_check;
 
 const VERSION: &str = LATEST_KAFKA;
 const RECORDS: usize = 3_000;
-/// Positions in the first, a middle and the last batch.
+/// Record indexes in the first batch, a middle batch and the last batch.
 const POSITIONS: [usize; 3] = [10, 1_500, 2_990];
 /// The columns of the manual's table.
 const ACTIONS: [&str; 5] = ["reject", "divert", "placeholder", "offload", "observe"];
@@ -101,7 +101,7 @@ fn send_in_any_order(
         let latest = refusals.find(|refusal| refusal["topic"] == topic);
         latest.cloned().unwrap_or_default()
     };
-    // A producer without acknowledgements does not count its lost records.
+    // A producer with acks=0 reports no failures, so take the number of lost records from the refusal.
     let lost = || match refusal() {
         refusal if failed == 0 && action == "reject" => {
             refusal["records"].as_u64().unwrap_or(0) as usize
@@ -148,7 +148,7 @@ fn send_in_any_order(
 }
 
 impl Outcome {
-    /// Checks a cell of the manual's table, for an oversized record at the index `large`.
+    /// Asserts that the outcome matches a cell of the manual's table, for an oversized record at the index `large`.
     fn assert_is(&self, cell: &str, large: usize, case: &str) {
         let Self {
             missing,
@@ -167,7 +167,7 @@ impl Outcome {
             "Stored" => missing.is_empty(),
             "Diverted" | "Fails alone" => *missing == [large] && placeholders.is_empty(),
             "Replaced" => *missing == [large] && *placeholders == [large],
-            // These records fit into one batch.
+            // No other batch is waiting in this test, because its records fit into one franz-go batch.
             "Its batch fails" | "Its batch and those waiting fail" => {
                 lacks_its_batch() && *failed == missing.len()
             }

@@ -1,5 +1,5 @@
-//! Refusals as real clients see them with real brokers: at a limit, one byte either side of it, and when one record of a
-//! batch is oversized.
+//! Tests refusals with real clients and real brokers: at a limit, one byte either side of it, and when one
+//! record of a batch is oversized.
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
@@ -8,9 +8,9 @@ use serde_json::{Value, json};
 use sizegate_test_support::programs::Output;
 use sizegate_test_support::{KAFKA_VERSIONS, Kafka, LATEST_KAFKA, Program, Sizegate, Topic};
 
-/// max.message.bytes of the boundary tests.
+/// The `max.message.bytes` of the boundary tests.
 const LIMIT: usize = 20_000;
-/// Wire bytes of a batch of one record with a null key and a value of some thousand bytes, beside the value.
+/// The wire size of a batch minus that of its value, for one record with a null key and a value of about [`LIMIT`] bytes.
 const OVERHEAD: usize = 72;
 
 fn pair(version: &str) -> (&'static Kafka, &'static Sizegate) {
@@ -24,7 +24,7 @@ fn topic(kafka: &Kafka, limit: usize) -> Topic {
     kafka.topic("clients", 1, &[("max.message.bytes", &limit.to_string())])
 }
 
-/// Codes of the records, in their order: whether each was stored.
+/// Returns whether each record was acknowledged, in record order.
 fn fates(output: &Output) -> Vec<bool> {
     let mut records: Vec<&Value> = output
         .lines
@@ -46,7 +46,7 @@ fn refusals(output: &Output) -> Vec<&str> {
         .collect()
 }
 
-/// The four programs that take `values` and `together`.
+/// Returns a producer for each client library whose program accepts the `values` and `together` arguments.
 fn senders(version: &str) -> Vec<(&'static str, Program)> {
     vec![
         ("Java", Program::java("SendSizes", version)),
@@ -86,7 +86,7 @@ fn every_client_is_accepted_at_the_limit_and_refused_one_byte_above_it() {
         assert_eq!(kafka.latest_offset(&topic.name, 0), 3, "{client}");
         let shown = refusals(&output)[0];
         if ["Java", "kafka-python"].contains(&client) {
-            // The others drop the broker's text, whoever wrote it.
+            // The other clients discard the response's error message, whether it comes from sizegate or from the broker.
             assert!(
                 shown.contains(&format!("sizegate refused {}-0: ", topic.name)),
                 "{client}: {shown}"
@@ -96,7 +96,7 @@ fn every_client_is_accepted_at_the_limit_and_refused_one_byte_above_it() {
                 "{client}: {shown}"
             );
         }
-        // For everyone: the log, the metric, the API.
+        // The log, the metrics and the admin API report the refusal for every client.
         sizegate.log_line(&[&topic.name, "size_bytes=20001"]);
         let count = sizegate.metrics().sum(
             "violations_total",
@@ -168,7 +168,7 @@ fn an_older_java_client_fails_fast_instead_of_splitting_a_batch_forever() {
         .arg("p.batch.size", 16_384)
         .run();
     assert_eq!(fates(&output), [false; 15], "{output:?}");
-    // Straight at the broker it sends thousands of batches until delivery.timeout.ms (60 s here) ends it.
+    // Without sizegate, this client sends thousands of batches until `delivery.timeout.ms` (60 s here) expires.
     let refused = sizegate.metrics().sum(
         "produce_batches_total",
         &[("topic", &topic.name), ("verdict", "refused")],
@@ -195,7 +195,7 @@ fn python_producers_keep_working_after_a_refused_batch() {
         assert_eq!(
             kafka.latest_offset(&topic.name, 0),
             stored,
-            "{client}: what it was told is true"
+            "{client}: the stored records match the acknowledgements"
         );
     }
 }

@@ -1,5 +1,4 @@
-//! Everything Kafka does works through sizegate unchanged, with real clients against real brokers; only addresses
-//! differ.
+//! Tests with real clients and real brokers that Kafka's features work through sizegate unchanged, except for addresses.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::{Mutex, MutexGuard, OnceLock};
@@ -16,7 +15,7 @@ use sizegate_test_support::{
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// The shared broker of a release with sizegate and no rules in front of it.
+/// Returns the shared broker of a release, and a proxy without rules in front of it.
 fn pair(version: &str) -> (&'static Kafka, &'static Sizegate) {
     static PROXIES: OnceLock<BTreeMap<&str, Sizegate>> = OnceLock::new();
     let kafka = Kafka::shared(version);
@@ -25,7 +24,7 @@ fn pair(version: &str) -> (&'static Kafka, &'static Sizegate) {
     (kafka, &proxies[version])
 }
 
-/// Three brokers with sizegate in front. Tests that stop or add brokers take turns.
+/// Returns three brokers and a proxy in front of them. The lock serializes the tests, because they stop or add brokers.
 fn trio() -> MutexGuard<'static, (Kafka, Sizegate)> {
     static TRIO: OnceLock<Mutex<(Kafka, Sizegate)>> = OnceLock::new();
     let start = || {
@@ -50,7 +49,7 @@ fn values(output: &sizegate_test_support::programs::Output) -> Vec<String> {
 
 #[test]
 fn members_of_a_group_share_a_topic_commit_and_resume_in_both_protocols() {
-    // Side by side: each waits for heartbeats most of its time.
+    // Run the cases in parallel, because each spends most of its time waiting for heartbeats.
     std::thread::scope(|scope| {
         for version in KAFKA_VERSIONS {
             let (kafka, sizegate) = pair(version);
@@ -88,7 +87,8 @@ fn a_transaction_with_a_record_too_large_can_be_aborted_and_the_next_one_commits
         }
         let large = output.only("transaction", "large");
         assert_eq!(large["exception"], "RecordTooLargeException", "{large}");
-        // Over a limit that was learned a transactional batch is the broker's to judge: it knows the transaction.
+        // sizegate forwards a transactional batch that exceeds a learned limit, because only the broker knows the
+        // transaction's state.
         let text = large["text"].as_str().unwrap();
         let judged = format!(
             "sizegate forwarded a batch for {}-0, but the broker refused it: ",
@@ -148,7 +148,7 @@ fn streams_counts_words_exactly_once() {
         .arg("output", &output.name)
         .arg("state", state.display())
         .run();
-    // 300 lines of three words each.
+    // The input has 300 lines of three words each.
     let counts = done.lines[0]["counts"].as_object().unwrap();
     assert_eq!(
         counts
@@ -238,8 +238,8 @@ fn plain_and_scram_logins_pass_through_and_the_broker_rejects_a_wrong_password()
             "admin: {{sasl: {{mechanism: SCRAM-SHA-512, username: {user}, password: {password}}}}}"
         ))
         .start();
-    // A cold broker may take longer to let the control plane in than a learned limit is waited for.
-    eventually(PATIENCE, "sizegate itself refuses", || {
+    // On a cold broker, the control plane's login may take longer than sizegate waits for a learned limit.
+    eventually(PATIENCE, "sizegate refuses the batch", || {
         let mut connection = Connection::open(sizegate.node(1));
         connection.sasl_plain(PLAIN_USER.0, PLAIN_USER.1);
         let part = Part::new(&topic, batch_of_bytes(6_000).build());
@@ -284,7 +284,7 @@ fn plain_and_scram_logins_pass_through_and_the_broker_rejects_a_wrong_password()
         "{}",
         output.stderr
     );
-    // Without credentials of its own it learns the ids of topics from what clients are told, and its rules hold.
+    // Without its own credentials, sizegate learns topic ids from the responses to clients, and its rules still apply.
     let blind = Sizegate::before(&kafka.sasl_bootstrap())
         .yaml("rules: [{name: small, topics: [sasl-*], limits: {record_bytes: 3000}}]")
         .start_unready();
@@ -349,18 +349,18 @@ fn killing_a_broker_under_load_loses_and_duplicates_no_acknowledged_record() {
         .arg("per_second", 2_000)
         .limit(Duration::from_secs(300))
         .spawn();
-    // A bystander at a broker that stays: its session must not notice.
+    // A connection to a broker that keeps running must not be affected.
     let mut bystander = Connection::open(sizegate.node(1));
     admin::metadata(&mut bystander, &[&topic.name]);
     let mut at_the_victim = Connection::open(sizegate.node(2));
     admin::metadata(&mut at_the_victim, &[&topic.name]);
 
-    load.line("3,000 acknowledged", |line| {
+    load.line("3,000 acknowledgements", |line| {
         line["progress"].as_i64() >= Some(3_000)
     });
     kafka.kill(2);
     assert_eq!(at_the_victim.read_frame().err(), Some(ErrorKind::Closed));
-    load.line("8,000 acknowledged", |line| {
+    load.line("8,000 acknowledgements", |line| {
         line["progress"].as_i64() >= Some(8_000)
     });
     kafka.restart(2);
@@ -381,11 +381,11 @@ fn killing_a_broker_under_load_loses_and_duplicates_no_acknowledged_record() {
         .arg("topic", &topic.name)
         .run();
     let stored = values(&read);
-    assert_eq!(stored.len(), 20_000, "nothing doubled");
+    assert_eq!(stored.len(), 20_000, "no record is duplicated");
     let stored: HashSet<String> = stored.into_iter().collect();
     assert!(
         acked.iter().all(|number| stored.contains(number)),
-        "nothing lost"
+        "no acknowledged record is lost"
     );
 }
 
@@ -401,7 +401,7 @@ fn a_broker_that_joins_later_is_reached_through_the_proxy() {
         .iter()
         .find(|partition| partition.leader_id.0 == id);
     let index = on_the_new
-        .expect("eight partitions over four brokers")
+        .expect("the new broker leads one of the eight partitions")
         .partition_index;
     let leader = admin::leader(&sizegate.bootstrap(), &topic.name, index);
     assert_eq!(leader, sizegate.node(id));
@@ -447,7 +447,7 @@ fn a_proxy_started_while_kafka_is_down_reports_it_and_becomes_ready_later() {
     let kafka = Kafka::start("4.3.0", KafkaOptions::default().apart([1]));
     kafka.kill(1);
     let sizegate = Sizegate::before(&kafka.bootstrap()).start_unready();
-    let said = eventually(PATIENCE, "/readyz says why not", || {
+    let said = eventually(PATIENCE, "/readyz names the broker", || {
         sizegate_test_support::http::get(sizegate.admin(), "/readyz")
             .ok()
             .filter(|(status, body)| *status == 503 && body.contains(&kafka.bootstrap()))

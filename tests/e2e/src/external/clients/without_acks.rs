@@ -1,4 +1,4 @@
-//! kafka-go uses `acks=0` by default, so it learns of no refusal and resends nothing that it has written.
+//! Tests kafka-go, which uses `acks=0` by default and therefore neither sees a refusal nor resends a batch.
 
 use std::time::Duration;
 

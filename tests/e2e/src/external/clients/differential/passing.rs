@@ -1,4 +1,4 @@
-//! Produce requests near the size at which streaming begins, corrupted at any position and sent in fragments.
+//! Tests Produce requests near the size at which streaming begins, corrupted at any position and sent in fragments.
 //!
 //! Both copies of a request get the same corruption. Topic names and ids differ between them and are not corrupted.
 
@@ -12,12 +12,12 @@ use sizegate_test_support::{Random, Record, Topic, batch, batch_of_bytes};
 use super::raw::{RawProduce, RawTopic, finish};
 use super::ways::{End, Ways, ways};
 
-/// Requests for each release of Kafka.
+/// The number of requests for each Kafka release.
 const CASES: u64 = 160;
-/// The learned limit of one of the topics.
+/// The `max.message.bytes` of one of the topics, which sizegate learns from the broker.
 const LIMIT: usize = 100_000;
 
-/// The records of a partition: sound, or wrong in a way that a head does not tell, or does.
+/// Returns random records for a partition: valid, or with a defect that the batch header may or may not reveal.
 fn records(random: &mut Random) -> Bytes {
     let bytes = random.of(&[
         200,
@@ -53,7 +53,7 @@ fn records(random: &mut Random) -> Bytes {
     }
 }
 
-/// A request on either way.
+/// Returns a random request in two copies: one for the direct path and one for sizegate.
 fn request(topics: &[Vec<Topic>; 2], random: &mut Random) -> [RawProduce; 2] {
     let version = random.of(&[3, 5, 7, 8, 9, 11, 12, 13]);
     let acks = random.of(&[-1, -1, -1, 1, 0, 2]);
@@ -73,7 +73,7 @@ fn request(topics: &[Vec<Topic>; 2], random: &mut Random) -> [RawProduce; 2] {
     })
 }
 
-/// Where batches begin in a frame, and how long they are.
+/// Returns the byte range of each batch in a frame.
 fn batches(request: &RawProduce, frame: &[u8]) -> Vec<Range<usize>> {
     let (mut found, mut from) = (Vec::new(), 0);
     let partitions = request
@@ -88,7 +88,7 @@ fn batches(request: &RawProduce, frame: &[u8]) -> Vec<Range<usize>> {
     found
 }
 
-/// A byte at a place where it matters: near the front, in a batch's head, or at the end.
+/// Picks a position to corrupt: near the start of the frame, in or just before a batch header, or at the end of the frame.
 fn place(random: &mut Random, batches: &[Range<usize>], frame_bytes: usize) -> usize {
     let batch = batches[random.place(batches.len())].clone();
     match random.place(6) {
@@ -99,7 +99,7 @@ fn place(random: &mut Random, batches: &[Range<usize>], frame_bytes: usize) -> u
     }
 }
 
-/// Breaks both in the same way. `false`: it would be no test.
+/// Corrupts both frames identically. Returns `false` if the frames differ at a chosen position, so the case must be skipped.
 fn mutate(frames: &mut [Vec<u8>; 2], batches: &[Range<usize>], random: &mut Random) -> bool {
     for _ in 0..random.of(&[0, 1, 1, 1, 2]) {
         let at = place(random, batches, frames[0].len());
@@ -133,7 +133,7 @@ fn mutate(frames: &mut [Vec<u8>; 2], batches: &[Range<usize>], random: &mut Rand
     true
 }
 
-/// Null records are answered, where a broker may be silent: that is a test of its own.
+/// Returns whether a partition has null records. sizegate answers those but a broker may not, which a separate test covers.
 fn has_null_records(frame: &[u8]) -> bool {
     let version = i16::from_be_bytes([frame[6], frame[7]]);
     let mut layout = ProduceLayout::default();
@@ -179,7 +179,7 @@ fn compare_one(ways: &Ways, topics: &[Vec<Topic>; 2], seed: u64) -> Option<(Vec<
     let case = format!("seed {seed}, v{}, pieces {pieces:?}", requests[0].version);
     let frames = frames.each_ref().map(Vec::as_slice);
     let (responses, end) = ways.compare_in_pieces(topics, &case, frames, &pieces);
-    // Else the next request may overtake what stood beside a refusal, and get other offsets.
+    // Otherwise, the next request may overtake the batches that were sent with a refused one, and get different offsets.
     if end == End::Closed && is_without_acks(frames[0]) {
         ways.stored_the_same(topics, &[3, 3]);
     }
@@ -195,7 +195,7 @@ pub fn corrupted_large_requests_sent_in_fragments(version: &str) {
         .filter_map(|seed| compare_one(ways, &topics, seed))
         .collect();
     ways.stored_the_same(&topics, &[3, 3]);
-    // It is a test of what it says only where all of these are among them.
+    // The random cases must cover all of these error codes, and both live and closed connections.
     for code in [0, 2, 3, 10, 21, 87] {
         assert!(
             heard.iter().any(|(codes, _)| codes.contains(&code)),

@@ -1,4 +1,4 @@
-//! Produce requests that are valid, oversized, or invalid in each way that a broker distinguishes.
+//! Tests Produce requests that are valid, oversized, or invalid in each way that a broker distinguishes.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use super::raw::{RawPartition, RawProduce, RawTopic};
 use super::ways::{Intended, Ways, ways};
 
 const VERSIONS: std::ops::RangeInclusive<i16> = 0..=13;
-/// The limit of a topic where the case does not choose its own.
+/// The `max.message.bytes` of a topic, unless the case sets its own.
 pub const LIMIT: usize = 2_000;
 pub const LIMIT_TEXT: &str = "2000";
 
@@ -37,7 +37,7 @@ pub fn sizes_around_the_limit_at_every_version_acks_and_codec(version: &str) {
                 .header("h", *b"v")
         });
         let batch = batch(records).codec(*codec).build();
-        // Limits around this batch, not batches around a limit: no codec hits a size to the byte.
+        // Vary the limit instead of the batch, because a compressed batch cannot be built to an exact size.
         let limits = [batch.len() + 1, batch.len(), batch.len() - 1].map(|limit| limit.to_string());
         let configs = limits
             .each_ref()
@@ -182,8 +182,8 @@ pub fn invalid_batches_that_the_broker_rejects_before_or_after_its_size_check(ve
         "a large batch without a payload".into(),
         batch([]).count(0).payload(vec![0; 3 * LIMIT]).build(),
     ));
-    // The latest broker gets every flaw at the versions that differ in what is checked and answered, and older brokers at
-    // the newest version. The other versions take turns.
+    // The latest broker gets every flaw at each Produce version that changes the checks or the response. Older brokers get
+    // every flaw at the newest version. Each flaw is also sent at one more version, chosen in rotation.
     let always: &[i16] = if version == LATEST_KAFKA {
         &[3, 8, 13]
     } else {
@@ -244,7 +244,7 @@ pub fn topics_and_partitions_that_do_not_exist(version: &str) {
     for api_version in VERSIONS {
         for acks in [-1, 1, 0] {
             for bytes in [500, LIMIT + 1, 1_100_000] {
-                // Above every limit a topic inherits, too: once by name and once by id.
+                // The largest size also exceeds the brokers' default limit. Send it only once by topic name and once by topic id.
                 if bytes > 1_000_000 && !(acks == -1 && matches!(api_version, 9 | 13)) {
                     continue;
                 }
@@ -280,7 +280,7 @@ pub fn topics_and_partitions_that_do_not_exist(version: &str) {
             }
         }
     }
-    // An unknown one beside a known one, and a large one beside a small one.
+    // Combine unknown and known partitions in one request, with every combination of small and large batches.
     for api_version in [3, 8, 12, 13] {
         for known in [small(), large()] {
             for unknown in [small(), large()] {
@@ -386,7 +386,7 @@ pub fn a_topic_repeated_in_many_entries_is_answered_once_per_partition(version: 
             ways.stored_the_same(&topics, &[40, 1]);
         }
     }
-    // A broker alone takes seconds over this one.
+    // This request is sent only through sizegate, because on the direct path the broker takes seconds to process it.
     let heard = super::ways::talk(
         &ways.sizegate.bootstrap(),
         &[request(8, -1, 1_000, &topics[1])],
@@ -441,7 +441,7 @@ pub fn transactional_batches_out_of_order(version: &str) {
     let topics = ways.mirrored(&[(2, &[("max.message.bytes", LIMIT_TEXT)])]);
     for api_version in 3..=13 {
         for acks in [-1, 1, 0] {
-            // Whoever sends it, the whole request is spoilt by one such batch.
+            // One transactional batch without a transactional id fails the whole request, regardless of who sends it.
             for (spoilt, beside) in [
                 (500, 500),
                 (500, LIMIT + 1),
@@ -491,14 +491,14 @@ pub fn transactional_batches_out_of_order(version: &str) {
     }
 }
 
-/// A producer id and epoch for a transactional id, from the broker itself.
+/// Requests a producer id and epoch for a transactional id directly from the broker.
 fn init_transactions(ways: &Ways, transactional_id: &str) -> (i64, i16) {
     let address = ways.kafka.bootstrap();
     eventually(
         Duration::from_secs(60),
         "a transactional producer id",
         || {
-            // Makes the broker create the topic in which transactions are kept.
+            // FindCoordinator makes the broker create its transaction state topic.
             let find = FindCoordinatorRequest::default()
                 .with_key_type(1)
                 .with_coordinator_keys(vec![text(transactional_id)]);

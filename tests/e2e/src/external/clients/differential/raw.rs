@@ -1,12 +1,12 @@
-//! Produce requests encoded by hand, so that any field can be invalid.
+//! Encodes Produce requests by hand, so that any field can be invalid.
 
 use bytes::Bytes;
 use sizegate_test_support::Topic;
 
-/// Tagged fields: tag and content, in the order in which they are written.
+/// Tagged fields as pairs of tag and content, in the order in which they are written.
 pub type Tags = Vec<(u32, Vec<u8>)>;
 
-/// A Produce request. `Default` is a sound and empty one of version 0.
+/// A Produce request whose fields are encoded without validation.
 #[derive(Debug, Clone)]
 pub struct RawProduce {
     pub version: i16,
@@ -17,11 +17,10 @@ pub struct RawProduce {
     pub acks: i16,
     pub topics: Vec<RawTopic>,
     pub tags: Tags,
-    /// Bytes behind the body, within the frame.
+    /// Trailing bytes that follow the body inside the frame.
     pub behind: Vec<u8>,
 }
 
-/// A topic entry.
 #[derive(Debug, Clone)]
 pub struct RawTopic {
     pub topic: Topic,
@@ -29,7 +28,6 @@ pub struct RawTopic {
     pub tags: Tags,
 }
 
-/// A partition entry.
 #[derive(Debug, Clone)]
 pub struct RawPartition {
     pub index: i32,
@@ -38,7 +36,7 @@ pub struct RawPartition {
 }
 
 impl RawProduce {
-    /// A request of `version` and `acks` for these topic entries, each with its partitions and their batches.
+    /// Creates a request with these topic entries. Each entry is a topic with its partition indexes and their batches.
     pub fn new(version: i16, acks: i16, topics: &[(&Topic, &[(i32, Bytes)])]) -> Self {
         let partition = |(index, records): &(i32, Bytes)| RawPartition {
             index: *index,
@@ -63,12 +61,12 @@ impl RawProduce {
         }
     }
 
-    /// One batch for one partition.
+    /// Creates a request with one batch for one partition.
     pub fn one(version: i16, acks: i16, topic: &Topic, partition: i32, records: Bytes) -> Self {
         Self::new(version, acks, &[(topic, &[(partition, records)])])
     }
 
-    /// The whole frame.
+    /// Encodes the request as a frame, including the length prefix.
     pub fn frame(&self) -> Vec<u8> {
         let flexible = self.version >= 9;
         let mut out = head(
@@ -116,14 +114,14 @@ impl RawProduce {
     }
 }
 
-/// A frame with any header and body; the tagged fields of a flexible header are the body's business.
+/// Builds a frame for any API, version and body. If the header is flexible, `body` must start with its tagged fields.
 pub fn any_frame(api_key: i16, version: i16, correlation_id: i32, body: &[u8]) -> Vec<u8> {
     let mut out = head(api_key, version, correlation_id, Some(b"raw"));
     out.extend(body);
     finish(out)
 }
 
-/// A header up to its client id, behind room for the length.
+/// Encodes a request header up to and including the client id, after a placeholder for the length prefix.
 pub fn head(api_key: i16, version: i16, correlation_id: i32, client_id: Option<&[u8]>) -> Vec<u8> {
     let mut out = vec![0; 4];
     out.extend(api_key.to_be_bytes());
@@ -133,7 +131,7 @@ pub fn head(api_key: i16, version: i16, correlation_id: i32, client_id: Option<&
     out
 }
 
-/// Fills in the length.
+/// Fills in the frame's length prefix.
 pub fn finish(mut frame: Vec<u8>) -> Vec<u8> {
     let length = (frame.len() as i32 - 4).to_be_bytes();
     frame[..4].copy_from_slice(&length);

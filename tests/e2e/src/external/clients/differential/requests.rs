@@ -1,4 +1,4 @@
-//! Behaviour common to all requests: headers, tagged fields, lengths, versions and ordering.
+//! Tests behaviour that is common to all requests: headers, tagged fields, lengths, versions and ordering.
 
 use std::time::Duration;
 
@@ -17,10 +17,10 @@ fn both(ways: &super::ways::Ways, frames: &[Vec<u8>]) -> [Heard; 2] {
     ]
 }
 
-/// As [`both`], when the broker says the same before and after: the epoch in ApiVersions grows with every topic that
-/// other tests create.
+/// Repeats [`both`] until the broker's response is the same before and after the proxied request. This is necessary because
+/// the epoch in an ApiVersions response increases with every topic that other tests create.
 fn both_at_rest(ways: &super::ways::Ways, frames: &[Vec<u8>]) -> [Heard; 2] {
-    sizegate_test_support::eventually(PATIENCE, "the broker says the same twice", || {
+    sizegate_test_support::eventually(PATIENCE, "the broker's response is stable", || {
         let [before, proxied] = both(ways, frames);
         let after = talk(&ways.kafka.bootstrap(), frames, PATIENCE);
         (before == after).then_some([before, proxied])
@@ -165,7 +165,7 @@ pub fn client_ids_of_every_kind(version: &str) {
             }
         }
     }
-    // Every negative length is null.
+    // Any negative string length means null.
     for (api_version, length) in [(3, -2_i16), (8, i16::MIN), (13, -2)] {
         let case = format!("v{api_version} a client id of {length} bytes");
         ways.compare(&topics, &case, Intended::TextOnly, |topics| {
@@ -177,13 +177,13 @@ pub fn client_ids_of_every_kind(version: &str) {
             .frame();
             frame[12..14].copy_from_slice(&length.to_be_bytes());
             if api_version < 9 {
-                // The transactional id.
+                // Give the transactional id the same negative length.
                 frame[14..16].copy_from_slice(&length.to_be_bytes());
             }
             frame
         });
     }
-    // A client id whose length lies.
+    // The declared length of the client id does not match its bytes.
     for length in [-2_i16, i16::MIN, 100, i16::MAX] {
         for (api_key, api_version) in [(0, 3), (0, 9), (18, 0), (18, 3), (3, 1), (3, 9)] {
             let mut frame = head(api_key, api_version, 7, Some(b"raw"));
@@ -217,13 +217,13 @@ pub fn unknown_api_keys_and_versions(version: &str) {
 pub fn frames_of_impossible_lengths(version: &str) {
     let ways = ways(version);
     for length in [0, 1, 3, 7, -1, i32::MIN, i32::MAX, 104_857_601] {
-        // A Metadata request: a Produce that is too long is read to its end and answered.
+        // Use the API key of Metadata, because sizegate reads an oversized Produce request to its end and answers it.
         let frame = [&i32::to_be_bytes(length)[..], &[0, 3], &[0; 64]].concat();
         let [direct, proxied] = both(ways, &[frame]);
         assert_same(&format!("a frame of {length} bytes"), &direct, &proxied);
         assert_eq!(direct.end, End::Closed, "{length}");
     }
-    // Sound lengths of bodies that end too early, or go on.
+    // These frames have a correct length prefix, but their bodies are truncated.
     let topics = ways.mirrored(&[(1, &[("max.message.bytes", "2000")])]);
     for api_version in [3, 8, 9, 12, 13] {
         for bytes in [500, 2_001] {
@@ -284,7 +284,7 @@ pub fn api_versions_in_every_version(version: &str) {
     }
 }
 
-/// An ApiVersions body of version 3 behind a header without tags; versions 5 and up want more.
+/// Encodes a header's empty tagged fields and an ApiVersions v3 body. Versions 5 and later require more fields.
 fn software(name: &[u8], version: &[u8], tags: &[(u32, Vec<u8>)]) -> Vec<u8> {
     let mut body = vec![0];
     put_string(&mut body, true, Some(name));
@@ -316,10 +316,12 @@ pub fn pipelined_requests_are_answered_in_order(version: &str) {
                     request.frame()
                 }
             };
-            // The last but one is a large one with acks 0: everything before it is answered, and then only the broker closes.
+            // Request 198 is oversized and has acks=0. Both paths answer all earlier requests, and then only the broker
+            // closes the connection.
             let frames: Vec<_> = (0..200).map(frame).collect();
             let mut heard = talk(&address, &frames, PATIENCE);
-            // A broker closes with the last request unread, and the reset may overtake its last responses: not its word.
+            // The broker closes with the last request unread, so the TCP reset may discard its last responses.
+            // Retry in that case.
             let is_broker = address == ways.kafka.bootstrap();
             for _ in 0..20 {
                 if is_broker && heard.frames.len() < 198 {

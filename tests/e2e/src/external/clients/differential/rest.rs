@@ -1,4 +1,4 @@
-//! Requests other than Produce: responses are identical to the broker's, except for addresses.
+//! Tests that the responses to requests other than Produce are identical to the broker's, except for addresses.
 
 use std::time::Duration;
 
@@ -14,19 +14,19 @@ use super::raw::any_frame;
 use super::ways::{End, Heard, SILENCE, Ways, talk, ways};
 
 const PATIENCE: Duration = Duration::from_secs(30);
-/// Other tests change the cluster between two looks at it; that often in a row they do not.
+/// The maximum number of attempts at a comparison. Other tests change the cluster between requests, but not this often in a row.
 const ATTEMPTS: usize = 40;
 
-/// StreamsGroupHeartbeat, StreamsGroupDescribe and two newer ones: `kafka-protocol` has no bodies for them, so they
-/// are only compared with hopeless ones.
+/// The API keys of StreamsGroupHeartbeat, StreamsGroupDescribe and two newer requests. `kafka-protocol` cannot encode them,
+/// so they are compared only with invalid bodies.
 const UNKNOWN_TO_US: [i16; 4] = [88, 89, 93, 94];
 
-/// A request with nothing in it, as far as `kafka-protocol` knows the kind.
+/// A request type that `kafka-protocol` can encode, with every field at its default.
 struct Minimal {
     api_key: i16,
     newest: i16,
     oldest: i16,
-    /// The frame in one of these versions.
+    /// A function that encodes the request in a version from `oldest` to `newest`.
     frame: fn(i16) -> Vec<u8>,
 }
 
@@ -137,7 +137,7 @@ pub fn every_other_request_in_every_version_with_a_minimal_body(version: &str) {
             continue;
         };
         for api_version in oldest..=newest {
-            // In a version that `kafka-protocol` does not know, the nearest one's body: the response may be an error.
+            // If `kafka-protocol` does not know this version, use the body of the nearest one. The response may then be an error.
             let mut frame = (minimal.frame)(api_version.clamp(minimal.oldest, minimal.newest));
             frame[6..8].copy_from_slice(&api_version.to_be_bytes());
             compare(
@@ -298,7 +298,7 @@ fn every_version<R: Request>(ways: &Ways, what: &str, request: impl Fn(i16) -> R
     }
 }
 
-/// Keys with the oldest and newest version the broker itself advertises.
+/// Returns each API key that the broker advertises, with its oldest and newest version.
 fn advertised(ways: &Ways) -> Vec<(i16, i16, i16)> {
     let response = Connection::open(ways.kafka.bootstrap().as_str()).api_versions("raw", "1");
     response
@@ -308,8 +308,9 @@ fn advertised(ways: &Ways) -> Vec<(i16, i16, i16)> {
         .collect()
 }
 
-/// Demands the broker's response byte for byte, but for addresses. Between two equal answers by the broker, so that
-/// nothing else has changed meanwhile.
+/// Asserts that sizegate returns the broker's response byte for byte, except for addresses, and returns whether
+/// there was a response. An attempt counts only if the broker responds identically before and after it, which
+/// rules out concurrent changes.
 fn compare(ways: &Ways, case: &str, api_key: i16, frame: &[u8]) -> bool {
     let patience = if is_never_answered(frame) {
         SILENCE
@@ -366,19 +367,19 @@ fn compare(ways: &Ways, case: &str, api_key: i16, frame: &[u8]) -> bool {
         }
         before = after;
     }
-    panic!("{case}: the broker's own responses are never twice the same");
+    panic!("{case}: the broker never returned the same response twice in a row");
 }
 
-/// AddPartitionsToTxn without transactions, from version 4 on: the broker forgets to answer.
+/// Returns whether this is an AddPartitionsToTxn request of v4 or later without transactions, which the broker never answers.
 fn is_never_answered(frame: &[u8]) -> bool {
     let empty = frame.ends_with(&[1, 0]) && frame.len() < 24;
     frame[4..6] == AddPartitionsToTxnRequest::KEY.to_be_bytes() && frame[7] >= 4 && empty
 }
 
-/// Its response tells the bytes on the disk, which other tests write to meanwhile.
+/// The API key of DescribeLogDirs. Its response has the logs' sizes on disk, which other tests change concurrently.
 const DESCRIBE_LOG_DIRS: i16 = 35;
 
-/// Responses that hold new ids, the time or what others do: only their length is compared.
+/// Returns whether this API's responses contain new ids, timestamps or other tests' activity. Only their lengths are compared.
 fn is_never_the_same(api_key: i16) -> bool {
     matches!(
         api_key,
@@ -389,7 +390,8 @@ fn is_never_the_same(api_key: i16) -> bool {
     )
 }
 
-/// Lists of what other tests do: a transaction is ongoing again, a group stable again, a topic is as long as one that went.
+/// Returns whether other tests can change this API's response and then change it back. For example, a transaction becomes
+/// ongoing again, a group becomes stable again, or a new topic takes as many bytes in the response as a deleted one.
 fn may_change_and_change_back(api_key: i16) -> bool {
     matches!(
         api_key,
@@ -397,7 +399,7 @@ fn may_change_and_change_back(api_key: i16) -> bool {
     )
 }
 
-/// A broker's response with its address as the proxy gives it.
+/// Replaces the broker's address in a response with the address that the proxy advertises for it.
 fn translated(ways: &Ways, frame: &[u8]) -> Vec<u8> {
     let port = |address: &str| {
         address
@@ -417,10 +419,10 @@ fn translated(ways: &Ways, frame: &[u8]) -> Vec<u8> {
     out
 }
 
-/// No broker's host and port in a response: not as an INT32 or INT16 port, not as text.
+/// Asserts that no response contains a broker's host and port, whether the port is an INT32, an INT16 or text.
 ///
-/// DescribeConfigs of a broker is another matter: `advertised.listeners` is a setting there, and no client
-/// connects to it.
+/// This does not apply to DescribeConfigs for a broker, which returns `advertised.listeners` as a setting. No client
+/// connects to that value.
 fn assert_names_no_broker(ways: &Ways, case: &str, heard: &Heard) {
     let first: u16 = ways
         .kafka

@@ -16,11 +16,11 @@ use sizegate_test_support::{Connection, ErrorKind, Kafka, Response, Sizegate, To
 
 use super::raw::{RawProduce, any_frame};
 
-/// How long a silence must last to be one, where one is expected.
+/// The time to wait for a response when none is expected.
 pub const SILENCE: Duration = Duration::from_millis(700);
-/// Elsewhere a silence is a hang; this only keeps a failing test from hanging too.
+/// The timeout for an expected response. It only keeps a failing test from hanging.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// The correlation id of the probe behind each case.
+/// The correlation id of the probe request that follows each case.
 const PROBE: i32 = 0x7072_6f62;
 
 /// A broker and the proxy in front of it.
@@ -29,34 +29,34 @@ pub struct Ways {
     pub sizegate: Sizegate,
 }
 
-/// How a connection stood after a case.
+/// The state of a connection after a case.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum End {
     /// The probe was answered.
     Alive,
-    /// The peer closed.
+    /// The peer closed the connection.
     Closed,
-    /// Neither.
+    /// The connection stayed open, but the probe was not answered in time.
     Silent,
 }
 
-/// The response frames without their length prefixes, except for that of the probe.
+/// The responses to a case, without their length prefixes and the probe's response, and the connection's final state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Heard {
     pub frames: Vec<Vec<u8>>,
     pub end: End,
 }
 
-/// A difference that is meant.
+/// An intended difference between sizegate's response and the broker's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Intended {
-    /// None but our text in `error_message`.
+    /// Only sizegate's text in `error_message` differs.
     TextOnly,
-    /// The broker neither answers nor closes; we answer 87.
+    /// The broker neither answers nor closes the connection, whereas sizegate returns INVALID_RECORD (87).
     AnsweredInsteadOfSilence,
 }
 
-/// The two ways to the shared broker of this release.
+/// Returns the shared broker of this release and the proxy in front of it.
 pub fn ways(version: &str) -> &'static Ways {
     static SHARED: Mutex<Option<HashMap<String, &'static Ways>>> = Mutex::new(None);
     let mut shared = lock(&SHARED);
@@ -74,11 +74,11 @@ pub fn ways(version: &str) -> &'static Ways {
 }
 
 impl Ways {
-    /// Topics for each way, made from the same descriptions: partitions and configuration.
+    /// Creates identical topics for the direct and the proxied path. Each description is a partition count and topic configs.
     pub fn mirrored(&self, descriptions: &[(i32, &[(&str, &str)])]) -> [Vec<Topic>; 2] {
         let make = |side: &str| {
             let topic = |(partitions, configs): &(i32, &[(&str, &str)])| {
-                // The records are older than the default retention.
+                // The records' timestamps are older than the default retention time.
                 let configs = [&[("retention.ms", "-1")], *configs].concat();
                 self.kafka.topic(side, *partitions, &configs)
             };
@@ -92,10 +92,10 @@ impl Ways {
         topics
     }
 
-    /// Right after a topic is created its broker may say that it leads nothing; a batch of no bytes tells.
+    /// Waits until the broker leads a new topic's partition. Only a leader answers an empty batch with INVALID_RECORD (87).
     fn wait_for_leader(&self, topic: &Topic, partition: i32) {
         let nothing = RawProduce::one(9, -1, topic, partition, Bytes::new()).frame();
-        sizegate_test_support::eventually(PATIENCE, "the partition is led", || {
+        sizegate_test_support::eventually(PATIENCE, "the partition has a leader", || {
             let heard = talk(
                 &self.kafka.bootstrap(),
                 std::slice::from_ref(&nothing),
@@ -106,8 +106,8 @@ impl Ways {
         });
     }
 
-    /// Waits until both ways have stored as much, in topics of so many partitions. Without acks the proxy closes for a
-    /// refusal while the broker may still store what stood beside it.
+    /// Waits until the topics of both paths have the same end offsets. `partitions` has each topic's partition count. With
+    /// acks=0, the connection can close after a refusal while the broker is still appending the request's other batches.
     pub fn stored_the_same(&self, topics: &[Vec<Topic>; 2], partitions: &[i32]) {
         for (place, partition) in partitions
             .iter()
@@ -115,7 +115,7 @@ impl Ways {
             .flat_map(|(place, count)| (0..*count).map(move |partition| (place, partition)))
         {
             let stored = |side: &Vec<Topic>| self.kafka.latest_offset(&side[place].name, partition);
-            let what = format!("as much in partition {partition} of topic {place} both ways");
+            let what = format!("equal offsets in partition {partition} of topic {place}");
             sizegate_test_support::eventually(PATIENCE, &what, || {
                 let [direct, proxied] = topics.each_ref().map(stored);
                 (direct == proxied).then_some(())
@@ -123,7 +123,7 @@ impl Ways {
         }
     }
 
-    /// Sends a case both ways and demands the same Produce responses and the same end.
+    /// Sends a case over both paths, and asserts that the Produce responses and connection states differ only as `intended`.
     pub fn compare(
         &self,
         topics: &[Vec<Topic>; 2],
@@ -161,7 +161,8 @@ impl Ways {
         proxied.0
     }
 
-    /// Accounts for one intended difference: after refusing a batch with `acks=0`, the broker closes and sizegate does not.
+    /// Accounts for an intended difference: after refusing a batch with `acks=0`, the broker closes the connection and
+    /// sizegate does not. If sizegate has reported such a refusal, its connection is treated as closed.
     fn close_after_dropping(
         &self,
         frame: &[u8],
@@ -196,7 +197,7 @@ impl Ways {
         }
     }
 
-    /// As [`Self::compare`] with a frame for each way; through sizegate it is sent in `pieces`.
+    /// Compares like [`Self::compare`], but takes one frame per path and sends sizegate's frame in `pieces`.
     pub fn compare_in_pieces(
         &self,
         topics: &[Vec<Topic>; 2],
@@ -217,7 +218,7 @@ impl Ways {
         let mut direct = produced(&direct, version, &topics[0], case);
         let mut proxied = produced(&proxied, version, &topics[1], case);
         self.close_after_dropping(frame, &topics[1], &direct, &mut proxied);
-        // What a name becomes that is broken on the way differs.
+        // A corrupted topic name differs between the two paths, so normalize it.
         for response in direct.0.iter_mut().chain(&mut proxied.0) {
             if !response.topic.starts_with("topic ") {
                 response.topic = "another".to_owned();
@@ -241,7 +242,7 @@ fn assert_same_but_for_text(version: i16, case: &str, direct: &Produced, proxied
     assert_same(case, direct, &proxied);
 }
 
-/// Demands equality and shows both sides.
+/// Asserts that both paths have the same result, and prints both on failure.
 pub fn assert_same<T: PartialEq + Debug>(case: &str, direct: &T, proxied: &T) {
     assert!(
         direct == proxied,
@@ -249,7 +250,7 @@ pub fn assert_same<T: PartialEq + Debug>(case: &str, direct: &T, proxied: &T) {
     );
 }
 
-/// Sends frames and a probe on a new connection, and hears what comes back.
+/// Sends frames and a probe request on a new connection, and collects the responses.
 pub fn talk(address: &str, frames: &[Vec<u8>], patience: Duration) -> Heard {
     let mut connection = Connection::open(address);
     for frame in frames {
@@ -258,9 +259,9 @@ pub fn talk(address: &str, frames: &[Vec<u8>], patience: Duration) -> Heard {
     hear(connection, patience)
 }
 
-/// Sends a probe, and hears what comes back.
+/// Sends a probe request, and collects responses until the probe is answered, the connection closes or a read times out.
 fn hear(mut connection: Connection, patience: Duration) -> Heard {
-    // Metadata of no topics. ApiVersions would cost the broker more than most cases do.
+    // The probe is a Metadata request for no topics. ApiVersions would cost the broker more than most cases do.
     connection.send_bytes(&any_frame(3, 1, PROBE, &0_i32.to_be_bytes()));
     let mut heard = Heard {
         frames: Vec::new(),
@@ -279,7 +280,7 @@ fn hear(mut connection: Connection, patience: Duration) -> Heard {
     }
 }
 
-/// All partitions' answers; topics are named by their place among `topics`.
+/// Decodes the results of all partitions. Each topic is renamed after its index in `topics`, so that the paths can be compared.
 fn produce_responses(heard: &Heard, version: i16, topics: &[Topic], case: &str) -> Vec<Response> {
     let mut found = Vec::new();
     for frame in &heard.frames {
@@ -289,7 +290,7 @@ fn produce_responses(heard: &Heard, version: i16, topics: &[Topic], case: &str) 
             .unwrap_or_else(|error| panic!("{case}: {error}"));
         assert!(
             body.is_empty(),
-            "{case}: {} bytes behind the response",
+            "{case}: {} trailing bytes after the response",
             body.len()
         );
         assert_eq!(response.throttle_time_ms, 0, "{case}");
@@ -306,7 +307,8 @@ fn produce_responses(heard: &Heard, version: i16, topics: &[Topic], case: &str) 
     found
 }
 
-/// Answers as the broker would have given them: every refusal for size bears our text, which is taken away.
+/// Removes sizegate's error messages, so that the responses can be compared with the broker's. Asserts that every
+/// MESSAGE_TOO_LARGE (10) has such a message from Produce v8 on.
 fn without_our_text(responses: &[Response], version: i16, case: &str) -> Vec<Response> {
     let mut responses = responses.to_vec();
     for response in &mut responses {
