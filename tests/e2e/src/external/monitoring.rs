@@ -1,4 +1,4 @@
-//! The admin server, metrics, dashboards, and the detection of client problems.
+//! Tests the admin server, metrics, dashboards, and the detection of client problems.
 
 pub(crate) mod access;
 pub(crate) mod api;

@@ -1,4 +1,4 @@
-//! The admin server when it is exposed: who may read it, and how much memory its readers can make it use.
+//! Tests the admin server's token authentication, and the histograms that `/metrics` exposes by default.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -93,7 +93,7 @@ fn the_token_protects_everything_except_health_and_metrics_and_can_be_rotated() 
     });
     assert_eq!(get(&sizegate, "/", Some(TOKEN)).status, 401);
 
-    // A token file that has become unusable must not open the server.
+    // An unusable token file must not disable authentication.
     write_token(dir.path(), "token", "");
     sizegate.process().signal("HUP");
     sizegate.log_line(&["admin.token_file", "is empty"]);
@@ -189,7 +189,7 @@ fn peers_present_the_token_and_a_browser_can_log_in_with_it() {
     });
 }
 
-/// Dashboards query these buckets without setting `histograms`.
+/// Checks the default buckets, because the dashboards query them without setting `histograms`.
 #[test]
 fn every_size_histogram_has_buckets_by_default() {
     let kafka = Kafka::shared(LATEST_KAFKA);

@@ -1,6 +1,6 @@
-//! The admin server of a running proxy accepts only local host names when it is bound to loopback.
+//! Tests that an admin server that is bound to loopback accepts only local host names.
 
-/// This prevents DNS rebinding.
+/// Checks the protection against DNS rebinding.
 #[test]
 fn an_admin_server_on_loopback_rejects_foreign_host_names() {
     use std::io::{Read, Write};

@@ -1,4 +1,4 @@
-//! Fetch monitoring: batch sizes by topic, batches above a consumer's fetch limits, and consumers that are stuck at a
+//! Tests fetch monitoring: batch sizes by topic, batches above a consumer's fetch limits, and consumers that are stuck at a
 //! large batch. Requests and responses are forwarded unchanged.
 
 use std::net::SocketAddr;
@@ -16,7 +16,7 @@ use sizegate_test_support::{
     batch_of_bytes, eventually,
 };
 
-/// Fetches partition 0 from an offset and returns the bytes of its records.
+/// Fetches partition 0 from an offset, and returns the size of the fetched records in bytes.
 fn fetch(
     connection: &mut Connection,
     version: i16,
@@ -54,19 +54,19 @@ fn metric(sizegate: &Sizegate, name: &str, topic: &Topic) -> f64 {
     sizegate.metrics().sum(name, &[("topic", &topic.name)])
 }
 
-/// Waits until so many connections are open.
+/// Waits until exactly `left` connections are open.
 fn gone(sizegate: &Sizegate, left: f64) {
-    eventually(Duration::from_secs(60), "connections gone", || {
+    eventually(Duration::from_secs(60), "the connections are closed", || {
         (sizegate.metrics().sum("connections", &[]) == left).then_some(())
     });
 }
 
-/// The batches here bear old timestamps: they must not be deleted for it.
+/// The configs of a topic for large batches. Retention is unlimited, because these tests' batches have old timestamps.
 const LARGE_TOPIC: &[(&str, &str)] = &[("max.message.bytes", "4194304"), ("retention.ms", "-1")];
 const LARGE: usize = 300_000;
 const ENOUGH: (i32, i32) = (1 << 20, 50 << 20);
 
-/// A topic whose partition 0 holds batches of these sizes, written past the proxy and known to it.
+/// Creates a topic, writes batches of these sizes directly to the broker, and waits until the proxy knows the topic.
 fn filled(kafka: &Kafka, sizegate: &Sizegate, stem: &str, sizes: &[usize]) -> Topic {
     let topic = kafka.topic(stem, 1, LARGE_TOPIC);
     let mut connection = Connection::open(kafka.bootstrap().as_str());
@@ -77,10 +77,10 @@ fn filled(kafka: &Kafka, sizegate: &Sizegate, stem: &str, sizes: &[usize]) -> To
             0
         );
     }
-    // As every consumer does before it fetches.
+    // Request metadata, as every consumer does before it fetches.
     metadata(&mut Connection::open(sizegate.bootstrap()), &[&topic.name]);
     let path = format!("/api/v1/topics?topic={}", topic.name);
-    eventually(Duration::from_secs(60), "the topic known", || {
+    eventually(Duration::from_secs(60), "the topic is known", || {
         let topics = sizegate.json(&path);
         (!topics["topics"].as_array().unwrap().is_empty()).then_some(())
     });
@@ -91,7 +91,7 @@ fn filled(kafka: &Kafka, sizegate: &Sizegate, stem: &str, sizes: &[usize]) -> To
 fn fetched_batches_are_measured_and_forwarded_unchanged_in_every_version() {
     for kafka in KAFKA_VERSIONS.map(Kafka::shared) {
         let sizegate = Sizegate::start(kafka, "");
-        // All of the second in the first response alone: what follows is a sample (`passing.rs`).
+        // Large responses are sampled, so the batches of `large` are measured only in the first response.
         let topic = filled(kafka, &sizegate, "served", &[1_000, 20_000, 70]);
         let large = filled(kafka, &sizegate, "large", &[1_000, LARGE, 70]);
         let mut direct = Connection::open(kafka.bootstrap().as_str());
@@ -121,7 +121,7 @@ fn fetched_batches_are_measured_and_forwarded_unchanged_in_every_version() {
         assert_eq!(metric(&sizegate, "fetch_batch_bytes_count", &large), 3.0);
         assert!(of(&sizegate, "oversized", &large).is_empty());
         assert_eq!(metric(&sizegate, "fetch_oversized_total", &large), 0.0);
-        // The first batch at the offset is small: whatever it is that comes again, it is not a large batch.
+        // The first batch at the fetch offset is small, so the repeated fetches do not count as being stuck at a large batch.
         assert!(of(&sizegate, "stuck", &large).is_empty());
     }
 }
@@ -214,12 +214,12 @@ fn a_consumer_that_repeatedly_fetches_a_large_batch_is_reported_as_stuck() {
                 .find(|seen| seen["client_id"] == client_id.as_str())
         };
         let mut connection = connect();
-        // On its way: twice may be chance.
+        // Fetching the large batch twice is not enough to be reported, because that can happen by chance.
         for offset in [0, 1, 2, 1, 2] {
             fetch(&mut connection, version, &topic, offset, ENOUGH);
         }
         assert_eq!(stuck(), None, "v{version}");
-        // Others that read beside it are none of its business.
+        // Fetches by other connections with the same client id do not count towards this consumer.
         let mut beside = [connect(), connect(), connect()];
         for offset in [1, 2] {
             for other in &mut beside {
@@ -227,12 +227,12 @@ fn a_consumer_that_repeatedly_fetches_a_large_batch_is_reported_as_stuck() {
             }
         }
         assert_eq!(stuck(), None, "v{version}");
-        // Restarted: another connection, once the proxy has seen the end of the first.
+        // Simulate a restart: reconnect once the proxy has noticed that the first connection is closed.
         drop(connection);
         gone(&sizegate, 3.0);
         let mut connection = connect();
         fetch(&mut connection, version, &topic, 1, ENOUGH);
-        let seen = stuck().expect("three times in a row");
+        let seen = stuck().expect("the third fetch is reported");
         assert_eq!(
             (
                 &seen["partition"],
@@ -242,7 +242,7 @@ fn a_consumer_that_repeatedly_fetches_a_large_batch_is_reported_as_stuck() {
             ),
             (&0.into(), &1.into(), &LARGE.into(), &3.into())
         );
-        // What was asked for beyond it says nothing: clients fetch ahead of their application.
+        // A fetch beyond the batch does not reset the count, because clients fetch ahead of their application.
         fetch(&mut connection, version, &topic, 2, ENOUGH);
         fetch(&mut connection, version, &topic, 1, ENOUGH);
         assert_eq!(stuck().unwrap()["served"], 4);
@@ -269,7 +269,7 @@ fn partitions_omitted_from_an_incremental_fetch_are_still_tracked() {
         assert_eq!(served(&first), LARGE);
         assert_ne!(first.session_id, 0);
         for epoch in 1..4 {
-            // Nothing is named: the broker serves the same offset again.
+            // The request lists no partition, so the broker serves the same offset again.
             let next = asks(&[], 50 << 20)
                 .with_session_id(first.session_id)
                 .with_session_epoch(epoch);
@@ -281,7 +281,7 @@ fn partitions_omitted_from_an_incremental_fetch_are_still_tracked() {
             "v{version}"
         );
         assert_eq!(of(&sizegate, "stuck", &topic)[0]["served"], 4, "v{version}");
-        // The session goes on behind it, and another connection is another consumer.
+        // The session advances past the batch. A fetch of that batch on another connection counts as a different consumer.
         let topics = [(topic.clone(), vec![ask(0, 1, 1_024)])];
         let past = asks(&topics, 50 << 20)
             .with_session_id(first.session_id)
@@ -290,7 +290,7 @@ fn partitions_omitted_from_an_incremental_fetch_are_still_tracked() {
         let mut other = Connection::open(sizegate.bootstrap());
         assert_eq!(fetch(&mut other, version, &topic, 0, ENOUGH), LARGE);
         assert_eq!(metric(&sizegate, "fetch_stuck_total", &topic), 2.0);
-        // And comes back.
+        // The first consumer returns to the batch, which increases its count.
         assert_eq!(fetch(&mut connection, version, &topic, 0, ENOUGH), LARGE);
         assert_eq!(of(&sizegate, "stuck", &topic)[0]["served"], 5, "v{version}");
     }
@@ -368,7 +368,7 @@ fn a_java_consumer_that_restarts_on_a_deserialisation_error_is_reported_as_stuck
     assert!(stuck[0]["served"].as_u64().unwrap() >= 3, "{stuck:?}");
 }
 
-/// A topic of a small record, a large one and a small one, each in a batch of its own.
+/// Creates a topic with a small, a large and another small record, each in its own batch.
 fn with_a_large_record(kafka: &Kafka, stem: &str) -> Topic {
     let topic = kafka.topic(stem, 1, LARGE_TOPIC);
     let mut connection = Connection::open(kafka.bootstrap().as_str());
@@ -382,7 +382,7 @@ fn with_a_large_record(kafka: &Kafka, stem: &str) -> Topic {
     topic
 }
 
-/// Which clients are found stuck at a topic's large record: client id, the offset they come back to, the batch's.
+/// Returns the client id, fetch offset and batch offset of each consumer that is reported as stuck in the topic.
 fn found(sizegate: &Sizegate, topic: &Topic) -> Vec<(String, i64, i64)> {
     let all = of(sizegate, "stuck", topic);
     let found = all.iter().map(|seen| {
@@ -501,14 +501,14 @@ fn java_consumers_that_reread_for_legitimate_reasons_are_not_reported_as_stuck()
         Program::java("Returning", version)
             .arg("bootstrap", sizegate.bootstrap())
             .arg("topic", &topic.name)
-            // Where only the broker says how often members are heard, rebalances take half a minute.
+            // The `consumer` protocol skips `rebalances`: the broker sets its heartbeat interval, so they take half a minute.
             .arg("modes", format!("groups,mirrors,beginning,table{more}"))
             .arg("p.heartbeat.interval.ms", 200)
             .arg("p.group.protocol", protocol)
             .run();
         assert_eq!(found(&sizegate, &topic), [], "{version} {protocol}");
         let served = metric(&sizegate, "fetch_batch_bytes_count", &topic);
-        assert!(served >= 30.0, "they read through the proxy: {served}");
+        assert!(served >= 30.0, "the consumers read through the proxy: {served}");
     }
 }
 
@@ -545,7 +545,7 @@ fn a_stuck_librdkafka_consumer_is_detected_despite_prefetching() {
     let sizegate = Sizegate::start(kafka, "");
     for mode in ["seek", "restart"] {
         let topic = with_a_large_record(kafka, "librdkafka");
-        // More large ones behind it, which come before the application has failed.
+        // Append more large batches, which librdkafka prefetches before the application fails.
         let mut connection = Connection::open(kafka.bootstrap().as_str());
         for _ in 0..20 {
             let records = batch_of_bytes(LARGE).build();
@@ -605,16 +605,16 @@ fn a_connect_sink_task_that_keeps_restarting_or_rewinding_is_reported_as_stuck()
     });
     let running = sinks.fold(worker.raw_arg(config), Program::raw_arg).spawn();
     let patience = Duration::from_secs(300);
-    eventually(patience, "the one that rewinds found", || {
+    eventually(patience, "the rewinding task is reported", || {
         assert!(running.is_running(), "{}", running.last_words());
         (!found(&sizegate, &topics[1]).is_empty()).then_some(())
     });
-    // Nobody restarts the other one yet: it was served once.
+    // The failing task has not been restarted yet, so it has fetched the batch only once.
     assert_eq!(found(&sizegate, &topics[0]), []);
     let task = "/connectors/sink-fail/tasks/0";
     let mut batches = 0.0;
     for _ in 0..3 {
-        // Until it has started again, its status is that of its last failure.
+        // Wait for a new fetch first, because the task's status shows its previous failure until it has restarted.
         batches = eventually(patience, "the task is served", || {
             let now = metric(&sizegate, "fetch_batch_bytes_count", &topics[0]);
             (now > batches).then_some(now)
@@ -627,7 +627,7 @@ fn a_connect_sink_task_that_keeps_restarting_or_rewinding_is_reported_as_stuck()
             sizegate_test_support::http::request(rest, "POST", &format!("{task}/restart"), "");
         assert_eq!(restarted.unwrap().0, 204);
     }
-    eventually(patience, "the one that is restarted found", || {
+    eventually(patience, "the restarted task is reported", || {
         (!found(&sizegate, &topics[0]).is_empty()).then_some(())
     });
     for (way, topic) in ways.iter().zip(&topics) {

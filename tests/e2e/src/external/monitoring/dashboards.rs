@@ -1,5 +1,5 @@
-//! `deploy/prometheus` and `deploy/grafana` against a real Prometheus that scraped a real run: every alert fires when
-//! it should, every rule evaluates, and every dashboard query returns data. The run provokes failures, because some
+//! Tests `deploy/prometheus` and `deploy/grafana` with a real Prometheus that scrapes a running proxy. Every alert fires
+//! when it should, every rule evaluates, and every dashboard query returns data. The run provokes failures, because some
 //! queries are empty on a healthy system.
 
 mod series;
@@ -19,9 +19,9 @@ use trouble::Trouble;
 
 use crate::dashboards::{DASHBOARDS, deploy};
 
-/// A guard against hanging.
+/// A timeout that keeps a failing test from hanging.
 const PATIENCE: Duration = Duration::from_secs(300);
-/// The values of Grafana's variables: several scrapes, and the whole run.
+/// The values of Grafana's `$__rate_interval`, which spans several scrapes, and `$__range`, which spans the whole run.
 const RATE_INTERVAL: &str = "10s";
 const RANGE: &str = "60s";
 
@@ -39,7 +39,7 @@ fn promtool_accepts_the_rules_and_each_alert_fires_when_it_should_and_not_before
         let output = Command::new(promtool())
             .args(words)
             .arg(rules(file))
-            // Collecting its garbage is a fifth of its work.
+            // promtool otherwise spends a fifth of its time on garbage collection.
             .env("GOGC", "800")
             .output()
             .unwrap();
@@ -61,7 +61,7 @@ fn promtool_accepts_the_rules_and_each_alert_fires_when_it_should_and_not_before
         let tested = format!("alertname: {name}\n");
         assert!(
             tests.matches(&tested).count() >= 2,
-            "{name}: when it fires, and when not"
+            "{name} needs a test in which it fires and one in which it does not"
         );
     }
 }
@@ -113,7 +113,7 @@ impl Prometheus {
         serde_json::from_str::<Value>(&body).unwrap()["data"].clone()
     }
 
-    /// Values that a query has now; NaN is none.
+    /// Returns the number of samples that a query currently returns, excluding NaN.
     fn values(&self, expr: &str) -> usize {
         let data = self.ask("query", &[("query", expr)]);
         let is_number = |sample: &&Value| sample["value"][1] != "NaN";
@@ -137,7 +137,7 @@ fn escaped(text: &str) -> String {
         .collect()
 }
 
-/// One query of a dashboard, with the dashboard's variables put in.
+/// One query of a dashboard, with the dashboard's variables substituted.
 struct Query {
     place: String,
     expr: String,
@@ -186,7 +186,7 @@ fn queries_over(
             expr: filled(annotation["expr"].as_str().unwrap()).replace("[1m]", "[60s]"),
         });
     }
-    // label_values(metric, label): the series that the variable's values are taken from.
+    // A variable's query is `label_values(metric, label)`. Query the series that its values come from.
     for variable in array(&board["templating"]["list"]) {
         let Some(query) = variable["query"]["query"].as_str() else {
             continue;
@@ -217,7 +217,7 @@ fn every_query_of_every_dashboard_returns_data_from_a_real_run() {
         .collect();
     assert!(all.len() > 60, "{}", all.len());
 
-    // Trouble goes on until everything has shown itself: rates need several scrapes.
+    // Keep provoking failures until every query has data, because rates need several scrapes.
     let begun = Instant::now();
     let mut empty: Vec<&Query> = all.iter().collect();
     loop {
@@ -240,8 +240,8 @@ fn every_query_of_every_dashboard_returns_data_from_a_real_run() {
     }
 }
 
-/// Lists the rules that do not reflect the injected faults. Every rule must evaluate, every recorded series must have data, and
-/// exactly the faults must raise alerts.
+/// Lists the rules that do not reflect the injected faults. Every rule must evaluate, every recorded series must have data,
+/// and the faults must raise their alerts. Panics if an outage alert fires.
 fn rules_that_do_not_show_it(prometheus: &Prometheus) -> Vec<String> {
     let rules = |kind| -> Vec<Value> {
         let groups = prometheus.ask("rules", &[("type", kind)])["groups"].clone();
@@ -285,7 +285,7 @@ fn rules_that_do_not_show_it(prometheus: &Prometheus) -> Vec<String> {
     ];
     let untold = expected.iter().filter(|name| !told.contains(**name));
     lacking.extend(untold.map(|name| format!("alert {name}")));
-    // A scrape that comes late on a busy machine makes these pending; they fire after a minute of it.
+    // A late scrape on a busy machine can make these alerts pending, but they fire only if that lasts a minute.
     let firing = of_state(&|rule| rule["state"] == "firing");
     for name in [
         "SizegateDown",

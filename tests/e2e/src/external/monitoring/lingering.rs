@@ -1,4 +1,4 @@
-//! Records that linger in a real producer (KAFKA-21068) are detected, without false positives.
+//! Tests that records that linger in a real producer (KAFKA-21068) are detected, without false positives.
 
 use std::cell::Cell;
 use std::sync::{Mutex, MutexGuard, OnceLock};
@@ -11,7 +11,7 @@ use sizegate_test_support::{
 };
 
 const VERSION: &str = LATEST_KAFKA;
-/// Partitions of the topics for mixed traffic.
+/// The number of partitions of each topic for mixed traffic.
 const PARTITIONS: i32 = 4;
 
 fn pair() -> (&'static Kafka, &'static Sizegate) {
@@ -40,7 +40,7 @@ fn java(sizegate: &Sizegate, topic: &Topic) -> Program {
         .arg("p.client.id", format!("java-{}", topic.name))
 }
 
-/// One test at a time: a machine that is busy with another one's traffic keeps records for reasons of its own.
+/// Serializes these tests, because the load of one test's traffic would delay another's records.
 fn alone() -> MutexGuard<'static, ()> {
     static ALONE: Mutex<()> = Mutex::new(());
     lock(&ALONE)
@@ -52,17 +52,17 @@ fn acknowledged(output: &Output) -> u64 {
         .unwrap()
 }
 
-/// `Err` with what was seen unless it is `true`.
+/// Returns an error that describes `seen`, unless `is_so` is true.
 fn holds(is_so: bool, what: &str, seen: impl std::fmt::Debug) -> Result<(), String> {
     is_so
         .then_some(())
         .ok_or_else(|| format!("{what}: {seen:?}"))
 }
 
-/// How long a real producer may take to be found: it sends until then.
+/// The maximum time to wait until a producer is reported. The producer keeps sending until then.
 const PATIENCE: Duration = Duration::from_secs(240);
 
-/// How long its large records took, by the producer's own clock, from being made to being acknowledged.
+/// Returns each large record's latency from creation to acknowledgement, as measured by the producer.
 fn took_ms(lines: &[Value]) -> Vec<f64> {
     lines
         .iter()
@@ -84,8 +84,8 @@ fn a_record_above_batch_size_is_reported_as_lingering_regardless_of_clock_skew()
             .arg("large", 2)
             .arg("rounds", 100)
             .spawn();
-        // A machine that is busy keeps records itself, or delays all of them alike: those are not told, or told for
-        // longer. So it sends until one is told that only its producer kept.
+        // A busy machine adds its own delays, which either hide the lingering or lengthen the reported time. The producer
+        // therefore keeps sending until a record is reported that only `linger.ms` delayed.
         let seen = eventually(PATIENCE, "a record that lingers for a second", || {
             assert!(producer.is_running(), "{}", producer.last_words());
             let seen = lingering(sizegate, &topic);
@@ -102,12 +102,12 @@ fn a_record_above_batch_size_is_reported_as_lingering_regardless_of_clock_skew()
         }
         let line = sizegate.log_line(&["sizegate::linger", &topic.name]);
         assert!(line.contains("linger_seconds="), "{line}");
-        // Whatever the machine does: no more of them than were sent, and none for longer than its producer waited.
+        // Regardless of load, sizegate must not report more records than were sent, or more delay than the producer measured.
         let suspects = suspects(sizegate, &topic);
         let told = sizegate
             .metrics()
             .sum("linger_seconds_sum", &[("topic", &topic.name)]);
-        eventually(PATIENCE, "those that were told acknowledged", || {
+        eventually(PATIENCE, "the reported records are acknowledged", || {
             let took = took_ms(&producer.lines());
             let most: f64 = took.iter().sum();
             assert!(
@@ -129,7 +129,7 @@ fn a_producer_with_linger_ms_0_is_not_reported_as_lingering() {
         .arg("small", 300)
         .arg("large", 20)
         .run();
-    // What a busy machine kept for so long that it looks like a linger, its producer knows.
+    // A busy machine can delay a record enough to resemble lingering. The producer's own measurements show how often it did.
     let kept = took_ms(&output.lines);
     let kept = kept.iter().filter(|ms| **ms >= 100.0).count();
     assert!(
@@ -162,7 +162,7 @@ fn ten_thousand_mixed_batches_of_three_producers_raise_no_alarm_under_any_skew()
     let _alone = alone();
     let batches = Cell::new(0.0);
     for shift_ms in [0, 300_000, -300_000] {
-        // A machine that is too busy keeps records itself, or delays all of them alike.
+        // Retry, because a busy machine can delay records enough to cause a false report.
         at_last(|| {
             let (sent, suspects) = mixed(shift_ms);
             holds(suspects.is_empty(), "suspects", (shift_ms, &suspects))?;
@@ -174,7 +174,7 @@ fn ten_thousand_mixed_batches_of_three_producers_raise_no_alarm_under_any_skew()
     assert!(batches >= 10_000.0, "only {batches} batches");
 }
 
-/// Mixed traffic of three producers at once: its batches, and which of them are suspected.
+/// Runs three producers with mixed traffic concurrently. Returns the number of batches, and the reports of lingering records.
 fn mixed(shift_ms: i32) -> (f64, Vec<Value>) {
     let (kafka, sizegate) = pair();
     let topics: Vec<Topic> = (0..3)

@@ -1,5 +1,5 @@
-//! The number of metric series is bounded regardless of topic and client names, and a deleted topic's series are
-//! removed.
+//! Tests that the number of metric series is bounded regardless of topic and client names, and that a deleted
+//! topic's series are removed.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -9,10 +9,10 @@ use sizegate_test_support::{
     Connection, Kafka, LATEST_KAFKA, Part, Sizegate, Topic, batch_of_bytes, eventually, unique,
 };
 
-/// `telemetry.topics`
+/// The value of `telemetry.topics`: the maximum number of topics with their own label.
 const LABELS: usize = 5;
 
-/// All series, without their values.
+/// Returns the name and labels of every series.
 fn series(sizegate: &Sizegate) -> HashSet<String> {
     series_at(sizegate, "/metrics")
 }
@@ -54,7 +54,7 @@ fn metric_cardinality_is_bounded_and_the_series_of_deleted_topics_are_removed() 
         }
         assert!(!fetch_stored(&sizegate.bootstrap(), &topic.name, 0, 1_024).is_empty());
     }
-    // Names that nobody has, and clients that call themselves something else each time.
+    // Use topics that do not exist, and a different client id and software name for each connection.
     for n in 0..300 {
         let mut connection = Connection::open(sizegate.bootstrap());
         connection.client_id = Some(format!("client-{n}"));
@@ -79,7 +79,7 @@ fn metric_cardinality_is_bounded_and_the_series_of_deleted_topics_are_removed() 
         all.iter()
             .all(|series| !series.contains("invented") && !series.contains("client-"))
     );
-    // The series per topic that docs/reference/metrics.md states.
+    // Check the maximum number of series per topic that docs/reference/metrics.md states.
     let most_of_one = |path: &str, most: usize| {
         let all = series_at(&sizegate, path);
         for topic in topics_in(&all) {
@@ -99,7 +99,7 @@ fn metric_cardinality_is_bounded_and_the_series_of_deleted_topics_are_removed() 
     }
     eventually(
         Duration::from_secs(60),
-        "the series of deleted topics end",
+        "the series of deleted topics are removed",
         || {
             let left = topics_in(&series(&sizegate));
             (left.len() <= 1).then_some(())

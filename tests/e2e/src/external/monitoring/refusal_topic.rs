@@ -1,5 +1,5 @@
-//! `refusals.topic` receives each refusal as a JSON record, and a summary during bursts. Failed writes are counted and
-//! do not delay clients. `refusals.record_key` identifies the refused record.
+//! Tests that `refusals.topic` receives each refusal as a JSON record, and a summary during bursts. Failed writes are
+//! counted and do not delay clients. `refusals.record_key` identifies the refused record.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use sizegate_test_support::{
 const PATIENCE: Duration = Duration::from_secs(90);
 const KAFKA: &str = LATEST_KAFKA;
 
-/// Key and value of each record of a topic.
+/// Returns the key and JSON value of each record in a topic.
 fn records(kafka: &Kafka, topic: &str) -> Vec<(String, Value)> {
     let mut bytes = admin::fetch_stored(&kafka.bootstrap(), topic, 0, 64 << 20);
     let batches = RecordBatchDecoder::decode_all(&mut bytes).unwrap();
@@ -55,7 +55,7 @@ fn send(
     (response.code, response.text.unwrap_or_default())
 }
 
-/// Each another batch: one that comes again and again is a loop, and told as such.
+/// Sends an oversized batch and asserts that it is refused. `n` makes it unique, because a repeated batch counts as a loop.
 fn refused_once(connection: &mut Connection, topic: &Topic, n: usize) {
     let record = Record::of_a(1_500 + n);
     assert_eq!(send(connection, topic, Codec::None, vec![record]).0, 10);
@@ -65,7 +65,7 @@ fn refused_once(connection: &mut Connection, topic: &Topic, n: usize) {
 fn each_refusal_is_written_with_the_apis_fields_and_the_configured_key_format() {
     let kafka = Kafka::shared(KAFKA);
     for (record_key, shown) in [
-        // printf %s customer-4711 | sha256sum
+        // The hash is the start of the output of `printf %s customer-4711 | sha256sum`.
         ("hash", json!("sha256:85d0c1e318151f3b")),
         ("prefix", json!("customer…")),
         ("full", json!("customer-4711")),
@@ -90,7 +90,8 @@ fn each_refusal_is_written_with_the_apis_fields_and_the_configured_key_format() 
             ];
             let (code, text) = send(&mut connection, &refused, codec, records.clone());
             assert_eq!(code, 10);
-            // Whoever reads the client's log has no right to a key by that.
+            // The client's error message must not reveal the key, because readers of the client's log may not
+            // be allowed to see it.
             assert!(
                 !text.contains("customer") && !text.contains("sha256"),
                 "{text}"
@@ -139,7 +140,7 @@ fn each_refusal_is_written_with_the_apis_fields_and_the_configured_key_format() 
             assert_eq!(json["record"], 2);
             let text = in_api["text"].as_str().unwrap();
             assert!(text.starts_with(json["message"].as_str().unwrap()));
-            assert!(!json.to_string().contains("aaaaaaaaaa"), "no content");
+            assert!(!json.to_string().contains("aaaaaaaaaa"), "the record's value is not included");
         }
         if record_key != "none" {
             sizegate.log_line(&["record_key=", shown.as_str().unwrap()]);
@@ -165,7 +166,7 @@ fn a_burst_of_refusals_is_summarised_and_the_summary_is_written_on_shutdown() {
         (&group["topic"], &group["gate"]),
         (&json!(topic.name), &json!("record"))
     );
-    // On a slow machine some of them may be older than ten minutes, but none than an hour.
+    // Use the count for the last hour, because on a slow machine some refusals may be older than ten minutes.
     assert_eq!(group["last_hour"], 500);
     let minutes = group["by_minute"].as_array().unwrap();
     assert_eq!(
@@ -177,12 +178,13 @@ fn a_burst_of_refusals_is_summarised_and_the_summary_is_written_on_shutdown() {
     );
     let last = sizegate.json("/api/v1/refusals?limit=1")["refusals"][0]["id"].clone();
     assert_eq!(group["last_id"], last);
-    // Going down it waits two seconds for the broker: these are for the summary alone, which may be stored later.
+    // At shutdown, sizegate waits only two seconds for the broker. Wait for the refusal records first, so that the summary
+    // has all of that time. The broker may still append the summary after sizegate has exited.
     wait_for(kafka, &refusals, 60);
     assert_eq!(sizegate.terminate(), 0);
     let told = wait_for(kafka, &refusals, 61);
     let of_kind = |kind: &str| told.iter().filter(|(_, json)| json["kind"] == kind).count();
-    // A minute may have passed on a slow machine: what was counted then came in a summary of its own.
+    // Summaries are written every minute, so a slow machine may produce more than one.
     assert_eq!(of_kind("refusal"), 60);
     assert!(
         (1..5).contains(&of_kind("summary")),
@@ -210,9 +212,9 @@ fn refusal_records_that_cannot_be_written_are_counted_and_do_not_delay_clients()
         let metrics = sizegate.metrics();
         metrics.sum("refusal_records_total", &[("outcome", outcome)])
     };
-    // They were answered while all of them still waited for the topic.
+    // The client got every response while all refusal records were still waiting for their topic.
     assert_eq!((count("written"), count("expired")), (0.0, 0.0));
-    eventually(PATIENCE, "all are given up", || {
+    eventually(PATIENCE, "all refusal records expire", || {
         (count("expired") == 20.0).then_some(())
     });
     sizegate.log_line(&[

@@ -1,5 +1,5 @@
-//! Two replicas in front of one cluster, merged by `admin.peers`: counts are summed, each row names its replica, and an
-//! unreachable replica is reported.
+//! Tests how `admin.peers` merges two replicas in front of one cluster: counts are summed, each row names its replica, and
+//! an unreachable replica is reported.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ fn refused(sizegate: &Sizegate, client_id: &str, topic: &Topic, times: usize) {
     }
 }
 
-/// Says whom to ask in a changed configuration, which a running process takes over.
+/// Adds `admin.peers` to the configuration file, and makes the running process reload it.
 fn name_peers(sizegate: &mut Sizegate, peers: &[String]) {
     let file = sizegate.process().dir().join("sizegate.yaml");
     let bind = format!("admin: {{bind: {}", sizegate.admin());
@@ -37,7 +37,7 @@ fn rows<'a>(body: &'a Value, list: &str, topic: &str) -> Vec<&'a Value> {
     rows.filter(|row| row["topic"] == topic).collect()
 }
 
-/// Every check of a browser program passed.
+/// Opens the admin page in a browser, and asserts that every check of this `phase` passes.
 fn look(sizegate: &Sizegate, topic: &str, phase: &str, gone: &str) {
     let output = Program::browser("replicas.mjs")
         .arg("url", format!("http://{}", sizegate.admin()))
@@ -64,14 +64,14 @@ fn the_api_and_page_merge_two_replicas_and_report_one_that_is_killed() {
     let alone = here.json("/api/v1/status?peers=1");
     assert_eq!(alone["replicas"].as_array().unwrap().len(), 1);
 
-    // One by a name, the same by its address, and this one itself.
+    // List the other replica twice, by name and by address, and also this replica itself. Each must be counted once.
     let peers = [
         format!("localhost:{}", there.admin().port()),
         there.admin().to_string(),
         here.admin().to_string(),
     ];
     name_peers(&mut here, &peers);
-    eventually(PATIENCE, "both replicas", || {
+    eventually(PATIENCE, "both replicas are listed", || {
         let status = here.json("/api/v1/status?peers=1");
         (status["replicas"].as_array()?.len() == 2).then_some(())
     });
@@ -104,20 +104,20 @@ fn the_api_and_page_merge_two_replicas_and_report_one_that_is_killed() {
         all.iter().filter(whose).count()
     };
     assert_eq!((of(&here), of(&there)), (2, 4));
-    // A refusal of the other one has an address here too.
+    // The other replica's refusals can also be looked up by id through this replica.
     let id = all.iter().find(|row| row["client_id"] == "job").unwrap()["id"]
         .as_str()
         .unwrap();
     let one = here.json(&format!("/api/v1/refusals?id={id}&peers=1"));
     assert_eq!(one["refusals"].as_array().unwrap().len(), 1);
-    // Whoever asks for this one alone gets this one alone.
+    // Without `peers=1`, the response covers only this replica.
     let own = here.json("/api/v1/refusals/recent");
     assert_eq!(rows(&own, "groups", &topic.name)[0]["last_hour"], 2);
     look(&here, &topic.name, "together", "");
 
     there.process().signal("KILL");
     let gone = there.admin().to_string();
-    let status = eventually(PATIENCE, "one that is gone", || {
+    let status = eventually(PATIENCE, "the killed replica is reported", || {
         let status = here.json("/api/v1/status?peers=1");
         status["replicas"][1]["error"].is_string().then_some(status)
     });

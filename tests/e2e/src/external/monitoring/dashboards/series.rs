@@ -1,4 +1,4 @@
-//! The panels' values for series with restarts, first events and family limits, evaluated by `promtool`.
+//! Uses `promtool` to test the panels' values for series with restarts, first events and family limits.
 
 use std::process::Command;
 
@@ -7,7 +7,7 @@ use sizegate_test_support::process::new_dir;
 
 use super::{DASHBOARDS, promtool, queries_over};
 
-/// Asserts the samples of a panel's first query at a minute. The range is an hour, and each series has a value per minute.
+/// Asserts the samples of a panel's first query at `minute`. The range is an hour, and each series has one value per minute.
 #[track_caller]
 fn assert_shows(panel: &str, minute: u32, series: &[(&str, &str)], expected: &[(&str, f64)]) {
     let mut all = DASHBOARDS
@@ -74,7 +74,7 @@ fn totals_are_exact_across_restarts_and_gaps() {
         "1000x70 1059 stale _x3 1059 1131x60",
         // A process that returns after more than an hour.
         "1000x10 stale _x95 100 131x20",
-        // The process ends for good.
+        // A process that exits and never returns.
         "1000x70 1131 stale",
     ];
     for (panel, series) in totals {

@@ -1,6 +1,6 @@
-//! A real run that provokes every problem that the dashboards show: refused, observed and near-limit batches, broker
-//! refusals, retry loops, malformed and oversized requests, lingering records, stuck consumers, misaligned families,
-//! bad configuration and claim check failures.
+//! Runs a proxy and provokes every problem that the dashboards show: refused, observed and near-limit batches, broker
+//! refusals, retry loops, malformed and oversized requests, lingering records, stuck consumers, misaligned families, bad
+//! configuration and claim check failures.
 
 use std::time::Duration;
 
@@ -18,16 +18,17 @@ use sizegate_test_support::{
     batch_of_bytes,
 };
 
-/// Of the Java producer.
+/// The version of the Java producer.
 const VERSION: &str = LATEST_KAFKA;
 const TOPIC_LIMIT: &str = "2097152";
-/// Produce by name, with texts.
+/// A Produce version that identifies topics by name and returns error messages.
 const PRODUCE: i16 = 9;
 
-/// No time: a batch of another day would be deleted, and one built slowly would look as if it had lingered.
+/// The value for "no timestamp". Retention would delete a batch with an old timestamp, and a batch that is built slowly
+/// with a current one would appear to have lingered.
 const NO_TIME: i64 = -1;
 
-/// The run. What it sends goes on as long as [`Trouble::make`] is called.
+/// A proxy with problematic traffic. Each call of [`Trouble::make`] sends another round.
 pub struct Trouble {
     sizegate: Sizegate,
     orders: Topic,
@@ -40,10 +41,11 @@ pub struct Trouble {
 }
 
 impl Trouble {
-    /// A proxy in front of `kafka`: a topic with rules, its dead-letter topic with a smaller limit, and a topic that
-    /// is only observed. The configuration on disk has a mistake by the time this returns.
+    /// Starts a proxy in front of `kafka`. It serves a topic with rules, that topic's dead-letter topic with a
+    /// smaller limit, and a topic that is only observed. When this returns, the configuration file is invalid,
+    /// so that reloads fail.
     pub fn start(kafka: &Kafka) -> Self {
-        // Stored uncompressed: what is small on the wire may be too large for the broker.
+        // This topic stores records uncompressed, so a batch that is small on the wire can be too large for the broker.
         let orders = kafka.create_topic(
             "orders",
             1,
@@ -82,7 +84,7 @@ impl Trouble {
             round: 0,
             lingering: None,
         };
-        // The first batch of the topic is a large one: consumers begin there.
+        // Consumers start at the topic's first batch, so make it a large one.
         let halves = [0, 1].map(|seed| Record::of_random(900_000, seed));
         let first = batch(halves).base_timestamp(NO_TIME).build();
         let part = Part::new(&trouble.orders, first);
@@ -94,7 +96,7 @@ impl Trouble {
         trouble
     }
 
-    /// A producer whose large records wait a second each, for as long as the run takes.
+    /// Starts a producer whose large records linger for a second each. It keeps sending for the whole run.
     fn linger(&self) -> Running {
         Program::java("TimedLoad", VERSION)
             .arg("bootstrap", self.sizegate.bootstrap())
@@ -107,22 +109,21 @@ impl Trouble {
             .spawn()
     }
 
-    /// The proxy.
     pub fn sizegate(&self) -> &Sizegate {
         &self.sizegate
     }
 
-    /// The topic that most happens to.
+    /// Returns the name of the topic that most of the problems affect.
     pub fn topic(&self) -> &str {
         &self.orders.name
     }
 
-    /// One round of everything.
+    /// Provokes each problem once.
     pub fn make(&mut self) {
         self.round += 1;
-        let lingering = self.lingering.as_ref().expect("started");
+        let lingering = self.lingering.as_ref().expect("the lingering producer was started");
         assert!(lingering.is_running(), "{}", lingering.last_words());
-        // On a machine that is too busy all its records were kept alike: another may show the difference.
+        // A busy machine can delay all of a producer's records equally, which hides the lingering. Retry with a new producer.
         if self.round.is_multiple_of(50)
             && self.sizegate.metrics().sum("linger_suspects_total", &[]) == 0.0
         {
@@ -135,13 +136,14 @@ impl Trouble {
         self.raise_a_limit();
         self.claims.make(&self.sizegate, self.round);
         for _ in 0..2 {
-            // Less than the batch there: it is served all the same, and the consumer does not get on.
+            // The fetch limit is below the first batch's size. The broker returns that batch anyway, and the
+            // offset never advances.
             admin::fetch_stored(&self.sizegate.bootstrap(), &self.orders.name, 0, 1_000);
         }
         std::thread::sleep(Duration::from_millis(300));
     }
 
-    /// Against its rule.
+    /// Tries to raise `max.message.bytes` above the rule's maximum, and expects POLICY_VIOLATION (44).
     fn raise_a_limit(&self) {
         let config = AlterableConfig::default()
             .with_name(text("max.message.bytes"))
@@ -188,14 +190,14 @@ impl Trouble {
         let uncompressed = (0..2).map(|_| Record::of_a(1_400_000));
         send(&self.orders, batch(uncompressed).codec(Codec::Gzip), 10);
         send(&self.invoices, batch([Record::of_random(2_000, 1)]), 0);
-        // More in one round than in another, as on any day.
+        // Vary the volume from round to round, as in real traffic.
         for seed in 0..self.round * 7 % 11 {
             let records = (0..4).map(|at| Record::of_random(9_000 << (seed % 5), seed * 4 + at));
             send(&self.shipments, batch(records), 0);
         }
     }
 
-    /// A batch that was refused comes again, as Java up to 4.1 sends it.
+    /// Resends a refused batch unchanged, as the Java producer does up to version 4.1.
     fn resend(&self) {
         let mut connection = self.connect("apache-kafka-java", "3.9.1");
         let halves = [2, 3].map(|seed| Record::of_random(1_100_000, seed));
@@ -205,13 +207,13 @@ impl Trouble {
         }
     }
 
-    /// A request that is not Kafka's, and one above `frame_bytes`.
+    /// Sends a malformed request, and a request that exceeds `frame_bytes`.
     fn break_frames(&self) {
         let mut connection = self.connect("kgo", "1.22.0");
         connection.send_bytes(&[
             0, 0, 0, 14, 0, 0, 0, 9, 0, 0, 0, 1, 0, 1, b'x', 0x7f, 0x7f, 0x7f,
         ]);
-        assert!(connection.read_frame().is_err(), "it closes the connection");
+        assert!(connection.read_frame().is_err(), "sizegate closes the connection");
         let mut connection = self.connect("kgo", "1.22.0");
         let records = (0..5).map(|seed| Record::of_random(1_000_000, seed));
         let part = Part::new(&self.orders, batch(records).build());

@@ -1,4 +1,4 @@
-//! The panels' values for traffic of known sizes.
+//! Tests the panels' values for traffic of known sizes.
 
 use sizegate_test_support::{Connection, Kafka, Part, Record, Sizegate, batch, eventually};
 
