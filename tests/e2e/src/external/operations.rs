@@ -1,4 +1,4 @@
-//! Deployment, reloading, memory, and changes of the cluster.
+//! Tests deployment, reloading, memory, and changes to the cluster.
 
 pub(crate) mod availability;
 pub(crate) mod broker_ports;

@@ -1,4 +1,4 @@
-//! sizegate keeps serving under faults, and `/readyz` reports whether it can.
+//! Tests that sizegate keeps serving under faults, and that `/readyz` reports whether it can.
 
 mod brokers;
 mod connections;

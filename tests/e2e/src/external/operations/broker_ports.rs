@@ -1,4 +1,4 @@
-//! Broker ports that are derived from ids (`node_ports.count`) or translated (`node_ports.advertised_first`).
+//! Tests broker ports that are derived from ids (`node_ports.count`) or translated (`node_ports.advertised_first`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -19,7 +19,7 @@ use crate::external::security::client_identity::haproxy::Haproxy;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Scripted brokers that join and leave at once. Each names itself as the controller, which shows who answered.
+/// Scripted brokers that can join and leave instantly. Each reports itself as the controller, which shows which one answered.
 struct Fleet {
     bootstrap: Broker,
     brokers: BTreeMap<i32, Broker>,
@@ -44,7 +44,7 @@ impl Fleet {
     }
 
     fn broker(node_id: i32, live: &Live, serves_control_plane: bool) -> Broker {
-        // sizegate's probe on a client's connection has the control plane's client id, so connections tell them apart.
+        // sizegate's probe on a client's connection uses the control plane's client id, so distinguish the two by connection.
         let logged_in = Arc::new(Mutex::new(BTreeSet::new()));
         let script = |logs_in: bool| {
             let (live, logged_in) = (Arc::clone(live), Arc::clone(&logged_in));

@@ -1,4 +1,4 @@
-//! Health checks, and rolling restarts of replicas behind a load balancer.
+//! Tests health checks, and rolling restarts of replicas behind a load balancer.
 
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::process::Command;
@@ -12,14 +12,14 @@ use sizegate_test_support::{KAFKA_VERSIONS, Kafka, Program, eventually, http, po
 
 use crate::deploy::{PATIENCE, check};
 
-/// One of several with the same configuration, each at an address of its own.
+/// One of several sizegate processes that share a configuration. Each listens on its own IP address.
 struct Replica {
     process: Supervised,
     admin: SocketAddr,
     ip: &'static str,
 }
 
-/// The same for all replicas: what clients are told is the load balancer's.
+/// The settings that all replicas share. Every replica advertises the load balancer's address to clients.
 #[derive(Clone, Copy)]
 struct Fleet<'a> {
     kafka: &'a Kafka,
@@ -57,7 +57,7 @@ impl Fleet<'_> {
         replica
     }
 
-    /// As a rolling update does it: SIGTERM, wait for its end, start the next version at the same place.
+    /// Replaces a replica as a rolling update does: sends SIGTERM, waits for the exit, and starts a new one at the same address.
     fn replace(self, replica: &mut Replica) {
         replica.process.signal("TERM");
         let code = replica.process.wait(PATIENCE);
@@ -66,7 +66,7 @@ impl Fleet<'_> {
     }
 }
 
-/// A load balancer for TCP: each new connection to the next replica that accepts it, as HAProxy's `redispatch` does.
+/// Starts a TCP load balancer. Each new connection goes to the next replica that accepts it, as with HAProxy's `redispatch`.
 fn balance(port: u16, to: &'static [&'static str]) {
     let listener = TcpListener::bind(("127.0.0.1", port)).unwrap();
     let turn = Arc::new(AtomicUsize::new(0));
@@ -110,21 +110,21 @@ fn a_rolling_restart_disrupts_neither_a_producer_nor_a_consumer_group() {
         .arg("group", unique("rolling"))
         .arg("records", RECORDS)
         .spawn();
-    group.line("both members read", |line| line["reading"] == true);
+    group.line("both members are reading", |line| line["reading"] == true);
     let producer = Program::java("IdempotentLoad", "4.3.0")
         .arg("bootstrap", &bootstrap)
         .arg("topic", &topic.name)
         .arg("partitions", 3)
         .arg("records", RECORDS)
         .arg("per_second", 1500);
-    // The load is not over before both replicas are replaced, and some comes after.
+    // The producer pauses until both replicas have been replaced, so that some records are sent after the restarts.
     let go_on = producer.dir().join("go-on");
     let producer = producer
         .arg("hold_at", 10_000)
         .arg("hold", go_on.display())
         .spawn();
     for (replica, at) in replicas.iter_mut().zip([2_000, 5_000]) {
-        producer.line("so much", |line| line["progress"].as_u64() >= Some(at));
+        producer.line("enough records", |line| line["progress"].as_u64() >= Some(at));
         fleet.replace(replica);
     }
     fs::write(go_on, "").unwrap();
@@ -134,7 +134,7 @@ fn a_rolling_restart_disrupts_neither_a_producer_nor_a_consumer_group() {
     assert_eq!(end["failed"].as_array().unwrap().len(), 0, "{end}");
     assert_eq!(end["acked"].as_array().unwrap().len() as u64, RECORDS);
     let stored: i64 = (0..3).map(|n| kafka.latest_offset(&topic.name, n)).sum();
-    assert_eq!(stored as u64, RECORDS, "stored once each");
+    assert_eq!(stored as u64, RECORDS, "each record is stored once");
     let read = group.finish();
     let end = read.lines.last().unwrap();
     assert_eq!(end["read"], RECORDS, "{end}");
@@ -159,7 +159,7 @@ fn check_ready_queries_the_running_proxy_and_reports_why_it_is_not_ready() {
     );
 
     let replica = fleet.start("127.0.0.1");
-    // It gives a response two seconds, which a busy machine may take.
+    // Retry, because `check --ready` waits only two seconds for a response, which a busy machine can exceed.
     let is_ready = |env: &[(&str, String)]| {
         eventually(PATIENCE, "ready", || {
             let ready = check(&["--ready"], env);
@@ -167,7 +167,7 @@ fn check_ready_queries_the_running_proxy_and_reports_why_it_is_not_ready() {
         })
     };
     assert_eq!(String::from_utf8_lossy(&is_ready(&env)), "ready\n");
-    // Brokers may be named on the command line of `run` alone.
+    // `check --ready` must work without bootstrap servers, because they may be given only on the command line of `run`.
     is_ready(&env[1..]);
     drop(replica);
 
@@ -180,7 +180,7 @@ fn check_ready_queries_the_running_proxy_and_reports_why_it_is_not_ready() {
     let mut command = Command::new(program());
     command.arg("run").envs(env.clone());
     let _process = Supervised::spawn(&command, &new_dir("lonely"));
-    eventually(PATIENCE, "a proxy without its brokers", || {
+    eventually(PATIENCE, "check reports unreachable brokers", || {
         let output = check(&["--ready"], &env);
         let is_explained = output
             .stdout

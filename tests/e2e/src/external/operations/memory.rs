@@ -1,4 +1,5 @@
-//! The memory limit holds, work that can never fit is refused by name, and everything else is served.
+//! Tests that the memory limit holds, that the refusal of a request that can never fit names the limit, and that all other
+//! requests are served.
 
 mod batches;
 pub(super) mod footprint;
@@ -36,7 +37,7 @@ fn fetch(topic: &Topic, partitions: i32, offset: i64) -> FetchRequest {
         .with_topics(vec![topic])
 }
 
-/// Returns a rule that offloads these topics, and the claim check's section.
+/// Returns a rule that offloads these topics, followed by the `claim_check` section.
 fn offloading(store: &S3, topics: &[&Topic], above: &str) -> String {
     let topics: Vec<&str> = topics.iter().map(|topic| &*topic.name).collect();
     format!(
@@ -52,7 +53,7 @@ fn a_batch_too_large_for_the_memory_limit_names_the_setting_and_passes_once_it_i
     let topic = kafka.topic("never-fits", 1, &[("max.message.bytes", "50000000")]);
     let window = batches::zstd_window(27, 130);
     let large = batches::ordinary(Codec::None, 30_000_000);
-    // Release 0.2.0 documents a budget of 128 MiB in 256 MiB.
+    // The second configuration, a budget of 128 MiB within a limit of 256 MiB, is documented in release 0.2.0.
     for (memory, fits) in [
         ("limit: 64MiB", false),
         ("limit: 256MiB, budget: 128MiB", true),

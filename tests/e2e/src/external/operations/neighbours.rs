@@ -1,4 +1,4 @@
-//! Slow uploads, a throttled tenant and a restart harm a real client no more than they do without a proxy.
+//! Tests that slow uploads, a throttled tenant and a restart affect a real client no more than they do without a proxy.
 
 use std::io::Write as _;
 use std::net::Shutdown;
@@ -16,8 +16,9 @@ use sizegate_test_support::{
 const PATIENCE: Duration = Duration::from_secs(120);
 const NEIGHBOURS: usize = 10;
 
-/// Runs a scenario directly at the broker, through a sidecar without rules, and through one that must buffer every request.
-/// The scenario returns the time that the well-behaved client took, and calls its argument while the neighbours are still active.
+/// Runs a scenario three times: directly against the broker, through a sidecar without rules, and through a sidecar that
+/// must buffer every request. The scenario returns the time that the well-behaved client took. It must call its last
+/// argument, which checks the proxy's metrics, while the other clients are still active.
 fn compare(name: &str, scenario: impl Fn(&Kafka, &str, &dyn Fn()) -> u64) {
     let kafka = Kafka::shared(LATEST_KAFKA);
     println!(
@@ -157,7 +158,7 @@ fn a_restart_duplicates_no_record_of_a_pipelining_producer() {
         .arg("records", RECORDS)
         .spawn();
     // The broker allows a burst of about ten seconds before it throttles.
-    producer.line("it is throttled", |line| line["progress"] == 700);
+    producer.line("the producer is throttled", |line| line["progress"] == 700);
     let started = Instant::now();
     proxy.end("TERM");
     let stored = kafka.latest_offset(&topic.name, 0) as u64;

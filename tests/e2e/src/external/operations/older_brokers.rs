@@ -1,4 +1,4 @@
-//! sizegate works in front of brokers with older protocol versions, and of one that is not Apache Kafka.
+//! Tests sizegate in front of brokers with older protocol versions, and in front of a broker that is not Apache Kafka.
 
 mod relay;
 
@@ -79,7 +79,7 @@ fn works_with(versions: Versions) {
     );
     assert!(consume(&mut connection, &topic, fetch) == [value.clone()]);
 
-    // A learned limit refuses, and sizegate's own producer reports that.
+    // sizegate enforces a learned limit, and its own producer writes the refusal to `refusals.topic`.
     let refused =
         logged_in(&sizegate.node(small_leader)).produce(produce, -1, &record(&small, &[0; 3000]));
     assert_eq!(refused[0].code, MESSAGE_TOO_LARGE);
@@ -124,7 +124,7 @@ fn works_with(versions: Versions) {
     assert_ne!(kept, first);
     assert_eq!(relay.rejected(), Vec::<String>::new());
 
-    // Without sizegate, the service does not take such a value.
+    // Without sizegate, the service rejects a value of this size.
     let mut direct = logged_in(&relay.address(leader));
     direct.send_produce(produce, -1, &record(&topic, &value[..MAX_REQUEST_BYTES]));
     assert!(direct.receive_produce(produce).is_err());
@@ -219,7 +219,7 @@ fn kfake_serves_producers_and_consumers_and_rules_refuse() {
     assert_eq!(sizes, [100, 200]);
 }
 
-/// A service without DescribeConfigs.
+/// The versions of a service that does not offer DescribeConfigs.
 const WITHOUT_CONFIGS: Versions = &[
     (ApiKey::Produce, 7),
     (ApiKey::Fetch, 6),

@@ -1,4 +1,4 @@
-//! Brokers that advertise the proxy's own ports, and brokers for which the proxy has no port.
+//! Tests brokers that advertise the proxy's own ports, and brokers for which the proxy has no port.
 
 use serde_json::Value;
 use sizegate_test_support::kafka::KafkaOptions;
@@ -20,7 +20,7 @@ fn a_broker_that_advertises_the_proxys_port_fails_readiness_and_causes_no_loop()
     let named = format!(
         "broker 1 advertises sizegate's own address 127.0.0.1:{first} (listener.node_ports)"
     );
-    eventually(PATIENCE, "it says so", || {
+    eventually(PATIENCE, "/readyz names the broker", || {
         let (status, body) = readiness(&sizegate)?;
         (status == 503 && body.contains(&named)).then_some(())
     });
@@ -29,7 +29,7 @@ fn a_broker_that_advertises_the_proxys_port_fails_readiness_and_causes_no_loop()
     let labels = [("node_id", "1"), ("reason", "own_address")];
     assert_eq!(metrics.sum("broker_unusable", &labels), 1.0);
 
-    // A client of that broker is closed, and the proxy does not connect to itself.
+    // The proxy closes the connections of that broker's clients instead of connecting to itself.
     for _ in 0..3 {
         let mut connection = Connection::open(format!("127.0.0.1:{first}"));
         connection.client_id = Some("checkout".into());

@@ -1,4 +1,4 @@
-//! Configuration reloads on SIGHUP, on a file change and on a ConfigMap symlink swap. An invalid file changes nothing.
+//! Tests configuration reloads on SIGHUP, on a file change and on a ConfigMap symlink swap. An invalid file changes nothing.
 
 use std::io::Write;
 use std::os::unix::fs::symlink;
@@ -20,7 +20,7 @@ fn limited(bytes: u64) -> String {
 struct Running {
     proxy: Sizegate,
     topic: Topic,
-    /// Of one session, opened before anything changes.
+    /// A client connection that is opened before the configuration changes.
     session: Connection,
     _dir: tempfile::TempDir,
 }
@@ -41,7 +41,7 @@ impl Running {
     }
 
     fn code(&mut self, bytes: usize) -> i16 {
-        // No two batches alike: the same one again and again would be taken for a loop.
+        // Make each batch unique, because sizegate would treat a repeated batch as a retry loop.
         static TIME: AtomicI64 = AtomicI64::new(1_700_000_000_000);
         let time = TIME.fetch_add(1, Ordering::Relaxed);
         let part = Part::new(
@@ -51,7 +51,7 @@ impl Running {
         self.session.produce(8, -1, &[part])[0].code
     }
 
-    /// Waits until this session's limit is so many bytes.
+    /// Waits until the batch limit on the open connection is exactly `bytes`.
     fn holds(&mut self, bytes: usize) {
         eventually(PATIENCE, &format!("a limit of {bytes}"), || {
             ((self.code(bytes), self.code(bytes + 1)) == (0, 10)).then_some(())
@@ -72,7 +72,7 @@ fn folder() -> (tempfile::TempDir, PathBuf) {
 #[test]
 fn a_config_change_during_startup_is_applied() {
     let (dir, file) = folder();
-    // It has read the configuration when it opens the secret, and stands there until that is written.
+    // The secret is a FIFO. sizegate opens it after reading the configuration, and blocks until the test writes to it.
     let secret = dir.path().join("secret");
     assert!(
         Command::new("mkfifo")
@@ -107,7 +107,7 @@ fn sighup_or_a_changed_file_applies_the_new_config_to_open_sessions() {
     running.holds(2_000);
     std::fs::write(&file, limited(3_000)).unwrap();
     running.holds(3_000);
-    eventually(PATIENCE, "both are counted", || {
+    eventually(PATIENCE, "both reloads are counted", || {
         (running.metric("config_reloads_total", &[("result", "success")]) >= 2.0).then_some(())
     });
     assert_eq!(running.metric("config_last_reload_success", &[]), 1.0);
@@ -121,7 +121,7 @@ fn sighup_or_a_changed_file_applies_the_new_config_to_open_sessions() {
 #[test]
 fn a_configmap_symlink_swap_triggers_a_reload() {
     let dir = tempfile::tempdir().unwrap();
-    // As the kubelet lays it out: the file is a link to ..data/file, ..data a link that is replaced at once.
+    // Use the kubelet's layout: the file is a symlink into `..data`, which is itself a symlink that is replaced atomically.
     let write = |version: &str, text: &str| {
         let folder = dir.path().join(version);
         std::fs::create_dir(&folder).unwrap();
@@ -154,7 +154,7 @@ fn an_invalid_config_is_logged_once_and_the_previous_one_is_kept() {
             format!("cluster: {{bootstrap_servers: [overridden:9092]}}\n{wrong}"),
         )
         .unwrap();
-        eventually(PATIENCE, "the mistake is seen", || {
+        eventually(PATIENCE, "the failed reload is counted", || {
             (running.metric("config_reloads_total", &[("result", "failure")]) > before)
                 .then_some(())
         });
@@ -162,7 +162,7 @@ fn an_invalid_config_is_logged_once_and_the_previous_one_is_kept() {
         assert_eq!(
             running.proxy.get("/readyz").0,
             200,
-            "the last good one serves"
+            "the previous configuration stays in effect"
         );
         assert_eq!((running.code(1_000), running.code(1_001)), (0, 10));
     }
@@ -172,10 +172,10 @@ fn an_invalid_config_is_logged_once_and_the_previous_one_is_kept() {
         "did you mean",
     ]);
     assert_eq!(running.proxy.log().matches(&line).count(), 1, "{line}");
-    // Mended, it is taken over.
+    // A corrected file is applied.
     std::fs::write(&file, limited(4_000)).unwrap();
     running.holds(4_000);
-    eventually(PATIENCE, "and then told", || {
+    eventually(PATIENCE, "the successful reload is reported", || {
         (running.metric("config_last_reload_success", &[]) == 1.0).then_some(())
     });
 }

@@ -4,12 +4,13 @@
 //! `SIZEGATE_SOAK_SECONDS` sets the duration (default 3600) and `SIZEGATE_SOAK_SEED` the random seed.
 //!
 //! A producer (`role=produce`) writes one line per record to `out`: number, value size, partition, send time and result
-//! time (ms since 1970), offset, and `ok`, `size` (refused for its size) or another error. A value begins with
-//! `NAME NUMBER `. One in `every` records has a size from `specials` and is sent alone; with `single`, every record is,
-//! and with `mixed` (Java and librdkafka), none is. `ca` is the file of the certificate authority.
-//! The producer exits when the file `stop` exists. A consumer (`role=consume`) writes topic, partition, offset, name,
-//! number and size until it reaches the offsets in the file `ends`. The reader (`role=read`) writes the same, without a
-//! group or a proxy.
+//! time (ms since 1970), offset, and `ok`, `size` (refused for its size) or another error. Each value begins with the
+//! producer's name and the record's number, as `NAME NUMBER `. One in `every` records has a size from `specials` and is
+//! sent alone. With `single`, every record is sent alone, and with `mixed` (Java and librdkafka), no record is. `ca` is the
+//! file of the certificate authority. The producer exits when the file `stop` exists.
+//!
+//! A consumer (`role=consume`) writes each record's topic, partition, offset, name, number and size until it reaches the
+//! offsets in the file `ends`. The reader (`role=read`) writes the same fields, but uses neither a group nor a proxy.
 //!
 //! The second proxy is never killed, so its memory and file descriptor use cover the whole run.
 
@@ -50,7 +51,8 @@ fn batch_bytes(value: usize) -> usize {
         0x4000..0x20_0000 => 3,
         _ => unreachable!("values are small"),
     };
-    // Attributes, timestamp and offset deltas, null key, value, no headers.
+    // The fields are the attributes, the timestamp and offset deltas, a null key, the value with its length,
+    // and the header count.
     let record = 1 + 1 + 1 + 1 + varint(value) + value + 1;
     61 + varint(record) + record
 }
@@ -64,7 +66,7 @@ fn now_ms() -> u64 {
 struct World {
     kafka: Kafka,
     proxies: [Mutex<Sizegate>; 2],
-    /// The configuration and the clients' files. A failed run keeps them.
+    /// The directory with the configuration and the clients' files. It is kept after a failed run.
     dir: PathBuf,
     duration: Duration,
     /// The history of the rules' limit, and of the learned limit.
@@ -116,7 +118,7 @@ fn an_hour_of_faults_causes_no_loss_duplicate_wrong_verdict_or_resource_leak() {
         }
         watch.join().expect("the proxies can be measured")
     });
-    // Waiting for a stalled client panics before the final report.
+    // Print the results so far, because waiting for a stalled client panics before the final report.
     println!("{}\n{:?}", wrong.join("\n"), world.counts);
     for (n, (proxy, usage)) in (1..).zip(world.proxies.iter().zip(&usage)) {
         let mut proxy = lock(proxy);
@@ -167,7 +169,7 @@ fn finish(clients: Vec<Running>) -> impl Iterator<Item = String> {
 
 impl World {
     fn new(duration: Duration) -> Self {
-        // About half of the pauses exceed this timeout, so that the broker is fenced.
+        // About half of the injected pauses exceed this session timeout, so that the paused broker is fenced.
         let options = KafkaOptions {
             tls: true,
             ..KafkaOptions::nodes(BROKERS)
@@ -223,7 +225,8 @@ impl World {
         }
     }
 
-    /// Prepares the `n`th client. The clients alternate between the proxies and stay there, so that each proxy's load is constant.
+    /// Prepares the `n`th client. Clients are assigned to the proxies alternately and never move, so each
+    /// proxy's load is constant.
     fn program(&self, n: usize, name: &str, client: Client) -> Program {
         let ca = self.kafka.certs().ca();
         let program = client
@@ -243,7 +246,7 @@ impl World {
 
     fn start_writer(&self, n: usize, writer: &Writer, seed: u64) -> Running {
         let specials: Vec<String> = writer.specials.iter().map(usize::to_string).collect();
-        // Only the first proxy is drained, which is the hard case for a producer with `acks=0`.
+        // Producers with `acks=0` use the first proxy, because only that one is drained, and a drain is the hard case for them.
         let place = if writer.is_unawaited() { 0 } else { n };
         let mut program = self
             .program(place, writer.name, writer.client)
@@ -288,7 +291,7 @@ impl World {
         program.spawn()
     }
 
-    /// Sleeps, at most until the run is over.
+    /// Sleeps for `ms` milliseconds, or until the run is over.
     fn pause(&self, ms: u64) {
         let until = Instant::now() + Duration::from_millis(ms);
         while Instant::now() < until && !self.is_over() {
@@ -320,7 +323,7 @@ impl World {
         usage
     }
 
-    /// Writes the end offset of every partition. The consumers poll for the file, so it appears atomically.
+    /// Writes the end offset of every partition to `ends`. The file is created atomically, because the consumers poll for it.
     fn write_ends(&self) {
         let ends = || {
             let mut text = String::new();

@@ -1,4 +1,4 @@
-//! Tests of the test support against real brokers.
+//! Tests the test support library against real brokers.
 
 use std::time::Duration;
 
@@ -56,12 +56,12 @@ fn a_broker_rejects_a_wrong_crc_deduplicates_a_retry_and_applies_a_changed_limit
     let (id, epoch) = admin::init_producer_id(&kafka.bootstrap());
     let first = || batch([Record::of_a(10)]).producer(id, epoch, 0).build();
     assert_eq!((code(first()), code(first())), (0, 0));
-    assert_eq!(kafka.latest_offset(&topic.name, 0), 1, "stored once");
+    assert_eq!(kafka.latest_offset(&topic.name, 0), 1, "the retried batch is stored once");
 
-    // A broker has said yes before a change is in force.
+    // A broker acknowledges a config change before the change takes effect.
     for (limit, judged) in [(Some("100"), 10), (None, 0)] {
         kafka.alter_topic_config(&topic.name, &[("max.message.bytes", limit)]);
-        eventually(Duration::from_secs(60), "the changed limit", || {
+        eventually(Duration::from_secs(60), "the changed limit applies", || {
             (code(batch_of_bytes(101).build()) == judged).then_some(())
         });
     }
@@ -136,7 +136,7 @@ fn a_topic_on_a_shared_broker_is_deleted_when_its_test_ends_not_when_a_helper_th
     let of_test = made_by(std::thread::Builder::new().name("a test".into()));
     let mut connection = Connection::open(kafka.bootstrap());
     let mut code = |name: &str| admin::metadata(&mut connection, &[name]).topics[0].error_code;
-    eventually(Duration::from_secs(60), "it is unknown", || {
+    eventually(Duration::from_secs(60), "the test's topic is deleted", || {
         (code(&of_test) == 3).then_some(())
     });
     assert_eq!(code(&of_helper), 0);

@@ -1,4 +1,4 @@
-//! Brokers that hang, disappear, have no port on the proxy or belong to another cluster.
+//! Tests brokers that hang, disappear, have no port on the proxy or belong to another cluster.
 
 use std::net::TcpListener;
 

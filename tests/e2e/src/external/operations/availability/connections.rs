@@ -1,4 +1,4 @@
-//! A producer with acks=0 notices a closed connection as quickly through sizegate as with the broker alone.
+//! Tests that a producer with acks=0 notices a closed connection as quickly through sizegate as on a direct connection.
 
 use std::io::Write as _;
 use std::time::Duration;
@@ -10,8 +10,8 @@ use sizegate_test_support::{
 
 use crate::availability::PATIENCE;
 
-/// Sends an oversized record with acks=0, then small ones without ever reading, as kafka-go does. Returns how many of
-/// those were written without an error.
+/// Sends an oversized record with acks=0, and then small records without reading, as kafka-go does. Returns the number of
+/// small records that were written without an error.
 fn written_after_refusal(address: &str, oversized: &Part) -> usize {
     let mut connection = Connection::open(address);
     connection.api_versions("raw", "1");

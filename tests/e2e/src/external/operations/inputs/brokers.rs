@@ -1,4 +1,4 @@
-//! Certificates against a real broker: whose certificate is presented to it, and which of its own are accepted.
+//! Tests which certificate sizegate presents to a real broker, and which broker certificates sizegate accepts.
 
 use std::net::TcpListener;
 use std::sync::OnceLock;
@@ -15,8 +15,8 @@ use sizegate_test_support::{
 use super::{MAKE_CERTIFICATES, MAKE_VERSION_1};
 use crate::inputs::{Folder, PATIENCE, advised_commands, assert_has};
 
-/// A broker whose TLS listener requires client certificates and whose SASL sessions last two seconds. One test replaces
-/// the certificate of its listener with both SASL and TLS.
+/// Returns a broker whose TLS listener requires client certificates and whose SASL sessions last two seconds. One test
+/// replaces the certificate of the broker's SASL_SSL listener.
 pub fn broker() -> &'static Kafka {
     static BROKER: OnceLock<Kafka> = OnceLock::new();
     BROKER.get_or_init(|| {
@@ -52,7 +52,7 @@ fn login() -> String {
     )
 }
 
-/// Runs `check --cluster`, again if a busy broker did not answer in time.
+/// Runs `check --cluster`, and retries if a busy broker did not answer in time.
 fn check_cluster(folder: &Folder, yaml: &str) -> Ran {
     eventually(PATIENCE, "an answer from the broker", || {
         let ran = folder.sizegate(&["check", "--cluster", "--output", "json"], yaml, &[]);
@@ -108,7 +108,7 @@ fn the_control_planes_certificate_is_never_presented_for_clients() {
     );
     assert_eq!(check_cluster(&folder, &yaml(&tls)).code, 2);
 
-    // The certificate in `cluster.tls` does admit an anonymous client.
+    // By contrast, a certificate in `cluster.tls` is presented for clients, so the broker admits an anonymous client.
     let shared = format!("tls: {{{}, {}}}", ca(kafka), identity(kafka, "client"));
     let proxy = Sizegate::before(&kafka.tls_bootstrap())
         .cluster(&shared)
@@ -146,7 +146,7 @@ fn the_control_planes_certificate_is_reloaded() {
     install("expired");
     let own = folder.path("own.pem");
     let proxy = Sizegate::before(&kafka.tls_bootstrap())
-        // A valid certificate for clients, on which the control plane must not fall back.
+        // The certificate for clients is valid, but the control plane must not fall back to it.
         .cluster(&format!(
             "tls: {{{}, {}}}",
             ca(kafka),
@@ -180,7 +180,7 @@ fn the_control_planes_certificate_is_reloaded() {
 fn a_certificate_shared_with_anonymous_clients_is_a_warning_and_an_error_finding() {
     const FINDING: &str = "client_certificate_shared";
     let folder = Folder::new();
-    // With its ports taken, `run` ends after its warnings and never listens on a public address.
+    // Occupy the ports, so that `run` exits after its warnings and never listens on a public address.
     let port = ports::free_ports(2);
     let node_port = port + 1;
     // A child process that is being started can briefly hold the socket with which `free_ports` tested a port.
@@ -257,7 +257,8 @@ fn a_certificate_shared_with_anonymous_clients_is_a_warning_and_an_error_finding
         assert_eq!(finding(&yaml), None, "{yaml}");
     }
 
-    // The broker decides, not the presence of credentials. A busy broker may miss the deadline of one attempt.
+    // The warning depends on whether the broker requires a login, not on whether credentials are configured. Retry, because
+    // a busy broker may miss the deadline of one attempt.
     let needless_login = cluster(kafka, kafka.tls_bootstrap(), &login()) + &open;
     eventually(PATIENCE, "a warning", || {
         warns(&needless_login).then_some(())

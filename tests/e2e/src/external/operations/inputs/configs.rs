@@ -1,4 +1,4 @@
-//! YAML, sizes, addresses and patterns in the forms that people write.
+//! Tests YAML, sizes, addresses and patterns in the forms that people write.
 
 use sizegate_test_support::{Kafka, unique};
 

@@ -1,4 +1,4 @@
-//! Keys, certificates and secrets in the forms that tools leave them in.
+//! Tests keys, certificates and secrets in the formats that common tools produce.
 
 use super::{MAKE_CERTIFICATES, MAKE_VERSION_1};
 use crate::inputs::keys::listener;
@@ -74,7 +74,7 @@ fn other_formats_are_named_and_the_advised_commands_convert_them() {
         let error = folder.rejected(listener(cert("FILE"), "FILE"));
         assert_has(&error, &format!("listener.tls.key_file: `FILE` is {name}"));
         for command in advised_commands(error.lines().next().unwrap()) {
-            // A person types the password at the prompt.
+            // Pass the password as an argument, where a person would type it at the prompt.
             folder.shell(&match command.split(' ').next() {
                 Some("openssl") => format!("{command} -passin pass:secret"),
                 Some("keytool") => format!("{command} {passwords}"),
@@ -131,7 +131,7 @@ fn an_unusable_ca_behind_a_byte_order_mark_is_skipped_if_the_file_has_a_good_one
     let good = std::fs::read_to_string(folder.path("ca.pem")).unwrap();
     let yaml = "cluster: {bootstrap_servers: ['127.0.0.1:1'], tls: {ca_file: cas.pem}}\n\
                 listener: {tls: {cert_file: server.pem, key_file: server.key, client_ca_file: cas.pem}}";
-    // Not a certificate, and not base64.
+    // The first body is valid base64 but not a certificate. The second is not base64.
     for body in ["AAAA", "!!!!"] {
         let bad = format!("-----BEGIN CERTIFICATE-----\n{body}\n-----END CERTIFICATE-----\n");
         for text in [

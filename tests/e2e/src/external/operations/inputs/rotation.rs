@@ -1,4 +1,4 @@
-//! Password, token and store option files that are rotated under a running proxy, or saved with stray bytes.
+//! Tests password, token and store option files that are rotated while the proxy runs, or saved with stray bytes.
 
 use std::os::unix::fs::symlink;
 
@@ -47,10 +47,10 @@ fn a_rotated_password_file_is_applied_without_a_restart() {
     proxy.log_line(&["authentication failed"]);
     wait_for_control_plane(&proxy, false);
 
-    // A file that cannot be used changes nothing, and its repair is noticed too.
+    // An unusable file changes nothing, and sizegate notices when it is corrected.
     folder.write("password", "");
     proxy.log_line(&["keeping the previous configuration", "is empty"]);
-    // As kubelet does it: a symlink is renamed over the old file.
+    // Rename a symlink over the old file, as the kubelet does.
     symlink(folder.write("next", "second\n"), folder.0.join("link")).unwrap();
     std::fs::rename(folder.0.join("link"), &file).unwrap();
     proxy.log_line(&["configuration reloaded", "cluster.admin.sasl.password_file"]);

@@ -1,4 +1,4 @@
-//! `check` rejects what `run` rejects, in the same words, and changes nothing.
+//! Tests that `check` rejects the same configurations as `run`, with the same messages, and changes nothing.
 
 use super::MAKE_CERTIFICATES;
 use crate::inputs::startable::claim_check;
@@ -19,7 +19,7 @@ fn check_and_run_reject_the_same_configurations() {
             "store: s3://b\n  store_options: {{access_key_id: a, secret_access_key: s, {options}}}"
         ))
     };
-    // Each of them compiles, but not all together.
+    // Each pattern compiles alone, but together they exceed the regex size limit.
     let patterns: Vec<String> = (0..8).map(|n| format!("'/{n}\\w{{60}}/'")).collect();
     for (yaml, expected) in [
         (

@@ -1,4 +1,4 @@
-//! Batches that are expensive in memory or in CPU time.
+//! Builds batches that are expensive in memory or in CPU time.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 
@@ -18,7 +18,7 @@ pub fn ordinary(codec: Codec, bytes: usize) -> Bytes {
     make::batch(codec, &records.collect::<Vec<_>>()).into()
 }
 
-/// Returns valid batches of up to 1 MiB, in every codec. None expands to more than 16 times its size and more than 4.5 MiB.
+/// Returns valid batches of up to 1 MiB, in every codec. Each expands to at most 16 times its size or to at most 4.5 MiB.
 pub fn valid() -> Vec<Bytes> {
     let random: Vec<_> = (0..16).map(|seed| value(noise(seed, 60_000))).collect();
     let batches = COMPRESSED.into_iter().flat_map(|codec| {
@@ -32,7 +32,7 @@ pub fn valid() -> Vec<Bytes> {
     batches.chain(unusual).collect()
 }
 
-/// Returns valid batches that expand so much that they share a thread with decompression bombs.
+/// Returns valid batches that expand so much that they are decoded on the same thread as decompression bombs.
 pub fn expanding() -> Vec<Bytes> {
     vec![zstd_window(23, 12), raw_snappy()]
 }
@@ -70,7 +70,7 @@ fn raw_snappy() -> Bytes {
     batch_of(Codec::Snappy, &make::snappy_raw(&plain), count).into()
 }
 
-/// Returns `bytes` of empty records and then an oversized one, which keeps the batch away from the broker.
+/// Returns a batch with `bytes` of empty records and then an oversized one, so that the batch never reaches the broker.
 pub fn empty_records(bytes: usize) -> Bytes {
     let empty = encode(&value(""), 0);
     let count = bytes / empty.len();

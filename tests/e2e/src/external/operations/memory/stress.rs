@@ -1,9 +1,10 @@
-//! All kinds of load at once: the process stays within its memory limit, sockets included, and every valid load succeeds.
+//! Runs all kinds of load at once. The process must stay within its memory limit, sockets included, and valid load must succeed.
 //!
-//! Every request has a deadline, except for batches that expand as much as decompression bombs. Those must be answered in turn.
+//! Every request has a deadline, except for batches that expand as much as decompression bombs. Those must be answered in
+//! approximately the order of their arrival.
 //!
 //! `SIZEGATE_STRESS_SECONDS` sets the duration, `SIZEGATE_STRESS_SEED` the seed and `SIZEGATE_STRESS_WORKERS` the workers.
-//! These tests need the CPU for themselves, so `scripts/test.sh` runs them one at a time after all others.
+//! These tests need exclusive use of the CPU, so `scripts/test.sh` runs them one at a time after all others.
 
 use std::collections::HashMap;
 use std::io::{Read as _, Write as _};
@@ -32,21 +33,22 @@ const ACCEPTED: &[i16] = &[0];
 /// MESSAGE_TOO_LARGE (10), and INVALID_RECORD (87) for a client that keeps resending a refused batch.
 const REFUSED: &[i16] = &[10, 87];
 
-/// The producers of bombs, and of valid batches that expand as much.
+/// The number of producers of decompression bombs, and the number of producers of valid batches that expand as much.
 const BOMB_PRODUCERS: u64 = 16;
 const EXPANDING_PRODUCERS: u64 = 4;
-/// Each of those has one request in flight. A request joins a queue for its frame's memory, for its first decode, and for the
-/// decode that expands, so each other producer can be ahead of it three times.
+/// The maximum number of requests that may overtake an expanding batch. Each of those producers has one request in flight.
+/// A request queues three times: for its frame's memory, for its first decode, and for the decode that expands. Each other
+/// producer can therefore overtake it three times.
 const MAX_OVERTAKING: usize = 3 * (BOMB_PRODUCERS + EXPANDING_PRODUCERS) as usize;
-/// The producers of values of 16 MiB. The large pool admits two such requests at most, so four keep it full. Each holds its
-/// memory for seconds, and a decode that waits behind all of them times out after 20 seconds.
+/// The number of producers of 16 MiB values. The large pool admits at most two such requests, so four producers keep it
+/// full. Each request holds its memory for seconds, and a decode that waits behind all of them times out after 20 seconds.
 const UPLOADING_PRODUCERS: u64 = 4;
 
-/// The requirement on a producer's waits.
+/// The limit on how long a producer may wait for a response.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Wait {
     Deadline,
-    /// The batches from this index on expand so much that they wait in a queue of their own. The others have the deadline.
+    /// The batches from this index on expand so much that they wait in a separate queue. The others must meet the deadline.
     InTurnFrom(usize),
 }
 
@@ -57,7 +59,7 @@ struct Load {
     streams: Mutex<Vec<TcpStream>>,
     /// The producers and consumers that have not had a success yet.
     unserved: Mutex<HashMap<ThreadId, String>>,
-    /// The number of responses to the producers that wait in turn.
+    /// The number of responses to batches that waited in the queue for expanding batches.
     turns: AtomicUsize,
 }
 
@@ -93,7 +95,7 @@ impl Load {
         move || drop(self.unserved.lock().unwrap().remove(&id))
     }
 
-    /// Waits until a response arrives, for as long as the queue moves and no request overtakes this one.
+    /// Waits for a response. Panics if the queue stalls, or if more than [`MAX_OVERTAKING`] requests are answered first.
     fn await_turn(&self, stream: &TcpStream) {
         let (first, mut moved) = (self.turns.load(Relaxed), (0, Instant::now()));
         stream
@@ -117,7 +119,7 @@ impl Load {
         self.turns.fetch_add(1, Relaxed);
     }
 
-    /// Sends batches one at a time on one connection. Each must get one of the error codes.
+    /// Sends batches one at a time on one connection, and asserts that each response has one of `codes`.
     fn produce(
         &self,
         topic: &Topic,
@@ -183,7 +185,7 @@ impl Load {
     }
 }
 
-/// Ends the load even if the test fails.
+/// A guard that ends the load even if the test fails.
 struct Ending<'a>(&'a Load);
 
 impl Drop for Ending<'_> {
@@ -212,7 +214,7 @@ fn stress(limit_mib: usize, store: Option<S3>) {
     let backlog = kafka.topic("stress-backlog", 8, &kept);
     let diverted = kafka.topic("stress-diverted", 1, &brief);
     kafka.create_topic(&format!("{}.oversized", diverted.name), 1, 1, &brief);
-    // The manual advises this setting for a shared proxy with many consumers.
+    // The manual recommends the 128 KiB socket buffer for a shared proxy with many consumers.
     let socket_buffer = if store.is_some() { "128KiB" } else { "auto" };
     let mut yaml = format!(
         "memory: {{limit: {limit_mib}MiB, socket_buffer: {socket_buffer}}}\nrules:\n\
@@ -225,7 +227,7 @@ fn stress(limit_mib: usize, store: Option<S3>) {
             .iter()
             .map(|store| offloading(store, &[&values, &backlog], "256KiB")),
     );
-    // Without TLS, the sidecar also uses pipes.
+    // The sidecar runs without TLS, so that it also uses pipes for splicing.
     let mut proxy = match store {
         Some(_) => Sizegate::before(&kafka.tls_bootstrap()).cluster(&format!(
             "tls: {{ca_file: {}}}",
@@ -272,7 +274,7 @@ fn stress(limit_mib: usize, store: Option<S3>) {
             .codec(codec)
             .build()
     });
-    // The side topic gets its connection before hundreds of TLS handshakes occupy the broker.
+    // Let the proxy connect for the side topic before hundreds of TLS handshakes occupy the broker.
     send(&diverted, 0, &mixed[0]);
     let (diverted, pid) = (&diverted, proxy.process().pid());
     let expensive = [
@@ -294,7 +296,7 @@ fn stress(limit_mib: usize, store: Option<S3>) {
     let (checked, values, backlog, admin) = (&checked, &values, &backlog, proxy.admin());
     let (valid, expensive, large, plain) = (&valid, &expensive, &large, &plain);
     let mut peak = Footprint::default();
-    // All other clients connect at once, while the load of the first ones begins.
+    // All remaining clients connect at once, while the first of them are already sending.
     let slowest = scope(|scope| {
         let _ending = Ending(load);
         scope.spawn(|| {
@@ -401,7 +403,7 @@ fn stress(limit_mib: usize, store: Option<S3>) {
     println!(
         "seed {seed}: peak {peak_mib} of {limit_mib} MiB ({peak:?}), slowest request {slowest:?}"
     );
-    // The manual adds 128 KiB for each worker that is requested explicitly.
+    // The manual allows an extra 128 KiB for each worker that is requested explicitly.
     assert!(
         peak_mib < limit_mib + workers as usize / 8,
         "{peak_mib} MiB"

@@ -15,7 +15,7 @@ pub const MAX_REQUEST_BYTES: usize = 1_046_528;
 /// The APIs that a relay offers, each with its newest version.
 pub type Versions = &'static [(ApiKey, i16)];
 
-/// A relay with one port for each broker. It closes a connection on a request that it does not offer.
+/// A relay with one port for each broker. It closes the connection on a request that is unsupported or too large.
 pub struct OldBrokers {
     versions: Versions,
     /// The relay's ports, in the order of the broker ids from 1.
@@ -47,12 +47,12 @@ impl OldBrokers {
         self.ports.lock().unwrap()[node_id as usize - 1]
     }
 
-    /// Names this port for a broker in later Metadata responses, and returns the previous one.
+    /// Advertises this port for a broker in later Metadata responses, and returns the previous port.
     pub fn advertise(&self, node_id: i32, port: u16) -> u16 {
         std::mem::replace(&mut self.ports.lock().unwrap()[node_id as usize - 1], port)
     }
 
-    /// Describes the requests on which the relay closed a connection.
+    /// Returns a description of each request that made the relay close a connection.
     pub fn rejected(&self) -> Vec<String> {
         self.rejected.lock().unwrap().clone()
     }

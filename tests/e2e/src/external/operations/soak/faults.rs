@@ -43,7 +43,7 @@ impl World {
             let short = random.below(5_000);
             let long = 500 + random.below(11_500);
             let (fault, started) = (random.below(10), now_ms());
-            // A change of a limit must cost no record, so the healthy period continues through it.
+            // Faults 8 and 9 only change a limit, which must not lose any record, so the healthy period continues through them.
             if fault < 8 {
                 lock(&self.healthy).extend(recovered.take().map(|since| since..started));
             }
@@ -75,7 +75,7 @@ impl World {
                 8 => self.reload_limits(),
                 _ => self.alter_limits(),
             }
-            // A resumed broker first has to notice that it is behind.
+            // A resumed broker needs time to notice that it is behind.
             self.pause(3_000);
             (1..=BROKERS).for_each(|node| self.wait_until_in_sync(node));
             self.rotate_topics(&mut topics);
@@ -103,7 +103,7 @@ impl World {
             let probe = self.create_topic();
             for proxy in &self.proxies {
                 let code = |bytes| self.probe(proxy, &probe, bytes);
-                eventually(PATIENCE, "the new limit", || {
+                eventually(PATIENCE, "the new limit applies", || {
                     ((code(limit), code(limit + 1)) == (0, 10)).then_some(())
                 });
             }
@@ -166,10 +166,11 @@ impl World {
     fn rotate_topics(&self, topics: &mut Vec<Topic>) {
         let topic = self.create_topic();
         for proxy in &self.proxies {
-            eventually(PATIENCE, "both verdicts", || {
+            eventually(PATIENCE, "the rule applies to the new topic", || {
                 let within = self.probe(proxy, &topic, LIMITS[0]);
                 let above = self.probe(proxy, &topic, LIMITS[1] + 1);
-                // UNKNOWN_TOPIC_OR_PARTITION (3), NOT_LEADER_OR_FOLLOWER (6) and MESSAGE_TOO_LARGE (10).
+                // Tolerate UNKNOWN_TOPIC_OR_PARTITION (3) and NOT_LEADER_OR_FOLLOWER (6) while the topic is new. The
+                // oversized batch must eventually get MESSAGE_TOO_LARGE (10).
                 assert!(matches!(within, 0 | 3 | 6), "{within}");
                 assert!(matches!(above, 3 | 10), "{above}");
                 (within == 0 && above == 10).then_some(())

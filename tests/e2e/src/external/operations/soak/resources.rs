@@ -35,7 +35,7 @@ impl fmt::Display for Sample {
 #[derive(Default)]
 pub(super) struct Usage {
     samples: Vec<Sample>,
-    /// The largest sum of the kernel's peak RSS and the sampled data in sockets and pipes.
+    /// The maximum, over all samples, of the peak RSS that the kernel reports plus the data in sockets and pipes.
     peak_bytes: u64,
 }
 

@@ -47,7 +47,7 @@ pub(super) fn produce(address: &str, certs: &Certs, part: Part) -> i16 {
     responses(&ProduceResponse::decode(&mut body, 9).unwrap(), 9)[0].code
 }
 
-/// Reports a proxy that serves a plaintext client, or is not connected exclusively to the brokers' TLS listeners.
+/// Returns an error if the proxy serves a plaintext client, or is not connected exclusively to the brokers' TLS listeners.
 pub(super) fn check(proxy: &mut Sizegate, kafka: &Kafka) -> Vec<String> {
     let mut wrong = Vec::new();
     let mut plaintext = Connection::open(proxy.bootstrap());
