@@ -1,4 +1,4 @@
-//! TLS, logins, principals and secrets.
+//! Tests TLS, logins, principals and secrets.
 
 pub(crate) mod client_identity;
 pub(crate) mod client_rules;

@@ -1,4 +1,4 @@
-//! The client's address behind a load balancer, its principal, and logins that cannot pass through a proxy.
+//! Tests the client's address behind a load balancer, its principal, and logins that cannot pass through a proxy.
 
 mod addresses;
 mod forms;

@@ -1,4 +1,4 @@
-//! Principals learned from SASL exchanges, reauthentication, and rules that apply only to some clients.
+//! Tests principals learned from SASL exchanges, reauthentication, and rules that apply only to some clients.
 
 use std::collections::BTreeSet;
 use std::sync::OnceLock;
@@ -11,13 +11,13 @@ use sizegate_test_support::{
     batch_of_bytes,
 };
 
-/// The subject of an unsigned token, which has no password.
+/// The user for OAUTHBEARER logins: the subject of an unsigned token, with an empty password.
 const DORA: (&str, &str) = ("dora", "");
 
-/// Sessions end after this unless they authenticate again (KIP-368).
+/// The time after which the broker ends a session that has not reauthenticated (KIP-368).
 const REAUTHENTICATE: Duration = Duration::from_secs(3);
 
-/// A broker that asks for SASL, OAUTHBEARER (unsecured tokens) included.
+/// Returns a broker that requires SASL. It also accepts OAUTHBEARER with unsecured tokens.
 fn guarded() -> &'static Kafka {
     static GUARDED: OnceLock<Kafka> = OnceLock::new();
     GUARDED.get_or_init(|| {
@@ -38,7 +38,7 @@ fn guarded() -> &'static Kafka {
             "connections.max.reauth.ms",
             &REAUTHENTICATE.as_millis().to_string(),
         )
-        // But for PLAIN: raw connections do not authenticate again.
+        // PLAIN sessions last longer, because the tests' raw connections do not reauthenticate.
         .property(
             "listener.name.sasl.plain.connections.max.reauth.ms",
             "600000",
@@ -99,7 +99,7 @@ fn refusals(sizegate: &Sizegate, topic: &Topic) -> Vec<Value> {
     found["refusals"].as_array().unwrap().clone()
 }
 
-/// Each mechanism's user, in refusals and in the log; never a password.
+/// Checks for each mechanism that refusals and the log name the user, and that the log contains no password.
 #[test]
 fn a_refusal_names_the_user_that_the_broker_accepted() {
     for (mechanism, user) in [
@@ -193,8 +193,8 @@ fn a_login_that_the_broker_rejects_fails_and_records_no_refusal() {
 #[test]
 fn producers_reauthenticate_through_sizegate_without_losing_records() {
     let seconds = 3 * REAUTHENTICATE.as_secs();
-    // Whether a connection authenticated again: where the machine was too busy for it, its session ended and another
-    // connection took over. Nothing is lost in either way.
+    // Returns an error if no connection reauthenticated. On a busy machine, a session can expire first, and the client then
+    // reconnects instead. No record may be lost in either case.
     let produce = |mechanism, user| {
         let topic = guarded().topic("anew", 1, &[]);
         let output = java("IdempotentLoad", sizegate(), &topic, mechanism, user)
@@ -210,7 +210,7 @@ fn producers_reauthenticate_through_sizegate_without_losing_records() {
         let has_reauthenticated = end["reauthenticated"].as_f64().unwrap() >= 1.0;
         has_reauthenticated
             .then_some(())
-            .ok_or(format!("{mechanism}: no connection authenticated again"))
+            .ok_or(format!("{mechanism}: no connection reauthenticated"))
     };
     std::thread::scope(|scope| {
         scope.spawn(|| at_last(|| produce("SCRAM-SHA-256", SCRAM_256_USER)));
@@ -218,7 +218,7 @@ fn producers_reauthenticate_through_sizegate_without_losing_records() {
     });
 }
 
-/// `vip-*` may send anything, bob a little more than others, Java 4 less.
+/// Rules by client. `vip-*` is only observed, bob has a higher limit than other clients, and Java 4 clients have a lower one.
 const RULES: &str = r#"
 rules:
   - {name: vip, topics: ["*"], clients: {client_ids: ["vip-*"]}, limits: {record_bytes: 100KiB}, action: observe}
@@ -245,10 +245,10 @@ fn client_rules_match_on_the_current_client_id_software_and_principal() {
     connection.sasl_plain(PLAIN_USER.0, PLAIN_USER.1);
     assert_eq!(send(&mut connection, 900).code, 0);
     assert_eq!(limit(send(&mut connection, 2000).text), "all");
-    // The client id is each request's own.
+    // The client id is read from each request, so it can change within a connection.
     connection.client_id = Some("vip-7".into());
     assert_eq!(send(&mut connection, 2000).code, 0);
-    // One list is not enough where a rule has two.
+    // A rule with two lists applies only if both match. This client matches bob's client ids, but not his principal.
     connection.client_id = Some("bridge".into());
     assert_eq!(limit(send(&mut connection, 2000).text), "all");
     connection.client_id = None;

@@ -1,4 +1,4 @@
-//! A replica without `cluster.admin.sasl` does not fill a SASL broker's log with failed logins.
+//! Tests that a replica without `cluster.admin.sasl` does not fill a SASL broker's log with failed logins.
 
 use std::thread::sleep;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use sizegate_test_support::{Kafka, KafkaOptions, LATEST_KAFKA, Sizegate, eventua
 
 use super::without_login::{MESSAGE_TOO_LARGE, PATIENCE, logged_in, record};
 
-/// Longer than two health checks and two retries of the control plane, each of which would cause a failed login.
+/// A period longer than two health checks and two retries of the control plane, each of which would cause a failed login.
 const QUIET_PERIOD: Duration = Duration::from_secs(12);
 
 #[test]
@@ -31,7 +31,7 @@ fn a_sasl_listener_gets_a_few_requests_without_a_login_and_a_restart_pauses_no_p
         (failed_logins() >= 5).then_some(())
     });
     sleep(QUIET_PERIOD);
-    // The health check and the control plane can each have a request in flight when the pause starts.
+    // The health check and the control plane can each have a request in flight when sizegate pauses its attempts.
     let at_start = failed_logins();
     assert!(at_start <= 6, "{at_start}");
     assert_eq!(sizegate.get("/readyz").0, 200);

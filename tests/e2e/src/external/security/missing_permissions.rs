@@ -1,4 +1,4 @@
-//! Takes each permission of `docs/reference/access.md` away from the login, and runs every command that reads the cluster.
+//! Denies the login each permission of `docs/reference/access.md` in turn, and runs every command that reads the cluster.
 
 mod cluster;
 
@@ -12,7 +12,8 @@ use sizegate_test_support::programs;
 
 use self::cluster::{Cluster, Output, USER};
 
-/// The commands that change nothing, by the names that the cases use. With every permission, each exits with this code.
+/// The commands that change nothing. Each entry has the name used in [`CASES`], the arguments, and the exit
+/// code with all permissions.
 const COMMANDS: [(&str, &str, i32); 22] = [
     ("check", "check --cluster", 0),
     ("align", "align", 0),
@@ -50,15 +51,15 @@ const COMMANDS: [(&str, &str, i32); 22] = [
     ("redrive-scans", "claim redrive scans", 1),
 ];
 
-/// The commands that would change something. They run only where they must be refused.
+/// The commands that would change something. They run only in cases in which they must be refused.
 const WRITING_COMMANDS: [(&str, &str); 3] = [
     ("probe-orders", "probe orders"),
     ("apply-logs", "divert redrive logs --exceed-rule --apply"),
     ("apply-scans", "claim redrive scans --apply"),
 ];
 
-/// The permissions to take away, below their rows of the reference. Each has the commands that must name it, with their exit
-/// codes. Every other command must print what it prints with all permissions.
+/// The permissions to deny, grouped by their row in the reference's table. Each lists the commands that must report the
+/// missing permission, with their exit codes. Every other command must print the same output as with all permissions.
 const CASES: [(&str, &[(&str, &str)]); 10] = [
     (
         "Describe and DescribeConfigs on topics",
@@ -188,7 +189,7 @@ fn every_command_names_the_permission_that_it_lacks_and_fails_only_if_it_skipped
     }
     let mut faults = Vec::new();
     let mut cases = Vec::from_iter(CASES.iter().flat_map(|(_, cases)| *cases));
-    // This case leaves a scratch topic behind, which the others would report.
+    // Run the Delete case last, because it leaves a scratch topic behind that the other cases would report.
     cases.sort_by_key(|(denied, _)| denied.starts_with("Delete"));
     for (denied, affected) in cases {
         let affected = affected
@@ -238,7 +239,7 @@ fn deny_describe(topic: &str) -> Acl {
 fn scheduled_commands_fail_if_the_login_sees_nothing_but_not_for_a_hidden_topic_without_values() {
     let cluster = Cluster::start();
     let list = || cluster.run_all(&["divert list"]).remove(0);
-    // A removed topic and its side topic look hidden, which is no failure while another topic is listed.
+    // A deleted topic and its side topic appear to be hidden. That is not a failure as long as another topic is listed.
     for topic in ["logs", "logs.oversized"] {
         deny_describe(topic).create(&cluster.kafka);
     }
@@ -282,7 +283,7 @@ fn scheduled_commands_fail_if_the_login_sees_nothing_but_not_for_a_hidden_topic_
     }
 }
 
-/// Returns an output without its numbers, ids, line breaks and notice of a slow broker, which differ between runs.
+/// Normalizes an output by removing the parts that differ between runs: numbers, ids, whitespace and the slow-broker notice.
 fn stable(output: &Output) -> (i32, String) {
     static VARIABLE: LazyLock<Regex> =
         LazyLock::new(|| Regex::new(r"sizegate: waiting for .*|\b[0-9a-f]{4,}\b|\d|\s").unwrap());

@@ -1,4 +1,4 @@
-//! The proxy in front of a secured Kafka that denies it permission to read limits.
+//! Tests the proxy in front of a secured Kafka that denies it permission to read limits.
 
 use std::time::Duration;
 
@@ -6,12 +6,12 @@ use sizegate_test_support::fixtures::secured::{DESCRIBE, DESCRIBE_CONFIGS, WRITE
 use sizegate_test_support::kafka::{PLAIN_USER, SCRAM_512_USER};
 use sizegate_test_support::{Connection, Part, Record, Sizegate, batch, eventually};
 
-/// A guard against hanging.
+/// A timeout that keeps a failing test from hanging.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
 
-/// The README and the operations guide list where this is reported. The control plane logs in as `carol`.
+/// Checks each place where the README and the operations guide say that this is reported. The control plane logs in as `carol`.
 #[test]
 fn without_describe_configs_rules_still_apply_and_the_missing_permission_is_reported() {
     let kafka = guarded();
@@ -46,13 +46,13 @@ fn without_describe_configs_rules_still_apply_and_the_missing_permission_is_repo
         "{told}"
     );
 
-    // The rule's own limit holds, and the topic's is the broker's to judge, with our words.
+    // sizegate still enforces the rule's limit. The broker enforces the topic's limit, and sizegate adds its error message.
     allow(kafka, "User:alice", &topic.name, WRITE);
     let send = |values: &[usize]| {
         let records = batch(values.iter().map(|bytes| Record::of_a(*bytes))).build();
-        // Right after CreateAcls the broker may not know of it.
+        // Retry, because the broker may not apply an ACL immediately after CreateAcls.
         eventually(PATIENCE, "alice may write", || {
-            // A connection for each: the broker ends one that is older than a session.
+            // Use a new connection for each attempt, because the broker closes one whose SASL session has expired.
             let mut connection = Connection::open(sizegate.bootstrap());
             connection.sasl_plain(PLAIN_USER.0, PLAIN_USER.1);
             let sent = [Part::new(&topic, records.clone())];
@@ -81,8 +81,8 @@ fn without_describe_configs_rules_still_apply_and_the_missing_permission_is_repo
     up(1.0);
     assert_eq!(sizegate.get("/readyz"), (200, "ready\n".to_owned()));
     sizegate.log_line(&["the limits of all topics can be read now"]);
-    assert_eq!(sizegate.log().matches(said).count(), 1, "it is said once");
-    // A limit that is not confirmed within 5 s is left to the broker.
+    assert_eq!(sizegate.log().matches(said).count(), 1, "the warning is logged once");
+    // Retry, because sizegate leaves the check to the broker if it cannot confirm the limit within 5 s.
     let text = eventually(PATIENCE, "the limit is confirmed", || {
         let text = send(&[1_900; 3]).text.unwrap_or_default();
         (!text.starts_with("sizegate forwarded a batch ")).then_some(text)

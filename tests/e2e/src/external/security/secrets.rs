@@ -1,6 +1,6 @@
-//! No key, password or token appears in any output.
+//! Tests that no key, password or token appears in any output.
 //!
-//! Set `SECRETS_SEED` to try other secrets and other damage.
+//! Set `SECRETS_SEED` to generate different secrets and corrupt them in different ways.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -71,7 +71,7 @@ fn logs_and_admin_responses_show_no_secret_after_any_reload() {
             eventually(PATIENCE, "a reload", || {
                 (last_reload(&proxy) > before).then_some(())
             });
-            // A damaged token that is still a valid one is in force now.
+            // If the damaged token file still holds a valid token, that token has replaced the previous one.
             let written = std::fs::read(&token_file).unwrap();
             let written = String::from_utf8_lossy(&written)
                 .trim_start_matches('\u{feff}')
@@ -81,7 +81,7 @@ fn logs_and_admin_responses_show_no_secret_after_any_reload() {
             let is_accepted = |token: &&String| {
                 !token.contains(char::is_control) && status(token).contains(" 200 OK")
             };
-            token = eventually(PATIENCE, "a token", || {
+            token = eventually(PATIENCE, "a token is accepted", || {
                 [&written, &token].into_iter().find(is_accepted).cloned()
             });
             for path in [
@@ -106,7 +106,7 @@ fn logs_and_admin_responses_show_no_secret_after_any_reload() {
     pieces.assert_absent(&log, "the log");
 }
 
-/// Starts a store that refuses every request and quotes its head, as S3 quotes an expired token.
+/// Starts a store that refuses every request and quotes the request's token in the error, as S3 does with an expired token.
 fn echoing_store() -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();

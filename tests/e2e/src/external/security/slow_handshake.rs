@@ -1,4 +1,4 @@
-//! A busy broker that is slow to complete its TLS handshake does not cost a client its connection.
+//! Tests that a client stays connected while a busy broker is slow to complete its TLS handshake.
 
 use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -9,7 +9,7 @@ use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use sizegate_test_support::fixtures::secured::guarded;
 use sizegate_test_support::{Connection, Sizegate, tcp};
 
-/// Longer than the timeout for a TCP connection, and well within the 30 s that librdkafka allows for a handshake.
+/// The handshake's delay. It exceeds the TCP connect timeout, but is well within the 30 s that librdkafka allows for a handshake.
 const DELAY: Duration = Duration::from_secs(17);
 
 fn copy(mut from: &TcpStream, mut to: &TcpStream) -> io::Result<()> {

@@ -1,4 +1,4 @@
-//! TLS on both sides of the proxy: mutual TLS with real clients, SNI routing, certificate reloads and handshake errors.
+//! Tests TLS on both sides of the proxy: mutual TLS with real clients, SNI routing, certificate reloads and handshake errors.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -29,7 +29,7 @@ use sizegate_test_support::{
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Two brokers whose TLS listeners ask for a certificate.
+/// Returns two brokers whose TLS listeners require a client certificate.
 fn guarded() -> &'static Kafka {
     static GUARDED: OnceLock<Kafka> = OnceLock::new();
     GUARDED.get_or_init(|| {
@@ -46,7 +46,7 @@ fn certs() -> &'static Certs {
     guarded().certs()
 }
 
-/// TLS to the brokers, with a certificate of our own.
+/// Returns a builder for a proxy that connects to the brokers over TLS with a client certificate.
 fn behind_tls() -> Builder {
     Sizegate::before(&guarded().tls_bootstrap()).cluster(&format!(
         "tls: {{ca_file: {}, cert_file: {}, key_file: {}}}",
@@ -68,7 +68,7 @@ fn asks_for_certificates() -> String {
     format!(", client_ca_file: {}", certs().ca().display())
 }
 
-/// mTLS on both sides.
+/// Returns a shared proxy that uses mutual TLS with both clients and brokers.
 fn both_sides() -> &'static Sizegate {
     static BOTH: OnceLock<Sizegate> = OnceLock::new();
     BOTH.get_or_init(|| {
@@ -126,7 +126,7 @@ fn librdkafka(bootstrap: &str) -> Program {
         .arg("c.ssl.key.location", certs().key("client").display())
 }
 
-/// To be loaded before a program's own resolver: `*.kafka.test` is this machine.
+/// Compiles an `LD_PRELOAD` library that resolves `*.kafka.test` to 127.0.0.1, and returns its path.
 fn resolver(dir: &Path) -> String {
     let library = dir.join("hosts.so");
     let source = sizegate_test_support::programs::repo().join("tests/clients/c/hosts.c");
@@ -135,26 +135,26 @@ fn resolver(dir: &Path) -> String {
         .args([&library, &source])
         .arg("-ldl")
         .output()
-        .expect("cc, with which Rust links");
+        .expect("cc is installed, because Rust needs it for linking");
     assert!(made.status.success(), "{made:?}");
     library.display().to_string()
 }
 
-/// Of three records the second is over the topic's limit.
+/// Asserts that only the second of three records failed, which is the one that exceeds the topic's limit.
 fn assert_served(output: &Output) {
     let fates: Vec<_> = output.lines[..3].iter().map(|line| &line["ok"]).collect();
     assert_eq!(fates, [true, false, true], "{output:?}");
 }
 
-/// Waits until the control plane has its connection to the topic's leader: a cold broker's handshake takes longer than a
-/// learned limit is waited for, and then the broker judges.
+/// Waits until the control plane is connected to the topic's leader. A cold broker's TLS handshake takes longer than
+/// sizegate waits for a learned limit, and the broker then refuses the batch instead of sizegate.
 fn wait_until_limits_are_confirmed(sizegate: &Sizegate) {
     let topic = topic();
     let known = admin::metadata(&mut Connection::open(guarded().node(1)), &[&topic.name]);
     let leader = sizegate.node(known.topics[0].partitions[0].leader_id.0);
     let part = Part::new(topic, batch_of_bytes(6_000).build());
     let request = frame(&produce_request(None, -1, &[part]), 9, 1, None);
-    eventually(PATIENCE, "sizegate itself refuses", || {
+    eventually(PATIENCE, "sizegate refuses the batch", || {
         let mut tls = Tls::open(&leader, "localhost", Some("client"));
         let response = ask(&mut tls.stream, &request, || ());
         let said = String::from_utf8_lossy(&response);
@@ -188,7 +188,7 @@ fn kafka_python_is_served_over_mutual_tls_on_both_sides() {
     assert_served(&kafka_python(&both_sides().bootstrap()).run());
 }
 
-/// Host names resolve to 127.0.0.1 only in the client's process; the system resolver is unchanged.
+/// Resolves the host names to 127.0.0.1 only in the client's process, and leaves the system resolver unchanged.
 #[test]
 fn one_port_serves_all_brokers_by_sni() {
     let sizegate = behind_tls()
@@ -197,7 +197,7 @@ fn one_port_serves_all_brokers_by_sni() {
         .start();
     let port = sizegate.bootstrap().rsplit(':').next().unwrap().to_owned();
     let bootstrap = format!("kafka.test:{port}");
-    // One partition on each broker: whoever comes to the wrong one is sent away until it gives up.
+    // Each broker leads one partition, so a client that is routed to the wrong broker retries until it fails.
     let topic = guarded().topic("named", 2, &[("max.message.bytes", "5000")]);
     for partition in 0..2 {
         let on = |program: Program| {
@@ -217,12 +217,12 @@ fn one_port_serves_all_brokers_by_sni() {
         let library = resolver(program.dir());
         assert_served(&program.env("LD_PRELOAD", &library).run());
         let stored = guarded().latest_offset(&topic.name, partition);
-        assert_eq!(stored, 6, "two of each client");
+        assert_eq!(stored, 6, "each client stores two records");
     }
 
     let address = sizegate.bootstrap();
     Tls::open(&address, "b1.kafka.test", Some("client")).api_versions();
-    // A broker that the cluster does not have, and a name that is nobody's: the log says which.
+    // The log distinguishes a broker id that the cluster does not have from a name that matches no pattern.
     Tls::open(&address, "b7.kafka.test", Some("client")).fails();
     sizegate.log_line(&["broker 7 is unreachable", "the cluster has no broker 7"]);
     Tls::open(&address, "b01.kafka.test", Some("client")).fails();
@@ -233,7 +233,7 @@ fn one_port_serves_all_brokers_by_sni() {
 fn changed_certificates_are_reloaded_and_open_connections_survive() {
     let dir = new_dir("certificates");
     let put = |name: &str, from: &Path| {
-        // Beside and renamed over, as every tool that renews certificates does.
+        // Write a temporary file and rename it over the old one, as certificate renewal tools do.
         fs::copy(from, dir.join("new")).unwrap();
         fs::rename(dir.join("new"), dir.join(name)).unwrap();
     };
@@ -249,7 +249,7 @@ fn changed_certificates_are_reloaded_and_open_connections_survive() {
     let mut before = Tls::open(&address, "localhost", None);
     before.api_versions();
 
-    // A certificate without its key is a file half written, or a mistake. It changes nothing.
+    // A certificate that does not match its key means an incomplete update or a mistake, so the old certificate stays in use.
     put("tls.crt", &certs().cert("expired"));
     sizegate.log_line(&["the changed certificates are invalid", "listener.tls"]);
     assert_eq!(
@@ -370,7 +370,7 @@ fn a_tls_mismatch_with_the_broker_fails_readiness_with_an_explanation() {
     );
 }
 
-/// Sends a request in two pieces, and reads its response.
+/// Sends a request in two pieces, calls `between` after the first, and returns the response.
 fn ask(stream: &mut (impl Read + Write), request: &[u8], between: impl FnOnce()) -> Vec<u8> {
     let (first, last) = request.split_at(request.len() / 2);
     stream.write_all(first).unwrap();
@@ -383,10 +383,10 @@ fn ask(stream: &mut (impl Read + Write), request: &[u8], between: impl FnOnce())
     response
 }
 
-/// Produces a batch of 2 MiB at its topic's leader and fetches it.
+/// Produces a batch of 2 MiB to the topic's leader, and asserts that fetches return it unchanged.
 fn assert_carries_large_batches(stream: &mut (impl Read + Write), topic: &Topic) {
     let records = batch_of_bytes(2 << 20).build();
-    // What the broker changes is before its checksum.
+    // Compare from the checksum onwards, because the broker changes only fields that precede it.
     let kept = records.slice(17..);
     let produce = produce_request(None, -1, &[Part::new(topic, records)]);
     let response = ask(stream, &frame(&produce, 9, 1, None), || ());
@@ -410,7 +410,7 @@ fn assert_carries_large_batches(stream: &mut (impl Read + Write), topic: &Topic)
     for _ in 0..3 {
         let response = ask(stream, &frame(&fetch, 12, 2, None), || ());
         let at = response.windows(64).position(|found| *found == kept[..64]);
-        let at = at.expect("the batch");
+        let at = at.expect("the response contains the batch");
         assert!(response[at..at + kept.len()] == kept[..]);
     }
 }
@@ -442,7 +442,7 @@ fn a_large_request_over_tls_is_streamed_to_the_broker_before_it_is_complete() {
         .start();
     let topic = broker.topic("orders");
     let path = "/api/v1/topics?topic=orders";
-    eventually(PATIENCE, "the topic known", || {
+    eventually(PATIENCE, "the topic is known", || {
         let topics = sizegate.json(path);
         (!topics["topics"].as_array()?.is_empty()).then_some(())
     });
@@ -451,14 +451,14 @@ fn a_large_request_over_tls_is_streamed_to_the_broker_before_it_is_complete() {
     let request = frame(&request, 9, 1, None);
     let mut tls = Tls::open(&sizegate.bootstrap(), "localhost", None);
     ask(&mut tls.stream, &request, || {
-        eventually(PATIENCE, "the broker reads what has come", || {
+        eventually(PATIENCE, "the broker receives the first half", || {
             (broker.arriving() >= request.len() / 2 - 4).then_some(())
         });
     });
     assert!(broker.received_of(ApiKey::Produce)[0].body == request[4..]);
 }
 
-/// A client of our own, for what real ones do not show: certificates, names, and connections kept open.
+/// A minimal TLS client. Unlike real clients, it exposes the server's certificate, sends any SNI name and stays connected.
 struct Tls {
     stream: StreamOwned<ClientConnection, TcpStream>,
     address: SocketAddr,
@@ -510,7 +510,7 @@ impl Tls {
         }
     }
 
-    /// ApiVersions 0, asked and answered.
+    /// Sends an ApiVersions v0 request, and checks the response.
     fn try_api_versions(&mut self) -> std::io::Result<()> {
         self.stream
             .write_all(&[0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 1, 0xff, 0xff])?;

@@ -1,4 +1,4 @@
-//! The control plane's logins with OAUTHBEARER, against a real OAuth server and a broker that validates its tokens.
+//! Tests the control plane's OAUTHBEARER logins with a real OAuth server and a broker that validates its tokens.
 
 mod commands;
 mod failures;
@@ -23,7 +23,7 @@ fn proxy(bootstrap: &str, sasl: &str) -> Builder {
     Sizegate::before(bootstrap).cluster(&format!("admin: {{sasl: {sasl}, refresh_interval: 1s}}"))
 }
 
-/// Returns the login of `client` with the secret in a file.
+/// Returns the `sasl` YAML value for `client`, with the secret read from `file`.
 fn with_secret_file(client: &Client, file: &std::path::Path) -> String {
     client.sasl_yaml().replace(
         &format!("client_secret: {}", client.secret),
@@ -62,7 +62,7 @@ fn one_token_serves_the_control_plane_while_a_real_client_is_refused_and_offload
         output.only("record", 0)["ok"].clone()
     };
     assert_eq!(produce(&offloaded.name), true);
-    // The broker would refuse it too, but only a learned limit lets sizegate do so.
+    // The broker would also refuse this record. A refusal by sizegate proves that the control plane has learned the limit.
     eventually(PATIENCE, "a refusal by the learned limit", || {
         assert_eq!(produce(&limited.name), false);
         let refusal = format!("sizegate refused {}", limited.name);

@@ -1,4 +1,4 @@
-//! sizegate grants no access that the broker would not grant.
+//! Tests that sizegate grants no access that the broker would not grant.
 
 mod bounds;
 mod config_changes;
@@ -54,7 +54,7 @@ fn secured() -> &'static Kafka {
     })
 }
 
-/// Starts a proxy with credentials of its own, a claim check in `store`, and this further YAML.
+/// Starts a proxy with its own credentials, a claim check in `store`, and the additional configuration in `yaml`.
 fn secured_proxy(store: &Store, yaml: &str) -> Sizegate {
     Sizegate::before(&secured().sasl_bootstrap())
         .cluster(&format!(
@@ -71,7 +71,7 @@ fn logged_in(address: &str, user: &str) -> Connection {
     connection
 }
 
-/// Grants or revokes the guest's permission to write, and waits until the broker applies that.
+/// Grants or revokes the guest's permission to write, and waits until the broker applies the change.
 fn set_write_access(topic: &Topic, is_granted: bool) {
     const WRITE: i8 = 4;
     let kafka = secured();
@@ -110,7 +110,7 @@ fn check_warns_about_an_acl_for_one_host() {
             .cloned()
     };
     set_write_access(&topic, true);
-    assert_eq!(finding(), None, "an ACL for all hosts");
+    assert_eq!(finding(), None, "an ACL for all hosts is not reported");
 
     let deny = AclCreation::default()
         .with_resource_type(2)

@@ -1,4 +1,4 @@
-//! sizegate serves clients when its control plane cannot log in, or uses a different broker listener.
+//! Tests that sizegate serves clients when its control plane cannot log in, or uses a different broker listener.
 
 use std::fs;
 use std::sync::OnceLock;
@@ -263,7 +263,8 @@ fn real_clients_retry_a_withheld_login_and_lose_no_record_with_acks_0() {
         python("aiokafka", underscored),
     ] {
         let (topic, leader) = topic_and_leader("burst", &[]);
-        // The client bootstraps from one replica, whose advertised ports belong to another that knows no broker yet.
+        // The client bootstraps from the replica `known`, which advertises the ports of `fresh`. That replica
+        // knows no broker yet.
         let fresh = Sizegate::before(&sasl_address(3 - leader)).start();
         let first_port = fresh
             .node(1)
@@ -308,7 +309,7 @@ fn a_client_that_reached_another_broker_is_served_after_one_reconnect() {
     eventually(PATIENCE, "one close is counted", || {
         (closes(&sizegate, "address_learned") == 1.0).then_some(())
     });
-    // The topic was looked up on the connection, so it has its own label.
+    // sizegate looked the topic up over the client's connection, so the topic has its own metric label.
     assert!(
         sizegate
             .metrics()
@@ -324,7 +325,7 @@ fn a_client_that_reached_another_broker_is_served_after_one_reconnect() {
 fn nothing_is_learned_or_stored_for_a_client_that_has_not_logged_in() {
     let ((topic, leader), store) = (topic_and_leader("anonymous", &[]), Store::folder());
     let yaml = format!("{}rules:\n{}", claim_check(&store), offloading(&topic));
-    // The control plane's listener serves anonymous connections, which says nothing about the clients' listener.
+    // The control plane's listener accepts anonymous connections, which must not imply that the clients' listener does.
     let own_listener = format!("admin: {{bootstrap_servers: ['{}']}}", kafka().node(leader));
     for admin in ["", &own_listener] {
         let sizegate = Sizegate::before(&sasl_address(leader))
@@ -456,11 +457,11 @@ fn clients_and_the_control_plane_each_keep_to_their_own_listener() {
     let sizegate = Sizegate::before(&sasl_address(3 - leader))
         .cluster(&admin)
         .start();
-    // The plaintext listener would reject this login.
+    // The login must reach the SASL listener, because the control plane's plaintext listener would reject it.
     assert_closed_before_the_login_completes(&sizegate.node(leader));
     let mut second = logged_in(&sizegate.node(leader));
     assert_eq!(second.produce(9, -1, &record(&topic, b"x"))[0].code, 0);
-    // The limit is confirmed at the leader, which would close the connection on the SASL listener.
+    // The control plane must confirm the limit on the leader's plaintext listener. The SASL listener would close its connection.
     let refused = second.produce(9, -1, &record(&topic, &[0; 3000])).remove(0);
     assert!(refused.text.unwrap().starts_with("sizegate"));
     assert_eq!(degraded(&sizegate), Value::Null);

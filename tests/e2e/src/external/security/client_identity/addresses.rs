@@ -1,4 +1,4 @@
-//! The client's address from the PROXY protocol.
+//! Tests that sizegate takes the client's address from the PROXY protocol header.
 
 use std::time::Duration;
 

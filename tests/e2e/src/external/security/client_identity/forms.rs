@@ -1,6 +1,6 @@
-//! Every form of login that Kafka accepts gives the principal that Kafka uses.
+//! Tests that sizegate derives the same principal as Kafka from every form of login that Kafka accepts.
 //!
-//! Each topic may be written by one user only, so a write that succeeds shows whom the broker has authenticated.
+//! Only one user may write to each topic, so a successful write shows which user the broker has authenticated.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -56,7 +56,7 @@ impl Login {
         String::from_utf8(response).unwrap()
     }
 
-    /// Runs SCRAM-SHA-256 (RFC 5802). Kafka signs the first message without its reserved field.
+    /// Runs a SCRAM-SHA-256 exchange (RFC 5802). Kafka omits the first message's reserved field from the signature.
     fn scram(&mut self, first: &str, password: &str) {
         let challenge = self.send(first);
         let field = |name| {

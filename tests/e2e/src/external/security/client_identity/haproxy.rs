@@ -1,4 +1,4 @@
-//! A real HAProxy in TCP mode.
+//! Runs a real HAProxy in TCP mode.
 
 use std::fmt::Write as _;
 use std::net::TcpStream;
@@ -8,13 +8,14 @@ use std::time::Duration;
 use sizegate_test_support::process::{Supervised, new_dir};
 use sizegate_test_support::{eventually, programs, toolchain};
 
-/// A running HAProxy, which ends when it is dropped.
+/// A running HAProxy, which is stopped when this is dropped.
 pub struct Haproxy {
     _process: Supervised,
 }
 
 impl Haproxy {
-    /// Forwards each loopback port to a server, given as an address followed by options of HAProxy's `server` keyword.
+    /// Starts HAProxy. Each route is a loopback port and its target: an address followed by options of
+    /// HAProxy's `server` keyword.
     pub fn start(routes: &[(u16, String)]) -> Self {
         Self::start_with(routes, "")
     }

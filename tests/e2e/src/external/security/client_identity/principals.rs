@@ -1,4 +1,4 @@
-//! The principal from an OAuth token or a client certificate.
+//! Tests the principal that sizegate takes from an OAuth token or a client certificate.
 
 use std::process::Command;
 
@@ -20,7 +20,7 @@ fn before_oauth() -> Builder {
     Sizegate::before(&oauth::kafka().sasl_bootstrap()).cluster(&format!("admin: {{sasl: {sasl}}}"))
 }
 
-/// Starts sizegate with mutual TLS, behind an HAProxy that sends a header and then presents the `client` certificate.
+/// Starts sizegate with mutual TLS, behind an HAProxy that sends a PROXY header and then presents the `client` certificate.
 fn with_certificate(builder: Builder) -> (Sizegate, Haproxy, u16) {
     let certs = oauth::kafka().certs();
     let sizegate = builder

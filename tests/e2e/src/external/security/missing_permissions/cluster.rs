@@ -1,4 +1,4 @@
-//! A broker with ACLs, whose topics give every command something to read.
+//! Provides a broker with ACLs, whose topics give every command something to read.
 
 use std::fs;
 use std::path::PathBuf;
@@ -43,8 +43,8 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts the broker. `logs.oversized` holds a record, and `scans.claim.missing` one whose object is back. The login has
-    /// every permission.
+    /// Starts the broker and grants the login every permission. `logs.oversized` holds a diverted record, and
+    /// `scans.claim.missing` holds a ticket whose object has been restored.
     pub fn start() -> Self {
         let options = KafkaOptions {
             sasl: true,

@@ -1,4 +1,4 @@
-//! Every command that talks to the cluster uses the login, the listener and the TLS settings of `cluster.admin`.
+//! Tests that every command that connects to the cluster uses the login, the listener and the TLS settings of `cluster.admin`.
 
 use sizegate_test_support::oauth::{self, Client};
 use sizegate_test_support::process::new_dir;
@@ -33,7 +33,7 @@ fn assert_commands_work(bootstrap: &str, admin: impl Fn(&Client) -> String) {
     ];
     for (arguments, requests) in commands.into_iter().zip(1..) {
         let ran = command::sizegate(arguments, &yaml);
-        // 1 means findings.
+        // Exit code 1 means that the command reported findings.
         assert!(
             ran.code <= 1 && !ran.out.is_empty(),
             "{arguments:?}: {ran:?}"

@@ -1,4 +1,4 @@
-//! A login that fails is reported once and without secrets, while clients are served.
+//! Tests that a failed login is reported once and without secrets, while clients are still served.
 
 use std::fs;
 
@@ -15,7 +15,7 @@ fn start(sasl: &str) -> Sizegate {
     builder.yaml(RULES).start()
 }
 
-/// Asserts that `cause` is logged once and shown in the status, that no output has `secret`, and that rules hold.
+/// Asserts that `cause` is logged once and shown in the status, that no output contains `secret`, and that rules still apply.
 fn assert_reported_once(sizegate: &Sizegate, cause: &str, secret: &str) {
     sizegate.log_line(&[cause]);
     let topic = oauth::kafka().topic("served", 1, &[]);

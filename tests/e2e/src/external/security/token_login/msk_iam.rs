@@ -1,4 +1,5 @@
-//! The token for Amazon MSK, compared with that of AWS's own signer. Apache Kafka refuses it.
+//! Compares sizegate's token for Amazon MSK with that of AWS's own signer. Apache Kafka refuses such a token,
+//! so a relay records it.
 
 use std::collections::BTreeMap;
 use std::process::Command;

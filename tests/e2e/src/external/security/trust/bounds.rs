@@ -1,4 +1,4 @@
-//! The security guide's bounds on the work that sizegate does for a client without a login or a permission.
+//! Tests the security guide's bounds on the work that sizegate does for a client without a login or a permission.
 
 use sizegate_test_support::Connection;
 use sizegate_test_support::client::{frame, produce_request};

@@ -1,4 +1,4 @@
-//! No spelling, combination or timing of a config change gets past the `config` gate.
+//! Tests that no spelling, combination or timing of a config change bypasses the `config` gate.
 
 use std::sync::Barrier;
 
@@ -52,7 +52,7 @@ pub fn streams_heartbeat(changelog: &str, max_message_bytes: &str) -> Vec<u8> {
         &[0, 88, 0, 0, 0, 0, 0, 1, 0xff, 0xff, 0][..],
         &string("group"),
         &string("member"),
-        // Two epochs, no instance and rack, a rebalance timeout, a topology of epoch 0 with one subtopology.
+        // Two epochs, no instance id or rack id, a rebalance timeout, and a topology of epoch 0 with one subtopology.
         &[
             0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0x75, 0x30, 1, 0, 0, 0, 0, 2,
         ],
@@ -66,7 +66,7 @@ pub fn streams_heartbeat(changelog: &str, max_message_bytes: &str) -> Vec<u8> {
         &[0, 0, 0, 0, 0, 1, 2],
         &string(MAX),
         &string(max_message_bytes),
-        // Tags of config and topic, three empty arrays, tags of subtopology and topology, three empty task lists.
+        // The config's and topic's tags, three empty arrays, the subtopology's and topology's tags, and three empty task lists.
         &[0, 0, 1, 1, 1, 0, 0, 1, 1, 1],
         &string("process"),
         // No endpoint, client tags or offsets; no shutdown; no tags.
@@ -147,7 +147,7 @@ fn simultaneous_changes_to_one_family_are_serialized() {
             start.wait();
             set(&address, TOPIC, topic, &[(MAX, bytes)], false).0
         };
-        // Each is valid alone; together the member takes less than its main topic.
+        // Each change is valid alone, but together they would give the member a lower limit than its main topic.
         let mut codes = std::thread::scope(|scope| {
             let raised = scope.spawn(|| change(&main, "2500000"));
             [change(&member, "1500000"), raised.join().unwrap()]
@@ -161,7 +161,7 @@ fn simultaneous_changes_to_one_family_are_serialized() {
 fn topics_that_a_streams_group_asks_for_are_governed() {
     let rule =
         "rules: [{name: r, topics: ['words-*'], topic_config: {max_message_bytes: {max: 2MiB}}}]";
-    // The older broker speaks version 0 of the heartbeat, the newer one version 1.
+    // The older broker uses version 0 of StreamsGroupHeartbeat, and the newer one uses version 1.
     for (version, bytes) in [
         ("4.3.0", 2_097_153),
         (LATEST_KAFKA, 2_097_153),

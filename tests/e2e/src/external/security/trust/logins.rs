@@ -1,4 +1,5 @@
-//! Every request that makes sizegate act or answer on its own, sent by three clients, directly and through the proxy.
+//! Tests every request that makes sizegate act or answer on its own. Each is sent without a login, without ACLs and with
+//! all permissions, both directly and through the proxy.
 
 use base64::Engine as _;
 use bytes::Bytes;
@@ -18,7 +19,7 @@ use super::{
 };
 use crate::trust::{claim_check, large, objects, offloading};
 
-/// The result of one request for a client: an error code, or the end of its connection.
+/// The result of one request for a client: an error code, or a connection error.
 type Seen = Result<i16, ErrorKind>;
 const CLOSED: Seen = Err(ErrorKind::Closed);
 
@@ -28,9 +29,9 @@ const NULL_RECORDS: &str = "null records";
 struct Case {
     name: &'static str,
     send: Box<dyn Fn(&mut Connection) -> Seen>,
-    /// Through the proxy without ACLs: the table in docs/security.md. `None`: what the broker itself answers.
+    /// The result through the proxy for a user without ACLs, as listed in docs/security.md. `None` means the broker's own result.
     unauthorized: Option<Seen>,
-    /// Through the proxy with all permissions, likewise.
+    /// The result through the proxy for a user with all permissions. `None` means the broker's own result.
     authorized: Option<Seen>,
 }
 
@@ -54,7 +55,7 @@ fn case<R: Request + 'static>(
 }
 
 impl Case {
-    /// sizegate refuses it with this code if the client may write to the topic.
+    /// Expects sizegate to refuse the request with `code` if the client may write, and TOPIC_AUTHORIZATION_FAILED (29) otherwise.
     fn refused_if_authorized(self, code: i16) -> Self {
         Self {
             unauthorized: Some(Ok(29)),
@@ -63,7 +64,7 @@ impl Case {
         }
     }
 
-    /// sizegate refuses it with this code, whatever the client's ACLs.
+    /// Expects sizegate to refuse the request with `code`, regardless of the client's ACLs.
     fn refused_with(self, code: i16) -> Self {
         Self {
             unauthorized: Some(Ok(code)),
@@ -131,7 +132,7 @@ impl Scene {
         let silent = [of(&self.limited, 2000)];
         let without_acks = move |connection: &mut Connection| {
             connection.send_produce(9, 0, &silent);
-            // Either the connection ends, or the request behind it is answered.
+            // A request with acks=0 gets no response, so send another one to find out whether the connection is still open.
             connection.send(&kafka_protocol::messages::ListGroupsRequest::default(), 0);
             connection.read_frame().map(|_| 0)
         };
@@ -309,7 +310,7 @@ fn a_client_that_has_not_logged_in_is_disconnected_as_by_the_broker() {
 fn a_login_that_is_unfinished_or_failed_does_not_count() {
     let scene = Scene::new();
     for case in scene.cases() {
-        // Here the broker answers any request with an error before it closes the connection.
+        // During a SASL exchange, the broker answers any other request with an error before it closes the connection.
         let mut connection = Connection::open(scene.sizegate.node(1));
         assert_eq!(connection.ask(&handshake("PLAIN"), 1).error_code, 0);
         assert_eq!(
@@ -340,7 +341,7 @@ fn a_login_that_is_unfinished_or_failed_does_not_count() {
         "PLAIN",
         format!("\0{AUTHORIZED}\0wrong"),
     );
-    // The answers to the handshake and to the password may arrive; none to the Produce does.
+    // The responses to the handshake and the password may arrive, but the Produce request (correlation id 3) must get none.
     while let Ok(body) = connection.read_frame() {
         assert!(body[..4] < 3i32.to_be_bytes()[..], "{body:?}");
     }
@@ -449,7 +450,7 @@ fn a_proxy_without_credentials_also_refuses_nothing_before_a_login() {
 fn a_broker_without_logins_does_not_vouch_for_one_that_requires_them() {
     let (kafka, store) = (secured(), Store::folder());
     let limited = kafka.topic("limited", 1, &[]);
-    // A rolling change to SASL: broker 1 still serves anyone, and lists the real SASL listener as broker 2.
+    // Simulate a rolling migration to SASL: broker 1 still needs no login, and lists the real SASL listener as broker 2.
     let sasl: std::net::SocketAddr = kafka.sasl_bootstrap().parse().unwrap();
     let open = sizegate_test_support::fixtures::bootstrap::with_metadata(move |response| {
         let second = response.brokers[0].clone().with_node_id(BrokerId(2));

@@ -1,4 +1,4 @@
-//! A client without permission learns nothing from a refusal, and nothing is diverted for it.
+//! Tests that a client without permission learns nothing from a refusal, and that none of its records are diverted.
 
 use sizegate_test_support::admin::TopicAcl;
 use sizegate_test_support::fixtures::secured::{DESCRIBE_CONFIGS, WRITE, allow};
@@ -58,7 +58,7 @@ fn diverting_needs_a_login_that_may_write_to_the_side_topic() {
     let side = secured().create_topic(&format!("{}.oversized", topic.name), 1, 1, &[]);
     let before = || Sizegate::before(&secured().sasl_bootstrap()).yaml(&rule(&topic, "divert"));
     let anonymous = before().start();
-    // The first connection teaches a replica without a login the broker's address.
+    // A replica without a login learns the broker's address from the first client's Metadata response.
     sizegate_test_support::admin::metadata(&mut logged_in(&anonymous.bootstrap(), AUTHORIZED), &[]);
     let (code, text) = send(&anonymous, AUTHORIZED, &topic);
     assert!(
@@ -138,7 +138,7 @@ fn nothing_is_diverted_for_an_anonymous_client_without_write_permission() {
     let kafka = Kafka::start(LATEST_KAFKA, options);
     let topic = kafka.topic("anonymous", 1, &[]);
     let side = kafka.create_topic(&format!("{}.oversized", topic.name), 1, 1, &[]);
-    // A topic with any ACL denies what is not granted.
+    // Once a topic has any ACL, the broker denies every operation that is not explicitly granted.
     let acl = TopicAcl {
         principal: "User:other",
         topic: &topic.name,

@@ -1,4 +1,4 @@
-//! A logged-in client cannot fill the object store with values for a topic that it may not write to.
+//! Tests that a logged-in client cannot fill the object store with values for a topic that it may not write to.
 
 use sizegate_test_support::admin::TopicAcl;
 use sizegate_test_support::client::produce_request;
