@@ -1,4 +1,4 @@
-//! The commands and messages that advise, and whether their advice helps.
+//! Tests the commands and messages that give advice, and verifies that the advice works.
 
 pub(crate) mod applications;
 pub(crate) mod check_cluster;

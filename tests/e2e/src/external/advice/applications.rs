@@ -9,7 +9,7 @@ mod syslog_ng;
 use serde_json::Value;
 use sizegate_test_support::{Kafka, command};
 
-/// Returns a configuration for one-shot commands.
+/// Returns a configuration for commands such as `explain` and `check`.
 fn config(kafka: &Kafka, yaml: &str) -> String {
     format!(
         "cluster: {{bootstrap_servers: ['{}']}}\n{yaml}",
@@ -23,7 +23,7 @@ fn explain(config: &str, topic: &str, arguments: &[&str]) -> Value {
     command::sizegate(&words, config).json()
 }
 
-/// Returns the `KEY=VALUE` lines of the steps that ask for a change.
+/// Returns the `KEY=VALUE` settings from the remedy steps that require a change.
 fn advised_settings(explanation: &Value) -> Vec<(String, String)> {
     let steps = explanation["remedy"].as_array().unwrap().iter();
     steps

@@ -1,5 +1,5 @@
-//! `sizegate check --cluster` against real brokers: each finding names a misconfiguration, its reason and its fix, and
-//! the suggested commands work.
+//! Tests `sizegate check --cluster` against real brokers: each finding names a misconfiguration, its reason and its
+//! fix, and the suggested commands work.
 
 mod causes;
 mod many_topics;
@@ -39,7 +39,7 @@ fn findings(ran: &Ran) -> Vec<Value> {
         .clone()
 }
 
-/// The findings of one rule about one topic; `topic` empty: about none.
+/// Returns the findings of one rule that name `topic`. An empty `topic` selects the findings that name no topic.
 fn of<'a>(findings: &'a [Value], rule: &str, topic: &str) -> Vec<&'a Value> {
     let about = |finding: &&Value| {
         let topics = finding["topics"].as_array().unwrap();
@@ -63,7 +63,7 @@ fn fix(finding: &Value) -> &str {
     finding["fix"].as_str().unwrap()
 }
 
-/// The value of a key that a finding compared.
+/// Returns the entry in a finding's compared values for the setting `key` of the resource `of`.
 fn value<'a>(finding: &'a Value, of: &str, key: &str) -> &'a Value {
     let values = finding["values"].as_array().unwrap();
     values
@@ -97,7 +97,7 @@ fn check_finds_misconfigured_topics_and_its_commands_fix_them() {
     create("packed", &[("compression.type", "gzip")]);
     create("inflated", &[("max.decompressed.message.bytes", "10000")]);
     create("small", &[("max.message.bytes", "65536")]);
-    // Case 15: the dead letter's topic is at the default.
+    // The main topic's limit is raised, but its dead-letter topic keeps the broker's default.
     create("orders", &[("max.message.bytes", "10000000")]);
     create("orders-dlt", &[]);
     create(
@@ -107,12 +107,13 @@ fn check_finds_misconfigured_topics_and_its_commands_fix_them() {
             ("compression.type", "zstd"),
         ],
     );
-    // By its name alone.
+    // This family is not configured, so it can only be detected by its topic names.
     create("payments", &[("max.message.bytes", "3000000")]);
     create("payments.DLT", &[]);
     let config = "families: {members: [{main: orders, retry: ['{main}-retry-*'], dead_letter: [orders-dlt], \
                   writer_max_request_size: none}]}";
-    // What the writer of dead letters takes bounds what enters, however it is compressed: that is the warning then.
+    // With the default `writer_max_request_size`, the dead-letter producer limits each record regardless of
+    // compression. The warning is then about that producer, not about uncompressed dead letters.
     let of_writers = config.replace(", writer_max_request_size: none", "");
     let found = findings(&check(
         &kafka,
@@ -168,7 +169,7 @@ fn check_finds_misconfigured_topics_and_its_commands_fix_them() {
         "{small}"
     );
 
-    // The command can be pasted as it is.
+    // The fix contains only the command, so it can be pasted unchanged. Further advice is in `also`.
     assert!(
         small["fix"].as_str().unwrap().ends_with("=1048588"),
         "{small}"
@@ -222,7 +223,7 @@ fn check_finds_misconfigured_topics_and_its_commands_fix_them() {
         value(codec, "orders-retry-0", "compression.type")["value"],
         "zstd"
     );
-    // Case 14: warned of beforehand.
+    // `check` warns that a record that fits when compressed may be too large as an uncompressed dead letter.
     let uncompressed = only(&sizes, "family_uncompressed", "orders-dlt");
     assert!(
         uncompressed["why"]
@@ -234,7 +235,7 @@ fn check_finds_misconfigured_topics_and_its_commands_fix_them() {
     let detected = only(&found, "family_member_too_small", "payments.DLT");
     assert_eq!(
         detected["severity"], "warning",
-        "a family by its name only warns"
+        "a family that is detected by name must only cause a warning"
     );
     assert!(
         detected["why"]
@@ -259,7 +260,7 @@ fn check_finds_misconfigured_topics_and_its_commands_fix_them() {
         .out
         .split("\n\n")
         .find(|shown| shown.contains("orders-dlt\n") && shown.starts_with("error"));
-    // The command can be pasted with its line breaks.
+    // In the table, a wrapped command uses line continuations, so it can still be pasted.
     let (_, fix_lines) = shown.unwrap().split_once("\n  fix ").unwrap();
     let (pasted, _) = fix_lines.split_once("\n  also ").unwrap();
     assert!(
@@ -267,7 +268,7 @@ fn check_finds_misconfigured_topics_and_its_commands_fix_them() {
         "{pasted}"
     );
 
-    // The fixes are pasted into a shell.
+    // Run the suggested commands in a shell.
     let found = [found.clone(), vec![codec.clone()]].concat();
     let commands: Vec<String> = [
         ("segment_below_limit", "segment"),
@@ -290,10 +291,10 @@ fn check_finds_misconfigured_topics_and_its_commands_fix_them() {
     })
     .collect();
     kafka_tool(&format!("{pasted} && {}", commands.join(" && ")));
-    // The broker says yes before it knows a change itself; it learns them in their order.
+    // The broker acknowledges a change before it applies it. It applies changes in order, so wait for the last one.
     sizegate_test_support::eventually(
         std::time::Duration::from_secs(60),
-        "the last is known",
+        "the broker reports the last change",
         || {
             let (bytes, _) = admin::topic_config(&kafka.bootstrap(), "wide", "max.message.bytes");
             (bytes != "4194304").then_some(())
@@ -317,7 +318,7 @@ fn check_finds_misconfigured_topics_and_its_commands_fix_them() {
         );
     }
     assert_eq!(ran.json()["unseen"], serde_json::json!([]));
-    // Warnings are left, errors are not.
+    // Only warnings remain.
     assert_eq!(
         check(&kafka, config, &["--fail-on", "error"]).code,
         EXIT_FINE,
@@ -332,16 +333,16 @@ fn check_finds_misconfigured_topics_and_its_commands_fix_them() {
     check_finds_limits_on_internal_topics_and_its_fix_lifts_them(&kafka);
 }
 
-/// Applies every suggested command, round by round, until none is left. No round may revert an earlier fix.
+/// Applies all suggested commands in rounds, until none remains. No round may revert an earlier fix.
 #[test]
 fn applying_the_fixes_from_check_repeatedly_converges_without_reverting_any() {
     let kafka = Kafka::start("4.3.0", KafkaOptions::default());
-    // Every topic inherits less than clients batch.
+    // The broker's default limit, which topics inherit, is smaller than the batches that clients build.
     kafka.alter_broker_config("", &[("message.max.bytes", Some("600000"))]);
     for (topic, configs) in [
         ("plain", &[][..]),
         ("wide", &[("max.message.bytes", "4194304")]),
-        // Stored with a codec of their own, main and member.
+        // Both the main topic and its member set their own `compression.type`.
         (
             "bills",
             &[
@@ -360,11 +361,11 @@ fn applying_the_fixes_from_check_repeatedly_converges_without_reverting_any() {
         kafka.create_topic(topic, 1, 1, configs);
     }
     let mut config = "families: {members: [{main: bills, dead_letter: [bills-dlt], writer_max_request_size: none}]}".to_owned();
-    // A topic's key, and the value that advice gave it last; `None`: taken back.
+    // Every change applied so far: the topic and config key, and the new value (`None` if the override was deleted).
     let mut given: Vec<(String, Option<String>)> = Vec::new();
     for round in 0.. {
         let found = findings(&check(&kafka, &config, &["--output", "json"]));
-        // The detected family's fix is a rule.
+        // The fix for the detected family `notes` is a new rule instead of a command.
         let limit = found.iter().find_map(|finding| {
             fix(finding)
                 .strip_prefix("Set ")?
@@ -377,14 +378,14 @@ fn applying_the_fixes_from_check_repeatedly_converges_without_reverting_any() {
         }
         let commands: Vec<&str> = found
             .iter()
-            // Which only says that it may be taken back.
+            // Skip this finding, because its command only applies if the override is unintended.
             .filter(|finding| finding["rule"] != "override_above_broker")
             .filter_map(|finding| Some(&fix(finding)[fix(finding).find("kafka-configs.sh")?..]))
             .flat_map(|commands| commands.split(" && "))
             .filter(|command| command.contains("--entity-name "))
             .collect();
         if commands.is_empty() {
-            assert!(round > 0, "there was something to fix: {found:#?}");
+            assert!(round > 0, "the first round must have something to fix: {found:#?}");
             let own = ["bills", "notes-dlt", "wide"];
             let topics = found
                 .iter()
@@ -392,7 +393,7 @@ fn applying_the_fixes_from_check_repeatedly_converges_without_reverting_any() {
                 .map(|finding| finding["topics"][0].as_str().unwrap());
             assert!(
                 topics.eq(own),
-                "only what was there before is a surprise: {found:#?}"
+                "only the original overrides may be flagged: {found:#?}"
             );
             for gone in [
                 "small_batch_limit",
@@ -406,7 +407,7 @@ fn applying_the_fixes_from_check_repeatedly_converges_without_reverting_any() {
             }
             return;
         }
-        assert!(round < 6, "it does not end: {commands:#?}\n{given:#?}");
+        assert!(round < 6, "the fixes do not converge: {commands:#?}\n{given:#?}");
         for command in commands {
             let after = |word: &str| {
                 let (_, rest) = command.split_once(word)?;
@@ -429,7 +430,8 @@ fn applying_the_fixes_from_check_repeatedly_converges_without_reverting_any() {
                     value.as_ref().and_then(|value| value.parse::<u64>().ok())
                 };
                 for (_, earlier) in earlier {
-                    // Once raised, only ever raised further: a chain of families grows from its beginning.
+                    // A later fix may repeat or raise a value, but never lower it. Raising a main topic's limit can
+                    // require raising its members' limits again.
                     let value = value.map(str::to_owned);
                     assert!(
                         *earlier == value || number(earlier) < number(&value) && earlier.is_some(),
@@ -443,7 +445,8 @@ fn applying_the_fixes_from_check_repeatedly_converges_without_reverting_any() {
     }
 }
 
-/// Covers each way to set a limit. After the fix, the record that was refused is stored.
+/// Asserts that `check` finds limits on internal topics however they are configured, and that a refused record is
+/// stored once the fix is applied.
 fn check_finds_limits_on_internal_topics_and_its_fix_lifts_them(kafka: &Kafka) {
     const KEPT: [&str; 6] = [
         "_schemas",
@@ -459,7 +462,7 @@ fn check_finds_limits_on_internal_topics_and_its_fix_lifts_them(kafka: &Kafka) {
         .map(|topic| kafka.create_topic(topic, 1, 1, &[]))
         .collect();
     kafka.create_topic("__consumer_offsets", 1, 1, &[]);
-    // Takes no more than what is allowed.
+    // This topic's own limit is below the configured size limits, so they do not restrict it.
     kafka.create_topic(
         "app-small-changelog",
         1,
@@ -494,7 +497,7 @@ fn check_finds_limits_on_internal_topics_and_its_fix_lifts_them(kafka: &Kafka) {
         if !limits.contains("ratio") && !limits.contains("headers") {
             assert!(of(&found, "internal_topic", "app-small-changelog").is_empty());
         }
-        // All that is said is done: rules before the others.
+        // Apply every fix by inserting its rule before the existing rules.
         let fixes = found
             .iter()
             .filter(|finding| finding["rule"] == "internal_topic")
@@ -503,7 +506,7 @@ fn check_finds_limits_on_internal_topics_and_its_fix_lifts_them(kafka: &Kafka) {
                     .strip_prefix("Add this as the first rule: ")
                     .unwrap()
             });
-        // Each of the fixes speaks of its own topics; two need two names.
+        // Each fix is a separate rule for different topics, so give each rule a unique name.
         let rules: Vec<String> = fixes
             .enumerate()
             .map(|(n, rule)| rule.replacen("{name: internal", &format!("{{name: internal-{n}x"), 1))
@@ -576,7 +579,7 @@ fn check_compares_rules_with_the_existing_topics(kafka: &Kafka) {
     }
     assert!(
         of(&found, "internal_topic", "heartbeats").is_empty(),
-        "its rule only observes"
+        "a rule that only observes must not cause this finding"
     );
 }
 
@@ -590,7 +593,7 @@ fn check_reports_misconfigured_inconsistent_and_unreachable_brokers() {
         .property("fetch.max.bytes", "700000");
     let kafka = Kafka::start("4.3.0", options);
     kafka.topic("plain", 1, &[]);
-    // Case 22, and our own frame limit above the socket's.
+    // `socket.request.max.bytes` is below both the brokers' batch limit and sizegate's `frame_bytes`.
     let found = findings(&check(&kafka, "", &["--output", "json"]));
     let socket = only(&found, "socket_below_limit", "");
     assert_eq!(socket["severity"], "error");
@@ -608,7 +611,7 @@ fn check_reports_misconfigured_inconsistent_and_unreachable_brokers() {
     let frame = only(&found, "frame_above_socket", "");
     assert!(
         fix(frame).starts_with("Set listener.frame_bytes: 1049612"),
-        "what the brokers are to take, or it would be too small in its turn: {frame}"
+        "the advised frame_bytes must equal the advised socket limit, or it would be too small: {frame}"
     );
     let replica = of(&found, "replica_fetch_below_limit", "");
     assert_eq!(replica.len(), 2, "{replica:#?}");
@@ -635,7 +638,7 @@ fn check_reports_misconfigured_inconsistent_and_unreachable_brokers() {
     kafka.alter_broker_config("1", &[("message.max.bytes", Some("2000000"))]);
     let found = sizegate_test_support::eventually(
         std::time::Duration::from_secs(60),
-        "the change is seen",
+        "check reports that the brokers differ",
         || {
             let found = findings(&check(&kafka, "", &["--output", "json"]));
             (!of(&found, "brokers_differ", "").is_empty()).then_some(found)
@@ -651,8 +654,8 @@ fn check_reports_misconfigured_inconsistent_and_unreachable_brokers() {
         "default"
     );
 
-    // A broker that does not answer is named, and the pipeline is not green. Of two controllers one is left, and one is
-    // no majority: the dead broker stays in the metadata.
+    // `check` names an unreachable broker and exits with a failure. The killed broker stays in the metadata, because
+    // the one remaining controller of two has no quorum.
     kafka.kill(2);
     let ran = check(&kafka, "", &["--fail-on", "error", "--output", "json"]);
     assert_eq!(ran.code, EXIT_FAILED, "{ran:?}");

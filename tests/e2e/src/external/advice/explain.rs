@@ -1,4 +1,4 @@
-//! `sizegate explain` compared with a real broker and a real Java client, and the same explanations over HTTP.
+//! Compares `sizegate explain` with a real broker and a real Java client, and with the HTTP API's explanations.
 
 pub(crate) mod changes;
 mod errors;
@@ -64,7 +64,7 @@ fn explain_predicts_which_layer_refuses_a_java_producers_record() {
                 format!("--max-request-size={max_request_size}"),
             ];
             if codec != "none" {
-                // A run of one letter takes next to nothing.
+                // A value that repeats one letter compresses to about 2,000 bytes at most.
                 arguments.push("--compressed-bytes=2000".to_owned());
             }
             let foretold = run(kafka, &topic.name, &arguments);
@@ -176,8 +176,8 @@ fn the_explain_api_matches_the_command_and_rejects_invalid_requests() {
     let (status, _) = ask(&format!(r#"{{"topic": "{}"}}"#, "a".repeat(10_000)));
     assert_eq!(status, 400);
     let (status, _) = sizegate.get("/api/v1/explain");
-    assert_eq!(status, 405, "it takes a question");
-    // A topic that does not exist is said not to.
+    assert_eq!(status, 405, "the endpoint must require POST");
+    // The response for an unknown topic says that the topic does not exist.
     let (status, body) = ask(r#"{"topic": "no-such-topic", "value_bytes": 10}"#);
     assert_eq!(status, 404, "{body}");
     assert_eq!(
@@ -186,7 +186,7 @@ fn the_explain_api_matches_the_command_and_rejects_invalid_requests() {
     );
 }
 
-/// A dead-letter topic with the broker's default limit lowers its main topic's limit to that minus the headroom.
+/// A dead-letter topic with the broker's default limit lowers its main topic's limit to that default minus the headroom.
 #[test]
 fn the_explain_api_and_the_command_apply_the_same_family_limit() {
     let kafka = Kafka::shared("4.3.0");
@@ -211,7 +211,7 @@ fn the_explain_api_and_the_command_apply_the_same_family_limit() {
     assert_eq!(printed["limits"][0]["limit_bytes"], 983_052, "{printed:#}");
     sizegate_test_support::eventually(
         std::time::Duration::from_secs(60),
-        "the same verdict",
+        "the API gives the same verdict as the command",
         || {
             let (_, body) =
                 http::request(sizegate.admin(), "POST", "/api/v1/explain", &question).unwrap();
@@ -223,8 +223,8 @@ fn the_explain_api_and_the_command_apply_the_same_family_limit() {
     );
 }
 
-/// The fixtures hold one record that the Java producer sent with every codec. The tolerance covers the difference
-/// between encoders on 20 KB, and is smaller than the difference between codecs.
+/// The fixtures contain one 20 KB record, as the Java producer sent it with each codec. The tolerance allows for the
+/// difference between two encoders of one codec, but is smaller than the difference between codecs.
 #[test]
 fn explain_compresses_a_record_from_files_to_about_the_java_producers_size() {
     use kafka_protocol::records::RecordBatchDecoder;

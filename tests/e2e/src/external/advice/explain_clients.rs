@@ -1,5 +1,5 @@
-//! `explain` compared with real clients: at every gate and limit, its prediction matches the client's result. Half of
-//! the cases are at a limit or one byte from it.
+//! Compares `explain` with real clients: at every gate and limit, its prediction must match the client's result. Half
+//! of the cases are exactly at a limit or one byte away from it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,27 +11,27 @@ use sizegate_test_support::{
 
 const MIB: usize = 1 << 20;
 const PATIENCE: Duration = Duration::from_secs(120);
-/// `socket.request.max.bytes` of the broker here.
+/// The test broker's `socket.request.max.bytes`.
 const SOCKET: usize = 3_000_000;
-/// `listener.frame_bytes` of the first sizegate here.
+/// The `listener.frame_bytes` of the proxy `Ground::sizegate`.
 const FRAME: usize = 2_500_000;
 
-/// One record, or a batch of records alike, and who refuses it by what: `None` is nobody.
+/// A record, or a batch of identical records, with the expected result of sending it.
 struct Case {
     topic: String,
     value: usize,
     key: Option<usize>,
-    /// Count, name, value.
+    /// The number of headers, the size of each name, and the size of each value.
     headers: Option<(usize, usize, usize)>,
     records: usize,
     content: &'static str,
     /// The producer's settings.
     settings: String,
-    /// The question for `explain`.
+    /// The producer's settings as fields of the request to `explain`.
     asked: Value,
-    /// By whom, and by what.
+    /// The layer and the limit that are expected to refuse the record, or `None` if it is accepted.
     refused: Option<(&'static str, &'static str)>,
-    /// It cannot know for sure: it must say that it may be refused, or say the truth.
+    /// Whether `explain` lacks the information for a definite verdict. It may then answer "may refuse" instead.
     may: bool,
 }
 
@@ -76,7 +76,7 @@ impl Case {
         self
     }
 
-    /// These settings alone, and what explain is told of them.
+    /// Replaces all producer settings, and the matching fields of the request to `explain`.
     fn only(mut self, settings: &str, asked: Value) -> Self {
         self.settings = settings.to_owned();
         self.asked = asked;
@@ -109,7 +109,7 @@ impl Case {
         )
     }
 
-    /// As explain is asked, knowing what the producer sent where that is compressed.
+    /// Returns the request to `explain`. For a compressed batch, it includes the wire size that the producer measured.
     fn question(&self, wire_bytes: usize) -> Value {
         let mut question = self.asked.clone();
         question["topic"] = json!(self.topic);
@@ -132,7 +132,7 @@ impl Case {
 struct Ground {
     kafka: Kafka,
     sizegate: Sizegate,
-    /// The same with the default `frame_bytes`.
+    /// A second proxy with the same rules, but with the default `frame_bytes`.
     wide: Sizegate,
     stem: String,
 }
@@ -203,7 +203,7 @@ fn ground() -> Arc<Ground> {
         let before = || Sizegate::before(&kafka.bootstrap()).yaml(&yaml);
         let sizegate = before().listener(&format!("frame_bytes: {FRAME}")).start();
         let wide = before().start();
-        // The broker's own settings are read after its topics.
+        // The proxy reads the broker's settings after the topics' settings, so wait until it has them.
         for sizegate in [&sizegate, &wide] {
             let question = json!({"topic": format!("{stem}-plain"), "value_bytes": 1}).to_string();
             sizegate_test_support::eventually(PATIENCE, "the broker's socket limit is known", || {
@@ -229,7 +229,7 @@ fn ask(sizegate: &Sizegate, question: &str) -> Value {
     serde_json::from_str(&body).unwrap()
 }
 
-/// By whom and by what a client was refused, from what it saw.
+/// Returns the layer and the limit or error code that refused a record, parsed from the client's output.
 fn refused_by(seen: &Value) -> Option<(&'static str, String)> {
     if seen["ok"] == true {
         return None;
@@ -256,7 +256,7 @@ fn refused_by(seen: &Value) -> Option<(&'static str, String)> {
     Some(("client", what.to_owned()))
 }
 
-/// The first that refuses, and what may refuse.
+/// Returns the first check that `explain` predicts will refuse the record, and all checks that may refuse it.
 fn foretold(response: &Value) -> (Option<(String, String)>, Vec<String>) {
     let checks = response["checks"].as_array().unwrap();
     let outcome = |check: &&Value, wanted: &str| check["outcome"] == wanted;
@@ -283,7 +283,7 @@ fn cases(ground: &Ground) -> Vec<Case> {
     };
     let small = |case: Case| case.only("max.request.size=5000", json!({"max_request_size": 5000}));
     vec![
-        // The client's own limits: estimate = value + 86 … 88.
+        // The client's own limits. Its size estimate is the value's size plus 86 to 88 bytes.
         default(case(&topic("plain"), 1_000, None)),
         default(case(&topic("plain"), 1_048_489, None)),
         default(case(&topic("plain"), 1_048_490, client("max.request.size"))),
@@ -295,7 +295,7 @@ fn cases(ground: &Ground) -> Vec<Case> {
         small(case(&topic("plain"), 4_915, client("max.request.size"))),
         buffer(case(&topic("wide"), 1_999_912, None)),
         buffer(case(&topic("wide"), 1_999_913, client("buffer.memory"))),
-        // The batch gate: the broker's default, the topic's own, the segment's, the family's, a rule's.
+        // The batch gate, with limits from the broker's default, the topic, its segment size, its family and a rule.
         case(&topic("plain"), 1_048_515, None),
         case(&topic("plain"), 1_048_516, None),
         case(&topic("plain"), 1_048_517, gate("gate batch")),
@@ -319,7 +319,7 @@ fn cases(ground: &Ground) -> Vec<Case> {
         case(&topic("raised"), 982_979, None),
         case(&topic("raised"), 982_980, None),
         case(&topic("raised"), 982_981, gate("gate batch")),
-        // What the writer of its dead letters takes: 1,048,576 − 65,536 of estimate, of which 87 are not the value.
+        // The dead-letter producer limits the size estimate to 1,048,576 − 65,536 bytes, of which 87 are overhead.
         case(&topic("main"), 982_952, None),
         case(&topic("main"), 982_953, None),
         case(&topic("main"), 982_954, gate("gate estimate")),
@@ -328,7 +328,7 @@ fn cases(ground: &Ground) -> Vec<Case> {
         case(&topic("batch"), 1_930, None),
         case(&topic("batch"), 1_931, gate("gate batch")),
         case(&topic("batch"), 100_000, None).content("a", "lz4"),
-        // Inside a batch.
+        // The gates that inspect the records inside a batch.
         case(&topic("record"), 1_991, None),
         case(&topic("record"), 1_992, gate("gate record")),
         case(&topic("record"), 1_992, gate("gate record")).content("a", "gzip"),
@@ -348,11 +348,11 @@ fn cases(ground: &Ground) -> Vec<Case> {
         case(&topic("policy"), 1_991, None),
         case(&topic("policy"), 1_992, gate("gate record")),
         case(&topic("watched"), 1_992, None),
-        // The whole request: ours, then the broker's (below).
+        // The size of the whole request, against sizegate's frame limit. A separate test covers the broker's socket limit.
         case(&topic("wide"), FRAME - 126, None).id(),
         case(&topic("wide"), FRAME - 125, gate("gate frame")).id(),
         case(&topic("wide"), FRAME - 127, None).may(),
-        // The broker alone.
+        // Limits that only the broker enforces.
         case(&topic("left"), 1_930, None),
         case(&topic("left"), 1_931, broker("max.message.bytes")),
         case(&topic("leftsegment"), 1_048_504, None),
@@ -378,7 +378,8 @@ fn cases(ground: &Ground) -> Vec<Case> {
     ]
 }
 
-/// The codes by which the broker refuses, by the row that foretells them.
+/// Returns the broker's error code for a limit that `explain` names: `RECORD_LIST_TOO_LARGE (18)`,
+/// `INVALID_RECORD (87)` or `MESSAGE_TOO_LARGE (10)`.
 fn code(what: &str) -> &'static str {
     match what {
         "segment.bytes" => "18",
@@ -410,11 +411,11 @@ fn agree(sizegate: &Sizegate, cases: &[Case]) {
             .as_ref()
             .map(|(by, what)| (by.as_str(), what.as_str()));
         let is_foretold = first == case.refused || case.may && first.is_none() && !may.is_empty();
-        // Where nothing is near, nothing is left open.
+        // Unless the case is marked as uncertain, `explain` must give a definite verdict.
         let is_sure = case.may || first.is_some() || may.is_empty();
         if met != expected && !case.may || !is_foretold || !is_sure {
             wrong.push(format!(
-                "{}\n  met {met:?}: {seen}\n  foretold {first:?}, may {may:?}: {question}",
+                "{}\n  observed {met:?}: {seen}\n  predicted {first:?}, may refuse {may:?}: {question}",
                 case.argument()
             ));
         }
@@ -451,7 +452,8 @@ fn explain_predicts_a_refusal_at_the_brokers_socket_limit_to_the_byte() {
     assert_eq!(ground.kafka.version(), LATEST_KAFKA);
 }
 
-/// Tests each client at its own limit and at the topic's, with its size formula, default limit and error message.
+/// Tests each client at its own limit and at the topic's limit. This verifies the size formula, default limit and error
+/// message that `explain` assumes for the client.
 #[test]
 fn explain_predicts_the_results_of_other_clients_from_their_own_size_formulas() {
     let ground = ground();
@@ -484,7 +486,7 @@ fn explain_predicts_the_results_of_other_clients_from_their_own_size_formulas() 
             Program::go("sarama").arg("max", MIB),
         ),
     ] {
-        // franz-go takes three bytes more once it knows the broker's version.
+        // franz-go accepts three more bytes once it knows the broker's version.
         let above = largest + if client == "franz-go" { 4 } else { 1 };
         let sizes = [largest - 1, largest, above, 1_200_000];
         let values = sizes.map(|size| size.to_string()).join(",");
@@ -498,7 +500,7 @@ fn explain_predicts_the_results_of_other_clients_from_their_own_size_formulas() 
                 json!({"topic": plain, "value_bytes": size, "client": client}).to_string();
             let response = ask(&ground.sizegate, &question);
             let seen = sent.only("value_bytes", size);
-            // sarama's limit is above what the topic takes.
+            // sarama accepts values that exceed the topic's limit, so sizegate refuses those.
             let by_topic = size > 1_048_516 && size <= largest;
             let expected = match (size > largest, by_topic) {
                 (true, _) => json!("client"),
@@ -517,7 +519,7 @@ fn explain_predicts_the_results_of_other_clients_from_their_own_size_formulas() 
             }
         }
     }
-    // By the topic: the words for the code.
+    // When the topic's limit refuses the record, `explain` quotes each client's own text for the error code.
     for (client, program) in [
         ("librdkafka", python("confluent", MIB)),
         ("aiokafka", python("aiokafka", MIB)),
@@ -565,7 +567,8 @@ fn explain_predicts_the_results_of_other_clients_from_their_own_size_formulas() 
     }
 }
 
-/// Without sizegate, the broker closes the connection on a request above its socket limit, and no client mentions size.
+/// Without sizegate, the broker closes the connection when a request exceeds its socket limit, and no client's error
+/// mentions the size.
 #[test]
 fn explain_quotes_the_error_that_each_client_shows_when_the_broker_disconnects() {
     let ground = ground();
@@ -574,12 +577,14 @@ fn explain_quotes_the_error_that_each_client_shows_when_the_broker_disconnects()
         "cluster: {{bootstrap_servers: ['{}']}}\nmode: observe\n",
         ground.kafka.bootstrap()
     );
-    // What the sockets' buffers may take at once; and more, so that the client is still writing.
+    // The smaller request may fit into the socket buffers. With the larger one, the client is still writing when the
+    // broker disconnects.
     let (size, long) = (SOCKET + 100_000, 20 * MIB);
     let java = Program::java("SendSizes", LATEST_KAFKA)
         .arg("values", size)
         .arg("p.max.request.size", 8 * MIB)
-        // A connection that closes after that has words of its own: a busy machine takes seconds for the first.
+        // The client reports a different error if it times out before the broker disconnects. The timeouts are long
+        // because the first attempt can take seconds on a busy machine.
         .arg("p.delivery.timeout.ms", 15_000)
         .arg("p.request.timeout.ms", 5_000);
     let librdkafka = Program::python("produce.py")
@@ -621,7 +626,7 @@ fn explain_quotes_the_error_that_each_client_shows_when_the_broker_disconnects()
     }
 }
 
-/// Checks that the first step quotes the error that the client showed.
+/// Asserts that the remedy's first step quotes the error that the client reported.
 fn shows(response: &Value, seen: &Value, client: &str) {
     let step = response["remedy"][0]["text"].as_str().unwrap();
     let shown = seen["text"].as_str().unwrap();
@@ -639,6 +644,6 @@ fn shows(response: &Value, seen: &Value, client: &str) {
     };
     assert!(
         quotes.iter().any(is_shown),
-        "{client} showed {shown}\nforetold {step}"
+        "{client} showed {shown}\npredicted {step}"
     );
 }

@@ -1,5 +1,5 @@
-//! Refusals and `explain` say where to change a producer setting in frameworks such as Connect, MirrorMaker 2 and
-//! Streams.
+//! Tests that refusals and `explain` say where to change a producer setting in frameworks such as Connect, MirrorMaker
+//! 2 and Streams.
 
 use sizegate_test_support::batch::Record;
 use sizegate_test_support::{Connection, Kafka, LATEST_KAFKA, Part, Sizegate, batch, command};
@@ -33,7 +33,7 @@ fn a_refusal_says_where_to_set_batch_size_in_the_clients_framework() {
         let mut connection = Connection::open(sizegate.bootstrap());
         connection.client_id = Some(client_id.to_owned());
         connection.api_versions("apache-kafka-java", "4.3.0");
-        // Many small records: fewer in a batch would do.
+        // The records are small, so the remedy is a smaller batch.
         let records = batch((0..40).map(|n| Record::of_a(50 + n))).build();
         let response = connection
             .produce(9, -1, &[Part::new(&topic, records)])

@@ -45,7 +45,7 @@ fn send_mix(sizegate: &Sizegate, topic: &Topic, options: &[(&str, &str)]) -> usi
     sizes.len() - outcomes(&output).into_iter().filter(|ok| *ok).count()
 }
 
-/// Returns the YAML of `suggest` once all of [`send_mix`] has been counted.
+/// Waits until the proxy has counted all records from [`send_mix`], and returns the YAML that `suggest` prints.
 fn suggest(sizegate: &Sizegate, topic: &Topic, more: &[&str]) -> String {
     eventually(PATIENCE, "all records are counted", || {
         let records = sizegate
@@ -84,11 +84,12 @@ fn largest(sizegate: &Sizegate, topic: &Topic, gate: &str) -> f64 {
         .sum("largest_bytes", &[("topic", &topic.name), ("gate", gate)])
 }
 
-/// The 700,000-byte value with its length, the record's length and its fixed fields, whose deltas take up to 3 more bytes.
+/// Asserts that the metrics report the size of the record with the 700,000-byte value. Its length prefixes and fixed
+/// fields add 11 bytes, and its timestamp and offset deltas add up to 3 more.
 fn assert_largest_record_is_known(sizegate: &Sizegate, topic: &Topic) {
     let record = largest(sizegate, topic, "record");
     assert!((700_011.0..=700_014.0).contains(&record), "{record}");
-    // Java's estimate: 82 bytes, a null key, the value with its length, and a header count.
+    // The Java producer's estimate adds 82 fixed bytes, 1 for the null key, 3 for the value's length and 1 for the header count.
     assert_eq!(largest(sizegate, topic, "estimate"), 700_087.0);
 }
 
@@ -126,7 +127,8 @@ fn a_large_record_among_small_ones_in_its_batch_is_noticed() {
 fn no_limit_is_suggested_for_unopened_compressed_batches_until_all_are_measured() {
     let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("compressed-large", 1, &[]);
-    // Java compresses each of these values to a few hundred bytes. The last is more than a sample decompresses.
+    // Java compresses each value to at most a few hundred bytes. The last value exceeds the maximum size that sizegate
+    // decompresses when it samples a batch.
     let send = |sizegate: &Sizegate| {
         let values = format!("{}700000", "300,".repeat(100));
         let output = Program::java("SendSizes", LATEST_KAFKA)
@@ -156,7 +158,8 @@ fn no_limit_is_suggested_for_unopened_compressed_batches_until_all_are_measured(
     send(&enforcing(kafka, &suggested));
 }
 
-/// A topic with its own `max.message.bytes`, a rule that names it exactly, a stricter catch-all rule, and one record.
+/// A topic that holds one record and overrides `max.message.bytes`. Its proxy has one rule for exactly this topic, and
+/// a stricter rule for all other topics.
 struct RealTopic {
     kafka: &'static Kafka,
     topic: Topic,
@@ -205,7 +208,7 @@ impl RealTopic {
         )
     }
 
-    /// Runs `probe TOPIC` on a pseudo-terminal and types `answer`. Returns the exit code and the screen.
+    /// Runs `probe TOPIC` on a pseudo-terminal and types `answer`. Returns the exit code and the terminal's output.
     fn probe_on_terminal(&self, flag: &str, answer: &str) -> (i32, String) {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join("sizegate.yaml"), &self.config).unwrap();
@@ -236,7 +239,7 @@ impl RealTopic {
     }
 }
 
-/// Returns a probe's results without their texts, which name the topic.
+/// Returns a probe's results without the messages, which contain the topic's name.
 fn verdicts(probed: &Value) -> Vec<[Value; 6]> {
     let rungs = probed["rungs"].as_array().unwrap().iter();
     let fields = [
@@ -275,7 +278,7 @@ fn probe_like_predicts_what_a_client_sees_and_leaves_the_real_topic_untouched() 
     assert_eq!(rung("value", 40_001)["through"]["refused_by"], "sizegate");
     assert_eq!(real.produce("40000,40001"), [true, false]);
 
-    // Without a terminal, the real topic is probed with a warning. The results are the same.
+    // Without a terminal, `probe TOPIC` prints a warning and writes to the real topic. Its results match those of `--like`.
     let direct = real.probe(&[name]);
     assert_eq!(direct.code, 0, "{direct:?}");
     for words in [
@@ -344,6 +347,6 @@ fn probe_asks_on_a_terminal_before_it_writes_to_a_topic_that_is_not_empty() {
     let (code, screen) = real.probe_on_terminal("", "");
     assert!(
         code == 0 && !screen.contains("warning"),
-        "an empty topic: {screen}"
+        "an empty topic must not cause a warning: {screen}"
     );
 }

@@ -1,4 +1,5 @@
-//! The warning for a reader who adds the rollout's `mode: observe` to a file whose rules offload or divert.
+//! Tests the warning that appears when the rollout guide's `mode: observe` is added to a configuration whose rules
+//! offload or divert.
 
 use sizegate_test_support::guide::Guide;
 use sizegate_test_support::stores::Store;
@@ -7,7 +8,7 @@ use sizegate_test_support::{Kafka, LATEST_KAFKA, command};
 use crate::external::claim::delivery::{Replica, offloading};
 use crate::external::claim::deployment::{assert_mentions, cluster};
 
-/// Counts the warnings about the offloading, the diverting and the rejecting rule.
+/// Counts the warnings for each of the three rules: `large` (offload), `logs` (divert) and `orders` (reject).
 fn warnings(text: &str) -> [usize; 3] {
     let text = Vec::from_iter(text.split_whitespace()).join(" ");
     ["large", "logs", "orders"].map(|rule| {

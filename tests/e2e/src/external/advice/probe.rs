@@ -1,5 +1,5 @@
-//! `sizegate probe` reports which layer refuses each size, through the proxy and bypassing it. The tests compute the
-//! expected results independently, and cover missing permissions and cleanup.
+//! Tests that `sizegate probe` reports which layer refuses each size, both through the proxy and bypassing it. The
+//! tests compute the expected results independently, and also cover missing permissions and cleanup.
 
 use std::time::Duration;
 
@@ -25,7 +25,8 @@ fn probe(bootstrap: &str, sizegate: &Sizegate, cluster: &str, more: &[&str]) -> 
     command::sizegate(&arguments, &yaml)
 }
 
-/// Checks that the rule decides each step through sizegate, and that only the broker's limit decides it directly.
+/// Asserts the result of each probed size: the rule's limits apply through sizegate, and only the broker's limit
+/// applies when the proxy is bypassed.
 fn assert_rungs(json: &Value, broker_limit: u64) {
     let rungs = json["rungs"].as_array().unwrap();
     let gates: std::collections::BTreeSet<_> = rungs
@@ -43,7 +44,7 @@ fn assert_rungs(json: &Value, broker_limit: u64) {
             rung["gate"].as_str().unwrap(),
             rung["codec"].as_str().unwrap(),
         );
-        // What the gates' other limits make of a record of this size.
+        // The records that probe the batch and record limits always exceed the rule's lower value limit.
         let is_refused_here = match gate {
             "batch" | "record" => true,
             _ => is_over,
@@ -82,11 +83,11 @@ fn probe_reports_which_layer_refuses_each_size_and_deletes_its_temporary_topic()
         assert!(name.starts_with("sizegate-probe-"));
         assert_eq!(json["is_deleted"], true);
         assert_rungs(&json, 1_048_588);
-        eventually(PATIENCE, "the topic is gone", || {
+        eventually(PATIENCE, "the topic is deleted", || {
             (!topics(kafka).contains(&name)).then_some(())
         });
     }
-    // One that is named stays, with what was stored in it; the table says the same in words.
+    // A topic that the user names is not deleted, and keeps the probe's records. The table output shows the same verdicts.
     let kafka = Kafka::shared(LATEST_KAFKA);
     let sizegate = Sizegate::start(kafka, RULES);
     let topic = kafka
@@ -165,10 +166,10 @@ fn probe_asks_for_an_existing_topic_if_it_lacks_permission_to_create_one() {
             .iter()
             .any(|name| name.starts_with("sizegate-probe-"))
     );
-    // With Write on one, that one is probed by the rules alone: its own limit may not be read.
+    // With only Write permission on an existing topic, `probe` cannot read the topic's limit, so it tests only the rule's limits.
     let topic = kafka.topic("guarded-probe", 1, &[]).name;
     allow(kafka, &format!("User:{user}"), &topic, WRITE);
-    let ran = eventually(PATIENCE, "it may write", || {
+    let ran = eventually(PATIENCE, "the Write permission takes effect", || {
         let ran = probe(&kafka.sasl_bootstrap(), &sizegate, &sasl, &[&topic]);
         (ran.code == 0).then_some(ran)
     });

@@ -1,5 +1,5 @@
-//! The remedy in a refusal names the cause, uses the client's own setting names, and solves the problem. Clients that
-//! cannot handle an error message safely receive none.
+//! Tests that the remedy in a refusal names the cause, uses the client's own setting names, and solves the problem.
+//! Clients that cannot handle an error message safely receive only the error code.
 
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -32,7 +32,7 @@ fn pair() -> (&'static Kafka, &'static Sizegate) {
     (kafka, SIZEGATE.get_or_init(start))
 }
 
-/// The text of the last refusal of a topic: what client, log and API share.
+/// Returns the message of a topic's latest refusal. The client, the log and the API all receive the same message.
 fn told(sizegate: &Sizegate, topic: &str) -> String {
     let listed = sizegate.json(&format!("/api/v1/refusals?topic={topic}"));
     let first = &listed["refusals"][0]["text"];
@@ -47,8 +47,8 @@ fn field(text: &str, name: &str) -> Option<u64> {
     rest.split([' ', ']']).next()?.parse().ok()
 }
 
-/// librdkafka applications read the error string of each failed record. Up to 2.16.0 it points into a freed response,
-/// so any message other than the broker's empty one becomes garbage.
+/// librdkafka applications read the error string of each failed record. Up to version 2.16.0, that string points into a
+/// freed response, so any error message would be read as garbage. The broker sends no message either.
 #[test]
 fn librdkafka_receives_the_error_code_of_a_refusal_without_a_message() {
     let (kafka, sizegate) = pair();
@@ -99,12 +99,12 @@ fn librdkafka_receives_the_error_code_of_a_refusal_without_a_message() {
         for (topic, _, code) in &topics {
             for line in seen.where_is("topic", topic.name.as_str()) {
                 assert_eq!(line["code"], *code, "{line}");
-                // As with the broker itself, and then the application asks for librdkafka's own words.
+                // As with the broker, the error string is null, so the application falls back to librdkafka's own text.
                 assert_eq!(line["errstr"], Value::Null, "{software:?}: {line}");
             }
         }
     }
-    // Whoever looks for the text finds it.
+    // The full message is still available from sizegate.
     for (topic, _, _) in &topics {
         let whole = if topic.name.starts_with("left") {
             sizegate.log_line(&["sizegate forwarded a batch", &topic.name])
@@ -152,7 +152,7 @@ fn produce(
     let responses = connection.produce(9, -1, &[Part::new(topic, records.into())]);
     assert_eq!(responses[0].code, 10, "{responses:?}");
     let text = told(sizegate, &topic.name);
-    assert_eq!(responses[0].text.as_ref(), Some(&text), "the same for all");
+    assert_eq!(responses[0].text.as_ref(), Some(&text), "the client and the API must get the same message");
     text
 }
 
@@ -168,7 +168,7 @@ fn hex(bytes: usize) -> Vec<u8> {
 fn the_remedy_depends_on_whether_compression_shrank_or_grew_the_batch() {
     let (kafka, sizegate) = pair();
     let topic = kafka.topic("codec", 1, &[]);
-    // A value that shrinks by half, and still does not fit.
+    // Compression shrinks the value by at most half, so the batch still exceeds the limit.
     for codec in [Codec::Gzip, Codec::Lz4, Codec::Zstd, Codec::Snappy] {
         let built = batch([Record::value(hex(2_600_000))]).codec(codec);
         let uncompressed = built.uncompressed_bytes() as u64;
@@ -184,13 +184,13 @@ fn the_remedy_depends_on_whether_compression_shrank_or_grew_the_batch() {
             "{text}"
         );
         assert!(text.contains("is already compressed with"), "{text}");
-        assert!(!text.contains("enable compression"), "it is: {text}");
+        assert!(!text.contains("enable compression"), "the batch is already compressed: {text}");
         assert!(
             text.contains("Send smaller records, or set max.message.bytes on the topic."),
             "{text}"
         );
     }
-    // Noise grows: as it is, it would fit.
+    // Random data grows when it is compressed. These batches would fit uncompressed.
     for (codec, bytes) in [
         (Codec::Gzip, 1_048_450),
         (Codec::Lz4, 1_048_512),
@@ -215,7 +215,7 @@ fn the_remedy_depends_on_whether_compression_shrank_or_grew_the_batch() {
             "{text}"
         );
     }
-    // Not compressed.
+    // The batch is too large and is not compressed.
     let text = produce(
         sizegate,
         &topic,
@@ -269,7 +269,7 @@ fn a_refusal_names_the_oversized_record_and_says_if_not_all_records_were_measure
             text.contains("Send smaller records") && !text.contains("producer's batch size"),
             "{text}"
         );
-        // The batch is too large, no record is.
+        // The batch is too large, but no single record is.
         let text = produce(
             sizegate,
             &topic,
@@ -281,7 +281,7 @@ fn a_refusal_names_the_oversized_record_and_says_if_not_all_records_were_measure
             "{text}"
         );
         assert!(text.contains("Lower the producer's batch size"), "{text}");
-        // Far more than is looked at for a text.
+        // This batch is far larger than the amount that sizegate decompresses to build a refusal message.
         if codec != Codec::None {
             let text = produce(
                 sizegate,
@@ -297,7 +297,7 @@ fn a_refusal_names_the_oversized_record_and_says_if_not_all_records_were_measure
             );
         }
     }
-    // Of a record that is not read to its end, its length is known.
+    // A record's size is known from its length prefix, even if sizegate does not decompress the whole record.
     let huge = [Record::of_random(900, 1), Record::of_random(6_000_000, 2)];
     let text = produce(
         sizegate,
@@ -315,7 +315,7 @@ fn a_refusal_names_the_oversized_record_and_says_if_not_all_records_were_measure
 fn a_refusal_mentions_headers_only_if_the_record_would_fit_without_them() {
     let (kafka, sizegate) = pair();
     let topic = kafka.topic("traced", 1, &[]);
-    // Over by some 3,900 of a million, by headers of 4,000.
+    // The batch exceeds the limit by about 3,900 bytes, so it would fit without its 4,000 bytes of headers.
     let record = Record::of_random(1_048_400, 1).header("trace", vec![b'x'; 3_995]);
     let text = produce(sizegate, &topic, "app", batch([record]).build());
     assert!(text.contains("headers account for 4,000 bytes."), "{text}");
@@ -324,9 +324,9 @@ fn a_refusal_mentions_headers_only_if_the_record_would_fit_without_them() {
     let text = produce(sizegate, &topic, "app", batch([record]).build());
     assert!(
         !text.contains("headers"),
-        "less of them is not enough: {text}"
+        "the record would not fit even without its headers: {text}"
     );
-    // By a rule on records too.
+    // The same advice is given when a rule's record limit causes the refusal.
     let guarded = kafka.topic("r10", 1, &[]);
     let record = Record::of_random(1_960, 1).header("t", vec![b'x'; 38]);
     let text = produce(sizegate, &guarded, "app", batch([record]).build());
@@ -360,7 +360,7 @@ fn a_remedy_uses_the_setting_names_of_the_clients_library() {
     }
 }
 
-/// A batch with a wrong record count gets the broker's response unchanged, because its size is not the cause.
+/// The broker's error for a batch with a wrong record count is forwarded unchanged, because size is not the cause.
 #[test]
 fn a_brokers_refusal_of_a_malformed_batch_is_not_reported_as_a_size_error() {
     let (kafka, sizegate) = pair();
@@ -409,7 +409,7 @@ fn following_a_refusals_remedy_gets_the_record_accepted() {
     let name = &topic.name;
     let guarded = kafka.topic("r10", 1, &[]);
     let larger = "max.request.size=8388608";
-    // Refused, what the text must say, and the same with what it says done.
+    // Each entry has a case that is refused, the expected remedy, and the same case with that remedy applied.
     let pairs = [
         (
             format!("{name}|1500000|||1|hex|{larger}"),
@@ -452,7 +452,7 @@ fn following_a_refusals_remedy_gets_the_record_accepted() {
         let line = seen.only("case", 2 * at + 1);
         assert_eq!(line["ok"], true, "{mended}: {line}");
     }
-    // Fewer records: librdkafka and kafkajs never split a batch.
+    // librdkafka and kafkajs never split a batch, so their remedy is to send fewer records per batch.
     let many = kafka.topic("followed", 1, &[("max.message.bytes", "10000")]);
     let confluent = |more: &[(&str, &str)]| {
         let mut program = Program::python("produce.py")
@@ -461,7 +461,7 @@ fn following_a_refusals_remedy_gets_the_record_accepted() {
             .arg("topic", &many.name)
             .arg("values", ["1000"; 15].join(","))
             .arg("together", true)
-            // Ended by a flush, when all are in the batch.
+            // The long linger time keeps all records in one batch, which the final flush sends.
             .arg("linger", 20_000);
         for (key, value) in more {
             program = program.arg(key, value);
@@ -490,12 +490,12 @@ fn following_a_refusals_remedy_gets_the_record_accepted() {
         "{text}"
     );
     assert_eq!(kafkajs("0:6000;0:6000"), 0);
-    // Raise the topic's limit, as the text says by which name.
+    // The other remedy in the message, raising the topic's `max.message.bytes`, also works.
     kafka.alter_topic_config(&many.name, &[("max.message.bytes", Some("20000"))]);
     assert_eq!(kafkajs("0:6000,0:6000"), 0);
 }
 
-/// `None`: the topic is not known yet.
+/// Returns the response of the explain API, or `None` if the proxy does not know the topic yet.
 fn explained(sizegate: &Sizegate, question: &Value) -> Option<Value> {
     let (status, body) = http::request(
         sizegate.admin(),
@@ -508,7 +508,7 @@ fn explained(sizegate: &Sizegate, question: &Value) -> Option<Value> {
     (status == 200).then(|| serde_json::from_str(&body).unwrap())
 }
 
-/// Applies the settings from the commands of `explain` verbatim.
+/// Applies the settings that `explain` advises, exactly as it prints them.
 #[test]
 fn applying_the_settings_that_explain_advises_gets_the_record_accepted() {
     let (kafka, sizegate) = pair();
@@ -522,7 +522,7 @@ fn applying_the_settings_that_explain_advises_gets_the_record_accepted() {
     };
     let topic = kafka.topic("told", 1, &[("max.message.bytes", "9000000")]);
     let name = &topic.name;
-    // The client's own limits.
+    // Follow the advice for the client's own limits.
     let own = command(0, &json!({"topic": name, "value_bytes": 2_000_000}));
     assert!(own.starts_with("max.request.size="), "{own}");
     let memory = command(
@@ -566,7 +566,7 @@ fn applying_the_settings_that_explain_advises_gets_the_record_accepted() {
             .run();
         assert_eq!(seen.only("record", 0)["ok"], is_sent, "{seen:?}");
     }
-    // The topic's limits, all in one process at a time.
+    // Follow the advice for the topic's limits. Each attempt sends all three cases from a single Java process.
     let keys = [
         (
             "max.message.bytes",
@@ -633,10 +633,11 @@ fn applying_the_settings_that_explain_advises_gets_the_record_accepted() {
     for (((key, ..), topic), needed) in keys.iter().zip(&topics).zip(&needed) {
         kafka.alter_topic_config(&topic.name, &[(key, Some(&needed.to_string()))]);
     }
-    // A broker reports a setting before its log applies it, and starts the next change only after that.
+    // A broker reports a new setting before its log applies it. It processes changes in order, so once another topic
+    // has been created, the settings are in effect.
     kafka.topic("next", 1, &[]);
     assert_eq!(fates(), [true; 3], "{needed:?}");
-    // A batch of many: the producer.
+    // For a batch of many small records, `explain` advises a smaller `batch.size` in the producer.
     let topic = kafka.topic("told", 1, &[("max.message.bytes", "10000")]);
     let question =
         json!({"topic": topic.name, "value_bytes": 1_000, "records": 15, "client": "librdkafka"});
@@ -693,7 +694,7 @@ fn explain_does_not_vouch_for_records_that_a_refusal_did_not_measure() {
     );
 }
 
-/// sizegate lacks permission to read the broker's settings here, so it does not know `socket.request.max.bytes`.
+/// In this test, sizegate has no permission to read the broker's settings, so it does not know `socket.request.max.bytes`.
 #[test]
 fn a_broker_disconnect_on_a_large_produce_is_logged_once_with_the_request_size() {
     let options = KafkaOptions {
@@ -732,5 +733,5 @@ fn a_broker_disconnect_on_a_large_produce_is_logged_once_with_the_request_size()
         .lines()
         .filter(|line| line.contains("request_bytes="))
         .count();
-    assert_eq!(lines, 1, "one a minute: {}", sizegate.log());
+    assert_eq!(lines, 1, "the warning must be logged at most once a minute: {}", sizegate.log());
 }

@@ -1,4 +1,4 @@
-//! The rollout guide, followed with its own commands and configuration.
+//! Follows the rollout guide, using the commands and configuration that it prints.
 
 use std::fs;
 use std::path::Path;
@@ -58,7 +58,7 @@ fn send_traffic(sizegate: &Sizegate, [main, retry, dead_letter]: &[Topic; 3]) {
 #[test]
 fn the_observed_traffic_passes_in_full_after_enforcing() {
     for source in ["sizegate suggest", "sizegate scan"] {
-        // `check` reports on the whole cluster.
+        // Use a dedicated cluster, because `check` reports on all topics.
         let kafka = Kafka::start(LATEST_KAFKA, KafkaOptions::default());
         let main = kafka.create_topic("orders", 1, 1, &[]);
         let dir = new_dir("rollout");
@@ -77,7 +77,7 @@ fn the_observed_traffic_passes_in_full_after_enforcing() {
             .start();
         send_traffic(&sizegate, &topics);
         let follow = |words: &str| {
-            // This test's records have a fixed timestamp.
+            // Remove `--last`, because this test's records have a fixed timestamp.
             let command = block(words)
                 .replace(" --last 24h", "")
                 .replace("localhost:9644", &sizegate.admin().to_string());
@@ -106,7 +106,7 @@ fn the_observed_traffic_passes_in_full_after_enforcing() {
             (code(&main, Record::of_a(300_000)) == 10).then_some(())
         });
         send_traffic(&sizegate, &topics);
-        // The largest record has not failed so far, but it fits the members when it does.
+        // The largest record has never been retried, but the members must accept it with a stack trace if it ever fails.
         for member in &topics[1..] {
             assert_eq!(
                 code(
@@ -124,7 +124,7 @@ fn the_observed_traffic_passes_in_full_after_enforcing() {
             "the guide's rule is enforced",
             || (code(&main, Record::of_a(150_000)) == 10).then_some(()),
         );
-        // A record from before that rule can still fail.
+        // A larger record that was stored before the rule existed can still fail, so the dead-letter topic must accept it.
         assert_eq!(code(&topics[2], Record::of_a(250_000)), 0);
         guide().assert_shows("sizegate probe", &follow("sizegate probe"));
     }

@@ -1,4 +1,4 @@
-//! `sizegate scan` gives the same verdicts on stored batches as producing those batches through sizegate.
+//! Tests that `sizegate scan` gives stored batches the same verdicts that they get when they are produced through sizegate.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ const RULES: &str = "rules:\n\
      - {name: wire, topics: ['scan-wire-*'], limits: {batch_bytes: 20000}}\n\
      - {name: looked-at, topics: ['scan-looked-*'], limits: {batch_bytes: 20000, record_bytes: 5000}, action: observe}";
 
-/// Batches of real clients, and some of our own at the edges of the rules.
+/// Returns batches recorded from real clients, and generated batches at the boundaries of the rules' limits.
 fn batches() -> Vec<Bytes> {
     let folder = programs::repo().join("tests/data/batches");
     let mut files: Vec<_> = std::fs::read_dir(folder)
@@ -28,7 +28,7 @@ fn batches() -> Vec<Bytes> {
     let mut batches: Vec<Bytes> = files
         .into_iter()
         .map(|path| Bytes::from(std::fs::read(path).unwrap()))
-        // Of an idempotent producer's the broker would ask for those before.
+        // Skip batches from idempotent producers, because the broker would require the preceding sequence numbers.
         .filter(|batch| batch[43..51] == (-1i64).to_be_bytes())
         .collect();
     for bytes in [19_999, 20_000, 20_001, 59_999, 60_000, 60_001] {
@@ -46,7 +46,7 @@ fn batches() -> Vec<Bytes> {
             vec![Record::of_a(10).key(vec![b'k'; 201])],
             vec![Record::of_a(10).header("name", vec![b'h'; 300])],
             vec![Record::of_a(16_000); 7],
-            // Near several limits.
+            // These records are close to several limits, but within them.
             vec![
                 Record::of_random(15_500, 3),
                 Record::of_a(10).key(vec![b'k'; 190]),
@@ -80,7 +80,7 @@ fn sampled(kafka: &Kafka, topic: &str, one_in: u64) -> Value {
     command::sizegate(&arguments, &yaml(kafka)).json()
 }
 
-/// Checks that sampling the sizes changes none of the findings.
+/// Asserts that a sampled scan has the same findings as a full scan, but measures only one batch in `one_in`.
 fn judges_all_and_measures_some(sampled: &Value, all: &Value, one_in: u64) {
     for same in ["found", "verdicts", "batches", "bytes", "records"] {
         assert_eq!(sampled[same], all[same], "{same}");
@@ -140,7 +140,7 @@ fn scan_gives_the_same_verdicts_as_producing_the_batches_through_sizegate() {
             for batch in batches() {
                 let records = i32::from_be_bytes(batch[57..61].try_into().unwrap());
                 if direct.produce(9, -1, &[Part::new(&stored, batch.clone())])[0].code != 0 {
-                    // What the broker takes from nobody is not stored.
+                    // The broker rejects this batch even without the proxy, so there is nothing to scan.
                     left += 1;
                     continue;
                 }
@@ -194,7 +194,7 @@ fn scan_gives_the_same_verdicts_as_producing_the_batches_through_sizegate() {
             for (gate, count) in counts(&scan, "near_limit") {
                 assert_eq!(near(&gate), count as f64, "{kind}, near {gate}");
             }
-            // Sizes are exact at the ends: the broker stores what it got.
+            // `scan` records the wire size of every batch.
             let sizes = &tally["sizes"]["batch"];
             assert_eq!(sizes["count"], tally["batches"]);
             assert!(sizes["p50"].as_u64() <= sizes["max"].as_u64());
@@ -202,7 +202,7 @@ fn scan_gives_the_same_verdicts_as_producing_the_batches_through_sizegate() {
     }
 }
 
-/// Batches by gate.
+/// Returns the number of batches with this verdict at each gate.
 fn counts(scan: &Value, verdict: &str) -> BTreeMap<String, i64> {
     let mut counts = BTreeMap::new();
     for finding in scan["topics"][0]["found"].as_array().unwrap() {
@@ -214,7 +214,7 @@ fn counts(scan: &Value, verdict: &str) -> BTreeMap<String, i64> {
     counts
 }
 
-/// By the metrics of the proxy: how often each gate was over, as `(count, [(gate, null)])`.
+/// Returns the number of observed violations at each gate from the proxy's metrics, as a map from the count to `[(gate, null)]`.
 fn observed(sizegate: &Sizegate, live: &str, _stored: &str, _kafka: &Kafka) -> Over {
     let metrics = sizegate.metrics();
     let mut over = Over::new();
@@ -225,11 +225,11 @@ fn observed(sizegate: &Sizegate, live: &str, _stored: &str, _kafka: &Kafka) -> O
         );
         over.insert(count as i64, vec![(gate.to_owned(), Value::Null)]);
     }
-    assert_eq!(over.len(), 2, "the counts of both gates differ");
+    assert_eq!(over.len(), 2, "the two gates must have different counts");
     over
 }
 
-/// Gate and size of a refusal's tail.
+/// Parses the gate and the size from the fields at the end of a refusal message.
 fn tail(text: &str) -> (String, Value) {
     let field = |name: &str| {
         let (_, rest) = text.split_once(&format!("{name}="))?;

@@ -1,4 +1,4 @@
-//! `sizegate suggest`: from a file and from a running proxy, to rules that `check` accepts.
+//! Tests that `sizegate suggest` derives rules from a running proxy's metrics, and that `check` accepts those rules.
 
 use sizegate_test_support::{
     Connection, Kafka, LATEST_KAFKA, Part, Record, Sizegate, batch, batch_of_bytes, eventually,
@@ -23,7 +23,7 @@ fn limits_suggested_from_a_running_proxy_accept_the_traffic_that_it_measured() {
     let from = format!("http://{}", sizegate_.admin());
     let yaml = eventually(
         std::time::Duration::from_secs(60),
-        "records measured",
+        "the proxy has measured the records",
         || {
             let output = sizegate(&["suggest", "--from", &from, "--topic", &topic.name]);
             output.status.success().then(|| stdout(&output))
@@ -40,14 +40,14 @@ fn limits_suggested_from_a_running_proxy_accept_the_traffic_that_it_measured() {
         serde_json::Value::from_iter(kafka.bootstrap().split(',')),
         "{yaml}"
     );
-    // In force, they let the same pass; one byte above, they do not.
+    // When the suggested rules are enforced, the same traffic passes, and a record just above the limit is refused.
     let rules = &yaml[yaml.find("rules:").unwrap()..];
     let enforced = Sizegate::start(kafka, rules);
     let mut connection = Connection::open(enforced.bootstrap());
     let mut send = |records| connection.produce(12, -1, &[Part::new(&topic, records)])[0].code;
     assert_eq!(send(batch_of_bytes(40_000).build()), 0);
     assert_eq!(send(batch([Record::of_a(65_530)]).build()), 0);
-    // Nothing that was measured is near what is suggested.
+    // The accepted batches do not count as near the suggested limits.
     let near = [("topic", &*topic.name)];
     assert_eq!(enforced.metrics().sum("near_limit_total", &near), 0.0);
     assert_eq!(send(batch([Record::of_a(131_066)]).build()), 10);
@@ -81,7 +81,7 @@ fn refused_and_diverted_traffic_is_disclosed_and_keeps_the_current_limit() {
                 "--from",
                 &format!("http://{}{path}", proxy.admin()),
             ]));
-            // The first line names the source.
+            // Drop the first line, which contains the source URL.
             yaml.split_once('\n').unwrap().1.to_owned()
         };
         send(100, 9_000);

@@ -1,4 +1,4 @@
-//! Debezium's schema history has a producer of its own, with settings of its own.
+//! Tests the advice for Debezium's schema history, which uses a separate producer with its own settings.
 
 use serde_json::Value;
 use sizegate_test_support::{Kafka, LATEST_KAFKA, Program, Sizegate, Topic};
@@ -27,7 +27,7 @@ fn the_settings_that_explain_names_let_a_large_schema_change_through() {
     );
     let proxy = Sizegate::start(kafka, "");
     let config = config(kafka, "");
-    // The record is the DDL within a few hundred bytes of JSON.
+    // The record consists of the DDL and a few hundred bytes of JSON.
     let question = ["--value-bytes", "2001000", "--client", "debezium"];
     let advised = advised_settings(&explain(&config, &topic.name, &question));
     let keys: Vec<&str> = advised.iter().map(|(key, _)| key.as_str()).collect();
@@ -58,7 +58,7 @@ fn the_settings_that_explain_names_let_a_large_schema_change_through() {
     );
     assert_eq!(kafka.latest_offset(&topic.name, 0), 1);
 
-    // A history topic can have any name, so the settings are named for other topics too.
+    // A history topic can have any name, so `explain` also mentions these settings for other topics.
     let other = kafka.topic("ddl", 1, &[]);
     let text = explain(&config, &other.name, &question)["remedy"][0]["text"].to_string();
     assert!(keys.iter().all(|key| text.contains(key)), "{text}");

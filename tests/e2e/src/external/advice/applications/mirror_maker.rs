@@ -1,4 +1,5 @@
-//! MirrorMaker 2 writes uncompressed, so a record that fits its source topic can be too large for the copy.
+//! Tests the advice for MirrorMaker 2. It writes uncompressed batches, so a record that fits its source topic can be
+//! too large for the target topic.
 
 use std::time::Duration;
 
@@ -74,7 +75,7 @@ fn mirror_maker_copies_the_record_after_either_advice() {
     };
     assert!(answer["safest"].is_null(), "{answer:#}");
 
-    // Other aliases make a second copy, so that each advice is followed on its own.
+    // Different cluster aliases create a second target topic, so the two remedies are tested independently.
     let mut words = change["text"].as_str().unwrap().split(' ');
     let compress = words
         .find(|word| word.starts_with("TARGET.producer."))

@@ -1,4 +1,4 @@
-//! `explain` and `check --cluster` account for offloading, and speak of the record that the user sent.
+//! Tests that `explain` and `check --cluster` account for offloading, and describe the original record instead of its ticket.
 
 use serde_json::Value;
 use sizegate_test_support::stores::Store;
@@ -19,7 +19,7 @@ fn claims(store: &Store, topic: &Topic, more: &str) -> String {
     )
 }
 
-/// Explains a value from a producer whose own limits are large enough.
+/// Runs `explain` for a value of this size, with producer limits that are large enough for it.
 fn explain_value(config: &str, topic: &Topic, bytes: &str) -> Value {
     let producer = ["--max-request-size", "300MB", "--buffer-memory", "300MB"];
     explain(
@@ -101,7 +101,7 @@ fn explain_distinguishes_the_original_record_from_its_ticket() {
     kafka.create_topic(&format!("{}-dlt", topic.name), 1, 1, &[]);
     let claims = claims(&store, &topic, "");
     let config = config(kafka, &format!("families: {{headroom: 4KiB}}\n{claims}"));
-    // The dead-letter topic offloads too, so only its writer sees the original.
+    // The dead-letter topic also offloads, so only its producer's limit must allow the original size.
     let side = &explain_value(&config, &topic, "2000000")["remedy"][4];
     assert_eq!(side["state"], "look", "{side}");
     assert!(

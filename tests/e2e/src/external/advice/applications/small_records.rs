@@ -1,4 +1,4 @@
-//! One large record fails the small records of its batch in clients that never split a batch.
+//! Tests the advice for clients that never split a batch, in which one large record fails the small records of its batch.
 
 use std::process::Command;
 use std::time::Duration;
@@ -31,7 +31,7 @@ fn advised(proxy: &Sizegate) -> (String, String) {
     (setting.to_owned(), value.to_owned())
 }
 
-/// Starts rsyslog, which forwards a small line, one of 40,000 bytes and another small one from a file.
+/// Starts rsyslog, which forwards three lines from a file: a short one, one of 40,000 bytes, and another short one.
 fn rsyslog(proxy: &Sizegate, topic: &Topic, settings: &[String]) -> Supervised {
     let lines = [
         "first line".to_owned(),
@@ -51,7 +51,7 @@ pub fn rsyslog_with_lines(
     let dir = new_dir("rsyslog");
     let folder = dir.display();
     std::fs::write(dir.join("input.log"), lines.join("\n") + "\n").unwrap();
-    // The last record completes the batch, so that no timing decides what travels together.
+    // The last record fills the batch, so the batch's contents do not depend on timing.
     let mut settings = settings.to_vec();
     settings.extend([
         "linger.ms=3000".to_owned(),
@@ -133,7 +133,7 @@ fn rsyslog_delivers_every_line_when_the_rule_offloads() {
 #[test]
 fn refusals_name_the_right_setting_for_other_clients_that_never_split_a_batch() {
     let kafka = Kafka::shared(LATEST_KAFKA);
-    // Each program's `max` argument sets the named setting.
+    // Each program passes its `max` argument to the client setting that is named here.
     let clients: [(&str, Start); 3] = [
         ("ProducerBatchMaxBytes", || Program::go("franz")),
         ("Producer.MaxMessageBytes", || Program::go("sarama")),

@@ -1,4 +1,4 @@
-//! syslog-ng drops a refused batch, and never gets past a line that its own library rejects.
+//! Tests the advice for syslog-ng, which drops a refused batch and endlessly retries a line that librdkafka rejects.
 
 use std::process::Command;
 use std::time::Duration;
@@ -19,7 +19,7 @@ fn rule(topic: &Topic, action: &str) -> String {
     )
 }
 
-/// Starts syslog-ng, which forwards short lines with one of 300 kB among them. `setting` is one of librdkafka's.
+/// Starts syslog-ng, which forwards many short lines and one line of 300 kB. `setting` is passed to librdkafka.
 fn syslog_ng(proxy: &Sizegate, topic: &Topic, setting: Option<(&str, &str)>) -> Supervised {
     let dir = new_dir("syslog-ng");
     let short = |count: i64| String::from_iter((0..count).map(|number| format!("line {number}\n")));
@@ -58,7 +58,7 @@ fn syslog_ng(proxy: &Sizegate, topic: &Topic, setting: Option<(&str, &str)>) -> 
     Supervised::spawn(&command, &dir)
 }
 
-/// Runs syslog-ng against a rule that rejects, and returns the advice of the refusal.
+/// Runs syslog-ng against a rule with `action: reject`, and returns the advice in the refusal message.
 fn advice(kafka: &Kafka, topic: &Topic) -> String {
     let proxy = Sizegate::start(kafka, &rule(topic, "reject"));
     let process = syslog_ng(&proxy, topic, None);

@@ -1,4 +1,4 @@
-//! A failure outside sizegate is attributed to the setting that causes it.
+//! Tests that sizegate attributes a failure in a broker or client to the setting that causes it.
 
 use std::process::Command;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! A cause that affects many topics is one finding, and its printed fix corrects all of them.
+//! Tests that a cause that affects many topics produces one finding, whose printed fix corrects all of them.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use sizegate_test_support::{Kafka, LATEST_KAFKA, eventually, unique};
 
 use super::{check, findings, of};
 
-/// One more than the number of topics for which a fix repeats its command.
+/// The number of families: one more than the maximum for which a fix prints a separate command per topic.
 const FAMILIES: usize = 6;
 
 #[test]
@@ -29,7 +29,7 @@ fn many_small_dead_letter_topics_are_one_finding_whose_printed_loop_raises_them(
     let (_, fix) = finding.split_once("\n  fix ").unwrap();
     kafka_tool(fix.split_once("\n  also ").unwrap().0);
 
-    // Only the writer's limit remains, which is one cause as well.
+    // Only the dead-letter producer's limit is still too small, which is also reported as a single finding.
     let found = eventually(Duration::from_secs(60), "no member is too small", || {
         let found = findings(&check(kafka, &config, &["--output=json"]));
         let is_fixed = found

@@ -1,6 +1,6 @@
-//! The advised changes work one at a time through the proxy, in their order, and are complete: after exactly those changes,
-//! a real client delivers the record and its dead letter, and an aligned family is still aligned. The proxy crate's
-//! `predictions` test has many more cases, without real clients.
+//! Tests that the changes that `explain` advises can be applied through the proxy one at a time, in order, and are
+//! sufficient. After exactly those changes, a real client delivers the record and its dead letter, and an aligned
+//! family is still aligned. The proxy crate's `predictions` test covers many more cases without real clients.
 
 use serde_json::{Value, json};
 use sizegate_test_support::random::Random;
@@ -8,7 +8,7 @@ use sizegate_test_support::{Kafka, LATEST_KAFKA, Program, Sizegate, Topic, admin
 
 const CASES: usize = 10;
 
-/// Each client with its default limit, and the start of the line that raises it.
+/// The clients under test: the name, the default size limit, and the prefix of the advised line that raises the limit.
 const CLIENTS: [(&str, u64, &str); 5] = [
     ("java", 1_048_576, "max.request.size="),
     ("librdkafka", 1_000_000, "message.max.bytes="),
@@ -82,7 +82,8 @@ fn case(kafka: &Kafka, random: &mut Random, index: usize) -> Case {
     }
 }
 
-/// Returns a case whose family is aligned and whose rule bounds both topics, so that most orders of its changes are refused.
+/// Returns a case with an aligned family and a rule that bounds both topics' configs. The proxy refuses the advised
+/// changes in most orders other than the advised one.
 fn aligned_family(kafka: &Kafka, limits: &Value, writer_bytes: u64) -> Case {
     let main = kafka.topic("advised", 1, &[]);
     let member = kafka
@@ -107,7 +108,7 @@ fn aligned_family(kafka: &Kafka, limits: &Value, writer_bytes: u64) -> Case {
     }
 }
 
-/// Sets the keys of pasted YAML in `section`.
+/// Merges an advised YAML snippet into `section`.
 pub fn merge(section: &mut Value, yaml: &str) {
     let mut path: Vec<&str> = Vec::new();
     for line in yaml.lines() {
@@ -129,7 +130,8 @@ fn entry<'a>(list: &'a mut Value, key: &str, name: &Value) -> &'a mut Value {
         .unwrap()
 }
 
-/// Makes the changes one at a time. Each configuration on the way must start a proxy, and that must allow the topics' changes.
+/// Applies the changes one at a time. The proxy must start with each intermediate configuration, and must allow each
+/// change to a topic's config.
 fn apply(kafka: &Kafka, case: &mut Case, changes: &[Value]) {
     for change in changes {
         let sizegate = start(kafka, case);
@@ -281,12 +283,12 @@ fn a_record_is_delivered_after_exactly_the_advised_changes() {
     assert_eq!(
         kinds.len(),
         7,
-        "the cases need every kind of change: {kinds:?}"
+        "the cases must cover every kind of change: {kinds:?}"
     );
     cases[CASES..]
         .iter()
         .for_each(|case| assert_aligned(kafka, case));
-    // With a rule that allows the record, `check` objects to none of the new limits.
+    // In the last case a rule explicitly allows the record, so `check` flags none of the new limits.
     let ruled = cases.last().unwrap();
     let found = run(kafka, ruled, &["check", "--cluster", "--output=json"]).json();
     for finding in found["findings"].as_array().unwrap() {
