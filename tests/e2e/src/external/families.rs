@@ -1,4 +1,4 @@
-//! Retry and dead-letter topics.
+//! Tests families: main topics with their retry and dead-letter topics.
 
 pub(crate) mod align;
 pub(crate) mod connect_dead_letters;

@@ -1,5 +1,5 @@
-//! `sizegate align` against real brokers: it plans changes, raises limits up to the ceiling, never lowers them,
-//! verifies the result and reports missing permissions. Also covers `check`, `explain` and the proxy without
+//! Tests `sizegate align` against real brokers: it plans changes, raises limits up to `--ceiling`, never lowers them,
+//! verifies the result and reports missing permissions. Also tests how `check`, `explain` and the proxy behave without
 //! permissions.
 
 use serde_json::{Value, json};
@@ -48,7 +48,7 @@ fn changes(ran: &Ran) -> Vec<(String, String, u64, u64)> {
 
 #[test]
 fn align_plans_and_applies_changes_until_a_family_is_aligned() {
-    // Its own: what is detected must not be other tests' topics.
+    // Use a dedicated cluster, so that other tests' topics are not detected as families.
     let kafka = Kafka::start("4.3.0", KafkaOptions::default());
     let dead_letters = kafka.create_topic("orders-dlt", 1, 1, &[("segment.bytes", "2097152")]);
     for (topic, configs) in [
@@ -78,13 +78,13 @@ fn align_plans_and_applies_changes_until_a_family_is_aligned() {
     assert_eq!(
         changes(&planned),
         expected,
-        "orders-retry-0 is large enough and never lowered"
+        "orders-retry-0 is large enough and must not be lowered"
     );
     assert_eq!(
         planned.json()["not_planned"]["detected"],
         json!(["payments-dlt"])
     );
-    // A plan changes nothing.
+    // The first run was a dry run, so a second run plans the same changes.
     assert_eq!(
         changes(&align(&kafka, families, &["--output", "json"])),
         expected
@@ -108,7 +108,7 @@ fn align_plans_and_applies_changes_until_a_family_is_aligned() {
     assert_eq!(
         (held.code, changes(&held)),
         (FINDINGS, Vec::new()),
-        "nothing goes above the ceiling"
+        "no limit may be raised above the ceiling"
     );
     assert_eq!(held.json()["above_ceiling"].as_array().unwrap().len(), 3);
 
@@ -156,7 +156,7 @@ fn align_plans_and_applies_changes_until_a_family_is_aligned() {
     the_command_that_explain_prints_aligns(&kafka);
     align_plans_for_the_ticket_size_if_the_main_topic_offloads(&kafka);
 
-    // The dead letter fits now: the largest that the main topic takes, with all of its headroom.
+    // After alignment, the dead-letter topic accepts the main topic's largest batch plus the full headroom.
     let sizegate = Sizegate::start(&kafka, &format!("families: {families}"));
     let mut connection = Connection::open(sizegate.bootstrap());
     let response = connection.produce(
@@ -167,7 +167,8 @@ fn align_plans_and_applies_changes_until_a_family_is_aligned() {
     assert_eq!(response[0].code, 0, "{response:?}");
 }
 
-/// A ticket is small regardless of its main topic's limit, but a redeemed original can have any size.
+/// Asserts that `align` sizes a member for tickets if its main topic offloads. A ticket is small regardless of the main
+/// topic's limit, but a redeemed original can have any size.
 fn align_plans_for_the_ticket_size_if_the_main_topic_offloads(kafka: &Kafka) {
     kafka.create_topic("loans", 1, 1, &[("max.message.bytes", "20000000")]);
     kafka.create_topic("loans-dlt", 1, 1, &[("max.message.bytes", "100000")]);
@@ -180,7 +181,8 @@ fn align_plans_for_the_ticket_size_if_the_main_topic_offloads(kafka: &Kafka) {
         )
     };
     let align = |yaml: &str| command::sizegate(&["align", "--output", "json"], yaml);
-    // 65,536, as much for key and headers of its own, 36 around these, a batch's head, and headroom.
+    // The sum is: the largest value that is not offloaded, 64 KiB allowed for the key and headers, the record's
+    // overhead, the batch header, and the headroom.
     let ticket = 65_536 + 65_536 + 36 + 61 + 65_536;
     let expected = [(
         "loans-dlt".to_owned(),
@@ -241,7 +243,7 @@ fn findings(ran: &Ran) -> Vec<(String, Vec<String>)> {
         .collect()
 }
 
-/// Verifies that `check --cluster` does not flag the overrides that `align` set.
+/// Asserts that `check --cluster` does not flag the overrides that `align` set, and that the remaining findings can be ignored.
 fn check_accepts_aligned_topics_and_remaining_findings_can_be_ignored(kafka: &Kafka) {
     let family = "{main: orders, retry: ['{main}-retry-*'], dead_letter: [orders-dlt]WRITER}";
     let yaml = |writer: &str, more: &str| {
@@ -255,7 +257,7 @@ fn check_accepts_aligned_topics_and_remaining_findings_can_be_ignored(kafka: &Ka
         let arguments = [&["check", "--cluster"], arguments].concat();
         command::sizegate(&arguments, yaml)
     };
-    // 10,000,014 of estimate, with headroom.
+    // The Java producer's estimate for the largest record is 10,000,014 bytes, and the headroom adds 65,536.
     let needed = "10065550";
     let found = check(&yaml("", ""), &["--output", "json"]);
     let json = found.json();
@@ -282,12 +284,13 @@ fn check_accepts_aligned_topics_and_remaining_findings_can_be_ignored(kafka: &Ka
     for gone in ["family_member_too_small", "family_writer_too_small"] {
         assert!(of(gone).is_empty(), "{gone}: {left:?}");
     }
-    // orders-dlt and orders-retry-1 are what their family needs; orders-retry-0 is twice that.
+    // orders-dlt and orders-retry-1 have exactly the limit that their family needs, so they are not flagged.
+    // orders-retry-0 has about twice that limit.
     assert_eq!(
         of("override_above_broker"),
         ["orders", "orders-retry-0", "payments", "payments-dlt"]
     );
-    // A family by its names, aligned on request, is no surprise either.
+    // With detection enabled, the override that `align --detected` set on payments-dlt is not flagged either.
     let detecting = known.replace("detect: false, ", "");
     let detected = findings(&check(&detecting, &["--output", "json"]));
     let about = |rule: &str| {
@@ -315,13 +318,13 @@ fn check_accepts_aligned_topics_and_remaining_findings_can_be_ignored(kafka: &Ka
         "{}",
         ran.out
     );
-    // About one topic only: the others' still count.
+    // Ignoring a finding for some topics does not ignore it for the others.
     let mut some = acknowledge(&|rule| rule != "override_above_broker");
     some.push("--ignore=override_above_broker:orders*".to_owned());
     assert_eq!(check(&known, &words(&some)).code, FINDINGS);
     some.push("--ignore=override_above_broker:payments*".to_owned());
     assert_eq!(check(&known, &words(&some)).code, FINE);
-    // The same in the configuration, with reasons; and what acknowledges nothing is told.
+    // The configuration can also ignore findings, with a reason. An entry that matches no finding is reported.
     let entries: Vec<String> = rules
         .iter()
         .map(|rule| format!("- {{finding: {rule}, reason: it is meant so}}"))
@@ -351,7 +354,7 @@ fn check_accepts_aligned_topics_and_remaining_findings_can_be_ignored(kafka: &Ka
     assert!(wrong.err.contains("`override_above_broker`"), "{wrong:?}");
 }
 
-/// A member that is a main topic itself: its own members need more, too.
+/// Asserts that one run aligns a chain of families, in which raising a member requires raising that member's own members.
 fn a_chain_of_families_is_aligned_in_one_go(kafka: &Kafka) {
     kafka.create_topic("chain-a", 1, 1, &[("max.message.bytes", "3000000")]);
     kafka.create_topic("chain-b", 1, 1, &[]);
@@ -377,7 +380,7 @@ fn a_chain_of_families_is_aligned_in_one_go(kafka: &Kafka) {
         (again.code, &*again.out),
         (FINE, "All families are aligned. No changes are needed.\n")
     );
-    // Batches are left to the broker: that is no limit that could not be read.
+    // With `batch_bytes: none`, the broker enforces the batch limit. `align` must not treat that as an unreadable limit.
     let left_alone = format!(
         "cluster: {{bootstrap_servers: ['{}']}}\nlimits: {{batch_bytes: none}}\nfamilies: {families}\n",
         kafka.bootstrap()
@@ -415,7 +418,7 @@ fn a_cycle_of_families_is_an_error(kafka: &Kafka) {
     }
 }
 
-/// Pasted into a shell, it does what it is said to do.
+/// Asserts that the command that `explain` prints aligns the family when it is pasted into a shell.
 fn the_command_that_explain_prints_aligns(kafka: &Kafka) {
     kafka.create_topic("bills", 1, 1, &[("max.message.bytes", "4000000")]);
     kafka.create_topic("bills_dead_letter_queue", 1, 1, &[]);
@@ -463,7 +466,7 @@ fn the_command_that_explain_prints_aligns(kafka: &Kafka) {
         &["--bootstrap-servers", &servers],
     ] {
         taken("1048588");
-        let advice = eventually(std::time::Duration::from_secs(60), "it is small", || {
+        let advice = eventually(std::time::Duration::from_secs(60), "explain advises raising the member's limit", || {
             let advice = explain(arguments);
             (advice["state"] == "change").then_some(advice)
         });
@@ -474,22 +477,22 @@ fn the_command_that_explain_prints_aligns(kafka: &Kafka) {
         assert_eq!(
             (&advice["state"], &advice["command"]),
             (&json!("look"), &Value::Null),
-            "what is left is its writer: {advice:#}"
+            "only the advice about the dead-letter producer may remain: {advice:#}"
         );
     }
-    // An enforced member's limit refuses the record, so it is raised like any other.
+    // In an enforced family, the member's limit refuses the record, so `explain` advises raising that topic's limit directly.
     let family = "families: {members: [{main: bills, dead_letter: [bills_dead_letter_queue], writer_max_request_size: none}]}\n";
     std::fs::write(&file, format!("{minimal}{family}")).unwrap();
     taken("1048588");
     let arguments = ["--config", file.to_str().unwrap()];
-    let advice = eventually(std::time::Duration::from_secs(60), "it is small", || {
+    let advice = eventually(std::time::Duration::from_secs(60), "explain advises raising the member's limit", || {
         let advice = explain(&arguments);
         (advice["state"] == "change").then_some(advice)
     });
     let line = advice["command"].as_str().unwrap();
     assert!(line.contains("name bills_dead_letter_queue "), "{line}");
     sizegate_test_support::command::kafka_tool(line);
-    eventually(std::time::Duration::from_secs(60), "it is large", || {
+    eventually(std::time::Duration::from_secs(60), "explain finds the member's limit large enough", || {
         (explain(&arguments)["state"] == "fine").then_some(())
     });
 }
@@ -563,7 +566,8 @@ fn a_members_rule_that_the_headroom_uses_up_is_an_error() {
     }
 }
 
-/// Only ANONYMOUS, on the plain listener, may do anything; `bob` comes by SASL.
+/// Starts a broker that enforces ACLs. ANONYMOUS, on the plaintext listener, is a superuser. `bob` logs in with SASL
+/// and has no permissions.
 fn guarded() -> Kafka {
     let options = KafkaOptions {
         sasl: true,
@@ -577,7 +581,7 @@ fn guarded() -> Kafka {
     Kafka::start(LATEST_KAFKA, options)
 }
 
-/// Grants what a text says, as someone who may.
+/// Runs a suggested `kafka-acls.sh` command as the superuser.
 fn grant(kafka: &Kafka, line: &str) {
     let line = line
         .replace(&kafka.sasl_bootstrap(), &kafka.bootstrap())
@@ -585,7 +589,7 @@ fn grant(kafka: &Kafka, line: &str) {
     kafka_tool(&line);
 }
 
-/// Returns the commands that follow `Grant:` or `grant` in a text.
+/// Returns the `kafka-acls.sh` commands in a text.
 fn grants(text: &str) -> Vec<String> {
     let text = text.replace("\\\n", "");
     let commands = text
@@ -609,7 +613,7 @@ fn commands_report_missing_permissions_with_the_acls_that_grant_them() {
     );
     let run = |arguments: &[&str]| command::sizegate(arguments, &config);
 
-    // Nothing may be seen: hidden, not absent.
+    // Without any permission, the commands report the topic as hidden instead of missing.
     let check = run(&["check", "--cluster"]);
     assert_eq!(check.code, FAILED, "{check:?}");
     assert!(
@@ -621,12 +625,12 @@ fn commands_report_missing_permissions_with_the_acls_that_grant_them() {
     );
     assert!(
         !check.out.contains("rule_matches_no_topic"),
-        "a hidden topic may be the one: {check:?}"
+        "the rule may match a hidden topic: {check:?}"
     );
     let explained = run(&["explain", "orders", "--value-bytes", "2001"]);
     assert_eq!(
         explained.code, FINDINGS,
-        "the rule's own number holds: {explained:?}"
+        "the rule's limit must apply to a hidden topic: {explained:?}"
     );
     assert!(
         explained.out.contains("gate value")
@@ -636,28 +640,28 @@ fn commands_report_missing_permissions_with_the_acls_that_grant_them() {
     assert_eq!(
         run(&["explain", "orders", "--value-bytes", "10"]).code,
         FAILED,
-        "whether it passes is not known"
+        "explain must fail if it cannot tell whether the record passes"
     );
 
-    // The proxy works on its rules alone, says once what it cannot see, and tells.
+    // Without permissions, the proxy still becomes ready and its control plane connects.
     let mut proxy = Sizegate::before(&kafka.sasl_bootstrap())
         .cluster(&format!("admin: {{sasl: {{mechanism: SCRAM-SHA-256, username: {username}, password: {password}}}, refresh_interval: 300ms}}"))
         .yaml("rules: [{name: small, topics: [orders], limits: {value_bytes: 2000}}]")
         .start();
-    assert_eq!(proxy.get("/readyz").0, 200, "clients can be served");
+    assert_eq!(proxy.get("/readyz").0, 200, "the proxy must be ready without permissions");
     eventually(
         std::time::Duration::from_secs(60),
         "the control plane is up",
         || (proxy.metrics().sum("control_plane_up", &[]) == 1.0).then_some(()),
     );
 
-    // What is said to be enough is enough, one after the other.
+    // The suggested ACLs are sufficient: first those for reading, then the one that `align --apply` needs.
     grants(&check.out)
         .iter()
         .for_each(|line| grant(&kafka, line));
     let seen = eventually(
         std::time::Duration::from_secs(60),
-        "rights are there",
+        "the read permissions take effect",
         || {
             let seen = run(&["check", "--cluster", "--output", "json"]);
             (seen.json()["unseen"] == json!([])).then_some(seen)
@@ -687,7 +691,7 @@ fn commands_report_missing_permissions_with_the_acls_that_grant_them() {
     grant(&kafka, &lines[0]);
     let applied = eventually(
         std::time::Duration::from_secs(60),
-        "the right is there",
+        "the AlterConfigs permission takes effect",
         || {
             let applied = run(&["align", "--apply"]);
             (applied.code == FINE).then_some(applied)

@@ -1,5 +1,5 @@
-//! Kafka Connect with default settings and a dead-letter topic: a record that its dead-letter producer would reject is
-//! refused at the topic that the connector reads.
+//! Tests Kafka Connect with default settings and a dead-letter topic. A record that Connect's dead-letter producer
+//! would reject is refused at the topic that the connector reads.
 
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ impl Pair {
     }
 }
 
-/// Sends noise, which no JSON converter reads: of these sizes, one after the other. What became of each.
+/// Sends random values of these sizes in order, and returns the result of each. The JSON converter fails on all of them.
 fn send(bootstrap: &str, topic: &Topic, values: &str) -> Vec<serde_json::Value> {
     let output = Program::java("SendSizes", VERSION)
         .arg("bootstrap", bootstrap)
@@ -43,7 +43,7 @@ fn send(bootstrap: &str, topic: &Topic, values: &str) -> Vec<serde_json::Value> 
     output.lines.into_iter().take(count).collect()
 }
 
-/// Starts a Connect worker with one file sink for each topic, dead-letter topic and list of further settings.
+/// Starts a Connect worker with one file sink per entry. Each entry has a topic, its dead-letter topic and extra settings.
 fn start_sinks(bootstrap: &str, sinks: &[(&str, &str, &[&str])]) -> Running {
     let mut worker = Program::connect_worker(VERSION);
     let dir = worker.dir().to_path_buf();
@@ -68,8 +68,8 @@ fn start_sinks(bootstrap: &str, sinks: &[(&str, &str, &[&str])]) -> Running {
     worker.spawn()
 }
 
-/// Runs three connectors in one worker, on topics aligned by `align`: one whose family only warns, one whose family is
-/// enforced by default, and one whose producer has the `max.request.size` that `check` advises.
+/// Runs three connectors in one worker, on topics that `align` has aligned. The first connector's family only warns,
+/// and the second's is enforced. The third's producer has the `max.request.size` that `check` advises.
 #[test]
 fn an_enforced_family_keeps_connect_from_dropping_oversized_dead_letters() {
     let kafka = Kafka::shared(VERSION);
@@ -111,11 +111,11 @@ fn an_enforced_family_keeps_connect_from_dropping_oversized_dead_letters() {
         kafka.latest_offset(&pair.dead.name, 0)
     };
 
-    // 1,048,300 fits every topic; with Connect's headers it is more than its producer takes.
+    // A value of 1,048,300 bytes fits every topic, but exceeds the dead-letter producer's limit once Connect adds its headers.
     let through = sizegate.bootstrap();
     let large = send(&through, &watched.main, "1048300,100");
     assert!(large.iter().all(|line| line["ok"] == true), "{large:?}");
-    // Largest, by the writer's default less headroom, with 87 bytes of estimate beside the value.
+    // The largest accepted value is the producer's default limit, minus the headroom and 87 bytes of estimated overhead.
     let most = 1_048_576 - 65_536 - 87;
     let sent = send(
         &through,
@@ -128,26 +128,26 @@ fn an_enforced_family_keeps_connect_from_dropping_oversized_dead_letters() {
             refused["ok"] == false
                 && text
                     .contains("its producer's limit of 1,048,576 (max.request.size) minus 65,536"),
-            "told at once: {refused}"
+            "the first send must be refused with the reason: {refused}"
         );
     }
     assert!(sent[2..].iter().all(|line| line["ok"] == true), "{sent:?}");
-    // Followed: what `check` asks for is enough for the largest that the topic takes.
+    // With the `max.request.size` that `check` advises, the largest value that the topic allows is accepted.
     let large = send(&through, &raised.main, "1048516,100");
     assert!(large.iter().all(|line| line["ok"] == true), "{large:?}");
 
     eventually(
         PATIENCE,
-        "all that was taken is among the dead letters",
+        "every accepted record reaches its dead-letter topic",
         || (arrived(&kept) == 2 && arrived(&raised) == 2).then_some(()),
     );
-    // Where nobody keeps it, the small one arrives and the large one is gone: this is what the others are spared.
-    eventually(PATIENCE, "the small one behind it", || {
+    // In the family that only warns, the small record arrives but the large one is lost. Enforcing a family prevents this loss.
+    eventually(PATIENCE, "the small record is dead-lettered", || {
         (arrived(&watched) >= 1).then_some(())
     });
     eventually(
         PATIENCE,
-        "Connect says so in its log, and nowhere else",
+        "Connect logs a RecordTooLargeException",
         || {
             let said = running.last_words();
             let log = std::fs::read_to_string(running.dir().join("stderr")).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! A member accepts what its main topic holds: the limits that it inherits are reported, but not enforced.
+//! Tests that a member accepts any record that its main topic holds: the limits that it inherits are reported, but not enforced.
 
 use std::process::Output;
 
@@ -179,7 +179,7 @@ fn a_member_offloads_as_its_main_topic_does_and_keeps_what_offloading_cannot_fix
     assert_eq!(sizes(&family.sizegate.bootstrap()), [10, 200_000]);
     assert!(
         sizes(&kafka().bootstrap())[1] < 1_000,
-        "the broker holds a ticket"
+        "the broker must store a ticket"
     );
 }
 

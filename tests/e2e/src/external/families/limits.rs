@@ -1,5 +1,5 @@
-//! Families against real brokers: a record that is too large for a retry or dead-letter topic is refused at the main
-//! topic, also while limits change and topics are created and deleted.
+//! Tests families against real brokers. A record that is too large for a retry or dead-letter topic is refused at the
+//! main topic, even while limits change and topics are created and deleted.
 
 use bytes::Bytes;
 use serde_json::{Value, json};
@@ -13,7 +13,7 @@ use crate::external::limit_changes::{PATIENCE, SOON, applies, fresh, time};
 
 const HEADROOM: usize = 65_536;
 
-/// A main topic and its dead-letter topic, with the limit of the latter.
+/// A main topic and its dead-letter topic.
 struct Pair {
     main: Topic,
     dlt: Topic,
@@ -43,7 +43,7 @@ fn produce(connection: &mut Connection, version: i16, topic: &Topic, bytes: usiz
     send(connection, version, topic, fresh(bytes))
 }
 
-/// The text of a refusal by the proxy itself.
+/// Asserts that sizegate refused the batch with `MESSAGE_TOO_LARGE (10)`, and returns the message.
 fn text(response: &Response) -> &str {
     let text = response.text.as_deref().unwrap_or_default();
     assert!(
@@ -63,7 +63,7 @@ fn family(sizegate: &Sizegate, main: &str) -> Option<Value> {
     families.find(|family| family["main"] == main)
 }
 
-/// Waits until a member is known with its limits.
+/// Waits until the proxy has read a member's limits, and returns the member's entry in the families API.
 fn known(sizegate: &Sizegate, main: &str, member: &str) -> Value {
     eventually(PATIENCE, "the family is known", || {
         let family = family(sizegate, main)?;
@@ -135,7 +135,7 @@ fn a_batch_too_large_for_the_dead_letter_topic_is_refused_at_the_main_topic() {
                     );
                 }
             }
-            // The member itself takes all that its broker takes.
+            // The member itself accepts batches up to its full `max.message.bytes`.
             for (bytes, code) in [(200_000, 0), (200_001, 10)] {
                 assert_eq!(produce(&mut connection, version, &dlt, bytes).code, code);
             }
@@ -169,7 +169,7 @@ fn a_batch_too_large_for_the_dead_letter_topic_is_refused_at_the_main_topic() {
     }
 }
 
-/// Otherwise the first records after startup could bypass their family's limit.
+/// Without this guarantee, the first records after startup could bypass their family's limit.
 #[test]
 fn family_limits_are_enforced_as_soon_as_the_proxy_is_ready() {
     let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
@@ -184,7 +184,7 @@ fn family_limits_are_enforced_as_soon_as_the_proxy_is_ready() {
 
 #[test]
 fn a_warn_only_or_detected_family_logs_its_gap_and_lowers_no_limit() {
-    // Of its own: of families found by their names twenty are told one by one, and others' tests make more.
+    // Use a dedicated broker, because the proxy logs at most 20 members at a time, and other tests create more.
     let kafka = &Kafka::start(KAFKA_VERSIONS[1], KafkaOptions::default());
     let Pair { main, dlt } = Pair::new(kafka, "200000");
     for (yaml, membership) in [
@@ -223,7 +223,7 @@ fn a_warn_only_or_detected_family_logs_its_gap_and_lowers_no_limit() {
 fn raising_a_members_limit_at_the_broker_promptly_raises_the_family_limit() {
     for kafka in KAFKA_VERSIONS.map(Kafka::shared) {
         let Pair { main, dlt } = Pair::new(kafka, "100000");
-        // What the proxy learns, it learns when it asks.
+        // The long refresh interval means that the proxy can learn of the change only by reading the limit on demand.
         let sizegate = Sizegate::before(&kafka.bootstrap())
             .cluster("admin: {refresh_interval: 10m}")
             .yaml(&config(&main.name, ", writer_max_request_size: none"))
@@ -235,7 +235,7 @@ fn raising_a_members_limit_at_the_broker_promptly_raises_the_family_limit() {
         kafka.alter_topic_config(&dlt.name, &[("max.message.bytes", Some("150000"))]);
         applies(kafka, &dlt, 150_000);
         let mut batches = 0;
-        eventually(PATIENCE, "it passes", || {
+        eventually(PATIENCE, "the batch is accepted", || {
             batches += 1;
             let response = produce(&mut connection, 13, &main, bytes);
             (response.code == 0).then_some(())
@@ -246,7 +246,7 @@ fn raising_a_members_limit_at_the_broker_promptly_raises_the_family_limit() {
             text(&refused).contains("its limit of 150,000 minus"),
             "{refused:?}"
         );
-        // Raised beyond what the main topic takes: its own limit counts again.
+        // Once the member's limit exceeds the main topic's limit plus the headroom, the main topic's own limit applies again.
         kafka.alter_topic_config(&dlt.name, &[("max.message.bytes", Some("2000000"))]);
         applies(kafka, &dlt, 2_000_000);
         let refused = produce(&mut connection, 13, &main, 1_048_589);
@@ -258,12 +258,12 @@ fn raising_a_members_limit_at_the_broker_promptly_raises_the_family_limit() {
     }
 }
 
-/// The producer that writes dead letters has a `max.request.size` of its own, which no topic's limit changes.
+/// The producer that writes dead letters has its own `max.request.size`, which is independent of the topics' limits.
 #[test]
 fn the_dead_letter_producers_max_request_size_limits_the_main_topic() {
     let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
     let Pair { main, dlt } = Pair::new(kafka, "2000000");
-    // Null key, no headers: an estimate of 87 bytes more than the value.
+    // For a record without a key or headers, the Java producer's estimate is 87 bytes more than the value.
     let most = 1_048_576 - HEADROOM - 87;
     let record = |value_bytes| batch([Record::of_random(value_bytes, 3)]).base_timestamp(time());
     let zeros = |value_bytes| {
@@ -275,7 +275,7 @@ fn the_dead_letter_producers_max_request_size_limits_the_main_topic() {
     assert_eq!(
         (&member["aligned"], &member["gap_bytes"]),
         (&json!(false), &json!(65_563)),
-        "the topics fit, the writer does not"
+        "the topics are aligned, but the dead-letter producer's limit is too small"
     );
     let line = sizegate.log_line(&[
         "may be too large for this family member",
@@ -291,7 +291,7 @@ fn the_dead_letter_producers_max_request_size_limits_the_main_topic() {
         for (value_bytes, code) in [(most - 1, 0), (most, 0), (most + 1, 10)] {
             let response = send(&mut connection, version, &main, record(value_bytes).build());
             assert_eq!(response.code, code, "{value_bytes}: {response:?}");
-            // Compressed to next to nothing, it is the same record for whoever writes its dead letter.
+            // Compression does not change the verdict, because the dead-letter producer checks the uncompressed size.
             let response = send(&mut connection, version, &main, zeros(value_bytes));
             assert_eq!(response.code, code, "{value_bytes}: {response:?}");
             if code == 10 {
@@ -312,7 +312,7 @@ fn the_dead_letter_producers_max_request_size_limits_the_main_topic() {
                 );
             }
         }
-        // The member's own topic is not bounded by it: what arrives there, its writer took.
+        // The producer's limit is not enforced at the member, because any record that arrives there has already passed it.
         let response = send(&mut connection, version, &dlt, record(1_500_000).build());
         assert_eq!(response.code, 0, "{response:?}");
     }
@@ -366,7 +366,7 @@ fn a_refusal_at_the_main_topic_names_the_member_rule_that_caused_it() {
     );
     drop(sizegate);
 
-    // What `explain` says it takes is enough, there and here.
+    // The limit that `explain` advises is sufficient for both the main topic and the member.
     let rule = |record_bytes: &str| {
         format!(
             "rules: [{{name: dead, topics: [{}], limits: {{record_bytes: {record_bytes}}}}}]\n{}",
@@ -389,7 +389,7 @@ fn a_refusal_at_the_main_topic_names_the_member_rule_that_caused_it() {
     );
     let text = explained.json()["remedy"][1]["command"].clone();
     let (_, needed) = text.as_str().unwrap().split_once("record_bytes: ").unwrap();
-    // 50,011 bytes and the headroom, with a margin of 10%, rounded up.
+    // The advice is the record's 50,011 bytes plus the headroom and a 10% margin, rounded up.
     assert_eq!(needed, "128KiB", "{text}");
     let sizegate = Sizegate::start(kafka, &rule(needed));
     known(&sizegate, &main.name, &dlt.name);
@@ -398,7 +398,7 @@ fn a_refusal_at_the_main_topic_names_the_member_rule_that_caused_it() {
     let sent = |record: Record| batch([record]).base_timestamp(time()).build();
     let response = send(&mut connection, 13, &main, sent(record()));
     assert_eq!(response.code, 0, "{response:?}");
-    // Its dead letter, with all of its headroom: the header's name and lengths count too.
+    // This dead letter uses the full headroom, which also has to cover the header's name and length prefixes.
     let header = vec![b'x'; HEADROOM - 5];
     let response = send(
         &mut connection,
@@ -422,7 +422,7 @@ fn the_family_limit_is_updated_when_members_are_created_and_deleted() {
     let name = format!("{}-retry-0", main.name);
     for limit in [70_000, 90_000] {
         kafka.create_topic(&name, 1, 1, &[("max.message.bytes", &limit.to_string())]);
-        eventually(PATIENCE, "it is followed", || {
+        eventually(PATIENCE, "the new member's limit applies", || {
             let response = produce(&mut connection, 13, &main, 100_000);
             (response.code == 10).then(|| {
                 let left = format!(
@@ -433,7 +433,7 @@ fn the_family_limit_is_updated_when_members_are_created_and_deleted() {
             })
         });
         kafka.delete_topic(&name);
-        eventually(PATIENCE, "it is forgotten", || {
+        eventually(PATIENCE, "the deleted member's limit no longer applies", || {
             (produce(&mut connection, 13, &main, 100_000).code == 0).then_some(())
         });
     }
@@ -463,9 +463,9 @@ fn members_without_a_rule_inherit_the_main_topics_limits_plus_headroom() {
     assert_eq!(send(&main, "k", 20_000, 100).code, 0);
     let refused = send(&main, "k", 20_000, 1_000);
     assert!(text(&refused).contains("more than the record limit of 20,480 set by rule \"notes\"."));
-    // The same record with a stack trace is welcome at the dead-letter topic.
+    // The dead-letter topic accepts the same record with a stack trace.
     assert_eq!(send(&dlt, "k", 20_000, 60_000).code, 0);
-    // The inherited limits are only reported.
+    // The limits that the member inherits are reported, but not enforced.
     assert_eq!(send(&dlt, "k", 20_000, 70_000).code, 0);
     let told = "more than the record limit of 86,016 set by rule \"notes\" for its main topic, including 65,536 of headroom.";
     let reported = || {
@@ -564,7 +564,7 @@ fn a_value_that_grows_at_each_hop_is_refused_where_it_no_longer_fits() {
     }
     let mut connection = Connection::open(sizegate.bootstrap());
     let [first, second] = &hops;
-    // Base64 of base64: four bytes for three.
+    // Each hop encodes the value as Base64 again, which makes it a third larger.
     for (topic, value_bytes, code) in [
         (&main, 700_000, 0),
         (first, 933_336, 0),
@@ -592,11 +592,12 @@ fn raising_only_the_main_topic_reports_a_gap_and_keeps_the_family_limit() {
         member["gates"][0]["gap_bytes"],
         10_000_000 + HEADROOM - 1_048_588
     );
-    // A record that fills such a batch has an estimate of 14 bytes more: so much must its writer take.
+    // For a record that fills the batch, the Java producer's estimate is 14 bytes larger than the batch. The
+    // dead-letter producer must allow that estimate plus the headroom.
     assert_eq!(
         member["gap_bytes"],
         10_000_014 + HEADROOM - 1_048_576,
-        "the widest"
+        "gap_bytes must be the largest gap of any gate"
     );
     let mut connection = Connection::open(sizegate.bootstrap());
     let refused = produce(&mut connection, 13, &main, 2_000_000);
@@ -659,14 +660,14 @@ fn a_reload_applies_changes_to_families() {
     ] {
         std::fs::write(&file, format!("{minimal}{yaml}")).unwrap();
         sizegate.process().signal("HUP");
-        eventually(PATIENCE, "it is in force", || {
+        eventually(PATIENCE, "the reloaded family takes effect", || {
             let response = produce(&mut connection, 13, &main, 150_000);
             (response.code == code).then_some(())
         });
     }
     std::fs::write(&file, minimal).unwrap();
     sizegate.process().signal("HUP");
-    eventually(PATIENCE, "it is a detected one again", || {
+    eventually(PATIENCE, "the family is listed as detected again", || {
         let family = family(&sizegate, &main.name)?;
         (family["members"][0]["membership"] == "detected").then_some(())
     });
@@ -699,7 +700,7 @@ fn a_member_that_does_not_exist_is_listed_as_absent_and_imposes_no_limit() {
 #[test]
 fn a_configured_familys_gap_is_logged_even_if_detected_families_exceed_the_log_limit() {
     let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
-    // More than one look tells, and before it by name.
+    // Create more detected families than the proxy logs at a time, with names that sort before the configured family.
     for n in 0..25 {
         let main = unique(&format!("a{n}"));
         kafka.create_topic(&main, 1, 1, &[]);

@@ -1,4 +1,4 @@
-//! A family limits each record as a batch of its own, and never the sum of a batch's records.
+//! Tests that a family's limit applies to each record as if it were alone in a batch, and never to the sum of a batch's records.
 
 use bytes::Bytes;
 use sizegate_test_support::batch::Codec;
@@ -29,7 +29,7 @@ fn send(sizegate: &Sizegate, topic: &Topic, batch: Bytes) -> Response {
         .remove(0)
 }
 
-/// Returns 700 KB of small records with `large` in third place.
+/// Returns 700 KB of small records, with `large` inserted as the third record.
 fn among_small(large: Option<Record>) -> Vec<Record> {
     let mut records: Vec<Record> = (0..700)
         .map(|seed| Record::of_random(1_000, seed))

@@ -1,5 +1,5 @@
-//! A real chain of topics: an application of Spring Kafka whose listener always fails, with four retry topics and a
-//! dead-letter topic, against a real broker through the proxy. Each failure adds a stack trace to the headers.
+//! Tests a real Spring Kafka application through the proxy. Its listener always fails, so each record passes through
+//! four retry topics to a dead-letter topic. Each failure adds a stack trace to the record's headers.
 
 use std::process::Command;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use sizegate_test_support::{
 };
 
 const PATIENCE: Duration = Duration::from_secs(300);
-/// The keys of the large record and of the small one behind it.
+/// The keys of the large record and of the small record that follows it.
 const LARGE: &str = "k-0123456789";
 const SMALL: &str = "k-small";
 
@@ -63,7 +63,7 @@ impl<'a> Chain<'a> {
         )
     }
 
-    /// Gives every member this limit.
+    /// Sets `max.message.bytes` on every member.
     fn raise(&self, max_message_bytes: &str) {
         for member in self.members() {
             let change = [("max.message.bytes", Some(max_message_bytes))];
@@ -71,7 +71,7 @@ impl<'a> Chain<'a> {
         }
     }
 
-    /// Runs `sizegate align --apply`: whatever the main topic takes, its members then take with headroom.
+    /// Runs `sizegate align --apply`, which raises each member's limit to the main topic's limit plus the headroom.
     fn align(&self) {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("sizegate.yaml");
@@ -105,7 +105,7 @@ fn is(line: &Value, event: &str, key: &str) -> bool {
     line["event"] == event && line["key"] == key
 }
 
-/// Waits until something was said of a record at a topic.
+/// Waits until the application reports this event for the record with this key on this topic, and returns the report.
 fn said(application: &Running, event: &str, key: &str, topic: &str) -> Value {
     application.line(&format!("{event} {key} at {topic}"), |line| {
         is(line, event, key) && line["topic"] == topic
@@ -116,7 +116,7 @@ fn text(line: &Value) -> &str {
     line["text"].as_str().unwrap_or_default()
 }
 
-/// Both records arrive among the dead letters.
+/// Waits until both records reach the dead-letter topic, and returns the application's report of the large one.
 fn both_arrive(application: &Running, chain: &Chain<'_>) -> Value {
     let large = said(application, "dead_letter", LARGE, &chain.dead_letters());
     said(application, "dead_letter", SMALL, &chain.dead_letters());
@@ -124,7 +124,8 @@ fn both_arrive(application: &Running, chain: &Chain<'_>) -> Value {
     large
 }
 
-/// The large record is delivered again and again, nothing behind it is, and no dead letter is stored.
+/// Asserts that the partition is blocked: the large record is redelivered repeatedly, the next record is never
+/// delivered, and no dead letter is stored.
 fn is_stuck_at(application: &Running, chain: &Chain<'_>, topic: &str) {
     let failures = |key: &str| {
         let lines = application.lines();
@@ -134,25 +135,25 @@ fn is_stuck_at(application: &Running, chain: &Chain<'_>, topic: &str) {
         failed.count()
     };
     let before = failures(LARGE);
-    eventually(PATIENCE, "it is delivered again and again", || {
+    eventually(PATIENCE, "the large record is redelivered five times", || {
         (failures(LARGE) >= before + 5).then_some(())
     });
-    assert_eq!(failures(SMALL), 0, "the record behind it waits");
+    assert_eq!(failures(SMALL), 0, "the next record must not be delivered");
     assert_eq!(chain.kafka.latest_offset(&chain.dead_letters(), 0), 0);
 }
 
 #[test]
 fn a_dead_letter_that_outgrows_its_topic_blocks_the_partition_until_it_is_aligned() {
-    // A broker of its own: among the families that all tests leave on a shared one, the log names only the first.
+    // Use a dedicated broker, because the proxy logs only the first 20 members, and other tests leave many on a shared broker.
     let kafka = Kafka::start(KAFKA_VERSIONS[1], KafkaOptions::default());
     let chain = Chain::on(&kafka);
     let sizegate = Sizegate::start(chain.kafka, "");
-    // The family is detected, and said not to fit, before anything happens.
+    // The proxy detects the family and reports its gap before any record is sent.
     known(&sizegate, &chain);
     for member in chain.members() {
         let pair = [("main", &*chain.main), ("member", &*member)];
         let metrics = sizegate.metrics();
-        // What their writer takes is not known: 27 bytes more than the topics lack.
+        // The proxy assumes the default `max.request.size` for the recoverer. That gap is 27 bytes larger than the topics' gap.
         assert_eq!(metrics.sum("family_gap_bytes", &pair), 65_563.0, "{member}");
         assert_eq!(metrics.sum("family_aligned", &pair), 0.0);
     }
@@ -162,7 +163,7 @@ fn a_dead_letter_that_outgrows_its_topic_blocks_the_partition_until_it_is_aligne
         "{line}"
     );
     let application = chain.application(&sizegate, &[("bytes", "1000000")]);
-    application.line("it passes", |line| is(line, "sent", LARGE));
+    application.line("the large record is accepted", |line| is(line, "sent", LARGE));
     let mut headers = 0;
     for topic in [chain.main.clone()]
         .into_iter()
@@ -189,8 +190,8 @@ fn a_dead_letter_that_outgrows_its_topic_blocks_the_partition_until_it_is_aligne
     chain.align();
     let arrived = both_arrive(&application, &chain);
     assert_eq!(arrived["value_bytes"], 1_000_000);
-    // What is left is its writer: this one takes 10,000,000 bytes, which nobody has said.
-    eventually(PATIENCE, "the topics fit", || {
+    // Only the producer's gap remains. The recoverer allows 10,000,000 bytes, but the proxy's configuration does not say so.
+    eventually(PATIENCE, "only the producer's gap remains", || {
         let families = sizegate.json("/api/v1/families");
         let families = families["families"].as_array()?;
         let family = families
@@ -229,16 +230,16 @@ fn a_record_from_before_the_limit_reaches_its_dead_letter_topic() {
     );
     let sizegate = Sizegate::start(chain.kafka, &(rules + &chain.family()));
     known(&sizegate, &chain);
-    // The application's own record is as large as the old one, so the main topic refuses it.
+    // The application also sends a record of the same size, which the main topic refuses.
     let application = chain.application(&sizegate, &[("bytes", "200000")]);
     assert_eq!(both_arrive(&application, &chain)["value_bytes"], 200_000);
     application.line("the limit applies", |line| is(line, "told", LARGE));
 }
 
-/// The recoverer's producer is as Spring makes it.
+/// The application argument that leaves the recoverer's producer at its default `max.request.size`.
 const DEFAULT_WRITER: (&str, &str) = ("writer-max-request-size", "default");
 
-/// The family without a word about its writer.
+/// Returns the family's configuration without `writer_max_request_size`, so that the default applies.
 fn at_default(family: &str) -> String {
     family.replace(", writer_max_request_size: 10000000", "")
 }
@@ -246,7 +247,8 @@ fn at_default(family: &str) -> String {
 #[test]
 fn a_recoverer_is_stuck_despite_aligned_topics_until_its_max_request_size_is_raised() {
     let watched = |family: &str| at_default(family).replace("}]}", ", alignment: warn}]}");
-    // Nobody keeps the main topic down: its fifth failure is one that the recoverer itself refuses, for ever.
+    // The family only warns, so the main topic accepts the record. After the fifth failure, the recoverer's own
+    // producer rejects the dead letter on every attempt.
     let chain = Chain::new();
     chain.align();
     let sizegate = Sizegate::start(chain.kafka, &watched(&chain.family()));
@@ -257,7 +259,7 @@ fn a_recoverer_is_stuck_despite_aligned_topics_until_its_max_request_size_is_rai
         "its producer accepts",
     ]);
     let application = chain.application(&sizegate, &[("bytes", "1000000"), DEFAULT_WRITER]);
-    application.line("it passes", |line| is(line, "sent", LARGE));
+    application.line("the large record is accepted", |line| is(line, "sent", LARGE));
     let refused = said(&application, "refused", LARGE, &chain.dead_letters());
     assert!(
         text(&refused).contains("which is the value of the max.request.size configuration"),
@@ -265,20 +267,20 @@ fn a_recoverer_is_stuck_despite_aligned_topics_until_its_max_request_size_is_rai
     );
     is_stuck_at(&application, &chain, &chain.retry(3));
     drop(application);
-    // What is said to mend it, mends it.
+    // Raising the recoverer's `max.request.size`, as the log advises, unblocks the partition.
     let application = chain.application(&sizegate, &[("bytes", "1000000")]);
     said(&application, "dead_letter", LARGE, &chain.dead_letters());
 }
 
 #[test]
 fn a_record_too_large_for_a_default_recoverer_is_refused_at_the_main_topic() {
-    // The writer's default counts: the producer is told at the first send, nothing is stuck.
+    // The family enforces the recoverer's default limit, so the first send is refused and no partition is blocked.
     let chain = Chain::new();
     chain.align();
     let sizegate = Sizegate::start(chain.kafka, &at_default(&chain.family()));
     known(&sizegate, &chain);
     let application = chain.application(&sizegate, &[("bytes", "1000000"), DEFAULT_WRITER]);
-    let told = application.line("it is told", |line| is(line, "told", LARGE));
+    let told = application.line("the large record is refused", |line| is(line, "told", LARGE));
     assert!(
         text(&told).contains("more than the estimate limit of 983,040 derived from family member")
             && text(&told)
@@ -289,7 +291,8 @@ fn a_record_too_large_for_a_default_recoverer_is_refused_at_the_main_topic() {
         assert_eq!(chain.kafka.latest_offset(topic, 0), 0, "{topic}");
     }
     drop(application);
-    // The largest that passes: 99 bytes of estimate beside its value; and all of its failures fit.
+    // This is the largest accepted value: the limit minus 99 bytes of estimated overhead. The record still fits with
+    // all of its stack traces.
     let application = chain.application(&sizegate, &[("bytes", "982941"), DEFAULT_WRITER]);
     let arrived = both_arrive(&application, &chain);
     assert_eq!(arrived["value_bytes"], 982_941);
@@ -301,7 +304,7 @@ fn enforced_alignment_refuses_the_record_at_the_first_send() {
     let sizegate = Sizegate::start(chain.kafka, &chain.family());
     known(&sizegate, &chain);
     let application = chain.application(&sizegate, &[("bytes", "1000000")]);
-    let told = application.line("it is told", |line| is(line, "told", LARGE));
+    let told = application.line("the large record is refused", |line| is(line, "told", LARGE));
     assert_eq!(told["exception"], "RecordTooLargeException", "{told}");
     let numbers = "more than the batch limit of 983,052 derived from family member";
     assert!(
@@ -323,7 +326,7 @@ fn an_uncompressed_retry_blocks_the_partition_unless_limits_account_for_its_size
         ("content", "json"),
         ("compression", "gzip"),
     ];
-    // Nothing is done: it passes as gzip, and its first retry does not.
+    // The family only warns. The record is accepted when compressed with gzip, but its uncompressed first retry is refused.
     let chain = Chain::new();
     let sizegate = Sizegate::start(
         chain.kafka,
@@ -331,7 +334,7 @@ fn an_uncompressed_retry_blocks_the_partition_unless_limits_account_for_its_size
     );
     known(&sizegate, &chain);
     let application = chain.application(&sizegate, &sent);
-    application.line("it passes", |line| is(line, "sent", LARGE));
+    application.line("the large record is accepted", |line| is(line, "sent", LARGE));
     let refused = said(&application, "refused", LARGE, &chain.retry(0));
     assert!(
         text(&refused).contains("The batch is not compressed (codec=none).")
@@ -347,7 +350,7 @@ fn an_uncompressed_retry_blocks_the_partition_unless_limits_account_for_its_size
     assert_eq!(arrived["value_bytes"], 1_880_000);
     drop(application);
 
-    // It is known that dead letters are written uncompressed: then that size counts, and the producer is told.
+    // With an `uncompressed_bytes` limit on the members, the main topic refuses the record at the first send.
     let chain = Chain::new();
     let rules = format!(
         "rules: [{{name: dead-letters, topics: ['{}-*'], limits: {{uncompressed_bytes: 1048588}}}}]\n",
@@ -356,7 +359,7 @@ fn an_uncompressed_retry_blocks_the_partition_unless_limits_account_for_its_size
     let sizegate = Sizegate::start(chain.kafka, &format!("{rules}{}", chain.family()));
     known(&sizegate, &chain);
     let application = chain.application(&sizegate, &sent);
-    let told = application.line("it is told", |line| is(line, "told", LARGE));
+    let told = application.line("the large record is refused", |line| is(line, "told", LARGE));
     assert!(
         text(&told).contains(" bytes uncompressed, ")
             && text(&told)
@@ -366,7 +369,7 @@ fn an_uncompressed_retry_blocks_the_partition_unless_limits_account_for_its_size
     assert_eq!(chain.kafka.latest_offset(&chain.main, 0), 0);
 }
 
-/// Waits until the proxy knows the family with its limits.
+/// Waits until the proxy has read the limits of all five members.
 fn known(sizegate: &Sizegate, chain: &Chain<'_>) {
     eventually(PATIENCE, "the family is known", || {
         let families = sizegate.json("/api/v1/families");

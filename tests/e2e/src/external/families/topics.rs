@@ -1,4 +1,4 @@
-//! Applications create the topics of their own families, and findings about them describe real risks.
+//! Tests that applications can create their families' topics, and that findings about families describe real risks.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use crate::trust::claim_check;
 
 const VERSION: &str = LATEST_KAFKA;
 
-/// Returns the family that the manual prints, for this main topic.
+/// Returns the example family from `docs/families.md`, with this main topic.
 fn documented_family(main: &str) -> String {
     let page = std::fs::read_to_string(programs::repo().join("docs/families.md")).unwrap();
     let block = Regex::new(r"(?s)```yaml\n(.*?)```").unwrap();
@@ -36,7 +36,7 @@ fn run(arguments: &[&str], yaml: &str) -> command::Ran {
     command::sizegate(arguments, &format!("{cluster}{yaml}"))
 }
 
-/// Returns the findings that mention the topic. The broker is shared with other tests.
+/// Returns only the findings that mention this topic, because the broker is shared with other tests.
 fn findings(main: &str, yaml: &str) -> Vec<Value> {
     let found = run(&["check", "--cluster", "--output", "json"], yaml).json();
     let all = found["findings"].as_array().unwrap().iter();
@@ -71,7 +71,7 @@ fn spring_creates_its_topics_on_its_first_start() {
     assert_eq!(
         produce(&sizegate, &main, 3_000_000),
         10,
-        "the new members count"
+        "the new members' limits must apply"
     );
     assert_eq!(produce(&sizegate, &main, 1_000), 0);
     let dead_letter = application.line("a dead letter", |line| line["event"] == "dead_letter");
