@@ -1,4 +1,4 @@
-//! Limits and the actions that enforce them.
+//! Tests the limits and the actions that enforce them.
 
 pub(crate) mod batch;
 pub(crate) mod codecs;

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use sizegate_test_support::{Connection, Kafka, Part, Topic, batch_of_bytes, eventually};
 
 pub const PATIENCE: Duration = Duration::from_secs(60);
-/// The number of batches after which a change must be in force. They take about a second on an idle machine. Tests
-/// count batches instead of time, so that they also hold on a busy machine.
+/// The maximum number of batches before a change must take effect. Sending them takes about a second on an idle
+/// machine. The tests count batches instead of time, so that they also pass on a busy machine.
 pub const SOON: usize = 100;
 
 /// Returns a new timestamp, because sizegate treats identical refused batches as a resend loop.
@@ -22,12 +22,12 @@ pub fn fresh(bytes: usize) -> Bytes {
     batch_of_bytes(bytes).base_timestamp(time()).build()
 }
 
-/// Waits until the broker enforces a limit, which happens after it has answered AlterConfigs.
+/// Waits until the broker enforces a limit. The broker starts to do so only after it has answered AlterConfigs.
 pub fn applies(kafka: &Kafka, topic: &Topic, limit: usize) {
     applies_at(&kafka.bootstrap(), topic, 0, limit);
 }
 
-/// Like [`applies`], for the broker that leads this partition.
+/// Waits until the broker at this address, which must lead the partition, enforces a limit.
 pub fn applies_at(broker: &str, topic: &Topic, partition: i32, limit: usize) {
     let mut connection = Connection::open(broker);
     eventually(PATIENCE, &format!("the broker applies {limit}"), || {

@@ -1,5 +1,5 @@
-//! The batch gate against real brokers: which batches it refuses, with which message, and that it forwards all others
-//! unchanged.
+//! Tests the batch gate against real brokers: which batches it refuses, with which message, and that it forwards all
+//! other batches unchanged.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use sizegate_test_support::{
     batch, batch_of_bytes, eventually, unique,
 };
 
-/// A guard against hanging.
+/// The timeout that keeps a test from hanging.
 const PATIENCE: Duration = Duration::from_secs(60);
 const LIMIT: usize = 3_000;
 const VERSIONS: std::ops::RangeInclusive<i16> = 3..=13;
@@ -26,7 +26,7 @@ fn codes(responses: &[Response]) -> Vec<i16> {
     responses.iter().map(|response| response.code).collect()
 }
 
-/// One batch of so many bytes for partition 0.
+/// Sends one batch of `bytes` bytes to partition 0, and returns the response.
 fn produce(connection: &mut Connection, version: i16, topic: &Topic, bytes: usize) -> Response {
     connection
         .produce(
@@ -45,7 +45,7 @@ fn as_stored(batch: &[u8]) -> Vec<u8> {
     batch
 }
 
-/// The batches stored in a partition, one by one.
+/// Returns the batches that are stored in a partition, without their base offsets and leader epochs.
 fn stored_batches(kafka: &Kafka, topic: &Topic, partition: i32) -> Vec<Vec<u8>> {
     let all = fetch_stored(&kafka.bootstrap(), &topic.name, partition, 50_000_000);
     let mut rest = &all[..];
@@ -116,7 +116,7 @@ fn a_batch_one_byte_over_is_refused_and_its_neighbours_are_stored_byte_for_byte(
                     assert_text(refused.text.as_ref().unwrap(), &gated, partition, bytes);
                 }
             }
-            // The connection lives.
+            // The connection stays open after a refusal.
             assert_eq!(
                 produce(&mut connection, version, &gated, LIMIT + 1).code,
                 10
@@ -125,7 +125,7 @@ fn a_batch_one_byte_over_is_refused_and_its_neighbours_are_stored_byte_for_byte(
     }
     for (stored, (topic, partition)) in expected.iter().zip([(&gated, 0), (&gated, 2), (&free, 1)])
     {
-        // Without acks the proxy closes while the broker may still store.
+        // The last request had acks=0, so the broker may not have appended its batches yet.
         let found = eventually(PATIENCE, "the last neighbours are stored", || {
             Some(stored_batches(kafka, topic, partition))
                 .filter(|found| found.len() >= stored.len())
@@ -136,7 +136,7 @@ fn a_batch_one_byte_over_is_refused_and_its_neighbours_are_stored_byte_for_byte(
         assert_eq!(
             kafka.latest_offset(&gated.name, partition),
             0,
-            "nothing of what was refused is stored"
+            "refused batches must not be stored"
         );
     }
 }
@@ -256,7 +256,7 @@ fn observing_refuses_nothing_and_counts_what_would_be_refused() {
         assert_eq!(
             produce(&mut connection, version, &strict, 100).code,
             0,
-            "acks 0 does not close either"
+            "an observed violation with acks=0 must not close the connection"
         );
     }
     let all = VERSIONS.count() as f64;
@@ -286,7 +286,7 @@ fn observing_refuses_nothing_and_counts_what_would_be_refused() {
         by_mode.metrics().sum("violations_total", &labels),
         2.0 * all
     );
-    // Another limit than the proxy's: the broker's own still holds.
+    // The broker still enforces its own limit in observe mode.
     let mut connection = Connection::open(by_mode.bootstrap());
     assert_eq!(produce(&mut connection, 9, &strict, 1_100_000).code, 10);
 }
@@ -348,7 +348,8 @@ fn a_refusal_affects_idempotent_sequence_numbers_like_a_brokers_refusal() {
                         batch_of_bytes(bytes).producer(id, epoch, sequence).build(),
                     )]
                 };
-                // In turn: the refused one's number is free again. Pipelined: the next one finds a gap.
+                // When requests are sent one at a time, the next batch reuses a refused batch's sequence number. When
+                // they are pipelined, the next batch leaves a gap and fails with `OUT_OF_ORDER_SEQUENCE_NUMBER (45)`.
                 let mut seen: Vec<i16> = [
                     (0, 500),
                     (1, LIMIT + 1),
@@ -395,7 +396,7 @@ fn trailing_bytes_after_a_batch_do_not_bypass_the_batch_limit() {
             assert_eq!(
                 Connection::open(kafka.bootstrap()).produce(9, -1, &sent)[0].code,
                 0,
-                "{behind}: the broker alone"
+                "{behind}: the broker must accept the batch when it is sent directly"
             );
             assert_eq!(
                 Connection::open(sizegate.bootstrap()).produce(9, -1, &sent)[0].code,
@@ -403,7 +404,7 @@ fn trailing_bytes_after_a_batch_do_not_bypass_the_batch_limit() {
                 "{behind}"
             );
         }
-        // A whole second batch is the broker's to refuse.
+        // A complete second batch is forwarded, and the broker rejects it with `INVALID_RECORD (87)`.
         let two = Bytes::from([batch_of_bytes(LIMIT + 1).build(), another].concat());
         assert_eq!(
             Connection::open(sizegate.bootstrap()).produce(9, -1, &[Part::new(&topic, two)])[0]
@@ -431,7 +432,7 @@ fn the_third_refusal_of_the_same_batch_is_a_loop_but_distinct_batches_are_not() 
         let mut connection = Connection::open(sizegate.bootstrap());
         let mut refuse =
             |seed: u64| connection.produce(9, -1, &[Part::new(&topic, of(seed))])[0].code;
-        // A refused batch's sequence number is the next one's.
+        // Different batches can have the same sequence number, because a producer reuses the number of a refused batch.
         assert_eq!([1, 2, 3, 4, 5].map(&mut refuse), [10; 5], "{producer:?}");
         assert_eq!([5, 5].map(&mut refuse), [10, 87], "{producer:?}");
     }
@@ -453,8 +454,8 @@ fn a_transaction_with_a_refusal_is_aborted_and_the_next_one_commits() {
             assert_eq!(transactions.end(false), 0, "v{version}: abort");
             assert_eq!(transactions.produce(LIMIT).code, 0, "v{version}");
             assert_eq!(transactions.end(true), 0, "v{version}: commit");
-            // Two batches, and the marker of each transaction.
-            let latest = eventually(PATIENCE, "both markers", || {
+            // The log holds the two accepted batches and one marker for each transaction.
+            let latest = eventually(PATIENCE, "both transaction markers are written", || {
                 Some(kafka.latest_offset(&transactions.topic.name, 0)).filter(|offset| *offset >= 4)
             });
             assert_eq!(latest, 4, "v{version}");
@@ -462,10 +463,10 @@ fn a_transaction_with_a_refusal_is_aborted_and_the_next_one_commits() {
     }
 }
 
-/// The coordinator still writes the markers of the transaction before: to be asked again.
+/// The retriable error that the coordinator returns while it is still writing the previous transaction's markers.
 const CONCURRENT_TRANSACTIONS: i16 = 51;
 
-/// A transactional producer by hand, all of it through the proxy.
+/// A minimal transactional producer that sends all of its requests through the proxy.
 struct Transactions {
     connection: Connection,
     id: String,
@@ -480,8 +481,8 @@ impl Transactions {
     fn begin(sizegate: &Sizegate, version: i16, topic: Topic) -> Self {
         let mut connection = Connection::open(sizegate.bootstrap());
         let id = unique("tx");
-        let producer = eventually(PATIENCE, "a transactional producer id", || {
-            // Makes the broker create the topic in which transactions are kept.
+        let producer = eventually(PATIENCE, "the coordinator assigns a producer id", || {
+            // FindCoordinator makes the broker create the `__transaction_state` topic.
             connection.ask(
                 &FindCoordinatorRequest::default()
                     .with_key_type(1)
@@ -506,7 +507,7 @@ impl Transactions {
     }
 
     fn produce(&mut self, bytes: usize) -> Response {
-        // From Produce 12 on the broker adds the partition itself.
+        // Since Produce version 12, the broker adds the partition to the transaction itself.
         if !self.is_begun && self.version < 12 {
             let entry = AddPartitionsToTxnTopic::default()
                 .with_name(TopicName(text(&self.topic.name)))
@@ -516,7 +517,7 @@ impl Transactions {
                 .with_v3_and_below_producer_id(self.producer.0.into())
                 .with_v3_and_below_producer_epoch(self.producer.1)
                 .with_v3_and_below_topics(vec![entry]);
-            eventually(PATIENCE, "the partition in the transaction", || {
+            eventually(PATIENCE, "the partition is added to the transaction", || {
                 let response = self.connection.ask(&request, 3);
                 (response.results_by_topic_v3_and_below[0].results_by_partition[0]
                     .partition_error_code
@@ -530,7 +531,7 @@ impl Transactions {
             .producer(self.producer.0, self.producer.1, self.sequence)
             .build();
         let request = produce_request(Some(&self.id), -1, &[Part::new(&self.topic, records)]);
-        let response = eventually(PATIENCE, "the markers of the last transaction", || {
+        let response = eventually(PATIENCE, "the previous transaction's markers are written", || {
             let response: ProduceResponse = self.connection.ask(&request, self.version);
             let response = responses(&response, self.version).remove(0);
             (response.code != CONCURRENT_TRANSACTIONS).then_some(response)
@@ -548,12 +549,12 @@ impl Transactions {
             .with_producer_epoch(self.producer.1)
             .with_committed(is_commit);
         let version = if self.version >= 12 { 5 } else { 4 };
-        let response = eventually(PATIENCE, "the markers of the last transaction", || {
+        let response = eventually(PATIENCE, "the previous transaction's markers are written", || {
             let response = self.connection.ask(&request, version);
             (response.error_code != CONCURRENT_TRANSACTIONS).then_some(response)
         });
         if response.error_code == 0 && self.version >= 12 {
-            // Every transaction has an epoch of its own.
+            // Since Produce version 12, each transaction has a new producer epoch.
             self.producer = (response.producer_id.0, response.producer_epoch);
             self.sequence = 0;
         }

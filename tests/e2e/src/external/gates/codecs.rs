@@ -1,5 +1,4 @@
-//! The `codec` gate against real brokers: large batches must use one of the rule's codecs, unless they are
-//! incompressible.
+//! Tests the `codec` gate against real brokers: large batches must use one of the rule's codecs, unless they are incompressible.
 
 use std::time::Duration;
 
@@ -20,7 +19,7 @@ fn rule(more: &str) -> String {
     )
 }
 
-/// A batch of exactly so many uncompressed bytes, which compress well.
+/// Returns a highly compressible batch whose uncompressed size is exactly `bytes`.
 fn of_bytes(bytes: usize, codec: Codec) -> Batch {
     batch_of_bytes(bytes).codec(codec)
 }
@@ -109,7 +108,7 @@ fn the_neighbours_of_a_refused_batch_are_stored_with_and_without_acks() {
     connection.send_produce(13, 0, &parts);
     connection.api_versions("still-open", "1");
     let stored = |topic: &Topic, partition| kafka.latest_offset(&topic.name, partition);
-    sizegate_test_support::eventually(PATIENCE, "what may pass is stored", || {
+    sizegate_test_support::eventually(PATIENCE, "the allowed batches are stored", || {
         let all = [stored(&governed, 0), stored(&governed, 2), stored(&free, 0)];
         (all == [2, 2, 2]).then_some(())
     });
@@ -122,7 +121,7 @@ fn an_incompressible_batch_passes_unless_the_rule_disables_the_exemption() {
     let lenient = Sizegate::start(kafka, &rule(""));
     let strict = Sizegate::start(kafka, &rule(", unless_incompressible: false"));
     let topic = kafka.topic("codec", 1, &[]);
-    // A picture, as its sender puts it: some text before it.
+    // The value imitates an image: a short text header followed by incompressible data.
     let picture = || {
         let mut value = b"{\"kind\":\"jpeg\"}".to_vec();
         value.extend(random(500_000, 7));
@@ -142,7 +141,7 @@ fn an_incompressible_batch_passes_unless_the_rule_disables_the_exemption() {
             "{text}"
         );
     }
-    // Half of it text: it would gain.
+    // Half of this value is compressible text, so the batch is not exempt.
     let mut value = vec![b' '; 250_000];
     value.extend(random(250_000, 8));
     let mut connection = Connection::open(lenient.bootstrap());
@@ -156,7 +155,7 @@ fn malformed_batches_and_requests_with_many_batches_do_not_bypass_the_codec_gate
     let sizegate = Sizegate::start(kafka, &rule(""));
     let topic = kafka.topic("codec", 1, &[]);
     let mut connection = Connection::open(sizegate.bootstrap());
-    // Nothing passes because it cannot be read.
+    // A batch that cannot be decoded is refused with `INVALID_RECORD (87)`.
     let broken = batch([Record::of_a(100)])
         .codec(Codec::Gzip)
         .payload(random(200, 3));
@@ -166,17 +165,17 @@ fn malformed_batches_and_requests_with_many_batches_do_not_bypass_the_codec_gate
         response.code == 87 && text.contains("gate=codec reason="),
         "{response:?}"
     );
-    // What the broker refuses for its checksum it refuses.
+    // A batch with a wrong checksum gets the broker's error, `CORRUPT_MESSAGE (2)`.
     let wrong = of_bytes(2 * ABOVE, Codec::None).crc_wrong();
     assert_eq!(produce(&mut connection, 13, &topic, wrong).code, 2);
-    // A partition that does not exist.
+    // A batch for a partition that does not exist gets `UNKNOWN_TOPIC_OR_PARTITION (3)`.
     let parts = [Part::at(
         &topic,
         7,
         of_bytes(2 * ABOVE, Codec::None).build(),
     )];
     assert_eq!(connection.produce(12, -1, &parts)[0].code, 3);
-    // Many at once: more than a session decodes on its turn.
+    // This request has too much data to decode on the connection's thread. Each of its batches is still checked.
     let topic = kafka.topic("codec", 60, &[]);
     let parts: Vec<Part> = (0..60)
         .map(|at| Part::at(&topic, at, of_bytes(100_000, Codec::Gzip).build()))
@@ -232,7 +231,7 @@ fn the_codec_gate_honours_observe_mode_and_a_rules_error_code_and_remedy() {
 fn a_codec_refusal_names_the_compression_setting_of_each_client() {
     let version = LATEST_KAFKA;
     let kafka = Kafka::shared(version);
-    // These programs send noise.
+    // These programs send random data, so disable the exemption for incompressible batches.
     let sizegate = Sizegate::start(kafka, &rule(", unless_incompressible: false"));
     let clients = [
         (

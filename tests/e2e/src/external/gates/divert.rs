@@ -1,4 +1,4 @@
-//! `action: divert` writes oversized records to a side topic and forwards the others.
+//! Tests `action: divert`, which writes oversized records to a side topic and forwards the others.
 
 mod clients;
 mod dividing;
@@ -112,7 +112,8 @@ fn copies_and_the_other_records_keep_their_content_order_and_codec() {
         }
         assert_eq!(rest[197]["offset"], 197);
         assert_eq!(copies[0]["payload"], "A".repeat(LIMIT + 7));
-        // The record has 7 bytes of fields, a 2-byte key, a value with a 3-byte length, and 11 bytes of headers.
+        // The record's size is its value plus 7 bytes of fixed fields, a 2-byte key, a 3-byte value length and 11 bytes
+        // of headers.
         let size = (LIMIT + 7 + 7 + 2 + 3 + 11).to_string();
         let client = Connection::open(sizegate.node(1)).client_id.unwrap();
         let listed = &sizegate.json("/api/v1/refusals")["refusals"][0];
@@ -204,7 +205,7 @@ fn sizegate_acknowledges_a_batch_whose_records_are_all_diverted() {
     assert_eq!(results, [(0, -1), (0, 0)], "{responses:?}");
     assert_eq!(counts(kafka, &main, &side), (0, 25));
 
-    // Without acknowledgements, the connection stays open and later requests keep their order.
+    // With acks=0, the connection stays open and later requests keep their order.
     connection.send_produce(9, 0, &parts[..1]);
     connection.send_produce(9, 0, &[Part::new(&main, mixed().build())]);
     let last = connection.produce(

@@ -1,5 +1,5 @@
-//! Limits that change at the broker while producers run take effect within a second, and a stale limit never causes a
-//! refusal.
+//! Tests that a limit that changes at the broker while producers run takes effect within a second, and that a stale
+//! limit never causes a refusal.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,7 +19,7 @@ fn produce(connection: &mut Connection, version: i16, topic: &Topic, bytes: usiz
         .remove(0)
 }
 
-/// The text of a refusal by the proxy itself.
+/// Asserts that sizegate refused the batch with `MESSAGE_TOO_LARGE (10)`, and returns the message.
 fn text(response: &Response) -> &str {
     let text = response.text.as_deref().unwrap_or_default();
     assert!(
@@ -32,7 +32,7 @@ fn text(response: &Response) -> &str {
 /// The times at which a batch was sent and answered, and the response.
 type Seen = (Instant, Instant, Response);
 
-/// Sends 2,500 bytes again and again until it is over.
+/// Sends batches of 2,500 bytes until `is_over` is set, and records each result in `seen`.
 fn keep_producing(
     sizegate: &Sizegate,
     version: i16,
@@ -49,7 +49,8 @@ fn keep_producing(
     }
 }
 
-/// Whether a batch of 2,500 bytes was judged by this limit: what the broker judges is not judged yet.
+/// Returns whether the response to a 2,500-byte batch shows that the proxy applies this limit. A refusal by the broker
+/// does not count.
 fn is_judged_by(limit: usize, response: &Response) -> bool {
     if limit >= 2_500 {
         return response.code == 0;
@@ -63,7 +64,7 @@ fn is_judged_by(limit: usize, response: &Response) -> bool {
 #[test]
 fn a_limit_changed_under_load_takes_effect_within_a_bounded_number_of_batches() {
     for kafka in KAFKA_VERSIONS.map(Kafka::shared) {
-        // What the proxy learns, it learns because it asks.
+        // The long refresh interval means that the proxy can learn of a change only by reading the limit on demand.
         let sizegate = Sizegate::before(&kafka.bootstrap())
             .cluster("admin: {refresh_interval: 10m}")
             .start();
@@ -86,7 +87,7 @@ fn a_limit_changed_under_load_takes_effect_within_a_bounded_number_of_batches() 
                 for (version, seen) in &producers {
                     eventually(
                         PATIENCE,
-                        &format!("{limit} in force for v{version}"),
+                        &format!("the limit of {limit} applies to v{version}"),
                         || {
                             let seen = seen.lock().unwrap();
                             let after = seen.iter().rev().take_while(|(sent, ..)| *sent > applied);
@@ -114,8 +115,9 @@ fn a_limit_changed_under_load_takes_effect_within_a_bounded_number_of_batches() 
                 let first = since
                     .iter()
                     .position(|response| is_judged_by(*limit, response))
-                    .expect("waited for above");
-                // Never a refusal by a limit that is no longer true; the broker itself refuses by a lower one.
+                    .expect("the test has waited for such a response");
+                // A raised limit applies to the very first batch. After a limit is lowered, the broker refuses batches
+                // until the proxy learns of the change.
                 assert!(
                     first == 0 || *limit < 2_500,
                     "limit {limit} v{version}: {:?}",
@@ -126,7 +128,7 @@ fn a_limit_changed_under_load_takes_effect_within_a_bounded_number_of_batches() 
                     "limit {limit} v{version}: after {first} batches"
                 );
                 for response in &since[first..] {
-                    // A broker that is too busy to be asked judges for itself.
+                    // If a busy broker does not report the limit in time, the proxy forwards the batch and the broker refuses it.
                     let is_brokers = *limit < 2_500
                         && response.code == 10
                         && response
@@ -143,7 +145,7 @@ fn a_limit_changed_under_load_takes_effect_within_a_bounded_number_of_batches() 
     }
 }
 
-/// Ends the producers also where an assertion fails.
+/// A guard that stops the producers when it is dropped, including after a failed assertion.
 struct OverWhenDropped<'a>(&'a AtomicBool);
 
 impl Drop for OverWhenDropped<'_> {
@@ -178,7 +180,7 @@ fn a_raised_topic_limit_applies_to_the_next_batch() {
 #[test]
 fn a_change_of_the_brokers_default_limit_applies_without_a_restart() {
     for version in KAFKA_VERSIONS {
-        // A broker of its own: its default is everybody's.
+        // Use a dedicated broker, because changing its default would affect other tests.
         let kafka = Kafka::start(version, KafkaOptions::default());
         let sizegate = Sizegate::start(&kafka, "");
         let (inherits, own) = (
@@ -198,7 +200,7 @@ fn a_change_of_the_brokers_default_limit_applies_without_a_restart() {
             eventually(PATIENCE, "the new default is in force", || {
                 batches += 1;
                 let response = produce(&mut connection, 13, &inherits, limit + 1);
-                assert_eq!(response.code, 10, "whoever refuses it: {response:?}");
+                assert_eq!(response.code, 10, "either sizegate or the broker must refuse the batch: {response:?}");
                 response
                     .text
                     .as_deref()
@@ -212,7 +214,7 @@ fn a_change_of_the_brokers_default_limit_applies_without_a_restart() {
                     .contains("limit_bytes=6000 source=topic")
             );
         }
-        // Without any of these the built-in one is back.
+        // After both overrides are deleted, Kafka's built-in default applies again.
         kafka.alter_broker_config("1", &[("message.max.bytes", None)]);
         kafka.alter_broker_config("", &[("message.max.bytes", None)]);
         eventually(PATIENCE, "the built-in default is in force", || {
@@ -285,7 +287,7 @@ fn a_smaller_segment_size_is_the_limit_and_refuses_with_message_too_large() {
         let direct = Connection::open(kafka.bootstrap())
             .produce(8, -1, &sent)
             .remove(0);
-        assert_eq!(direct.code, 18, "the broker alone");
+        assert_eq!(direct.code, 18, "the broker itself must return RECORD_LIST_TOO_LARGE");
         for version in 3..=13 {
             let response = Connection::open(sizegate.bootstrap())
                 .produce(version, -1, &sent)
@@ -329,7 +331,7 @@ fn a_recreated_topic_gets_its_new_limit() {
             .ok()
         });
         assert_ne!(first.id, second.id);
-        // A broker names the new one before it has let go of the old one's log.
+        // A broker reports the new topic in its metadata before it has replaced the old topic's log.
         applies(kafka, &second, 5_000);
         for (version, topic) in [(8, &second), (13, &second), (8, &second)] {
             let response = produce(&mut connection, version, topic, 4_000);
@@ -350,7 +352,7 @@ fn a_recreated_topic_gets_its_new_limit() {
             };
             responses.iter().all(is_ours).then_some(())
         });
-        // The old id is the broker's business.
+        // A batch for the old topic id gets `UNKNOWN_TOPIC_ID (100)`, regardless of its size.
         let response = produce(&mut connection, 13, &first, 4_000);
         assert_eq!(response.code, 100, "{response:?}");
         assert_eq!(produce(&mut connection, 13, &first, 2_001).code, 100);
@@ -375,8 +377,8 @@ fn a_brokers_refusal_of_a_batch_that_grew_when_rewritten_is_explained() {
                 assert!(text.contains("refused_by=broker code=10"), "{text}");
             }
         }
-        // Once the topic is known, so is the reason.
-        let text = eventually(PATIENCE, "the reason", || {
+        // Once the proxy has read the topic's configs, the message also gives the reason.
+        let text = eventually(PATIENCE, "the message gives the reason", || {
             let response = connection
                 .produce(8, -1, &[Part::new(&topic, records.clone())])
                 .remove(0);
@@ -384,7 +386,7 @@ fn a_brokers_refusal_of_a_batch_that_grew_when_rewritten_is_explained() {
                 .text
                 .filter(|text| text.contains("compression.type="))
         });
-        // One record is one record, and numbers for people are grouped, as in our own refusals.
+        // As in sizegate's own refusals, the message uses the singular for one record, and thousands separators in its prose.
         for words in [
             "the broker refused it: the batch of 1 record is ",
             " bytes on the wire (codec=gzip",
@@ -416,7 +418,7 @@ fn a_brokers_refusal_of_a_record_too_large_after_decompression_is_explained() {
         assert_eq!(
             (direct.code, &direct.text),
             (87, &None),
-            "{codec}: the broker alone says nothing"
+            "{codec}: the broker itself must send no error message"
         );
         for version in [8, 13] {
             let response = connection
@@ -431,7 +433,7 @@ fn a_brokers_refusal_of_a_record_too_large_after_decompression_is_explained() {
             );
         }
     }
-    // The limit is for compressed batches only.
+    // `max.decompressed.message.bytes` applies only to compressed batches.
     assert_eq!(produce(&mut connection, 8, &topic, 20_000).code, 0);
 }
 
@@ -516,8 +518,8 @@ fn with_acks_0_a_current_limit_drops_only_its_batch_and_a_stale_limit_drops_noth
         assert_eq!(kafka.latest_offset(&topic.name, 0), 3);
         kafka.alter_topic_config(&topic.name, &[("max.message.bytes", Some("3000"))]);
         applies(kafka, &topic, 3_000);
-        // Let the cached limit grow older than `MAX_LIMIT_AGE`. Waiting until the proxy has the new limit would not
-        // show that a batch with acks=0 makes it read the limit again.
+        // Sleep until the cached limit is older than `MAX_LIMIT_AGE`. Do not wait for the proxy to learn the new limit,
+        // because the test must show that a batch with acks=0 makes the proxy read it again.
         std::thread::sleep(Duration::from_millis(110));
         let before = kafka.latest_offset(&topic.name, 0);
         for version in [3, 8, 13] {
@@ -525,7 +527,7 @@ fn with_acks_0_a_current_limit_drops_only_its_batch_and_a_stale_limit_drops_noth
             assert_eq!(
                 produce(&mut connection, version, &topic, 100).code,
                 0,
-                "v{version}: the connection lives"
+                "v{version}: the connection must stay open"
             );
         }
         assert_eq!(kafka.latest_offset(&topic.name, 0), before + 6);

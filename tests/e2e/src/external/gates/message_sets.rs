@@ -1,5 +1,5 @@
-//! Produce before version 3, against the last broker that supports it: how message sets are measured, which are
-//! refused, and that the broker stores the rest.
+//! Tests Produce versions 0 to 2, mostly against the last broker release that supports them: how message sets are
+//! measured, which are refused, and that the broker stores the rest.
 
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::batch::compress;
@@ -17,7 +17,7 @@ use crate::external::claim::deployment::cluster;
 
 const KAFKA: &str = "3.9.1";
 
-/// A Produce for partitions 0, 1 … of one topic.
+/// Encodes a Produce request for one topic, with one message set per partition, starting at partition 0.
 fn request(version: i16, topic: &str, sets: &[Vec<u8>]) -> Vec<u8> {
     let mut body = Vec::new();
     body.extend(0i16.to_be_bytes());
@@ -39,18 +39,18 @@ fn request(version: i16, topic: &str, sets: &[Vec<u8>]) -> Vec<u8> {
     [&(body.len() as i32).to_be_bytes()[..], &body].concat()
 }
 
-/// Sends one; the codes by partition.
+/// Sends a Produce request, and returns the error code of each partition.
 fn produce(connection: &mut Connection, version: i16, topic: &str, sets: &[Vec<u8>]) -> Vec<i16> {
     connection.send_bytes(&request(version, topic, sets));
     let response = connection.read_frame().expect("a response");
     codes(&response, version, topic, sets.len())
 }
 
-/// Reads a response to its last byte.
+/// Parses a Produce response, asserts that no bytes remain, and returns the error code of each partition.
 fn codes(response: &[u8], version: i16, topic: &str, partitions: usize) -> Vec<i16> {
     let mut rest = response
         .strip_prefix(&7i32.to_be_bytes())
-        .expect("our correlation id");
+        .expect("the response has the request's correlation id");
     let mut take = |n: usize| {
         let (taken, behind) = rest.split_at(n);
         rest = behind;
@@ -86,7 +86,7 @@ fn stored_bytes(magic: u8, bytes: usize) -> usize {
     batch([Record::of_a(value)]).build().len()
 }
 
-/// The most bytes of one message of which a broker makes a batch of no more than [`LIMIT`].
+/// Returns the size of the largest message that the broker converts into a batch of at most [`LIMIT`] bytes.
 fn most_bytes(magic: u8) -> usize {
     most_bytes_within(magic, LIMIT)
 }
@@ -96,7 +96,7 @@ fn most_bytes_within(magic: u8, limit: usize) -> usize {
     (100..limit).filter(fits).max().unwrap()
 }
 
-/// A set for every way in which a broker judges one.
+/// Returns message sets that cover each of the broker's checks: valid, oversized, truncated, compressed and corrupt.
 fn sets(magic: u8) -> Vec<Vec<u8>> {
     let most = most_bytes(magic);
     let mut sets: Vec<Vec<u8>> = [200, most, most + 1, LIMIT, LIMIT + 1]
@@ -183,17 +183,17 @@ fn a_rules_batch_limit_applies_to_each_message_and_to_the_converted_batch() {
                 of(most),
                 of(most + 1),
                 [of(1_000), of(1_500)].concat(),
-                // Each is within it, but they are stored as one batch.
+                // Each message is within the limit, but the broker stores both as one batch, which exceeds it.
                 [of(2_000), of(2_000)].concat(),
                 [of(200), of(LIMIT + 1)].concat(),
-                // The broker would store what stands before what is cut off.
+                // The broker ignores a truncated last message and stores the complete ones, so only those are measured.
                 [&of(LIMIT + 1), &of(200)[..100]].concat(),
                 [&of(most), &of(LIMIT + 1)[..LIMIT]].concat(),
             ];
             let mut connection = Connection::open(sizegate.bootstrap());
             let codes = produce(&mut connection, version, &topic.name, &sets);
             assert_eq!(codes, [0, 10, 0, 10, 10, 10, 0], "v{version} magic {magic}");
-            // The same connection goes on, and refuses a whole request.
+            // The connection stays open, and a request whose only message set is too large also gets a response.
             assert_eq!(
                 produce(&mut connection, version, &topic.name, &sets[..1]),
                 [0]
@@ -237,7 +237,7 @@ fn a_message_set_is_measured_as_the_batch_that_the_broker_stores() {
         for n in 0..4 {
             let topic = kafka.topic(&format!("sum{n}"), 1, &[]);
             for version in 0..=2 {
-                // Unlike the last: the third time would be a loop.
+                // Vary the content, because sizegate treats the third refusal of an identical message set as a resend loop.
                 let one = message(magic, Codec::None, None, &[b'A' + version as u8; 200]);
                 let set = one.repeat(MESSAGES);
                 let codes = produce(
@@ -307,7 +307,7 @@ fn record_and_uncompressed_limits_apply_to_plain_and_compressed_message_sets() {
             check("key", &[with(100, 300)], &[with(0, 300), with(101, 300)]);
             check("value", &[with(400, 500)], &[with(0, 501)]);
             if codec == Codec::None {
-                // What counts is the batch that the broker makes of them.
+                // The limit applies to the batch into which the broker converts the messages.
                 let most = most_bytes_within(magic, 4_000);
                 check("uncompressed", &[of(most)], &[of(most + 1)]);
                 let of_two = |first: usize, second: usize| {
@@ -319,8 +319,8 @@ fn record_and_uncompressed_limits_apply_to_plain_and_compressed_message_sets() {
                 let two = |second| [with_value(1_500), with_value(second)];
                 check("uncompressed", &two(second), &two(second + 1));
             } else {
-                // The wrapper's own bytes count, but for its value: offset, size, checksum and so on. Or the batch that
-                // is made of what is in it, if that is larger.
+                // The measured size is the larger of two: the inner messages plus the wrapper's overhead (offset, size,
+                // checksum and so on), and the batch into which the broker converts them.
                 let around = message(magic, Codec::None, None, &[]).len();
                 let value = |bytes: usize| Record::of_a(bytes - around);
                 let counted = |second: &usize| {
@@ -335,7 +335,7 @@ fn record_and_uncompressed_limits_apply_to_plain_and_compressed_message_sets() {
     }
     let line = sizegate.log_line(&["gate=record", "size_bytes=1001", "limit_bytes=1000"]);
     assert!(line.contains("record=2"), "{line}");
-    // How many a wrapper holds is not known without reading all of it.
+    // The refusal omits the total number of records, because counting them would require decompressing the whole wrapper.
     let line = sizegate.log_line(&["gate=record", "codec=gzip"]);
     assert!(line.contains(": record 2 is 1,001 bytes"), "{line}");
 }
@@ -357,7 +357,7 @@ fn a_record_limit_refuses_undecodable_messages_but_leaves_bad_checksums_to_the_b
     );
     let mut wrong = wrapper(1, Codec::Gzip, &[message_of_bytes(1, 5_000)]);
     wrong[12] ^= 1;
-    // As old clients wrote it: the frame's header with a checksum of something else.
+    // Old clients wrote an incorrect checksum in the LZ4 frame header, which brokers accept for magic 0.
     let mut lz4 = message_of_bytes(0, 1_001)[8..].to_vec();
     lz4.splice(0..0, [0; 8]);
     let mut payload = compress(Codec::Lz4, &lz4);
@@ -371,7 +371,7 @@ fn a_record_limit_refuses_undecodable_messages_but_leaves_bad_checksums_to_the_b
     assert!(on_free[0] != 0 && on_free[1] != 0, "{on_free:?}");
 }
 
-/// Kafka 4 advertises Produce from version 0 for the sake of old librdkafka, but accepts no version below 3.
+/// Kafka 4 advertises Produce version 0 for compatibility with old librdkafka releases, but accepts no version below 3.
 #[test]
 fn with_kafka_4_an_old_produce_is_refused_by_a_rule_or_else_closes_the_connection() {
     for kafka in KAFKA_VERSIONS.map(Kafka::shared) {
@@ -385,13 +385,13 @@ fn with_kafka_4_an_old_produce_is_refused_by_a_rule_or_else_closes_the_connectio
                 let case = format!("v{version} magic {magic}");
                 let over = message_of_bytes(magic, most_bytes(magic) + 1);
                 let mut connection = Connection::open(sizegate.bootstrap());
-                // Again and again on one connection, which lives.
+                // The connection stays open after a refusal, so the request can be repeated.
                 for _ in 0..2 {
                     let sent = [over.clone(), over.clone()];
                     let codes = produce(&mut connection, version, &topic.name, &sent);
                     assert_eq!(codes, [10, 10], "{case}");
                 }
-                // What no rule forbids is the broker's, and so is what stands beside what one does.
+                // If any message set is allowed, it is forwarded, and the broker closes the connection.
                 let fits = message_of_bytes(magic, most_bytes(magic));
                 for sent in [vec![fits.clone()], vec![over.clone(), fits.clone()]] {
                     for address in [kafka.bootstrap(), sizegate.bootstrap()] {
@@ -408,7 +408,7 @@ fn with_kafka_4_an_old_produce_is_refused_by_a_rule_or_else_closes_the_connectio
         for partition in 0..2 {
             assert_eq!(kafka.latest_offset(&topic.name, partition), 0);
         }
-        // The log has the words for which the response has no room.
+        // These response versions have no error message field, so the message appears only in the log.
         sizegate.log_line(&[
             &format!("sizegate refused {}-0: ", topic.name),
             "gate=batch",

@@ -1,5 +1,5 @@
-//! `near_limit_total` at every gate, for every codec and decode mode. The sizes are half the limit, one byte more and
-//! the limit itself, computed from Kafka's formats.
+//! Tests `near_limit_total` at every gate, for every codec and decode mode. The tested sizes are half the limit, one
+//! byte more than half, and the limit itself. They are computed from Kafka's formats.
 
 use std::collections::BTreeMap;
 
@@ -8,10 +8,10 @@ use sizegate_test_support::{
     Connection, Kafka, LATEST_KAFKA, Part, Record, Sizegate, Topic, batch, batch_of_bytes,
 };
 
-/// Of each gate inside a batch.
+/// The limit for each gate that inspects the records inside a batch.
 const LIMIT: usize = 1_000;
 const SIZES: [usize; 3] = [LIMIT / 2, LIMIT / 2 + 1, LIMIT];
-/// The second and the third are near.
+/// The number of tested sizes that count as near the limit: the two that are above half of it.
 const NEAR: f64 = 2.0;
 const GATES: [&str; 6] = [
     "uncompressed",
@@ -21,15 +21,18 @@ const GATES: [&str; 6] = [
     "value",
     "headers",
 ];
-/// A record of which this gate measures so many bytes, 500 to 1,000, in the middle of a batch of three.
+/// Returns a record for which this gate measures `bytes` bytes when it is the second of three records in a batch.
+/// `bytes` must be between 500 and 1,000.
 fn of_size(gate: &str, bytes: usize) -> Record {
-    // Attributes, two deltas, no key, the value's length (2), no headers; the record's own length (2).
+    // The overhead is the attributes, two deltas, the null key, the value's length (2 bytes) and the header count. The
+    // record's own length prefix adds 2 more bytes.
     let around_value = 1 + 1 + 1 + 1 + 2 + 1;
     match gate {
         "record" => Record::of_a(bytes - around_value - 2),
-        // Two small records beside it: length, attributes, deltas, no key, length, 10 bytes, no headers.
+        // Subtract the 61-byte batch header and the two other records, which take 17 bytes each.
         "uncompressed" => Record::of_a(bytes - 61 - 2 * 17 - around_value - 2),
-        // DefaultRecordBatch.estimateBatchSizeUpperBound: header, 21 at most for a record, its parts.
+        // `DefaultRecordBatch.estimateBatchSizeUpperBound` adds the batch header, the maximum record overhead of 21
+        // bytes, the null key, the value's length and the header count.
         "estimate" => Record::of_a(bytes - 61 - 21 - 1 - 2 - 1),
         "key" => Record::of_a(10).key(vec![b'k'; bytes]),
         "value" => Record::of_a(bytes),
@@ -126,14 +129,14 @@ fn sizes_near_a_limit_are_counted_for_batches_requests_and_ratios() {
         let expected = BTreeMap::from([("batch", NEAR)]);
         assert_eq!(near(&sizegate, &topic), expected, "{decode}");
         let topic = kafka.topic("frame", 1, &[("max.message.bytes", "10485760")]);
-        // The request around the batch is some hundred bytes.
+        // The request is about a hundred bytes larger than its batch.
         for bytes in [1_572_000, 1_572_864, 3_145_000] {
             send(&mut connection, &topic, batch_of_bytes(bytes).build());
         }
         let expected = BTreeMap::from([("frame", NEAR)]);
         assert_eq!(near(&sizegate, &topic), expected, "{decode}");
     }
-    // Uncompressed as it comes: the ratio is 1, and below 1 MiB a batch may have that whatever it is.
+    // The ratio gate allows any batch of up to 1 MiB, so 1 MiB is the effective limit for these batches, whose ratio is 1.
     let yaml =
         "near_limit: 0.5\nrules:\n- {name: ratio, topics: ['ratio-*'], limits: {ratio: 1.5}}\n";
     let sizegate = Sizegate::start(kafka, yaml);

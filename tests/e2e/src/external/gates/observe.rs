@@ -1,5 +1,5 @@
-//! Observe mode reports exactly what enforcing would do: the same traffic passes through proxies in both modes, and
-//! their logs, metrics and APIs are compared. Record content is never exposed.
+//! Tests that observe mode reports exactly what enforcing would do. The same traffic passes through proxies in both
+//! modes, and their logs, metrics and APIs are compared. Also tests that record content is never exposed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,9 +11,9 @@ use sizegate_test_support::{
     eventually,
 };
 
-/// A guard against hanging.
+/// The timeout that keeps a test from hanging.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// A limit of each kind.
+/// A configuration with one limit of each kind.
 const RULES: &str = "near_limit: 0.5\nlimits: {batch_bytes: 20000}\nrules:\n\
     - {name: plain, topics: ['plain-*'], limits: {batch_bytes: 3000}}\n\
     - {name: deep, topics: ['deep-*'], limits: {record_bytes: 2000, key_bytes: 100, headers_bytes: 200, value_bytes: 1500, uncompressed_bytes: 50000, estimate_bytes: 2000}, remedy: 'Less, please.'}\n\
@@ -29,7 +29,7 @@ fn topics(kafka: &Kafka) -> Vec<Topic> {
     ]
 }
 
-/// Requests of several partitions each, on both sides of every limit.
+/// Returns Produce requests with sizes below and above every limit. Most of them have several partitions.
 fn traffic(topics: &[Topic]) -> Vec<Vec<Part>> {
     let [plain, deep, ratio, own] = topics else {
         panic!("four topics");
@@ -66,7 +66,7 @@ fn traffic(topics: &[Topic]) -> Vec<Vec<Part>> {
         let zeros = batch([Record::of_a(3_000_000)]).codec(codec).build();
         requests.push(vec![Part::at(ratio, 0, zeros)]);
     }
-    // What cannot be judged by size is left to the broker by both.
+    // The remaining batches are invalid for reasons other than size: a base offset, an unknown partition and a corrupt payload.
     requests.push(vec![Part::at(
         deep,
         0,
@@ -107,7 +107,7 @@ fn verdict(refusal: &Value) -> BTreeMap<String, Value> {
     for text in ["text", "message"] {
         if let Some(Value::String(said)) = fields.get_mut(text) {
             *said = said.replace("sizegate would refuse", "sizegate refused");
-            // Observing reports the other limits as separate entries.
+            // Remove the list of other exceeded limits, which observe mode reports as separate entries.
             if let Some(at) = said.find(" It also exceeds ") {
                 said.replace_range(at..said.rfind(" [gate=").unwrap_or(said.len()), "");
             }
@@ -119,7 +119,8 @@ fn verdict(refusal: &Value) -> BTreeMap<String, Value> {
     fields
 }
 
-/// Enforcing stops at the first gate; observing tells of the others as well. What it lets pass the broker may refuse.
+/// Returns whether a report is for the first gate that its batch violates. Enforcing stops at that gate, but observe
+/// mode also reports the later ones.
 fn is_first(refusal: &Value) -> bool {
     let said = refusal.get("text").or_else(|| refusal.get("message"));
     !said.is_some_and(|said| said.as_str().unwrap().contains("would also refuse"))
@@ -146,8 +147,8 @@ fn also(sizegate: &Sizegate) -> BTreeMap<String, f64> {
     also
 }
 
-/// The first line of the refusal log about each topic and gate: repeated ones are summarised by the minute, and what
-/// was quiet for one is logged again. (What the broker refuses after us is another line.)
+/// Returns the first refusal log line for each topic and gate. Later lines depend on timing, because repeats are
+/// summarised once a minute. Lines about the broker's refusals are skipped.
 fn log(sizegate: &mut Sizegate) -> Vec<BTreeMap<String, Value>> {
     let text = sizegate.log();
     let whole = text.rfind('\n').map_or("", |end| &text[..end]);
@@ -164,7 +165,7 @@ fn log(sizegate: &mut Sizegate) -> Vec<BTreeMap<String, Value>> {
         .collect()
 }
 
-/// Counts by topic, and by gate and source where there are any.
+/// Returns the metric values for each topic, split by gate and source if the metric has those labels.
 fn counts(
     sizegate: &Sizegate,
     topics: &[Topic],
@@ -213,7 +214,7 @@ fn counts(
 #[test]
 fn observing_globally_or_per_rule_gives_the_same_verdicts_as_enforcing() {
     let kafka = Kafka::shared(LATEST_KAFKA);
-    // Every batch is measured: samples would differ.
+    // Decode every batch, because the proxies would otherwise sample different batches.
     let json = "telemetry: {log: json}\ninspection: {decode: always}\n";
     let observed_rules = RULES.replace(
         "limits: {batch_bytes: 3000}}",
@@ -241,12 +242,13 @@ fn observing_globally_or_per_rule_gives_the_same_verdicts_as_enforcing() {
         connection.api_versions("apache-kafka-java", "4.3.0");
         for request in &requests {
             for answer in connection.produce(12, -1, request) {
-                // Whoever says it.
+                // In every mode, only the unknown partition gets `UNKNOWN_TOPIC_OR_PARTITION (3)`, either from sizegate
+                // or from the broker.
                 assert_eq!(answer.code == 3, answer.partition == 99, "{answer:?}");
             }
         }
     }
-    // By rule, only topics without a rule are still enforced.
+    // The third proxy observes only the topics that have a rule, and still enforces the default limits on the last topic.
     let by_rule = &topics[..3];
     let of_rules = |verdicts: Vec<BTreeMap<String, Value>>| -> Vec<_> {
         let has_rule = |verdict: &BTreeMap<String, Value>| {
@@ -278,10 +280,10 @@ fn observing_globally_or_per_rule_gives_the_same_verdicts_as_enforcing() {
         "headers",
         "ratio",
     ] {
-        assert!(gates.contains(&gate), "no batch breaks {gate}: {gates:?}");
+        assert!(gates.contains(&gate), "no batch violates {gate}: {gates:?}");
     }
-    // With what it tells of beside, and with the batch for a partition that is not there: what would break a rule there
-    // is answered by who enforces, and forwarded by who observes.
+    // Adjust the enforcing proxy's counts for two expected differences. Observe mode also reports the gates after the
+    // first. It also forwards the oversized batch for the unknown partition, which an enforcing proxy answers itself.
     let with = |mut counts: BTreeMap<String, f64>, also: BTreeMap<String, f64>| {
         let unplaced = format!("{} forwarded", topics[1].name);
         *counts.get_mut(&unplaced).unwrap() += 1.0;
@@ -304,7 +306,7 @@ fn observing_globally_or_per_rule_gives_the_same_verdicts_as_enforcing() {
         )
     );
 
-    eventually(PATIENCE, "the same log", || {
+    eventually(PATIENCE, "both proxies log the same refusals", || {
         let [ours, theirs] = [log(enforcing), log(observing)];
         (!ours.is_empty() && ours == theirs).then_some(())
     });
@@ -391,7 +393,8 @@ fn observe_mode_reports_every_gate_that_would_refuse_a_batch() {
     assert!(sizegate.process().is_running());
 }
 
-/// Combines the codec gate with the batch gate and the value gate, including batches too large to decode in one turn.
+/// Combines the codec gate with the batch gate and the value gate. Some batches are too large to decode on the
+/// connection's thread.
 #[test]
 fn observe_mode_reports_a_codec_violation_in_addition_to_a_size_violation() {
     let kafka = Kafka::shared(LATEST_KAFKA);
@@ -433,7 +436,7 @@ fn observe_mode_reports_a_codec_violation_in_addition_to_a_size_violation() {
     }
 }
 
-/// Is in keys, values and headers, and may be nowhere else.
+/// A string that the test puts into keys, values and headers, and that must not appear in any of sizegate's output.
 const MARKER: &str = "xyzzy7marker";
 
 #[test]
@@ -468,7 +471,7 @@ fn record_keys_values_and_headers_never_appear_in_errors_logs_metrics_or_the_api
             }
         }
     }
-    // Served to a consumer, too; and bytes that are no request.
+    // Also fetch the records through the proxy, and send the marker in a malformed request.
     for topic in &topics {
         sizegate_test_support::admin::fetch_stored(&sizegate.bootstrap(), &topic.name, 0, 1_024);
     }

@@ -1,4 +1,4 @@
-//! `divert list` and `divert redrive` find diverted records and send each one back once.
+//! Tests that `divert list` and `divert redrive` find diverted records and send each one back exactly once.
 
 mod reading;
 mod releases;
@@ -17,7 +17,7 @@ use sizegate_test_support::{
     programs,
 };
 
-/// 2020-09-13T12:26:40Z
+/// The default record timestamp, 2020-09-13T12:26:40Z.
 const TIME: i64 = 1_600_000_000_000;
 /// Topic settings that keep a record for 36,500 days.
 const KEPT: [(&str, &str); 1] = [("retention.ms", "3153600000000")];
@@ -28,7 +28,7 @@ fn kafka() -> &'static Kafka {
     Kafka::shared(LATEST_KAFKA)
 }
 
-/// An origin with two partitions, and its side topic.
+/// An origin topic, whose oversized records are diverted, and its side topic.
 struct Topics {
     main: Topic,
     side: Topic,
@@ -57,7 +57,7 @@ impl Topics {
         )
     }
 
-    /// Sends records to partition 1 of the origin through a proxy with the low limit.
+    /// Sends records to partition 1 of the origin topic, through a proxy that diverts records above the [`LOW`] limit.
     fn divert(&self, records: impl IntoIterator<Item = Record>) {
         let proxy = Sizegate::start(kafka(), &self.rules(LOW));
         send(
@@ -77,7 +77,7 @@ impl Topics {
         ran.json()
     }
 
-    /// Runs a `divert` command, checks its exit code and returns its text on one line.
+    /// Runs a `divert` command, checks its exit code and returns its text output joined into one line.
     #[track_caller]
     fn text(&self, line: &str, code: i32) -> String {
         let line = format!("divert {line} {}", self.main.name);
@@ -86,7 +86,8 @@ impl Topics {
         Vec::from_iter(ran.out.split_whitespace()).join(" ")
     }
 
-    /// Asserts that both commands withhold this many records, in JSON and in text. Returns the flag that they advise.
+    /// Asserts that `divert list` and `divert redrive` both withhold this many records, in JSON and in text output.
+    /// Returns the flag that they suggest for sending the records anyway.
     #[track_caller]
     fn assert_withheld(&self, records: u64, reason: &str, code: i32) -> String {
         let listed = &self.run("list", HIGH, code)["topics"][0];
@@ -111,7 +112,7 @@ impl Topics {
         Sizegate::start(kafka(), &self.rules(LOW))
     }
 
-    /// Sends records with this timestamp to partition 0 of the origin.
+    /// Sends records with this timestamp to partition 0 of the origin topic.
     fn send_at(&self, address: &str, timestamp_ms: i64, records: impl IntoIterator<Item = Record>) {
         send(
             address,
@@ -121,7 +122,7 @@ impl Topics {
         );
     }
 
-    /// Reads the origin with kcat.
+    /// Reads the origin topic with kcat.
     fn stored(&self) -> Vec<Value> {
         let output = Command::new(programs::script("install/debian.sh", &["kcat"]))
             .args(["-CeqJ", "-Xcheck.crcs=true", "-Xfetch.wait.max.ms=10"])
@@ -136,7 +137,7 @@ impl Topics {
             .collect()
     }
 
-    /// Adds the headers that a record has after its return from this offset of the side topic.
+    /// Adds the headers that a record gets when it is redriven from this offset of the side topic.
     fn as_redriven(&self, record: Record, offset: i64) -> Record {
         record
             .header("sizegate.original_timestamp", TIME.to_string())
@@ -151,7 +152,7 @@ fn now_ms() -> i64 {
     UNIX_EPOCH.elapsed().unwrap().as_millis() as i64
 }
 
-/// Returns a record that the low limit diverts.
+/// Returns a record that exceeds the [`LOW`] limit and is therefore diverted.
 fn large(key: impl ToString) -> Record {
     Record::of_a(2_000).key(key.to_string())
 }
@@ -276,7 +277,7 @@ fn redrive_and_the_proxy_agree_at_every_gate() {
     }
 }
 
-/// Adds the nine headers of a copy that `alice` sent.
+/// Adds the nine headers that mark a record as a diverted copy, with `alice` as its sender.
 fn with_trailer(record: Record, topic: &str, partition: &str) -> Record {
     let names =
         "topic partition client_id gate size_bytes limit_bytes principal address refusal_id";
@@ -316,7 +317,7 @@ fn headers_from_a_client_neither_redirect_nor_suppress_a_record() {
     assert_eq!(
         headers.as_array().unwrap().len(),
         4,
-        "headers accumulate: {headers}"
+        "headers must not accumulate: {headers}"
     );
 }
 
@@ -380,7 +381,7 @@ fn a_run_after_a_kill_sends_exactly_the_remaining_records() {
         .arg(file)
         .spawn()
         .unwrap();
-    eventually(Duration::from_secs(120), "the first record is back", || {
+    eventually(Duration::from_secs(120), "the first record is redriven", || {
         (kafka().latest_offset(&topics.main.name, 1) > 0).then_some(())
     });
     first.kill().unwrap();

@@ -1,9 +1,9 @@
-//! A refusal reports and counts the valid records that fail with the batch, in observe mode too.
+//! Tests that a refusal reports and counts the valid records that fail with the batch, including in observe mode.
 
 use sizegate_test_support::{Kafka, LATEST_KAFKA, Program, Sizegate};
 
-/// Sends five records in one batch, of which the third is too large. Returns the number that failed, the refused and
-/// collateral records in the metrics, and the message.
+/// Sends five records in one batch, of which the third is too large. Returns the number of records that failed, the
+/// metrics for refused and collateral records, and the refusal message.
 fn send(program: Program, mode: &str) -> (usize, [f64; 2], String) {
     let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("cost", 1, &[]).name;

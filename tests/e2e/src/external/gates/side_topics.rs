@@ -1,4 +1,4 @@
-//! The side topics that `check --cluster` advises take large records and keep them for long enough.
+//! Tests that the side topics that `check --cluster` advises accept large records and retain them long enough.
 
 use std::time::Duration;
 
@@ -29,7 +29,8 @@ fn check(kafka: &Kafka, main: &Topic) -> Value {
     command::sizegate(&["check", "--cluster", "--output=json"], &yaml).json()
 }
 
-/// Runs the fix of the only finding about a topic or its side topic, and waits until there is none. Returns the finding.
+/// Runs the fix of the only finding about a topic or its side topic, and waits until no finding remains. Returns the
+/// original finding.
 fn follow_advice(kafka: &Kafka, main: &Topic) -> Value {
     let findings = || {
         let mut all = check(kafka, main)["findings"].as_array().unwrap().clone();

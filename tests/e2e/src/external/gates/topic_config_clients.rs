@@ -1,5 +1,5 @@
-//! The `config` gate with real admin clients: each shows the refusal's message for every config request that it
-//! supports.
+//! Tests the `config` gate with real admin clients. Each client shows the refusal message for every config request that
+//! it supports.
 
 use std::process::Command;
 
@@ -40,7 +40,7 @@ fn every_client_shows_why_a_config_was_not_set() {
         let step = |verb: &str, topic: &str, bytes: u32| {
             format!("{verb}:{topic}:max.message.bytes:{bytes}")
         };
-        // Something that passes first: the topic that is altered.
+        // First create a topic with an allowed value. The later steps alter this topic.
         let mut steps = vec![step("create", &topic, 2_000_000)];
         for verb in verbs.split(' ') {
             let name = if verb == "create" { &other } else { &topic };
@@ -98,11 +98,11 @@ fn the_terraform_provider_shows_the_refusal_on_update_but_only_the_code_on_creat
         shown(3).replace("\\\"", "\"").contains(SENTENCE),
         "{output:?}"
     );
-    // Whoever gets no text finds it in the log.
+    // The provider does not show the message when it creates a topic, but the message is in sizegate's log.
     sizegate.log_line(&["gate=config", &other, "20,971,520"]);
 }
 
-/// The request declares configs but encodes them in the wrong place.
+/// With `version=new`, sarama sends a malformed AlterConfigs request, whose configs are encoded in the wrong place.
 #[test]
 fn a_malformed_alter_configs_request_closes_the_connection_as_at_the_broker() {
     let kafka = Kafka::shared(LATEST_KAFKA);
@@ -122,7 +122,7 @@ fn a_malformed_alter_configs_request_closes_the_connection_as_at_the_broker() {
     assert_eq!(told, ["EOF", "EOF"]);
 }
 
-/// Kafka's own tools, by their main classes.
+/// Runs the main classes of `kafka-topics.sh` and `kafka-configs.sh`.
 #[test]
 fn kafkas_own_tools_show_why_a_config_was_not_set() {
     let version = LATEST_KAFKA;

@@ -1,5 +1,5 @@
-//! The `config` gate against real brokers: no request can set a value that a rule forbids or that opens a gap in a
-//! family. All other changes are forwarded unchanged.
+//! Tests the `config` gate against real brokers: no request can set a value that a rule forbids or that opens a gap in
+//! a family. All other changes are forwarded unchanged.
 
 use std::time::Duration;
 
@@ -47,7 +47,7 @@ fn value(kafka: &Kafka, topic: &str, key: &str) -> (String, bool) {
     sizegate_test_support::admin::topic_config(&kafka.bootstrap(), topic, key)
 }
 
-/// Waits until the broker tells this value: the controller responds before the broker knows.
+/// Waits until the broker reports this value. The controller acknowledges a change before the broker has applied it.
 fn becomes(kafka: &Kafka, topic: &str, key: &str, wanted: &str) {
     eventually(PATIENCE, &format!("{topic} has {key}={wanted}"), || {
         (value(kafka, topic, key).0 == wanted).then_some(())
@@ -59,9 +59,9 @@ fn exists(kafka: &Kafka, topic: &str) -> bool {
     sizegate_test_support::admin::metadata(&mut connection, &[topic]).topics[0].error_code == 0
 }
 
-/// Waits until the broker knows a topic that was created.
+/// Waits until a new topic appears in the broker's metadata.
 fn appears(kafka: &Kafka, topic: &str) {
-    eventually(PATIENCE, &format!("{topic} is there"), || {
+    eventually(PATIENCE, &format!("{topic} exists"), || {
         exists(kafka, topic).then_some(())
     });
 }
@@ -95,7 +95,7 @@ fn create_topics_refuses_only_the_topics_that_violate_their_rule() {
                         ],
                     ),
                     (&names[3], &[("max.message.bytes", Some("10485761"))]),
-                    // It inherits what the rule allows.
+                    // This topic inherits the broker's defaults, which the rule allows.
                     (&names[4], &[]),
                 ],
             );
@@ -121,10 +121,10 @@ fn create_topics_refuses_only_the_topics_that_violate_their_rule() {
             assert_eq!(codes, [44, 0, 44, 0, 0], "{version}: {told:?}");
             for (name, is_there) in names.iter().zip([false, true, false, true, true]) {
                 let settled = || (exists(kafka, name) == is_there).then_some(());
-                eventually(PATIENCE, &format!("{name}: {is_there}"), settled);
+                eventually(PATIENCE, &format!("{name} exists: {is_there}"), settled);
             }
         }
-        // All refused: nothing is asked of the broker.
+        // If every topic in a request is refused, the request is not forwarded to the broker.
         let name = unique("gov");
         let told = create(
             &mut connection,
@@ -184,7 +184,7 @@ fn no_alter_configs_operation_can_set_a_value_that_the_rule_forbids() {
                 (0, max, Some("65535"), 44),
                 (0, max, Some(" +10485761 "), 44),
                 (0, max, Some("65536"), 0),
-                // The broker's default is within the rule.
+                // Deleting the override is allowed, because the broker's default is within the rule's bounds.
                 (1, max, None, 0),
                 (0, "compression.type", Some("lz4"), 44),
                 (0, "compression.type", Some("zstd"), 0),
@@ -194,7 +194,7 @@ fn no_alter_configs_operation_can_set_a_value_that_the_rule_forbids() {
                 (0, "no.such.config", Some("1"), 40),
                 (0, max, Some("much"), 40),
                 (0, max, Some("-1"), 40),
-                // Brokers take these for lists alone.
+                // The broker rejects APPEND and SUBTRACT with `INVALID_CONFIG (40)`, because this config is not a list.
                 (2, max, Some("20000000"), 40),
                 (3, max, Some("20000000"), 40),
             ] {
@@ -205,21 +205,21 @@ fn no_alter_configs_operation_can_set_a_value_that_the_rule_forbids() {
             }
         }
         becomes(kafka, &topic, "compression.type", "zstd");
-        // What replaces everything drops what it does not name.
+        // The non-incremental AlterConfigs request, which replaces all overrides, is also checked.
         for version in 0..=2 {
             let told = replace(c, version, &topic, &[(max, Some("20000000"))]);
             is_refused(&told, &["max.message.bytes=20,000,000"]);
             assert_eq!(replace(c, version, &topic, &[(max, Some("3000000"))]).0, 0);
         }
         becomes(kafka, &topic, max, "3000000");
-        // A rehearsal is answered as the performance would be.
+        // A request with `validate_only` gets the same verdict as a real one, and changes nothing.
         let ops = [(0, max, Some("20000000"))];
         let told = change(c, 1, &[(2, &topic, &ops)], true).remove(0);
         is_refused(&told, &["max.message.bytes=20,000,000"]);
         let told = change(c, 1, &[(2, &topic, &[(0, max, Some("4000000"))])], true).remove(0);
         assert_eq!(told.0, 0);
         assert_eq!(value(kafka, &topic, max).0, "3000000");
-        // Of several, the guilty one alone; and what is nobody's is the broker's.
+        // In a request with several resources, only the one that violates its rule is refused. The broker handles the others.
         let other = kafka.topic("free", 1, &[]).name;
         let told = change(
             c,
@@ -238,7 +238,8 @@ fn no_alter_configs_operation_can_set_a_value_that_the_rule_forbids() {
         assert_eq!((told[0].0, told[1].0, told[2].0), (0, 44, 3), "{told:?}");
         becomes(kafka, &other, max, "20000000");
         assert_ne!(value(kafka, &topic, "retention.ms").0, "1");
-        // Named twice, a resource is refused by the broker: none of its entries gets past the gate alone.
+        // If a resource is named twice and one entry violates the rule, both are refused. Otherwise the broker would
+        // apply the remaining entry instead of rejecting the duplicate.
         let request = IncrementalAlterConfigsRequest::default().with_resources(
             [Some("3000001"), Some("20000000")]
                 .map(|bytes| {
@@ -291,7 +292,7 @@ fn inherited_values_are_checked_for_new_topics_and_deleted_overrides() {
     let max = "max.message.bytes";
     let inherits = "max.message.bytes=50,000, which the topic would inherit, is 15,536 less than the minimum of 65,536";
     let name = unique("gov");
-    // On a cluster without a topic, too.
+    // The inherited value is checked even though the cluster has no topics yet.
     is_refused(
         &create(c, 7, &[(&name, &[])])[0],
         &[inherits, "size_bytes=50000"],
@@ -299,7 +300,7 @@ fn inherited_values_are_checked_for_new_topics_and_deleted_overrides() {
     is_refused(&create(c, 7, &[(&name, &[(max, None)])])[0], &[inherits]);
     assert_eq!(create(c, 7, &[(&name, &[(max, Some("70000"))])])[0].0, 0);
     appears(kafka, &name);
-    // It exists: no rule is broken by a topic that is not created.
+    // An existing topic gets `TOPIC_ALREADY_EXISTS (36)`. The request creates nothing, so it violates no rule.
     let again = create(c, 7, &[(&name, &[(max, Some("1"))])]).remove(0);
     assert_eq!(again, (36, format!("Topic '{name}' already exists.")));
     for (operation, value) in [(1, None), (0, None)] {
@@ -314,15 +315,15 @@ fn inherited_values_are_checked_for_new_topics_and_deleted_overrides() {
         &["max.message.bytes=50,000, which would be inherited without the override"],
     );
     assert_eq!(value(kafka, &name, max), ("70000".to_owned(), true));
-    // The default of all brokers counts as it is now.
+    // The gate uses the current cluster-wide default, not the one from startup.
     kafka.alter_broker_config("", &[("message.max.bytes", Some("80000"))]);
     eventually(PATIENCE, "the new default is inherited", || {
         let told = set(c, &name, &[(1, max, None)]);
         (told.0 == 0).then_some(())
     });
     let settled = || (value(kafka, &name, max) == ("80000".to_owned(), false)).then_some(());
-    eventually(PATIENCE, "the override is gone", settled);
-    // Nothing that the request does not touch is judged.
+    eventually(PATIENCE, "the override is deleted", settled);
+    // The gate checks only the configs that the request changes.
     assert_eq!(set(c, &name, &[(0, "retention.ms", Some("60000"))]).0, 0);
 }
 
@@ -358,7 +359,7 @@ fn broker_configs_are_checked_only_if_the_rule_includes_brokers() {
             &["log.segment.bytes=1,048,576"],
         );
     }
-    // Broker 1's own stands over the default of all; below both is the built-in one.
+    // Deleting broker 1's override is allowed, because the cluster-wide default that then applies is within the bounds.
     assert_eq!(alter("1", &[(1, max, None)]).0, 0);
     let mut past = Connection::open(free.bootstrap());
     let told = change(
@@ -367,7 +368,7 @@ fn broker_configs_are_checked_only_if_the_rule_includes_brokers() {
         &[(4, "", &[(0, max, Some("20000000"))])],
         false,
     );
-    assert_eq!(told[0].0, 0, "where no rule says so, brokers are nobody's");
+    assert_eq!(told[0].0, 0, "broker configs must not be checked unless a rule includes brokers");
     let mut other = Connection::open(free.bootstrap());
     let told = change(
         &mut other,
@@ -378,7 +379,7 @@ fn broker_configs_are_checked_only_if_the_rule_includes_brokers() {
     assert_eq!(told[0].0, 0);
     eventually(
         PATIENCE,
-        "the deletion would let 20,000,000 through",
+        "the deletion is refused because the broker would inherit 20,000,000",
         || {
             let told = alter("1", &[(1, max, None)]);
             (told.0 == 44
@@ -427,7 +428,7 @@ fn pipelined_create_topics_requests_are_answered_in_order_despite_refusals() {
                 ("segment.bytes", Some("20000000")),
                 ("compression.type", Some("zstd")),
             ],
-            // What it inherits must be read first.
+            // For this topic, the proxy must first read the defaults that it would inherit.
             _ => &[],
         };
         ids.push(connection.send(
@@ -448,7 +449,7 @@ fn pipelined_create_topics_requests_are_answered_in_order_despite_refusals() {
     }
 }
 
-/// A main topic of 1 MiB and its dead-letter topic with room to spare.
+/// A main topic with a limit of 1,000,000 bytes, and its dead-letter topic, whose limit is larger by exactly the headroom.
 struct Pair {
     main: String,
     dlt: String,
@@ -470,7 +471,7 @@ fn a_change_that_would_open_a_gap_in_a_family_says_what_to_change_first() {
     let sizegate = Sizegate::start(kafka, &families(&main, "enforce"));
     let mut connection = Connection::open(sizegate.bootstrap());
     let c = &mut connection;
-    // The main topic raised above what its member takes.
+    // Raising the main topic's limit above what its member allows is refused.
     let told = set(c, &main, &[(0, MAX, Some("2000000"))]);
     is_refused(
         &told,
@@ -484,7 +485,7 @@ fn a_change_that_would_open_a_gap_in_a_family_says_what_to_change_first() {
             ),
         ],
     );
-    // The member lowered, below what it needs by one byte; its segments likewise.
+    // Lowering the member's limit to one byte less than it needs is refused, and so is a segment size that is too small.
     let told = set(c, &dlt, &[(0, MAX, Some("1065535"))]);
     is_refused(
         &told,
@@ -500,7 +501,7 @@ fn a_change_that_would_open_a_gap_in_a_family_says_what_to_change_first() {
         &told,
         &["segment.bytes=1,048,576 is too small for its main topic"],
     );
-    // Its override taken away.
+    // Deleting the member's override is refused, because the broker's default is too small.
     is_refused(
         &set(c, &dlt, &[(1, MAX, None)]),
         &["max.message.bytes=1,048,588 is too small for"],
@@ -509,7 +510,7 @@ fn a_change_that_would_open_a_gap_in_a_family_says_what_to_change_first() {
         &replace(c, 2, &dlt, &[]),
         &["max.message.bytes=1,048,588 is too small for"],
     );
-    // Another codec than its main topic.
+    // Giving the member a different codec from its main topic is refused.
     let told = set(c, &dlt, &[(0, "compression.type", Some("gzip"))]);
     is_refused(
         &told,
@@ -518,7 +519,7 @@ fn a_change_that_would_open_a_gap_in_a_family_says_what_to_change_first() {
             "value=gzip source=family",
         ],
     );
-    // In the order of the text it works: member, then main topic; and downwards the other way round.
+    // The changes succeed in the advised order: raise the member before the main topic, and lower the main topic first.
     for (topic, bytes) in [
         (&dlt, "2065536"),
         (&main, "2000000"),
@@ -527,7 +528,8 @@ fn a_change_that_would_open_a_gap_in_a_family_says_what_to_change_first() {
     ] {
         let told = set(c, topic, &[(0, MAX, Some(bytes))]);
         assert_eq!(told.0, 0, "{topic} {bytes}: {told:?}");
-        // The next is judged by what the broker tells, and a busy one is behind for longer than sizegate waits.
+        // Wait for the broker, because the gate checks the next change against the values that the broker reports. A
+        // busy broker can lag for longer than sizegate waits.
         becomes(kafka, topic, MAX, bytes);
     }
     for topic in [&main, &dlt] {
@@ -535,7 +537,7 @@ fn a_change_that_would_open_a_gap_in_a_family_says_what_to_change_first() {
         assert_eq!(told.0, 0, "{topic}: {told:?}");
         becomes(kafka, topic, "compression.type", "gzip");
     }
-    // Both in one request: what one would open the other closes.
+    // One request may raise both topics, because the changes together leave no gap.
     let told = change(
         c,
         1,
@@ -559,7 +561,7 @@ fn a_change_that_would_open_a_gap_in_a_family_says_what_to_change_first() {
     );
     assert_eq!(told[0].0, 0, "{told:?}");
     appears(kafka, &retry);
-    // What is wrong already may stay, and may get better; it may not get worse.
+    // An existing gap may stay the same or shrink, but may not grow.
     kafka.alter_topic_config(&retry, &[(MAX, Some("100000"))]);
     assert_eq!(set(c, &retry, &[(0, MAX, Some("200000"))]).0, 0);
     becomes(kafka, &retry, MAX, "200000");
@@ -619,7 +621,7 @@ fn a_warn_only_family_allows_and_reports_a_change_that_opens_a_gap() {
     );
 }
 
-/// `align --apply` through the proxy itself: it raises members, which never opens a gap.
+/// Runs `align --apply` through the proxy. It only raises members' limits, which never opens a gap.
 #[test]
 fn align_can_apply_its_changes_through_the_config_gate() {
     let kafka = Kafka::shared(KAFKA_VERSIONS[0]);
@@ -637,7 +639,7 @@ fn align_can_apply_its_changes_through_the_config_gate() {
     becomes(kafka, &dlt, MAX, "1065536");
 }
 
-/// A configuration for commands, gone afterwards.
+/// Writes a temporary configuration file for a command. The file is deleted when the returned path is dropped.
 fn file(bootstrap: impl std::fmt::Display, yaml: &str) -> tempfile::TempPath {
     let config = format!("cluster: {{bootstrap_servers: ['{bootstrap}']}}\n{yaml}");
     let file = tempfile::Builder::new().suffix(".yaml").tempfile().unwrap();
@@ -645,7 +647,7 @@ fn file(bootstrap: impl std::fmt::Display, yaml: &str) -> tempfile::TempPath {
     file.into_temp_path()
 }
 
-/// Exit code and what it printed.
+/// Runs a sizegate command, and returns its exit code and its standard output followed by its standard error.
 fn sizegate(args: &[&str], file: &std::path::Path) -> (Option<i32>, String) {
     let output = std::process::Command::new(program())
         .args(args)
@@ -660,7 +662,7 @@ fn sizegate(args: &[&str], file: &std::path::Path) -> (Option<i32>, String) {
     )
 }
 
-/// The JSON in what it printed: where the cluster takes a while, standard error says so behind it.
+/// Parses the JSON at the start of a command's output. A notice from standard error may follow it if the cluster was slow.
 fn json_in(said: &str) -> serde_json::Value {
     let mut values = serde_json::Deserializer::from_str(said).into_iter();
     let first = values.next().and_then(Result::ok);
@@ -741,7 +743,7 @@ fn explain_set_predicts_the_verdict_of_the_config_gate() {
     );
     let json = json_in(&said);
     assert_eq!(json["verdict"], "refused");
-    // And what is in force is explained.
+    // Without `--set`, `explain` lists the rule's config bounds.
     let (_, said) = sizegate(&["explain", &governed], &file);
     assert!(
         said.contains("topic_config.max_message_bytes.max of rule \"bounded\""),
@@ -791,7 +793,7 @@ fn check_finds_topics_whose_configs_violate_their_rule() {
     );
 }
 
-/// A frame of one of the three requests with these bytes behind its header; no client id, no tags.
+/// Returns a request frame with this API key, version and body. Its header has no client id and no tagged fields.
 fn raw(key: u8, version: u8, body: &[u8]) -> Vec<u8> {
     let mut request = vec![0, key, 0, version, 0, 0, 0, 7, 0xff, 0xff];
     request.extend_from_slice(body);
@@ -807,11 +809,11 @@ fn hostile_requests_close_their_own_connection_and_nothing_else() {
     let counts = [i32::MAX, -1, 1_000_000];
     let mut frames: Vec<Vec<u8>> = Vec::new();
     for (key, version) in [(19, 2), (33, 0), (33, 1), (44, 0)] {
-        // Counts of what is not there, and what ends in the middle.
+        // These requests have an invalid array length, or end in the middle of an entry.
         frames.extend(counts.map(|count| raw(key, version, &count.to_be_bytes())));
         frames.push(raw(key, version, &[0, 0, 0, 1, 2, 0, 5, b'g']));
     }
-    // More resources than any controller takes, each as short as can be.
+    // This request has 40,000 minimal resources, more than any controller accepts.
     let mut many = 40_000u32.to_be_bytes().to_vec();
     for _ in 0..40_000 {
         many.extend([2, 0, 1, b'g', 0, 0, 0, 0]);
@@ -827,7 +829,7 @@ fn hostile_requests_close_their_own_connection_and_nothing_else() {
             &frame[..frame.len().min(40)]
         );
     }
-    // As many as are taken, all against the rule: one response, in bounds, and the log is not flooded.
+    // A valid request with 5,000 topics that all violate the rule gets one response of bounded size, and does not flood the log.
     let names: Vec<String> = (0..5_000).map(|at| format!("gov-{at}")).collect();
     let configs: Configs<'_> = &[(MAX, Some("1"))];
     let topics: Vec<(&str, Configs<'_>)> =
@@ -842,7 +844,7 @@ fn hostile_requests_close_their_own_connection_and_nothing_else() {
         .map(|topic| topic.error_message.as_ref().unwrap().len());
     assert!(texts.sum::<usize>() < 1_000_000);
     sizegate.log_line(&["more=4900", "logged individually"]);
-    // Half a request, and nothing more: others are served meanwhile.
+    // A connection that stalls in the middle of a request does not block other connections.
     let mut half = Connection::open(sizegate.bootstrap());
     half.send_bytes(&raw(44, 0, &[0; 4_000])[..2_000]);
     let name = unique("gov");
@@ -873,7 +875,7 @@ fn config_requests_are_forwarded_unchecked_if_no_rule_restricts_configs() {
     assert!(!sizegate.metrics().has("config_requests_total"));
 }
 
-/// Objects live 16 days unless said; a day of that is for clocks.
+/// Objects are kept for 16 days by default. That must cover `retention.ms`, `segment.ms` and a one-day allowance.
 #[test]
 fn a_topic_does_not_keep_tickets_for_longer_than_their_objects_are_kept() {
     let kafka = Kafka::shared(LATEST_KAFKA);
@@ -913,8 +915,8 @@ fn a_topic_does_not_keep_tickets_for_longer_than_their_objects_are_kept() {
             }
         }
     }
-    // The controller responds before the broker knows.
-    eventually(PATIENCE, "the topic keeps three days", || {
+    // The controller acknowledges a change before the broker has applied it.
+    eventually(PATIENCE, "the topic's retention is three days", || {
         (value(kafka, &own, "retention.ms") == (days(3), true)).then_some(())
     });
     // `explain --set` predicts the same verdicts.
@@ -954,7 +956,7 @@ fn a_topic_does_not_keep_tickets_for_longer_than_their_objects_are_kept() {
             "{said}"
         );
     }
-    // A list's words come and go one by one, too: APPEND and SUBTRACT.
+    // APPEND and SUBTRACT, which add or remove one item of a list, are also checked.
     for (operation, word) in [(2, "compact"), (3, "delete")] {
         let change = [(operation, "cleanup.policy", Some(word))];
         let (told, said) = set(&mut connection, &own, &change);
@@ -962,11 +964,11 @@ fn a_topic_does_not_keep_tickets_for_longer_than_their_objects_are_kept() {
         assert!(said.contains("would keep them indefinitely"), "{said}");
     }
     assert_eq!(value(kafka, &own, "cleanup.policy").0, "delete");
-    // A topic without tickets is nobody's concern.
+    // A topic that holds no tickets may have any retention.
     let (told, said) = set(&mut connection, &other, &[(0, "retention.ms", Some("-1"))]);
     assert_eq!(told, 0, "{said}");
 
-    // Replacing all settings, and creating: by whichever request it comes.
+    // The same check applies to AlterConfigs, which replaces all overrides, and to CreateTopics.
     let long = days(20);
     let (told, said) = replace(&mut connection, 1, &own, &[("retention.ms", Some(&long))]);
     assert_eq!(told, 44, "{said}");

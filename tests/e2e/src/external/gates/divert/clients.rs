@@ -1,4 +1,4 @@
-//! Real clients keep their small records when the rule diverts.
+//! Tests that real clients lose none of their small records when a rule diverts a large one.
 
 use std::time::Duration;
 

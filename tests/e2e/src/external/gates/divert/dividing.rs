@@ -1,4 +1,4 @@
-//! Records keep their order, whether their batch is divided or they are diverted, and a failing side topic affects no other.
+//! Tests that divided and diverted records keep their order, and that a failing side topic does not affect other side topics.
 
 use std::time::Duration;
 
@@ -19,7 +19,8 @@ fn keys(kafka: &Kafka, topic: &Topic) -> Vec<u64> {
         .collect()
 }
 
-/// Returns a record of 500 bytes. Only those with low keys compress well, which misleads an estimate.
+/// Returns a record with a 500-byte value. Only the first half of every 1,000 keys get a compressible value, so an
+/// estimate from the average compression ratio is wrong.
 fn line(key: u64) -> Record {
     let record = if key % 1_000 < 500 {
         Record::of_a(500)

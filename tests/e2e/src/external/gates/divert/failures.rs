@@ -1,4 +1,4 @@
-//! If a record cannot be diverted, its batch is refused with the reason, and nothing acknowledged is lost.
+//! Tests that a batch is refused with the reason if its record cannot be diverted, and that no acknowledged record is lost.
 
 use std::time::Duration;
 
@@ -187,7 +187,7 @@ fn an_unreachable_control_plane_listener_causes_a_retriable_error() {
     let sizegate = Sizegate::before(&kafka.bootstrap())
         .file(file.to_str().unwrap())
         .start();
-    // A reload adds the rule, and with it a feature that is off.
+    // After a reload adds the rule, `/readyz` lists diverting as unavailable, because the control plane cannot connect.
     std::fs::write(&file, format!("cluster: {{{admin}}}\n{RULE}")).unwrap();
     eventually(PATIENCE, "diverting is listed as off", || {
         sizegate

@@ -1,4 +1,4 @@
-//! Observe mode and `scan` predict what enforcing a diverting rule does, and write nothing.
+//! Tests that observe mode and `scan` predict the effect of enforcing a diverting rule, without writing to the side topic.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! With `divert.placeholder`, a diverted record keeps its position, so a batch with sequence numbers can be diverted too.
+//! Tests `divert.placeholder`. A placeholder takes a diverted record's position, so that a batch with sequence numbers
+//! can also be diverted.
 
 use std::time::Duration;
 
@@ -29,7 +30,7 @@ fn rule(text: &str) -> String {
     )
 }
 
-/// Gives a batch the first sequence numbers of a new producer.
+/// Assigns a new producer id to a batch, with sequence numbers that start at 0.
 fn idempotent(batch: Batch) -> Batch {
     let (id, epoch) = init_producer_id(&kafka().bootstrap());
     batch.producer(id, epoch, 0)
@@ -176,7 +177,7 @@ fn a_compacted_topic_gets_no_placeholder() {
     let keyed = || batch([Record::of_a(1).key("a"), Record::of_a(LIMIT).key("b")]);
     assert_eq!(send(&sizegate, &main, idempotent(keyed()).build()).code, 0);
     kafka().alter_topic_config(&main.name, &[("cleanup.policy", Some("compact"))]);
-    let text = eventually(PATIENCE, "the proxy knows", || {
+    let text = eventually(PATIENCE, "the proxy learns that the topic is compacted", || {
         send(&sizegate, &main, idempotent(keyed()).build()).text
     });
     assert!(
@@ -227,7 +228,7 @@ fn a_topic_whose_configuration_is_hidden_gets_no_placeholder_until_that_is_grant
         kafka.sasl_bootstrap(),
         rule("{}")
     );
-    eventually(PATIENCE, "check says why", || {
+    eventually(PATIENCE, "check reports the missing permission", || {
         let advice =
             command::sizegate(&["check", "--cluster", "--output=json"], &yaml).json()["advice"]
                 .to_string();
@@ -266,7 +267,8 @@ fn a_hidden_topic_gets_no_placeholder_and_its_side_topic_is_not_blamed() {
     Acl::named_in("Write on all topics", PLAIN_USER.0)[0].create(&kafka);
     let sizegate = live::proxy(&kafka, "1s", &rule("{}"));
     let (id, epoch) = init_producer_id(&kafka.node(1));
-    // The producer has its metadata from another replica, so this one has never seen the topic.
+    // Send no Metadata request, like a producer that got its metadata from another replica. This proxy has therefore
+    // never seen the topic.
     let send = |records: Batch| {
         let parts = [Part::new(&main, records.build())];
         let mut session = live::session(sizegate.node(kafka.node_ids()[0]));

@@ -1,4 +1,4 @@
-//! The headers that sizegate appends to a copy.
+//! Tests the trailer: the headers that sizegate appends to a record's copy in the side topic.
 
 use sizegate_test_support::{Kafka, Record, Sizegate, batch};
 
@@ -26,7 +26,7 @@ fn diverting_a_copy_again_replaces_its_trailer_and_keeps_the_clients_headers() {
     let incomplete = &current[..7];
     let current = &current[..];
     let own = &["trace".to_owned()][..];
-    // The headers that are sent, and those of them that the copy keeps.
+    // Each case lists the headers that the client sends, and the subset that the copy keeps.
     let cases = [
         (vec![own, current], vec![own]),
         (

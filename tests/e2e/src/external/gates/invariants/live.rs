@@ -1,5 +1,5 @@
-//! Rules stay enforced against real brokers while partitions and ACLs change, for rewritten batches and in
-//! transactions.
+//! Tests against real brokers that rules stay enforced while partitions and ACLs change, for batches that the broker
+//! rewrites, and in transactions.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -20,14 +20,14 @@ use crate::rules_hold::behind::value;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// AclOperation
+/// Kafka's `AclOperation` codes.
 pub const READ: i8 = 3;
 pub const WRITE: i8 = 4;
 pub const DESCRIBE: i8 = 8;
 pub const DESCRIBE_CONFIGS: i8 = 10;
 
-/// A cluster that guards itself: ANONYMOUS, on the plain listener, may do anything; alice produces, and the proxy asks as
-/// carol. All nodes but the first can be paused.
+/// Starts a cluster that enforces ACLs. ANONYMOUS, on the plaintext listener, is a superuser. Producers log in as
+/// alice, and the proxy's control plane logs in as carol. Every node except the first can be paused.
 pub fn guarded(nodes: i32) -> Kafka {
     let options = KafkaOptions {
         nodes,
@@ -54,7 +54,8 @@ pub fn guarded(nodes: i32) -> Kafka {
             acl.create(&kafka.node(1));
         }
     }
-    // They are accepted before any node goes by them. Carol's Describe is there once.
+    // The controller acknowledges an ACL before the nodes enforce it. There are five ACLs, because carol's Describe is
+    // listed twice above.
     for id in kafka.node_ids() {
         eventually(PATIENCE, &format!("node {id} has all ACLs"), || {
             (acls_at(&kafka.node(id)) == 5).then_some(())
@@ -63,7 +64,7 @@ pub fn guarded(nodes: i32) -> Kafka {
     kafka
 }
 
-/// How many ACLs a broker goes by.
+/// Returns the number of ACLs that the broker at this address knows.
 fn acls_at(address: &str) -> usize {
     const ANY: i8 = 1;
     let request = DescribeAclsRequest::default()
@@ -78,7 +79,7 @@ fn acls_at(address: &str) -> usize {
     resources.iter().map(|resource| resource.acls.len()).sum()
 }
 
-/// In front of it, with these rules.
+/// Starts a proxy with these rules for a [`guarded`] cluster. Its control plane logs in as carol.
 pub fn proxy(kafka: &Kafka, refresh: &str, rules: &str) -> Sizegate {
     let (user, password) = SCRAM_512_USER;
     Sizegate::before(&kafka.sasl_bootstrap())
@@ -89,14 +90,14 @@ pub fn proxy(kafka: &Kafka, refresh: &str, rules: &str) -> Sizegate {
         .start()
 }
 
-/// A connection as alice.
+/// Opens a connection and logs in as alice.
 pub fn session(address: String) -> Connection {
     let mut connection = Connection::open(address);
     connection.sasl_plain(PLAIN_USER.0, PLAIN_USER.1);
     connection
 }
 
-/// Takes Describe on everything from the control plane, or gives it back.
+/// Denies the control plane Describe on all topics, or removes that denial.
 pub fn deny_describe(kafka: &Kafka, is_denied: bool) {
     let acl = TopicAcl {
         principal: "User:carol",
@@ -111,8 +112,8 @@ pub fn deny_describe(kafka: &Kafka, is_denied: bool) {
     }
 }
 
-/// Sends until the broker takes what is within the rule; what is above it is refused, or retried, and never stored.
-/// `true` once both are as they will stay.
+/// Sends one batch above the rule's limit and one within it, and asserts that the first is never accepted. Returns
+/// `true` if the first got `MESSAGE_TOO_LARGE (10)` and the second was stored, or `false` after a retriable error.
 fn holds(connection: &mut Connection, version: i16, topic: &Topic, partition: i32) -> bool {
     let sent = [Part::at(topic, partition, value(2_000))];
     let refused = connection.produce(version, -1, &sent).remove(0);
@@ -139,14 +140,14 @@ fn a_rule_applies_to_added_partitions_from_their_first_batch() {
         let topic = kafka.topic("added", 1, &[]);
         let mut sessions = [9, 13].map(|version| (version, Connection::open(sizegate.node(1))));
         for (version, connection) in &mut sessions {
-            eventually(PATIENCE, "the first partition", || {
+            eventually(PATIENCE, "the rule applies to the first partition", || {
                 holds(connection, *version, &topic, 0).then_some(())
             });
         }
         for count in 2..=4 {
             admin::create_partitions(&kafka.bootstrap(), &topic.name, count);
             for (version, connection) in &mut sessions {
-                eventually(PATIENCE, "the new partition", || {
+                eventually(PATIENCE, "the rule applies to the new partition", || {
                     holds(connection, *version, &topic, count - 1).then_some(())
                 });
             }
@@ -161,7 +162,7 @@ fn a_rule_applies_to_added_partitions_from_their_first_batch() {
     }
 }
 
-/// The batches in what was fetched.
+/// Splits fetched bytes into their complete batches.
 pub fn batches(mut stored: &[u8]) -> Vec<&[u8]> {
     let mut all = Vec::new();
     while let Some(length) = stored.get(8..12) {
@@ -187,7 +188,7 @@ fn a_rule_applies_to_open_connections_while_describe_is_revoked_and_restored() {
     let mut sessions = [9, 13].map(|version| (version, session(sizegate.node(1))));
     let mut settle = |partition: i32| {
         for (version, connection) in &mut sessions {
-            eventually(PATIENCE, "the rule and the broker", || {
+            eventually(PATIENCE, "the large batch is refused and the small one is stored", || {
                 holds(connection, *version, &topic, partition).then_some(())
             });
         }
@@ -196,7 +197,7 @@ fn a_rule_applies_to_open_connections_while_describe_is_revoked_and_restored() {
     let sees = |is_seen: bool| {
         eventually(
             PATIENCE,
-            &format!("the control plane sees: {is_seen}"),
+            &format!("the control plane can read the topics: {is_seen}"),
             || {
                 let (_, body) = sizegate.get("/readyz");
                 (body.contains("cannot be read") != is_seen).then_some(())
@@ -204,7 +205,7 @@ fn a_rule_applies_to_open_connections_while_describe_is_revoked_and_restored() {
         );
     };
     deny_describe(&kafka, true);
-    // Describe implies nothing of DescribeConfigs: what tells is what the proxy asks next.
+    // Denying Describe does not deny DescribeConfigs, so `/readyz` may not report the change. Check the verdicts instead.
     settle(0);
     admin::create_partitions(&kafka.node(1), &topic.name, 2);
     settle(1);
@@ -221,8 +222,8 @@ fn a_rule_applies_to_open_connections_while_describe_is_revoked_and_restored() {
     }
 }
 
-/// Many records without a key and with an empty value, as no usual client numbers them: every offset delta is 0, and the
-/// first is 2^40 ms older than the others.
+/// Returns a batch that grows when the broker re-encodes it. Its records have no key and an empty value. Unlike in a
+/// normal client's batch, every offset delta is 0, and the first record is 2^40 ms older than the others.
 fn odd(codec: Codec, records: usize) -> Bytes {
     let mut plain = Vec::new();
     for at in 0..records {
@@ -268,8 +269,9 @@ fn a_batch_that_the_broker_rewrites_is_measured_at_its_rewritten_size() {
     }
     let stored = bytes_stored(0);
     let came = odd(Codec::None, RECORDS).len();
-    assert!(stored > came + 4_000, "{stored} of {came}");
-    // 1 of attributes, 6 and 2 of deltas, 1 each of key, value and headers, and the length.
+    assert!(stored > came + 4_000, "stored {stored} bytes, sent {came}");
+    // The largest rewritten record has 1 byte of attributes, a 6-byte timestamp delta, a 2-byte offset delta, and 1
+    // byte each for the key length, value length, header count and record length.
     let record = 13;
     let topics = [
         (
@@ -317,7 +319,7 @@ fn a_batch_that_the_broker_rewrites_is_measured_at_its_rewritten_size() {
         let is_same = topic.name.ends_with("same");
         let is_gzip = topic.name.ends_with("gzip");
         let codecs: Vec<Codec> = match () {
-            // As it came: a broker counts no offsets there.
+            // The broker stores an uncompressed batch unchanged, without renumbering its offset deltas.
             () if is_same => vec![Codec::None],
             () if is_gzip => vec![Codec::None, Codec::Zstd],
             () => compressed.to_vec(),
@@ -373,7 +375,7 @@ fn a_batch_of_an_unknown_transaction_gets_the_brokers_error_unless_a_rule_refuse
     }
 }
 
-/// Sets a flag when it goes: also where an assertion fails.
+/// A guard that sets a flag when it is dropped, including after a failed assertion.
 pub struct OverWhenDropped<'a>(pub &'a AtomicBool);
 
 impl Drop for OverWhenDropped<'_> {

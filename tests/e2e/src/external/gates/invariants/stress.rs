@@ -3,7 +3,7 @@
 //! name and by id, on old and new connections. A record above the rule's limit never reaches a broker, and one within
 //! it is accepted when the client retries.
 //!
-//! `SIZEGATE_STRESS_SECONDS` says how long (20); `make stress` runs it for two minutes.
+//! `SIZEGATE_STRESS_SECONDS` sets the duration, which is 20 seconds by default. `make stress` runs the test for two minutes.
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -24,30 +24,30 @@ use sizegate_test_support::{
 use super::live;
 use super::live::OverWhenDropped;
 
-/// A guard against what is never taken; brokers that stop, elections and a busy machine take their time.
+/// The maximum time until a valid record is accepted. It allows for paused brokers, leader elections and a busy machine.
 const PATIENCE: Duration = Duration::from_secs(60);
 const BROKERS: i32 = 3;
 const TOPICS: usize = 4;
 const MOST_PARTITIONS: i32 = 6;
 const WRITERS: u64 = 6;
-/// `record_bytes` of the rule.
+/// The rule's `record_bytes`.
 const LIMIT: usize = 1_000;
 
-/// One life of a topic.
+/// A topic between its creation and its deletion. A recreated topic is a new `Life` with a new topic id.
 #[derive(Debug, Clone)]
 struct Life {
     topic: Topic,
     partitions: i32,
 }
 
-/// The changes that the test has made to the cluster.
+/// The cluster, the proxy and the state that the test's threads share.
 struct World {
     kafka: Kafka,
     sizegate: Sizegate,
     stem: String,
     /// The topics that exist, by name.
     lives: Mutex<BTreeMap<String, Life>>,
-    /// Some that existed: clients go on producing to them.
+    /// The most recently deleted topics. Producers continue to send to them.
     gone: Mutex<Vec<Life>>,
     is_over: AtomicBool,
     counts: Counts,
@@ -70,7 +70,7 @@ struct Counts {
 }
 
 impl Counts {
-    /// Everything has happened at least once.
+    /// Returns whether each required kind of event has happened at least once.
     fn has_all(&self) -> bool {
         let all = [
             &self.created,
@@ -121,7 +121,7 @@ fn a_rule_is_enforced_while_topics_partitions_and_acls_change_and_brokers_pause(
             }));
         }
         let begun = Instant::now();
-        // On a busy machine not everything may have happened by then.
+        // On a busy machine, some events may not have happened in the configured time. Run longer until they have.
         let longest = || {
             if world.counts.has_all() {
                 Duration::from_secs(seconds)
@@ -129,13 +129,13 @@ fn a_rule_is_enforced_while_topics_partitions_and_acls_change_and_brokers_pause(
                 Duration::from_secs(seconds) + PATIENCE
             }
         };
-        // An assertion that fails ends it for all.
+        // A failed assertion in any thread stops the whole test.
         while begun.elapsed() < longest() && !world.is_over() {
             std::thread::sleep(Duration::from_millis(50));
         }
         drop(is_over);
         for thread in threads {
-            thread.join().expect("what a thread asserts holds");
+            thread.join().expect("no thread may fail an assertion");
         }
     });
     let lives: Vec<Life> = lock(&world.lives).values().cloned().collect();
@@ -148,7 +148,7 @@ fn a_rule_is_enforced_while_topics_partitions_and_acls_change_and_brokers_pause(
     assert!(counts.read_back.load(Ordering::Relaxed) > 0, "{counts:?}");
 }
 
-/// Ends the others also where an assertion fails.
+/// Runs `act`, and signals the other threads to stop when it returns or panics.
 fn until_over(world: &World, act: impl FnOnce()) {
     let is_over = OverWhenDropped(&world.is_over);
     act();
@@ -160,7 +160,7 @@ impl World {
         self.is_over.load(Ordering::Relaxed)
     }
 
-    /// Waits, but not beyond the end.
+    /// Sleeps for `ms` milliseconds, or until the test ends.
     fn pause(&self, ms: u64) {
         let until = Instant::now() + Duration::from_millis(ms);
         while Instant::now() < until && !self.is_over() {
@@ -172,7 +172,7 @@ impl World {
         (0..TOPICS).map(|n| format!("{}-{n}", self.stem)).collect()
     }
 
-    /// Topics are created, deleted, created again at once, and get more partitions.
+    /// Creates, deletes and immediately recreates topics at random, and adds partitions to them, until the test ends.
     fn change_topics(&self, random: &mut Random) {
         while !self.is_over() {
             let name = random.pick(&self.names()).unwrap();
@@ -198,7 +198,7 @@ impl World {
         }
     }
 
-    /// Not waited for: brokers hear of it one after the other.
+    /// Creates a topic without waiting for the brokers, so that they learn of it at different times.
     fn create(&self, name: &str, partitions: i32) {
         let topic = CreatableTopic::default()
             .with_name(TopicName(text(name)))
@@ -220,7 +220,7 @@ impl World {
         }
     }
 
-    /// Deletes a topic after reading its records.
+    /// Checks a topic's stored records, and then deletes the topic.
     fn delete(&self, life: &Life) {
         self.read_back(life);
         lock(&self.lives).remove(&life.topic.name);
@@ -234,7 +234,7 @@ impl World {
         add(&self.counts.deleted);
     }
 
-    /// The control plane loses sight of all topics, for longer than it takes to list them again, or shorter.
+    /// Repeatedly hides all topics from the control plane, sometimes for longer than its refresh interval and sometimes not.
     fn change_rights(&self) {
         let mut random = Random(3);
         while !self.is_over() {
@@ -246,7 +246,7 @@ impl World {
         }
     }
 
-    /// Nodes 2 and 3 in turn: what is asked of the cluster here is asked of node 1.
+    /// Repeatedly pauses node 2 or node 3. Node 1 is never paused, because it serves the test's admin requests.
     fn pause_brokers(&self, random: &mut Random) {
         while !self.is_over() {
             self.pause(1_500 + random.below(2_000));
@@ -258,11 +258,11 @@ impl World {
         }
     }
 
-    /// Every value in every batch is within the limit.
+    /// Reads a topic from the brokers, and asserts that every stored value is within the limit.
     fn read_back(&self, life: &Life) {
         for partition in 0..life.partitions {
             let address = self.kafka.node(1);
-            // Which waits until its leader serves it.
+            // This call waits until the partition has a leader that serves it.
             admin::latest_offset(&address, &life.topic.name, partition);
             let stored = admin::fetch_stored(&address, &life.topic.name, partition, 64 << 20);
             for batch in live::batches(&stored) {
@@ -278,7 +278,8 @@ impl World {
     }
 }
 
-/// The records of a stored batch; values are of one letter each.
+/// Returns the decompressed records of a stored batch. Each value repeats one letter, so the longest run of equal bytes
+/// is the size of the largest value.
 #[allow(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -296,7 +297,7 @@ fn decoded(batch: &[u8]) -> Vec<u8> {
     plain
 }
 
-/// A client: sessions to every broker that it keeps, and now and then a new one.
+/// A producer that keeps a connection to each broker, and occasionally replaces one.
 struct Writer<'a> {
     world: &'a World,
     random: Random,
@@ -327,7 +328,8 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Above the rule, to any broker, to partitions that exist, are about to or never will, to topics that are gone.
+    /// Sends a record above the limit to a random broker, and asserts that sizegate refuses it. The topic may have been
+    /// deleted, and the partition may not exist.
     fn violate(&mut self, lives: &mut Vec<Life>) {
         lives.extend(lock(&self.world.gone).iter().cloned());
         let Some(life) = self.random.pick(lives) else {
@@ -338,7 +340,8 @@ impl<'a> Writer<'a> {
         let version = [9, 13][self.random.below(2) as usize];
         let records = self.records(1_500);
         let response = self.send(node, version, Part::at(&life.topic, partition, records));
-        // Had a broker seen it, it might have said 6: it leads another partition.
+        // The error must come from sizegate. An error such as `NOT_LEADER_OR_FOLLOWER (6)` would mean that a broker
+        // received the batch.
         let text = response.1.as_deref().unwrap_or_default();
         assert!(
             matches!(response.0, 3 | 10 | 100) && text.starts_with("sizegate"),
@@ -350,7 +353,7 @@ impl<'a> Writer<'a> {
         });
     }
 
-    /// Within the rule, as a client does it: it asks for metadata, and tries again after what is retriable.
+    /// Sends a record within the limit. Like a real client, it refreshes its metadata and retries after a retriable error.
     fn comply(&mut self, life: &Life) {
         let partition = self.random.below(life.partitions as u64) as i32;
         let version = [9, 13][self.random.below(2) as usize];
@@ -392,7 +395,7 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Through the proxy, as clients ask.
+    /// Looks up a partition's leader with a Metadata request through the proxy.
     fn leader(&mut self, node: i32, life: &Life, partition: i32) -> Option<i32> {
         let mut connection = self.take(node);
         let metadata = admin::metadata(&mut connection, &[&life.topic.name]);
@@ -403,7 +406,7 @@ impl<'a> Writer<'a> {
         Some(part.leader_id.0).filter(|leader| *leader > 0)
     }
 
-    /// Code and text of one batch's answer.
+    /// Sends one batch, and returns the response's error code and message.
     fn send(&mut self, node: i32, version: i16, part: Part) -> (i16, Option<String>) {
         let mut connection = self.take(node);
         let response = connection.produce(version, -1, &[part]).remove(0);
@@ -411,13 +414,13 @@ impl<'a> Writer<'a> {
         (response.code, response.text)
     }
 
-    /// One that was open before, or, one time in ten, a new one.
+    /// Returns the existing connection to a node. Opens a new one if there is none, and otherwise one time in ten.
     fn take(&mut self, node: i32) -> Connection {
         let kept = self.kept.remove(&node).filter(|_| !self.random.one_in(10));
         kept.unwrap_or_else(|| live::session(self.world.sizegate.node(node)))
     }
 
-    /// One record of so many bytes, unlike the last.
+    /// Returns a batch with one value of `bytes` bytes. Each batch has a new timestamp, so it is not treated as a resend.
     fn records(&mut self, bytes: usize) -> Bytes {
         self.sent += 1;
         let codec = [Codec::None, Codec::Gzip][self.random.below(2) as usize];

@@ -1,4 +1,5 @@
-//! The commands read only the part of the origin that can hold a redrive, at a limited rate.
+//! Tests that `divert list` and `divert redrive` limit their read rate, and read only the part of the origin topic that
+//! can contain redriven records.
 
 use std::time::Instant;
 
@@ -10,7 +11,7 @@ use super::{HIGH, Topics, kafka, large, now_ms, send};
 fn records_before_the_copy_and_other_partitions_are_not_read() {
     let topics = Topics::new(&[]);
     let (direct, time) = (kafka().bootstrap(), now_ms());
-    // The broker stores a batch of 300 MB before compression, which the commands refuse to decompress.
+    // The broker accepts this batch, but the commands refuse to decompress its 300 MB. They fail if they try to read it.
     let unreadable = |timestamp_ms| {
         let records = batch(vec![Record::of_a(1_000_000); 300]);
         records

@@ -1,4 +1,4 @@
-//! The copies and redriven records of earlier releases stay readable.
+//! Tests that diverted copies and redriven records that earlier releases wrote can still be read.
 
 use std::time::UNIX_EPOCH;
 
@@ -8,7 +8,7 @@ use sizegate_test_support::{Topic, programs};
 
 use super::{HIGH, KEPT, LOW, TIME, Topics, kafka, large, send};
 
-/// Splits stored batches, each of which starts with its offset and its length.
+/// Splits a log into its batches, each of which starts with its offset and its length.
 fn batches(mut log: &[u8]) -> Vec<Vec<u8>> {
     let mut all = Vec::new();
     while !log.is_empty() {
@@ -22,7 +22,7 @@ fn batches(mut log: &[u8]) -> Vec<Vec<u8>> {
 fn load(file: &str, topic: &Topic, partition: i32) {
     let fixture = std::fs::read(programs::repo().join("tests/data/diverted").join(file)).unwrap();
     for mut stored in batches(&fixture) {
-        // The offset, the producer id and its sequence belong to the cluster that stored the batch.
+        // Reset the offset, producer id, epoch and sequence number, which are valid only in the cluster that stored the batch.
         stored[..8].fill(0);
         stored[43..57].fill(0xff);
         let crc = crc32c::crc32c(&stored[21..]);

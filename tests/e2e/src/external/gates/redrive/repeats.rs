@@ -1,4 +1,4 @@
-//! A record that its producer retried returns once.
+//! Tests that a record is redriven only once, even if its producer's retries diverted it several times.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use super::{HIGH, KEPT, TIME, Topics, kafka, large};
 
 #[test]
 fn a_record_that_librdkafka_retried_during_an_outage_returns_once() {
-    // A single broker ignores a `min.insync.replicas` that it cannot meet.
+    // Use two brokers, because Kafka caps `min.insync.replicas` at the number of replicas.
     let mut kafka = Kafka::start(LATEST_KAFKA, KafkaOptions::default().apart([2]));
     let follower = kafka.add_broker();
     let on_first_broker = |topic: &str| admin::leader(&kafka.node(1), topic, 0) == kafka.node(1);
@@ -34,8 +34,8 @@ fn a_record_that_librdkafka_retried_during_an_outage_returns_once() {
         .start();
     kafka.kill(follower);
     let patience = Duration::from_secs(120);
-    eventually(patience, "NOT_ENOUGH_REPLICAS (19)", || {
-        // The broker stores these records until it has noticed the outage.
+    eventually(patience, "the broker returns NOT_ENOUGH_REPLICAS (19)", || {
+        // The broker continues to accept these probe records until it notices that the follower is down.
         let part = Part::new(&main, batch([Record::value("probe")]).build());
         (Connection::open(kafka.node(1)).produce(9, -1, &[part])[0].code == 19).then_some(())
     });
@@ -48,7 +48,7 @@ fn a_record_that_librdkafka_retried_during_an_outage_returns_once() {
         .arg("c.message.timeout.ms", 120_000)
         .spawn();
     let end = |topic: &str| admin::latest_offset(&kafka.node(1), topic, 0);
-    eventually(patience, "five attempts", || {
+    eventually(patience, "the producer has made five attempts", || {
         (end(&side.name) >= 5).then_some(())
     });
     admin::alter_topic_config(
@@ -98,7 +98,7 @@ fn equal_records_of_one_batch_all_return_and_their_repeats_only_on_request() {
         assert_eq!(topics.run("redrive --apply", HIGH, 0)["back"], 2);
         topics.assert_withheld(4, "repeat", 0);
 
-        // The copies that were redriven expire before their repeats.
+        // Simulate retention deleting the redriven copies while their repeats remain.
         admin::delete_records(&kafka().bootstrap(), &topics.side.name, 3);
         let flag = topics.assert_withheld(4, "repeat", 0);
         assert_eq!(topics.stored().len(), 3);

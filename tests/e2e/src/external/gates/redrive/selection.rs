@@ -1,4 +1,4 @@
-//! Both commands select records by time and by sender.
+//! Tests that `divert list` and `divert redrive` select records by time and by sender.
 
 use std::process::Command;
 

@@ -1,4 +1,5 @@
-//! An idempotent producer's equal records all return, and a copy with an old event time is kept and returns.
+//! Tests that all identical records of an idempotent producer are redriven, and that a copy with an old event time is
+//! retained and redriven.
 
 use std::time::Duration;
 
@@ -9,7 +10,8 @@ use super::{HIGH, LOW, Topics, kafka, large, now_ms, send};
 
 const WEEK_MS: i64 = 7 * 24 * 3_600_000;
 
-/// Returns topics that keep seven days, with the side topic that the guide creates and these further settings on it.
+/// Creates topics with a retention of seven days. The side topic uses `LogAppendTime`, as the guide recommends, and
+/// also gets the settings in `side`.
 fn with_append_time(side: &[(&str, &str)]) -> Topics {
     let week = ("retention.ms", "604800000");
     let append_time = ("message.timestamp.type", "LogAppendTime");
@@ -49,7 +51,7 @@ fn equal_records_with_different_sequence_numbers_all_return_and_their_retries_do
 
 #[test]
 fn a_record_with_an_old_event_time_returns_without_flags_after_its_origin_has_deleted_a_segment() {
-    // A broker that recompresses the copy rebuilds its batch, which must keep the producer's timestamp too.
+    // A broker that recompresses the copy rebuilds its batch. The producer's timestamp must be preserved in that case too.
     for compression in ["producer", "zstd"] {
         let topics = with_append_time(&[("compression.type", compression)]);
         let (broker, old_ms) = (kafka().bootstrap(), now_ms() - WEEK_MS - 86_400_000);
@@ -71,7 +73,7 @@ fn a_record_with_an_old_event_time_returns_without_flags_after_its_origin_has_de
 fn a_redrive_by_0_6_0_is_recognised_although_it_has_the_sequence_header_and_the_copys_timestamp() {
     let topics = with_append_time(&[]);
     let proxy = topics.proxy();
-    // The second copy is a retry, and outlives the first.
+    // The second copy simulates a retry. It remains after the first copy is deleted below.
     for _attempt in 0..2 {
         topics.send_at(&proxy.node(1), now_ms() - 1_000, [large(0)]);
     }
@@ -89,7 +91,7 @@ fn a_redrive_by_0_6_0_is_recognised_although_it_has_the_sequence_header_and_the_
     assert_eq!([&applied["back_before"], &applied["back"]], [1, 0]);
 
     admin::delete_records(&kafka().bootstrap(), &topics.side.name, 1);
-    eventually(Duration::from_secs(60), "the first copy is gone", || {
+    eventually(Duration::from_secs(60), "the first copy is deleted", || {
         (topics.run("redrive", HIGH, 0)["back_before"] == 0).then_some(())
     });
     topics.assert_withheld(1, "repeat", 0);

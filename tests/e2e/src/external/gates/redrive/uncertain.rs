@@ -1,4 +1,5 @@
-//! A copy whose redrive may be gone, with its records or with its topic, is sent only on request.
+//! Tests that a copy is redriven only on request if an earlier redrive of it may have been deleted, either by retention
+//! or with the whole topic.
 
 use std::time::Duration;
 
@@ -58,7 +59,7 @@ fn a_deleted_record_with_a_future_timestamp_hides_no_redrive() {
         now_ms + 1_800_000,
         [Record::value("from the future")],
     );
-    // The second of these starts a new segment.
+    // The second of these two records starts a new segment.
     for _ in 0..2 {
         topics.send_at(&broker, now_ms - 600_000, [Record::of_a(600_000)]);
     }
@@ -72,7 +73,7 @@ fn a_deleted_record_with_a_future_timestamp_hides_no_redrive() {
         &topics.yaml(HIGH),
     );
     assert!(scanned.out.contains("3 batches"), "{scanned:?}");
-    // The redrive is found even if the last batch is old.
+    // The redriven record is found even if the partition's last batch has an old timestamp.
     topics.send_at(&broker, now_ms - 600_000, [Record::value("late")]);
     assert_eq!(topics.run("redrive --apply", HIGH, 0)["back"], 0);
 }
@@ -83,7 +84,7 @@ fn copies_are_withheld_from_a_later_topic_of_the_same_name() {
     topics.divert((0..5).map(large));
     assert_eq!(topics.run("redrive --apply", HIGH, 0)["back"], 5);
     kafka().delete_topic(&topics.main.name);
-    eventually(Duration::from_secs(60), "the topic is gone", || {
+    eventually(Duration::from_secs(60), "the topic is deleted", || {
         let mut connection = sizegate_test_support::Connection::open(kafka().bootstrap());
         (admin::metadata(&mut connection, &[&topics.main.name]).topics[0].error_code != 0)
             .then_some(())
