@@ -1,9 +1,9 @@
 //! Measures the cost of inspecting a batch: `cargo bench --bench inspect`.
 //!
-//! * `walk`: records that lie there uncompressed, 100 bytes each (goal: 80 million a second).
-//! * `decode`: an exact inspection beside the bare decoder on the same payload (goal: 1.2 times its time).
-//! * `ladder`: a verdict on batches of 16 and 64 KiB of JSON under `uncompressed_bytes: 4MiB`, and under a record
-//!   limit that only a walk of the records proves.
+//! * `walk`: parsing uncompressed records of about 100 bytes each (goal: 80 million per second).
+//! * `decode`: an exact inspection, compared with the decoder alone on the same payload (goal: 1.2 times the decoder's time).
+//! * `ladder`: a verdict on JSON batches of 16 and 64 KiB, under `uncompressed_bytes: 4MiB` and under a record limit that can
+//!   only be checked by parsing the records.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -38,7 +38,7 @@ fn json_batch(codec: Codec, bytes: usize) -> Vec<u8> {
 
 fn walk(c: &mut Criterion) {
     let mut group = c.benchmark_group("walk");
-    // 100 bytes each: value of 92.
+    // A value of 90 bytes gives a record of about 100 bytes.
     let content: Vec<_> = (0..10_000)
         .map(|i| make::value(make::noise(i, 90)))
         .collect();
@@ -73,7 +73,7 @@ fn walk(c: &mut Criterion) {
     group.finish();
 }
 
-/// The bare decoder, its context reused, into a buffer of the right size.
+/// Decompresses `payload` into a preallocated buffer with the codec's library alone. The zstd context is reused.
 fn bare(
     codec: Codec,
     payload: &[u8],

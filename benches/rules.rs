@@ -1,5 +1,10 @@
-//! Measures these with ten thousand rules and a hundred thousand topics: a verdict (no slower than with ten rules), resolving
-//! a topic (once per session and topic), and reloading a changed configuration, which must be done within a second.
+//! Measures three operations with 10,000 rules:
+//!
+//! * a verdict, which should be no slower than with ten rules;
+//! * resolving a topic, which happens once per session and topic;
+//! * reloading a changed configuration with 100,000 topics, which must take less than a second.
+//!
+//! Run it with:
 //!
 //!     cargo bench --bench rules
 #![allow(
@@ -30,7 +35,8 @@ use sizegate_protocol::vocabulary::{Codec, LimitSource, Size};
 const RULES: usize = 10_000;
 const TOPICS: usize = 100_000;
 
-/// Seven of ten rules name topics, two have a glob, one a regular expression.
+/// Builds a configuration in which seven of every ten rules list topic names, two have a glob and one has a regular
+/// expression.
 fn text(rules: usize, record_bytes: usize) -> String {
     let mut text = String::from("cluster: {bootstrap_servers: [kafka:9092]}\nrules:\n");
     for n in 0..rules {
@@ -128,7 +134,7 @@ fn rules(c: &mut Criterion) {
     group.finish();
 }
 
-/// Loads one and ten thousand families: the time per family should be the same.
+/// Measures loading 1,000 and 10,000 families. The time per family should be the same.
 fn families(c: &mut Criterion) {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("sizegate.yaml");

@@ -1,5 +1,5 @@
-//! Measures the cost of counting: one batch (alone, and with a second thread on the same topic), compared with the float histogram of
-//! the `prometheus` crate; the API histogram; and a scrape of a thousand topics.
+//! Measures the cost of metrics: counting one batch (alone, and with a second thread on the same topic), the size histogram
+//! compared with that of the `prometheus` crate, the request latency histogram, and a scrape of 1,000 topics.
 //!
 //!     cargo bench --bench telemetry
 #![allow(
@@ -29,7 +29,7 @@ use sizegate_telemetry::{
     LiveState, Metrics, RefusalRecord, Refusals, SizeHistogram, TopicMetrics,
 };
 
-/// The same number of buckets as ours, so that only the kind differs.
+/// Creates a `prometheus` histogram with as many buckets as [`SizeHistogram`], so that only the implementation differs.
 fn float_histogram() -> Histogram {
     let mut bounds: Vec<f64> = (8..=30).map(|power| f64::from(1u32 << power)).collect();
     bounds.insert(13, 1_048_588.0);
@@ -131,7 +131,7 @@ impl LiveState for Limits {
     }
 }
 
-/// A thousand topics, each with its wire bytes or with every histogram and two codecs.
+/// Creates the metrics of 1,000 topics: with every histogram and two codecs if `full`, and otherwise with only wire sizes.
 fn scraped(full: bool) -> (Arc<Metrics>, Arc<dyn LiveState>) {
     let metrics = Metrics::new(1_000);
     let known: Arc<dyn LiveState> = Arc::new(Limits);

@@ -1,5 +1,5 @@
-//! Measures the effect of many connections that each send a bomb: a well-behaved client's latency before and meanwhile,
-//! and the proxy's largest resident memory.
+//! Measures the effect of many connections that send abusive requests ("bombs"): a well-behaved client's latency before and
+//! during that load, and the proxy's peak resident memory.
 
 use std::io::{self, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
@@ -16,7 +16,7 @@ use crate::peers::{Kind, Peer, Programs};
 use crate::process;
 use crate::sink::Sink;
 
-/// Connections that send bombs.
+/// The number of connections that send bombs.
 const BOMBERS: usize = 64;
 
 const MEASURE: Duration = Duration::from_secs(4);
@@ -24,15 +24,15 @@ const MEASURE: Duration = Duration::from_secs(4);
 /// The kind of bomb.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Bomb {
-    /// A Produce of 64 MiB whose batch is over every limit, again and again.
+    /// Repeated Produce requests of 64 MiB, whose batch exceeds every limit.
     Large,
-    /// Batches of 1 GiB of zeros in some 33 KB of zstd, again and again.
+    /// Repeated zstd batches of about 33 KB, which decompress to 1 GiB of zeros.
     Zstd,
-    /// The length and head of a 100 MiB Produce, then nothing.
+    /// A Produce request that declares a length of 100 MiB and stalls after its first bytes.
     Promise,
 }
 
-/// One peer under one kind of bomb.
+/// The results for one peer and one kind of bomb.
 #[derive(Debug, Clone, Serialize)]
 pub struct Bombed {
     pub peer: &'static str,
@@ -46,7 +46,7 @@ pub struct Bombed {
     pub peak_kib: u64,
 }
 
-/// Starts a fresh proxy, measures in calm, then under bombs.
+/// Starts a fresh proxy, and measures a client's latency first without bombs and then with them.
 pub fn measure(
     kind: Kind,
     programs: &Programs,
@@ -102,7 +102,7 @@ fn frame(bomb: Bomb, version: Version) -> Vec<u8> {
     }
 }
 
-/// Sends until it is over. Whether a bomb is refused, forwarded, or its connection closed: the next follows.
+/// Sends bombs until `is_over` is set, whether the proxy refuses them, forwards them or closes the connection.
 fn throw(address: SocketAddr, bomb: Bomb, frame: &[u8], is_over: &AtomicBool, sent: &AtomicU64) {
     while !is_over.load(Ordering::Relaxed) {
         let thrown = match bomb {
@@ -119,7 +119,7 @@ fn throw(address: SocketAddr, bomb: Bomb, frame: &[u8], is_over: &AtomicBool, se
             Ok(()) => {
                 sent.fetch_add(1, Ordering::Relaxed);
             }
-            // Closed in our face; do not spin on it.
+            // The proxy closed the connection. Back off to avoid a busy loop.
             Err(_) => thread::sleep(Duration::from_millis(10)),
         }
     }

@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use crate::frames::{Content, Ring, Version};
 
-/// Sizes of batches, and what they are called.
+/// The batch sizes, each with its label.
 pub const SIZES: [(&str, usize); 5] = [
     ("1 KiB", 1 << 10),
     ("16 KiB", 16 << 10),
@@ -16,10 +16,10 @@ pub const SIZES: [(&str, usize); 5] = [
     ("1 MiB", 1 << 20),
 ];
 
-/// Partitions in one request, 1 KiB for each.
+/// The numbers of partitions per request. Each partition gets a batch of 1 KiB.
 const PARTITIONS: [i32; 4] = [1, 20, 200, 1000];
 
-/// The bytes that each Fetch requests from its one partition, and the size of the batches that it receives.
+/// The Fetch cases: a label, the bytes requested from the single partition, and the size of the returned batches.
 const FETCHES: [(&str, usize, usize); 7] = [
     ("64 KiB of 16 KiB", 64 << 10, 16 << 10),
     ("256 KiB of 16 KiB", 256 << 10, 16 << 10),
@@ -30,20 +30,20 @@ const FETCHES: [(&str, usize, usize); 7] = [
     ("8 MiB of 1 MiB", 8 << 20, 1 << 20),
 ];
 
-/// Bytes of frames shared by all connections: enough to be no single hot frame, and to stay out of memory's way.
+/// The target size of the frames that all connections share: enough for several distinct frames, but with little memory use.
 const RING_BYTES: usize = 2 << 20;
 
-/// Loads of one kind stand together in the report.
+/// A kind of load. The report lists the cases of a group together.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Group {
     /// One batch in each request.
     Produce,
-    /// Many connections, each with a small request now and then.
+    /// Many connections, each of which occasionally sends a small request.
     Sessions,
     /// Many partitions in each request.
     Partitions,
-    /// Responses with records.
+    /// Fetch requests whose responses contain records.
     Fetch,
 }
 
@@ -57,7 +57,7 @@ impl Group {
         }
     }
 
-    /// Requests a second over all connections; `None`: as many as there can be.
+    /// Returns the requests per second across all connections, or `None` for an unlimited rate.
     pub const fn rate(self) -> Option<u32> {
         match self {
             Self::Sessions => Some(2_000),
@@ -65,7 +65,7 @@ impl Group {
         }
     }
 
-    /// (connections, depth). Consumers have one Fetch in flight.
+    /// Returns each load's number of connections and requests in flight per connection. A consumer has one Fetch in flight.
     pub const fn loads(self) -> &'static [(usize, usize)] {
         match self {
             Self::Produce => &[(1, 1), (4, 8)],
@@ -76,14 +76,14 @@ impl Group {
     }
 }
 
-/// One load, however many connections it comes over.
+/// A named set of requests, which is sent under each of its group's loads.
 pub struct Case {
     pub group: Group,
     pub name: String,
     pub ring: Arc<Ring>,
 }
 
-/// All cases of these groups whose names have `only` in them.
+/// Returns the cases of these groups whose names contain `only`.
 pub fn cases(groups: &[Group], only: &str, version: Version, content: Content) -> Vec<Case> {
     let mut cases = Vec::new();
     for &group in groups {

@@ -1,8 +1,11 @@
-//! Measures the cost of offloading and redeeming, compared with a process that puts and gets the same bytes with
-//! the same library, and their effect on other sessions.
+//! Measures the cost of offloading and redeeming, and their effect on other sessions. The baseline is a process that puts and
+//! gets the same bytes with the same library.
 //!
-//! Invariants: no value is sent twice, so that every one is written; none is read from sizegate's cache, whose hits are
-//! counted and must not grow; what is compared is measured in turn, in every round.
+//! Invariants:
+//!
+//! * No value is sent twice, so every value is written to the store.
+//! * No value is read from sizegate's cache. The benchmark fails if the number of cache hits increases.
+//! * The compared variants take turns in every round.
 
 pub mod broker;
 pub mod plain;
@@ -33,7 +36,7 @@ use crate::peers::{Kind, More, Peer, Programs};
 use crate::process::{self, Others};
 use crate::report::Spread;
 
-/// Connections that produce or consume, and requests at a time of what is compared with.
+/// The number of connections that produce or consume, and of the baseline's concurrent requests.
 const CONNECTIONS: usize = 4;
 
 const SIZES: [(&str, usize); 2] = [("1 MiB", 1 << 20), ("5 MiB", 5 << 20)];
@@ -42,49 +45,51 @@ const SIZES: [(&str, usize); 2] = [("1 MiB", 1 << 20), ("5 MiB", 5 << 20)];
 const FIRST_BYTES: usize = 300_000;
 const FIRST_COUNT: usize = 150;
 
-/// Connections that offload while others are watched, and their values.
+/// The number of connections that offload while another client's latency is measured.
 const LOADERS: usize = 50;
 const LOADERS_BYTES: usize = 5 << 20;
 
-/// A consumer's proxy: so small that values which were read long ago are not kept. A quarter of it is.
+/// The memory setting for redeeming. The cache gets a quarter of the budget, so values are evicted before they are read
+/// again.
 const CONSUMING: &str = "memory: {budget: 128MiB}";
 
-/// A consumer's default `max.partition.fetch.bytes`: one value in each response.
+/// A consumer's default `max.partition.fetch.bytes`, with which each response holds one value.
 const USUAL_BYTES: i32 = 1 << 20;
 
-/// Until the cluster's id is known, nothing can be offloaded.
+/// The timeout for the first offload, which fails until sizegate knows the cluster's id.
 const READY: Duration = Duration::from_secs(30);
 
 #[derive(Args)]
 pub struct ClaimsArgs {
-    /// sizegate's program.
+    /// The sizegate binary.
     #[arg(long)]
     sizegate: PathBuf,
-    /// The S3 server's program; only `file://` is measured if not given.
+    /// The s3s-fs binary, an S3 server. Without it, only `file://` is measured.
     #[arg(long)]
     s3s_fs: Option<PathBuf>,
-    /// Rounds.
+    /// The number of rounds.
     #[arg(long, default_value_t = 5)]
     rounds: usize,
-    /// MiB of values in each turn: so many that none of them is still kept when it is read again.
+    /// The MiB of values per measurement. It must be large enough that each value is evicted from the cache before its next
+    /// read.
     #[arg(long, default_value_t = 256)]
     mib: usize,
-    /// Milliseconds for which other sessions are watched.
+    /// The milliseconds for which another client's latency is measured.
     #[arg(long, default_value_t = 2000)]
     watch_ms: u64,
-    /// Only some of it: produce, consume, first, neighbours.
+    /// Run only these parts: produce, consume, first, neighbours.
     #[arg(long)]
     only: Vec<String>,
-    /// Where configs, logs and objects go.
+    /// The directory for configurations, logs and objects.
     #[arg(long)]
     directory: PathBuf,
 }
 
-/// One turn.
+/// The measurement of one variant in one round.
 #[derive(Debug, Clone, Copy, Serialize)]
 struct Turn {
     cpu_seconds_per_gb: f64,
-    /// Share of it outside the kernel.
+    /// The share of the CPU time that was spent in user space.
     user_share: f64,
     gb_per_second: f64,
     foreign_share: f64,
@@ -105,24 +110,24 @@ impl Turn {
     }
 }
 
-/// A ratio of the CPU or the time of two turns, in each round.
+/// Returns the spread of the per-round ratios of `value` in `own` to `value` in `other`.
 fn ratios(own: &[Turn], other: &[Turn], value: impl Fn(&Turn) -> f64) -> Spread {
     let rounds = own.iter().zip(other);
     Spread::of(rounds.map(|(own, other)| value(own) / value(other)))
 }
 
-/// Everything that one run needs.
+/// The settings, the broker and the state of one run.
 struct Rig {
     args: ClaimsArgs,
     programs: Programs,
     broker: Broker,
-    /// Which value comes next.
+    /// The sequence number of the next value.
     number: AtomicU64,
-    /// Distinguishes this run's values from all others'.
+    /// An id that distinguishes this run's values from those of other runs.
     run: u64,
 }
 
-/// Measures, and prints a table for each question.
+/// Runs the selected parts of the benchmark, and prints a table for each.
 pub fn run(args: ClaimsArgs) -> io::Result<()> {
     fs::create_dir_all(&args.directory)?;
     let programs = Programs {
@@ -211,7 +216,7 @@ impl Rig {
         u128::from(self.run) << 64 | u128::from(number)
     }
 
-    /// So many values, one at a time over a connection of their own.
+    /// Produces `count` values, one at a time, on a new connection.
     fn offload(&self, address: SocketAddr, large: &mut Large, count: usize) -> io::Result<()> {
         let mut client = Client::connect(address)?;
         client.hello()?;
@@ -222,7 +227,7 @@ impl Rig {
         Ok(())
     }
 
-    /// All connections at once, each its share.
+    /// Produces `count` values, divided among concurrent connections.
     fn offload_all(&self, peer: &Peer, value_bytes: usize, count: usize) -> io::Result<()> {
         let lanes =
             (0..CONNECTIONS).map(|at| (Large::new(value_bytes, at as i32), share(at, count)));
@@ -236,7 +241,7 @@ impl Rig {
         })
     }
 
-    /// Every store with every size; a line for each.
+    /// Runs `measure` for every store and value size, and prints a row for each.
     fn each(
         &self,
         stores: &[Store],
@@ -269,7 +274,7 @@ impl Rig {
         Ok(())
     }
 
-    /// Sizegate, bare, whole: in each round in another order.
+    /// Measures sizegate (0), the bare baseline (1) and the whole baseline (2), in an order that rotates with the round.
     fn rounds(
         &self,
         mut turn: impl FnMut(usize, usize) -> io::Result<Turn>,
@@ -292,7 +297,7 @@ impl Rig {
         count: usize,
     ) -> io::Result<[Vec<Turn>; 3]> {
         let peer = self.start(store, "")?;
-        // To get warm.
+        // Warm up.
         self.offload_all(&peer, value_bytes, 2 * CONNECTIONS)?;
         self.rounds(|which, round| {
             let turn = match which {
@@ -340,7 +345,7 @@ impl Rig {
         turns
     }
 
-    /// Each consumer reads a partition from its start to its end.
+    /// Reads every partition from start to end, each with its own concurrent consumer.
     fn redeem_all(&self, peer: &Peer, value_bytes: usize, count: usize) -> io::Result<()> {
         thread::scope(|scope| {
             let threads: Vec<_> = (0..CONNECTIONS)
@@ -352,7 +357,7 @@ impl Rig {
         })
     }
 
-    /// A turn of the plain process.
+    /// Runs the baseline process once, and returns its measurement.
     fn plain(
         &self,
         store: &Store,
@@ -411,7 +416,8 @@ impl Rig {
         Turn::of(&told, &others)
     }
 
-    /// One ticket at a time: through sizegate, and by hand as a consumer would that has a claim check of its own.
+    /// Compares the latency of redeeming one ticket through sizegate with a direct Fetch and GET, as a consumer with its own
+    /// claim check would send them.
     fn first_byte(&self, store: &Store) -> io::Result<()> {
         let peer = self.start(store, CONSUMING)?;
         self.broker.clear();
@@ -420,7 +426,7 @@ impl Rig {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()?;
-        // Of each round: redeemed, and by hand.
+        // Each round's latencies through sizegate, and with a direct Fetch and GET.
         let mut rounds: Vec<[Outcome; 2]> = Vec::new();
         let mut hits = peer.metric("sizegate_claim_cache_hits_total")?;
         for _ in 0..self.args.rounds {
@@ -476,8 +482,8 @@ impl Rig {
         store.clear()
     }
 
-    /// A client of small records, calm and while others offload: through the process that offloads, through another that
-    /// has nothing else to do, and without any.
+    /// Measures a small-record producer's latency, first without other load and then while other clients offload. Under load,
+    /// it connects through the offloading proxy, through an idle proxy, and directly.
     fn neighbours(&self, store: &Store) -> io::Result<()> {
         const WAYS: [&str; 4] = [
             "calm",
@@ -562,24 +568,24 @@ impl Rig {
     }
 }
 
-/// A choice as the command line names it.
+/// Returns the command-line spelling of an enum value.
 fn argument(choice: impl ValueEnum) -> String {
     let named = choice.to_possible_value();
     named.map_or_else(String::new, |value| value.get_name().to_owned())
 }
 
-/// Ends with whoever started it.
+/// A child process that is killed on drop.
 struct Killed(Child);
 
 impl Drop for Killed {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The process may already have exited.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
 }
 
-/// Of so many values those of one connection.
+/// Returns how many of `count` values the connection with index `at` handles.
 fn share(at: usize, count: usize) -> usize {
     (at..count).step_by(CONNECTIONS).len()
 }
@@ -608,7 +614,7 @@ fn measured(peer: &Peer, bytes: usize, work: impl FnOnce() -> io::Result<()>) ->
     Turn::of(&told, &others)
 }
 
-/// Sends values to the plain process, one at a time.
+/// Sends values to the baseline process, and waits for the acknowledgement of each.
 fn give(stream: &mut TcpStream, large: &mut Large, count: usize, rig: &Rig) -> io::Result<()> {
     for _ in 0..count {
         for piece in large.value(rig.next_number()) {
@@ -619,7 +625,7 @@ fn give(stream: &mut TcpStream, large: &mut Large, count: usize, rig: &Rig) -> i
     Ok(())
 }
 
-/// Reads a partition's values, one response after another.
+/// Fetches a partition's `count` values, and fails if it receives tickets instead.
 fn redeem(peer: &Peer, partition: i32, value_bytes: usize, count: usize) -> io::Result<()> {
     let mut client = Client::connect(peer.address)?;
     client.hello()?;
@@ -642,7 +648,7 @@ fn redeem(peer: &Peer, partition: i32, value_bytes: usize, count: usize) -> io::
     Ok(())
 }
 
-/// The records of a response, and the offset behind them.
+/// Returns the records of a Fetch response, and the offset after the last one.
 fn fetched(response: Vec<u8>, from: i64) -> io::Result<(Bytes, i64)> {
     let bad = |error| io::Error::other(format!("{error}"));
     let mut rest = Bytes::from(response);
@@ -666,7 +672,7 @@ fn fetched(response: Vec<u8>, from: i64) -> io::Result<(Bytes, i64)> {
     Ok((records, next))
 }
 
-/// The URI of the first ticket in a response.
+/// Returns the URI of the first ticket in a response.
 fn uri(response: &[u8]) -> Option<String> {
     const BEFORE: &[u8] = b"{\"claimUri\":\"";
     let at = response

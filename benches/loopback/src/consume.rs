@@ -1,4 +1,4 @@
-//! The cost of reading a topic that has an offloading rule, compared with the same topic without the rule.
+//! Measures the cost of reading a topic that has an offloading rule, compared with the same topic without the rule.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -25,17 +25,17 @@ const PARTITION_MAX_BYTES: i32 = 1 << 20;
 const BATCH_BYTES: usize = 16 << 10;
 const DISTINCT_BATCHES: u64 = 128;
 
-/// The mixed topic has batches of 200 records, one of which is offloaded.
+/// The number of batches in the mixed topic. Each has 200 records, one of which is offloaded.
 const MIXED_BATCHES: u64 = 20;
 const MIXED_RECORDS: usize = 200;
 const MIXED_LARGE_BYTES: usize = 300_000;
 
-/// The time in which a proxy must become able to offload, and a topic must be read.
+/// The timeout for a proxy's first offload, and for reading a partition.
 const DEADLINE: Duration = Duration::from_secs(60);
 
 #[derive(Args)]
 pub struct ConsumeArgs {
-    /// The HAProxy binary, which is the client's side of TLS.
+    /// The HAProxy binary, which provides TLS for the client and the broker.
     #[arg(long, default_value = "haproxy")]
     haproxy: PathBuf,
     /// The sizegate binary.
@@ -44,7 +44,7 @@ pub struct ConsumeArgs {
     /// The number of rounds.
     #[arg(long, default_value_t = 7)]
     rounds: i32,
-    /// The ordinary batches that are read per round.
+    /// The number of ordinary batches that are read per round.
     #[arg(long, default_value_t = 4000)]
     batches: usize,
     /// Measure only the topics whose names contain this text, such as `lz4` or `one record`.
@@ -63,18 +63,18 @@ struct Reading {
     cpu_seconds: f64,
 }
 
-/// One round: with the rule, without it, and the CPU seconds of decoding every batch once.
+/// One round's results: the reading with the rule, the reading without it, and the CPU seconds to decode every batch once.
 type Round = (Reading, Reading, f64);
 
-/// A broker and two proxies, of which the first offloads [`CLAIMS_TOPIC`] and the second another topic.
+/// A broker and two proxies. The first proxy offloads [`CLAIMS_TOPIC`], and the second offloads an unrelated topic.
 struct Rig {
     broker: Broker,
     peers: [Peer; 2],
-    /// The limit of each Fetch request.
+    /// The `partition_max_bytes` of each Fetch request.
     fetch_bytes: i32,
 }
 
-/// Measures, and prints a table.
+/// Runs the benchmark, and prints a table.
 pub fn run(args: &ConsumeArgs) -> io::Result<()> {
     fs::create_dir_all(&args.directory)?;
     let programs = Programs {
@@ -94,7 +94,7 @@ pub fn run(args: &ConsumeArgs) -> io::Result<()> {
         "| Topic | Fetch requests | Ratio | MB | Ratio | Proxy CPU, ms | Ratio | Ratio to without + one decode |"
     );
     println!("|---|---|---|---|---|---|---|---|");
-    // The last number is the size of a response, in partition limits.
+    // The last number is the size of a response, as a multiple of `PARTITION_MAX_BYTES`.
     for (name, codec, tickets, programs, partitions) in [
         ("uncompressed", Codec::None, 0, &programs, 1),
         (
@@ -182,7 +182,7 @@ impl Rig {
             Peer::start_with(Kind::Sizegate, programs, broker.address(), more)
         };
         let peers = [start(CLAIMS_TOPIC)?, start("elsewhere")?];
-        // A proxy inspects all topics until it has listed the store.
+        // Wait for the proxies to list the store, because until then they search all topics for tickets.
         thread::sleep(Duration::from_millis(500));
         Ok(Self {
             broker,
@@ -191,8 +191,8 @@ impl Rig {
         })
     }
 
-    /// Returns the rounds of a partition's first consumer and of its second. The partition starts with `tickets`
-    /// offloaded records. Round 0 is a warm-up.
+    /// Returns the results for a partition's first consumer and for its second. The partition starts with `tickets` offloaded
+    /// records. Round 0 is a warm-up.
     fn ordinary(
         &self,
         args: &ConsumeArgs,
@@ -222,13 +222,14 @@ impl Rig {
         Ok([first.split_off(1), again.split_off(1)])
     }
 
-    /// Returns the rounds of the first consumer of batches that were produced through the rule. Round 0 is a warm-up.
+    /// Returns the results for the first consumer of batches that were produced through the proxy with the rule. Round 0 is a
+    /// warm-up.
     fn produced_here(&self, args: &ConsumeArgs, codec: Codec) -> io::Result<Vec<Round>> {
         let distinct = distinct_batches(codec);
         let mut client = Client::connect(self.peers[0].address)?;
         client.hello()?;
         let mut rounds = Vec::new();
-        // The proxy already knows the batches of the partitions that `ordinary` has used.
+        // Use new partitions, because the proxy has already inspected the batches of those that `ordinary` used.
         for partition in args.rounds + 1..=2 * args.rounds + 1 {
             self.broker.clear();
             for batch in distinct.iter().cycle().take(args.batches) {
@@ -241,7 +242,7 @@ impl Rig {
         Ok(rounds.split_off(1))
     }
 
-    /// Produces the same batches through the rule and past it, and reads both partitions.
+    /// Writes the same batches to one partition through the offloading proxy and to another directly, and reads both.
     fn mixed(&self, args: &ConsumeArgs) -> io::Result<Vec<Round>> {
         let mut sizes = [1000; MIXED_RECORDS];
         sizes[MIXED_RECORDS - 1] = MIXED_LARGE_BYTES;
@@ -260,7 +261,7 @@ impl Rig {
         Ok(rounds)
     }
 
-    /// Produces a batch through the rule, and retries while the proxy is not ready.
+    /// Produces a batch through the offloading proxy, and retries while the proxy is not ready.
     fn offload(&self, partition: i32, batch: Vec<u8>) -> io::Result<()> {
         let frame = produce_request(partition, batch);
         let start = Instant::now();

@@ -1,4 +1,4 @@
-//! The latency, throughput and memory of a sidecar while other clients stall, decode, reconnect or stop reading.
+//! Measures a sidecar's latency, throughput and memory while other clients stall, decode, reconnect or stop reading.
 
 use std::io::{self, Write as _};
 use std::net::TcpStream;
@@ -16,7 +16,7 @@ use crate::load::{Client, Clients};
 use crate::peers::{Kind, More, Peer, Programs};
 use crate::sink::Sink;
 
-/// The time that competitors get to reach their steady state.
+/// The time that competing clients get to reach a steady state.
 const SETTLE: Duration = Duration::from_millis(100);
 const MEASURE: Duration = Duration::from_secs(4);
 
@@ -84,7 +84,7 @@ fn silent(peer: &Peer, count: usize, bytes: &[u8]) -> io::Result<Vec<TcpStream>>
     (0..count).map(connect).collect()
 }
 
-/// Runs `measure` while competitors send one request after another.
+/// Runs `measure` while `count` competing clients send requests continuously.
 fn with_competitors<T>(
     peer: &Peer,
     count: usize,
@@ -183,7 +183,7 @@ fn backlogged(peer: &Peer) -> io::Result<()> {
     Ok(())
 }
 
-/// Adds the proxy's anonymous pages, the kernel's accounts of its sockets, and its held bytes, which include the pipes.
+/// Returns the sum of the proxy's anonymous pages, its sockets' kernel memory and its held bytes, which include the pipes.
 fn memory_mib(peer: &Peer) -> io::Result<f64> {
     let pid = peer.pid().unwrap_or_default();
     let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
@@ -197,7 +197,7 @@ fn memory_mib(peer: &Peer) -> io::Result<f64> {
     let own = table
         .lines()
         .filter(|line| line.contains(&format!("pid={pid},")));
-    // The fields are the receive queue, the write queue and the memory that is charged in advance.
+    // The fields are the receive queue, the write queue and the forward-allocated memory.
     let fields = own
         .flat_map(|line| line.split(['(', ',']))
         .filter_map(|field| field.strip_prefix(['r', 'w', 'f'])?.parse::<f64>().ok());

@@ -1,8 +1,8 @@
-//! Instructions that sizegate executes per request, counted by callgrind: parse, verdict, forward, answer, with
-//! everything the process does for them outside the kernel.
+//! Counts with Callgrind the instructions that sizegate executes per request. The count covers all work in user space,
+//! including parsing, the verdict, forwarding and the response.
 //!
-//! Two runs that differ only in their number of requests are subtracted, so start-up and shutdown cancel out. Work that
-//! depends on the clock is turned off (sampling) or not counted ([`TIMER_WHEEL`], [`CONTROL_PLANE`]).
+//! The result is the difference between two runs with different numbers of requests, so startup and shutdown cancel out. Work
+//! that depends on the clock is disabled (sampling) or excluded ([`TIMER_WHEEL`], [`CONTROL_PLANE`]).
 
 use std::collections::{BTreeMap, HashSet};
 use std::num::NonZeroUsize;
@@ -17,19 +17,19 @@ use crate::load::Clients;
 use crate::peers::{More, Peer, Programs};
 use crate::sink::Sink;
 
-/// Requests of the shorter run, for batches up to 64 KiB.
+/// The number of requests in the shorter run, for batches up to [`LARGE_BYTES`].
 const FEW: u64 = 200;
 
-/// How many more the longer run has.
+/// The number of additional requests in the longer run.
 const MORE: u64 = 2000;
 
-/// Above, a tenth: copying under valgrind is slow.
+/// The batch size above which a run has a tenth of the requests, because copying is slow under Valgrind.
 const LARGE_BYTES: usize = 512 << 10;
 
-/// A request under valgrind takes some 100 µs more.
+/// The timeout of a run. Valgrind adds about 100 µs to each request.
 const TIME: Duration = Duration::from_secs(120);
 
-/// The largest increase over the baseline that passes.
+/// The maximum allowed increase over the baseline.
 const MAX_INCREASE_PERCENT: u64 = 3;
 
 /// The module whose instructions are not counted. Tokio searches its timer wheel before every sleep, and the length of that
@@ -43,26 +43,26 @@ const CONTROL_PLANE: &str = "sizegate_proxy::server::control_plane";
 /// The module that identifies a worker, which is always counted.
 const SESSION: &str = "sizegate_proxy::connection::session";
 
-/// Instructions per request, by size and version.
+/// The instructions per request, by case name.
 pub type Figures = BTreeMap<String, u64>;
 
 /// The settings of the topic's rule, apart from its limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rule {
-    /// Nothing.
+    /// No additional settings. Decoding is disabled.
     Plain,
     /// The rule restricts topic configs, which must not slow down a Produce request.
     Governed,
-    /// Nothing; and what is compressed is decoded when it is needed, as offloading wants it.
+    /// No additional settings. Compressed batches are decoded when needed, as offloading requires.
     Decoding,
-    /// The same, and values of another topic are offloaded and redeemed.
+    /// Decoding when needed, and a second rule that offloads and redeems the values of another topic.
     ClaimsElsewhere,
     /// A record limit below the size of a batch. Every batch is measured, so that the count does not depend on the clock.
     RecordLimit,
 }
 
 impl Rule {
-    /// More of its topic's rule, and other rules.
+    /// Returns the additional settings of the topic's rule, and the additional rules.
     const fn rules(self) -> (&'static str, &'static str) {
         match self {
             Self::Plain | Self::Decoding | Self::RecordLimit => ("", ""),
@@ -77,7 +77,7 @@ impl Rule {
         }
     }
 
-    /// Sections of the configuration; objects would go into this folder.
+    /// Returns the additional sections of the configuration. A claim check uses `folder` as its store.
     fn sections(self, folder: &Path) -> String {
         match self {
             Self::Plain | Self::Governed => "inspection: {decode: never}".to_owned(),
@@ -112,11 +112,11 @@ impl Rule {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Request {
     Produce(Version),
-    /// A batch of the size for each of twenty partitions: no shape serves it.
+    /// One batch for each of twenty partitions, so the fast path for a cached request shape does not apply.
     ProduceToMany,
-    /// One lz4 batch with this uncompressed size.
+    /// One lz4 batch. The case's batch size is its uncompressed size.
     ProduceLz4,
-    /// One batch of the size.
+    /// A Fetch request whose response has one batch.
     Fetch,
 }
 
@@ -144,22 +144,22 @@ impl Request {
     }
 }
 
-/// Returns the name of a figure.
+/// Returns the name of a case.
 pub fn name(batch: &str, request: Request, rule: Rule) -> String {
     format!("{batch} {}", request.label() + rule.label())
 }
 
-/// The figures of an earlier count.
+/// Reads the figures of an earlier count.
 pub fn read_figures(file: &Path) -> io::Result<Figures> {
     Ok(serde_json::from_slice(&fs::read(file)?)?)
 }
 
-/// Keeps figures for a later count.
+/// Writes the figures as a baseline for later counts.
 pub fn write_figures(file: &Path, figures: &Figures) -> io::Result<()> {
     fs::write(file, serde_json::to_string_pretty(figures)? + "\n")
 }
 
-/// Fails if a case of the baseline was not counted, or has become too slow.
+/// Fails if a case of the baseline was not counted, or exceeds its baseline by more than [`MAX_INCREASE_PERCENT`].
 pub fn check(medians: &Figures, baseline: &Figures) -> io::Result<()> {
     let failure = |(name, figure): (&String, &u64)| match medians.get(name) {
         None => Some(format!("{name}: not counted")),
@@ -252,7 +252,7 @@ fn total(profile: &str) -> io::Result<u64> {
     while let Some(line) = lines.next() {
         let (first, rest) = line.split_once(' ').unwrap_or((line, ""));
         match first.split_once('=') {
-            // Only the first mention of a function has its name.
+            // Callgrind gives a function's name only at its first mention, and later only its id.
             Some((key @ ("fn" | "cfn"), id)) => {
                 if rest.contains(TIMER_WHEEL) {
                     excluded_ids.insert(id);
@@ -280,7 +280,7 @@ fn total(profile: &str) -> io::Result<u64> {
     Ok(counted)
 }
 
-/// Whether valgrind is there.
+/// Returns whether Valgrind is installed.
 pub fn is_possible() -> bool {
     Command::new("valgrind")
         .arg("--version")

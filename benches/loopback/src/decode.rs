@@ -1,4 +1,4 @@
-//! The cost of a record limit for each codec, and how long decodes use the cores.
+//! Measures the cost of a record limit for each codec, and how well long decodes use the available cores.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -34,14 +34,14 @@ const MAX_MESSAGE_BYTES: usize = 1_048_588;
 /// The uncompressed size of the batches that cause long decodes.
 const LONG_BYTES: usize = 900 << 10;
 
-/// The uncompressed size of all distinct batches of a load. A branch predictor would memorise a single small batch.
+/// The uncompressed size of all distinct batches of a load. Repeating one small batch would train the branch predictor.
 const DISTINCT_BYTES: usize = 2 << 20;
 
 const CONNECTIONS: usize = 4;
 const DEPTH: usize = 5;
 const WARM_UP: Duration = Duration::from_millis(100);
 
-/// The small requests per second whose latency is measured.
+/// The rate per second of the small requests whose latency is measured.
 const SMALL_RATE: u32 = 1000;
 
 #[derive(Args)]
@@ -99,7 +99,7 @@ impl Traffic {
     }
 }
 
-/// Measures, and prints one table for the cost and one for the scaling.
+/// Runs the benchmark, and prints one table for the cost and one for the scaling.
 pub fn run(args: &DecodeArgs, sink: &Sink) -> io::Result<()> {
     fs::create_dir_all(&args.directory)?;
     let programs = Programs {
@@ -128,7 +128,7 @@ fn start_sizegate(
     Peer::start_with(kind, programs, sink.address(), more)
 }
 
-/// The positions of one round's costs. The proxies come first, in the order in which they start.
+/// The indexes into one round's costs. The proxies come first, in the order in which they are started.
 const HAPROXY: usize = 0;
 const UNLIMITED: usize = 1;
 const SIDECAR: usize = 2;
@@ -220,7 +220,7 @@ fn scaling(args: &DecodeArgs, programs: &Programs, sink: &Sink) -> io::Result<()
                 ..programs.clone()
             };
             let peer = start_sizegate(Kind::Sizegate, "", &programs, sink)?;
-            // Two connections, so that both workers serve one.
+            // Open two connections, so that each worker serves one.
             let mut neighbours = Clients::connect(peer.address, 2)?;
             neighbours.run_in_turn(&small, WARM_UP, SMALL_RATE)?;
             let idle = neighbours.run_in_turn(&small, time, SMALL_RATE)?;

@@ -1,7 +1,7 @@
-//! Owns the requests a client sends: real, well-formed Produce frames, encoded once, sent many times.
+//! Builds the requests that clients send: valid Kafka frames that are encoded once and sent many times.
 //!
-//! A frame is a whole request with its length prefix. Batches are magic 2 with a right CRC, uncompressed but where a
-//! codec is named.
+//! A frame is a whole request with its length prefix. Batches have magic 2 and a correct CRC, and are uncompressed unless a
+//! codec is specified.
 
 use std::io::Write as _;
 
@@ -11,57 +11,57 @@ use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::protocol::Encodable;
 use uuid::Uuid;
 
-/// The topic every frame is for.
+/// The topic of all requests except those that exercise the claim check.
 pub const TOPIC: &str = "bench";
 
-/// Its id.
+/// The id of [`TOPIC`].
 pub const TOPIC_ID: Uuid = Uuid::from_u128(0x6265_6e63_6800_4000_8000_0000_0000_0001);
 
-/// The topic whose large values are carried as tickets.
+/// The topic whose large values are offloaded.
 pub const CLAIMS_TOPIC: &str = "large";
 
-/// Its id.
+/// The id of [`CLAIMS_TOPIC`].
 pub const CLAIMS_TOPIC_ID: Uuid = Uuid::from_u128(0x6265_6e63_6800_4000_8000_0000_0000_0002);
 
-/// Partitions of each topic.
+/// The number of partitions of each topic.
 pub const PARTITIONS: i32 = 1024;
 
-/// Partitions that requests for one of them are for in turn.
+/// The number of partitions through which single-partition requests rotate.
 const TURNS: usize = 8;
 
-/// How large a record's value is where the batch has room: a usual event.
+/// The size of a typical event's value. The last records of a batch are sized to fill it.
 const VALUE_BYTES: usize = 1000;
 
 pub const BATCH_HEADER_BYTES: usize = 61;
 
-/// `SnappyOutputStream`'s block, as the Java client sets it.
+/// The block size of `SnappyOutputStream` in the Java client.
 const XERIAL_CHUNK_BYTES: usize = 32 << 10;
 
-/// Version of Fetch: topics by id, brokers' addresses in the tail.
+/// The version of Fetch requests. It identifies topics by id, and its responses can end with broker addresses.
 pub const FETCH_VERSION: i16 = 17;
 
-/// 2024-01-01; any time does.
+/// An arbitrary timestamp: 2024-01-01.
 const TIMESTAMP_MS: i64 = 1_704_067_200_000;
 
 /// The content of the records' values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Content {
-    /// Bytes that do not compress.
+    /// Incompressible bytes.
     Random,
     /// JSON lines.
     Json,
 }
 
-/// How a batch's records are compressed: each as the Java client does it.
+/// A batch's compression codec, with the Java client's settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Codec {
     None,
     Gzip,
-    /// In xerial's chunks.
+    /// Snappy with xerial framing.
     Snappy,
-    /// Independent blocks of 64 KiB, no checksums.
+    /// An lz4 frame with independent blocks of 64 KiB and no checksums.
     Lz4,
-    /// Without a content size.
+    /// A zstd frame whose header omits the content size.
     Zstd,
 }
 
@@ -84,8 +84,8 @@ impl Codec {
             Self::None => records.to_vec(),
             Self::Gzip => {
                 let mut encoder = flate2::write::GzEncoder::new(Vec::new(), Default::default());
-                encoder.write_all(records).expect("memory takes all");
-                encoder.finish().expect("memory takes all")
+                encoder.write_all(records).expect("cannot write to a Vec");
+                encoder.finish().expect("cannot write to a Vec")
             }
             Self::Snappy => {
                 let mut out = b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01".to_vec();
@@ -102,25 +102,25 @@ impl Codec {
                     .block_size(lz4_flex::frame::BlockSize::Max64KB)
                     .block_mode(lz4_flex::frame::BlockMode::Independent);
                 let mut encoder = lz4_flex::frame::FrameEncoder::with_frame_info(info, Vec::new());
-                encoder.write_all(records).expect("memory takes all");
-                encoder.finish().expect("memory takes all")
+                encoder.write_all(records).expect("cannot write to a Vec");
+                encoder.finish().expect("cannot write to a Vec")
             }
             Self::Zstd => {
                 let mut encoder = zstd::Encoder::new(Vec::new(), 3).expect("a zstd encoder");
-                encoder.write_all(records).expect("memory takes all");
-                encoder.finish().expect("memory takes all")
+                encoder.write_all(records).expect("cannot write to a Vec");
+                encoder.finish().expect("cannot write to a Vec")
             }
         }
     }
 }
 
-/// How a Produce names its topic.
+/// The version of a Produce request, which determines how it identifies its topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Version {
-    /// By name.
+    /// Version 9, which uses the topic's name.
     #[value(name = "9")]
     V9,
-    /// By topic id.
+    /// Version 13, which uses the topic's id.
     #[value(name = "13")]
     V13,
 }
@@ -134,23 +134,23 @@ impl Version {
     }
 }
 
-/// Frames in a row, correlation ids 0, 1, 2, …, so that many of them are one slice.
+/// Frames with the correlation ids 0, 1, 2, …, stored contiguously so that consecutive frames form one slice.
 pub struct Ring {
     bytes: Vec<u8>,
     /// The position of each frame, followed by the end of the last.
     starts: Vec<usize>,
     version: Version,
-    /// Fetch, not Produce: what counts is what comes back.
+    /// Whether the frames are Fetch requests, whose throughput is measured in response bytes.
     is_fetch: bool,
 }
 
 impl Ring {
-    /// `count` Produce frames (acks all), each with one batch of `batch_bytes` wire bytes; partitions take turns.
+    /// Builds `count` Produce frames with `acks=all` and one batch of `batch_bytes` wire bytes each, to rotating partitions.
     pub fn produce(count: usize, batch_bytes: usize, version: Version, content: Content) -> Self {
         Self::of(count, version, |n| batch(batch_bytes, content, n as u64))
     }
 
-    /// As [`Ring::produce`], with these batches.
+    /// Builds `count` Produce frames to rotating partitions. Frame `n` contains `batch(n)`.
     pub fn of(count: usize, version: Version, batch: impl Fn(usize) -> Vec<u8>) -> Self {
         Self::in_a_row(count, version, |n| {
             let partition = (n % TURNS) as i32;
@@ -158,7 +158,7 @@ impl Ring {
         })
     }
 
-    /// `count` Produce frames, each with a batch of `batch_bytes` for every one of `partitions` partitions.
+    /// Builds `count` Produce frames, each with a batch of `batch_bytes` for every one of `partitions` partitions.
     pub fn produce_to_many(
         count: usize,
         partitions: i32,
@@ -172,7 +172,7 @@ impl Ring {
         })
     }
 
-    /// `count` Fetch frames, each for `records_bytes` of each of `partitions` partitions, in batches of `batch_bytes`.
+    /// Builds `count` Fetch frames, each of which requests `records_bytes` per partition in batches of `batch_bytes`.
     pub fn fetch(count: usize, partitions: i32, records_bytes: usize, batch_bytes: usize) -> Self {
         let one = |n| fetch(n as i32, partitions, records_bytes, batch_bytes);
         Self {
@@ -195,7 +195,7 @@ impl Ring {
         }
     }
 
-    /// Its responses are what counts.
+    /// Returns whether the frames are Fetch requests, whose throughput is measured in response bytes.
     pub const fn is_fetch(&self) -> bool {
         self.is_fetch
     }
@@ -205,24 +205,24 @@ impl Ring {
         self.bytes.len() / self.count()
     }
 
-    /// How they name the topic.
+    /// Returns the version of the Produce frames.
     pub const fn version(&self) -> Version {
         self.version
     }
 
-    /// Frames before the ids begin again.
+    /// Returns the number of frames, after which the correlation ids repeat.
     pub const fn count(&self) -> usize {
         self.starts.len() - 1
     }
 
-    /// At most `wanted` frames from the n-th on, in one slice; fewer where the ring ends.
+    /// Returns `wanted` frames from index `nth` as one slice, or fewer if the ring ends first.
     pub fn frames(&self, nth: usize, wanted: usize) -> &[u8] {
         let end = (nth + wanted).min(self.count());
         &self.bytes[self.starts[nth]..self.starts[end]]
     }
 }
 
-/// ApiVersions v3, as a client says hello.
+/// Builds the ApiVersions v3 request that a client sends first.
 pub fn api_versions() -> Vec<u8> {
     let mut body = header(18, 3, 0);
     compact_string(&mut body, "loopback");
@@ -234,17 +234,17 @@ pub fn api_versions() -> Vec<u8> {
 /// Builds a Metadata v12 request for all topics.
 pub fn all_topics() -> Vec<u8> {
     let mut body = header(3, 12, 0);
-    // A null list of topics, two flags and no tagged fields.
+    // The body is a null list of topics, two flags and no tagged fields.
     body.extend([0; 4]);
     framed(&body)
 }
 
-/// Produce with one batch for each of these partitions, acks −1.
+/// Builds a Produce request to [`TOPIC`] with `acks=all` and one batch for each of these partitions.
 pub fn produce(correlation_id: i32, version: Version, batches: &[(i32, Vec<u8>)]) -> Vec<u8> {
     produce_to(TOPIC, TOPIC_ID, correlation_id, version, batches)
 }
 
-/// The same for any topic.
+/// Builds a Produce request to any topic, with `acks=all` and one batch for each of these partitions.
 pub fn produce_to(
     topic: &str,
     topic_id: Uuid,
@@ -272,25 +272,25 @@ pub fn produce_to(
     framed(&body)
 }
 
-/// Where a value of [`Large`] differs from every other.
+/// The size of the stamp: the unique number with which each value of [`Large`] starts.
 const STAMP_BYTES: usize = 16;
 
-/// Produces of one large value each, to [`CLAIMS_TOPIC`]: no two values are the same, and only the first bytes of a frame
-/// are made anew for each, so that making them takes nothing from what is measured.
+/// A template for Produce requests to [`CLAIMS_TOPIC`], each with one large, unique value. Only the first bytes of the frame
+/// are updated for each request, so building requests does not distort the measurement.
 pub struct Large {
-    /// Up to the end of the stamp, which begins the value.
+    /// The frame up to the end of the stamp, which is at the start of the value.
     head: Vec<u8>,
     rest: Vec<u8>,
-    /// Where the batch begins in the head.
+    /// The position of the batch in `head`.
     batch_at: usize,
-    /// Of what is in the rest of the batch.
+    /// The CRC of the part of the batch that is in `rest`.
     rest_crc: u32,
     rest_in_batch: usize,
     value_bytes: usize,
 }
 
 impl Large {
-    /// For values of so many random bytes, to this partition.
+    /// Creates a template for values of `value_bytes` random bytes, to be produced to `partition`.
     pub fn new(value_bytes: usize, partition: i32) -> Self {
         let value = Source::new(Content::Random, partition as u64).value(value_bytes);
         let mut records = Vec::with_capacity(value_bytes + 32);
@@ -304,9 +304,9 @@ impl Large {
             Version::V13,
             &[(partition, batch)],
         );
-        // Behind the batch: tags of partition, topic and request.
+        // The batch is followed by three empty sets of tagged fields: the partition's, the topic's and the request's.
         let batch_at = frame.len() - 3 - batch_bytes;
-        // Behind the value: no headers.
+        // The value is followed by one byte, the record's header count of zero.
         let stamp_at = batch_at + batch_bytes - 1 - value_bytes;
         let (head, rest) = frame.split_at(stamp_at + STAMP_BYTES);
         let rest_in_batch = rest.len() - 3;
@@ -320,7 +320,7 @@ impl Large {
         }
     }
 
-    /// A frame in two pieces, whose value no other number has.
+    /// Returns a frame in two pieces. Each `number` gives a different value.
     pub fn frame(&mut self, correlation_id: i32, number: u128) -> [&[u8]; 2] {
         self.head[8..12].copy_from_slice(&correlation_id.to_be_bytes());
         let stamp_at = self.head.len() - STAMP_BYTES;
@@ -331,7 +331,7 @@ impl Large {
         [&self.head, &self.rest]
     }
 
-    /// The value alone, in two pieces.
+    /// Returns only the value for `number`, in two pieces.
     pub fn value(&mut self, number: u128) -> [&[u8]; 2] {
         let stamp_at = self.head.len() - STAMP_BYTES;
         self.head[stamp_at..].copy_from_slice(&number.to_be_bytes());
@@ -340,7 +340,7 @@ impl Large {
     }
 }
 
-/// Fetch of one partition of [`CLAIMS_TOPIC`], of which so many bytes are wanted.
+/// Builds a Fetch request for up to `most_bytes` from one partition of [`CLAIMS_TOPIC`].
 pub fn fetch_large(correlation_id: i32, partition: i32, offset: i64, most_bytes: i32) -> Vec<u8> {
     let partition = FetchPartition::default()
         .with_partition(partition)
@@ -353,15 +353,15 @@ pub fn fetch_large(correlation_id: i32, partition: i32, offset: i64, most_bytes:
     fetch_of(correlation_id, request, CLAIMS_TOPIC_ID, vec![partition])
 }
 
-/// Fetch 17, as a consumer of Kafka 4 sends it outside a fetch session. How large the sink's batches are is told in
-/// `min_bytes`.
+/// Builds a Fetch v17 request, as a Kafka 4 consumer sends it outside a fetch session. The `min_bytes` field tells the sink
+/// which batch size to return.
 fn fetch(
     correlation_id: i32,
     partitions: i32,
     records_bytes: usize,
     batch_bytes: usize,
 ) -> Vec<u8> {
-    // A consumer goes on; one that comes back is looked at more closely.
+    // Advance the offset like a real consumer, because sizegate does extra work for a consumer that repeats an offset.
     let offset = i64::from(correlation_id) * 1_000_000;
     let partition = |index| {
         FetchPartition::default()
@@ -376,7 +376,7 @@ fn fetch(
     fetch_of(correlation_id, request, TOPIC_ID, partitions)
 }
 
-/// The frame of a Fetch of one topic, outside a fetch session.
+/// Builds the frame of a Fetch request for one topic, outside a fetch session.
 fn fetch_of(
     correlation_id: i32,
     request: FetchRequest,
@@ -390,16 +390,16 @@ fn fetch_of(
     let mut body = BytesMut::from(&header(1, FETCH_VERSION, correlation_id)[..]);
     request
         .encode(&mut body, FETCH_VERSION)
-        .expect("a request of this version");
+        .expect("cannot encode the Fetch request");
     framed(&body)
 }
 
-/// A magic-2 batch of exactly `batch_bytes` wire bytes (one less where a varint's growth skips that size).
+/// Builds an uncompressed batch of exactly `batch_bytes`, or of one byte less if varint lengths make that size impossible.
 pub fn batch(batch_bytes: usize, content: Content, seed: u64) -> Vec<u8> {
     compressed_batch(batch_bytes, Codec::None, content, seed)
 }
 
-/// A batch of `batch_bytes` before it is compressed.
+/// Builds a batch whose size before compression is `batch_bytes`.
 pub fn compressed_batch(batch_bytes: usize, codec: Codec, content: Content, seed: u64) -> Vec<u8> {
     let mut source = Source::new(content, seed);
     let mut records = Vec::with_capacity(batch_bytes);
@@ -407,7 +407,7 @@ pub fn compressed_batch(batch_bytes: usize, codec: Codec, content: Content, seed
     let mut count = 0i32;
     while records.len() < room {
         let left = room - records.len();
-        // The last two share what is left, so that none gets a sliver.
+        // The last two records share the remaining space, so that neither is tiny.
         let value_bytes = if left > 2 * (VALUE_BYTES + 16) {
             VALUE_BYTES
         } else if left > VALUE_BYTES + 16 {
@@ -437,12 +437,12 @@ pub fn batch_of_values(sizes: &[usize], codec: Codec, seed: u64) -> Vec<u8> {
 /// Returns the offset after a batch's last record.
 pub fn next_offset(mut batch: &[u8]) -> i64 {
     let base_offset = batch.get_i64();
-    // The length, leader epoch, magic, checksum and attributes.
+    // Skip the length, leader epoch, magic, checksum and attributes.
     batch.advance(15);
     base_offset + i64::from(batch.get_i32()) + 1
 }
 
-/// The largest value whose record fits into `left` bytes.
+/// Returns the size of the largest value whose record fits into `left` bytes.
 fn largest_value(left: usize, offset_delta: i32) -> usize {
     (0..=left)
         .rev()
@@ -476,7 +476,7 @@ fn record(out: &mut Vec<u8>, offset_delta: i32, value: &[u8]) {
     varint(out, 0);
 }
 
-/// A batch of one record whose value is `bytes` zeros, in zstd. About one byte in 32,000 is left.
+/// Builds a zstd batch with one record, whose value is `bytes` zeros. The compression ratio is about 32,000.
 #[allow(clippy::disallowed_types, clippy::disallowed_methods)]
 pub fn zstd_bomb(bytes: usize) -> Vec<u8> {
     let mut encoder = zstd::Encoder::new(Vec::new(), 3).expect("a zstd encoder");
@@ -491,12 +491,12 @@ pub fn zstd_bomb(bytes: usize) -> Vec<u8> {
         .chain(pieces)
         .chain([&zeros[..bytes % zeros.len() + 1]])
     {
-        encoder.write_all(piece).expect("memory takes all"); // the last zero: no headers
+        encoder.write_all(piece).expect("cannot write to a Vec"); // the last zero is the header count
     }
-    sealed(&encoder.finish().expect("memory takes all"), 1, 4)
+    sealed(&encoder.finish().expect("cannot write to a Vec"), 1, 4)
 }
 
-/// Header and records (compressed already, where `attributes` says so), length and CRC right.
+/// Builds a batch with the correct length and CRC. If `attributes` names a codec, `records` must already be compressed.
 fn sealed(records: &[u8], count: i32, attributes: i16) -> Vec<u8> {
     let mut crced = Vec::with_capacity(records.len() + 40);
     crced.extend_from_slice(&attributes.to_be_bytes());
@@ -518,7 +518,7 @@ fn sealed(records: &[u8], count: i32, attributes: i16) -> Vec<u8> {
     batch
 }
 
-/// Request header v2.
+/// Builds a version 2 request header.
 fn header(api_key: i16, version: i16, correlation_id: i32) -> Vec<u8> {
     let mut body = Vec::new();
     body.extend_from_slice(&api_key.to_be_bytes());
@@ -561,7 +561,7 @@ fn unsigned_varint(out: &mut Vec<u8>, mut value: u64) {
     out.push(value as u8);
 }
 
-/// Makes values. Seeded: the same frames in every run.
+/// A generator of values. It is seeded, so every run has the same frames.
 struct Source {
     content: Content,
     state: u64,
@@ -575,7 +575,7 @@ impl Source {
         }
     }
 
-    /// splitmix64
+    /// Returns the next number of the SplitMix64 generator.
     const fn next(&mut self) -> u64 {
         self.state = self.state.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.state;
@@ -625,7 +625,7 @@ mod tests {
         for codec in Codec::ALL {
             let bytes = compressed_batch(64 << 10, codec, Content::Json, 3);
             let mut buffer = bytes::Bytes::from(bytes);
-            // It checks the CRC, too.
+            // The decoder also verifies the CRC.
             let set = RecordBatchDecoder::decode(&mut buffer).unwrap();
             assert!(set.records.len() > 60, "{codec:?}");
             let mut values = set.records.iter().map(|record| record.value.as_ref());
@@ -650,7 +650,7 @@ mod tests {
             let partition = &request.topic_data[0].partition_data[0];
             assert_eq!(partition.index, 3);
             let mut records = partition.records.clone().unwrap();
-            // It checks the CRC, too.
+            // The decoder also verifies the CRC.
             let set = RecordBatchDecoder::decode(&mut records).unwrap();
             let value = set.records[0].value.clone().unwrap();
             assert_eq!(value, large.value(number).concat());

@@ -1,4 +1,4 @@
-//! Measures a proxy's resident memory for each connection: while it is silent, after little use, and after more.
+//! Measures a proxy's resident memory per connection: before any request, after a small one and after a larger one.
 
 use std::io;
 use std::thread;
@@ -12,25 +12,25 @@ use crate::peers::{Kind, Peer, Programs};
 use crate::process;
 use crate::sink::Sink;
 
-/// A peer that opens its upstream connection at the first request is not waited for longer.
+/// The timeout for the proxy's upstream connections to open. A proxy may not open one until it receives a request.
 const SETTLE: Duration = Duration::from_secs(3);
 
-/// KiB of the proxy's resident memory per client connection, above the proxy without connections.
+/// A proxy's resident memory in KiB. The figures per connection exclude the memory that it uses without connections.
 #[derive(Debug, Clone, Serialize)]
 pub struct Idle {
     pub peer: &'static str,
     pub connections: usize,
-    /// Without any connection; KiB in all.
+    /// The total without any connection.
     pub base_kib: u64,
-    /// Opened, nothing sent.
+    /// The memory per connection before any request is sent.
     pub idle_kib: f64,
-    /// After ApiVersions and a Produce of 1 KiB.
+    /// The memory per connection after an ApiVersions request and a Produce request of 1 KiB.
     pub small_kib: f64,
-    /// After a Produce of 64 KiB, too.
+    /// The memory per connection after an additional Produce request of 64 KiB.
     pub used_kib: f64,
-    /// All closed: KiB in all.
+    /// The total after all connections have closed.
     pub closed_kib: u64,
-    /// Most ever; KiB in all.
+    /// The peak of the total.
     pub peak_kib: u64,
 }
 
@@ -44,7 +44,7 @@ pub fn measure(
 ) -> io::Result<Idle> {
     let peer = Peer::start(kind, programs, sink.address())?;
     let pid = peer.pid().ok_or_else(|| io::Error::other("no process"))?;
-    // The first connection makes what is made once.
+    // The first connection triggers one-time allocations, so it is opened before the base is measured.
     let small = frames::produce(0, version, &[(0, frames::batch(1 << 10, Content::Json, 1))]);
     let large = frames::produce(
         0,

@@ -1,5 +1,5 @@
-//! Measures the cost of a limit on a batch's contents. It compares sizegate with only the batch gate, and with
-//! `uncompressed_bytes: 4MiB` as well, on the same batches in each codec.
+//! Measures the cost of a limit on a batch's contents. For each codec, it sends the same batches through a sizegate with only
+//! the batch gate, and through one that also has `uncompressed_bytes: 4MiB`.
 
 use std::io;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use crate::report::Spread;
 use crate::rounds::{self, Load, Measured, Plan};
 use crate::sink::Sink;
 
-/// Sizes of batches before they are compressed.
+/// The uncompressed sizes of the batches, each with its label.
 const SIZES: [(&str, usize); 2] = [("64 KiB", 64 << 10), ("256 KiB", 256 << 10)];
 
 const LIMIT: &str = "uncompressed_bytes: 4MiB";
@@ -18,21 +18,21 @@ const LIMIT: &str = "uncompressed_bytes: 4MiB";
 const CONNECTIONS: usize = 4;
 const DEPTH: usize = 8;
 
-/// One codec at one size.
+/// The results for one codec and one batch size.
 pub struct Cost {
     pub batch: &'static str,
     pub codec: Codec,
-    /// Of a compressed batch, with its request.
+    /// The size of a request, including its compressed batch.
     pub frame_bytes: usize,
-    /// CPU of the proxy per request, in µs: batch gate only, and with the limit.
+    /// The proxy's CPU time per request in µs, with only the batch gate. `with_us` is the same with the limit added.
     pub without_us: Spread,
     pub with_us: Spread,
-    /// The second over the first, within a round.
+    /// The ratio of `with_us` to `without_us` within each round.
     pub ratio: Spread,
     pub foreign_share: Spread,
 }
 
-/// Measures all; `tell` hears of each as it is done.
+/// Measures every codec and size, and calls `tell` with each result.
 pub fn run(
     plan: &Plan,
     programs: &Programs,
@@ -49,7 +49,7 @@ pub fn run(
     let peers = [start("")?, start(LIMIT)?];
     for (batch, batch_bytes) in SIZES {
         for codec in Codec::ALL {
-            // The same batch in every frame: others would differ in size.
+            // Every frame has the same batch, because different batches would compress to different sizes.
             let batch_of = |_| frames::compressed_batch(batch_bytes, codec, plan.content, 1);
             let ring = Arc::new(Ring::of(32, plan.version, batch_of));
             let mut us = [Vec::new(), Vec::new()];

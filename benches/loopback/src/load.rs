@@ -1,6 +1,8 @@
-//! Clients that send pre-built frames as fast as their depth allows, and check every response.
+//! Provides clients that send pre-built frames and check every response. A client's depth is its maximum number of requests
+//! in flight.
 //!
-//! Invariant: bounded. A run ends at its deadline, what is in flight is awaited, and silence of 10 s is an error.
+//! Invariant: every run ends. A client stops sending at the deadline and awaits the outstanding responses. A read or write
+//! times out after 10 s.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice, Read, Write};
@@ -13,8 +15,8 @@ use crate::frames::{self, Ring, TOPIC, Version};
 
 const SILENCE: Duration = Duration::from_secs(10);
 
-/// The size of one read, which holds many Produce responses or a part of a Fetch response. Smaller reads would make the load, not the
-/// proxy, the slowest.
+/// The size of one read, which holds many Produce responses or part of a Fetch response. With smaller reads, the load
+/// generator would be the bottleneck instead of the proxy.
 const READ_BYTES: usize = 256 << 10;
 
 /// The length of the part of a response that is checked.
@@ -23,18 +25,18 @@ const HEAD_BYTES: usize = 64;
 /// The result of a run.
 #[derive(Debug, Default, Clone)]
 pub struct Outcome {
-    /// Requests answered.
+    /// The number of requests that received a response.
     pub requests: u64,
-    /// Bytes of frames sent, prefixes included; with Fetch those of responses read.
+    /// The bytes of the Produce requests sent, or of the Fetch responses received, including length prefixes.
     pub bytes: u64,
-    /// From the start of the run to its last response.
+    /// The time from the start of the run to its last response.
     pub elapsed: Duration,
-    /// From before the write to after the response's last byte, sorted; ns.
+    /// The sorted latencies, each from the start of the request's write to the response's last byte.
     pub latencies_ns: Vec<u64>,
 }
 
 impl Outcome {
-    /// The latency that a share `q` of the requests stayed under; µs.
+    /// Returns the `q` quantile of the latencies, in µs.
     pub fn latency_us(&self, q: f64) -> f64 {
         let last = self.latencies_ns.len().saturating_sub(1);
         let nth = (last as f64 * q).round() as usize;
@@ -44,11 +46,11 @@ impl Outcome {
     }
 }
 
-/// Connected clients.
+/// A group of connected clients that send one load.
 pub struct Clients(Vec<Client>);
 
 impl Clients {
-    /// Connects `count` clients; each says hello with ApiVersions, as real ones do.
+    /// Connects `count` clients. Each starts with an ApiVersions request, as real clients do.
     pub fn connect(address: SocketAddr, count: usize) -> io::Result<Self> {
         let connect = |_| {
             let mut client = Client::connect(address)?;
@@ -58,12 +60,13 @@ impl Clients {
         (0..count).map(connect).collect::<io::Result<_>>().map(Self)
     }
 
-    /// One client after the other, one request each, at `rate` requests a second over all of them.
+    /// Sends one request at a time from each client in turn, at a total of `rate` requests per second.
     pub fn run_in_turn(&mut self, ring: &Ring, time: Duration, rate: u32) -> io::Result<Outcome> {
         self.run_paced(ring, time, rate, |_| Instant::now())
     }
 
-    /// Like [`Clients::run_in_turn`], but latency starts when a request is due, so a delay counts for every request behind it.
+    /// Sends requests like [`Clients::run_in_turn`], but measures latency from the time at which a request is due. A slow
+    /// response therefore also adds to the latency of the requests that it delays.
     pub fn run_on_schedule(
         &mut self,
         ring: &Ring,
@@ -98,7 +101,8 @@ impl Clients {
         Ok(outcome)
     }
 
-    /// All clients at once, each with `depth` requests in flight, for `time` or `max_requests` each.
+    /// Runs all clients concurrently with `depth` requests in flight each, until `time` has passed or each has sent
+    /// `max_requests`.
     pub fn run(
         &mut self,
         ring: &Arc<Ring>,
@@ -136,14 +140,14 @@ impl Clients {
     }
 }
 
-/// One connection.
+/// A client with one connection.
 pub struct Client {
     stream: TcpStream,
-    /// Requests it has sent in its turns.
+    /// The number of requests that `take_turn` has sent.
     turns: usize,
-    /// The first bytes of the response in hand.
+    /// The first bytes of the current response.
     head: Vec<u8>,
-    /// Bytes of it still to come behind its head.
+    /// The number of bytes of the current response that follow `head` and have not been read yet.
     left: usize,
     read: Vec<u8>,
 }
@@ -159,17 +163,17 @@ impl Client {
             turns: 0,
             head: Vec::new(),
             left: 0,
-            // Of two thousand idle clients none reads.
+            // The buffer is allocated in `run`, because thousands of idle clients do not need one.
             read: Vec::new(),
         })
     }
 
-    /// ApiVersions and its response.
+    /// Sends an ApiVersions request and reads its response.
     pub fn hello(&mut self) -> io::Result<()> {
         self.ask(&frames::api_versions()).map(|_| ())
     }
 
-    /// The next frame, and its response.
+    /// Sends the ring's next frame and checks its response.
     fn take_turn(&mut self, ring: &Ring) -> io::Result<()> {
         let turn = self.turns % ring.count();
         let response = self.ask(ring.frames(turn, 1))?;
@@ -177,12 +181,12 @@ impl Client {
         check(&response, turn as i32, ring)
     }
 
-    /// One frame, one response (without its length prefix).
+    /// Sends a frame, and returns the response without its length prefix.
     pub fn ask(&mut self, frame: &[u8]) -> io::Result<Vec<u8>> {
         self.ask_in_pieces([frame, &[]])
     }
 
-    /// The same, of a frame in two pieces that are written at once.
+    /// Sends a frame from two pieces with a vectored write, and returns the response without its length prefix.
     pub fn ask_in_pieces(&mut self, pieces: [&[u8]; 2]) -> io::Result<Vec<u8>> {
         let written = self.stream.write_vectored(&pieces.map(IoSlice::new))?;
         let of_first = written.min(pieces[0].len());
@@ -191,7 +195,7 @@ impl Client {
         self.response()
     }
 
-    /// One frame; how long its response's first byte took, and the response.
+    /// Sends a frame, and returns the time to the first byte of the response, and the response.
     pub fn ask_for_first_byte(&mut self, frame: &[u8]) -> io::Result<(Duration, Vec<u8>)> {
         let began = Instant::now();
         self.stream.write_all(frame)?;
@@ -227,7 +231,8 @@ impl Client {
                 let slice = ring.frames(next, wanted);
                 let count = wanted.min(ring.count() - next);
                 sent_at.extend(std::iter::repeat_n(now, count));
-                // One write each, as clients do: a proxy that waits for more must not find it.
+                // Write each frame separately, as real clients do. A combined write would favour a proxy that waits for more
+                // data.
                 for nth in next..next + count {
                     self.stream.write_all(ring.frames(nth, 1))?;
                 }
@@ -255,7 +260,7 @@ impl Client {
         }
     }
 
-    /// Reads once; checks the responses that end in it, and counts them and the bytes read.
+    /// Reads once and checks the responses that the read completes. Returns their number and the number of bytes read.
     fn responses(&mut self, ring: &Ring, expected: &mut usize) -> io::Result<(usize, usize)> {
         let read = self.stream.read(&mut self.read)?;
         if read == 0 {
@@ -290,7 +295,7 @@ impl Client {
     }
 }
 
-/// So many bytes of a response belong to its head, as far as that is known by now.
+/// Returns how many bytes of a response to collect in `head`: first the length prefix, and then up to [`HEAD_BYTES`].
 fn wanted(head: &[u8]) -> usize {
     match head.len() {
         ..4 => 4,
@@ -304,12 +309,13 @@ fn length(head: &[u8]) -> usize {
         .map_or(0, |prefix| u32::from_be_bytes(*prefix) as usize)
 }
 
-/// The answer to this request, whose first partition is without error.
+/// Checks that a response has this correlation id and no error: in the first partition for Produce, at the top level for
+/// Fetch.
 pub fn check(response: &[u8], correlation_id: i32, ring: &Ring) -> io::Result<()> {
     check_produce_or_fetch(response, correlation_id, ring.version(), ring.is_fetch())
 }
 
-/// As [`check`], of a Produce of one partition.
+/// Checks that a Produce response has this correlation id and no error in its first partition.
 pub fn check_produce(response: &[u8], correlation_id: i32, version: Version) -> io::Result<()> {
     check_produce_or_fetch(response, correlation_id, version, false)
 }

@@ -1,8 +1,10 @@
-//! loopback: sizegate beside HAProxy and a direct connection, on one machine, in one run.
+//! Compares sizegate with HAProxy and a direct connection, on one machine and in one run.
 //!
-//! [`frames`] makes what clients send, [`load`] sends it, [`sink`] answers it; [`peers`] are what lies between.
-//! [`cases`] lists the loads, [`rounds`] measures, [`idle`] evaluates silent connections, [`report`] writes; [`count`], [`bombs`], [`inside`],
-//! [`decode`], [`consume`], [`contention`], [`metadata`] and [`claims`] are separate benchmarks. README.md in `benches` explains the figures.
+//! [`frames`] builds the requests, [`load`] sends them through one of the [`peers`], and [`sink`] responds. [`cases`] lists
+//! the loads, [`rounds`] measures them, [`idle`] measures the memory of idle connections, and [`report`] writes the results.
+//!
+//! [`count`], [`bombs`], [`inside`], [`decode`], [`consume`], [`contention`], [`metadata`] and [`claims`] are separate
+//! benchmarks. `benches/README.md` explains the figures.
 
 mod bombs;
 mod cases;
@@ -52,9 +54,9 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// The whole comparison.
+    /// Compares sizegate's latency, throughput, CPU and memory with HAProxy and a direct connection.
     Run(RunArgs),
-    /// Instructions per request, under callgrind.
+    /// Counts the instructions per request with Callgrind.
     Count(CountArgs),
     /// Measures other clients' latency while 64 connections send bombs.
     Bombs(BombsArgs),
@@ -62,31 +64,31 @@ enum Command {
     Inside(InsideArgs),
     /// Measures the cost of the claim check, compared with plain PUTs and GETs of the same bytes.
     Claims(claims::ClaimsArgs),
-    /// A record limit on compressed batches, compared with HAProxy plus one decode.
+    /// Measures the cost of a record limit on compressed batches, compared with HAProxy plus one decode.
     Decode(decode::DecodeArgs),
-    /// Reading a topic with an offloading rule, compared with one without.
+    /// Measures the cost of reading a topic with an offloading rule, compared with one without.
     Consume(consume::ConsumeArgs),
-    /// A sidecar whose other clients stall, decode, reconnect or stop reading.
+    /// Measures a sidecar while other clients stall, decode, reconnect or stop reading.
     Contention(contention::ContentionArgs),
-    /// Forwarding and refreshing the metadata of a large cluster.
+    /// Measures the cost of forwarding and refreshing the metadata of a large cluster.
     Metadata(metadata::MetadataArgs),
-    /// Runs a baseline. The benchmark starts this command itself.
+    /// Runs the baseline of `claims`, which starts this command itself.
     #[command(hide = true)]
     Plain(claims::plain::PlainArgs),
-    /// Only the sink, until it is ended: for trying things by hand.
+    /// Runs only the fake broker until it is killed, for manual experiments.
     Sink {
-        /// Where to listen.
+        /// The address to listen on.
         #[arg(long, default_value = "127.0.0.1:0")]
         bind: SocketAddr,
     },
-    /// Only the load, against what listens at an address: for profiling by hand.
+    /// Runs only the load generator against an address, for manual profiling.
     Load(LoadArgs),
 }
 
 /// The requests that the load generator sends.
 #[derive(Args)]
 struct FrameArgs {
-    /// Version of Produce: 9 names the topic, 13 bears its id.
+    /// The version of Produce requests: 9 identifies the topic by name, and 13 by id.
     #[arg(long, value_enum, default_value = "13")]
     version: Version,
     /// The content of the records.
@@ -96,64 +98,64 @@ struct FrameArgs {
 
 #[derive(Args)]
 struct RunArgs {
-    /// HAProxy's program.
+    /// The HAProxy binary.
     #[arg(long, default_value = "haproxy")]
     haproxy: PathBuf,
-    /// sizegate's program; left out of the comparison if not given.
+    /// The sizegate binary. Without it, sizegate is omitted from the comparison.
     #[arg(long)]
     sizegate: Option<PathBuf>,
-    /// Another build of sizegate that takes part, to compare with.
+    /// Another sizegate binary to measure in the same run.
     #[arg(long)]
     before: Option<PathBuf>,
-    /// Which loads; all if not given.
+    /// The groups of cases to measure. The default is all groups.
     #[arg(long, value_enum)]
     group: Vec<Group>,
-    /// Only the cases whose names have this in them.
+    /// Measure only the cases whose names contain this text.
     #[arg(long, default_value = "")]
     only: String,
-    /// Threads of each proxy; as many as there are CPUs if not given.
+    /// The number of threads in each proxy. The default is the number of CPUs.
     #[arg(long)]
     threads: Option<usize>,
-    /// Rounds.
+    /// The number of rounds.
     #[arg(long, default_value_t = 9)]
     rounds: usize,
-    /// Milliseconds measured per cell.
+    /// The milliseconds measured per peer, case, load and round.
     #[arg(long, default_value_t = 1000)]
     measure_ms: u64,
-    /// 3 rounds of 400 ms.
+    /// Run only 3 rounds of 400 ms.
     #[arg(long)]
     quick: bool,
-    /// Connections whose memory is evaluated; 0 leaves that out.
+    /// The number of idle connections whose memory is measured. 0 skips that measurement.
     #[arg(long, default_value_t = 2000)]
     idle_connections: usize,
-    /// The proxies use TLS on both sides. Memory of connections is left out.
+    /// Use TLS on both sides of the proxies, and skip the measurement of idle connections.
     #[arg(long)]
     tls: bool,
     #[command(flatten)]
     frames: FrameArgs,
-    /// Where configs, logs, report.json and report.md go.
+    /// The directory for configurations, logs, report.json and report.md.
     #[arg(long)]
     directory: PathBuf,
 }
 
 #[derive(Args)]
 struct CountArgs {
-    /// sizegate's program.
+    /// The sizegate binary.
     #[arg(long)]
     sizegate: PathBuf,
     /// The number of counts whose median is reported.
     #[arg(long, default_value = "3")]
     runs: NonZeroUsize,
-    /// Only batches of this size, such as `1 KiB`.
+    /// Count only batches of this size, such as `1 KiB`.
     #[arg(long, default_value = "")]
     size: String,
-    /// Where the config, the log and the last profile go.
+    /// The directory for the configuration, the log and the last profile.
     #[arg(long)]
     directory: PathBuf,
     /// Count only the cases in this file, and fail if a median is more than 3% above its figure.
     #[arg(long)]
     baseline: Option<PathBuf>,
-    /// Write the medians to this file as a new baseline, instead of judging them.
+    /// Write the medians to this file as a new baseline, instead of checking them.
     #[arg(long)]
     record: Option<PathBuf>,
 }
@@ -164,7 +166,7 @@ struct BombsArgs {
     haproxy: PathBuf,
     #[arg(long)]
     sizegate: Option<PathBuf>,
-    /// Which bombs; all if not given.
+    /// The kinds of bomb to send. The default is all kinds.
     #[arg(long, value_enum)]
     bomb: Vec<Bomb>,
     #[arg(long, value_enum, default_value = "13")]
@@ -175,18 +177,18 @@ struct BombsArgs {
 
 #[derive(Args)]
 struct InsideArgs {
-    /// sizegate's program.
+    /// The sizegate binary.
     #[arg(long)]
     sizegate: PathBuf,
-    /// Rounds.
+    /// The number of rounds.
     #[arg(long, default_value_t = 7)]
     rounds: usize,
-    /// Milliseconds measured per cell.
+    /// The milliseconds measured per proxy, case and round.
     #[arg(long, default_value_t = 500)]
     measure_ms: u64,
     #[command(flatten)]
     frames: FrameArgs,
-    /// Where configs and logs go.
+    /// The directory for configurations and logs.
     #[arg(long)]
     directory: PathBuf,
 }
@@ -199,10 +201,10 @@ struct LoadArgs {
     connections: usize,
     #[arg(long, default_value_t = 8)]
     depth: usize,
-    /// Wire bytes of a batch.
+    /// The wire size of a batch.
     #[arg(long, default_value_t = 16384)]
     batch_bytes: usize,
-    /// Fetches so many bytes of records, in such batches, instead of producing.
+    /// Instead of producing, fetch this many bytes of records per request, in batches of `--batch-bytes`.
     #[arg(long)]
     fetch_bytes: Option<usize>,
     #[arg(long, default_value_t = 5)]
@@ -493,7 +495,7 @@ fn load(args: &LoadArgs) -> io::Result<()> {
     Ok(())
 }
 
-/// One, and one more for every four CPUs: the sink must not be what is measured, nor crowd out the proxy.
+/// Returns one worker plus one for every four CPUs. The sink must neither be the bottleneck nor take CPUs from the proxy.
 fn sink_workers() -> io::Result<usize> {
     Ok(1 + thread::available_parallelism()?.get() / 4)
 }

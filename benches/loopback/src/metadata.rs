@@ -1,4 +1,4 @@
-//! The cost of a large cluster: forwarding its Metadata responses, and refreshing its topics and limits.
+//! Measures the cost of a large cluster: forwarding its Metadata responses, and refreshing its topics and limits.
 
 use std::collections::HashMap;
 use std::io::{self, Read as _, Write as _};
@@ -50,7 +50,7 @@ pub struct MetadataArgs {
     directory: PathBuf,
 }
 
-/// Measures, and prints one row for each number of topics and each proxy.
+/// Runs the benchmark, and prints one row for each number of topics and each proxy.
 pub fn run(args: MetadataArgs) -> io::Result<()> {
     fs::create_dir_all(&args.directory)?;
     let programs = Programs {
@@ -177,7 +177,7 @@ impl Broker {
                 let frame = listings
                     .entry(version)
                     .or_insert_with(|| self.listing(version));
-                // The correlation id.
+                // Copy the request's correlation id.
                 frame[4..8].copy_from_slice(&request[4..8]);
                 stream.write_all(frame).ok()?;
             } else {
@@ -210,7 +210,7 @@ impl Broker {
         ResponseHeader::default()
             .encode(&mut body, ApiKey::Metadata.response_header_version(version))
             .and_then(|()| response.encode(&mut body, version))
-            .expect("the request had this version");
+            .expect("cannot encode the response in the request's version");
         frames::framed(&body)
     }
 }

@@ -1,6 +1,6 @@
-//! The ways to the sink that are compared: direct, through HAProxy, through sizegate.
+//! Starts the peers, which are the compared routes to the sink: a direct connection, HAProxy and sizegate.
 //!
-//! Invariant: a peer that started is listening on its own port, seen in /proc, and ends when it is dropped.
+//! Invariant: /proc confirms that a started proxy listens on its own port, and the proxy is killed when its peer is dropped.
 
 use std::fs::{self, File};
 use std::io::{self, Read as _, Write as _};
@@ -25,7 +25,7 @@ pub enum Kind {
     Haproxy,
     /// HAProxy with `option splice-request` and `option splice-response`.
     Splicing,
-    /// Another build of sizegate, to compare with.
+    /// Another build of sizegate, for comparison.
     Before,
     Sizegate,
 }
@@ -42,17 +42,17 @@ impl Kind {
     }
 }
 
-/// Where the proxies are, and how many threads each gets.
+/// The proxies' binaries and their common settings.
 #[derive(Debug, Clone)]
 pub struct Programs {
     pub haproxy: PathBuf,
     pub sizegate: Option<PathBuf>,
-    /// Another build of sizegate that takes part too.
+    /// Another sizegate binary to measure in the same run.
     pub before: Option<PathBuf>,
     pub threads: usize,
-    /// The proxies speak TLS on both sides.
+    /// The certificate, if the proxies use TLS on both sides.
     pub tls: Option<Certificate>,
-    /// Written configs and logs go here.
+    /// The directory for generated configurations and logs.
     pub directory: PathBuf,
 }
 
@@ -60,7 +60,7 @@ impl Programs {
     /// Returns the kinds of peer that are available.
     pub fn kinds(&self) -> Vec<Kind> {
         let mut kinds = vec![Kind::Direct, Kind::Haproxy];
-        // What is decrypted cannot be spliced.
+        // HAProxy cannot splice data that it must decrypt.
         kinds.extend(self.tls.is_none().then_some(Kind::Splicing));
         kinds.extend(self.before.as_ref().map(|_| Kind::Before));
         kinds.extend(self.sizegate.as_ref().map(|_| Kind::Sizegate));
@@ -68,10 +68,10 @@ impl Programs {
     }
 }
 
-/// A way to the sink.
+/// A route to the sink: a running proxy or a direct connection.
 pub struct Peer {
     pub kind: Kind,
-    /// Where the load connects.
+    /// The address to which clients connect.
     pub address: SocketAddr,
     /// The proxy's own port.
     port: u16,
@@ -80,12 +80,12 @@ pub struct Peer {
 }
 
 impl Peer {
-    /// Starts it in front of `sink`.
+    /// Starts a peer in front of `sink`.
     pub fn start(kind: Kind, programs: &Programs, sink: SocketAddr) -> io::Result<Self> {
         Self::start_with(kind, programs, sink, More::default())
     }
 
-    /// As [`Peer::start`]; if it is sizegate, with this in its configuration.
+    /// Starts a peer in front of `sink`. If the peer is sizegate, `more` is added to its configuration.
     pub fn start_with(
         kind: Kind,
         programs: &Programs,
@@ -140,7 +140,7 @@ impl Peer {
         Ok(peer)
     }
 
-    /// sizegate with one worker, under callgrind, which writes `profile` at its end.
+    /// Starts sizegate with one worker under Callgrind, which writes `profile` on exit.
     pub fn start_counted(
         programs: &Programs,
         sink: SocketAddr,
@@ -155,7 +155,7 @@ impl Peer {
         };
         let counted = sizegate(&one, address, sink, more)?;
         let mut command = Command::new("valgrind");
-        // Set, or sizegate starts itself once more with them, and valgrind would be left behind.
+        // Without these variables, sizegate would re-execute itself to set them, and Valgrind would not follow it.
         command
             .env("MALLOC_MMAP_THRESHOLD_", "2097152")
             .env("MALLOC_TRIM_THRESHOLD_", "8388608");
@@ -190,7 +190,7 @@ impl Peer {
         })
     }
 
-    /// Ends it with SIGTERM and waits until it has.
+    /// Sends SIGTERM to the proxy, and waits for it to exit.
     pub fn end(mut self) -> io::Result<()> {
         let Some(child) = &mut self.child else {
             return Ok(());
@@ -209,12 +209,12 @@ impl Peer {
         Ok(())
     }
 
-    /// The proxy's process; none for direct.
+    /// Returns the proxy's process id, or `None` for a direct connection.
     pub fn pid(&self) -> Option<u32> {
         self.child.as_ref().map(Child::id)
     }
 
-    /// The sum of all samples of a metric; if it is sizegate.
+    /// Returns the sum of all samples of a metric. The peer must be sizegate.
     pub fn metric(&self, name: &str) -> io::Result<f64> {
         let mut stream = TcpStream::connect(("127.0.0.1", self.port + 2))?;
         stream.set_read_timeout(Some(START_DEADLINE))?;
@@ -234,7 +234,7 @@ impl Peer {
         Ok(values.sum())
     }
 
-    /// Its process listens on its port.
+    /// Checks that the peer's own process listens on its port.
     pub fn check_port(&self) -> io::Result<()> {
         let pid = self.pid().unwrap_or_else(std::process::id);
         if process::listens(pid, self.port)? {
@@ -307,12 +307,12 @@ impl Drop for Ends {
 }
 
 fn end(child: &mut Child) {
-    // It may have ended by itself.
+    // The process may already have exited.
     let _ = child.kill();
     let _ = child.wait();
 }
 
-/// Returns the HAProxy that is measured.
+/// Returns the command for the measured HAProxy that copies data.
 fn haproxy(programs: &Programs, address: SocketAddr, sink: SocketAddr) -> io::Result<Command> {
     let (from_client, to_sink) = match &programs.tls {
         Some(certificate) => (
@@ -331,7 +331,7 @@ fn haproxy(programs: &Programs, address: SocketAddr, sink: SocketAddr) -> io::Re
     )
 }
 
-/// Splices, whatever it takes the stream for, through pipes of a mebibyte: smaller ones cost it more.
+/// Returns the command for an HAProxy that always splices. Its pipes hold 1 MiB, because smaller ones cost more CPU.
 fn splicing(programs: &Programs, address: SocketAddr, sink: SocketAddr) -> io::Result<Command> {
     let global = "tune.pipesize 1048576";
     let defaults = "option splice-request\n    option splice-response";
@@ -345,8 +345,8 @@ fn splicing(programs: &Programs, address: SocketAddr, sink: SocketAddr) -> io::R
     )
 }
 
-/// TCP mode, untuned but for the number of threads and what is given for its sections `global` and `defaults`, with this
-/// `bind` line and this `server` line. (It wants twice `maxconn` descriptors.)
+/// Writes a configuration in TCP mode, and returns the command that runs HAProxy with it. The only tuning is the number of
+/// threads and the lines in `global` and `defaults`. HAProxy needs twice `maxconn` file descriptors.
 pub fn haproxy_in_tcp_mode(
     programs: &Programs,
     file: &str,
@@ -386,19 +386,19 @@ backend servers
 /// The optional settings of sizegate's configuration.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct More<'a> {
-    /// Limits beside the batch gate's.
+    /// The limits in addition to the batch gate's.
     pub limits: &'a str,
-    /// More of the rule of [`TOPIC`].
+    /// Additional settings for the rule of [`TOPIC`].
     pub rule: &'a str,
-    /// Rules in front of it.
+    /// Rules that precede the rule of [`TOPIC`].
     pub rules: &'a str,
     /// Further keys of the `cluster` section.
     pub cluster: &'a str,
-    /// Whole sections.
+    /// Additional top-level sections.
     pub sections: &'a str,
 }
 
-/// The batch gate on: the learned limit, and a rule's.
+/// Writes a configuration whose batch gate has both a learned limit and a rule's limit, and returns the command for sizegate.
 fn sizegate(
     programs: &Programs,
     address: SocketAddr,
@@ -456,8 +456,8 @@ admin: {{bind: 127.0.0.1:{admin_port}}}
     Ok(command)
 }
 
-/// The first of `count` neighbouring ports that nobody listens on, below the range that the kernel gives to outgoing
-/// connections: no client can sit on one before its process does. Another server could; the port check sees it.
+/// Returns the first of `count` consecutive free ports. They are below the ephemeral range, so no outgoing connection can
+/// take one before the proxy binds it. If another server takes one, [`Peer::check_port`] detects that.
 pub fn free_ports(count: u16) -> io::Result<u16> {
     for attempt in 0..100u32 {
         let now = SystemTime::now()

@@ -1,4 +1,4 @@
-//! Reads what Linux says of a process: CPU time, resident memory, who listens on a port.
+//! Reads a process's CPU time, resident memory and listening ports from Linux's /proc.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -11,9 +11,9 @@ const TICKS_PER_SECOND: u64 = 100;
 /// CPU time spent so far.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Cpu {
-    /// In the process's own code.
+    /// The time in user space.
     pub user: Duration,
-    /// In the kernel for it, soft interrupts of the loopback device included.
+    /// The time in the kernel, including the soft interrupts of the loopback device.
     pub system: Duration,
 }
 
@@ -37,7 +37,7 @@ pub struct Others {
 }
 
 impl Others {
-    /// From now on.
+    /// Starts the measurement.
     pub fn watch() -> io::Result<Self> {
         Ok(Self {
             busy: machine_busy()?,
@@ -45,7 +45,7 @@ impl Others {
         })
     }
 
-    /// The CPU time of others by now, where the peer spent so much.
+    /// Returns the CPU time of other processes since the start, given that the peer used `peer`.
     pub fn spent(&self, peer: Duration) -> io::Result<Duration> {
         let busy = machine_busy()?.saturating_sub(self.busy);
         let rig = cpu(std::process::id())?.since(self.rig);
@@ -53,16 +53,16 @@ impl Others {
     }
 }
 
-/// `spent` as a share of the whole machine in a time.
+/// Returns `spent` as a share of the CPU time that all cores provide during `time`.
 pub fn share_of_machine(spent: Duration, time: Duration) -> io::Result<f64> {
     let cores = std::thread::available_parallelism()?.get() as f64;
     Ok(spent.as_secs_f64() / (time.as_secs_f64() * cores))
 }
 
-/// User and system time of a process with all its threads, from /proc/PID/stat. Ticks of 10 ms.
+/// Returns the user and system time of a process with all its threads, from /proc/PID/stat. The resolution is 10 ms.
 pub fn cpu(pid: u32) -> io::Result<Cpu> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
-    // The second field is the name in parentheses, which may hold anything.
+    // The second field is the process name in parentheses, which may contain any character.
     let fields: Vec<&str> = stat
         .rsplit_once(')')
         .map(|(_, rest)| rest.split_whitespace().collect())
@@ -74,14 +74,14 @@ pub fn cpu(pid: u32) -> io::Result<Cpu> {
             .ok_or_else(|| io::Error::other("/proc/PID/stat is not as proc(5) says"))?;
         Ok(Duration::from_millis(ticks * 1000 / TICKS_PER_SECOND))
     };
-    // Fields 14 and 15 of proc(5), counted from field 3.
+    // These are fields 14 and 15 of proc(5), because `fields` starts at field 3.
     Ok(Cpu {
         user: ticks(11)?,
         system: ticks(12)?,
     })
 }
 
-/// A stopwatch for a process's CPU time. It counts nanoseconds, where [`cpu`] counts ticks, but misses threads that end.
+/// A stopwatch for a process's CPU time. It counts nanoseconds, whereas [`cpu`] counts ticks, but misses threads that exit.
 pub struct CpuClock {
     pid: Option<u32>,
     before: HashMap<PathBuf, Duration>,
@@ -125,7 +125,7 @@ fn run_time(thread: &Path) -> io::Result<Duration> {
     nanos.map(Duration::from_nanos).map_err(io::Error::other)
 }
 
-/// CPU time that the whole machine spent, stolen time included.
+/// Returns the CPU time that the whole machine has used, including steal time.
 fn machine_busy() -> io::Result<Duration> {
     let stat = fs::read_to_string("/proc/stat")?;
     let fields: Vec<u64> = stat
@@ -143,7 +143,7 @@ fn machine_busy() -> io::Result<Duration> {
     Ok(Duration::from_millis(busy * 1000 / TICKS_PER_SECOND))
 }
 
-/// Resident memory now and at most; KiB.
+/// Returns a process's current and peak resident memory, in KiB.
 pub fn resident_kib(pid: u32) -> io::Result<(u64, u64)> {
     let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
     let field = |name: &str| {
@@ -157,12 +157,12 @@ pub fn resident_kib(pid: u32) -> io::Result<(u64, u64)> {
     Ok((field("VmRSS:")?, field("VmHWM:")?))
 }
 
-/// Threads of a process.
+/// Returns the number of threads in a process.
 pub fn threads(pid: u32) -> io::Result<usize> {
     Ok(fs::read_dir(format!("/proc/{pid}/task"))?.count())
 }
 
-/// Whether this process itself, and no other, listens on this port of 127.0.0.1.
+/// Returns whether the process `pid`, and no other, listens on this port of 127.0.0.1.
 pub fn listens(pid: u32, port: u16) -> io::Result<bool> {
     let table = fs::read_to_string("/proc/net/tcp")?;
     let local = format!("0100007F:{port:04X}");

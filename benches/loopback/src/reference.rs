@@ -1,4 +1,4 @@
-//! One pass of the fastest library for each codec, which is the least that checking a record limit can cost.
+//! Measures one decode with the fastest library for each codec, which is the minimum cost of checking a record limit.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 
@@ -13,7 +13,7 @@ const LZ4_HEADER_BYTES: usize = 7;
 const LZ4_BLOCK_BYTES: i32 = 64 << 10;
 const XERIAL_HEADER_BYTES: usize = 16;
 
-/// liblz4, snap, libzstd and libdeflate, with their contexts and one output buffer.
+/// The reference decoders (liblz4, snap, libzstd and libdeflate), with their contexts and one output buffer.
 pub struct Libraries {
     gzip: libdeflater::Decompressor,
     zstd: zstd::bulk::Decompressor<'static>,
@@ -22,7 +22,7 @@ pub struct Libraries {
 }
 
 impl Libraries {
-    /// Prepares for batches of this uncompressed size.
+    /// Creates the decoders for batches of this uncompressed size.
     pub fn new(batch_bytes: usize) -> io::Result<Self> {
         Ok(Self {
             gzip: libdeflater::Decompressor::new(),
@@ -56,7 +56,7 @@ impl Libraries {
         }
     }
 
-    /// Decodes a payload that [`crate::frames`] made, and returns its decompressed size.
+    /// Decodes a payload that [`crate::frames`] built, and returns its decompressed size.
     fn decode(&mut self, codec: Codec, payload: &[u8]) -> io::Result<usize> {
         let output = &mut self.output[..];
         match codec {
@@ -73,7 +73,7 @@ impl Libraries {
     }
 }
 
-/// Iterates over length-prefixed blocks, up to the end, an empty block or a stored lz4 block, which needs no decoding.
+/// Iterates over length-prefixed blocks. Stops at an empty block, or at an uncompressed lz4 block, which needs no decoding.
 fn blocks(mut rest: &[u8], length: fn([u8; 4]) -> u32) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
         let (prefix, after) = rest.split_first_chunk()?;

@@ -1,4 +1,4 @@
-//! Medians with their spread, ratios within a round, and where and with what they were measured.
+//! Builds the report: medians with their quartiles, ratios within each round, and a description of the environment.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -13,7 +13,7 @@ use crate::idle::Idle;
 use crate::peers::{Kind, Programs};
 use crate::rounds::Sample;
 
-/// Where and with what.
+/// The machine, program versions and settings of a run.
 #[derive(Debug, Clone, Serialize)]
 pub struct Environment {
     pub cpu: String,
@@ -24,12 +24,12 @@ pub struct Environment {
     pub haproxy: String,
     pub sizegate: Option<String>,
     pub before: Option<String>,
-    /// Of the tree that was built, if known.
+    /// The commit that was built, if known.
     pub commit: Option<String>,
     pub threads_of_each_proxy: usize,
     pub produce_version: String,
     pub content: String,
-    /// The proxies ended clients' TLS.
+    /// Whether the proxies terminated the clients' TLS.
     pub tls: bool,
     pub rounds: usize,
     pub seconds_per_cell: f64,
@@ -83,7 +83,7 @@ fn first_line(program: &Path, flag: &str) -> String {
         .unwrap_or_default()
 }
 
-/// Median, and the quartiles around it.
+/// A median with its lower and upper quartiles.
 #[derive(Debug, Clone, Copy, Serialize)]
 pub struct Spread {
     pub median: f64,
@@ -92,7 +92,7 @@ pub struct Spread {
 }
 
 impl Spread {
-    /// Of what is not NaN; NaN where nothing is left.
+    /// Computes the spread of the finite values. All fields are NaN if there are none.
     pub fn of(values: impl IntoIterator<Item = f64>) -> Self {
         let mut values: Vec<f64> = values
             .into_iter()
@@ -123,7 +123,7 @@ impl Spread {
     }
 }
 
-/// One peer in one cell, over all rounds.
+/// The results of one peer for one case and load, across all rounds.
 #[derive(Debug, Clone, Serialize)]
 pub struct Cell {
     pub peer: &'static str,
@@ -137,20 +137,20 @@ pub struct Cell {
     pub p99_us: Spread,
     pub cpu_seconds_per_gb: Spread,
     pub cpu_us_per_request: Spread,
-    /// Share of the proxy's CPU time in its own code.
+    /// The share of the proxy's CPU time that was spent in user space.
     pub user_share: Spread,
-    /// This peer's latency less direct's, round by round.
+    /// This peer's latency minus that of a direct connection in the same round.
     pub added_p50_us: Spread,
     pub added_p99_us: Spread,
-    /// This peer's over HAProxy's, which copies.
+    /// The ratios to HAProxy without splicing.
     pub beside_haproxy: Ratios,
-    /// This peer's over that of HAProxy, splicing.
+    /// The ratios to HAProxy with splicing.
     pub beside_splicing: Ratios,
-    /// This peer's over that of the other build of sizegate.
+    /// The ratios to the other build of sizegate.
     pub beside_before: Ratios,
 }
 
-/// One peer's figures over another's, round by round.
+/// The ratios of one peer's figures to another's, computed within each round.
 #[derive(Debug, Clone, Copy, Serialize)]
 pub struct Ratios {
     pub cpu: Spread,
@@ -174,11 +174,11 @@ impl Ratios {
     }
 }
 
-/// Everything that is written.
+/// The contents of report.json and report.md.
 #[derive(Debug, Clone, Serialize)]
 pub struct Report {
     pub environment: Environment,
-    /// Median share of the machine that others used while it was measured.
+    /// The share of the machine's CPU time that other processes used during the measurements.
     pub foreign_share: Spread,
     pub cells: Vec<Cell>,
     pub idle: Vec<Idle>,
@@ -237,7 +237,7 @@ impl Report {
                     out,
                     "\n## {title}: connections {connections}, depth {depth}\n"
                 )?;
-                // At a rate that all reach it is latency and CPU for a request that tell.
+                // With one connection or a fixed rate, peers differ in latency and CPU per request rather than in throughput.
                 if connections == 1 || group.rate().is_some() {
                     write_latency(out, &cells)?;
                 } else {
@@ -323,7 +323,7 @@ impl Report {
     }
 }
 
-/// Except for what has no proxy.
+/// Returns `text`, or a dash for the direct connection, which has no proxy.
 fn unless_direct(cell: &Cell, text: String) -> String {
     if cell.peer == Kind::Direct.label() {
         "–".into()

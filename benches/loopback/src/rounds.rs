@@ -1,4 +1,4 @@
-//! Interleaved rounds: every peer takes its turn in every cell of every round, and each round begins with another.
+//! Runs interleaved rounds. Each round measures every peer under every case and load, and starts with a different peer.
 
 use std::io;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::peers::{Kind, Peer};
 use crate::process::{self, Cpu, Others};
 use crate::sink::Sink;
 
-/// How long and how often.
+/// The number and duration of the measurements, and the kind of request.
 #[derive(Debug, Clone, Copy)]
 pub struct Plan {
     pub rounds: usize,
@@ -24,7 +24,7 @@ pub struct Plan {
     pub content: Content,
 }
 
-/// One peer, one cell, one round.
+/// The measurement of one peer for one case and load in one round.
 #[derive(Debug, Clone, Serialize)]
 pub struct Sample {
     pub peer: &'static str,
@@ -36,12 +36,12 @@ pub struct Sample {
     pub requests: u64,
     pub bytes: u64,
     pub seconds: f64,
-    /// Of the proxy's process; 0 for direct.
+    /// The user time of the proxy's process. It is 0 for a direct connection.
     pub cpu_user_seconds: f64,
     pub cpu_system_seconds: f64,
     pub p50_us: f64,
     pub p99_us: f64,
-    /// Share of the machine that others used meanwhile.
+    /// The share of the machine's CPU time that other processes used during the measurement.
     pub foreign_share: f64,
 }
 
@@ -59,7 +59,7 @@ impl Sample {
     }
 }
 
-/// Runs all rounds; `tell` hears of each as it ends.
+/// Runs all rounds, and calls `tell` with the index of each completed round.
 pub fn run(
     plan: &Plan,
     cases: &[Case],
@@ -115,20 +115,20 @@ pub struct Load<'a> {
     pub ring: &'a Arc<Ring>,
     pub connections: usize,
     pub depth: usize,
-    /// Requests a second over all connections; `None`: as many as there can be.
+    /// The requests per second across all connections, or `None` for an unlimited rate.
     pub rate: Option<u32>,
 }
 
-/// One peer under one load.
+/// The result of running one load through one peer.
 pub struct Measured {
     pub outcome: Outcome,
-    /// Of the proxy's process.
+    /// The CPU time of the proxy's process.
     pub cpu: Cpu,
-    /// Share of the machine that others used meanwhile.
+    /// The share of the machine's CPU time that other processes used during the measurement.
     pub foreign_share: f64,
 }
 
-/// Loads a peer, after a while to get warm.
+/// Measures a peer under a load, after a warm-up.
 pub fn measure(plan: &Plan, peer: &Peer, sink: &Sink, load: &Load<'_>) -> io::Result<Measured> {
     peer.check_port()?;
     let mut clients = Clients::connect(peer.address, load.connections)?;
@@ -151,7 +151,8 @@ pub fn measure(plan: &Plan, peer: &Peer, sink: &Sink, load: &Load<'_>) -> io::Re
     })
 }
 
-/// The proof that the peer forwarded: the sink read all that was answered. It counts behind its responses.
+/// Verifies that the peer forwarded every answered request to the sink. It waits briefly, because the sink counts a request
+/// after responding to it.
 fn await_sink(sink: &Sink, requests: u64) -> io::Result<()> {
     let start = Instant::now();
     while sink.requests() < requests {

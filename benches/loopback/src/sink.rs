@@ -1,8 +1,9 @@
-//! A broker that answers at once and keeps nothing: the other end of every measured path.
+//! A fake broker that responds immediately and stores nothing. Every peer forwards to it.
 //!
-//! Invariant: it does as little as a broker can, so that what is measured is the way to it. One thread per worker,
-//! one large buffer per thread, and one write for all that one read brought: a write for each response wakes the client
-//! for each, and the wake-ups drown what is measured (direct at 1 KiB × 8: 57 k instead of 290 k requests/s).
+//! Invariant: the sink does as little as possible, so that the benchmark measures the peer. Each worker has one thread and
+//! one large buffer, and answers all requests of one read with one write. A write per response would wake the client each
+//! time, and those wake-ups would dominate: a direct connection with eight 1 KiB requests in flight would reach 57,000
+//! requests per second instead of 290,000.
 
 pub mod control;
 mod fetch;
@@ -22,7 +23,7 @@ use mio::{Events, Interest, Poll, Token, Waker};
 
 use inbound::Inbound;
 
-/// Measured on the copy loops of the same kind: larger is no faster, 64 KiB is slower on large frames.
+/// The size of a read. In measurements of similar copy loops, more was no faster, and 64 KiB was slower for large frames.
 const READ_BYTES: usize = 256 << 10;
 
 const WAKER: Token = Token(usize::MAX);
@@ -74,18 +75,18 @@ impl Sink {
         self.address
     }
 
-    /// Requests read since the start.
+    /// Returns the number of requests read since the start.
     pub fn requests(&self) -> u64 {
         self.counts.requests.load(Ordering::Relaxed)
     }
 
-    /// Connections open now.
+    /// Returns the number of open connections.
     pub fn connections(&self) -> i64 {
         self.counts.connections.load(Ordering::Relaxed)
     }
 }
 
-/// Gives connections to the workers in turn: few connections must not meet on one thread.
+/// Assigns connections to the workers round-robin, so that even a few connections are spread across the threads.
 fn deal(listener: &TcpListener, hands: &[(mpsc::Sender<TcpStream>, Waker)]) {
     for (sender, waker) in hands.iter().cycle() {
         let accepted = listener.accept().and_then(|(stream, _)| {
@@ -108,7 +109,7 @@ struct Connection {
     stream: TcpStream,
     inbound: Inbound,
     out: Vec<u8>,
-    /// Bytes of `out` that have left.
+    /// The number of bytes of `out` that have been written.
     sent: usize,
 }
 
@@ -185,7 +186,7 @@ impl Worker {
 }
 
 impl Connection {
-    /// Reads and answers what there is. Whether the connection stays.
+    /// Reads and answers the available requests. Returns whether the connection stays open.
     fn serve(&mut self, buffer: &mut [u8], port: u16, is_ending: bool) -> bool {
         loop {
             let read = match self.stream.read(buffer) {
@@ -203,8 +204,8 @@ impl Connection {
             {
                 return false;
             }
-            // A short read emptied the socket; what comes now makes a new event (epoll(7)). Not so an end that came
-            // with the data.
+            // A short read has drained the socket, and new data raises a new event (epoll(7)). An EOF that arrived with the
+            // data raises no new event, so in that case keep reading.
             if read < buffer.len() && !is_ending {
                 return true;
             }

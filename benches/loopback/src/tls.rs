@@ -1,5 +1,5 @@
-//! TLS on both sides of the proxies (`run --tls`). The load and the sink speak plain TCP, so one more HAProxy stands on each side
-//! of a proxy. Their CPU time is not counted.
+//! Provides TLS on both sides of the proxies (`run --tls`). The load generator and the sink use plain TCP, so an additional
+//! HAProxy runs on each side of a proxy. The CPU time of those two is not counted.
 //!
 //! Invariant: both proxies have the same certificate, TLS 1.3 and the same cipher.
 
@@ -11,22 +11,22 @@ use std::process::Command;
 
 use crate::peers::{Programs, haproxy_in_tcp_mode};
 
-/// One cipher for both: what they choose by themselves differs.
+/// The cipher suite for both proxies, whose defaults differ.
 const CIPHER: &str = "TLS_AES_128_GCM_SHA256";
 
 /// A certificate for the proxies.
 #[derive(Debug, Clone)]
 pub struct Certificate {
-    /// The chain.
+    /// The file with the certificate chain.
     pub cert: PathBuf,
-    /// The key.
+    /// The file with the private key.
     pub key: PathBuf,
-    /// Both in one file, as HAProxy takes them.
+    /// A file with both the chain and the key, as HAProxy requires.
     pub both: PathBuf,
 }
 
 impl Certificate {
-    /// Makes one with openssl.
+    /// Generates a self-signed certificate with `openssl`.
     pub fn make(directory: &Path) -> io::Result<Self> {
         let made = Self {
             cert: directory.join("tls.crt"),
@@ -59,7 +59,7 @@ impl Certificate {
     }
 }
 
-/// HAProxy that takes plain TCP and speaks TLS to `proxy`.
+/// Returns the command for an HAProxy that accepts plain TCP and connects to `proxy` with TLS.
 pub fn front(programs: &Programs, address: SocketAddr, proxy: SocketAddr) -> io::Result<Command> {
     haproxy_in_tcp_mode(
         programs,
@@ -71,7 +71,7 @@ pub fn front(programs: &Programs, address: SocketAddr, proxy: SocketAddr) -> io:
     )
 }
 
-/// Returns a HAProxy that accepts TLS and speaks plain TCP to `sink`.
+/// Returns the command for an HAProxy that accepts TLS and connects to `sink` with plain TCP.
 pub fn back(
     programs: &Programs,
     certificate: &Certificate,

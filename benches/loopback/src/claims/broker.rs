@@ -1,8 +1,8 @@
-//! A broker that answers at once and keeps the tickets of [`CLAIMS_TOPIC`], for whoever fetches them later.
+//! A fake broker that responds immediately and stores the batches of [`CLAIMS_TOPIC`] for later fetches.
 //!
-//! The sink keeps nothing, and a ticket can only be redeemed if somebody signed it: so what sizegate forwards is kept
-//! here as it came, but for its base offset. One thread for each connection: what is measured is a few large requests,
-//! and small ones one at a time.
+//! The sink stores nothing, and only a signed ticket can be redeemed. This broker therefore stores the batches that sizegate
+//! forwards, and changes only their base offsets. One thread per connection is enough, because the benchmarks send either a
+//! few large requests or one small request at a time.
 
 use std::collections::HashMap;
 use std::io::{self, Read as _, Write as _};
@@ -22,7 +22,7 @@ use kafka_protocol::protocol::{Decodable, Encodable};
 use crate::frames::{CLAIMS_TOPIC_ID, next_offset};
 use crate::sink::control;
 
-/// The largest request: what sizegate takes itself.
+/// The maximum size of a request, which equals sizegate's default.
 const MOST_BYTES: usize = 100 << 20;
 
 /// The batches of each partition, in offset order.
@@ -46,7 +46,7 @@ impl Broker {
                 for stream in listener.incoming().flatten() {
                     let logs = Arc::clone(&theirs);
                     let serve = move || {
-                        // Its peer goes away when it is done.
+                        // An error is expected: the client disconnects when it has finished.
                         let _ = serve(stream, address.port(), &logs);
                     };
                     if let Err(error) = thread::Builder::new().name("broker".into()).spawn(serve) {
@@ -72,7 +72,7 @@ impl Broker {
         logs.get(&partition).map_or(0, |log| end_offset(log))
     }
 
-    /// Forgets all tickets.
+    /// Deletes all stored batches.
     pub fn clear(&self) {
         self.logs
             .lock()
@@ -110,7 +110,7 @@ fn serve(mut stream: TcpStream, port: u16, logs: &Logs) -> io::Result<()> {
     }
 }
 
-/// The whole frame of a response; empty where none is wanted.
+/// Returns the response frame, which is empty for `acks=0`, or `None` if the request is unsupported.
 fn answer(request: Bytes, port: u16, logs: &Logs) -> Option<Vec<u8>> {
     let key = i16::from_be_bytes(request.get(..2)?.try_into().ok()?);
     let version = i16::from_be_bytes(request.get(2..4)?.try_into().ok()?);
@@ -183,7 +183,7 @@ fn produce(asked: ProduceRequest, version: i16, logs: &Logs) -> ProduceResponse 
     ProduceResponse::default().with_responses(topics.collect())
 }
 
-/// From the offset on as much as the client takes of a partition, one batch at least.
+/// Returns each partition's batches from the fetch offset up to `partition_max_bytes`. The first batch may exceed that limit.
 fn fetch(asked: &FetchRequest, logs: &Logs) -> FetchResponse {
     let logs = logs.lock().unwrap_or_else(PoisonError::into_inner);
     let topics = asked.topics.iter().map(|topic| {

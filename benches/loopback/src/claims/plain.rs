@@ -1,9 +1,11 @@
 //! Provides the baseline: a separate process that puts and gets objects with the library that sizegate uses, and does
 //! nothing else.
 //!
-//! *Bare*: objects from memory to the store, or from the store to nowhere. *Whole*: with what no claim check can do
-//! without, each value comes from a client's socket or goes to one, and its SHA-256 is counted. The library is set as
-//! sizegate sets it: files written beside, synced and renamed; S3 with SHA-256 checksums, nothing tried again.
+//! In *bare* mode, it writes objects from memory, or reads and discards them. *Whole* mode adds the work that every claim
+//! check needs: it receives or sends each value on a client's socket, and computes the value's SHA-256.
+//!
+//! The library has the same settings as in sizegate. Files are written under a temporary name, synced and renamed. S3
+//! requests have SHA-256 checksums and are not retried.
 
 use std::io::{self, BufRead as _, Write as _};
 use std::sync::Arc;
@@ -29,14 +31,14 @@ use super::stores::{BUCKET, KEY, SECRET};
 use crate::frames::Large;
 use crate::process;
 
-/// Which way objects go.
+/// The operation that is performed on the objects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Way {
     Put,
     Get,
 }
 
-/// How much is done.
+/// Whether the baseline only accesses the store (`Bare`), or also uses client sockets and computes SHA-256 (`Whole`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum How {
     Bare,
@@ -51,13 +53,13 @@ pub struct PlainArgs {
     way: Way,
     #[arg(long, value_enum)]
     how: How,
-    /// How many objects.
+    /// The number of objects.
     #[arg(long)]
     count: usize,
-    /// How large each is.
+    /// The size of each object.
     #[arg(long)]
     value_bytes: usize,
-    /// How many at a time.
+    /// The number of concurrent requests.
     #[arg(long)]
     connections: usize,
     /// A number that makes the values differ from those of other runs.
@@ -65,7 +67,7 @@ pub struct PlainArgs {
     seed: u64,
 }
 
-/// The baseline's report.
+/// The bytes transferred in one measurement, and the elapsed time and CPU time that it took.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct Told {
     pub bytes: u64,
@@ -74,13 +76,13 @@ pub struct Told {
     pub cpu_system_seconds: f64,
 }
 
-/// The store as sizegate opens it.
+/// Opens the store with the same settings as sizegate.
 pub fn open(store: &str) -> io::Result<Arc<dyn ObjectStore>> {
     if !store.starts_with("http") {
         let folder = LocalFileSystem::new_with_prefix(store)?.with_fsync(true);
         return Ok(Arc::new(folder));
     }
-    // TLS is not spoken, and its provider is asked for all the same.
+    // The HTTP client needs a crypto provider even though it does not use TLS.
     #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
     let _ = rustls::crypto::ring::default_provider().install_default();
     let bucket = AmazonS3Builder::new()
@@ -98,7 +100,7 @@ pub fn open(store: &str) -> io::Result<Arc<dyn ObjectStore>> {
     Ok(Arc::new(bucket.build()?))
 }
 
-/// The process: says its port, waits for a line, does its work, and tells what it took.
+/// Runs the baseline: prints its port, waits for a line on standard input, transfers the objects and prints the time used.
 pub fn run(args: &PlainArgs) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -163,7 +165,7 @@ async fn work(args: &PlainArgs) -> io::Result<()> {
     Ok(())
 }
 
-/// The objects of that size that somebody wrote.
+/// Lists the store's objects of size `value_bytes`. Fails if there are fewer than `count`.
 async fn objects(store: &dyn ObjectStore, args: &PlainArgs) -> io::Result<Vec<Path>> {
     let all: Vec<_> = store.list(None).try_collect().await?;
     let all = all
@@ -214,7 +216,7 @@ async fn put_own(
     }
 }
 
-/// So many values of one client, each answered by a byte.
+/// Stores `count` values from one client, and acknowledges each with one byte.
 async fn put_theirs(
     store: &dyn ObjectStore,
     args: &PlainArgs,
@@ -239,7 +241,7 @@ async fn put_theirs(
     Ok(())
 }
 
-/// Each object once among all connections; to its client, if it has one.
+/// Reads the objects that no other connection has taken, and sends each to `client` if there is one.
 async fn get(
     store: &dyn ObjectStore,
     args: &PlainArgs,
@@ -260,7 +262,7 @@ async fn get(
     Ok(())
 }
 
-/// Away from the thread that everything runs on, as it takes milliseconds.
+/// Computes a value's SHA-256 on a blocking thread, because it would stall the runtime's only thread for milliseconds.
 async fn digested(value: Bytes) -> io::Result<Bytes> {
     let digested = tokio::task::spawn_blocking(move || {
         std::hint::black_box(Sha256::digest(&value));

@@ -1,4 +1,4 @@
-//! The stores: a folder on the disk, and a real S3 server that keeps its objects in one.
+//! Provides the object stores: a local folder, and a real S3 server that is backed by a folder.
 
 use std::fs::{self, File};
 use std::io;
@@ -17,17 +17,17 @@ pub const SECRET: &str = "secret-key-of-the-bench";
 
 const START_DEADLINE: Duration = Duration::from_secs(30);
 
-/// A store that ends, and whose objects go, when it is dropped.
+/// An object store. Dropping it stops its server and deletes its objects.
 pub struct Store {
     pub label: &'static str,
-    /// Where its objects are.
+    /// The folder that holds the objects.
     folder: PathBuf,
-    /// Of the S3 server.
+    /// The S3 server's process and port.
     server: Option<(Child, u16)>,
 }
 
 impl Store {
-    /// `file://`.
+    /// Creates an empty `file://` store.
     pub fn folder(directory: &Path) -> io::Result<Self> {
         let folder = fs::canonicalize(directory)?.join("claims-file");
         clear(&folder)?;
@@ -38,7 +38,7 @@ impl Store {
         })
     }
 
-    /// s3s-fs, whose buckets are folders.
+    /// Starts an s3s-fs server, which stores each bucket as a folder.
     pub fn s3(program: &Path, directory: &Path) -> io::Result<Self> {
         let root = fs::canonicalize(directory)?.join("claims-s3");
         let folder = root.join(BUCKET);
@@ -71,7 +71,7 @@ impl Store {
         Ok(store)
     }
 
-    /// As the plain process takes it.
+    /// Returns the store's address as an argument for the baseline process.
     pub fn plain(&self) -> String {
         match &self.server {
             None => self.folder.display().to_string(),
@@ -79,7 +79,7 @@ impl Store {
         }
     }
 
-    /// As sizegate takes it; two spaces in.
+    /// Returns the store's settings for sizegate's `claim_check` section, indented by two spaces.
     pub fn yaml(&self) -> String {
         match &self.server {
             None => format!("  store: file://{}\n", self.folder.display()),
@@ -90,7 +90,7 @@ impl Store {
         }
     }
 
-    /// The key of an object in the store, by the URI that a ticket names.
+    /// Returns the object key for a ticket's URI.
     pub fn key<'a>(&self, uri: &'a str) -> Option<&'a str> {
         match &self.server {
             None => uri
@@ -110,7 +110,7 @@ impl Store {
     }
 }
 
-/// The folder, with nothing in it.
+/// Creates the folder if necessary, and deletes its contents.
 fn clear(folder: &Path) -> io::Result<()> {
     fs::create_dir_all(folder)?;
     for entry in fs::read_dir(folder)? {

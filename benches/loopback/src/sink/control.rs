@@ -1,4 +1,4 @@
-//! Answers everything but Produce: what a proxy's control plane asks before it can govern a topic.
+//! Answers all requests except Produce, including those that a proxy's control plane needs to apply a topic's limits.
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::api_versions_response::ApiVersion;
@@ -18,7 +18,7 @@ use uuid::Uuid;
 use super::fetch;
 use crate::frames::{CLAIMS_TOPIC, CLAIMS_TOPIC_ID, FETCH_VERSION, PARTITIONS, TOPIC, TOPIC_ID};
 
-/// Its topics.
+/// The names and ids of this broker's topics.
 const TOPICS: [(&str, Uuid); 2] = [(TOPIC, TOPIC_ID), (CLAIMS_TOPIC, CLAIMS_TOPIC_ID)];
 
 /// This broker's node id.
@@ -33,7 +33,7 @@ const SPOKEN: [(ApiKey, i16, i16); 5] = [
     (ApiKey::DescribeConfigs, 1, 4),
 ];
 
-/// Kafka's default, and the keys a proxy may ask for beside it: (topic's key, broker's key, value).
+/// The configs that a proxy may request: the topic's key, the broker's key and Kafka's default value.
 const CONFIGS: [(&str, &str, &str); 4] = [
     ("max.message.bytes", "message.max.bytes", "1048588"),
     ("segment.bytes", "log.segment.bytes", "1073741824"),
@@ -55,7 +55,8 @@ const UNSUPPORTED_VERSION: i16 = 35;
 const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
 const UNKNOWN_TOPIC_ID: i16 = 100;
 
-/// Answers a whole request (without length prefix). `None`: not spoken here, close.
+/// Appends the response to a request, which is given without its length prefix. Returns `None` if the request is unsupported,
+/// in which case the connection must be closed.
 pub fn response(request: &[u8], port: u16, out: &mut Vec<u8>) -> Option<()> {
     let key = i16::from_be_bytes(request.get(..2)?.try_into().ok()?);
     let version = i16::from_be_bytes(request.get(2..4)?.try_into().ok()?);
@@ -63,7 +64,7 @@ pub fn response(request: &[u8], port: u16, out: &mut Vec<u8>) -> Option<()> {
     let (api, oldest, newest) = SPOKEN.into_iter().find(|(api, ..)| *api as i16 == key)?;
     let is_spoken = (oldest..=newest).contains(&version);
     let mut body = BytesMut::new();
-    // What was made before is not copied more often than it must be.
+    // A cached Fetch body is kept separate from `body` to avoid an extra copy.
     let mut made = Bytes::new();
     match api {
         ApiKey::ApiVersions if is_spoken => api_versions().encode(&mut body, version).ok()?,
@@ -123,7 +124,7 @@ pub fn metadata(request: MetadataRequest, version: i16, port: u16) -> MetadataRe
         .with_node_id(NODE_ID)
         .with_host(StrBytes::from_static_str("127.0.0.1"))
         .with_port(port.into());
-    // All topics: null, and an empty list in v0.
+    // A null list requests all topics, as does an empty list in v0.
     let topics = match request.topics {
         Some(topics) if version > 0 || !topics.is_empty() => topics
             .into_iter()
@@ -203,7 +204,7 @@ fn describe_configs(request: DescribeConfigsRequest) -> DescribeConfigsResponse 
     DescribeConfigsResponse::default().with_results(results.collect())
 }
 
-/// A value as Kafka gives the ones nobody set: its only synonym is the broker's default.
+/// Describes a config as Kafka does when it is not set: its only synonym is the broker's default.
 fn config(
     name: &'static str,
     broker_key: &'static str,

@@ -1,6 +1,6 @@
-//! Answers Fetch: so many bytes of records for each partition as it asks for, in batches of the size it names.
+//! Answers Fetch requests with `partition_max_bytes` of records for each partition, in batches of `min_bytes`.
 //!
-//! A response is made once for each kind of request and kept; only its correlation id changes.
+//! The response body is built once for each kind of request and cached. Only the correlation id changes.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -16,10 +16,10 @@ thread_local! {
     static MADE: RefCell<HashMap<Kind, Bytes>> = RefCell::default();
 }
 
-/// Partitions, bytes of records for each, bytes of a batch.
+/// The cache key: the number of partitions, the bytes of records per partition, and the size of a batch.
 type Kind = (usize, i32, i32);
 
-/// The body of the response.
+/// Returns the body of the response to a Fetch request.
 pub fn response(request: &FetchRequest, version: i16) -> Option<Bytes> {
     let partitions = &request.topics.first()?.partitions;
     let kind = (

@@ -1,34 +1,34 @@
-//! One connection's way in: cuts the stream into frames, drops records, appends answers.
+//! Processes one connection's input: splits it into frames, discards their records and appends the responses.
 
 use super::control;
 use super::produce::{self, Step};
 
-/// Bytes kept of one request at most, records not counted.
+/// The maximum number of bytes buffered for one request, excluding its records.
 const KEPT_BYTES: usize = 1 << 20;
 
-/// Bytes looked at in one go: a Produce's head is shorter.
+/// The number of bytes buffered per parsing step. The fields before a Produce request's records fit into it.
 const LOOK_BYTES: usize = 256;
 
 const PREFIX_BYTES: usize = 4;
 
-/// The peer sent what this broker does not speak; its connection closes.
+/// The error for a malformed or unsupported request, which closes the connection.
 #[derive(Debug)]
 pub struct Unspoken;
 
-/// Where in the stream a connection stands.
+/// The parsing state of one connection.
 #[derive(Debug)]
 pub struct Inbound {
-    /// The length prefix as far as it came.
+    /// The bytes of the length prefix received so far.
     prefix: Vec<u8>,
-    /// Bytes of this request, without its records.
+    /// The bytes of the current request, without its records.
     kept: Vec<u8>,
-    /// Bytes of this request still to come.
+    /// The number of bytes of the current request that have not been consumed yet.
     left: usize,
-    /// Bytes of records still to drop; part of `left`.
+    /// The number of record bytes still to be discarded. They are included in `left`.
     drop: usize,
-    /// Records fields dropped.
+    /// The number of `records` fields skipped in the current request.
     skipped: usize,
-    /// Requests read so far.
+    /// The number of requests read so far.
     requests: u64,
 }
 
@@ -44,12 +44,12 @@ impl Inbound {
         }
     }
 
-    /// Requests read so far.
+    /// Returns the number of requests read so far.
     pub const fn requests(&self) -> u64 {
         self.requests
     }
 
-    /// Takes what was read; appends answers. `port` is this broker's, for Metadata.
+    /// Consumes received bytes, and appends responses to `out`. `port` is the port that Metadata responses advertise.
     pub fn feed(&mut self, mut chunk: &[u8], port: u16, out: &mut Vec<u8>) -> Result<(), Unspoken> {
         while !chunk.is_empty() {
             if self.left == 0 {
@@ -62,7 +62,7 @@ impl Inbound {
             chunk = &chunk[dropped..];
             let taken = self.left.min(chunk.len()).min(LOOK_BYTES);
             if self.drop > 0 || taken == 0 {
-                // A frame may end with its last records (before v9).
+                // Before v9, a frame ends with its last partition's records.
                 if self.left == 0 {
                     self.step(port, out)?;
                 }
@@ -91,8 +91,8 @@ impl Inbound {
         Ok(&chunk[taken..])
     }
 
-    /// Looks at what is kept; answers if the request is whole. Returns how many bytes were kept that are records
-    /// after all, to be taken again.
+    /// Parses the buffered bytes, and responds if the request is complete. Returns the number of buffered bytes that follow
+    /// the start of a `records` field, which the caller must consume again.
     fn step(&mut self, port: u16, out: &mut Vec<u8>) -> Result<usize, Unspoken> {
         let mut back = 0;
         loop {

@@ -1,28 +1,28 @@
-//! Reads a Produce request as it comes in and writes its response, without keeping its records.
+//! Parses a Produce request incrementally and writes its response, without buffering its records.
 //!
-//! The caller keeps the request's bytes *without* records (some 100 bytes) and is told, at each records field,
-//! how many bytes to throw away. The walk begins again after each: it is cheaper than it sounds.
+//! The caller buffers the request *without* its records (about 100 bytes), and is told at each `records` field how many bytes
+//! to discard. Parsing restarts from the beginning after each such field, which is cheap for so few bytes.
 
 /// The caller's next step.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Bring more bytes.
+    /// More bytes are needed.
     More,
-    /// At `at`, the next `bytes` of the request are records: throw them away, then call again.
+    /// The next `bytes` of the request from position `at` are records. Discard them, then call again.
     Records {
-        /// Position in the bytes kept.
+        /// The position in the buffered bytes.
         at: usize,
-        /// Bytes of records.
+        /// The size of the records.
         bytes: usize,
     },
-    /// The request is read; its response was appended (none for acks 0).
+    /// The request is complete, and its response has been appended unless it has `acks=0`.
     Answered,
-    /// This is no Produce v3–v13.
+    /// The request is not a valid Produce request of versions 3 to 13.
     Wrong,
 }
 
-/// Walks `kept`, a request without length prefix and without the records of its first `skipped` partitions.
-/// Appends the response, with its length prefix, when the walk reaches the end.
+/// Parses `kept`, a request without its length prefix and without the records of its first `skipped` partitions. Appends the
+/// response, with its length prefix, if the request is complete.
 pub fn walk(kept: &[u8], skipped: usize, out: &mut Vec<u8>) -> Step {
     let start = out.len();
     let mut walk = Walk {
@@ -46,12 +46,12 @@ pub fn walk(kept: &[u8], skipped: usize, out: &mut Vec<u8>) -> Step {
 struct Walk<'a> {
     kept: &'a [u8],
     position: usize,
-    /// Records fields that are gone already.
+    /// The number of remaining `records` fields whose contents have already been discarded.
     skipped: usize,
 }
 
 impl<'a> Walk<'a> {
-    /// Whether it wants a response.
+    /// Parses the request and appends its response. Returns whether the client expects a response.
     fn request(&mut self, out: &mut Vec<u8>) -> Result<bool, Step> {
         self.int16()?; // api_key
         let version = self.int16()?;
@@ -60,7 +60,7 @@ impl<'a> Walk<'a> {
         }
         let flexible = version >= 9;
         let correlation_id = self.int32()?;
-        self.string(false)?; // client_id: the header's, never compact
+        self.string(false)?; // client_id, which is never a compact string
         self.tags(flexible)?;
         self.string(flexible)?; // transactional_id
         let acks = self.int16()?;
@@ -192,7 +192,7 @@ fn response_partition(out: &mut Vec<u8>, version: i16, index: i32) {
         out.extend_from_slice(&(-1i16).to_be_bytes()); // error_message
     }
     if version >= 9 {
-        out.extend_from_slice(&[1, 0]); // the same, compact
+        out.extend_from_slice(&[1, 0]); // record_errors and error_message, in compact encoding
     }
     end(out, version >= 9);
 }
@@ -210,7 +210,7 @@ fn count(out: &mut Vec<u8>, n: usize, flexible: bool) {
     out.push(value as u8);
 }
 
-/// An empty section of tagged fields.
+/// Appends an empty set of tagged fields if the version is flexible.
 fn end(out: &mut Vec<u8>, flexible: bool) {
     if flexible {
         out.push(0);
