@@ -1,4 +1,5 @@
-//! Rewrites responses with broker addresses. A tail keeps its length, and a Metadata response changes only its addresses.
+//! Rewrites the broker addresses in responses. The tail of a Fetch or ShareFetch response must keep its length, and only the
+//! addresses may change in a Metadata response.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
@@ -50,7 +51,7 @@ fn check_metadata(frame: &[u8], version: i16, map: &Fixed) {
     };
     let (mut expected, rest) = brokers(frame, version);
     for broker in &mut expected {
-        // The placeholder for no node keeps its empty address.
+        // Kafka's placeholder for "no node" keeps its empty address.
         if broker.id >= 0 || !broker.address.0.is_empty() {
             broker.address = map.address(0);
         }

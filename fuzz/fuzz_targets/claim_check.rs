@@ -1,4 +1,4 @@
-//! Offloads and redeems a batch. Offloading changes only the planned values, and redeeming restores every record.
+//! Offloads and redeems a batch. Offloading must change only the planned values, and redeeming must restore every record.
 #![no_main]
 
 use std::collections::HashMap;
@@ -24,7 +24,7 @@ static ISSUER: LazyLock<Issuer> = LazyLock::new(|| Issuer {
     keys: Arc::new(
         Keys::new([SigningKey::new("k1", b"a signing key for the fuzz target").unwrap()]).unwrap(),
     ),
-    // The other layout has random keys, so a failure might not repeat.
+    // The other layout has random keys, so a failure might not be reproducible.
     layout: KeyLayout::Content,
 });
 
@@ -66,7 +66,8 @@ fn check_offloaded(original: &Batch, stored: &Batch, plan: &Plan) {
     assert_eq!(records, original.records);
 }
 
-/// Delivers the batch as a Fetch response does: `choices` decides where it is cut, its codec and the fate of each ticket.
+/// Checks the batch as a Fetch response delivers it. `choices` selects the truncation point, the codec and each ticket's
+/// outcome.
 fn check_delivery(
     open: &OpenBatch,
     original: &Batch,

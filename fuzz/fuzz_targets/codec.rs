@@ -1,4 +1,4 @@
-//! Checks one decoder. Its output is within the cap and the predicted bounds, and the same when the decoder is reused.
+//! Checks one decoder. Its output must be within the cap and the predicted bounds, and identical when the decoder is reused.
 
 use std::ops::ControlFlow;
 
@@ -47,7 +47,7 @@ pub fn decode(codec: Codec, payload: &[u8]) {
                 "{bytes} {bound:?}"
             );
         }
-        // With the real size as its limit, a scan is exact.
+        // A scan whose limit is the actual size must return exactly that size.
         if let Some(bound) = scanned_bound(codec, payload, bytes) {
             assert_eq!(bound.at_most, bytes);
         }

@@ -1,4 +1,4 @@
-//! The gzip decoder.
+//! Fuzzes the gzip decoder.
 #![no_main]
 
 mod codec;

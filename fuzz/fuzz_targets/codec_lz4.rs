@@ -1,4 +1,4 @@
-//! The lz4 decoder.
+//! Fuzzes the lz4 decoder.
 #![no_main]
 
 mod codec;

@@ -1,4 +1,4 @@
-//! The snappy decoder.
+//! Fuzzes the snappy decoder.
 #![no_main]
 
 mod codec;

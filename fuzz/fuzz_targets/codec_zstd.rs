@@ -1,4 +1,4 @@
-//! The zstd decoder.
+//! Fuzzes the zstd decoder.
 #![no_main]
 
 mod codec;

@@ -1,4 +1,5 @@
-//! Splices a request that sets configs, which must then make the same changes. Also merges a refusal into any response.
+//! Reassembles a request that sets configs, which must still make the same changes. Also merges a refusal into arbitrary
+//! bytes that are treated as a response.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

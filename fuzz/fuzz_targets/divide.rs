@@ -1,5 +1,5 @@
-//! Evaluates a batch under a diverting rule, and plans for it as the proxy does. Every record is either copied or kept, in order
-//! and unchanged, and the parts with the kept records are within their limits.
+//! Evaluates a batch under a diverting rule, and plans its diversion as the proxy does. Every record must be either copied or
+//! kept, in order and unchanged, and the batches of kept records must be within their limits.
 #![no_main]
 
 use std::cell::RefCell;
@@ -18,7 +18,7 @@ thread_local! {
     static PROXY: RefCell<DryRun> = RefCell::new(proxy());
 }
 
-/// The limits of one of 256 rules. Rule `n` applies to the topic `tn`.
+/// The limits of one of 256 rules. Rule `n` applies to the topic `t{n}`.
 struct Rule {
     batch_bytes: Option<u64>,
     uncompressed_bytes: Option<u64>,
@@ -111,7 +111,7 @@ fn with_added_header(record: &Record) -> Record {
     record
 }
 
-/// Copies the removed records, with one header added and those named `trace` dropped.
+/// Checks the copies of the removed records, which gain one header and lose any headers named `trace`.
 fn check_copies(open: &OpenBatch, original: &Batch, removed: &[u32]) {
     let (mut subset, mut expected) = (Subset::new(open), Vec::new());
     for (index, parts) in open
@@ -136,7 +136,7 @@ fn check_copies(open: &OpenBatch, original: &Batch, removed: &[u32]) {
     assert_eq!(expected.next(), None, "a copy was lost");
 }
 
-/// Replaces every record with a placeholder, which keeps a different part of each.
+/// Replaces every record with a placeholder, which in turn keeps the key and headers, only the key, or neither.
 fn check_placeholders(open: &OpenBatch, original: &Batch) {
     let (mut subset, mut expected) = (Subset::new(open), Vec::new());
     for ((index, parts), record) in open.parts().zip(&original.records) {
@@ -160,7 +160,7 @@ fn check_placeholders(open: &OpenBatch, original: &Batch) {
     }
 }
 
-/// Builds the batch with which a record is produced again.
+/// Checks the batch with which a record is redriven.
 fn check_redrive(open: &OpenBatch, original: &Batch, index: usize) {
     let (_, parts) = open.parts().nth(index).unwrap();
     let batch = Batch::decode(&[restamp(open, &parts, &[ADDED], 7).unwrap()]);
@@ -194,7 +194,8 @@ fn check_plan(open: &OpenBatch, original: &Batch, number: u8) {
         None => return,
         Some(Ok(plan)) => plan,
         Some(Err(obstacle)) => {
-            // Only the codec rule is an obstacle, unless the broker would renumber the records or rebase their timestamps.
+            // Only the codec rule may prevent a plan, unless the batch has over 4,096 records or the broker would renumber
+            // them or rebase their timestamps.
             let is_regular = (0..)
                 .zip(&original.records)
                 .all(|(index, record)| (record.offset_delta, record.timestamp_delta) == (index, 0));
@@ -240,7 +241,7 @@ fn check_plan(open: &OpenBatch, original: &Batch, number: u8) {
 
 fuzz_target!(|input: (u8, u8, &[u8])| {
     let (removed_mask, rule, mut bytes) = (input.0, input.1, input.2.to_vec());
-    // Only a batch without an offset, a transaction and a producer id is diverted.
+    // A batch is diverted only if it has base offset 0, is not transactional and has no producer id.
     if let Some(header) = bytes.get_mut(1..=HEADER_BYTES) {
         header[..8].fill(0);
         header[22] &= !0x10;

@@ -1,4 +1,4 @@
-//! Diagnoses a pasted error. The result is consistent, safe to print and paste, and independent of line wrapping.
+//! Diagnoses a pasted error. The result must be consistent, safe to print and paste, and independent of line wrapping.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

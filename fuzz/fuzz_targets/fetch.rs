@@ -1,5 +1,5 @@
-//! Parses Fetch messages. Lowering a request's limits keeps its partitions and offsets, and a response yields the same
-//! batches in pieces of any size.
+//! Parses Fetch messages. Lowering a request's limits must preserve its partitions and offsets, and a response must yield the
+//! same batches however it is split into chunks.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

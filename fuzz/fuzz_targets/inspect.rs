@@ -1,4 +1,4 @@
-//! Inspects a batch with a corrected checksum. The verdict agrees with a full measurement.
+//! Inspects a batch with a corrected checksum. The verdict must agree with a full measurement.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

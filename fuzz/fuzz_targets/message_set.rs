@@ -1,4 +1,5 @@
-//! Inspects a legacy message set with corrected checksums. An oversized message is found, whatever the decoding budget.
+//! Inspects a legacy message set with corrected checksums. An oversized message must be found, and a decoding
+//! budget may leave the verdict unfinished but never change it.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
@@ -35,7 +36,7 @@ fuzz_target!(|input: (u16, &[u8])| {
         InspectVerdict::Unfinished => panic!("{judged:?}"),
         InspectVerdict::BadCrc | InspectVerdict::Within | InspectVerdict::Undecodable(_) => {}
     }
-    // The broker refuses all of a set in which a batch has no whole header.
+    // The broker refuses the whole set if one of its batches has an incomplete header.
     let is_whole = messages(&set)
         .flatten()
         .all(|message| message.magic < 2 || BatchHeader::read(message.bytes).is_ok());

@@ -1,4 +1,4 @@
-//! Reads the topics of a streamed Metadata response. The entries are those of a reference decoder, in pieces of any size.
+//! Reads the topics of a streamed Metadata response. The entries must match a reference decoder's for any chunk size.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
@@ -106,7 +106,7 @@ fuzz_target!(|input: (u8, u16, u8, u8, &[u8])| {
     let bytes = [front, &vec![0; usize::from(filler_kib % 80) * 1024], back].concat();
     let whole = read(&bytes, version, usize::MAX);
     let pieces = read(&bytes, version, usize::from(step) + 1 + bytes.len() / 256);
-    // An item above 33 KiB is refused only if it has to be buffered.
+    // An item above 33 KiB is refused only if it spans chunks and has to be buffered.
     if bytes.len() > 33 * 1024 && pieces.1 == Err(MalformedReason::TooLong) {
         assert!(whole.0.starts_with(&pieces.0));
     } else {

@@ -1,4 +1,4 @@
-//! Splices a Produce request from all its partitions, which must stay unchanged.
+//! Reassembles a Produce request from all its partitions, which must stay unchanged.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

@@ -1,4 +1,4 @@
-//! Compares the two record parsers. The streaming one reports the same sizes as the strict one, in pieces of any size.
+//! Compares the two record parsers. The streaming one must report the same sizes as the strict one for any chunk size.
 #![no_main]
 
 use std::ops::ControlFlow;

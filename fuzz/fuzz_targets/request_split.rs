@@ -1,4 +1,4 @@
-//! Splits a Produce request. The parts hold every partition once, in order and unchanged, however the request arrives.
+//! Splits a Produce request. For any chunk size, the parts must contain every partition once, in order and unchanged.
 #![no_main]
 
 use bytes::BytesMut;
@@ -9,7 +9,7 @@ use sizegate_protocol::wire::FrameHead;
 use sizegate_protocol::wire::produce::{ProduceLayout, RequestStart, Splitter};
 
 const NEXT_REQUEST: &[u8] = b"next";
-/// A smaller request cannot reach the splitter's limits on entries and tagged fields.
+/// The size below which a request cannot reach the splitter's limits on entries and tagged fields.
 const ALWAYS_SPLIT_BYTES: usize = 48 * 1024;
 
 /// Returns the bytes of the parts, and whether the whole request was accepted.

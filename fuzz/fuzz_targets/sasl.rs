@@ -1,4 +1,4 @@
-//! Parses SASL exchanges. A user name is either printable and of bounded length, or absent.
+//! Parses SASL exchanges. A user name must be either printable and of bounded length, or absent.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

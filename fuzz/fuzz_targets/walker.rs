@@ -1,4 +1,4 @@
-//! Walks a streamed message, which must yield the same fields in pieces of any size.
+//! Parses a streamed message, which must yield the same fields for any chunk size.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

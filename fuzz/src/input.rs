@@ -9,9 +9,9 @@ use crate::batch::{Batch, HEADER_BYTES};
 use crate::compression::compress;
 
 const MAX_DECODED_BYTES: u64 = 256 * 1024;
-/// Several blocks of each codec.
+/// The size at which record generation stops. It is enough for several blocks of each codec.
 const MAX_GENERATED_BYTES: usize = 160 * 1024;
-/// Enough for offset deltas of two bytes.
+/// The maximum number of generated records. It is enough for offset deltas of two bytes.
 const MAX_GENERATED_RECORDS: i32 = 80;
 
 /// Corrects the length and the checksum of a batch.
@@ -22,8 +22,8 @@ pub fn seal(mut batch: Vec<u8>) -> Bytes {
     batch.into()
 }
 
-/// Opens a batch, and returns it with its reference decoding. After a first byte of 0, the input is the batch itself.
-/// After any other, it is a header and the source from which valid records are generated.
+/// Opens a batch, and returns it with its reference decoding. If the first byte of `input` is 0, the rest is the batch
+/// itself. Otherwise, the rest is a batch header followed by data from which valid records are generated.
 pub fn open_batch(input: &[u8]) -> Option<(OpenBatch, Batch)> {
     let (mode, bytes) = input.split_first()?;
     let (header, source) = bytes.split_at_checked(HEADER_BYTES)?;
@@ -62,7 +62,7 @@ fn generate_record(source: &mut Unstructured<'_>, index: i32) -> Result<Vec<u8>>
     );
     generate_field(source, &mut body, 1)?;
     generate_field(source, &mut body, 255)?;
-    // The count takes a second byte from 64 on.
+    // A header count of 64 or more takes two bytes, so adding a header to 63 lengthens the count.
     let headers = *source.choose(&[0, 0, 0, 0, 1, 1, 2, 63])?;
     put_varint(&mut body, headers);
     for _ in 0..headers {
