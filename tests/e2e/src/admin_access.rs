@@ -1,4 +1,4 @@
-//! The admin server when it is exposed: who may read it, and how much memory its readers can make it use.
+//! Tests an exposed admin server: the memory that its clients can make it use, and which topics get their own metric labels.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -39,9 +39,9 @@ pub fn read_reply(mut stream: TcpStream) -> Reply {
 
 #[test]
 fn memory_stays_bounded_with_many_fast_slow_and_vanishing_readers() {
-    // An unoptimised build on a busy machine must serve 16 responses within the server's timeout of 30 s.
+    // With this many topics, a debug build on a busy machine still serves 16 responses within the server's timeout of 30 s.
     const TOPICS: usize = 3_000;
-    // Sixteen unread responses of 1.1 MB, one response being built, and allocator slack.
+    // This allows for sixteen unread responses of 1.1 MB, one response being built, and allocator overhead.
     const MAX_GROWTH_BYTES: u64 = 48 << 20;
     let names: Vec<String> = (0..TOPICS)
         .map(|n| format!("orders-of-department-{n:05}"))
@@ -59,7 +59,7 @@ fn memory_stays_bounded_with_many_fast_slow_and_vanishing_readers() {
         assert_eq!(reply.body.matches("orders-of-department-").count(), TOPICS);
     };
 
-    // These read nothing until all of them have asked, and then one after the other.
+    // The slow clients all send their requests first, and then read their responses one at a time.
     let slow: Vec<_> = (0..16)
         .map(|_| send_get(admin, "/api/v1/topics", None))
         .collect();
@@ -130,7 +130,7 @@ fn topics_with_refusals_get_labels_in_preference_to_quiet_ones() {
         );
         assert!(
             batches(name, "forwarded") >= 1.0,
-            "the open connection follows the new label of {name}"
+            "the open connection must use the new label of {name}"
         );
     }
     assert_eq!(batches("_other", "refused"), 0.0);

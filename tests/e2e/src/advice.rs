@@ -1,4 +1,4 @@
-//! Advice and warnings that need no real broker or client.
+//! Tests advice and warnings that need no real broker or client.
 
 use std::fs;
 
@@ -15,7 +15,7 @@ const JAVA_ERROR: &str = "The message is 2000088 bytes when serialized which is 
                           the max.request.size";
 const LIBRDKAFKA: (&str, &str) = ("librdkafka", "2.16.1");
 
-/// Returns what `explain TOPIC --error TEXT --proxy` prints.
+/// Returns the output of `explain TOPIC --error TEXT --proxy`.
 fn explain(sizegate: &Sizegate, topic: &str, error: &str) -> String {
     let proxy = format!("http://{}", sizegate.admin());
     let output = fixtures::cli::sizegate(

@@ -1,4 +1,4 @@
-//! The exit codes of `sizegate align` for an unreachable cluster and for bad usage.
+//! Tests the exit codes of `sizegate align` for an unreachable cluster and for invalid usage.
 
 use sizegate_test_support::command;
 

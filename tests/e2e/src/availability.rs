@@ -1,4 +1,4 @@
-//! sizegate keeps serving under faults, and `/readyz` reports whether it can.
+//! Tests that sizegate keeps serving during faults, and that `/readyz` reports whether it can serve.
 
 mod blocked_io;
 pub mod brokers;

@@ -1,8 +1,8 @@
-//! `sizegate check` reviews a policy without secrets or a cluster, in output that fits a terminal.
+//! Tests that `sizegate check` reviews a policy without secrets or a cluster, and that its output fits a terminal.
 
 use sizegate_test_support::command::sizegate;
 
-/// Undoes the wrapping of prose and commands.
+/// Removes the line wrapping from prose and commands.
 pub fn unwrapped(text: &str) -> String {
     Vec::from_iter(text.split_whitespace().filter(|word| *word != "\\")).join(" ")
 }
@@ -45,7 +45,7 @@ fn a_policy_is_reviewed_without_its_secrets() {
     );
     let ran = sizegate(&["check", "--no-secrets"], WITH_SECRETS);
     assert_eq!(ran.code, 0, "{ran:?}");
-    // The first line has the file's path.
+    // Skip the first line, which contains the file's path.
     assert_fits_terminal(ran.out.split_once('\n').unwrap().1);
     for words in [
         "codecs zstd|lz4 above 64KiB, unless incompressible",
@@ -144,7 +144,7 @@ fn the_number_of_consumers_is_printed_for_every_limit_and_estimated_for_the_kern
         let count: u64 = stated(&format!("limit: {limit}")).unwrap().parse().unwrap();
         assert!(count >= 900, "{limit}: {count}");
     }
-    // Two hundred stopped consumers exceed this limit.
+    // Two hundred consumers that stop reading would exceed this memory limit.
     let estimate = stated("limit: 768MiB, socket_buffer: system").unwrap();
     let count: u64 = estimate.strip_prefix("about ").unwrap().parse().unwrap();
     assert!((50..200).contains(&count), "{count}");

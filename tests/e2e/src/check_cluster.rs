@@ -1,4 +1,4 @@
-//! The errors and exit codes of `sizegate check --cluster` when it cannot check a cluster.
+//! Tests the errors and exit codes of `sizegate check --cluster` when it cannot check a cluster.
 
 use sizegate_test_support::command;
 
@@ -25,6 +25,6 @@ fn check_cluster_exits_with_2_for_an_unreachable_cluster_and_64_for_invalid_inpu
     let alone = command::sizegate(&["check", "--fail-on", "error"], nobody);
     assert_eq!(
         alone.code, EXIT_USAGE,
-        "--fail-on is for --cluster: {alone:?}"
+        "--fail-on requires --cluster: {alone:?}"
     );
 }

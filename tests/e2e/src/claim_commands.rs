@@ -1,4 +1,4 @@
-//! `sizegate claim …` as a user types it, in the cases that need no real broker.
+//! Tests the `sizegate claim` commands in the cases that need no real broker.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 

@@ -1,5 +1,5 @@
-//! Forged tickets and corrupted Fetch responses cause no panic and no unbounded memory use, and an invalid ticket is
-//! never redeemed.
+//! Tests that forged tickets and corrupted Fetch responses cause no panic and no unbounded memory use, and that an invalid
+//! ticket is never redeemed.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 
@@ -13,7 +13,7 @@ use sizegate_test_support::fixtures::tickets::{
 use sizegate_test_support::{Connection, Record, Sizegate, batch, eventually, number_from};
 use sizegate_ticket::{Digest, ObjectForm, Ticket};
 
-/// Of the proxy's memory: 64 MiB, or what somebody wants to see who has the time.
+/// Returns the proxy's memory budget in bytes: 64 MiB, unless `CLAIM_BUDGET_MIB` overrides it.
 pub fn budget() -> u64 {
     number_from("CLAIM_BUDGET_MIB", 64) << 20
 }
@@ -48,7 +48,7 @@ fn a_forged_or_inconsistent_ticket_is_never_redeemed_and_memory_stays_bounded() 
     let records = batch([issued.record(&sound)]).build();
     assert!(values(&ask(records)) == [&issued.value[..]]);
 
-    // Unsigned tickets for another topic's object or for none are delivered with an error header.
+    // Tickets with invalid signatures, for another topic's object or a missing one, are delivered with an error header.
     let unsigned = |ticket: &Ticket, key_id: &str| {
         let mut record = issued.record(ticket);
         record.headers[0].1 = Some(format!("1;{key_id};AAAAAAAAAAAAAAAAAAAAAA").into());
@@ -67,18 +67,19 @@ fn a_forged_or_inconsistent_ticket_is_never_redeemed_and_memory_stays_bounded() 
     for ticket in [&elsewhere, &absent] {
         for key_id in ["k1", "k9"] {
             let sent = batch([unsigned(ticket, key_id)]).build();
-            let passed = eventually(PATIENCE, "the ticket is passed", || {
+            let passed = eventually(PATIENCE, "the ticket is delivered", || {
                 Some(ask(sent.clone())).filter(|passed| !passed.is_empty())
             });
             assert_eq!(values(&passed), [ticket.to_json()]);
             assert!(passed.ends_with(b"x-claim-error\x14unverified"));
         }
     }
-    // A record that is no ticket at all is delivered unchanged.
+    // A record that has the header but contains no ticket is delivered unchanged.
     let sent = batch([Record::value("text").header("x-claim-check", "1")]).build();
     assert_eq!(ask(sent.clone()), sent);
 
-    // Signed, and not what is there. The fallback topic does not exist: the partition waits, with nothing in it.
+    // These tickets are signed but state the wrong size. The fallback topic does not exist, so the partition waits and the
+    // response has no records.
     let huge = |size, object_bytes: Option<u64>| Ticket {
         size,
         object_bytes,
@@ -97,7 +98,8 @@ fn a_forged_or_inconsistent_ticket_is_never_redeemed_and_memory_stays_bounded() 
     .iter()
     .map(|ticket| issued.record(ticket))
     .collect();
-    // An existing object with a missing key or a changed secret, and a signed place of another topic.
+    // The partition also waits for an existing object's ticket with an unknown key or a wrong signature, and for a signed
+    // ticket that names another topic's object.
     lies.extend([unsigned(&sound, "k9"), unsigned(&sound, "k1")]);
     lies.push(issued.record(&elsewhere));
     for (at, lie) in lies.into_iter().enumerate() {
@@ -105,21 +107,22 @@ fn a_forged_or_inconsistent_ticket_is_never_redeemed_and_memory_stays_bounded() 
         assert_eq!(ask(sent), Bytes::new(), "{at}");
     }
 
-    // What would be gigabytes holds nothing that was offloaded.
+    // A decompression bomb contains no offloaded value, so it is delivered unchanged.
     let bomb = batch([Record::of_a(200_000_000)])
         .codec(Codec::Zstd)
         .build();
     assert_eq!(ask(bomb.clone()), bomb);
-    // Behind a record that may go out, what may not is cut off.
+    // The batch is truncated before the unredeemable ticket, and the preceding record is delivered.
     let both = batch([Record::value("small"), issued.record(&huge(1 << 40, None))]).build();
     assert_eq!(values(&ask(both)), ["small"]);
 
-    // Still alive, and sound. At an offset of its own: what lied at the first waits for the fallback topic.
+    // The proxy still redeems a valid ticket. This one needs a new offset, because offset 0 is waiting for the fallback
+    // topic.
     let later = batch([issued.record(&sound)]).base_offset(1).build();
     assert!(values(&ask(later)) == [&issued.value[..]]);
     assert_eq!(sizegate.log().matches("panicked").count(), 0);
     let peak = sizegate.process().peak_rss_bytes();
-    assert!(peak <= 2 * budget(), "{} MiB at the peak", peak >> 20);
+    assert!(peak <= 2 * budget(), "peak RSS is {} MiB", peak >> 20);
 }
 
 #[test]
@@ -143,7 +146,7 @@ fn a_corrupted_fetch_response_causes_no_panic_and_memory_stays_bounded() {
             0 => changed[at] ^= 1 << (chunk[3] % 8),
             1 => changed[at] = chunk[3],
             2 => changed[at..].fill(0xff),
-            // Its length is right, and what it says of itself is not.
+            // Truncate the frame and correct its length prefix, so that only the inner lengths are wrong.
             _ => {
                 changed.truncate(at);
                 let length = (changed.len() - 4) as u32;
@@ -163,10 +166,11 @@ fn a_corrupted_fetch_response_causes_no_panic_and_memory_stays_bounded() {
     assert!(values(&records) == expected);
     assert_eq!(sizegate.log().matches("panicked").count(), 0);
     let peak = sizegate.process().peak_rss_bytes();
-    assert!(peak <= 2 * budget(), "{} MiB at the peak", peak >> 20);
+    assert!(peak <= 2 * budget(), "peak RSS is {} MiB", peak >> 20);
 }
 
-/// Before a fallback write, the proxy asks the cluster whether the topic is compacted. That may outlast the response.
+/// Before a fallback write, the proxy asks the cluster whether the topic is compacted. That lookup may finish after the Fetch
+/// response has been sent.
 #[test]
 fn the_fallback_write_is_attempted_even_after_the_fetch_response_was_sent() {
     let issued = Issued::new();
@@ -182,15 +186,15 @@ fn the_fallback_write_is_attempted_even_after_the_fetch_response_was_sent() {
     let sizegate = sizegate(&broker.bootstrap(), &issued.folder);
     let held = broker.hold_control_plane();
     let counted = |name| (sizegate.metrics().sum(name, &[]) > 0.0).then_some(());
-    // The last of these responses has known that the value is corrupt.
-    eventually(PATIENCE, "it is found corrupt", || {
+    // The counter is read before the fetch, so the last fetch starts after the value is known to be corrupt.
+    eventually(PATIENCE, "the corruption is detected", || {
         let was_found = counted("claim_redeem_failures_total");
         assert_eq!(fetch(&sizegate.bootstrap()).unwrap(), batches[0]);
         was_found
     });
     held.cancel();
-    // This broker has no fallback topic.
-    eventually(PATIENCE, "it is tried", || {
+    // This broker has no fallback topic, so the attempted write counts as a failure.
+    eventually(PATIENCE, "the fallback write is attempted", || {
         counted("claim_fallback_failures_total")
     });
 }

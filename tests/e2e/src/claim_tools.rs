@@ -1,3 +1,3 @@
-//! Deployment files that the claim check depends on.
+//! Tests the deployment files that the claim check depends on.
 
 pub mod memory;

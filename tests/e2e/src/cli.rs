@@ -1,4 +1,4 @@
-//! The `sizegate` command line: output, exit codes and help.
+//! Tests the `sizegate` command line: output, exit codes and help.
 
 use std::process::Command;
 
@@ -93,7 +93,7 @@ fn check_shows_the_limits_that_a_rule_inherits_and_gives_advice() {
         text.contains("\nadvice: listener.advertised_host is `localhost`"),
         "{text}"
     );
-    assert_eq!(output.status.code(), Some(0), "advice is not a mistake");
+    assert_eq!(output.status.code(), Some(0), "advice is not an error");
 }
 
 #[test]
@@ -216,7 +216,7 @@ fn invalid_flag_combinations_and_sizes_are_rejected_with_an_explanation() {
             &["explain", "orders", brokers, "--compressed-bytes=100"],
             &format!("sizegate: --compressed-bytes {lacking}"),
         ),
-        // Wrong sizes are named as they were typed, and sizes are written as in the config file.
+        // Errors name the flag with the invalid size, and flags accept the same size units as the configuration file.
         (
             &["explain", "orders", brokers, "--value-bytes=3GB"],
             "sizegate: --value-bytes exceeds 2147483647, the maximum size of a record\n",
@@ -301,7 +301,7 @@ fn a_connection_error_lists_every_bootstrap_server_with_its_own_reason() {
     }
 }
 
-/// A script that asked for JSON gets JSON, whatever goes wrong.
+/// A script that requests JSON must be able to parse the output after any failure.
 #[test]
 fn errors_are_printed_as_json_when_json_output_is_requested() {
     let (_dir, bad) = file("mode: on\n");

@@ -1,4 +1,4 @@
-//! Checks of the dashboards in `deploy/grafana` that need no Prometheus.
+//! Tests the dashboards in `deploy/grafana` without a Prometheus server.
 
 use std::path::PathBuf;
 
@@ -11,7 +11,7 @@ pub fn deploy(path: &str) -> PathBuf {
     repo().join("deploy").join(path)
 }
 
-/// Two clusters, or two replicas, can be told apart in every panel.
+/// These labels let every panel distinguish clusters and replicas.
 #[test]
 fn every_selector_of_every_dashboard_names_job_and_instance() {
     for dashboard in DASHBOARDS {

@@ -1,5 +1,5 @@
-//! systemd notifications, the Dockerfile and the files in `deploy/`. `scripts/release/check-deploy.sh` has the checks that need
-//! Helm or container tools.
+//! Tests systemd notifications, the Dockerfile and the files in `deploy/`. The checks that need Helm or container tools are
+//! in `scripts/release/check-deploy.sh`.
 
 mod dockerfile;
 mod terminal;
@@ -52,7 +52,7 @@ fn systemd_is_notified_of_readiness_reloads_and_shutdown() {
         ),
     ] {
         let hear = || notification(&socket);
-        // It does not wait for Kafka.
+        // sizegate notifies systemd without waiting for Kafka.
         let nobody = format!("127.0.0.1:{}", ports::free_ports(1));
         let mut sizegate = Sizegate::before(&nobody)
             .env("NOTIFY_SOCKET", &told)
@@ -71,7 +71,7 @@ fn systemd_is_notified_of_readiness_reloads_and_shutdown() {
         assert_eq!(hear(), "RELOADING=1");
         assert!(hear().starts_with("READY=1\nSTATUS=the changed configuration is invalid"));
         sizegate.process().signal("TERM");
-        // It may have found the changed file by itself before the signal came: then it reloads twice.
+        // If sizegate detected the changed file before SIGHUP arrived, it reloads twice.
         let mut heard = hear();
         for again in ["RELOADING=1", "READY=1\nSTATUS=the changed configuration"] {
             if heard.starts_with(again) {
@@ -103,7 +103,7 @@ fn every_reload_fails_until_the_certificate_matches_its_key() {
         .start_unready();
     assert!(notification(&socket).starts_with("READY=1"));
 
-    // The second reload finds no changed file.
+    // The second reload must also fail, although no file has changed since the first.
     for (subject, is_valid) in [("client", false), ("client", false), ("server", true)] {
         fs::copy(certs.cert(subject), &cert).unwrap();
         sizegate.process().signal("HUP");
@@ -166,7 +166,7 @@ fn configuration_keywords_are_case_insensitive() {
     }
 }
 
-/// The lines of a block below `key: |`, their indent taken off.
+/// Returns the YAML block scalar below `key: |`, without its indentation.
 fn block(text: &str, key: &str) -> String {
     let mut lines = text
         .lines()
@@ -184,10 +184,10 @@ fn block(text: &str, key: &str) -> String {
 #[test]
 fn every_configuration_in_deploy_and_in_the_guide_is_accepted() {
     let read = |path: &str| fs::read_to_string(programs::repo().join(path)).unwrap();
-    // The guide shows rules alone.
+    // The guide's example has only rules, so a `cluster` section is added below.
     let guide = read("docs/limits.md");
     let (_, shown) = guide.split_once("```yaml\n").expect("an example");
-    let (rules, _) = shown.split_once("```").expect("its end");
+    let (rules, _) = shown.split_once("```").expect("the end of the example");
     for (path, config) in [
         (
             "deploy/compose/sizegate.yaml",

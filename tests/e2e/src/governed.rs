@@ -1,4 +1,4 @@
-//! The `config` gate in front of a scripted broker.
+//! Tests the `config` gate in front of a scripted broker.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -26,7 +26,7 @@ rules:
       compression_type: [producer, zstd]
 ";
 
-/// Error code and text of one entry.
+/// The error code and error message for one topic or resource.
 pub type Told = (i16, String);
 
 pub type Configs<'a> = &'a [(&'a str, Option<&'a str>)];
@@ -62,7 +62,7 @@ pub fn create(
             .iter()
             .filter(|topic| &*topic.name.0 == *name)
             .collect();
-        assert_eq!(found.len(), 1, "one answer for {name}: {response:?}");
+        assert_eq!(found.len(), 1, "expected one result for {name}: {response:?}");
         let message = found[0].error_message.as_deref().unwrap_or_default();
         (found[0].error_code, message.to_owned())
     });
@@ -71,7 +71,7 @@ pub fn create(
     told
 }
 
-/// Operation, key, value.
+/// Config changes, each with its operation, key and value.
 pub type Ops<'a> = &'a [(i8, &'a str, Option<&'a str>)];
 
 pub fn change(
@@ -107,7 +107,7 @@ pub fn change(
     told.collect()
 }
 
-/// One topic by IncrementalAlterConfigs.
+/// Changes one topic's configs with IncrementalAlterConfigs, and returns the result.
 pub fn set(connection: &mut Connection, topic: &str, ops: Ops<'_>) -> Told {
     change(connection, 1, &[(2, topic, ops)], false).remove(0)
 }
@@ -194,7 +194,8 @@ fn unverifiable_topics_are_refused_and_the_others_are_forwarded_unchanged() {
         ],
     );
     assert!(broker.received_of(ApiKey::CreateTopics).is_empty());
-    // All of it is given: nothing needs to be known. Several of them in a row stay in their order.
+    // A request that sets every restricted config needs no inherited value. In every version, it is forwarded unchanged, with
+    // its topics in order.
     let given: Configs<'_> = &[
         (MAX, Some("70000")),
         ("segment.bytes", Some("20000000")),
@@ -210,7 +211,7 @@ fn unverifiable_topics_are_refused_and_the_others_are_forwarded_unchanged() {
         let received = broker.received_of(ApiKey::CreateTopics);
         assert_eq!(received.last().unwrap().body, sent[4..], "{version}");
     }
-    // Of three the one in the middle is left out, and the others are as they were.
+    // The second of three topics is refused, and the other two are forwarded unchanged.
     let request = create_request(
         &[
             ("gov-b", given),

@@ -1,4 +1,4 @@
-//! Configuration, key and certificate files load as people save them.
+//! Tests that configuration, key and certificate files load in the forms in which users save them.
 
 pub mod configs;
 pub mod keys;
@@ -17,7 +17,7 @@ use sizegate_test_support::sizegate::program;
 pub const PATIENCE: Duration = Duration::from_secs(90);
 pub const MINIMAL: &str = "cluster: {bootstrap_servers: ['127.0.0.1:1']}\n";
 
-/// Returns a loopback address that belongs to this process and on which nothing listens.
+/// Returns a loopback address that is reserved for this process and on which nothing listens.
 pub fn unused_address() -> String {
     format!("127.0.0.1:{}", sizegate_test_support::ports::free_ports(1))
 }
@@ -40,7 +40,7 @@ impl Folder {
         self.0.join(name).display().to_string()
     }
 
-    /// Runs sizegate with the configuration `yaml`, which is saved as `F`.
+    /// Runs sizegate with the configuration `yaml`, which is saved in a file named `F`.
     pub fn sizegate(
         &self,
         arguments: &[&str],
@@ -91,7 +91,7 @@ impl Folder {
     }
 }
 
-/// Extracts the commands that a message advises: the quoted passages that write a file.
+/// Extracts the commands that a message recommends, which are the passages in backticks that write a file.
 #[track_caller]
 pub fn advised_commands(message: &str) -> Vec<&str> {
     let quoted = message.split('`').skip(1).step_by(2);

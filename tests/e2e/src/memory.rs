@@ -1,4 +1,4 @@
-//! Peak memory use stays within twice the budget, even with decompression bombs and malformed requests.
+//! Tests that peak memory use stays within twice the budget, even with decompression bombs and malformed requests.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 
@@ -15,7 +15,7 @@ use sizegate_test_support::sizegate::Builder;
 use sizegate_test_support::{Connection, ErrorKind, Part, Sizegate, Topic, eventually, scripted};
 use tokio_util::sync::CancellationToken;
 
-/// A guard against hanging.
+/// The timeout that keeps a failing test from hanging.
 const PATIENCE: Duration = Duration::from_secs(120);
 
 fn topics() -> [(&'static str, i32, u64); 1] {
@@ -26,9 +26,9 @@ fn part(broker: &Broker, batch: Vec<u8>) -> Part {
     Part::new(&broker.topic("orders"), batch.into())
 }
 
-/// Waits until the proxy holds nothing, and demands that its process never took more than twice this budget.
+/// Waits until the proxy has released all held memory, and asserts that its peak RSS was at most twice `budget`.
 fn assert_took_twice_at_most(sizegate: &mut Sizegate, budget: u64) {
-    eventually(PATIENCE, "nothing is held", || {
+    eventually(PATIENCE, "all memory is released", || {
         (sizegate.metrics().sum("held_bytes", &[]) == 0.0).then_some(())
     });
     let peak = sizegate.process().peak_rss_bytes();
@@ -39,7 +39,7 @@ fn assert_took_twice_at_most(sizegate: &mut Sizegate, budget: u64) {
     );
     assert!(
         peak <= 2 * budget,
-        "{} KiB with a budget of {} MiB",
+        "peak RSS is {} KiB with a budget of {} MiB",
         peak >> 10,
         budget >> 20
     );
@@ -66,7 +66,8 @@ fn sixty_four_concurrent_decompression_bombs_use_at_most_twice_the_budget() {
         let words = "[gate=uncompressed at_least_bytes=";
         assert!(text.contains(words), "{codec}: {text}");
     };
-    // All kinds at once, then the largest on the wire: together they are more than the budget.
+    // The first round mixes the codecs. The second sends only the bomb with the largest wire size, whose 64 copies exceed
+    // twice the budget.
     let largest = bombs.iter().max_by_key(|(_, bomb)| bomb.len()).unwrap();
     assert!(64 * largest.1.len() as u64 > 2 * BUDGET);
     for round in 0..2 {
@@ -82,19 +83,19 @@ fn sixty_four_concurrent_decompression_bombs_use_at_most_twice_the_budget() {
 
 #[test]
 fn millions_of_empty_entries_in_a_request_use_at_most_twice_the_budget() {
-    // A third of which are the pages of a program without optimisation.
+    // The pages of an unoptimised binary take up a third of this budget.
     const BUDGET: u64 = 48 << 20;
     let broker = Broker::sound(&topics());
     let mut sizegate = Sizegate::before(&broker.bootstrap())
         .listener("frame_bytes: 48MiB")
         .yaml("memory: {budget: 48MiB}")
         .start();
-    // Partitions without records, six bytes each; topics without partitions, three bytes each.
+    // A partition without records takes six bytes, and a topic without partitions takes three.
     let partition: &[u8] = &[0, 0, 0, 1, 0, 0];
     let topic: &[u8] = &[1, 1, 0];
     for (entry, is_partition) in [(partition, true), (topic, false)] {
         let count = (47usize << 20) / entry.len();
-        // Produce 9 without a client id and a transactional id, acks −1.
+        // The start of a Produce v9 request with `acks=all`, no client id and no transactional id.
         let mut body = vec![
             0, 0, 0, 9, 0, 0, 0, 1, 0xff, 0xff, 0, 0, 0xff, 0xff, 0, 0, 0, 1,
         ];
@@ -130,7 +131,7 @@ fn state_for_thousands_of_unknown_topics_is_charged_to_the_memory_budget() {
     const BUDGET: u64 = 64 << 20;
     const SESSIONS: usize = 12;
     let (go_on, until) = pair();
-    // All ask the same, and get the same response.
+    // All sessions send the same request, so the response is built only once.
     let response: OnceLock<Vec<u8>> = OnceLock::new();
     let broker = Broker::start(&topics(), move |request, cluster| {
         let is_large = request.api_key == 0 && request.body.len() > 100_000;
@@ -164,10 +165,11 @@ fn state_for_thousands_of_unknown_topics_is_charged_to_the_memory_budget() {
         connection.send_bytes(&request);
     }
     let held = |sizegate: &Sizegate| sizegate.metrics().sum("held_bytes", &[]);
-    eventually(PATIENCE, "all are forwarded", || {
+    eventually(PATIENCE, "all requests are forwarded", || {
         (broker.received_of(ApiKey::Produce).len() == SESSIONS).then_some(())
     });
-    // What is remembered of forwarded topics until the broker has answered is charged, and is not all of them.
+    // Until the broker responds, the state of the forwarded topics is charged to the budget. Only some of the topics have
+    // state.
     let remembered = held(&sizegate);
     let range = SESSIONS as f64 * 256.0 * 400.0..BUDGET as f64 / 2.0;
     assert!(range.contains(&remembered), "{remembered} bytes held");
@@ -176,8 +178,8 @@ fn state_for_thousands_of_unknown_topics_is_charged_to_the_memory_budget() {
         let response = connection.read_frame().unwrap();
         assert!(response.len() > 8000 * 50, "{} bytes", response.len());
     }
-    // The sessions stay, and hold nothing of it.
-    eventually(PATIENCE, "all of it is given back", || {
+    // The memory is released although the sessions stay open.
+    eventually(PATIENCE, "all memory is released", || {
         (held(&sizegate) == 0.0).then_some(())
     });
     for connection in &mut sessions {
@@ -187,7 +189,8 @@ fn state_for_thousands_of_unknown_topics_is_charged_to_the_memory_budget() {
     assert_took_twice_at_most(&mut sizegate, BUDGET);
 }
 
-/// The allocator takes small frames from its heap and maps large ones, so the same pool could be resident twice.
+/// The allocator uses its heap for small frames and `mmap` for large ones. If the heap kept its freed pages, a large frame would
+/// double the pool's resident memory.
 #[test]
 fn a_large_request_after_a_full_pool_of_small_ones_stays_within_the_limit() {
     let broker = Broker::sound(&topics());
@@ -211,7 +214,7 @@ fn a_large_request_after_a_full_pool_of_small_ones_stays_within_the_limit() {
         senders
             .iter_mut()
             .for_each(|sender| sender.send_bytes(start));
-        eventually(PATIENCE, "all are buffered", || {
+        eventually(PATIENCE, "all requests are buffered", || {
             (sizegate.metrics().sum("held_bytes", &[]) >= 60e6).then_some(())
         });
         for sender in &mut senders {
@@ -220,7 +223,7 @@ fn a_large_request_after_a_full_pool_of_small_ones_stays_within_the_limit() {
         }
         connections.append(&mut senders);
     }
-    // The program's own pages and the sockets need the rest.
+    // The rest of the 128 MiB limit is needed for the binary's own pages and the sockets.
     let grown_mib = (sizegate.process().peak_rss_bytes() - idle_bytes) >> 20;
     println!("the process grew by {grown_mib} MiB");
     assert!(grown_mib < 96, "{grown_mib} MiB");

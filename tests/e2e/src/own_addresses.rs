@@ -1,4 +1,4 @@
-//! Loop detection: a proxy that points at itself in its configuration or through another proxy.
+//! Tests loop detection for a proxy that points at itself, either in its configuration or through another proxy.
 
 use std::collections::HashSet;
 use std::net::TcpStream;
@@ -9,7 +9,7 @@ use sizegate_test_support::scripted::Broker;
 use sizegate_test_support::sizegate::program;
 use sizegate_test_support::{Connection, Sizegate, eventually, ports};
 
-/// A guard against hanging.
+/// The timeout that keeps a failing test from hanging.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
 pub fn check(yaml: &str, arguments: &[&str]) -> (i32, String, String) {
@@ -30,7 +30,7 @@ pub fn check(yaml: &str, arguments: &[&str]) -> (i32, String, String) {
     )
 }
 
-/// `None` until the admin server listens.
+/// Returns the status and body of `/readyz`, or `None` if the admin server is not listening yet.
 pub fn readiness(sizegate: &Sizegate) -> Option<(u16, String)> {
     sizegate_test_support::http::get(sizegate.admin(), "/readyz").ok()
 }
@@ -125,7 +125,7 @@ fn two_proxies_that_point_at_each_other_detect_and_report_the_loop() {
             status == 503 && body.contains("loop back to this sizegate through another proxy")
         })
     };
-    eventually(PATIENCE, "one of them finds the loop", || {
+    eventually(PATIENCE, "a proxy detects the loop", || {
         proxies.iter().any(looped).then_some(())
     });
     let closed = || -> f64 {
@@ -135,13 +135,13 @@ fn two_proxies_that_point_at_each_other_detect_and_report_the_loop() {
         });
         closed.sum()
     };
-    // Each connection has its own client id, and one line is logged for all of them. If both proxies find the loop at the
-    // same time, neither forwards the other's connections, so no more come back.
-    eventually(PATIENCE, "several have come back", || {
+    // Wait for several looped connections: each has its own client id, but they must share one log line. If both proxies
+    // detect the loop at the same time, neither forwards the other's connections, so no more of them loop back.
+    eventually(PATIENCE, "several connections loop back", || {
         (proxies.iter().all(looped) || closed() >= 5.0).then_some(())
     });
     // A connection is counted, and then logged, when both of its sides have closed.
-    let lines = eventually(PATIENCE, "the connection that came back is logged", || {
+    let lines = eventually(PATIENCE, "the looped connection is logged", || {
         let lines = proxies.iter().map(|sizegate| {
             let log = sizegate.log();
             log.matches("the client is this sizegate itself").count()
@@ -149,7 +149,7 @@ fn two_proxies_that_point_at_each_other_detect_and_report_the_loop() {
         Some(lines.sum::<usize>()).filter(|lines| *lines > 0)
     });
     assert!((1..=2).contains(&lines), "{lines}");
-    // A client makes a few connections, and none is left.
+    // A client's request causes only a few connections, and all of them are closed.
     for port in [one, two] {
         let mut connection = Connection::open(format!("127.0.0.1:{port}"));
         connection.send_bytes(&[0, 0, 0, 12, 0, 18, 0, 0, 0, 0, 0, 1, 0, 2, b'a', b'b']);
@@ -169,7 +169,7 @@ fn a_client_with_the_source_port_of_a_broker_connection_is_not_mistaken_for_a_lo
     let sizegate = Sizegate::before(&broker.bootstrap())
         .env("SIZEGATE__LISTENER__BIND", &format!("0.0.0.0:{bind}"))
         .start();
-    // Each of these has its connection to the broker while it is open.
+    // Each open client connection keeps one connection to the broker open.
     let open = |address: &str| {
         let mut connection = Connection::open(address);
         connection.api_versions("raw", "1");
@@ -180,13 +180,14 @@ fn a_client_with_the_source_port_of_a_broker_connection_is_not_mistaken_for_a_lo
         .collect();
     let upstreams: HashSet<u16> = broker.peers().iter().map(|peer| peer.port()).collect();
     assert!(upstreams.len() > 200);
-    // Of every address that is connected to, ports begin elsewhere: one in a hundred hits.
+    // The kernel starts at a different source port for each destination, so about one connection in a hundred gets the port
+    // of a broker connection.
     let addresses = (0..64).flat_map(|a| (2..255).map(move |b| format!("127.0.{a}.{b}:{bind}")));
     let is_hit = |client: &TcpStream| upstreams.contains(&client.local_addr().unwrap().port());
     let stream = addresses
         .map(|address| TcpStream::connect(address).unwrap())
         .find(is_hit)
-        .expect("a client on a port of ours");
+        .expect("no client got the source port of a broker connection");
     let mut client = Connection::over(stream);
     client.api_versions("raw", "1");
     let closed = [("reason", "loop")];

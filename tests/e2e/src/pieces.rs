@@ -1,4 +1,4 @@
-//! A client receives the whole of a fragmented response, even if shutdown begins between two fragments.
+//! Tests that a client receives all of a fragmented response, even if shutdown begins between two fragments.
 
 use sizegate_test_support::fixtures::pieces::{
     InPieces, PATIENCE, Waiting, assert_all_get_everything, request,
@@ -27,7 +27,8 @@ fn sigterm_during_a_partly_received_response_still_delivers_every_byte() {
     in_pieces.wait_for_first_pieces(clients.len());
     sizegate.process().signal("TERM");
     sizegate.log_line(&["shutting down"]);
-    // Idle sessions close as soon as they see the drain, so the second pieces arrive during it.
+    // Idle sessions close as soon as draining begins. Waiting for that ensures that the second fragments arrive during the
+    // drain.
     for mut connection in idle {
         assert!(connection.is_closed_within(PATIENCE));
     }

@@ -1,4 +1,4 @@
-//! `sizegate probe` against a scripted broker.
+//! Tests `sizegate probe` against a scripted broker.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -28,7 +28,7 @@ fn probe_finds_the_limit_of_its_temporary_topic_despite_lagging_metadata() {
             ApiKey::DeleteTopics => request.response(&DeleteTopicsResponse::default()),
             ApiKey::Metadata | ApiKey::DescribeConfigs => {
                 let name = lock(&created).clone()?;
-                // Of the first three looks only the second finds it.
+                // The topic is missing from the first and third lookups, and present in all others.
                 if ![0, 2].contains(&looks.fetch_add(1, Ordering::SeqCst)) {
                     cluster.topics[0].topic.name = name;
                 }

@@ -1,6 +1,6 @@
-//! No key, password or token appears in any output.
+//! Tests that no key, password or token appears in any output.
 //!
-//! Set `SECRETS_SEED` to try other secrets and other damage.
+//! Set `SECRETS_SEED` to test with different secrets and corruptions.
 
 mod search;
 
@@ -16,7 +16,7 @@ use crate::inputs::Folder;
 const SERVERS: &str = "bootstrap_servers: ['127.0.0.1:1']";
 pub const KEYS: &str = "keys: [{id: k1, secret: ssssssssssssssssssssssssssssssss}]";
 
-/// A password, a private key with its certificate, and the pieces of both.
+/// A password, a private key with its certificate, and the fragments of both that outputs are searched for.
 pub struct Secrets {
     random: Random,
     pub folder: Folder,
@@ -54,7 +54,7 @@ impl Secrets {
         }
     }
 
-    /// Returns `secret` as it is, and damaged in each of the ways that copying, quoting and re-encoding damage it.
+    /// Returns `secret` unchanged, and with each kind of corruption that copying, quoting and re-encoding can cause.
     pub fn damaged(&mut self, secret: &str) -> Vec<Vec<u8>> {
         let mut all: Vec<Vec<u8>> = [
             secret.to_owned(),
@@ -88,7 +88,8 @@ impl Secrets {
         all
     }
 
-    /// Searches the output of `check`, and of `run` if the configuration is rejected. Returns whether it is.
+    /// Asserts that `check` prints no secret, and that `run` prints none if the configuration is rejected. Returns whether
+    /// the configuration is rejected.
     fn check(&self, yaml: &[u8], env: &[(&str, &str)]) -> bool {
         let case = format!("{} {env:?}", String::from_utf8_lossy(yaml));
         let checked = self
@@ -106,7 +107,7 @@ impl Secrets {
     }
 }
 
-/// Configurations with `SLOT` where a secret or the path of its file goes, and the names of those two keys.
+/// Returns configuration templates in which `SLOT` marks a secret's setting, each with its inline key and its file key.
 fn secret_inputs() -> Vec<(String, &'static str, &'static str)> {
     let sasl =
         format!("cluster: {{{SERVERS}, admin: {{sasl: {{mechanism: PLAIN, username: u, SLOT}}}}}}");
@@ -174,7 +175,7 @@ fn malformed_passwords_and_tokens_are_never_printed() {
             for yaml in [
                 filled(&template, file_key, b"secret"),
                 filled(&template, key, &damaged),
-                // From a variable, and now and then by mistake in the key that takes a path.
+                // The secret comes from a variable, and is sometimes assigned by mistake to the key that expects a path.
                 filled(
                     &template,
                     secrets.random.of(&[key, file_key]),
@@ -212,7 +213,8 @@ fn malformed_private_keys_are_never_printed() {
         let variable = String::from_utf8_lossy(&damaged).replace('\0', "");
         for yaml in [
             config(["server.crt", "secret", "ca.pem"]).into_bytes(),
-            // The key's file in the wrong key, its content in place of its path, and as the configuration itself.
+            // Three mistakes: the private key's file is used as a certificate, its content as a path, and its content as the
+            // whole configuration.
             config(["secret", "server.key", "secret"]).into_bytes(),
             config(["server.crt", "'${SECRET}'", "ca.pem"]).into_bytes(),
             damaged.clone(),

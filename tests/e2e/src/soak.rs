@@ -1,5 +1,5 @@
-//! The oracle of the soak test and the clients that it judges. The run itself, and the format of the files that the clients
-//! write, are in `external::operations::soak`.
+//! Provides the soak test's oracle and the clients that it checks. The run itself, and the format of the files that the
+//! clients write, are in `external::operations::soak`.
 
 pub mod clients;
 pub mod oracle;

@@ -1,4 +1,4 @@
-//! `sizegate suggest`: from a file and from a running proxy, to rules that `check` accepts.
+//! Tests that `sizegate suggest` turns metrics into rules that `check` accepts.
 
 use std::path::Path;
 use std::process::{Command, Output};
@@ -20,7 +20,7 @@ pub fn stdout(output: &Output) -> String {
     String::from_utf8(output.stdout.clone()).unwrap()
 }
 
-/// `check` takes it as it is.
+/// Asserts that `check` accepts `yaml` unchanged, and returns its JSON output.
 pub fn check(yaml: &str) -> Value {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("suggested.yaml");
@@ -37,7 +37,7 @@ pub fn check(yaml: &str) -> Value {
     found
 }
 
-/// One histogram of a topic: sizes below each bound.
+/// Renders one histogram of a topic in the Prometheus format. Each bucket is an upper bound and a cumulative count.
 fn histogram(name: &str, topic: &str, buckets: &[(u64, u64)]) -> String {
     let mut text = String::new();
     for (bound, count) in buckets {

@@ -1,4 +1,4 @@
-//! Tests of the test support that need no broker.
+//! Tests the parts of the test support that need no broker.
 
 use sizegate_test_support::batch::batch_of_bytes;
 

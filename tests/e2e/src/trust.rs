@@ -1,4 +1,4 @@
-//! sizegate grants no access that the broker would not grant.
+//! Tests that sizegate grants no access that the broker would not grant.
 
 mod bounds;
 mod logins;
@@ -23,7 +23,7 @@ pub fn offloading(topic: &Topic) -> String {
     )
 }
 
-/// Builds a batch that is offloaded; each seed gives another value.
+/// Builds a batch that is large enough to be offloaded. Each seed gives a different value.
 pub fn large(topic: &Topic, seed: u64) -> Part {
     Part::new(topic, batch([Record::of_random(100_000, seed)]).build())
 }

@@ -1,4 +1,4 @@
-//! A log that nobody reads, or a volume that hangs, stops neither the traffic nor the process's exit.
+//! Tests that an unread log or a hanging volume blocks neither traffic nor the process's exit.
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
@@ -106,7 +106,7 @@ fn a_reader_that_keeps_up_gets_every_debug_line_until_the_exit() {
     assert!(log.contains("shutting down") && !log.contains("were dropped"));
 }
 
-/// Replaces a file with a FIFO, whose readers wait as they do on a volume that hangs.
+/// Replaces a file with a FIFO, so that reading it blocks as it would on a hanging volume.
 fn hang(file: &Path) {
     let fifo = PathBuf::from(format!("{}.new", file.display()));
     make_fifo(&fifo);
@@ -127,9 +127,9 @@ fn clients_are_accepted_during_each_read_of_a_changed_certificate() {
     let changed = fs::read_to_string(&cert).unwrap() + "\n";
     hang(&cert);
     while !sizegate.log().contains("certificates reloaded") {
-        // This returns once sizegate has opened the file.
+        // Opening the FIFO for writing blocks until sizegate opens it for reading.
         let mut pending_read = File::options().write(true).open(&cert).unwrap();
-        // One thread accepts clients, answers the admin port and handles signals.
+        // The same thread serves the admin port, accepts clients and handles signals, so this checks all three.
         assert_eq!(sizegate.get("/livez").0, 200);
         hang(&cert);
         pending_read.write_all(changed.as_bytes()).unwrap();

@@ -1,4 +1,4 @@
-//! Readiness and bootstrapping when brokers hang, disappear or have no port on the proxy.
+//! Tests readiness and bootstrapping when brokers hang, disappear or have no port on the proxy.
 
 use std::io::Write as _;
 use std::sync::atomic::AtomicBool;

@@ -1,4 +1,4 @@
-//! Connection limits, idle clients, clients that never read, and unexpected PROXY protocol headers.
+//! Tests connection limits, idle clients, clients that never read, and unexpected PROXY protocol headers.
 
 use std::net::{SocketAddr, TcpStream};
 use std::process::Command;
@@ -15,7 +15,7 @@ use super::PATIENCE;
 
 const TOPICS: [(&str, i32, u64); 1] = [("orders", 1, 100_000_000)];
 
-/// Starts a proxy under these limits on open files; returns it with its client and admin addresses.
+/// Starts a proxy with these limits on open files, and returns it with its client and admin addresses.
 fn with_open_files(broker: &Broker, soft: u32, hard: u32) -> (Supervised, SocketAddr, SocketAddr) {
     let (dir, port) = (new_dir("limited"), ports::free_ports(3));
     let [clients, admin] = [port, port + 2].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
@@ -32,7 +32,7 @@ fn with_open_files(broker: &Broker, soft: u32, hard: u32) -> (Supervised, Socket
     ));
     command.arg(program()).arg(dir.join("sizegate.yaml"));
     let process = Supervised::spawn(&command, &dir);
-    eventually(PATIENCE, "ready", || {
+    eventually(PATIENCE, "sizegate is ready", || {
         matches!(http::get(admin, "/readyz"), Ok((200, _))).then_some(())
     });
     (process, clients, admin)
@@ -90,7 +90,7 @@ fn clients_that_never_read_do_not_make_a_producer_wait_for_memory() {
     const DEAF_CLIENTS: usize = 24;
     let broker = Broker::start(&TOPICS, |request, _| {
         (request.api_key == ApiKey::ListGroups as i16).then(|| {
-            // More than the sockets between the proxy and the client hold.
+            // The response is larger than the socket buffers between the proxy and the client.
             let mut response = vec![0; 6 << 20];
             let length = response.len() as u32 - 4;
             response[..4].copy_from_slice(&length.to_be_bytes());
@@ -112,8 +112,8 @@ fn clients_that_never_read_do_not_make_a_producer_wait_for_memory() {
             connection
         })
         .collect();
-    eventually(PATIENCE, "responses pile up", || {
-        // This is the allowance for the backlog, above which connections read in small steps.
+    eventually(PATIENCE, "responses are backlogged", || {
+        // The threshold is the memory allowed for backlogged responses, above which connections read in small steps.
         (metric("held_bytes") > (BUDGET / 4 + (3 << 20)) / 4).then_some(())
     });
 
@@ -127,7 +127,7 @@ fn clients_that_never_read_do_not_make_a_producer_wait_for_memory() {
     }
     assert_eq!(metric("memory_waits_total"), 0);
     drop((deaf, slow));
-    eventually(PATIENCE, "nothing is held", || {
+    eventually(PATIENCE, "all memory is released", || {
         (metric("held_bytes") == 0).then_some(())
     });
 }
@@ -158,12 +158,12 @@ fn both_sides_of_an_idle_connection_use_tcp_keepalive() {
         (client.peer_addr().unwrap(), client.local_addr().unwrap()),
         (upstream, broker.cluster.address),
     ] {
-        let seconds = eventually(PATIENCE, "a keepalive timer", || {
+        let seconds = eventually(PATIENCE, "the socket has a keepalive timer", || {
             keepalive_seconds(local.port(), remote.port())
         });
         assert!(
             seconds < 240,
-            "Azure drops the connection before the probe in {seconds} s"
+            "the next probe is in {seconds} s, after Azure's idle timeout"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! A TLS client that uploads slowly is not mistaken for a silent one.
+//! Tests that a TLS client that uploads slowly is not mistaken for a silent one.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -54,7 +54,7 @@ fn the_bytes_of_an_incomplete_tls_record_count_as_progress() {
     let metric = |name| sizegate.metrics().sum(name, &[]);
     let [mut slow, mut waiting] = [(); 2].map(|()| connect(&sizegate.node(1), &certs));
     slow.write_all(&request[..100_000]).unwrap();
-    eventually(PATIENCE, "it has its memory", || {
+    eventually(PATIENCE, "memory is reserved for the request", || {
         (metric("held_bytes") >= 8e6).then_some(())
     });
     slow.conn
@@ -64,7 +64,7 @@ fn the_bytes_of_an_incomplete_tls_record_count_as_progress() {
     let mut encrypted = Vec::new();
     while slow.conn.write_tls(&mut encrypted).unwrap() > 0 {}
     waiting.write_all(&request[..100_000]).unwrap();
-    // At 10 kB/s, each of the two records takes twice as long as a client may be silent.
+    // At 10 kB/s, each of the two TLS records takes twice as long as the timeout for a silent client.
     for piece in encrypted.chunks(500) {
         slow.sock.write_all(piece).unwrap();
         std::thread::sleep(Duration::from_millis(50));

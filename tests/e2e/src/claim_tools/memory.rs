@@ -1,4 +1,4 @@
-//! The systemd unit is ready for a claim check.
+//! Tests that the systemd unit has the settings that a claim check needs.
 
 use sizegate_test_support::programs;
 

@@ -1,4 +1,4 @@
-//! The Dockerfile copies every file that its first stage uses. `make check-containers` runs the real build.
+//! Tests that the Dockerfile copies every file that its first stage uses. `make check-containers` runs the real build.
 
 use std::fs;
 use std::path::Path;
@@ -11,7 +11,8 @@ fn read(name: &str) -> String {
     fs::read_to_string(repo().join(name)).unwrap()
 }
 
-/// Replays the first stage's `COPY` instructions in a temporary directory, and returns what its `RUN` instructions lack.
+/// Replays the first stage's `COPY` instructions in a temporary directory, and returns the files that its `RUN` instructions
+/// need but would not find.
 fn missing_files(dockerfile: &str) -> Vec<String> {
     let dir = tempfile::tempdir().unwrap();
     let stage = dockerfile
@@ -54,7 +55,7 @@ fn copy(arguments: &str, dir: &Path) {
     assert!(copied.unwrap().success(), "COPY {arguments}");
 }
 
-/// Returns the repository paths that a shell script, or a script that it calls, names and `dir` lacks.
+/// Returns the repository paths that are missing from `dir` but used by a shell script or by the scripts that it calls.
 fn missing_from_script(script: &str, dir: &Path) -> Vec<String> {
     let code = script
         .lines()
@@ -81,7 +82,7 @@ fn missing_from_script(script: &str, dir: &Path) -> Vec<String> {
 
 /// Returns the files that Cargo or the compiler would not find in `dir`.
 fn missing_from_workspace(dir: &Path) -> Vec<String> {
-    // `cargo metadata --no-deps` succeeds without these.
+    // Check these files explicitly, because `cargo metadata --no-deps` succeeds without them.
     let implicit = ["Cargo.lock", "build.rs"]
         .into_iter()
         .filter(|name| !dir.join(name).exists());

@@ -1,4 +1,4 @@
-//! The output of `sizegate run` on a terminal.
+//! Tests the output of `sizegate run` on a terminal.
 
 use std::process::Command;
 

@@ -1,4 +1,4 @@
-//! Every file that states the current version agrees with the workspace.
+//! Tests that every file that states the current version agrees with the workspace.
 
 use regex::Regex;
 use sizegate_test_support::programs::repo;

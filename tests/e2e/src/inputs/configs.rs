@@ -1,4 +1,4 @@
-//! YAML, sizes, addresses and patterns in the forms that people write.
+//! Tests YAML syntax, sizes, addresses and patterns in the forms that users write.
 
 use std::fmt::Write;
 
@@ -38,7 +38,7 @@ fn aliases_and_merge_keys_share_values() {
         json!({"uncompressed_bytes": "4MiB", "record_bytes": "1MiB"})
     );
 
-    // A section's own keys win wherever they stand, then the earlier of the merged sections.
+    // A section's own keys take precedence regardless of their position, and an earlier merged section overrides a later one.
     let rules = &config(format!(
         "{MINIMAL}rules:\n\
          - {{name: a, topics: [a], limits: &a {{key_bytes: 1, value_bytes: 1}}}}\n\

@@ -1,4 +1,4 @@
-//! Keys, certificates and secrets in the forms that tools leave them in.
+//! Tests keys, certificates and secrets in the forms that common tools write.
 
 use sizegate_test_support::Sizegate;
 use sizegate_test_support::certs::Certs;

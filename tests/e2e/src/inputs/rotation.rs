@@ -1,4 +1,4 @@
-//! Password, token and store option files that are rotated under a running proxy, or saved with stray bytes.
+//! Tests the rotation of token and store option files while the proxy is running.
 
 use sizegate_test_support::{Sizegate, eventually};
 
@@ -26,7 +26,7 @@ fn rotated_token_and_store_option_files_trigger_one_reload_each() {
     proxy.log_line(&["configuration reloaded", "admin.token_file"]);
     folder.write("secret", "second");
     proxy.log_line(&["claim_check.store_options.secret_access_key"]);
-    eventually(PATIENCE, "two reloads", || {
+    eventually(PATIENCE, "two reloads are counted", || {
         (proxy.metrics().sum("config_reloads_total", &[]) == 2.0).then_some(())
     });
 }

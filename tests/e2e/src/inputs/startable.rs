@@ -1,4 +1,4 @@
-//! `check` rejects what `run` rejects, in the same words, and changes nothing.
+//! Tests that `check` validates a store without leaving changes behind.
 
 use super::{Folder, MINIMAL};
 

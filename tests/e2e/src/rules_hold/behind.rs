@@ -1,4 +1,5 @@
-//! Rule enforcement when metadata lags behind the log, is hidden from the control plane or has changed since it was read.
+//! Tests rule enforcement when metadata lags behind the log, is hidden from the control plane or has changed since it was
+//! read.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Barrier, Mutex};
@@ -23,19 +24,19 @@ const MESSAGE_TOO_LARGE: i16 = 10;
 const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
 const UNKNOWN_TOPIC_ID: i16 = 100;
 
-/// The broker's description of the topic `orders`, which may differ from the limit that it applies.
+/// The broker's metadata for the topic `orders`, which may not match the partitions that accept writes.
 #[derive(Clone)]
 struct View {
     partitions: i32,
-    /// A list of all topics names it.
+    /// Whether a Metadata response for all topics includes the topic.
     is_listed: bool,
-    /// The error when it is asked for.
+    /// The error code for a Metadata request that asks for the topic.
     error: i16,
-    /// All brokers; this one alone where there are none.
+    /// The brokers of the cluster. If the list is empty, only this broker is reported.
     nodes: Vec<(i32, SocketAddr)>,
-    /// How long a response takes.
+    /// The delay before each Metadata response.
     delay: Duration,
-    /// Lists of all topics that were asked for, and other requests.
+    /// The number of Metadata requests for all topics. `asks` counts those for specific topics.
     lists: usize,
     asks: usize,
 }
@@ -131,7 +132,7 @@ impl View {
     }
 }
 
-/// A broker that stores whatever comes, and says of its topics what the view says.
+/// Starts a broker that accepts every batch and answers the control plane's Metadata requests from `view`.
 fn broker(view: &Arc<Mutex<View>>) -> Broker {
     let view = Arc::clone(view);
     Broker::start_behind(
@@ -141,7 +142,7 @@ fn broker(view: &Arc<Mutex<View>>) -> Broker {
     )
 }
 
-/// In front of it; `refresh` is how often all topics are listed.
+/// Starts a proxy in front of `broker` that lists all topics at the interval `refresh`.
 fn proxy(broker: &Broker, refresh: &str, yaml: &str) -> Sizegate {
     Sizegate::before(&broker.bootstrap())
         .cluster(&format!("admin: {{refresh_interval: {refresh}}}"))
@@ -149,12 +150,13 @@ fn proxy(broker: &Broker, refresh: &str, yaml: &str) -> Sizegate {
         .start()
 }
 
-/// The topic; `view.error` says whether the broker knows it.
+/// Returns the topic `orders`, whether or not the broker's metadata reports it.
 fn orders(broker: &Broker) -> Topic {
     broker.topic("orders")
 }
 
-/// A batch of one record with a value of so many bytes, unlike every other one: the same again would be a loop.
+/// Builds a batch with one value of `bytes` bytes. Its timestamp is unique, because a repeated batch would look like a retry
+/// loop.
 pub fn value(bytes: usize) -> Bytes {
     static TIME: Mutex<i64> = Mutex::new(1_700_000_000_000);
     let mut time = TIME.lock().unwrap();
@@ -175,7 +177,7 @@ fn send(connection: &mut Connection, version: i16, parts: &[Part]) -> Vec<i16> {
     responses.iter().map(|response| response.code).collect()
 }
 
-/// The batches that the broker was given, by their bytes.
+/// Returns the sizes of the batches that the broker received.
 fn stored(broker: &Broker) -> Vec<usize> {
     let requests = broker.received_of(ApiKey::Produce);
     let requests = requests.iter().map(|request| {
@@ -212,7 +214,7 @@ fn a_rule_is_enforced_on_a_newly_added_partition() {
             assert_eq!(codes, [0, MESSAGE_TOO_LARGE], "v{version}");
             let text = responses[1].text.as_deref().unwrap_or_default();
             assert!(text.contains("gate=record"), "{text}");
-            // One that the broker does not name either, though its log takes it.
+            // Partitions 7 and 8 are not in the broker's metadata, although the broker accepts writes to them.
             let parts = [Part::at(&topic, 7, large()), Part::at(&topic, 8, small())];
             let codes = send(connection, version, &parts);
             assert_eq!(codes, [UNKNOWN_TOPIC_OR_PARTITION, 0], "v{version}");
@@ -224,11 +226,12 @@ fn a_rule_is_enforced_on_a_newly_added_partition() {
                 );
             }
         }
-        // What wants no response ends with the connection, as at the broker; the others are stored.
+        // With `acks=0`, a refusal closes the connection, as it does on a broker. The other partition's batch is still
+        // stored.
         let parts = [Part::at(&topic, 7, large()), Part::at(&topic, 8, small())];
         new.send_produce(version, 0, &parts);
         assert_eq!(new.read_frame(), Err(ErrorKind::Closed));
-        let all = eventually(PATIENCE, "what was sent without a response", || {
+        let all = eventually(PATIENCE, "the batch with acks=0 is stored", || {
             Some(stored(&broker)).filter(|all| all.len() == 6)
         });
         assert!(
@@ -245,7 +248,7 @@ fn a_rule_is_enforced_when_a_brokers_metadata_lags_behind_its_log() {
     let broker = broker(&view);
     let sizegate = proxy(&broker, "10m", RULE);
     let topic = orders(&broker);
-    // The bootstrap address, too: whichever broker that is.
+    // The same applies on the bootstrap address, which may lead to any broker.
     for address in [sizegate.node(1), sizegate.bootstrap()] {
         let mut connection = Connection::open(&address);
         for _ in 0..3 {
@@ -254,7 +257,7 @@ fn a_rule_is_enforced_when_a_brokers_metadata_lags_behind_its_log() {
                 send(&mut connection, 9, &parts),
                 [UNKNOWN_TOPIC_OR_PARTITION, 0]
             );
-            // By id nobody knows whose rule it is.
+            // A topic id cannot be resolved to a name, so its rule is unknown and both batches are refused.
             assert_eq!(
                 send(&mut connection, 13, &parts),
                 [UNKNOWN_TOPIC_ID, UNKNOWN_TOPIC_ID]
@@ -269,7 +272,7 @@ fn a_rule_is_enforced_when_a_brokers_metadata_lags_behind_its_log() {
     view.lock().unwrap().error = 0;
     let mut connection = Connection::open(sizegate.node(1));
     for version in [9, 13] {
-        eventually(PATIENCE, "the broker names it", || {
+        eventually(PATIENCE, "the proxy finds the topic", || {
             let parts = [Part::at(&topic, 0, large())];
             let codes = send(&mut connection, version, &parts);
             assert!(
@@ -307,9 +310,9 @@ fn an_unknown_partition_is_looked_up_on_the_sessions_own_broker() {
         assert_eq!(send(&mut connection, version, &parts), [MESSAGE_TOO_LARGE]);
         let parts = [Part::at(&topic, 0, small())];
         assert_eq!(send(&mut connection, version, &parts), [0]);
-        // And it has one partition more, while the other still has not heard of it.
+        // The session's broker gains a partition, while the other broker still does not know the topic.
         ahead.lock().unwrap().partitions = 2;
-        eventually(PATIENCE, "what was read 5 ms ago counts no longer", || {
+        eventually(PATIENCE, "the cached metadata expires after 5 ms", || {
             let codes = send(&mut connection, version, &[Part::at(&topic, 1, large())]);
             assert!(
                 matches!(codes[..], [UNKNOWN_TOPIC_OR_PARTITION | MESSAGE_TOO_LARGE]),
@@ -323,7 +326,7 @@ fn an_unknown_partition_is_looked_up_on_the_sessions_own_broker() {
     }
 }
 
-/// Waits until all topics were listed twice from now: one list may be on its way.
+/// Waits for two more listings of all topics, because the first may already have been in progress.
 fn listed_anew(view: &Mutex<View>) {
     let before = view.lock().unwrap().lists;
     eventually(PATIENCE, "all topics are listed again", || {
@@ -358,7 +361,7 @@ fn a_rule_is_enforced_while_and_after_the_topic_is_hidden_from_the_control_plane
     }
     listed_anew(&view);
     holds(0, "hidden");
-    // One that was added meanwhile.
+    // A partition is added while the topic is hidden.
     view.lock().unwrap().partitions = 2;
     holds(1, "hidden, added");
     {
@@ -388,7 +391,7 @@ fn open_sessions_resolve_a_topic_again_after_it_was_missing_from_a_listing() {
             [0]
         );
     }
-    // A broker that is behind has no such topic at all. A scrape meanwhile forgets what was counted of it.
+    // A lagging broker does not know the topic at all. A scrape during that time removes the topic's counters.
     {
         let mut view = view.lock().unwrap();
         (view.is_listed, view.error) = (false, UNKNOWN_TOPIC_OR_PARTITION);
@@ -415,7 +418,7 @@ fn open_sessions_resolve_a_topic_again_after_it_was_missing_from_a_listing() {
         assert_eq!(send(connection, *version, &parts), [MESSAGE_TOO_LARGE]);
         let counts = (counted("forwarded"), counted("refused"));
         assert_eq!(counts, (forwarded + 1.0, refused + 1.0), "v{version}");
-        // Within the rule; the topic's own limit of 5,000 is learned.
+        // These records are within the rule, but the batch exceeds the topic's learned limit of 5,000 bytes.
         let parts = [Part::at(
             &topic,
             1,
@@ -430,7 +433,7 @@ fn open_sessions_resolve_a_topic_again_after_it_was_missing_from_a_listing() {
     }
 }
 
-/// Many violations on unknown partitions cause few requests, and never two at a time to one broker.
+/// Many violations on unknown partitions cause few Metadata requests, and never two concurrent ones to the same broker.
 #[test]
 fn concurrent_lookups_of_unknown_partitions_share_a_metadata_request() {
     const ASKERS: usize = 40;
@@ -451,7 +454,7 @@ fn concurrent_lookups_of_unknown_partitions_share_a_metadata_request() {
                     let parts: Vec<Part> = (0..20)
                         .map(|n| Part::at(topic, 10 + (asker * round + n) as i32, large()))
                         .collect();
-                    // Only now: batches are made one at a time.
+                    // Synchronise after building the batches, because `value` builds only one at a time.
                     barrier.wait();
                     let codes = send(&mut connection, 9, &parts);
                     assert_eq!(codes, [UNKNOWN_TOPIC_OR_PARTITION; 20]);
@@ -460,7 +463,8 @@ fn concurrent_lookups_of_unknown_partitions_share_a_metadata_request() {
         }
     });
     let asks = view.lock().unwrap().asks - before;
-    // One for the first of a round, one for those that came meanwhile; a busy machine may need some more.
+    // Each round needs one request for its first lookup and one for those that arrive meanwhile. A busy machine may need
+    // more.
     assert!((ROUNDS..=ROUNDS * 5).contains(&asks), "{asks} requests");
     assert!(stored(&broker).is_empty());
 }
@@ -474,13 +478,13 @@ fn rules_still_apply_when_an_exceeded_learned_limit_is_left_to_the_broker() {
     let topic = orders(&broker);
     let mut connection = Connection::open(sizegate.node(1));
     for version in [9, 13] {
-        // There is no such partition.
+        // Partition 7 does not exist.
         let parts = [Part::at(&topic, 7, value(6_000))];
         assert_eq!(
             send(&mut connection, version, &parts),
             [UNKNOWN_TOPIC_OR_PARTITION]
         );
-        // A transactional batch without a transactional id spoils the request, says the broker.
+        // A transactional batch without a transactional id makes the broker refuse the whole request.
         let spoils = batch([Record::of_a(10)]).producer(7, 0, 0).transactional();
         let parts = [
             Part::at(&topic, 0, spoils.build()),
@@ -500,7 +504,7 @@ fn rules_still_apply_when_an_exceeded_learned_limit_is_left_to_the_broker() {
     );
 }
 
-/// Only the broker knows whether a transaction has begun, and it checks that before it checks sizes.
+/// Only the broker knows whether a transaction has begun, and it validates the transaction before the batch's size.
 #[test]
 fn a_transactional_batch_bypasses_learned_limits_but_not_rules() {
     let view = View::of(1);

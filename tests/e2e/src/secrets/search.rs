@@ -1,4 +1,4 @@
-//! Searches text for pieces of a secret, in the encodings that programs print bytes in.
+//! Searches text for fragments of a secret, in the encodings in which programs print bytes.
 
 use std::collections::HashSet;
 use std::sync::LazyLock;
@@ -7,14 +7,14 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use regex::Regex;
 
-/// A run of this many bytes of a random secret does not occur by chance.
+/// The length of a fragment. This many consecutive bytes of a random secret do not occur by chance.
 const PIECE_BYTES: usize = 6;
 
 static DECIMAL: LazyLock<Regex> = LazyLock::new(|| Regex::new("[0-9]+").unwrap());
 static HEX: LazyLock<Regex> = LazyLock::new(|| Regex::new("[0-9a-fA-F]{2,}").unwrap());
 static BASE64: LazyLock<Regex> = LazyLock::new(|| Regex::new("[0-9a-zA-Z+/]{8,}").unwrap());
 
-/// All pieces of some secrets.
+/// The set of all fragments of the added secrets.
 #[derive(Default)]
 pub struct Pieces(HashSet<Vec<u8>>);
 
@@ -53,7 +53,7 @@ fn decodings(text: &str) -> Vec<Vec<u8>> {
     };
     let mut all = vec![
         text.as_bytes().to_vec(),
-        // UTF-16 shown as text.
+        // UTF-16 that is printed as text has a NUL between its characters.
         text.replace("\\u0000", "")
             .replace("\\0", "")
             .replace('\0', "")

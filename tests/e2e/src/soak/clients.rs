@@ -6,25 +6,25 @@ use super::{DIVERTING, LEARNED, REPLACING, RULED, TOPICS};
 
 /// Value sizes around and between the two limits.
 const SPECIALS: [usize; 7] = [5_999, 6_000, 6_001, 9_000, 11_999, 12_000, 12_001];
-/// The last size is large enough to need a reservation from the memory budget.
+/// Value sizes for the diverting topics. The last is large enough to need a reservation from the memory budget.
 const DIVERTIBLE: [usize; 7] = [5_999, 6_000, 6_001, 11_999, 12_000, 12_001, 200_000];
 /// Value sizes within both limits.
 const WITHIN: [usize; 2] = [5_999, 6_000];
 
-/// One producer.
+/// The settings of one producer.
 pub struct Writer {
     pub name: &'static str,
     pub client: Client,
     pub topic: &'static str,
-    /// Whether it guarantees that a record is stored at most once.
+    /// Whether the producer guarantees that a record is stored at most once.
     pub is_once: bool,
-    /// The value sizes of its occasional large records.
+    /// The value sizes of the producer's occasional large records.
     pub specials: &'static [usize],
     pub args: &'static [(&'static str, &'static str)],
 }
 
 impl Writer {
-    /// Returns whether it has `acks=0`, so that it reports every record as delivered.
+    /// Returns whether the producer has `acks=0`, in which case it reports every record as delivered.
     pub fn is_unawaited(&self) -> bool {
         self.args.contains(&("p.acks", "0"))
     }
@@ -40,7 +40,8 @@ pub enum Client {
 }
 
 impl Client {
-    /// Returns the topics that its consumer reads. kafka-python has only gzip built in, so it reads the uncompressed topic.
+    /// Returns the topics that this client's consumer reads. kafka-python has only gzip built in, so it reads only the
+    /// uncompressed topic.
     pub fn topics(self) -> &'static [&'static str] {
         match self {
             Client::KafkaPython => &[LEARNED],
@@ -60,8 +61,8 @@ impl Client {
     }
 }
 
-/// After a refusal, librdkafka may resend records under a new epoch if a connection fails. Its idempotent producer therefore
-/// stays within the limits. Diverting without placeholders needs producers that are not idempotent.
+/// The producers. After a refusal, librdkafka may resend records under a new epoch if a connection fails, so its idempotent
+/// producer stays within the limits. Diverting without placeholders needs producers that are not idempotent.
 pub const WRITERS: [Writer; 12] = [
     Writer {
         name: "java",

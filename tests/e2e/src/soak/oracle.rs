@@ -1,15 +1,15 @@
-//! The invariants of the soak test, checked against the clients' logs and the brokers' data.
+//! Checks the invariants of the soak test against the clients' logs and the brokers' data.
 //!
 //! * Every acknowledged record is stored at the offset that the client received. Offsets are not exact on the diverting
-//!   topic, so there it must be in its partition of either that topic or the side topic.
-//! * A record from a producer that guarantees it is stored exactly once. A record refused for its size is not stored.
+//!   topic, so such a record only has to be in the same partition of either that topic or the side topic.
+//! * A producer that guarantees at-most-once storage has no duplicates. A record refused for its size is not stored.
 //! * No record above the larger limit is stored, and none within the smaller limit is refused for its size. If one limit
 //!   applied everywhere from before a record was sent until its result arrived, that limit decides the verdict.
 //! * The diverting topic refuses nothing, and its side topic holds only records above the limit.
-//! * On the topic with placeholders, an acknowledged record's offset holds it or a placeholder, and then the side topic has it. No
-//!   placeholder is stored twice.
-//! * With `acks=0`, a record within the limit is lost only during a fault, and never because its neighbour is refused. A fault also
-//!   loses the records that a broker has not replicated yet. They are the last of their partition, and few.
+//! * On the topic with placeholders, an acknowledged record's offset holds either the record or a placeholder. If it holds a
+//!   placeholder, the record is in the side topic. No placeholder is stored twice.
+//! * With `acks=0`, a record within the limit is lost only during a fault, and never because its neighbour is refused. A
+//!   fault may also lose the last few records of a partition, which the broker had not replicated yet.
 //! * Every consumer received every stored record at its offset.
 
 mod tests;
@@ -22,7 +22,7 @@ use std::path::PathBuf;
 use super::clients::{Client, READERS, WRITERS, Writer};
 use super::{DIVERTING, LEARNED, LIMITS, PLACEHOLDER, REPLACING, SIDE};
 
-/// Kills and pauses may interrupt this share of the records with `acks=0` that are sent before them.
+/// The maximum percentage of `acks=0` records that may be lost because they were sent just before a kill or pause.
 const MAX_INTERRUPTED_PERCENT: u64 = 5;
 
 /// The files and limit changes of a run.
@@ -31,7 +31,7 @@ pub struct Evidence {
     pub dir: PathBuf,
     /// The history of the rules' limit, and of the learned limit.
     pub windows: [Vec<Window>; 2],
-    /// The periods in which the cluster had recovered from one fault, and the next had not begun. A change of a limit is no fault.
+    /// The periods from the cluster's recovery after one fault to the start of the next. A limit change is not a fault.
     pub healthy: Vec<Range<u64>>,
     /// The times at which a proxy began to drain. Each is the end of a healthy period.
     pub drains: Vec<u64>,
@@ -93,10 +93,10 @@ struct Stored {
     bytes: u32,
 }
 
-/// By topic and partition, then by offset.
+/// The stored records, by topic and partition and then by offset.
 type Log = HashMap<(String, i32), Vec<Option<Stored>>>;
 
-/// A line of a producer.
+/// The outcome of sending one record, parsed from a line of a producer's log.
 struct Fate<'a> {
     number: u32,
     bytes: usize,
@@ -111,7 +111,7 @@ impl<'a> Fate<'a> {
     fn parse(line: &'a str) -> Self {
         let words: Vec<&str> = line.split(' ').collect();
         let [number, bytes, partition, sent, done, offset, result] = words[..] else {
-            panic!("not a fate: {line}");
+            panic!("invalid producer line: {line}");
         };
         Self {
             number: number.parse().unwrap(),
@@ -129,16 +129,16 @@ impl<'a> Fate<'a> {
 fn parse_read(line: &str) -> ((String, i32), usize, Stored) {
     let words: Vec<&str> = line.split(' ').collect();
     let [topic, partition, offset, name, number, bytes] = words[..] else {
-        panic!("not a record: {line}");
+        panic!("invalid consumer line: {line}");
     };
-    // Placeholders have the position after the last producer.
+    // Placeholders use the index after that of the last producer.
     let mut names = WRITERS
         .iter()
         .map(|writer| writer.name)
         .chain(PLACEHOLDER.split(' ').next());
     let writer = names.position(|known| known == name);
     let stored = Stored {
-        writer: writer.unwrap_or_else(|| panic!("whose? {line}")) as u8,
+        writer: writer.unwrap_or_else(|| panic!("unknown producer: {line}")) as u8,
         number: number.parse().unwrap(),
         bytes: bytes.parse().unwrap(),
     };
@@ -253,7 +253,7 @@ fn check_writer(
         if replaces && is_in(SIDE) && !is_in(writer.topic) {
             unclaimed = unclaimed.saturating_sub(1);
         }
-        // Each attempt at a batch with placeholders writes a copy.
+        // Each retry of a batch with placeholders writes another copy to the side topic, so those copies are not duplicates.
         if places
             .iter()
             .filter(|place| !replaces || place.topic != SIDE)
@@ -265,7 +265,7 @@ fn check_writer(
                 complain("doubled");
             }
         }
-        // The acknowledgement of a duplicate of an older batch has no offset.
+        // If a retry duplicates an older batch, its acknowledgement has no offset.
         let is_expected = |place: &Place| {
             (place.topic == writer.topic || (diverts && place.topic == SIDE))
                 && (place.partition, place.bytes) == (fate.partition, fate.bytes)
@@ -361,7 +361,7 @@ fn last_stored(evidence: &Evidence, name: &str, places: &Places) -> HashMap<(usi
     times
 }
 
-/// Reports the records that a consumer missed or received differently.
+/// Reports the records that a consumer missed, or that differ from the stored ones.
 fn unread(evidence: &Evidence, log: &Log, name: &str, client: Client) -> Vec<String> {
     let mut wrong = Vec::new();
     let mut left = log.clone();

@@ -1,4 +1,4 @@
-//! The bounds on connections, uploads and credentials that the security guide and `ARCHITECTURE.md` state.
+//! Tests the bounds on connections, uploads and credentials that the security guide and `ARCHITECTURE.md` state.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
@@ -23,7 +23,7 @@ fn at_most_48_pipelined_requests_are_uploaded_if_the_broker_reports_no_permissio
             let mut response =
                 scripted::produced(&request.decode::<ProduceRequest>(), request.version);
             response.responses[0].partition_responses[0].error_code = TOPIC_AUTHORIZATION_FAILED;
-            // A late first denial gives the proxy time to upload all that it is willing to.
+            // Delaying the first denial gives the proxy time to reach its maximum number of uploads.
             let delay = Duration::from_secs(if request.nth == 0 { 2 } else { 0 });
             vec![Step::Wait(delay), Step::Send(request.response(&response))]
         })

@@ -1,4 +1,4 @@
-//! A listener without authentication causes no additional request to the broker.
+//! Tests that a listener without authentication causes no additional request to the broker.
 
 use sizegate_test_support::stores::Store;
 use sizegate_test_support::{Connection, Sizegate};

@@ -8,7 +8,8 @@ struct Run {
 }
 
 impl Run {
-    /// Gives each producer a record of 900 bytes, and all except one a record of 6,500 bytes, which is refused or diverted.
+    /// Creates a run in which each producer sends a record of 900 bytes. All except one also send a record of 6,500 bytes,
+    /// which is refused or diverted.
     fn new() -> Self {
         let run = Self {
             dir: tempfile::tempdir().unwrap(),
@@ -153,7 +154,7 @@ fn the_oracle_accepts_a_correct_run_and_detects_each_kind_of_violation() {
             "{words}: {wrong:?}"
         );
     }
-    // While the limit changes, either is right.
+    // While the limit changes, either verdict is correct.
     let run = Run::new();
     run.change("java", |text| text + "2 6001 0 190 210 6 ok\n");
     run.store_and_read("ruled 0 6 java 2 6001\n");
