@@ -1,4 +1,4 @@
-//! Runs the production code on an in-memory network with a paused clock, and checks each run against its own history.
+//! Runs the production code on an in-memory network with a paused clock, and checks the recorded history of each run.
 //!
 //! ```text
 //! seed ──generator──> Scenario ──run──> History ──checks──> report
@@ -8,9 +8,9 @@
 //!                                         operator
 //! ```
 //!
-//! Only the sockets, the clock, the threads and the peers are replaced. [`seam`] has the hooks in the production code. Sockets
-//! without a file descriptor cannot be spliced, so bytes are copied as they are for TLS. TLS, logins and the claim check are
-//! not simulated.
+//! Only the sockets, the clock, the threads and the peers are replaced. [`seam`] provides the hooks that the production code
+//! calls. Simulated sockets have no file descriptor and cannot be spliced, so the proxy copies their bytes, as it does for TLS.
+//! TLS, logins and the claim check are not simulated.
 //!
 //! A run is reproducible because it has one thread. The production code must therefore read the time through [`crate::clock`],
 //! make every `select!` biased, and let no decision depend on the order of a hash map.

@@ -1,4 +1,4 @@
-//! The brokers: their connections, and the faults that a scenario injects.
+//! Simulates the brokers' connections and the faults that a scenario injects.
 //!
 //! Like Kafka, a broker handles one request of a connection at a time, and reads no further request until it has sent the
 //! response and any throttle time has passed.
@@ -27,9 +27,9 @@ use super::scenario::{FAULTS_END, Fault, FaultKind, Service};
 use super::time::{seconds, sleep};
 use super::world::{World, broker_address};
 
-/// The longest time for which a slow broker handles one request. It is below the clients' request timeout.
+/// The maximum time that a slow broker takes to handle one request. It is below the clients' request timeout.
 const MAX_HANDLING_MS: u64 = 20_000;
-/// The longest throttle time. A client adds it to its request timeout.
+/// The maximum throttle time. A client extends its request timeout by the announced throttle time.
 const MAX_THROTTLE_MS: u64 = 45_000;
 /// The rate at which all brokers together send Fetch responses: 1 GB/s.
 const UPLINK_BYTES_PER_US: u64 = 1000;
@@ -39,11 +39,11 @@ pub(super) struct Cluster {
     world: Arc<World>,
     /// The leader of each group of partitions.
     leaders: Mutex<Vec<usize>>,
-    /// For each broker, the token that ends its current connections.
+    /// One token per broker. Cancelling it closes that broker's current connections.
     processes: Mutex<Vec<CancellationToken>>,
     producers: Mutex<Producers>,
     decoders: Mutex<Decoders>,
-    /// The time in microseconds from which the network can carry another Fetch response.
+    /// The earliest time, in microseconds, at which the network can carry another Fetch response.
     uplink_free_at_us: Mutex<u64>,
 }
 
@@ -53,7 +53,7 @@ struct Received {
     header: RequestHeader,
     body: Bytes,
     frame_bytes: usize,
-    /// `None` for the proxy's own connections.
+    /// The client that sent the request, or `None` for the proxy's own requests.
     client: Option<usize>,
 }
 
@@ -172,7 +172,7 @@ impl Cluster {
             .await;
     }
 
-    /// Returns the faults that a broker has now.
+    /// Returns a broker's active faults.
     fn faults(&self, broker: usize) -> impl Iterator<Item = FaultKind> {
         let (now, faults) = (self.world.now(), self.world.scenario.faults.iter());
         let current =
@@ -205,7 +205,7 @@ impl Cluster {
             if request.header.request_api_key == ApiKey::Fetch as i16 {
                 sleep(self.reserve_uplink(response.len())).await;
             }
-            // Kafka does not read the requests of a client to which it cannot write.
+            // Like Kafka, the broker reads no further request while it cannot write the response.
             if socket.send_all(&response).await.is_err() {
                 return;
             }
@@ -223,7 +223,8 @@ impl Cluster {
         }
     }
 
-    /// Returns the time until a Fetch response may start. Hundreds of responses cannot all arrive in the same millisecond.
+    /// Reserves bandwidth for a Fetch response, and returns the delay in milliseconds before it may be sent. This prevents
+    /// hundreds of responses from arriving in the same millisecond.
     fn reserve_uplink(&self, bytes: usize) -> u64 {
         let (now_us, mut free_at_us) = (self.world.now() * 1000, self.uplink_free_at_us.lock());
         let starts_at_us = now_us.max(*free_at_us);
@@ -263,7 +264,7 @@ impl Cluster {
         request
     }
 
-    /// Returns the time until a request is handled, and the time for which its connection is muted afterwards.
+    /// Returns the delay before a request is handled and the throttle time after its response, both in milliseconds.
     fn delays(&self, request: &Received) -> (u64, u64) {
         let api = ApiKey::try_from(request.header.request_api_key).unwrap();
         if api == ApiKey::JoinGroup {

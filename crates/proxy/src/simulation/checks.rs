@@ -1,6 +1,7 @@
-//! Checks a run against its own history. To add a property, write a function like those in [`CHECKS`] and list it there.
+//! Checks the recorded history of a run. To add a property, write a function like those in [`CHECKS`] and list it there.
 //!
-//! The facts that excuse a delay or a loss come from the scenario and the peers. The proxy's own reports are only checked.
+//! Only the scenario and the peers' observations can justify a delay or a loss. The proxy's own reports are verified, never
+//! trusted.
 
 mod accounting;
 mod bounds;
@@ -20,7 +21,7 @@ use super::rules::Rules;
 use super::scenario::{ClientPlan, FaultKind, Scenario};
 use super::time::{Time, overlap};
 
-/// A property, which reports each of its violations.
+/// A function that checks one property and reports each violation.
 type Check = fn(&Run<'_>, &mut Vec<Finding>);
 
 const CHECKS: [(&str, Check); 21] = [
@@ -83,7 +84,7 @@ const CHECKS: [(&str, Check); 21] = [
     ),
 ];
 
-/// The number of timeline lines that a report shows.
+/// The maximum number of a client's events that a report shows.
 const TIMELINE_LINES: usize = 16;
 
 /// A violation of one property.
@@ -148,7 +149,7 @@ fn timeline(history: &History, finding: &Finding) -> String {
     lines.into_iter().rev().collect()
 }
 
-/// A finished run, with the questions that several checks ask of it.
+/// A finished run, with the queries that several checks share.
 struct Run<'a> {
     scenario: &'a Scenario,
     history: &'a History,
@@ -164,14 +165,14 @@ impl Run<'_> {
         &self.history.sessions[attempt.session]
     }
 
-    /// Returns the faults that a broker had during a period. `None` stands for all brokers.
+    /// Returns the faults that a broker had during a period. If `broker` is `None`, returns those of all brokers.
     fn faults(
         &self,
         broker: Option<usize>,
         period: RangeInclusive<Time>,
     ) -> impl Iterator<Item = FaultKind> {
         let faults = self.scenario.faults.iter().filter(move |fault| {
-            // A request that a slow broker reads at the last moment still takes its whole delay.
+            // A request that a slow broker reads just before the fault ends is still delayed in full.
             let end = match fault.kind {
                 FaultKind::Slow { delay_ms } => fault.period.end() + delay_ms,
                 _ => *fault.period.end(),

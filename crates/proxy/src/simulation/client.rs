@@ -1,4 +1,5 @@
-//! A client: it finds its leader, pipelines its requests, retries in order, and follows its habit.
+//! Simulates a client that finds its leader, pipelines its requests, retries in order, and misbehaves as its [`Habit`]
+//! specifies.
 
 mod link;
 mod messages;
@@ -55,7 +56,7 @@ struct Client<'a> {
     plan: &'a ClientPlan,
     messages: Messages<'a>,
     backoff_ms: u64,
-    /// The bytes of requests on all connections so far.
+    /// The total number of request bytes written on all connections.
     written_bytes: usize,
     paused_until: Time,
     /// The start and the end of the latest period in which the client does not read.
@@ -72,17 +73,17 @@ enum End {
 /// The requests on one connection.
 #[derive(Default)]
 struct Pipeline {
-    /// The first request that may not have been sent since the last error.
+    /// The index at which the search for the next request to send starts. A retry resets it to 0.
     next: usize,
     /// The request that is being written, and its remaining bytes.
     outgoing: Option<(Sent, Bytes)>,
     in_flight: VecDeque<Sent>,
     input: BytesMut,
-    /// After an error, no request starts until those in flight are answered.
+    /// The pending retry. After an error, no request starts until those in flight are answered.
     retry: Retry,
     /// The end of the backoff after an error.
     resumes_at: Time,
-    /// The time from which the request timeout counts.
+    /// The time at which the request timeout started.
     waiting_since: Time,
     has_write_failed: bool,
 }
@@ -141,7 +142,7 @@ impl Client<'_> {
                 },
                 written = link.socket.send(output), if !output.is_empty() => match written {
                     Ok(bytes) => self.on_written(&mut pipeline, bytes),
-                    // The responses that have arrived are still read.
+                    // After a failed write, the client still reads the responses that have arrived.
                     Err(_) => pipeline.has_write_failed = true,
                 },
                 () = self.world.clock.sleep_until(wakes_at) => {}
@@ -149,7 +150,7 @@ impl Client<'_> {
         }
     }
 
-    /// Returns why the client leaves the connection now, if it does. Otherwise, prepares a retry that is due.
+    /// Returns the reason for leaving the connection, if the client must leave it now. Otherwise, schedules any pending retry.
     fn end(&mut self, pipeline: &mut Pipeline, link: &Link) -> Option<End> {
         let now = self.world.now();
         if let Habit::Vanish { at, exit } = self.plan.habit
@@ -257,7 +258,7 @@ impl Client<'_> {
         }
     }
 
-    /// Returns the time at which the client gives up on the connection. Its own pauses do not count.
+    /// Returns the time at which the client's request timeout expires. The client's own pauses do not count towards it.
     fn deadline(&self, pipeline: &Pipeline) -> Time {
         if pipeline.is_empty() {
             return NEVER;
@@ -279,7 +280,7 @@ impl Client<'_> {
         pipeline.waiting_since.max(lapse_end) + timeout_ms
     }
 
-    /// Returns the bytes that the client may write before its pause.
+    /// Returns the number of bytes that the client may write before it pauses.
     fn writable_bytes(&self) -> usize {
         match self.plan.habit {
             _ if self.world.now() < self.paused_until => 0,

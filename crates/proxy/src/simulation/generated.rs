@@ -1,4 +1,4 @@
-//! Tests with generated scenarios.
+//! Runs all checks on scenarios that are generated from seeds.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -15,14 +15,14 @@ use super::run::run;
 use super::scenario::{LOGS, Scenario};
 use super::time::NEVER;
 
-/// The seeds that always run. They must reach the outcomes that each test lists, and `scripted` has the rarer ones.
+/// The default seeds. They must cover the outcomes that each test lists. The tests in `scripted` cover rarer outcomes.
 const SEEDS: Range<u64> = 0..36;
 const REWRITING_SEEDS: Range<u64> = 0..60;
 const PLACEHOLDER_SEEDS: Range<u64> = 0..60;
-/// The most runs at a time. Each can take a few hundred megabytes.
+/// The maximum number of concurrent runs. Each run can use a few hundred megabytes.
 const MAX_THREADS: usize = 4;
 
-/// Returns the seeds that the environment selects: `SIZEGATE_SIMULATION_RUNS` (by default, one) from `SIZEGATE_SIMULATION_SEED`.
+/// Returns `SIZEGATE_SIMULATION_RUNS` seeds (one by default) starting at `SIZEGATE_SIMULATION_SEED`, if that variable is set.
 fn chosen_seeds() -> Option<Range<u64>> {
     std::env::var_os("SIZEGATE_SIMULATION_SEED")?;
     let first = number_from("SIZEGATE_SIMULATION_SEED", 0);
@@ -71,13 +71,13 @@ fn every_property_holds_with_placeholders() {
         "in parts",
         "refused",
     ];
-    // In the last seed, the other records of an idempotent batch exceed the limit in the codec of their topic.
+    // With the extra seed, the records that remain in an idempotent batch exceed the limit once their topic recompresses them.
     let seeds = PLACEHOLDER_SEEDS.chain([1_798_609_054]);
     check_seeds(generate_placeholders, seeds, &outcomes);
 }
 
-/// Checks the chosen seeds, or else the fixed ones, which must include the `expected` outcomes. A single run also prints its
-/// whole timeline.
+/// Checks the seeds that the environment selects, or else the `fixed` seeds, which must cover the `expected` outcomes. If there
+/// is only one seed, also prints its whole timeline.
 fn check_seeds(generate: fn(u64) -> Scenario, fixed: impl Iterator<Item = u64>, expected: &[&str]) {
     let chosen = chosen_seeds();
     let is_chosen = chosen.is_some();
@@ -131,7 +131,7 @@ fn check_seeds(generate: fn(u64) -> Scenario, fixed: impl Iterator<Item = u64>, 
     }
 }
 
-/// Returns the kinds of things that happened to a run's requests, and the reasons for its closes.
+/// Returns the outcomes that occurred in a run, including the reasons for which connections were closed.
 fn outcomes(history: &History) -> impl Iterator<Item = &'static str> {
     let (batches, attempts) = (&history.batches, &history.attempts);
     let failed = || {

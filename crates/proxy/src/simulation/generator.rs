@@ -1,7 +1,8 @@
 //! Derives a scenario from a seed.
 //!
-//! A few healthy clients send requests throughout the run. Around them are crowds: groups of similar clients with one kind of
-//! trouble. Faults and operations mostly coincide with a crowd, because independent times would rarely meet.
+//! A few healthy clients send requests throughout the run. The scenario also has crowds, which are groups of similar clients
+//! that share one problem, such as a slow link. Most faults and operations are scheduled while a crowd is active, because
+//! independently chosen times would rarely overlap.
 
 mod rewriting;
 mod workload;
@@ -18,11 +19,11 @@ use super::scenario::{
 };
 use super::time::Time;
 
-/// The time by which every crowd has started. The rest of the time until [`FAULTS_END`] shows the consequences.
+/// The latest time at which a crowd starts. This leaves time to observe its effects before [`FAULTS_END`].
 const LAST_START: Time = 20_000;
-/// The most that one crowd sends, which bounds the real time of a run.
+/// The maximum number of bytes that one crowd sends, which limits the wall-clock time of a run.
 const MAX_CROWD_BYTES: usize = 32 * MIB;
-/// The memory limits. A crowd can fill only the smallest one.
+/// The memory limits to choose from. A crowd can exhaust only the smallest one.
 const LIMITS_MIB: [Option<usize>; 8] = [
     Some(64),
     Some(64),
@@ -74,7 +75,7 @@ struct Generator {
     episodes: Vec<Episode>,
 }
 
-/// The activity of one crowd.
+/// The start time, partition group and workload of one crowd.
 #[derive(Clone, Copy)]
 struct Episode {
     at: Time,
@@ -87,7 +88,7 @@ impl Generator {
         from + self.random.below(to - from + 1)
     }
 
-    /// Returns a crowd's episode, occasionally with an unrelated time and group.
+    /// Picks the episode of a random crowd. Occasionally replaces its time and partition group with random ones.
     fn episode(&mut self) -> Episode {
         let mut episode = self.random.of(&self.episodes);
         if self.random.one_in(5) {
@@ -267,7 +268,8 @@ impl Generator {
         }
     }
 
-    /// Gives a client that sends requests of `bytes` from `at` on a way to misbehave, a bad link or a bad broker.
+    /// Gives a client a random problem: a misbehaviour, a slow link, or a slow or dead broker. The client's requests have
+    /// `bytes` bytes each and start at time `at`.
     fn add_trouble(&mut self, client: &mut ClientPlan, at: Time, bytes: usize) {
         let duration_ms = self.random.of(&[500, 2000, 2000, 8000, 15_000]);
         match self.random.below(14) {
@@ -276,7 +278,8 @@ impl Generator {
                     Some((bytes / self.random.of::<usize>(&[3, 12, 12])).max(10_000))
             }
             3..=5 => {
-                // Without responses, a client cannot know that a request failed after a pause near its end.
+                // Favour pauses near the end of a request. With `acks=0`, the client cannot detect that such a request has
+                // failed.
                 let from_bytes = self.random.of(&[1, bytes - bytes / 10]);
                 let after_bytes = self.random.between(from_bytes, bytes);
                 client.habit = Habit::Pause {
@@ -343,7 +346,7 @@ impl Generator {
         let from = episode_at - 400 + self.time(0, offset_ms);
         let duration_ms = match kind {
             FaultKind::MoveLeaders => 0,
-            // Often, only the existing connections are lost.
+            // With a duration of 0, only the existing connections are lost.
             FaultKind::Silence => self.random.of(&[0, 0, 0, 5000, 30_000]),
             _ => self.random.of(&[500, 5000, 12_000]),
         };

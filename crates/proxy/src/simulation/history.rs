@@ -1,6 +1,7 @@
-//! Everything that the clients, the brokers and the operator observed during a run. The checks read nothing else.
+//! Records everything that the clients, the brokers and the operator observe during a run. The checks use no other
+//! observations.
 //!
-//! The entries refer to each other by their positions in the history's lists. A time is [`NEVER`] until its event happens.
+//! Entries refer to each other by their indexes in the history's lists. An event's time is [`NEVER`] until the event happens.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -21,12 +22,12 @@ pub(super) struct History {
     pub attempts: Vec<Attempt>,
     pub sessions: Vec<Session>,
     pub errors: Vec<BatchError>,
-    /// The batches that brokers have stored or failed, in their order.
+    /// The batches that brokers have appended or rejected, in chronological order.
     pub appends: Vec<Append>,
-    /// The records of each topic and partition, in their order.
+    /// The records of each partition, in offset order.
     pub logs: BTreeMap<(String, usize), Vec<RecordId>>,
     pub drains: Vec<Drain>,
-    /// The times at which the scenario's reloads took effect. One that is due during a drain waits for its end.
+    /// The times at which the scenario's reloads took effect. A reload that is due during a drain waits until the drain ends.
     pub reloads: Vec<Time>,
     pub samples: Vec<Sample>,
     /// The size of the proxy's memory budget.
@@ -40,7 +41,7 @@ pub(super) struct History {
 }
 
 impl History {
-    /// Lists the clients, requests and batches of a scenario that has not started.
+    /// Creates the initial history, which lists a scenario's clients, requests and batches.
     pub(super) fn new(scenario: &Scenario) -> Self {
         let mut history = Self::default();
         for (client, plan) in scenario.clients.iter().enumerate() {
@@ -78,7 +79,7 @@ impl History {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Event {
     pub at: Time,
-    /// `None` if the event concerns all clients.
+    /// The affected client, or `None` if the event concerns all clients.
     pub client: Option<usize>,
     pub text: String,
 }
@@ -96,11 +97,11 @@ impl fmt::Display for Event {
 pub(super) struct Client {
     pub requests: Range<usize>,
     pub finished_at: Time,
-    /// The periods in which it did not write or did not read.
+    /// The periods in which the client stopped writing or reading.
     pub lapses: Vec<RangeInclusive<Time>>,
-    /// The periods in which it waited before a retry.
+    /// The periods in which the client waited before a retry.
     pub backoffs: Vec<Range<Time>>,
-    /// The times at which a broker closed its connection because of a request.
+    /// The times at which a broker closed the client's connection because of a request.
     pub closed_by_broker_at: Vec<Time>,
 }
 
@@ -120,7 +121,7 @@ pub(super) struct Batch {
     pub plan: BatchPlan,
     pub wire_bytes: usize,
     pub attempts: Vec<usize>,
-    /// The final answer, which is 0 for an acknowledgement.
+    /// The error code of the final response, which is 0 for an acknowledgement.
     pub error_code: Option<i16>,
 }
 
@@ -128,41 +129,41 @@ pub(super) struct Batch {
 #[derive(Debug, Clone)]
 pub(super) struct Append {
     pub at: Time,
-    /// `None` for the proxy's own writes.
+    /// The client's attempt that carried the batch, or `None` for the proxy's own writes.
     pub attempt: Option<usize>,
     pub records: Vec<RecordId>,
     pub wire_bytes: usize,
-    /// The broker's answer, which is 0 for an acknowledgement.
+    /// The broker's error code, which is 0 for an acknowledgement.
     pub error_code: i16,
 }
 
-/// An error with which a batch was answered.
+/// An error that a client received for a batch.
 #[derive(Debug, Clone)]
 pub(super) struct BatchError {
     pub batch: usize,
     pub attempt: usize,
     pub code: i16,
-    /// The message, which is empty before version 8.
+    /// The error message, which is empty before Produce version 8.
     pub message: String,
 }
 
-/// One transmission of a request. Its position is its correlation id.
+/// One transmission of a request. Its index in the history is also its correlation id.
 #[derive(Debug, Clone)]
 pub(super) struct Attempt {
     pub client: usize,
     pub session: usize,
-    /// The frame's position in the connection's stream.
+    /// The frame's byte range in the connection's stream.
     pub frame: Range<usize>,
-    /// The decompressed size of its compressed batches.
+    /// The decompressed size of the request's compressed batches.
     pub decompressed_bytes: usize,
-    /// Whether the request has a response, unlike a Produce request with `acks=0`.
+    /// Whether the client expects a response. This is false only for a Produce request with `acks=0`.
     pub expects_response: bool,
     pub is_produce: bool,
     pub started_at: Time,
     pub written_at: Time,
-    /// The total size of the complete frames that a broker has read for it.
+    /// The total size of the complete frames that a broker has read for this attempt.
     pub forwarded_bytes: usize,
-    /// The time at which a broker read the last of those frames.
+    /// The time at which a broker read the last frame of this attempt.
     pub forwarded_at: Time,
     pub answered_at: Time,
     /// Whether the response had an error for any partition.
@@ -175,7 +176,7 @@ pub(super) struct Attempt {
 #[derive(Debug, Clone)]
 pub(super) struct Session {
     pub client: usize,
-    /// `None` for the bootstrap address.
+    /// The target broker, or `None` for the bootstrap address.
     pub broker: Option<usize>,
     pub address: SocketAddr,
     pub connection: Connection,
@@ -197,7 +198,7 @@ impl Session {
 
 #[derive(Debug, Clone)]
 pub(super) struct Drain {
-    /// The time from the signal until the proxy had stopped.
+    /// The period from the shutdown signal until the proxy stopped.
     pub period: RangeInclusive<Time>,
     pub timeout_ms: u64,
 }
@@ -208,7 +209,7 @@ pub(super) struct Sample {
     pub at: Time,
     /// The bytes that the budget counts.
     pub held_bytes: usize,
-    /// The bytes in each socket that has any, with its client if that is known.
+    /// The client, if known, and the number of buffered bytes of each non-empty socket of the proxy.
     pub socket_bytes: Vec<(Option<usize>, usize)>,
     /// The number of open sockets that serve clients, on either side of the proxy.
     pub open_sockets: usize,

@@ -30,7 +30,7 @@ pub(super) struct Network {
 #[derive(Debug, Default)]
 struct State {
     listeners: BTreeMap<SocketAddr, (Host, mpsc::UnboundedSender<Endpoint>)>,
-    /// The faults of each address. The latest one applies.
+    /// The active faults of addresses. If an address has several, the latest one applies.
     blocks: Vec<(SocketAddr, Block)>,
     connections: Vec<Connection>,
     opened: u32,
@@ -72,7 +72,7 @@ impl Network {
         path: Path,
     ) -> io::Result<Endpoint> {
         sleep(2 * path.delay_ms).await;
-        // TCP sends an unanswered SYN again.
+        // TCP retransmits an unanswered SYN.
         while self.block_of(to) == Some(Block::Ignore) {
             sleep(1000).await;
         }
@@ -102,7 +102,7 @@ impl Network {
         latest.map(|(_, block)| *block)
     }
 
-    /// Makes new connections to `address` fail for this long.
+    /// Makes new connections to `address` fail for `duration_ms`.
     pub(super) async fn block(&self, address: SocketAddr, block: Block, duration_ms: u64) {
         self.state.lock().blocks.push((address, block));
         sleep(duration_ms).await;

@@ -1,4 +1,4 @@
-//! The operator, who starts the proxy, reloads its rules and restarts it.
+//! Simulates the operator, who starts the proxy, reloads its rules and restarts it.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -55,7 +55,7 @@ impl Operator {
             .sum()
     }
 
-    /// Adds up the series of a metric that contain `label`, over all proxies.
+    /// Returns the sum of a metric's series that contain `label`, over all proxies.
     pub(super) fn metric(&self, name: &str, label: &str) -> u64 {
         let sum = |shared: &Arc<Shared>| -> u64 {
             let metrics = shared.metrics.render().unwrap();
@@ -106,7 +106,8 @@ impl Operator {
     async fn launch(&self, rules: &Rules) -> RunningServer {
         let config = self.config(rules);
         let server = Server::bind(&config, None).await.unwrap();
-        // These ids start at a random number, and would change the compressed size of diverted records.
+        // Refusal ids normally start at a random number, which would make the compressed size of diverted records vary between
+        // runs.
         server.shared().refusal_ids.store(0, Relaxed);
         self.world.history.lock().budget_bytes = server.shared().memory.budget_bytes as usize;
         self.proxies.lock().push(Arc::clone(server.shared()));

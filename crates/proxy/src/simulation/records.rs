@@ -12,7 +12,7 @@ use sizegate_ticket::OpenBatch;
 
 use super::scenario::{BatchPlan, MIB};
 
-/// A value starts with the number of its batch, its index in that batch and its own length.
+/// The size of the prefix of every value, which holds the batch's id, the record's index in that batch and the value's length.
 pub(super) const MIN_VALUE_BYTES: usize = 12;
 
 /// The size of each batch that consumers fetch.
@@ -23,14 +23,14 @@ static NOISE: LazyLock<Vec<u8>> = LazyLock::new(|| make::noise(1, 2 * MIB));
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct RecordId {
-    /// The position of the client's batch in the history.
+    /// The index of the client's batch in the history.
     pub batch: usize,
     pub index: usize,
     /// Whether this is only the record's placeholder.
     pub is_placeholder: bool,
 }
 
-/// The fields with which an idempotent producer marks a batch.
+/// The producer id, epoch and base sequence of an idempotent batch.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Sequence {
     pub producer_id: i64,
@@ -38,7 +38,8 @@ pub(super) struct Sequence {
     pub base: i32,
 }
 
-/// A bit in a value's first byte, without which the value would look framed and get no placeholder.
+/// A bit that is set in every value's first byte. Without it, the value would appear to have a schema registry's framing, and
+/// would get no placeholder.
 const UNFRAMED: usize = 1 << 30;
 
 pub(super) fn build(id: usize, plan: &BatchPlan, sequence: Option<Sequence>) -> Bytes {
@@ -97,7 +98,7 @@ pub(super) fn read_ids(batch: &Bytes, decoders: &mut Decoders) -> Vec<RecordId> 
     ids.collect()
 }
 
-/// Returns the size of a batch in a topic that stores every batch in this codec.
+/// Returns the stored size of a batch in a topic whose `compression.type` is `codec`.
 pub(super) fn stored_bytes(batch: &Bytes, codec: Codec, decoders: &mut Decoders) -> usize {
     let open =
         OpenBatch::open(batch, u64::MAX, decoders).expect("a broker received a damaged batch");
@@ -107,7 +108,7 @@ pub(super) fn stored_bytes(batch: &Bytes, codec: Codec, decoders: &mut Decoders)
     BATCH_HEADER_BYTES + batch::compress(codec, open.records()).len()
 }
 
-/// Returns the batches that a Fetch request for `offset` receives. Each has one record, and the backlog never ends.
+/// Returns the batches that a Fetch request for `offset` receives. Each batch has one record, and the log is infinite.
 pub(super) fn fetched(offset: i64, max_bytes: usize) -> Bytes {
     static BATCH: LazyLock<Bytes> =
         LazyLock::new(|| sizegate_test_support::batch_of_bytes(FETCHED_BATCH_BYTES).build());

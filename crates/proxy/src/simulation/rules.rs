@@ -1,4 +1,4 @@
-//! The reloadable part of a scenario's configuration, and its YAML.
+//! Defines the reloadable part of a scenario's configuration, and formats it as YAML.
 //!
 //! To add a gate, give [`Limits`] a field, print it, make [`Limits::allow`] reject every batch that might violate it, and
 //! compare it with the stored batches in `checks/enforcement.rs`.
@@ -28,7 +28,7 @@ pub(super) struct Rule {
     pub action: &'static str,
 }
 
-/// The one codec that batches above a size may use.
+/// A codec rule: batches above `above_bytes` must use the codec `allow`.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Codecs {
     pub allow: Codec,
@@ -43,8 +43,8 @@ pub(super) struct Limits {
 }
 
 impl Rules {
-    /// Returns whether the batch is certainly within every limit that names its topic. This does not predict a verdict: it
-    /// ignores the mode, the actions and the precedence of rules.
+    /// Returns whether the batch is certainly within every limit that could apply to its topic. This does not predict a
+    /// verdict, because it ignores the mode, the actions and the precedence of rules.
     pub(super) fn allow(&self, batch: &BatchPlan) -> bool {
         let mut rules = self.rules.iter().filter(|rule| rule.topic == batch.topic);
         self.limits.allow(batch)
@@ -65,7 +65,7 @@ impl Rules {
         }
     }
 
-    /// Returns the limits that a topic's stored batches must keep.
+    /// Returns the limits that a topic's stored batches must satisfy.
     pub(super) fn enforced(&self, topic: Topic) -> Limits {
         if self.action(topic) == "observe" {
             return Limits::default();

@@ -13,8 +13,8 @@ use super::world::World;
 
 /// The time by which every client must have finished. It allows several request timeouts after the last fault.
 pub(super) const CLIENTS_DEADLINE: Time = FAULTS_END + 120_000;
-/// The time for which the proxy may keep the connections of clients that have gone: the default `listener.idle_timeout`, and a
-/// minute for the close.
+/// The maximum time for which the proxy may keep a connection after its client has gone: the default `listener.idle_timeout`,
+/// plus one minute for closing.
 const RELEASE_TIMEOUT_MS: u64 = 660_000;
 /// The interval at which memory is sampled while clients are active.
 pub(super) const SAMPLE_INTERVAL_MS: u64 = 50;
@@ -36,7 +36,8 @@ pub(super) fn run(scenario: &Scenario) -> History {
 }
 
 async fn simulate(scenario: Scenario) -> History {
-    // The control plane stores times relative to a moment of real time, which another test may choose while this one runs.
+    // The control plane stores times relative to a process-wide instant, which a concurrent test may set from the real clock.
+    // Advance the paused clock so that it is always later than that instant.
     tokio::time::sleep(Duration::from_hours(24)).await;
     let world = World::new(scenario);
     world.network.install();
@@ -69,7 +70,7 @@ async fn simulate(scenario: Scenario) -> History {
     history.clone()
 }
 
-/// Records the proxy's memory. Returns whether nothing more can happen to any client's requests.
+/// Records a sample of the proxy's memory. Returns whether the run has settled, so that no client's request can still progress.
 fn sample(world: &World, operator: &Operator) -> bool {
     let mut sample = Sample {
         at: world.now(),

@@ -1,6 +1,6 @@
-//! The description of one run: the configuration, the clients, the brokers' faults and the operator's actions.
+//! Describes one run: the configuration, the clients, the brokers' faults and the operator's actions.
 //!
-//! A scenario is plain data. The generator derives one from a seed, and scripted tests write one by hand.
+//! A scenario is plain data. The generator derives one from a seed, and scripted tests define one explicitly.
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -22,7 +22,7 @@ pub(super) const FAULTS_END: Time = 60_000;
 pub(super) struct Topic {
     pub name: &'static str,
     pub max_message_bytes: usize,
-    /// The topic's `compression.type`, unless that is `producer`.
+    /// The topic's `compression.type`, or `None` for `producer`.
     pub codec: Option<Codec>,
 }
 
@@ -56,8 +56,8 @@ pub(super) const AUDIT: Topic = Topic {
 /// The topics whose brokers recompress batches, and check their size again afterwards.
 pub(super) const RECOMPRESSING_TOPICS: [Topic; 2] = [EVENTS, AUDIT];
 
-/// The partitions of each topic. Partition `p` belongs to group `p % brokers`. The partitions of a group always have the same
-/// leader, so a client that uses one group needs one connection.
+/// The number of partitions of each topic. Partition `p` belongs to group `p % brokers`. The partitions of a group always have
+/// the same leader, so a client that uses one group needs one connection.
 pub(super) const PARTITIONS: usize = 12;
 
 #[derive(Debug, Clone)]
@@ -69,12 +69,12 @@ pub(super) struct Scenario {
     pub max_request_bytes: usize,
     pub clients: Vec<ClientPlan>,
     pub faults: Vec<Fault>,
-    /// The operator's actions, in the order of their times.
+    /// The operator's actions, in chronological order.
     pub operations: Vec<(Time, Operation)>,
 }
 
 impl Scenario {
-    /// Returns a sidecar without rules in front of two healthy brokers.
+    /// Returns a scenario with a 128 MiB proxy, no rules, no clients and two healthy brokers.
     pub(super) fn sidecar() -> Self {
         Self {
             memory_limit_mib: Some(128),
@@ -101,7 +101,7 @@ impl Scenario {
 
     /// Returns whether a batch is so small that no limit of this run can apply to it, whatever the mode and the action.
     pub(super) fn is_within_limits(&self, batch: &BatchPlan) -> bool {
-        /// Below the smallest request limit of a broker, and the smallest ceiling of the memory limit.
+        /// A size below both the smallest `socket.request.max.bytes` and the ceiling of the smallest memory limit.
         const MAX_BYTES: usize = 4 * MIB;
         batch.max_bytes() <= batch.topic.max_message_bytes.min(MAX_BYTES)
             && self.all_rules().all(|rules| rules.allow(batch))
@@ -147,7 +147,7 @@ pub(super) struct Fault {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum FaultKind {
-    /// Each Produce and Fetch request takes this much longer.
+    /// Each Produce and Fetch request takes `delay_ms` longer.
     Slow { delay_ms: u64 },
     /// Every batch gets a retriable error, before or after it is stored.
     Errors { after_append: bool },
@@ -171,14 +171,14 @@ impl FaultKind {
 #[derive(Debug, Clone)]
 pub(super) struct ClientPlan {
     pub connects_at: Time,
-    /// The group of partitions that it uses.
+    /// The group of partitions that the client uses.
     pub group: usize,
     pub acks: Acks,
     pub produce_version: i16,
     pub max_in_flight: usize,
-    /// The `timeout_ms` of its Produce requests.
+    /// The `timeout_ms` of the client's Produce requests.
     pub timeout_ms: i32,
-    /// Whether its Produce requests repeat the topic for each partition, and also list topics without partitions.
+    /// Whether the client's Produce requests repeat the topic for each partition, and also list topics without partitions.
     pub has_odd_requests: bool,
     pub path: Path,
     pub service: Service,
@@ -205,7 +205,7 @@ impl ClientPlan {
         }
     }
 
-    /// Returns whether the client is local, behaves well and has no reason to be slowed down by a broker.
+    /// Returns whether the client has a local link, does not misbehave, and is neither delayed nor throttled by the brokers.
     pub(super) fn is_healthy(&self) -> bool {
         self.path == Path::LOCAL && self.service == Service::Normal && self.habit == Habit::None
     }
@@ -238,15 +238,15 @@ pub(super) enum Acks {
     None,
     Leader,
     All,
-    /// `acks=all` with sequence numbers.
+    /// An idempotent producer, which uses `acks=all` and sequence numbers.
     Idempotent,
 }
 
-/// The way in which the brokers treat one client's Produce requests.
+/// The way in which the brokers treat one client's Produce and Fetch requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Service {
     Normal,
-    /// A request is answered after the time that it takes at this rate.
+    /// Each response is delayed by the time needed to process its request at this rate.
     Slow {
         bytes_per_second: usize,
     },
@@ -273,7 +273,7 @@ pub(super) enum Habit {
     Prefetch {
         processing_ms: u64,
     },
-    /// Uses this request timeout for its first two retries.
+    /// Uses this request timeout until it has timed out twice.
     GiveUp {
         timeout_ms: u64,
     },
@@ -293,7 +293,7 @@ pub(super) enum Exit {
 
 #[derive(Debug, Clone)]
 pub(super) enum RequestPlan {
-    /// The batches are for different partitions, and those of one topic are adjacent.
+    /// A Produce request. Each batch is for a different partition, and the batches of one topic are adjacent.
     Produce(Vec<BatchPlan>),
     Fetch {
         max_bytes: usize,

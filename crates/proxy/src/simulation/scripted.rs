@@ -1,4 +1,4 @@
-//! Tests with scenarios that are written by hand. Each must pass all checks, and most assert something more.
+//! Tests explicitly defined scenarios. Each must pass all checks, and most tests add their own assertions.
 
 mod closing;
 mod draining;
@@ -19,10 +19,10 @@ use super::scenario::{
 };
 use super::time::{NEVER, Time};
 
-/// The time at which the troublesome clients start.
+/// The time at which most clients send their first request.
 const START: Time = 2000;
 
-/// Returns a request of short lines for this many partitions of the first group.
+/// Returns a request with `bytes` of 1 kB records, spread over `partitions` partitions of the first group.
 fn produce(bytes: usize, partitions: usize) -> RequestPlan {
     let batches = (0..partitions).map(|index| BatchPlan {
         topic: LOGS,
@@ -34,7 +34,7 @@ fn produce(bytes: usize, partitions: usize) -> RequestPlan {
     RequestPlan::Produce(batches.collect())
 }
 
-/// Adds a record to the first batch that exceeds the limit of [`with_rule`].
+/// Adds a record that exceeds the limit of [`with_rule`] to the request's first batch.
 fn with_oversized(mut request: RequestPlan) -> RequestPlan {
     if let RequestPlan::Produce(batches) = &mut request {
         batches[0].values.push(100_000);
@@ -42,7 +42,7 @@ fn with_oversized(mut request: RequestPlan) -> RequestPlan {
     request
 }
 
-/// Returns a healthy client that sends `count` such requests at once.
+/// Returns a healthy client that sends `count` copies of `request` at time `at`.
 fn client(at: Time, count: usize, request: RequestPlan) -> ClientPlan {
     ClientPlan::healthy(vec![(at, request); count])
 }
@@ -55,7 +55,7 @@ fn with_link(bytes_per_second: usize, client: ClientPlan) -> ClientPlan {
     ClientPlan { path, ..client }
 }
 
-/// Returns a sidecar with a crowd of equal clients, and one more client.
+/// Returns a scenario with `size` copies of the client `crowd`, followed by the client `last`.
 fn sidecar(size: usize, crowd: ClientPlan, last: ClientPlan) -> Scenario {
     Scenario {
         clients: std::iter::repeat_n(crowd, size).chain([last]).collect(),
@@ -153,7 +153,8 @@ fn a_batch_that_times_out_between_its_copies_writes_no_further_ones() {
         kind: FaultKind::Slow { delay_ms: 1500 },
         period: START..=START + 20_000,
     });
-    // A write holds two copies. The first request times out during its second write, and the next one during its first.
+    // Each write to the side topic holds two records. The first request times out during its second write, and the second
+    // request during its first write.
     assert_eq!(stored_records(&passes(&scenario), 0), 4 + 2);
 }
 
@@ -252,7 +253,8 @@ fn no_request_is_read_behind_a_divided_batch() {
     scenario.rules.rules[0].limits.batch_bytes = Some(128 * KIB);
     let history = passes(&scenario);
     assert_eq!(stored_records(&history, 0), 15_000);
-    // Requests arrive five times as fast as they leave, so reading on would hold 12 MB in addition to the dividing.
+    // Requests arrive five times as fast as they are forwarded. Reading ahead would hold 12 MB in addition to the memory for
+    // dividing.
     let max_bytes = history.samples.iter().map(|sample| sample.held_bytes).max();
     assert!(
         (1_000_000..8_000_000).contains(&max_bytes.unwrap()),

@@ -1,4 +1,4 @@
-//! The hooks through which the production code runs without threads, and reports why it closes connections.
+//! Provides the hooks that let the production code run without threads and report why it closes connections.
 //!
 //! A simulation has one thread and one runtime, so the state here is thread-local.
 
@@ -42,7 +42,7 @@ pub(crate) fn until_threads_stop<F: Future>(session: F) -> impl Future<Output = 
         .run_until_cancelled_owned(session)
 }
 
-/// Waits for as long as a thread would need for `bytes`, and then runs `job`.
+/// Sleeps for the time that a decode thread would need for `bytes`, and then runs `job`.
 pub(crate) async fn compute<T>(bytes: u64, job: impl FnOnce() -> T) -> T {
     tokio::time::sleep(Duration::from_millis(bytes / DECODED_BYTES_PER_MS)).await;
     job()

@@ -13,7 +13,7 @@ use super::network::Network;
 use super::scenario::Scenario;
 use super::time::{Clock, Time};
 
-/// The proxy's bootstrap address. The port of broker `n` is `n + 1` above it.
+/// The proxy's bootstrap address. The proxy listens for broker `n` on this port plus `n + 1`.
 pub(super) const PROXY_ADDRESS: SocketAddr = SocketAddr::new(
     std::net::IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 1)),
     19092,

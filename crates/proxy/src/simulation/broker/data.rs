@@ -16,7 +16,7 @@ use crate::simulation::records::{self, RecordId};
 use crate::simulation::scenario::FaultKind;
 
 impl Cluster {
-    /// Returns the response, which is empty with `acks=0`. Returns `None` if such a request failed.
+    /// Handles a Produce request and returns the response. With `acks=0`, the result is empty on success and `None` on failure.
     pub(super) fn produce(&self, received: &Received, throttle_ms: u64) -> Option<Vec<u8>> {
         let request: ProduceRequest = received.decode();
         let mut response = ProduceResponse::default().with_throttle_time_ms(throttle_ms as i32);
@@ -61,7 +61,7 @@ impl Cluster {
         Some(received.respond(&response))
     }
 
-    /// Returns the batch's base offset, or an error code.
+    /// Appends a batch to its log. Returns its base offset, or an error code.
     fn append(
         &self,
         broker: usize,

@@ -1,4 +1,4 @@
-//! The cluster's topics, and the responses that describe them.
+//! Defines the cluster's topics, and builds the responses that describe them.
 
 use kafka_protocol::messages::api_versions_response::ApiVersion;
 use kafka_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
@@ -48,7 +48,7 @@ pub(super) fn topics() -> impl Iterator<Item = (String, usize)> {
     with_side_topics.chain([(BACKLOG_TOPIC.to_owned(), MIB)])
 }
 
-/// Returns a topic's `compression.type`, unless that is `producer`.
+/// Returns a topic's `compression.type`, or `None` for `producer`.
 pub(super) fn stored_codec(topic: &str) -> Option<Codec> {
     RECOMPRESSING_TOPICS
         .iter()
@@ -76,7 +76,8 @@ pub(super) fn api_versions() -> ApiVersionsResponse {
 }
 
 impl Cluster {
-    /// Returns a partition's leader. A side topic's partition is in the next group, so diverting involves two brokers.
+    /// Returns a partition's leader. A side topic's partition belongs to the next partition group, so that diverting involves
+    /// two brokers.
     pub(super) fn leader(&self, topic: &str, partition: i32) -> usize {
         let leaders = self.leaders.lock();
         leaders

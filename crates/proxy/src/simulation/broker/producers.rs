@@ -1,15 +1,15 @@
 //! Checks the sequence numbers of idempotent producers.
 //!
-//! Like Kafka, a partition accepts any sequence number from a producer that it does not know, so only the proxy can keep
-//! later batches behind one that it has failed itself. Unlike Kafka, a partition remembers all batches of the current epoch, and
-//! the first batch that the broker has failed. A reordering is therefore never the broker's fault.
+//! As in Kafka, a partition accepts any sequence number from an unknown producer. If the proxy fails a batch itself, only the
+//! proxy can therefore stop later batches from overtaking it. Unlike in Kafka, a partition remembers all batches of the current
+//! epoch, and the first batch that the broker has failed. The broker therefore never causes a reordering.
 
 use std::collections::BTreeMap;
 
 use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::error_code::{INVALID_PRODUCER_EPOCH, OUT_OF_ORDER_SEQUENCE_NUMBER};
 
-/// The first id that brokers assign. A client uses its own number as its id.
+/// The start of the producer ids that brokers assign. A simulated client uses its index as its producer id instead.
 const FIRST_ASSIGNED_ID: i64 = 1_000_000;
 
 type Partition = (String, usize);
@@ -42,7 +42,7 @@ impl Producers {
         })
     }
 
-    /// Keeps an unknown producer's later batches behind one that the broker fails.
+    /// Records a failed batch of an unknown producer, so that later batches are rejected until this one is retried.
     pub(super) fn expect_retry(&mut self, partition: &Partition, batch: &BatchHeader) {
         self.state(partition, batch);
     }

@@ -1,4 +1,4 @@
-//! Accounting: no record is lost, duplicated or reordered without the client's knowledge.
+//! Checks that no record is lost, duplicated or reordered without the client's knowledge.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,8 @@ use crate::simulation::history::{Attempt, Batch};
 use crate::simulation::records::RecordId;
 use crate::simulation::scenario::Acks;
 
-/// Peers validate every message as they read it, for example that a response names exactly the requested partitions.
+/// Reports every panic. Clients and brokers panic on an invalid message, such as a response that does not name exactly the
+/// requested partitions.
 pub(super) fn peers_see_valid_messages(run: &Run<'_>, findings: &mut Vec<Finding>) {
     findings.extend(run.history.panics.iter().map(|(at, text)| Finding {
         at: *at,
@@ -17,8 +18,8 @@ pub(super) fn peers_see_valid_messages(run: &Run<'_>, findings: &mut Vec<Finding
     }));
 }
 
-/// Returns how often each record of each batch is stored, in its partition and in that partition of its side topic together.
-/// Placeholders do not count.
+/// Returns the number of stored copies of each record, by batch. Copies in the record's partition and in the same partition of
+/// the side topic count, but placeholders do not.
 pub(super) fn count_copies(run: &Run<'_>) -> Vec<Vec<usize>> {
     let batches = &run.history.batches;
     let mut copies: Vec<Vec<usize>> = batches
@@ -89,9 +90,9 @@ pub(super) fn only_oversized_batches_are_refused(run: &Run<'_>, findings: &mut V
     }
 }
 
-/// A batch with sequence numbers is stored once and in order in its topic. Any other batch or copy is stored at most once per
-/// attempt, and is in order unless it was retried. Even then, the records of one connection reach the broker in the order in
-/// which they were sent.
+/// Checks for duplicates and reordering. An idempotent batch must be stored once and in order in its topic. Any other batch or
+/// diverted copy may be stored once per attempt, and may be out of order only if it was retried. In every case, the records of
+/// one connection must reach the broker in the order in which they were sent.
 pub(super) fn only_retries_duplicate_or_reorder(run: &Run<'_>, findings: &mut Vec<Finding>) {
     let history = run.history;
     let is_idempotent = |batch: &Batch| run.plan(batch.client).acks == Acks::Idempotent;
@@ -144,7 +145,7 @@ pub(super) fn only_retries_duplicate_or_reorder(run: &Run<'_>, findings: &mut Ve
             if batch.attempts.len() > 1 && !is_sequenced {
                 continue;
             }
-            // Without responses, a client's next connection can overtake its previous one.
+            // With `acks=0`, requests on a client's next connection can overtake those on its previous one.
             let first = &history.attempts[batch.attempts[0]];
             let stream = (
                 batch.client,

@@ -1,4 +1,4 @@
-//! Bounds: the memory that the budget counts and the bytes in the proxy's sockets stay within the limit, and are released.
+//! Checks that the budgeted memory plus the bytes in the proxy's sockets stay within the memory limit, and are released.
 
 use super::{Finding, Run, megabytes};
 use crate::simulation::scenario::MIB;

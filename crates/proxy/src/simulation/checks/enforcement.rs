@@ -1,11 +1,12 @@
-//! Enforcement: no topic stores a batch that exceeds an enforced limit.
+//! Checks that no topic stores a batch that exceeds an enforced limit.
 
 use super::{Finding, Run};
 use crate::simulation::history::Append;
 use crate::simulation::rules::Limits;
 use crate::simulation::scenario::BatchPlan;
 
-/// A request keeps the rules of its first evaluation, so a batch needs to keep only one of the rules since it was sent.
+/// Checks that each batch satisfies at least one configuration that was in force between its sending and its append. One is
+/// enough, because a reload does not affect a request whose evaluation has started.
 pub(super) fn stored_batches_keep_the_enforced_limits(run: &Run<'_>, findings: &mut Vec<Finding>) {
     for append in &run.history.appends {
         let Some(id) = append.attempt else {
@@ -28,7 +29,8 @@ pub(super) fn stored_batches_keep_the_enforced_limits(run: &Run<'_>, findings: &
     }
 }
 
-/// Returns a limit that the batch certainly exceeds. Sizes inside the batch count only its values.
+/// Returns the name of a limit that the batch certainly exceeds. The record size and the uncompressed size are lower bounds,
+/// because only values are counted.
 fn exceeded_limit(append: &Append, plan: &BatchPlan, limits: Limits) -> Option<&'static str> {
     let values = || {
         append

@@ -1,8 +1,9 @@
-//! Isolation: the proxy adds at most a second to a healthy client's request whose brokers are healthy, unless memory is short.
+//! Checks that the proxy delays a request by at most one second if the client and its brokers are healthy and memory is not
+//! short.
 //!
-//! A request's time runs from its first attempt until its final answer, so a retriable error hides no delay. It starts no earlier
-//! than the end of the client's previous request. Only the time in which memory is not short, and the client is not in
-//! a backoff of its own, counts.
+//! A request's latency is measured from its first attempt to its final response, so a retriable error cannot hide a delay. The
+//! measurement starts no earlier than the end of the client's previous request. It excludes the client's own backoffs and any
+//! time during which memory is short.
 
 use std::ops::RangeInclusive;
 
@@ -13,9 +14,9 @@ use crate::simulation::scenario::{FaultKind, MIB, RequestPlan};
 use crate::simulation::time::{NEVER, Time, overlap, seconds};
 
 const MAX_ADDED_MS: u64 = 1000;
-/// A healthy broker would receive this much per millisecond without a proxy, and answer at once.
+/// The assumed throughput without a proxy, to a healthy broker that responds immediately.
 const DIRECT_BYTES_PER_MS: usize = 50_000;
-/// The time for which a fault can affect the proxy's own connections after its end: their timeout for a lookup, and a backoff.
+/// The time for which a fault can still affect the proxy's own connections after it has ended: a lookup timeout plus a backoff.
 const AFTERMATH_MS: u64 = 10_000;
 
 pub(super) fn healthy_requests_are_not_delayed(run: &Run<'_>, findings: &mut Vec<Finding>) {
@@ -28,7 +29,8 @@ pub(super) fn healthy_requests_are_not_delayed(run: &Run<'_>, findings: &mut Vec
     {
         let requests = &run.history.requests[run.history.clients[client].requests.clone()];
         let mut previous_end = 0;
-        // With `acks=0`, a request that was diverted whole has no visible end, so its time counts as the next request's.
+        // With `acks=0`, the end of a fully diverted request cannot be observed, so its latency is attributed to the next
+        // request.
         let mut follows_oversized = false;
         for (index, (request, (_, planned))) in requests.iter().zip(&plan.requests).enumerate() {
             let is_within_limits = planned
@@ -47,7 +49,7 @@ pub(super) fn healthy_requests_are_not_delayed(run: &Run<'_>, findings: &mut Vec
                 .iter()
                 .map(|id| &run.history.attempts[*id])
                 .collect();
-            // A larger request is checked too if it needs no rewriting, but its own bytes can make memory short.
+            // A large request is checked only if it needs no rewriting. Its own bytes count towards a memory shortage.
             let is_small = attempts[0].frame.len() <= MIB;
             if (!is_small && !is_within_limits) || matches!(planned, RequestPlan::JoinGroup { .. })
             {
@@ -74,8 +76,8 @@ pub(super) fn healthy_requests_are_not_delayed(run: &Run<'_>, findings: &mut Vec
     }
 }
 
-/// Returns a description if a request of `bytes` took too long while memory was free. A small request's own client does not
-/// count.
+/// Describes the delay if a request of `bytes` took too long while memory was available. For a small request, the memory that
+/// its own client needs does not count towards a shortage.
 fn describe_delay(
     run: &Run<'_>,
     client: usize,
@@ -113,7 +115,8 @@ fn describe_delay(
     })
 }
 
-/// Returns the time from a request's first attempt until its final answer, or with `acks=0`, until a broker has read it.
+/// Returns the period from a request's first attempt to its final response. With `acks=0`, the period ends when a broker has
+/// read the request.
 fn period_of(run: &Run<'_>, request: &Request) -> Option<RangeInclusive<Time>> {
     let attempt = |id: Option<&usize>| id.map(|id| &run.history.attempts[*id]);
     let (first, last) = (
@@ -144,7 +147,8 @@ fn are_peers_healthy(
                 .faults(session.broker, session.opened_at..=end)
                 .any(FaultKind::loses_connections)
     });
-    // A new connection starts at any broker, and a refusal or a diversion needs the proxy's own connections to other brokers.
+    // Other brokers matter too: a reconnect can bootstrap from any broker, and refusing or diverting uses the proxy's own
+    // broker connections.
     let needs_others = !is_within_limits
         || sessions
             .iter()

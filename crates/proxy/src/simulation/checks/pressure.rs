@@ -1,7 +1,7 @@
-//! Computes how much memory the clients' work needed, at its real sizes and without asking the budget.
+//! Computes how much memory the clients' requests needed, from their actual sizes and independently of the proxy's budget.
 //!
-//! A frame counts with its whole size and its decompressed batches, from the first byte that the proxy reads until a broker has
-//! read it, it is answered or its connection is closed. The bytes in the proxy's sockets count too.
+//! A frame needs its own size plus that of its decompressed batches. It counts from the moment the proxy reads its first byte
+//! until a broker has read it, it is answered or its connection is closed. The bytes in the proxy's sockets count too.
 
 use std::ops::{Range, RangeInclusive};
 
@@ -23,7 +23,7 @@ impl<'a> Pressure<'a> {
     pub(super) fn new(history: &'a History) -> Self {
         let frames = history.attempts.iter().map(|attempt| {
             let session = &history.sessions[attempt.session];
-            // Less than the frame is forwarded if records were refused or diverted.
+            // The broker receives fewer bytes than the frame has if records were refused or diverted.
             let is_forwarded =
                 attempt.forwarded_bytes >= attempt.frame.len() || !attempt.expects_response;
             let forwarded_at = if is_forwarded {
@@ -79,12 +79,12 @@ impl<'a> Pressure<'a> {
         )
     }
 
-    /// Returns whether this much fills half of the budget.
+    /// Returns whether `bytes` is at least half of the budget, which counts as a memory shortage.
     pub(super) const fn is_short(&self, bytes: usize) -> bool {
         bytes >= self.history.budget_bytes / 2
     }
 
-    /// Returns the most that all clients needed at any time of a period.
+    /// Returns the peak memory that all clients together needed during a period.
     pub(super) fn peak(&self, period: RangeInclusive<Time>) -> usize {
         self.during(period, None).max().unwrap_or(0)
     }

@@ -1,4 +1,4 @@
-//! Progress: every client finishes, every disconnection has a true reason, and forwarded requests are answered.
+//! Checks that every client finishes, every reported close reason is correct, and forwarded requests are answered.
 
 use super::{Finding, Run, megabytes};
 use crate::simulation::history::{Attempt, Session};
@@ -8,13 +8,13 @@ use crate::simulation::time::{NEVER, Time, seconds};
 
 /// The default `listener.idle_timeout`.
 const IDLE_TIMEOUT_MS: u64 = 600_000;
-/// The proxy reports a close up to this long after it has decided on it.
+/// The maximum delay between the proxy's decision to close a connection and its report of the close.
 const REPORT_DELAY_MS: u64 = 11_000;
-/// The time beyond `--drain-timeout` within which the manual promises that the process exits.
+/// The documented maximum time that the process needs to exit after `--drain-timeout`.
 const EXIT_MS: u64 = 5000;
-/// The time for which the manual says that a drain waits for a consumer, and some time for the checks and the network.
+/// The documented time for which a drain waits for a consumer, plus a margin for periodic checks and network delay.
 const CONSUMER_DRAIN_MS: u64 = 2000 + 300;
-/// The time for which a broker may accept nothing beyond the throttle time that it has announced.
+/// The time for which a broker may accept no bytes, in addition to its announced throttle time.
 const BROKER_TIMEOUT_MS: u64 = 30_000;
 
 pub(super) fn every_client_finishes(run: &Run<'_>, findings: &mut Vec<Finding>) {
@@ -23,7 +23,7 @@ pub(super) fn every_client_finishes(run: &Run<'_>, findings: &mut Vec<Finding>) 
             findings.push(Finding::new(
                 CLIENTS_DEADLINE,
                 index,
-                "it has not finished".to_owned(),
+                "the client has not finished".to_owned(),
             ));
         }
     }
@@ -76,7 +76,7 @@ pub(super) fn is_close_reason_true(run: &Run<'_>, session: &Session) -> bool {
                 || has_broker_fault(FaultKind::Silence)
                 || run.was_rejected_by_broker(session)
         }
-        // A broker that dies before its first response looks like one that requires a login.
+        // To the proxy, a broker that dies before its first response looks like one that requires a login.
         "unauthenticated" => has_broker_fault(FaultKind::Kill),
         "broker_unreachable" => run.has_lost_broker(session),
         // A new proxy that cannot reach the cluster learns the brokers' addresses through its clients.
@@ -107,7 +107,7 @@ pub(super) fn is_close_reason_true(run: &Run<'_>, session: &Session) -> bool {
             });
             (has_broker_fault(FaultKind::Silence) || is_muted) && is_memory_short()
         }
-        // A broker would have closed the connection too. A refusal for size is no reason.
+        // The proxy closes only after errors for which a broker would close too. A size refusal does not justify a close.
         "refused_without_response" => plan.acks == Acks::None && has_any_fault(),
         "retry_overdue" => {
             plan.acks == Acks::Idempotent && attempts().any(|attempt| attempt.has_error)
@@ -117,7 +117,8 @@ pub(super) fn is_close_reason_true(run: &Run<'_>, session: &Session) -> bool {
     }
 }
 
-/// If the proxy ends a connection whose client reads and whose broker answers, it first delivers the outstanding responses.
+/// Checks that the proxy delivers the outstanding responses before it closes a connection, provided that the client is reading
+/// and the broker is responding.
 pub(super) fn forwarded_requests_are_answered(run: &Run<'_>, findings: &mut Vec<Finding>) {
     for (id, attempt) in run.history.attempts.iter().enumerate() {
         let session = run.session(attempt);
@@ -179,8 +180,8 @@ fn backlog_ms(run: &Run<'_>, client: usize) -> Time {
     (largest_bytes * plan.max_in_flight.min(plan.requests.len()) * 1000 / bytes_per_second) as Time
 }
 
-/// A drain ends in time, and forwards no request that a client starts to send after its first second. The exception is a producer
-/// with `acks=0`, whose requests are read ahead.
+/// Checks that a drain ends in time, and forwards no request that starts more than one second into the drain. Producers with
+/// `acks=0` are exempt, because the proxy reads their requests ahead.
 pub(super) fn drains_stop_between_requests(run: &Run<'_>, findings: &mut Vec<Finding>) {
     for drain in &run.history.drains {
         let (started_at, ended_at) = (*drain.period.start(), *drain.period.end());
@@ -214,7 +215,7 @@ fn is_without_acks(run: &Run<'_>, attempt: &Attempt) -> bool {
             .any(|(_, request)| request.is_produce())
 }
 
-/// A consumer repeats its Fetch and JoinGroup requests on its next connection, so a drain does not wait long for them.
+/// Checks that a drain waits only briefly for Fetch and JoinGroup requests, which a consumer retries on its next connection.
 pub(super) fn drains_do_not_wait_for_consumers(run: &Run<'_>, findings: &mut Vec<Finding>) {
     for attempt in &run.history.attempts {
         let (session, requests) = (run.session(attempt), &run.plan(attempt.client).requests);

@@ -1,4 +1,4 @@
-//! Rewriting: a batch is either rewritten completely, or refused as the client sent it.
+//! Checks that a batch is either rewritten completely or refused in its original form.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,7 @@ fn finding(run: &Run<'_>, error: &BatchError, problem: &str) -> Finding {
     Finding::new(attempt.answered_at, attempt.client, text)
 }
 
-/// Only an earlier attempt, which failed for another reason, may have written records of a refused batch.
+/// Checks that a refused attempt writes no records. An earlier attempt that failed for another reason may have written some.
 pub(super) fn refused_batches_write_nothing(run: &Run<'_>, findings: &mut Vec<Finding>) {
     let copies = count_copies(run);
     for error in &run.history.errors {
@@ -70,7 +70,7 @@ pub(super) fn brokers_accept_the_size_of_every_part(run: &Run<'_>, findings: &mu
     }
 }
 
-/// Consumers see a placeholder only after its record is safe in the side topic.
+/// Checks that a placeholder reaches a broker only after its record's copy in the side topic has been acknowledged.
 pub(super) fn placeholders_follow_their_copies(run: &Run<'_>, findings: &mut Vec<Finding>) {
     let mut copied = BTreeSet::new();
     for append in &run.history.appends {
@@ -95,7 +95,7 @@ pub(super) fn placeholders_follow_their_copies(run: &Run<'_>, findings: &mut Vec
     }
 }
 
-/// A part that is stored behind a failed one would leave a gap in its partition.
+/// Checks that no part of a batch is sent after an earlier part has failed, which would leave a gap in the partition.
 pub(super) fn no_part_follows_a_failed_one(run: &Run<'_>, findings: &mut Vec<Finding>) {
     let mut failed = BTreeSet::new();
     for append in &run.history.appends {
@@ -116,7 +116,8 @@ pub(super) fn no_part_follows_a_failed_one(run: &Run<'_>, findings: &mut Vec<Fin
     }
 }
 
-/// Waiting for a client's own earlier requests is no reason for a timeout.
+/// Checks that the proxy returns `NOT_ENOUGH_REPLICAS (19)` only after a fault or a memory shortage. Waiting for the same
+/// client's earlier requests must not cause a timeout.
 pub(super) fn only_faults_cause_retriable_errors(run: &Run<'_>, findings: &mut Vec<Finding>) {
     for error in run
         .history

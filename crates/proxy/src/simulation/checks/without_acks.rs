@@ -1,9 +1,9 @@
-//! Accounting for `acks=0`: a batch that its client has completely written is stored, unless one of these applies.
+//! Checks that a batch with `acks=0` is stored once its client has written it completely, except in these cases:
 //!
-//! * The batch itself is refused. The metrics then count it.
-//! * Its connection suffers an injected fault, or a broker closes it.
-//! * The proxy closes its connection for a reason that the manual lists.
-//! * It was written after a drain had begun, or had not arrived within a second of that, or the drain timed out.
+//! * The batch is refused, in which case the metrics must count it.
+//! * An injected fault affects the connection, or a broker closes the connection.
+//! * The proxy closes the connection for a documented reason.
+//! * The batch was written during a drain, it arrived more than a second into the drain, or the drain timed out.
 
 use super::accounting::incomplete_batches;
 use super::{Finding, Run, progress};
@@ -12,10 +12,10 @@ use crate::simulation::rules::Rules;
 use crate::simulation::scenario::{Exit, FaultKind, Habit, MIB, Service};
 use crate::simulation::time::NEVER;
 
-/// The smallest ceiling of any memory limit: the decompressed size of a batch that can be diverted within 64 MiB.
+/// The maximum decompressed size of a batch that can be diverted under the smallest memory limit, 64 MiB.
 const MIN_CEILING_BYTES: usize = 3 * MIB;
 
-/// Returns the written batches that are incomplete, although their connection does not explain that.
+/// Returns the `acks=0` batches that were written but have missing records, unless a lost connection explains that.
 fn lost_batches<'a>(run: &'a Run<'_>) -> impl Iterator<Item = (&'a Batch, &'a Attempt, String)> {
     incomplete_batches(run).filter(|(_, attempt, _)| {
         !attempt.expects_response
@@ -37,7 +37,7 @@ pub(super) fn written_batches_are_stored(run: &Run<'_>, findings: &mut Vec<Findi
     }
 }
 
-/// The client learns nothing of a refusal, so the operator must.
+/// Checks that the metrics count every refusal, because a client with `acks=0` receives no error.
 pub(super) fn refusals_are_counted(run: &Run<'_>, findings: &mut Vec<Finding>) {
     let appends = &run.history.appends;
     let is_refused_by_broker = |batch: &Batch| {
@@ -91,7 +91,7 @@ fn has_lost_connection(run: &Run<'_>, attempt: &Attempt) -> bool {
         matches!(plan.habit, Habit::Vanish { exit, .. } if exit != Exit::Close) && read_at == NEVER;
     let is_drained = run.drain_of(session).is_some_and(|drain| {
         let started_at = *drain.period.start();
-        // Only a slow link leaves the proxy's socket empty while written bytes are on their way.
+        // Only on a slow link can the proxy's socket be empty while written bytes are still in transit.
         let is_late = plan.path.bytes_per_second.is_some() && read_at >= started_at + 1000;
         attempt.written_at >= started_at
             || is_late

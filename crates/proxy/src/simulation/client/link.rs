@@ -21,22 +21,22 @@ use crate::simulation::world::{PROXY_ADDRESS, World};
 
 /// The default `socket.connection.setup.timeout.ms`.
 const SETUP_TIMEOUT: Duration = Duration::from_secs(10);
-/// The correlation id of the requests that are not attempts.
+/// The correlation id of ApiVersions and Metadata requests, which the history does not record as attempts.
 const SETUP_CORRELATION_ID: i32 = i32::MAX;
 
 /// An open connection. Dropping it closes the socket.
 pub(super) struct Link {
     world: Arc<World>,
     client: usize,
-    /// The position in the history's sessions.
+    /// The connection's index in the history's sessions.
     pub session: usize,
     pub socket: Endpoint,
-    /// The total size of the frames that have started.
+    /// The total size of the frames that have been encoded for this connection.
     sent_bytes: usize,
 }
 
 impl Link {
-    /// Asks the bootstrap address for the leader of the client's partitions, and connects to the address that it names.
+    /// Looks up the leader of the client's partitions through the bootstrap address, and connects to its advertised address.
     pub(super) async fn to_leader(world: &Arc<World>, client: usize) -> Option<Self> {
         let topic = MetadataRequestTopic::default().with_name(Some(TopicName(text(BACKLOG_TOPIC))));
         let request = MetadataRequest::default().with_topics(Some(vec![topic]));
@@ -53,7 +53,7 @@ impl Link {
         assert_eq!(
             address.ip(),
             PROXY_ADDRESS.ip(),
-            "a client was sent around the proxy"
+            "a client was given an address that bypasses the proxy"
         );
         Self::open(world, client, Some(leader.0 as usize), address).await
     }
@@ -123,7 +123,7 @@ impl Link {
         Some(decode(response, version, SETUP_CORRELATION_ID))
     }
 
-    /// Returns the connection's next frame, and its position in the stream.
+    /// Encodes a request as the connection's next frame. Returns the frame and its byte offset in the stream.
     pub(super) fn encode<R: Request>(
         &mut self,
         request: &R,
@@ -149,7 +149,7 @@ impl Link {
         self.world.history.lock().sessions[self.session].was_disconnected = true;
     }
 
-    /// Chooses what the proxy sees when the link is dropped.
+    /// Sets whether dropping the link sends a FIN, a reset or nothing.
     pub(super) fn prepare_exit(&self, exit: Exit) {
         match exit {
             Exit::Close => {}

@@ -1,7 +1,7 @@
 //! Builds a client's requests and interprets their responses.
 //!
-//! An idempotent producer numbers each batch when it first sends it. If its oldest unanswered batch is out of sequence, because
-//! an earlier one was refused, it starts a new epoch for that partition and numbers the remaining batches again.
+//! An idempotent producer assigns a sequence number to each batch when it first sends it. If a refusal leaves its oldest
+//! unanswered batch out of sequence, the producer starts a new epoch for that partition and renumbers the remaining batches.
 
 use std::collections::BTreeMap;
 
@@ -29,10 +29,10 @@ use crate::simulation::world::World;
 
 const FETCH_VERSION: i16 = 12;
 const JOIN_GROUP_VERSION: i16 = 9;
-/// The number of attempts for a request that exceeds the brokers' limit on requests.
+/// The number of attempts after which a client abandons a request that exceeds `socket.request.max.bytes`.
 const MAX_HOPELESS_ATTEMPTS: usize = 3;
 
-/// The reaction to a response, from the mildest to the strongest.
+/// The retry that a response requires: none, on the same connection, or at the new leader. The greatest value takes precedence.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Retry {
     #[default]
@@ -44,7 +44,7 @@ pub(super) enum Retry {
 /// An attempt that has started.
 #[derive(Debug, Clone)]
 pub(super) struct Sent {
-    /// The position in the client's plan.
+    /// The request's index in the client's plan.
     request: usize,
     attempt: usize,
     batches: Vec<usize>,
@@ -55,9 +55,9 @@ pub(super) struct Messages<'a> {
     world: &'a World,
     client: usize,
     plan: &'a ClientPlan,
-    /// The position of the client's first request in the history.
+    /// The index of the client's first request in the history.
     first_request: usize,
-    /// The batches that were sent and have no final answer, with their partition's epoch at that time.
+    /// The sent batches that have no final response, each with the producer epoch in which it was sent.
     unanswered: BTreeMap<usize, (Bytes, i16)>,
     /// The sequence number of each partition's next batch.
     sequences: BTreeMap<(Topic, usize), Sequence>,
@@ -75,7 +75,7 @@ impl<'a> Messages<'a> {
         }
     }
 
-    /// Returns the first request from `from` on that must still be sent, or the number of requests.
+    /// Returns the index of the first unfinished request at or after `from`, or the number of requests if there is none.
     pub(super) fn first_unfinished(&self, from: usize) -> usize {
         let (history, count) = (self.world.history.lock(), self.plan.requests.len());
         let is_unfinished =
@@ -118,7 +118,8 @@ impl<'a> Messages<'a> {
                 link.encode(&request, JOIN_GROUP_VERSION, id)
             }
         };
-        // Without a proxy, a broker closes the connection for such a request every time, until the client's delivery timeout.
+        // A broker closes the connection at every attempt of such a request, so a real client retries until its delivery
+        // timeout.
         let entry = &mut history.requests[self.first_request + request];
         if entry.attempts.len() == MAX_HOPELESS_ATTEMPTS
             && frame.len() > world.scenario.max_request_bytes
@@ -182,7 +183,7 @@ impl<'a> Messages<'a> {
         request
     }
 
-    /// Returns a batch as it was last sent, unless it needs a sequence number in a new epoch.
+    /// Builds a batch, or reuses its previous bytes for a retry. A new epoch requires a rebuild with a new sequence number.
     fn part(&mut self, id: usize, plan: &BatchPlan) -> Part {
         let next = self
             .sequences
@@ -213,7 +214,7 @@ impl<'a> Messages<'a> {
         )
     }
 
-    /// Returns the offset that follows the client's earlier Fetch requests.
+    /// Returns the offset after the records that the client's earlier Fetch requests return.
     fn fetch_offset(&self, request: usize) -> i64 {
         let earlier = self.plan.requests[..request].iter();
         earlier
@@ -241,7 +242,7 @@ impl<'a> Messages<'a> {
         }
     }
 
-    /// Records a response. Returns what must be retried, and the announced throttle time.
+    /// Records a response. Returns the retry that it requires, and the announced throttle time.
     pub(super) fn on_response(&mut self, sent: &Sent, frame: Bytes) -> (Retry, u64) {
         let world = self.world;
         let mut history = world.history.lock();
@@ -296,7 +297,7 @@ impl<'a> Messages<'a> {
             );
             assert!(
                 partition.records == Some(expected),
-                "a client fetched other bytes than its broker sent"
+                "the fetched bytes differ from those that the broker sent"
             );
         }
         partition.error_code
@@ -327,7 +328,7 @@ impl<'a> Messages<'a> {
         assert_eq!(
             answers.len(),
             sent.batches.len(),
-            "the response to #{} has other partitions",
+            "the response to #{} has the wrong number of partitions",
             sent.attempt
         );
         let codes = sent.batches.iter().map(|id| {

@@ -1,5 +1,5 @@
-//! Derives a small scenario in which most batches exceed a diverting rule, and some also meet a codec rule or a topic that
-//! recompresses.
+//! Generates small scenarios in which most batches exceed the limit of a diverting rule. Some batches are also subject to a
+//! codec rule, or go to a topic that recompresses them.
 
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::Random;
@@ -49,7 +49,8 @@ pub(in crate::simulation) fn generate_rewrites(seed: u64) -> Scenario {
     generator.scenario
 }
 
-/// Like [`generate_rewrites`], with placeholders, and mostly with idempotent producers that have five requests in flight.
+/// Generates a scenario like [`generate_rewrites`], but with placeholders. Most producers are idempotent and have five requests
+/// in flight.
 pub(in crate::simulation) fn generate_placeholders(seed: u64) -> Scenario {
     let (mut scenario, mut random) = (generate_rewrites(!seed), Random(seed));
     let reloaded = scenario
@@ -66,7 +67,7 @@ pub(in crate::simulation) fn generate_placeholders(seed: u64) -> Scenario {
         if rule.action == "divert" {
             rule.action = WITH_PLACEHOLDER;
         }
-        // A batch with sequence numbers cannot be divided, so a limit on its total refuses it.
+        // An idempotent batch cannot be divided, so a batch limit would refuse it. Use mostly record limits instead.
         rule.limits.record_bytes = Some(32 * KIB);
         rule.limits.batch_bytes = rule.limits.batch_bytes.filter(|_| random.one_in(3));
     }
@@ -112,7 +113,7 @@ impl Generator {
         };
         self.scenario.faults.push(fault);
     }
-    /// Adds a client that pipelines all its requests. Together, they may take longer than their timeout.
+    /// Adds a client that pipelines all its requests. Their total duration may exceed the timeout of a single request.
     fn add_rewritten_client(&mut self) {
         let mut client = self.client(0);
         let random = &mut self.random;
@@ -138,7 +139,7 @@ impl Generator {
     }
 }
 
-/// Returns a batch of short lines, which may have large records among them.
+/// Returns a batch of 1 kB records with up to two large records among them.
 fn batch(random: &mut Random, topic: Topic, codec: Codec) -> BatchPlan {
     let mut values = vec![1000; random.of(&[0, 5, 20, 100, 300])];
     for _ in 0..random.between(values.is_empty().into(), 2) {

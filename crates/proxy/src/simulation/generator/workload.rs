@@ -6,9 +6,9 @@ use sizegate_test_support::Random;
 use crate::simulation::records::MIN_VALUE_BYTES;
 use crate::simulation::scenario::{BatchPlan, PARTITIONS, RequestPlan, TOPICS};
 
-/// A request has about this many records at most, which bounds the real time of a run.
+/// The approximate maximum number of records in a request, which limits the wall-clock time of a run.
 const MAX_RECORDS: usize = 500;
-/// A larger request is not compressed with gzip, for the same reason.
+/// The maximum size of a request that is compressed with gzip, which limits the wall-clock time of a run.
 const MAX_GZIP_BYTES: usize = 1_000_000;
 
 /// The properties that the requests of similar clients share.
@@ -20,7 +20,7 @@ pub(super) struct Workload {
     first_topic: usize,
     codec: Codec,
     is_compressible: bool,
-    /// The size of the usual records.
+    /// The average value size of ordinary records.
     value_bytes: usize,
     /// The size of the occasional large record, if there is any.
     outlier_bytes: Option<usize>,

@@ -1,4 +1,4 @@
-//! A queue of bytes that moves them between sockets without copying.
+//! Provides a byte queue whose contents can be moved between sockets without copying.
 
 use std::collections::VecDeque;
 

@@ -1,9 +1,9 @@
-//! One connection with the behaviour of TCP on Linux.
+//! Simulates one TCP connection as it behaves on Linux.
 //!
 //! * Both buffers of a socket are bounded, and a sender stops while its peer's receive buffer is full.
-//! * A close arrives after the bytes before it. A reset discards the bytes that were not sent, but not those that have arrived.
+//! * A close arrives after all bytes that were written before it. A reset discards unsent bytes, but not received ones.
 //! * Closing a socket with unread bytes, or sending to a closed socket, resets the connection.
-//! * A connection that is cut delivers nothing, and fails only when keepalive or retransmission gives up.
+//! * A connection that is cut delivers nothing, and fails only after the keepalive or retransmission timeout.
 //!
 //! Each direction is a task that sends one window, waits for the path's delay, and delivers it.
 
@@ -27,7 +27,7 @@ const KIB: usize = 1024;
 const KEEPALIVE_TIMEOUT_MS: u64 = 195_000;
 /// The time for which Linux retransmits, with the default `tcp_retries2`.
 const RETRANSMISSION_TIMEOUT_MS: u64 = 924_000;
-/// A path with a limited rate delivers bytes this many times per second.
+/// The number of deliveries per second on a rate-limited path.
 const DELIVERIES_PER_SECOND: usize = 10;
 
 /// The machine at one end of a connection, and the sizes of its socket buffers.
@@ -39,7 +39,7 @@ pub(in crate::simulation) struct Host {
 }
 
 impl Host {
-    /// A client or a broker. Kafka asks for 100 KiB, which Linux doubles.
+    /// The host of a client or a broker. Kafka requests 100 KiB socket buffers, and Linux doubles that size.
     pub(in crate::simulation) const PEER: Self = Self {
         is_proxy: false,
         receive_bytes: 200 * KIB,
@@ -56,7 +56,7 @@ impl Host {
     }
 }
 
-/// The speed of a connection in each direction.
+/// The latency and bandwidth of a connection, which are the same in both directions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::simulation) struct Path {
     pub delay_ms: u64,
@@ -78,7 +78,7 @@ struct End {
     unsent: Buffer,
     in_flight_bytes: usize,
     unread: Buffer,
-    /// The total that the application had read after each of its reads.
+    /// The time of each read by the application, and the total number of bytes read by then.
     reads: Vec<(Time, usize)>,
     is_shut_down: bool,
     has_sent_fin: bool,
@@ -99,7 +99,7 @@ fn wake(waker: &mut Option<Waker>) {
     }
 }
 
-/// Completes if `is_ready`, and otherwise stores the task's waker.
+/// Returns `Poll::Ready` if `is_ready`, and otherwise stores the task's waker.
 fn poll_if(is_ready: bool, waker: &mut Option<Waker>, cx: &Context<'_>) -> Poll<()> {
     if is_ready {
         return Poll::Ready(());
@@ -179,7 +179,7 @@ enum Segment {
 
 #[derive(Debug)]
 struct State {
-    /// The end that connected, and the end that accepted.
+    /// The connecting end, followed by the accepting end.
     ends: [End; 2],
     path: Path,
     is_cut: bool,
@@ -309,12 +309,12 @@ impl Connection {
         self.state.lock().is_cut
     }
 
-    /// Returns the address that was connected to.
+    /// Returns the address of the accepting end.
     pub(in crate::simulation) fn server(&self) -> SocketAddr {
         self.state.lock().ends[1].address
     }
 
-    /// Records whose requests the connection carries.
+    /// Records the client whose requests the connection carries.
     pub(in crate::simulation) fn set_client(&self, client: usize) {
         self.state.lock().client = Some(client);
     }
@@ -413,7 +413,7 @@ impl Endpoint {
         })
     }
 
-    /// Appends up to `max_bytes` to `input`. The end of the stream is an error.
+    /// Receives up to `max_bytes` and appends them to `input`. Returns an error at the end of the stream.
     pub(in crate::simulation) async fn receive(
         &self,
         input: &mut BytesMut,
@@ -429,7 +429,7 @@ impl Endpoint {
         Ok(())
     }
 
-    /// Reads one Kafka frame, and returns it without its length. A frame above `max_bytes` is an error.
+    /// Reads one Kafka frame, and returns it without its length prefix. Returns an error if the frame exceeds `max_bytes`.
     pub(in crate::simulation) async fn receive_frame(&self, max_bytes: usize) -> io::Result<Bytes> {
         let length = self.receive_exactly(4).await?;
         let length = u32::from_be_bytes(length[..].try_into().unwrap()) as usize;

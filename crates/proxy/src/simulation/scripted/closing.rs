@@ -1,4 +1,4 @@
-//! Scenarios that reach each reason for closing a blocked connection, and those that must not.
+//! Tests each reason for closing a blocked connection, and the cases in which the connection must stay open.
 
 use super::*;
 
@@ -11,7 +11,8 @@ fn first_close(history: &History, client: usize) -> (Time, &'static str) {
         .unwrap()
 }
 
-/// Returns a limit of 64 MiB with this client, for whose memory the slow uploads of others wait for about a minute.
+/// Returns a scenario with a 64 MiB limit in which other clients' slow uploads compete with `client` for memory for about a
+/// minute.
 fn contended(client: ClientPlan) -> Scenario {
     contended_from(START + 1500, client)
 }
@@ -61,7 +62,7 @@ fn a_request_whose_client_gave_up_while_it_waited_for_memory_is_not_forwarded() 
     let uploading = with_link(85_000, client(START, 1, produce(1_000_000, 4)));
     let impatient = ClientPlan {
         habit: Habit::GiveUp { timeout_ms: 1000 },
-        // The client's close is visible only behind a request that fits into the receive buffer.
+        // The proxy sees the client's close only if the preceding request fits into the receive buffer.
         ..client(START + 2000, 1, produce(280_000, 4))
     };
     let mut scenario = with_rule("reject", sidecar(30, uploading, impatient));
@@ -87,7 +88,8 @@ fn a_request_whose_client_gave_up_while_it_waited_to_be_diverted_is_not_forwarde
         habit: Habit::GiveUp { timeout_ms: 1000 },
         ..client(START + 500, 1, request.clone())
     };
-    // Five diversions that wait for slow brokers leave room for the impatient client's frame, but not for its work.
+    // Five diversions wait for slow brokers. They leave enough memory for the impatient client's frame, but not for diverting
+    // it.
     let mut scenario = with_rule("divert", sidecar(5, client(START, 1, request), impatient));
     scenario.memory_limit_mib = Some(64);
     scenario.faults.extend((0..2).map(|broker| Fault {
@@ -237,7 +239,7 @@ fn an_announced_throttle_time_above_thirty_seconds_does_not_count_against_a_brok
         .iter()
         .map(|client| client.finished_at)
         .max();
-    assert!(last_at > Some(START + 40_000), "nobody waited for memory");
+    assert!(last_at > Some(START + 40_000), "no client waited for memory");
     assert_eq!(close_reasons(&history, 0), ["client_closed"]);
 }
 
@@ -281,7 +283,7 @@ fn a_client_that_has_resumed_reading_before_is_closed_only_after_thirty_seconds(
         },
         ..ClientPlan::healthy(requests)
     };
-    // Nobody waits for its memory during its first pause.
+    // No other client waits for memory during this client's first pause.
     let second_pause = START + PAUSE_MS;
     let (at, reason) = first_close(&passes(&contended_from(second_pause + 1500, bursting)), 0);
     assert_eq!(reason, "stalled");

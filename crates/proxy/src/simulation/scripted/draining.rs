@@ -1,4 +1,4 @@
-//! Scenarios in which the proxy is restarted.
+//! Tests draining, in scenarios that restart the proxy.
 
 use super::*;
 use crate::simulation::scenario::Operation;
@@ -56,7 +56,7 @@ fn a_drain_forwards_the_first_requests_of_a_producer_without_acks_that_await_the
         acks: Acks::None,
         ..client(START, 10, produce(16_000, 1))
     };
-    // The control plane has never reached the broker, so it does not know that there is no login.
+    // The control plane has never reached the broker, so it does not know that no login is required.
     let scenario = with_fault(FaultKind::Refuse, 0..=START - 200, alone(producer));
     for at in START + 1..START + 5 {
         assert_eq!(

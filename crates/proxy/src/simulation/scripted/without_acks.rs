@@ -1,4 +1,4 @@
-//! Scenarios with a producer that uses `acks=0`, and so never sends a written request again.
+//! Tests producers with `acks=0`, which never resend a request that they have written.
 
 use super::*;
 use crate::simulation::scenario::ORDERS;
