@@ -12,7 +12,7 @@ pub(crate) fn pools(limit: &str) -> (Arc<Budget>, Arc<Cpu>) {
     (Arc::clone(&shared.budget), Arc::clone(&shared.cpu))
 }
 
-/// Returns the shared state for these rules, in front of a cluster that does not exist.
+/// Returns the shared state of a proxy with this configuration. The configured cluster does not exist.
 pub(crate) fn shared(yaml: &str) -> Arc<Shared> {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("sizegate.yaml");

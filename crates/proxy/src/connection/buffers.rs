@@ -170,7 +170,7 @@ mod tests {
 
     const FRAME_BYTES: usize = 1_000_000;
 
-    /// Reads a frame into a buffer of the pool, and returns the buffer while the frame is in use.
+    /// Returns a frame in a pooled buffer. The buffer goes back to the pool while the frame still refers to it.
     fn frame() -> Bytes {
         let mut borrowed = borrow(FRAME_BYTES);
         borrowed.buffer.resize(FRAME_BYTES, 0);

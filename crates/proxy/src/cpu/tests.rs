@@ -1,4 +1,4 @@
-//! Tests the order of jobs, their memory and their cancellation.
+//! Tests the scheduling order, memory use and cancellation of CPU jobs.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 
@@ -15,12 +15,12 @@ use super::*;
 const MIB: usize = 1 << 20;
 const LONG: u64 = MIN_PROPORTIONATE_BYTES + 1;
 
-/// Returns the two threads of a sidecar.
+/// Returns the CPU queue of a 64 MiB sidecar, which has two threads.
 fn cpu() -> Arc<Cpu> {
     crate::testing::pools("64MiB").1
 }
 
-/// Returns a zstd frame of run-length blocks.
+/// Returns a zstd frame of run-length blocks that decompresses to `bytes` zeros.
 fn zeros(window_log: u8, bytes: usize) -> Vec<u8> {
     let mut frame = vec![0x28, 0xb5, 0x2f, 0xfd, 0, (window_log - 10) << 3];
     for left in (0..bytes / (128 * 1024)).rev() {
@@ -43,7 +43,7 @@ fn decode(scratch: &mut Scratch, frame: &[u8], on_piece: impl FnMut()) -> bool {
     decoder.decode(frame, &mut Sink(on_piece)) == Ok(DecodeOutcome::Complete)
 }
 
-/// Occupies the share for expanding jobs until the returned sender is dropped.
+/// Starts a job that occupies the threads available to expanding jobs until the returned sender is dropped.
 async fn occupy(share: CpuShare) -> mpsc::Sender<()> {
     let (release, released) = mpsc::channel();
     let (started, has_started) = tokio::sync::oneshot::channel();

@@ -273,10 +273,10 @@ mod tests {
                 .take_while(|_| sampler.may_buffer(bytes, at))
                 .count()
         };
-        // Of the 5 ms, each request of 1 MiB takes 307.2 µs and each of 64 KiB takes 19.2 µs.
+        // The time budget is 5 ms. Buffering a request costs 307.2 µs for 1 MiB and 19.2 µs for 64 KiB.
         assert_eq!(held(&mut sampler, 1 << 20, now), 17);
         let next = now + WINDOW + Duration::from_millis(1);
         assert_eq!(held(&mut sampler, 64 << 10, next), 261);
-        assert!(!sampler.may_sample(next), "it is one share for both");
+        assert!(!sampler.may_sample(next), "buffering and sampling share one time budget");
     }
 }

@@ -1,4 +1,4 @@
-//! Counts the bytes that evaluating and committing a request decompresses.
+//! Tests how many bytes are decompressed to evaluate and commit a Produce request.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 
@@ -31,7 +31,7 @@ use crate::testing::shared;
 
 const VERSION: i16 = 9;
 
-/// The limits of the README's rule.
+/// The limits of the example rule in the README.
 const LIMITS: &str = "limits: {record_bytes: 64KiB, uncompressed_bytes: 4MiB}";
 
 /// The work that one request caused.
@@ -41,15 +41,15 @@ struct Cost {
     inline_bytes: u64,
     /// The bytes decompressed by background decodes.
     deferred_bytes: u64,
-    /// The partitions that were sent for a background search for tickets.
+    /// The number of batches that needed a background search for tickets.
     verified: usize,
     /// The bytes decompressed to plan an offload.
     planning_bytes: u64,
-    /// The values that the plan offloads.
+    /// The number of values that the plan offloads.
     offloaded: usize,
-    /// The batches that exceed a limit.
+    /// The number of batches that exceed a limit.
     over: usize,
-    /// The records in the size histogram after the commit.
+    /// The number of records in the size histogram after the commit.
     sampled_records: f64,
 }
 
@@ -61,8 +61,8 @@ fn produce(yaml: &str, batches: &[Vec<u8>]) -> Cost {
     produce_through(&shared(yaml), batches)
 }
 
-/// Takes a request with one partition per batch through its steps and commits it, or stops once its offload is planned.
-/// The final evaluation is repeated, as it is for a request that waits behind another.
+/// Evaluates and commits a request with one partition per batch, and returns its cost. A request that needs offloading stops
+/// after planning. The final evaluation runs twice, as it does for a request that is queued behind another.
 fn produce_through(shared: &Arc<Shared>, batches: &[Vec<u8>]) -> Cost {
     let topic = Topic {
         name: "orders".to_owned(),

@@ -1,4 +1,4 @@
-//! Tests of a server's life cycle, in front of an unreachable cluster.
+//! Tests a server's life cycle. The configured cluster is unreachable.
 
 use std::sync::mpsc;
 
@@ -6,7 +6,7 @@ use tokio::net::TcpStream;
 
 use super::*;
 
-/// A bound on waits that only expires if the test hangs.
+/// A timeout that expires only if a test hangs.
 const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Starts a server with two workers on free loopback ports.
@@ -35,7 +35,7 @@ async fn start() -> RunningServer {
     panic!("no free ports");
 }
 
-/// Spawns a task that never ends on each worker. Returns a tracker that is empty once the workers have dropped them.
+/// Spawns a task that never ends on each worker. Returns a tracker that is empty once the workers have dropped these tasks.
 fn occupy_workers(server: &RunningServer) -> TaskTracker {
     let tasks = TaskTracker::new();
     for worker in server.workers() {

@@ -82,7 +82,8 @@ impl Sending {
 mod tests {
     use super::*;
 
-    /// Returns whether a client that is checked every 100 ms, and accepts bytes at these checks, reads in bursts.
+    /// Returns whether a client counts as reading in bursts if it is checked every 100 ms and has accepted bytes only at the
+    /// checks listed in `reads`.
     fn has_bursts(reads: &[u32]) -> bool {
         let (mut progress, start, mut bytes) = (Reading::default(), Instant::now(), 0);
         for check in 0..100 {

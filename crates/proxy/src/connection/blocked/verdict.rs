@@ -137,7 +137,7 @@ mod tests {
         let stalled = "stalled after its responses";
         #[rustfmt::skip]
         let table: [(Change, Wait, u64, &str, bool); 12] = [
-            // The condition, the wait, its timeout in ms, the outcome, and whether the wait alone is harmless.
+            // Columns: condition, wait, timeout in ms, outcome, and whether the connection stays open without the condition.
             (uploading, |b| &mut b.upload.since_last_byte, 800, stalled, true),
             (uploading, |b| &mut b.upload.since_last_64_kib, 10_000, stalled, true),
             (uploading, |b| &mut b.upload.total, 60_000, stalled, true),

@@ -123,7 +123,7 @@ mod tests {
         offsets.ranges().iter().flat_map(each).collect()
     }
 
-    /// Returns ascending spans for pairs of a gap and a length.
+    /// Converts `(gap, length)` pairs into ascending, inclusive offset ranges.
     fn spans(shape: &[(i64, i64)]) -> Vec<(i64, i64)> {
         let mut next = 0;
         let span = |&(gap, length): &(i64, i64)| {

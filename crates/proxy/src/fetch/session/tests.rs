@@ -1,4 +1,4 @@
-//! Tests the fetch session against a plain model of KIP-227, and at its limits.
+//! Tests the fetch session's limits, and compares its behaviour with a simple model of KIP-227.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// The offsets with which a partition was requested again.
+/// The offsets of a partition's requests, except for its first request.
 type Offsets = Vec<i64>;
 type Session = FetchSession<Offsets>;
 /// Topic names, each with its partitions.
@@ -26,7 +26,7 @@ fn request(
     topics: Topics<'_>,
     forgotten: Topics<'_>,
 ) -> (FetchRequestLayout, Vec<u8>) {
-    // The frame head, an empty client id, the replica id, two waits and limits, and the isolation level.
+    // Zeros for the frame head, client id, replica id, `max_wait_ms`, `min_bytes`, `max_bytes` and isolation level.
     let mut frame = vec![0; 12 + 2 + 4 * 4 + 1];
     frame.extend([id, epoch].into_iter().flat_map(i32::to_be_bytes));
     let position = [&offset.to_be_bytes()[..], &[0; 8], &1_024_i32.to_be_bytes()].concat();

@@ -1,4 +1,4 @@
-//! Tests single rules of the budget. `crate::simulation` tests them together, in real connections.
+//! Tests each rule of the memory budget in isolation. `crate::simulation` tests them together, in real connections.
 
 use std::task::{Context, Waker};
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::testing::pools;
 const MIB: usize = 1 << 20;
 const LARGE: Purpose = Purpose::Large(None);
 
-/// Returns the budget of a limit of 64 MiB, whose large pool has 12 MiB.
+/// Returns the budget for a memory limit of 64 MiB. Its large pool has 12 MiB.
 fn budget() -> Arc<Budget> {
     pools("64MiB").0
 }
@@ -187,7 +187,7 @@ fn sockets_that_share_the_memory_of_a_claim_check_take_at_most_a_quarter_of_the_
         store.path().display()
     ));
     let budget = &shared.budget;
-    // The pool has 76 MiB. Sockets have 20 MiB of their own, and the 1.6 MiB that the pools leave unused.
+    // The large pool has 76 MiB. Sockets have a separate allowance of 20 MiB, plus the 1.6 MiB that the pools leave unused.
     for (socket_mib, response_mib, request_mib) in [(21, 38, 38), (31, 38, 28), (100, 38, 19)] {
         let mut sockets = SocketCharge::new(budget);
         sockets.update(socket_mib * MIB, Blocker::Neither);

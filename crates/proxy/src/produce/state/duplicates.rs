@@ -121,7 +121,7 @@ mod tests {
 
     const VERSION: i16 = 9;
 
-    /// Builds a request with one empty batch for each of these partitions, by topic entry.
+    /// Builds a Produce request with these topic entries. Each listed partition has empty records.
     fn request(topics: &[(String, Vec<i32>)]) -> Vec<u8> {
         let mut w = Writer::frame(0);
         w.int16(0);
