@@ -1,4 +1,4 @@
-//! Tests failover from a hanging bootstrap server and changes of the cluster id.
+//! Tests failover from a hanging bootstrap server, and the handling of a changed cluster id.
 
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, Mutex};
@@ -14,7 +14,7 @@ use crate::inside::Inside;
 fn a_bootstrap_server_that_begins_to_hang_is_abandoned_and_not_tried_first_again() {
     let ((first, hangs), second) = (hanging(), Broker::sound(&TOPICS));
     let servers = format!("\"{}\", \"{}\"", first.bootstrap(), second.bootstrap());
-    // Without the health check, which would move on by itself.
+    // This proxy runs no health check, which would otherwise trigger the failover before a client does.
     let proxy = Inside::start_with(&servers, &first, &[], "");
     hangs.store(true, SeqCst);
     for _ in 0..3 {

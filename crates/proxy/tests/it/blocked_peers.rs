@@ -1,4 +1,4 @@
-//! A broker that refuses connections or reads nothing, and consumers that read nothing, on real sockets.
+//! Tests blocked peers on real sockets: brokers that refuse connections or stop reading, and consumers that stop reading.
 
 use std::io::Write as _;
 use std::net::TcpStream;
@@ -43,7 +43,7 @@ fn a_client_keeps_its_connection_while_its_broker_briefly_refuses_connections() 
     let proxy = Inside::start(&broker, &[], "");
     let cluster = broker.cluster.clone();
     drop(broker);
-    eventually(PATIENCE, "nobody listens", || {
+    eventually(PATIENCE, "the broker's port is closed", || {
         TcpStream::connect(cluster.address).err()
     });
     let mut node = proxy.address();
@@ -70,7 +70,7 @@ fn a_close_frees_the_request_for_a_blocked_broker_unless_it_has_acks_0() {
         connection.send_produce(9, acks, &[Part::new(&broker.topic("orders"), records)]);
         drop(connection);
         if acks == 0 {
-            // This is longer than an abandoned request is kept.
+            // Wait for longer than the proxy keeps the request of a closed client that expects a response.
             std::thread::sleep(Duration::from_secs(2));
             resume.cancel();
             eventually(PATIENCE, "both requests arrive", || {
@@ -104,7 +104,7 @@ fn a_drain_starts_no_further_request_and_answers_all_that_were_forwarded() {
     let mut answered = 0;
     while connection.receive_produce(9).is_ok() {
         answered += 1;
-        assert!(answered < 2_000, "more than the sockets can hold");
+        assert!(answered < 2_000, "the drain answered more requests than the sockets can hold");
     }
     assert_eq!(broker.received_of(ApiKey::Produce).len(), answered);
     sender.join().unwrap();
@@ -131,9 +131,10 @@ fn consumers_that_read_nothing_are_closed_only_once_their_sockets_exceed_the_lim
     let mut first = stop_reading(32);
     std::thread::sleep(Duration::from_secs(1));
     assert_eq!(closed(), 0.0);
-    // Each holds 176 KiB of received and 64 KiB of unsent data, so at most 204 fit into the 48 MiB that the limit leaves.
+    // Each connection holds 176 KiB of received and 64 KiB of unsent data, so at most 204 fit into the 48 MiB that are
+    // available under the memory limit.
     let mut later = stop_reading(340);
-    eventually(PATIENCE, "the excess is closed", || {
+    eventually(PATIENCE, "the excess connections are closed", || {
         (closed() >= 168.0).then_some(())
     });
     assert_eq!(

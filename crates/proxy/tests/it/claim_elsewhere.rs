@@ -21,20 +21,21 @@ use tokio_util::sync::CancellationToken;
 
 use crate::inside::Inside;
 
-/// A guard against hanging.
+/// A timeout that expires only if a test hangs.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Time for the proxy to do the wrong thing. No test depends on what it does meanwhile.
+/// A delay that gives a faulty proxy time to misbehave. A correct proxy passes regardless of timing.
 const A_WHILE: Duration = Duration::from_millis(200);
-/// Its values are never offloaded.
+/// A topic whose values are never offloaded.
 const OTHER: &str = "others";
-/// A batch of it: of a response in halves both are runs.
+/// The size of each batch that the broker returns for [`OTHER`].
 const OTHER_BYTES: usize = 400_000;
 /// The fetch limit, for a partition and for the whole response.
 const MAX_BYTES: i32 = 50 << 20;
-/// As `proxy::claim_fetches` lowers them.
+/// The lowered fetch limits for topics with tickets: `MIN_PARTITION_BYTES` and `MAX_REQUESTED_BYTES` in
+/// `fetch::redeem::request`.
 const LOWERED: (i32, i32) = (64 << 10, 8 << 20);
 
-/// A claim check, and nothing for it to do.
+/// Returns a configuration with a `claim_check` section and no rules.
 fn store(issued: &Issued) -> String {
     format!(
         "claim_check: {{store: 'file://{}', keys: [{{id: k1, secret: '{SECRET}'}}]}}\n",
@@ -42,7 +43,7 @@ fn store(issued: &Issued) -> String {
     )
 }
 
-/// The same, for these topics.
+/// Returns a configuration with a `claim_check` section and a rule that offloads and redeems `topics`.
 pub fn redeems(issued: &Issued, topics: &str) -> String {
     let rule = format!(
         "{{name: large, topics: ['{topics}'], limits: {{record_bytes: 64KiB}}, action: offload}}"
@@ -50,12 +51,12 @@ pub fn redeems(issued: &Issued, topics: &str) -> String {
     format!("{}rules: [{rule}]\n", store(issued))
 }
 
-/// A broker with one fetch session, whose responses come in halves.
+/// A broker that has one fetch session and sends each Fetch response in two halves.
 struct Halves {
     broker: Broker,
-    /// Bytes of the first half of the last response.
+    /// The size of the first half of the latest response.
     first: Arc<AtomicUsize>,
-    /// The second half is not sent before.
+    /// The token that the test cancels to make the broker send the second half.
     go_on: Arc<Mutex<CancellationToken>>,
 }
 
@@ -100,11 +101,11 @@ impl Halves {
         self.broker.topic(name)
     }
 
-    /// Sends a request and returns its response. If the response `streams`, the request reaches the broker unchanged and
-    /// the first half arrives before the broker has sent the second; otherwise nothing arrives early.
+    /// Sends a request and returns its response. If `streams` is true, the request must reach the broker unchanged, and the
+    /// first half of the response must arrive before the broker sends the second. Otherwise, no byte may arrive early.
     ///
-    /// The proxy inspects every topic while its listing of the store is out of date, as it is at start and on a busy
-    /// machine. A request that should stream is therefore repeated until it does.
+    /// The proxy inspects every topic while its listing of the store is stale, as happens at startup and on a busy machine. A
+    /// request that should stream is therefore retried until it does.
     fn ask(
         &self,
         connection: &mut Connection,
@@ -117,7 +118,7 @@ impl Halves {
             *self.go_on.lock().unwrap() = go_on.clone();
             let before = self.broker.received_of(ApiKey::Fetch).len();
             connection.send(request, version);
-            eventually(PATIENCE, "the broker has it", || {
+            eventually(PATIENCE, "the broker receives the request", || {
                 (self.broker.received_of(ApiKey::Fetch).len() > before).then_some(())
             });
             let stream = connection.stream();
@@ -125,7 +126,7 @@ impl Halves {
             let began = stream.peek(&mut [0; 1]).is_ok();
             assert!(streams || !began, "{version}: {request:?}");
             if began {
-                eventually(PATIENCE, "the first half is here", || {
+                eventually(PATIENCE, "the first half arrives", || {
                     let mut here = vec![0; self.first.load(SeqCst).min(20_000)];
                     let bytes = stream.peek(&mut here).ok()?;
                     (bytes > 0 && bytes == here.len()).then_some(())
@@ -142,14 +143,14 @@ impl Halves {
         self.last().decode::<FetchRequest>().max_bytes == MAX_BYTES
     }
 
-    /// The request as the broker got it.
+    /// Returns the latest Fetch request that the broker has received.
     fn last(&self) -> Request {
         let received = self.broker.received_of(ApiKey::Fetch);
         received.last().unwrap().clone()
     }
 }
 
-/// The topics that a request asks for, those of its fetch session included.
+/// Applies a request to the fetch session, and returns all topics of that session.
 fn asked(request: &Request, cluster: &Cluster, session: &mut BTreeSet<String>) -> Vec<String> {
     let asked: FetchRequest = request.decode();
     let name = |name: &TopicName, id| {
@@ -181,7 +182,7 @@ fn serves(cluster: &Cluster, name: &str, records: Bytes) -> FetchableTopicRespon
         .with_partitions(vec![partition])
 }
 
-/// Asks for partition 0 of these topics, in the session with this epoch.
+/// Returns a Fetch request for partition 0 of these topics, with this session epoch.
 fn request(topics: &[&Topic], session_epoch: i32) -> FetchRequest {
     let topics = topics.iter().map(|topic| {
         let partition = FetchPartition::default()
@@ -202,7 +203,7 @@ fn request(topics: &[&Topic], session_epoch: i32) -> FetchRequest {
         .with_topics(topics.collect())
 }
 
-/// The values of a topic in a response.
+/// Returns the record values that a response contains for a topic.
 fn served(response: &FetchResponse, topic: &Topic) -> Vec<Bytes> {
     let of_topic =
         |of: &&FetchableTopicResponse| of.topic_id == topic.id || of.topic.as_str() == topic.name;
@@ -227,7 +228,7 @@ fn one_connection_streams_topics_without_tickets_and_redeems_the_others() {
             let response = halves.ask(&mut connection, request, version, streams);
             let sent = frame(request, version, 0, client_id.as_deref());
             let got = halves.last();
-            // Behind the correlation id nothing is changed.
+            // Compare the bytes after the correlation id.
             let is_as_sent = got.body[8..] == sent[12..];
             assert_eq!(streams, is_as_sent, "{version}: {request:?}");
             let redeemed = served(&response, &claims);
@@ -247,13 +248,13 @@ fn one_connection_streams_topics_without_tickets_and_redeems_the_others() {
             had_tickets = !streams;
             (redeemed.len(), others)
         };
-        // Without a session.
+        // Fetch without a session.
         assert_eq!(ask(&request(&[&other], -1), true), (0, 1), "{version}");
         for _ in 0..2 {
             assert_eq!(ask(&request(&[&claims], -1), false), (1, 0), "{version}");
         }
         assert_eq!(ask(&request(&[&other], -1), true), (0, 1), "{version}");
-        // In one: begun, gone on with, with another topic, gone on with, and without it.
+        // Start a session, continue it, add the topic with tickets, continue again, and then remove that topic.
         assert_eq!(ask(&request(&[&other], 0), true), (0, 1), "{version}");
         assert_eq!(ask(&request(&[], 1), true), (0, 1), "{version}");
         assert_eq!(ask(&request(&[&claims], 2), false), (1, 1), "{version}");
@@ -265,7 +266,7 @@ fn one_connection_streams_topics_without_tickets_and_redeems_the_others() {
         let without = request(&[], 4).with_forgotten_topics_data(vec![gone]);
         assert_eq!(ask(&without, true), (0, 1), "{version}");
         assert_eq!(ask(&request(&[&other], 5), true), (0, 1), "{version}");
-        // And begun again with both.
+        // Start a new session with both topics.
         let both = request(&[&claims, &other], 0);
         assert_eq!(ask(&both, false), (1, 1), "{version}");
     }
@@ -288,7 +289,7 @@ fn a_fragmented_fetch_request_is_handled_like_a_complete_one() {
                 let (first, second) = sent.split_at(at);
                 let response = eventually(PATIENCE, "the store has been listed", || {
                     connection.send_bytes(first);
-                    // Most likely it is read by itself; nothing depends on it.
+                    // The pause makes it likely that the proxy reads the first piece separately. The test passes either way.
                     std::thread::sleep(Duration::from_millis(20));
                     connection.send_bytes(second);
                     let (correlation, response): (_, FetchResponse) = connection.receive(version);
@@ -318,7 +319,7 @@ fn a_fetch_session_continues_across_reloads_and_follows_the_redeem_setting() {
     );
     let proxy = Inside::start(&halves.broker, &[], &excluded);
     let claims = halves.topic(TOPIC);
-    // By a rule, without any rule, and with a rule for another topic.
+    // The topic is redeemed if a rule matches it, if there are no rules, and if the only rule is for another topic.
     for redeeming in [by_rule, store(&issued), redeems(&issued, "nothing")] {
         for version in [12, 16] {
             let connection = &mut proxy.connect();

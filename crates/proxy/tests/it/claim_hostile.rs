@@ -1,4 +1,5 @@
-//! Redeeming leaves batches without tickets unchanged and keeps a Fetch response within the size that clients accept.
+//! Tests that redeeming leaves batches without tickets unchanged, and keeps a Fetch response within the size that clients
+//! accept.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 
@@ -25,7 +26,7 @@ fn batches_without_tickets_are_unchanged_between_redeemed_batches() {
     let proxy = Inside::start(&broker, &[], &redeems(&issued, TOPIC));
     let ticket = || issued.record(&issued.ticket());
     let plain = || Record::value("small");
-    // What compaction leaves of a producer's last batch: its offsets, and no record.
+    // Compaction retains a producer's last batch with its offsets but without records.
     let empty = batch((0..5).map(|_| plain())).payload([]).count(0);
     let commit = batch([Record::value([0; 6]).key([0, 0, 0, 1])])
         .producer(7, 0, -1)
@@ -38,7 +39,7 @@ fn batches_without_tickets_are_unchanged_between_redeemed_batches() {
         batch([ticket()]).crc_wrong().base_offset(8).build(),
         batch([plain()]).codec(Codec::Zstd).base_offset(9).build(),
     ];
-    // Bit 6: the base timestamp is when its tombstones go.
+    // Attribute bit 6 means that the base timestamp is the delete horizon of the batch's tombstones.
     let deletes = batch([plain(), ticket()]).attributes(1 << 6);
     let bearing = [
         batch([ticket()]).build(),
@@ -47,8 +48,8 @@ fn batches_without_tickets_are_unchanged_between_redeemed_batches() {
     ];
     let sent: Vec<Bytes> = [&bearing[..1], &others, &bearing[1..]].concat();
     *answer.lock().unwrap() = response(sent.concat().into());
-    let fetched = eventually(PATIENCE, "all of it", || {
-        // On a busy machine a response may leave with its first original alone.
+    let fetched = eventually(PATIENCE, "a response has all batches", || {
+        // On a busy machine, the proxy may respond when it has redeemed only the first ticket.
         let fetched = batches(&fetch(&proxy.address().to_string()).expect("a response"));
         (fetched.len() >= sent.len()).then_some(fetched)
     });
@@ -84,8 +85,8 @@ fn a_redeemed_response_is_capped_at_48_mib_regardless_of_max_bytes() {
     asked.max_bytes = i32::MAX;
     asked.topics[0].partitions[0].partition_max_bytes = i32::MAX;
     let mut connection = proxy.connect();
-    let fetched = eventually(PATIENCE, "all there is room for", || {
-        // On a busy machine a response may leave before its original has come.
+    let fetched = eventually(PATIENCE, "a response is filled up to the cap", || {
+        // On a busy machine, the proxy may respond before it has read the original value from the store.
         let response: FetchResponse = connection.ask(&asked, VERSION);
         let records = response.responses[0].partitions[0].records.clone()?;
         assert!(records.len() <= MOST, "{}", records.len());

@@ -16,12 +16,13 @@ use sizegate_test_support::{Connection, ErrorKind, Part, Record, batch, eventual
 
 use crate::inside::Inside;
 
-/// A guard against hanging.
+/// A timeout that expires only if a test hangs.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Requests of one connection that wait at once.
+/// The maximum number of queued requests per connection.
 const MOST_WAITING: usize = 16;
 
-/// An S3 that takes every object and says so when it is told to. Objects go by the first byte of their value.
+/// A mock S3 server that delays its response to each PUT until the test releases the object. An object is identified by its
+/// first byte.
 #[derive(Clone, Default)]
 struct HeldStore {
     state: Arc<(Mutex<State>, Condvar)>,
@@ -29,14 +30,14 @@ struct HeldStore {
 
 #[derive(Default)]
 struct State {
-    /// PUTs that have come and were not answered, by object.
+    /// The number of unanswered PUTs for each object.
     held: BTreeMap<u8, usize>,
     released: BTreeSet<u8>,
     answered: BTreeSet<u8>,
 }
 
 impl HeldStore {
-    /// Starts it; its port.
+    /// Starts the store, and returns it with its port.
     fn start() -> (Self, u16) {
         let store = Self::default();
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -73,7 +74,7 @@ impl HeldStore {
         if reader.read_exact(&mut body).is_err() {
             return;
         }
-        // Markers are accepted at once, and the store lists nothing.
+        // Listings are empty, reads find no object, and PUTs of markers succeed immediately.
         if request.starts_with("GET /bucket?") {
             return respond(stream, "200 OK", "<ListBucketResult></ListBucketResult>");
         } else if !request.starts_with("PUT") {
@@ -102,7 +103,7 @@ impl HeldStore {
         self.state.0.lock().unwrap().held.keys().copied().collect()
     }
 
-    /// Waits until PUTs of exactly these objects are there at once.
+    /// Waits until exactly these objects have unanswered PUTs.
     fn wait_until_held(&self, objects: impl IntoIterator<Item = u8>) {
         let objects: Vec<u8> = objects.into_iter().collect();
         eventually(PATIENCE, &format!("the store holds {objects:?}"), || {
@@ -110,7 +111,7 @@ impl HeldStore {
         });
     }
 
-    /// Answers the PUT of these objects, now or when it comes, and waits until it has.
+    /// Allows the current or future PUTs of these objects to succeed, and waits until they have been answered.
     fn release(&self, objects: impl IntoIterator<Item = u8>) {
         let objects: BTreeSet<u8> = objects.into_iter().collect();
         let (state, changed) = &*self.state;
@@ -174,23 +175,25 @@ impl Setting {
         Part::new(&self.broker.topic("wide"), records)
     }
 
-    /// A value that is offloaded, and known by this byte to the store.
+    /// Returns a batch with one value that is large enough to be offloaded. The store identifies the value by the byte
+    /// `object`.
     fn large(&self, object: u8) -> Part {
         self.part(batch([Record::value(vec![object; 100_000])]).build())
     }
 
-    /// Within every limit, whatever the size of the batch.
+    /// Returns a batch of about `bytes` whose records are too small to be offloaded.
     fn plain(&self, bytes: usize) -> Part {
         let records = bytes.div_ceil(10_000);
         self.part(batch((0..records).map(|_| Record::of_a(bytes / records))).build())
     }
 
-    /// No ticket mends a key. Each is another one: the same again would be taken for a loop.
+    /// Returns a batch that is refused for its oversized key, which offloading cannot fix. The key depends on `n`, because the
+    /// proxy would treat identical batches as a retry loop.
     fn refused(&self, n: u8) -> Part {
         self.part(batch([Record::value("v").key(vec![n; 2_000])]).build())
     }
 
-    /// Sends one Produce for each part.
+    /// Sends one Produce request for each part, and returns the correlation ids.
     fn send(&self, connection: &mut Connection, parts: impl IntoIterator<Item = Part>) -> Vec<i32> {
         let parts = parts.into_iter();
         parts
@@ -198,8 +201,8 @@ impl Setting {
             .collect()
     }
 
-    /// Correlation ids of the Produce requests that one connection's broker has received, and whether values were in
-    /// them. The first connection with any is 0.
+    /// Returns the correlation id of each Produce request that the broker has received from `client_id`, and whether the
+    /// request still contained a large value.
     fn forwarded(&self, client_id: &str) -> Vec<(i32, bool)> {
         let received = self.broker.received_of(ApiKey::Produce);
         received
@@ -209,7 +212,7 @@ impl Setting {
             .collect()
     }
 
-    /// Sessions on both workers are served.
+    /// Asserts that new connections are served on both workers.
     fn assert_others_work(&self) {
         for _ in 0..2 {
             let mut other = self.connect("other");
@@ -225,10 +228,10 @@ impl Setting {
     }
 }
 
-/// Code of the response that comes next, which is to this request.
+/// Asserts that the next response has this correlation id, and returns its error code.
 fn next_code(connection: &mut Connection, correlation_id: i32) -> i16 {
     let (answered, responses) = connection.receive_produce(9).unwrap();
-    assert_eq!(answered, correlation_id, "the next response");
+    assert_eq!(answered, correlation_id, "a response is out of order");
     responses[0].code
 }
 
@@ -244,7 +247,7 @@ fn five_pipelined_requests_are_uploaded_concurrently_and_forwarded_in_order() {
     let sent = setting.send(&mut connection, (1..=5).map(|object| setting.large(object)));
     setting.store.wait_until_held(1..=5);
     setting.assert_others_work();
-    // The last first: none may overtake.
+    // Complete the uploads in reverse order. No request may overtake the first one.
     for object in (2..=5).rev() {
         setting.store.release([object]);
     }
@@ -300,11 +303,11 @@ fn mixed_pipelined_requests_are_forwarded_and_answered_in_order() {
         push(Some(setting.refused(object + 1)), -1, 10);
         push(None, -1, 0);
     }
-    // Cut anywhere.
+    // Send the stream in pieces that are not aligned with the frames.
     for piece in bytes.chunks(70_001) {
         connection.send_bytes(piece);
     }
-    // Metadata streams through: what comes after it waits outside.
+    // Only Produce requests are queued, so the requests after the first Metadata request cannot start yet.
     setting.store.wait_until_held(1..=2);
     setting.store.release((1..=6).rev());
     for (correlation_id, code) in expected {
@@ -334,7 +337,7 @@ fn at_most_16_requests_of_a_connection_upload_concurrently() {
     setting.store.wait_until_held(1..=MOST_WAITING as u8);
     setting.assert_others_work();
     assert_eq!(setting.store.held().len(), MOST_WAITING);
-    // One leaves, one follows.
+    // When one request leaves the queue, the next one starts its upload.
     setting.store.release([1]);
     setting.store.wait_until_held(2..=MOST_WAITING as u8 + 1);
     setting.store.release(2..=many);
@@ -369,7 +372,7 @@ fn uploads_run_one_at_a_time_while_memory_is_low() {
 #[test]
 fn a_half_closed_client_gets_responses_to_all_queued_requests() {
     let setting = setting();
-    // The last of them is not all there, and never will be.
+    // The client sends only the first `half` bytes of its last request.
     for (nth, half) in (0..).zip([0, 3, 11, 5_000, 700_000]) {
         let mut connection = setting.connect(&format!("half-{half}"));
         let objects = [1, 2, 3].map(|n| n + 3 * nth);
@@ -400,12 +403,12 @@ fn a_partially_received_frame_completes_while_earlier_requests_are_queued() {
     let (begin, end) = last.split_at(500_000);
     connection.send_bytes(begin);
     setting.assert_others_work();
-    // What waited leaves before the rest of the next is here …
+    // First case: the queued request is forwarded before the next frame is complete.
     setting.store.release([1]);
     assert_eq!(next_code(&mut connection, first), 0);
     connection.send_bytes(end);
     assert_eq!(next_code(&mut connection, 2), 0);
-    // … and the next becomes whole before what waits has left.
+    // Second case: the next frame is complete before the queued request is forwarded.
     let third = setting.send(&mut connection, [setting.large(3)])[0];
     connection.send_bytes(begin);
     setting.store.wait_until_held([3]);
@@ -454,7 +457,7 @@ fn a_malformed_request_closes_the_connection_after_queued_requests_are_answered(
     let first = setting.send(&mut connection, [setting.large(1)])[0];
     let plain = produce_request(None, -1, &[setting.plain(100)]);
     let mut malformed = frame(&plain, 9, 2, Some("malformed"));
-    // The number of topics.
+    // Corrupt the topic count.
     let at = malformed.len() - (setting.plain(100).records.unwrap().len() + 20);
     malformed[at..at + 5].fill(0xff);
     connection.send_bytes(&malformed);
@@ -513,19 +516,20 @@ fn a_queued_request_is_not_refused_by_a_stale_broker_limit() {
         proxy,
     };
     let mut connection = setting.connect("raised");
-    // A ticket is below 1,000 bytes, 30 records of 100 are not.
+    // A ticket fits within the limit of 1,000 bytes, but 30 records of 100 bytes do not.
     let many = setting.part(batch((0..30).map(|_| Record::of_a(100))).build());
     let refused = setting.send(&mut connection, [many.clone()])[0];
     assert_eq!(next_code(&mut connection, refused), 10);
     let sent = setting.send(&mut connection, [setting.large(1), many.clone(), many]);
     setting.store.wait_until_held([1]);
     setting.assert_others_work();
-    // Who asks after them is not answered before them: no answer with the old limit is on its way any more.
+    // This later request is refused only after the earlier lookups have finished, so no response with the old limit is still in
+    // flight afterwards.
     let more = setting.part(batch((0..31).map(|_| Record::of_a(100))).build());
     assert_eq!(setting.connect("after").produce(9, -1, &[more])[0].code, 10);
     setting.assert_others_work();
-    // For 5 ms it would be believed.
-    eventually(PATIENCE, "what the broker said is old", || {
+    // The proxy trusts a limit for 5 ms without reading it again.
+    eventually(PATIENCE, "the cached limit is older than 5 ms", || {
         let age = setting.proxy.shared.cluster.topic("wide")?.limits_age()?;
         (age > Duration::from_millis(5)).then_some(())
     });

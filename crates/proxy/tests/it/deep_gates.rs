@@ -32,7 +32,7 @@ fn send(connection: &mut Connection, broker: &Broker, topic: &str, batch: Vec<u8
         .remove(0)
 }
 
-/// Sets a flag when it goes.
+/// A guard that sets a flag when it is dropped.
 struct OnDrop<'a>(&'a AtomicBool);
 
 impl Drop for OnDrop<'_> {
@@ -41,7 +41,7 @@ impl Drop for OnDrop<'_> {
     }
 }
 
-/// Refused by size, with these words in its text.
+/// Asserts that the response is `MESSAGE_TOO_LARGE (10)` and that its message contains `words`.
 fn assert_refused(response: &Response, words: &str) {
     let text = response.text.as_deref().unwrap_or_default();
     assert_eq!(response.code, 10, "{response:?}");
@@ -61,7 +61,8 @@ fn every_content_gate_passes_at_its_limit_and_refuses_one_byte_more_with_the_siz
     let limited = [value("first"), at([0, 0, 0]), value("last")];
     let bytes = sizegate_test_support::inspect::make::encode(&limited[1], 1).len();
     let whole = records(&limited).len() + 61;
-    // Java's: 61 and 21 and the content with its lengths.
+    // The Java client's estimate: a 61-byte batch header, 21 bytes of record overhead, and the key, value and headers with
+    // their length prefixes.
     let estimate = 61 + 21 + (2 + 100) + (2 + 1_000) + 1 + (1 + 4 + 1 + 50);
     for (gate, limit, grown) in [
         ("record", bytes, [0, 1, 0]),
@@ -91,7 +92,7 @@ fn every_content_gate_passes_at_its_limit_and_refuses_one_byte_more_with_the_siz
                 "deep",
                 sizegate_test_support::inspect::make::batch(codec, &over),
             );
-            // A decode stops at the limit and one byte more.
+            // Decompression stops one byte above the limit, so the message reports only a lower bound.
             let is_exact = gate != "uncompressed" || codec == Codec::None;
             let size = if is_exact {
                 "size_bytes"
@@ -118,9 +119,9 @@ fn every_content_gate_passes_at_its_limit_and_refuses_one_byte_more_with_the_siz
     }
 }
 
-/// A batch of one record of zeros with so many bytes uncompressed.
+/// Returns a batch with one record of zeros, whose uncompressed size is exactly `uncompressed` bytes.
 fn zeros(codec: Codec, uncompressed: usize) -> Vec<u8> {
-    // Of a value that is a little smaller: its length varints may be, too.
+    // Measure the overhead with a value of almost the final size, because the size of the length varints depends on it.
     let near = uncompressed - 80;
     let around = 61 + records(&[value(vec![0; near])]).len() - near;
     let content = [value(vec![0; uncompressed - around])];
@@ -132,11 +133,11 @@ fn zeros(codec: Codec, uncompressed: usize) -> Vec<u8> {
 fn the_ratio_gate_refuses_one_byte_over_its_limit_and_exempts_small_batches() {
     let broker = Broker::sound(&TOPICS);
     for codec in COMPRESSED {
-        // Two sizes that take the same bytes on the wire.
+        // Find two consecutive uncompressed sizes that have the same wire size.
         let same = |bytes: &usize| zeros(codec, *bytes).len() == zeros(codec, bytes + 1).len();
-        let bytes = (2_000_000..2_000_100).find(same).expect("the same");
+        let bytes = (2_000_000..2_000_100).find(same).expect("no two sizes have the same wire size");
         let wire = zeros(codec, bytes).len();
-        // A limit that allows these bytes and not one more, whatever the last digit is rounded to.
+        // The limit is halfway between the ratios of the two sizes, so rounding its last digit cannot change either verdict.
         let limit = format!("{:.6}", (bytes as f64 + 0.5) / wire as f64);
         let yaml = format!("rules: [{{name: r, topics: [deep], limits: {{ratio: {limit}}}}}]");
         let proxy = Inside::start(&broker, &[], &yaml);
@@ -147,7 +148,7 @@ fn the_ratio_gate_refuses_one_byte_over_its_limit_and_exempts_small_batches() {
         let response = sent(bytes + 1);
         assert_refused(&response, "[gate=ratio ");
         assert_refused(&response, &format!(" codec={codec} records=1 "));
-        // Up to 1 MiB the limit does not count, however well a batch compresses.
+        // The ratio limit does not apply to batches of up to 1 MiB, however well they compress.
         let yaml = "rules: [{name: r, topics: [deep], limits: {ratio: 2}}]";
         let proxy = Inside::start(&broker, &[], yaml);
         let mut connection = proxy.connect();
@@ -184,7 +185,7 @@ fn batches_too_large_to_decode_inline_are_evaluated_and_answered_in_order() {
             assert_refused(&response, "record 38 of 40 is 100,0");
         }
     }
-    // In the order in which they were asked, although some took longer.
+    // Responses must arrive in request order, although some batches take longer to decode.
     let sent: Vec<i32> = (0..20)
         .map(|n| {
             let batch = match n % 3 {
@@ -218,7 +219,7 @@ fn concurrent_decompression_bombs_are_refused_while_another_client_is_served() {
         assert_refused(&response, "[gate=uncompressed at_least_bytes=");
         assert_refused(&response, " limit_bytes=16777216 source=rule rule=r ");
         assert_refused(&response, &format!(" codec={codec} records=1 "));
-        // The connection that sent it is of use again.
+        // The connection is still usable after the refusal.
         let small = sizegate_test_support::inspect::make::batch(Codec::None, &[value("small")]);
         assert_eq!(send(&mut connection, &broker, "bombed", small).code, 0);
     };
@@ -226,13 +227,13 @@ fn concurrent_decompression_bombs_are_refused_while_another_client_is_served() {
         let neighbour = scope.spawn(|| {
             let mut connection = proxy.connect();
             let (mut served, mut held) = (0, 0);
-            // Also where all bombs were answered before this thread had its turn.
+            // Send at least ten requests, even if all bombs are refused before this thread starts.
             while !is_over.load(Ordering::Relaxed) || served < 10 {
                 let batch = sizegate_test_support::inspect::make::batch(
                     Codec::Lz4,
                     &[value(text(served, 5_000))],
                 );
-                // Or it was starved for as long as a connection waits; latency is the bench's.
+                // If this client is starved, its read times out and the test fails. The benchmarks measure latency.
                 assert_eq!(send(&mut connection, &broker, "bombed", batch).code, 0);
                 served += 1;
                 held = held.max(proxy.shared.budget.held_bytes());
@@ -240,12 +241,13 @@ fn concurrent_decompression_bombs_are_refused_while_another_client_is_served() {
             }
             held
         });
-        // Also where an assertion fails.
+        // The guard stops the neighbour thread even if an assertion fails.
         let neighbour_ends = OnDrop(&is_over);
         let (explode, bombs) = (&explode, &bombs);
         thread::scope(|scope| {
             for n in 0..64 {
-                // Mostly zstd: those are the smallest, the others are megabytes of their own.
+                // Most bombs use zstd, which makes them smallest. With the other codecs, each has a megabyte or more on the
+                // wire.
                 let (codec, batch) = &bombs[if n % 8 == 0 { n / 8 % 3 } else { 1 }];
                 scope.spawn(move || explode(*codec, batch));
             }
@@ -271,7 +273,8 @@ fn undecodable_batches_are_refused_under_a_content_limit_unless_the_crc_is_wrong
         let cut = batch_of(codec, &payload, 1);
         let response = send(&mut connection, &broker, "deep", cut.clone());
         let text = response.text.clone().unwrap_or_default();
-        // Enough of it may be readable to see that it is too large.
+        // The error is `INVALID_RECORD (87)`, unless enough of the truncated batch is decodable to show that the record is too
+        // large.
         if response.code == 87 {
             assert!(
                 text.contains("cannot be decoded (codec="),
@@ -286,7 +289,7 @@ fn undecodable_batches_are_refused_under_a_content_limit_unless_the_crc_is_wrong
             0,
             "{codec}"
         );
-        // The broker sees to it: this one takes everything.
+        // A batch with a wrong CRC is forwarded for the broker to reject. The scripted broker accepts every batch.
         let mut wrong = cut;
         wrong[17] ^= 1;
         assert_eq!(

@@ -1,4 +1,4 @@
-//! The batches that a diverting rule must leave alone, and the limits that a family member only reports.
+//! Tests which batches are diverted or get placeholders, and that a family member only observes the limits that it inherits.
 
 use std::sync::Arc;
 
@@ -37,7 +37,7 @@ fn broker(cleanup: &'static str) -> Broker {
     )
 }
 
-/// Returns a small record and an oversized one, whose values start with `prefix`.
+/// Returns a batch with one small and one oversized record, whose values start with `prefix`.
 fn mixed(prefix: &[u8]) -> Batch {
     batch([1, 2_000].map(|bytes| Record::value([prefix, &vec![b'x'; bytes]].concat()).key("k")))
 }
@@ -136,7 +136,7 @@ fn a_member_reports_the_limit_that_it_inherits_and_forwards_the_record() {
     let yaml = "rules: [{name: orders, topics: [orders], limits: {record_bytes: 1000}}]\n\
                 families: {members: [{main: orders, dead_letter: [orders-dlt]}]}";
     let proxy = Inside::start(&broker, &[], yaml);
-    // `Inside` runs no monitors, so the family is not resolved by itself.
+    // `Inside` runs no monitors, so the test must resolve the family itself.
     let names = ["orders", "orders-dlt"].map(Arc::from);
     let policy = proxy.shared.policy.load().with_families_among(&names);
     proxy.shared.policy.store(Arc::new(policy.unwrap()));

@@ -18,10 +18,10 @@ use tokio_util::sync::CancellationToken;
 use crate::inside::{Inside, wait_for_first_byte};
 
 const LIMIT: u64 = 1000;
-/// A guard against hanging.
+/// A timeout that expires only if a test hangs.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// A token for the test, and one for its broker.
+/// Returns two clones of one token: one for the test and one for its broker.
 fn pair() -> (CancellationToken, CancellationToken) {
     let token = CancellationToken::new();
     (token.clone(), token)
@@ -47,13 +47,14 @@ fn part(broker: &Broker, topic: &str, partition: i32, bytes: usize) -> Part {
     )
 }
 
-/// The connection works: a sound Produce is answered.
+/// Asserts that a valid Produce request on this connection is acknowledged.
 fn assert_works(connection: &mut Connection, broker: &Broker) {
     let responses = connection.produce(9, -1, &[part(broker, "orders", 0, 500)]);
     assert_eq!(responses[0].code, 0, "{responses:?}");
 }
 
-/// A new connection works. Where connections are soon idle, a machine that is busy may take one for it: then another.
+/// Asserts that a new connection is served. Retries if the connection is closed, because a short idle timeout can expire on a
+/// busy machine.
 fn assert_others_work(proxy: &Inside, broker: &Broker) {
     sizegate_test_support::eventually(PATIENCE, "another connection is served", || {
         let mut connection = proxy.connect();
@@ -64,15 +65,16 @@ fn assert_others_work(proxy: &Inside, broker: &Broker) {
     });
 }
 
-/// Waits until the learned limit of `orders` must be confirmed before it refuses. A limit read within 5 ms is trusted.
+/// Waits until the learned limit of `orders` is so old that the proxy must confirm it before refusing a batch. The proxy trusts
+/// a limit for 5 ms.
 fn wait_until_limit_needs_confirming(proxy: &Inside) {
-    sizegate_test_support::eventually(PATIENCE, "the limit is no longer new", || {
+    sizegate_test_support::eventually(PATIENCE, "the cached limit is older than 10 ms", || {
         let age = proxy.shared.cluster.topic("orders")?.limits_age()?;
         (age > Duration::from_millis(10)).then_some(())
     });
 }
 
-/// The connection ends without another whole frame.
+/// Asserts that the connection closes before another complete frame arrives.
 fn assert_closed(connection: &mut Connection) {
     assert_eq!(
         connection.read_frame_within(PATIENCE).err(),
@@ -149,7 +151,7 @@ fn refusals_are_merged_whatever_order_the_broker_answers_in() {
             assert_eq!(response.text.is_some(), version >= 8);
         }
     }
-    // What went to the broker are the innocent ones, byte for byte.
+    // The broker receives only the batches that are within their limits, at their original sizes.
     for request in broker.received_of(ApiKey::Produce) {
         let asked: ProduceRequest = request.decode();
         let mut sizes: Vec<usize> = asked
@@ -163,8 +165,8 @@ fn refusals_are_merged_whatever_order_the_broker_answers_in() {
     }
 }
 
-/// A client asks one Produce, the broker answers with `rubbish`; the connection must close with a log line and
-/// a count, and another connection must not notice.
+/// Makes the broker answer one Produce request with `rubbish`. Asserts that the proxy closes that connection, logs and counts
+/// `reason`, and keeps serving other connections.
 fn assert_rubbish_closes(
     reason: &str,
     rubbish: impl Fn(&Request, &scripted::Cluster) -> Vec<Step> + Send + Sync + 'static,
@@ -180,7 +182,7 @@ fn assert_rubbish_closes(
     assert_works(&mut innocent, &broker);
     assert_works(&mut victim, &broker);
     victim.send_produce(9, -1, &[part(&broker, "orders", 0, 900)]);
-    // A sound answer before the rubbish may come.
+    // A valid response may precede the malformed bytes.
     while victim.read_frame_within(PATIENCE).is_ok() {}
     assert_closed(&mut victim);
     proxy.log_line(
@@ -292,7 +294,7 @@ fn a_broker_that_stalls_mid_response_does_not_affect_other_connections() {
     assert_others_work(&proxy, &broker);
     assert_closed(&mut victim);
     assert_others_work(&proxy, &broker);
-    sizegate_test_support::eventually(PATIENCE, "it is counted", || {
+    sizegate_test_support::eventually(PATIENCE, "the idle close is counted", || {
         let idle = proxy.metric("connections_closed_total", &[("reason", "idle")]);
         (idle >= 1.0).then_some(())
     });
@@ -370,8 +372,8 @@ fn a_half_closed_client_gets_all_fifty_responses() {
     assert_closed(&mut connection);
 }
 
-/// The client half-closes while its request is being evaluated, or while the proxy's own responses are queued after one
-/// from the broker.
+/// Covers a half-close while the client's request is being evaluated, and one while the proxy's own responses are queued behind
+/// a response from the broker.
 #[test]
 fn a_half_closed_client_gets_responses_that_wait_for_the_control_plane_or_the_broker() {
     let (go_on, until) = pair();
@@ -390,11 +392,11 @@ fn a_half_closed_client_gets_responses_that_wait_for_the_control_plane_or_the_br
     let judged_id = judged.send_produce(9, -1, &[part(&broker, "orders", 0, 2000)]);
     judged.half_close();
     sizegate_test_support::eventually(PATIENCE, "the request is being evaluated", || {
-        // On a stalled machine the proxy may already have given up on the control plane.
+        // On a stalled machine, the proxy's wait for the control plane may already have timed out.
         let is_refused = proxy.metric("produce_batches_total", &[("verdict", "refused")]) > 0.0;
         (proxy.shared.budget.held_bytes() > 0 || is_refused).then_some(())
     });
-    // Nothing is known of such a topic: three refusals made here behind a sound batch.
+    // Send a valid batch, and then three requests with null records, which the proxy refuses with `INVALID_RECORD (87)`.
     let mut behind = proxy.connect();
     let ids: Vec<i32> = [300, 0, 0, 0]
         .map(|bytes| {
@@ -428,7 +430,7 @@ fn a_half_closed_client_gets_responses_that_wait_for_the_control_plane_or_the_br
 fn a_client_that_half_closes_before_its_broker_is_connected_to_gets_its_response() {
     let broker = Broker::sound(&topics());
     let proxy = Inside::start(&broker, &[], "");
-    // A second broker whose queue of connections is full: another one is not established before that is emptied.
+    // Simulate a second broker whose accept queue is full, so that no new connection is established until the queue is emptied.
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -458,7 +460,7 @@ fn a_client_that_half_closes_before_its_broker_is_connected_to_gets_its_response
     connection.half_close();
     proxy.wait_for_metric("connections_total", &[], 1.0);
     proxy.wait_for_workers();
-    // Now it takes everybody, and is a broker: of those in its queue nothing comes.
+    // Accept all connections and relay them to the scripted broker. The connections that filled the queue send nothing.
     let to = broker.cluster.address;
     std::thread::spawn(move || {
         for from_proxy in full.incoming() {
@@ -482,36 +484,36 @@ fn a_client_that_half_closes_before_its_broker_is_connected_to_gets_its_response
 #[test]
 fn the_idle_timeout_does_not_apply_while_a_client_waits_for_the_proxy() {
     let broker = Broker::sound(&topics());
-    // Its codec is judged too, so that what waits for memory must be whole.
+    // The codec rule makes the proxy buffer each request completely, so a large request must wait for memory.
     let limits = "limits: {uncompressed_bytes: 2MB}, codecs: {allow: [none, gzip]}";
     let rules = format!("rules: [{{name: r, topics: [wide], {limits}}}]");
     let listener = ["idle_timeout: 1s", "frame_bytes: 1MiB"];
     let memory = format!("memory: {{budget: 1MiB}}\n{rules}");
     let proxy = Inside::start(&broker, &listener, &memory);
-    // Made before anybody connects: a busy machine takes longer for them than a connection may be idle.
+    // Build the requests before connecting, because on a busy machine that can take longer than the idle timeout.
     let to_decode = [Part::new(&broker.topic("wide"), long_to_decode())];
     let parts = [part(&broker, "wide", 0, 800_000)];
     let request =
         sizegate_test_support::client::frame(&produce_request(None, -1, &parts), 9, 77, None);
-    // For the control plane, which takes its time.
+    // The first client waits for the control plane, whose requests the broker does not answer yet.
     let held = broker.hold_control_plane();
     let mut for_knowledge = proxy.connect();
     for_knowledge.send_produce(9, -1, &[part(&broker, "orders", 0, 2000)]);
-    // For its turn to be decoded.
+    // The second client waits for a decode thread.
     let decoding = std::sync::Arc::clone(&proxy.shared.decoding);
     let all = u32::try_from(decoding.available_permits()).unwrap();
     let turns = decoding.try_acquire_many_owned(all).unwrap();
     let mut for_its_turn = proxy.connect();
     for_its_turn.send_produce(9, -1, &to_decode);
-    // For memory.
+    // The third client waits for memory.
     let memory: Vec<_> = std::iter::from_fn(|| proxy.shared.budget.try_admit(100_000)).collect();
     let mut for_memory = proxy.connect();
     for_memory.send_bytes(&request[..70_000]);
     proxy.wait_for_metric("memory_waits_total", &[], 1.0);
     std::thread::scope(|scope| {
-        // The rest is on its way before there is memory: from then on its client may be idle.
+        // Start sending the rest before memory is released, because the idle timeout applies again from then on.
         scope.spawn(|| for_memory.send_bytes(&request[70_000..]));
-        // Twice the idle timeout, and well within the five seconds that the control plane is waited for.
+        // Wait for twice the idle timeout, which is well within the proxy's five-second timeout for the control plane.
         std::thread::sleep(Duration::from_secs(2));
         held.cancel();
         drop((turns, memory));
@@ -530,20 +532,20 @@ fn a_reload_does_not_affect_a_request_that_is_being_evaluated() {
     let held = broker.hold_control_plane();
     wait_until_limit_needs_confirming(&proxy);
     let mut connection = proxy.connect();
-    // Over a learned limit, which is confirmed first.
+    // The batch exceeds a learned limit, so the proxy must confirm that limit before refusing it.
     connection.send_produce(9, -1, &[part(&broker, "orders", 0, 2000)]);
-    sizegate_test_support::eventually(PATIENCE, "it is held for that", || {
+    sizegate_test_support::eventually(PATIENCE, "the request waits for the confirmation", || {
         (proxy.shared.budget.held_bytes() > 0).then_some(())
     });
     proxy.reload("mode: observe");
     held.cancel();
     assert_eq!(connection.receive_produce(9).unwrap().1[0].code, 10);
-    // The next one by those in force.
+    // The next request is evaluated with the reloaded configuration.
     let responses = connection.produce(9, -1, &[part(&broker, "orders", 0, 2000)]);
     assert_eq!(responses[0].code, 0);
 }
 
-/// A batch whose verdict needs more of a decode than a session's own turn has time for.
+/// Returns a batch that is too large to decode inline, so that it needs a decode thread.
 fn long_to_decode() -> bytes::Bytes {
     let record = sizegate_test_support::Record::value(vec![0; 4 << 20]);
     sizegate_test_support::batch([record])
@@ -556,7 +558,7 @@ fn a_refusal_with_acks_0_forwards_the_valid_partitions_and_keeps_the_connection(
     let broker = Broker::sound(&topics());
     let proxy = Inside::start(&broker, &[], "");
     let mut connection = proxy.connect();
-    // What is asked before it is still answered.
+    // A request that precedes the refused one is still answered.
     let before = connection.send_produce(9, -1, &[part(&broker, "orders", 0, 400)]);
     connection.send_produce(
         9,
@@ -605,8 +607,8 @@ fn acks_0_requests_do_not_disturb_the_responses_to_other_requests() {
             (id, if 300 + round * 50 > 1000 { 10 } else { 0 })
         );
     }
-    // The last refusal is answered here: what was sent before it may still be on its way to the broker.
-    sizegate_test_support::eventually(PATIENCE, "every sound request has arrived", || {
+    // The proxy answers the last request itself, so earlier requests may not have reached the broker yet.
+    sizegate_test_support::eventually(PATIENCE, "every valid request has arrived", || {
         (broker.received_of(ApiKey::Produce).len() == 35).then_some(())
     });
 }
@@ -618,8 +620,8 @@ fn an_unreachable_broker_resets_the_client_connection_and_is_logged() {
     let address = proxy.address();
     let dead = broker.cluster.address;
     drop(broker);
-    // A process that another test is starting has a copy of its socket for a moment.
-    sizegate_test_support::eventually(PATIENCE, "nobody listens", || {
+    // A child process that another test is spawning can briefly hold a copy of the broker's listening socket.
+    sizegate_test_support::eventually(PATIENCE, "the broker's port is closed", || {
         TcpStream::connect(dead).err()
     });
     let mut connection = Connection::open(address);
@@ -732,7 +734,7 @@ fn a_fetch_response_of_many_mebibytes_streams_through_to_a_slow_reader_in_bounde
     std::thread::sleep(Duration::from_millis(500));
     let held = proxy.shared.budget.held_bytes();
     assert!(held <= 1 << 20, "{held} bytes held for one slow reader");
-    // Others are served meanwhile.
+    // Other clients are served in the meantime.
     assert_works(&mut proxy.connect(), &broker);
     let (_, response) = connection.receive::<FetchResponse>(17);
     assert_eq!(
@@ -765,14 +767,14 @@ fn a_broker_that_stops_reading_blocks_only_one_client_in_bounded_memory() {
     let parts = [part(&broker, "wide", 0, 4_000_000)];
     let frame =
         sizegate_test_support::client::frame(&produce_request(None, -1, &parts), 9, 1, None);
-    // Until nobody takes any more for a while.
+    // Write until backpressure makes a write time out.
     let mut sent = 0;
     while let Ok(n) = std::io::Write::write(&mut connection.stream(), &frame[sent % frame.len()..])
     {
         sent += n;
         assert!(
             sent < 64 << 20,
-            "{sent} bytes were taken for a broker that reads nothing"
+            "{sent} bytes were accepted for a broker that reads nothing"
         );
     }
     let held = proxy.shared.budget.held_bytes();
@@ -810,7 +812,7 @@ fn an_address_in_a_coordinator_response_that_comes_in_pieces_is_rewritten() {
     }
 }
 
-/// Mass refusals must cause bounded work: limits are read once per topic, without a task for each refusal.
+/// Checks that many refusals cause only bounded work: limits are read once per topic, without a task for each refusal.
 #[test]
 fn broker_refusals_do_not_spawn_a_task_each() {
     const EACH: usize = 2000;
@@ -841,7 +843,7 @@ fn broker_refusals_do_not_spawn_a_task_each() {
             (0..EACH).map(move |partition| Part::at(&topic, partition as i32, batch.clone()))
         })
         .collect();
-    // Nothing that is asked meanwhile comes to its end.
+    // Block the control plane, so that any task that looks up a limit is still alive when the tasks are counted.
     let held = broker.hold_control_plane();
     let mut connection = proxy.connect();
     let responses = connection.produce(3, -1, &parts);
@@ -875,7 +877,7 @@ fn ten_thousand_refusals_by_the_broker_are_explained_before_their_client_gives_u
     let parts: Vec<Part> = (0..10_000)
         .map(|partition| Part::at(&topic, partition, batch.clone()))
         .collect();
-    // A quadratic step takes minutes: the connection would be given up before.
+    // A quadratic algorithm would take minutes, and the client would time out.
     let responses = proxy.connect().produce(9, -1, &parts);
     assert_eq!(responses.len(), 10_000);
     assert!(

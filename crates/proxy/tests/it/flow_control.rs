@@ -1,4 +1,4 @@
-//! A client that stalls or disappears holds nothing that others need.
+//! Tests that a client that stalls or disconnects does not hold resources that other clients need.
 
 use std::time::Duration;
 
@@ -78,7 +78,7 @@ fn neither_declared_lengths_nor_incomplete_logins_make_a_request_wait() {
         .iter()
         .map(|start| send(&proxy, start))
         .collect();
-    eventually(PATIENCE, "the logins have their memory", || {
+    eventually(PATIENCE, "memory is reserved for the logins", || {
         (proxy.shared.budget.held_bytes() > 11_700_000).then_some(())
     });
     assert_stored(send(&proxy, &produce));
@@ -90,7 +90,7 @@ fn a_silent_client_is_disconnected_only_while_others_wait_for_its_pool() {
     let (broker, proxy) = sidecar("");
     let produce = request(&broker, -1, Codec::None, 20);
     let mut stalled = send(&proxy, &produce[..500_000]);
-    eventually(PATIENCE, "it has its memory", || {
+    eventually(PATIENCE, "memory is reserved for the request", || {
         (proxy.shared.budget.held_bytes() >= produce.len()).then_some(())
     });
     let _rest: Vec<_> = std::iter::from_fn(|| proxy.shared.budget.try_admit(100_000)).collect();
@@ -115,7 +115,7 @@ fn a_stalled_client_first_receives_its_outstanding_responses() {
     let produce = request(&broker, -1, Codec::None, 20);
     let mut stalled = send(&proxy, &request(&broker, -1, Codec::None, 1));
     stalled.send_bytes(&produce[..500_000]);
-    eventually(PATIENCE, "it has its memory", || {
+    eventually(PATIENCE, "memory is reserved for the request", || {
         (proxy.shared.budget.held_bytes() >= produce.len()).then_some(())
     });
     let _rest = occupy_memory(&proxy);
@@ -131,7 +131,7 @@ fn a_request_that_waits_for_memory_is_dropped_when_its_client_closes_unless_it_h
     for acks in [-1, 0] {
         let (broker, proxy) = sidecar("");
         let memory = occupy_memory(&proxy);
-        // The rest of this request fits into the socket, so the close is delivered.
+        // The rest of this request fits into the socket buffer, so the client's close reaches the proxy.
         let produce = request(&broker, acks, Codec::None, 2);
         let mut connection = send(&proxy, &produce[..70_000]);
         proxy.wait_for_metric("memory_waits_total", &[], 1.0);
@@ -196,7 +196,7 @@ fn a_reset_ends_the_work_on_queued_requests_unless_they_have_acks_0() {
         );
         proxy.wait_until_nothing_is_held();
         let expected = if acks == 0 { 4 } else { 1 };
-        eventually(PATIENCE, "the broker has its requests", || {
+        eventually(PATIENCE, "the broker receives the expected requests", || {
             (broker.received_of(ApiKey::Produce).len() == expected).then_some(())
         });
     }

@@ -14,7 +14,7 @@ use sizegate_test_support::{Connection, ErrorKind, Part, batch_of_bytes, eventua
 use crate::inside::{Inside, wait_for_first_byte};
 
 const LIMIT: u64 = 1000;
-/// A guard against hanging.
+/// A timeout that expires only if a test hangs.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 fn topics() -> [(&'static str, i32, u64); 3] {
@@ -45,9 +45,10 @@ fn assert_closed(connection: &mut Connection) {
     );
 }
 
-/// `bytes` on a fresh connection close it, with a log line of these words; a neighbour lives.
+/// Asserts that sending `bytes` closes only that connection, whether they arrive at once, byte by byte or after a valid
+/// request. In the first two cases, the log line must contain `words`.
 fn assert_closes(bytes: &[u8], words: &[&str]) {
-    // Side by side: each waits two seconds for a client that does not close its end.
+    // Run the cases in parallel, because in each one the proxy waits two seconds for the client to close its end.
     std::thread::scope(|scope| {
         scope.spawn(|| {
             assert_closes_one(&broker_and_proxy(), words, |connection, _| {
@@ -62,7 +63,7 @@ fn assert_closes(bytes: &[u8], words: &[&str]) {
                 }
             });
         });
-        // Once Kafka was spoken, TLS or HTTP are nothing but wrong lengths.
+        // After a valid Kafka request, the proxy reports TLS or HTTP bytes only as an invalid length.
         let words = ["connection closed"];
         assert_closes_one(&broker_and_proxy(), &words, |connection, broker| {
             assert_works(connection, broker);
@@ -71,7 +72,7 @@ fn assert_closes(bytes: &[u8], words: &[&str]) {
     });
 }
 
-/// A proxy of its own for each: of one client and reason it writes one line a minute.
+/// Starts a broker and a proxy. Each case needs its own proxy, which logs only one line per minute for each client and reason.
 fn broker_and_proxy() -> (Broker, Inside) {
     let broker = Broker::sound(&topics());
     let proxy = Inside::start(&broker, &[], "");
@@ -91,11 +92,11 @@ fn assert_closes_one(
     assert_closed(&mut connection);
     proxy.log_line(&connection, words);
     assert_works(&mut neighbour, broker);
-    // A whole Produce is of 500 bytes and some.
+    // Every valid Produce request here has more than 500 bytes.
     let forwarded = broker.received();
     assert!(
         forwarded.iter().all(|request| request.body.len() > 500),
-        "something of it reached the broker: {forwarded:?}"
+        "part of the invalid request reached the broker: {forwarded:?}"
     );
     proxy.wait_until_nothing_is_held();
 }
@@ -113,10 +114,10 @@ fn a_negative_or_too_short_request_length_closes_the_connection() {
     }
 }
 
-/// Kafka closes the connection as soon as it reads such a length, and the rest of the header may never arrive.
+/// Checks that the proxy, like Kafka, closes the connection without waiting for the rest of the header, which may never arrive.
 #[test]
 fn a_length_above_the_limit_closes_the_connection_before_the_header_is_complete() {
-    // A TLS alert; then a key that is no Produce, known by its first byte but one.
+    // The cases are a TLS alert and two oversized lengths, each followed by an API key other than Produce.
     for bytes in [
         &[0x15, 0x03, 0x01, 0x00, 0x02, 0x02, 0x28][..],
         &[0x7f, 0xff, 0xff, 0xff, 0x00, 0x03],
@@ -130,7 +131,8 @@ fn a_length_above_the_limit_closes_the_connection_before_the_header_is_complete(
 fn an_incomplete_request_header_times_out() {
     let (broker, proxy) = broker_and_proxy();
     let sound = frame(&MetadataRequest::default(), 9, 7, None);
-    // A length alone, too large for a request or not; half of a length; a head but for its last byte.
+    // The cases are an oversized length alone or with the start of a header, a valid length alone, part of a length, and a
+    // frame head without its last byte.
     let heads: [&[u8]; 6] = [
         &[0x7f, 0xff, 0xff, 0xff],
         &[0x7f, 0xff, 0xff, 0xff, 0x00],
@@ -143,14 +145,14 @@ fn an_incomplete_request_header_times_out() {
     for (nth, head) in heads.iter().enumerate() {
         let mut connection = proxy.connect();
         if nth % 2 == 1 {
-            // Of those with one client id only the first to be closed has a line, whichever that is.
+            // Use distinct client ids, because only the first close for each client id is logged.
             connection.client_id = Some(format!("stalled-{nth}"));
             assert_works(&mut connection, &broker);
         }
         connection.send_bytes(head);
         stalled.push(connection);
     }
-    // One that drips is no better.
+    // A client that sends its header one byte at a time also times out.
     let mut dripping = proxy.connect();
     for byte in &sound[..4] {
         dripping.send_bytes(std::slice::from_ref(byte));
@@ -191,21 +193,22 @@ fn tls_is_identified_even_if_its_first_bytes_are_a_valid_request_length() {
 
 #[test]
 fn a_small_produce_with_a_huge_count_closes_the_connection_and_allocates_nothing() {
-    // Version 9: client id null, no tags, no transactional id, acks −1, timeout, then 2³² − 2 topics.
+    // Version 9 with a null client id, no tagged fields, no transactional id, `acks=-1`, a timeout, and a count of 2³² − 2
+    // topics.
     let mut body = vec![
         0, 0, 0, 9, 0, 0, 0, 1, 0xff, 0xff, 0, 0, 0xff, 0xff, 0, 0, 0, 1,
     ];
     body.extend([0xff, 0xff, 0xff, 0xff, 0x0f]);
     let bytes = [&(body.len() as i32).to_be_bytes()[..], &body].concat();
     assert_closes(&bytes, &["connection closed", "topic_data"]);
-    // Version 8, i32::MAX topics.
+    // Version 8 with a count of `i32::MAX` topics.
     let mut body = vec![
         0, 0, 0, 8, 0, 0, 0, 1, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0, 0, 0, 1,
     ];
     body.extend(i32::MAX.to_be_bytes());
     let bytes = [&(body.len() as i32).to_be_bytes()[..], &body].concat();
     assert_closes(&bytes, &["connection closed", "topic_data"]);
-    // The twelve bytes of the fact sheet: nothing but a header.
+    // A 12-byte request that ends right after its header.
     assert_closes(
         &[0, 0, 0, 12, 0, 0, 0, 9, 0, 0, 0, 1, 0, 0, 0, 0],
         &["connection closed"],
@@ -230,7 +233,7 @@ fn sasl_tokens_after_a_v0_handshake_may_be_short_or_empty() {
                 request.response(&SaslHandshakeResponse::default()),
             )]);
         }
-        // Tokens are what is neither Produce nor ApiVersions: PLAIN answers with an empty token.
+        // Treat every frame other than Produce and ApiVersions as a SASL token, and reply with an empty token as PLAIN does.
         let is_request =
             [ApiKey::Produce as i16, ApiKey::ApiVersions as i16].contains(&request.api_key);
         (!is_request).then(|| vec![Step::Send(vec![0, 0, 0, 0])])
@@ -281,12 +284,12 @@ fn a_produce_sent_instead_of_a_sasl_token_is_still_evaluated() {
         assert_eq!(responses[0].code, 10);
     }
     assert!(broker.received_of(ApiKey::Produce).is_empty());
-    // Nor in a version that only a newer broker has.
+    // A Produce version that the proxy does not support cannot pass as a token either.
     let mut bytes = vec![0, 0, 0, 20, 0, 0, 0, 14];
     bytes.resize(24, 0);
     connection.send_bytes(&bytes);
     assert_closed(&mut connection);
-    // Nor as a token larger than any request.
+    // A token that exceeds the maximum request size closes the connection.
     let mut connection = proxy.connect();
     connection.ask(
         &SaslHandshakeRequest::default().with_mechanism(text("PLAIN")),
@@ -350,8 +353,8 @@ fn a_partition_with_null_records_is_refused_and_the_others_are_forwarded() {
     }
 }
 
-/// A broker refuses the whole request if it has a complete transactional batch but no transactional id, so the proxy
-/// leaves that error to the broker. Batches that violate a rule must still be refused.
+/// Covers invalid batches whose errors the proxy leaves to the broker. For example, a broker refuses the whole request if it
+/// has a complete transactional batch but no transactional id. The proxy must still refuse the batches that violate a rule.
 #[test]
 fn an_invalid_batch_does_not_let_other_batches_in_its_request_bypass_the_limits() {
     let broker = Broker::sound(&topics());
@@ -386,7 +389,7 @@ fn an_invalid_batch_does_not_let_other_batches_in_its_request_bypass_the_limits(
                 .iter()
                 .map(|response| (response.partition, response.code))
                 .collect();
-            // This broker answers each batch.
+            // The scripted broker returns one result per batch, even if a partition is repeated.
             codes.dedup();
             assert_eq!(codes, [(0, 0), (1, 10), (2, 10)], "{name} v{version}");
             let asked: ProduceRequest =
@@ -405,7 +408,7 @@ fn a_topic_repeated_a_thousand_times_reaches_the_broker_once() {
     let broker = Broker::sound(&topics());
     let proxy = Inside::start(&broker, &[], "");
     let (orders, payments) = (broker.topic("orders"), broker.topic("payments"));
-    // Alternating names, so that no entry is shared; every partition of both topics is named 250 times.
+    // The topics alternate, so each batch gets its own topic entry. Every partition of both topics appears 250 times.
     let parts: Vec<Part> = (0..2000)
         .map(|n| {
             let topic = if n % 2 == 0 { &orders } else { &payments };
@@ -509,7 +512,7 @@ fn a_request_with_ten_thousand_partitions_is_answered_before_the_client_times_ou
                 )
             })
             .collect();
-        // A quadratic step takes minutes: the connection would be given up before.
+        // A quadratic algorithm would take minutes, and the client would time out.
         let responses = proxy.connect().produce(version, -1, &parts);
         assert_eq!(responses.len(), 10_000);
         let refused = responses
@@ -532,7 +535,7 @@ fn a_request_with_ten_thousand_partitions_is_answered_before_the_client_times_ou
 fn a_client_that_does_not_read_its_responses_gets_backpressure() {
     let broker = Broker::sound(&topics());
     let proxy = Inside::start(&broker, &[], "");
-    // Refusals are much larger than these requests.
+    // The refusal responses are much larger than these requests.
     let parts: Vec<Part> = (0..4)
         .map(|partition| Part {
             topic: broker.topic("orders"),
@@ -547,11 +550,11 @@ fn a_client_that_does_not_read_its_responses_gets_backpressure() {
             .set_write_timeout(Some(Duration::from_millis(700)))
             .unwrap();
         let request = frame(&produce_request(None, -1, &parts), 9, 1, None).repeat(100);
-        // Until nobody takes any more for a while: its responses fill all buffers there are.
+        // Write until a write times out, which happens once the unread responses have filled every buffer.
         let mut sent = 0usize;
         while let Ok(n) = connection.stream().write(&request[sent % request.len()..]) {
             sent += n;
-            assert!(sent < 256 << 20, "{sent} bytes, and never pushed back");
+            assert!(sent < 256 << 20, "{sent} bytes were accepted without backpressure");
         }
         let held = proxy.shared.budget.held_bytes();
         assert!(held <= 4 << 20, "{held} bytes held");
@@ -573,7 +576,8 @@ fn a_refused_request_releases_its_memory_while_the_connection_stays_open() {
     proxy.wait_until_nothing_is_held();
 }
 
-/// A Produce of exactly `request_bytes` for 120 partitions of `many`, and its responses.
+/// Sends a Produce request of exactly `request_bytes` to 120 partitions of `many`. Asserts that the frame gate refuses every
+/// partition and that the connection stays usable.
 fn produce_oversized(
     proxy: &Inside,
     broker: &Broker,
@@ -591,7 +595,7 @@ fn produce_oversized(
     };
     let mut first = each.len() + request_bytes - bytes(&parts);
     parts[0] = Part::at(&topic, 0, vec![7; first].into());
-    // Its length varint may have grown.
+    // Compensate for the first batch's length varint, which may have grown.
     first -= bytes(&parts) - request_bytes;
     parts[0] = Part::at(&topic, 0, vec![7; first].into());
     let responses = connection.produce(version, -1, &parts);
@@ -618,7 +622,7 @@ fn an_oversized_produce_is_answered_for_each_partition_and_the_connection_lives(
     for version in 3..=13 {
         produce_oversized(&proxy, &broker, &mut connection, version, (1 << 20) + 1);
     }
-    // As it is out of the box.
+    // Repeat with the default `frame_bytes` of 100 MiB.
     let proxy = Inside::start(&broker, &[], "");
     let mut connection = proxy.connect();
     produce_oversized(&proxy, &broker, &mut connection, 9, (100 << 20) + 1);
@@ -677,7 +681,7 @@ fn an_oversized_acks_0_request_is_dropped_and_one_of_another_api_closes_the_conn
 fn an_oversized_produce_with_an_impossible_count_closes_the_connection() {
     let broker = Broker::sound(&topics());
     let proxy = Inside::start(&broker, &["frame_bytes: 1MiB"], "");
-    // Its counts say more than its bytes hold, or its bytes end inside an entry.
+    // `lies` declares more entries than its bytes can hold, and `short` has 500 extra bytes after its body.
     let sound = frame(
         &produce_request(None, -1, &[part(&broker, "wide", 0, 3_000_000)]),
         9,
@@ -696,7 +700,7 @@ fn an_oversized_produce_with_an_impossible_count_closes_the_connection() {
     connection.send_bytes(&lies);
     assert_closed(&mut connection);
     proxy.log_line(&connection, &["connection closed"]);
-    // Bytes behind the body are ignored, as Kafka does.
+    // Like Kafka, the proxy ignores bytes after the body.
     let mut connection = proxy.connect();
     connection.send_bytes(&short);
     let (_, responses) = connection.receive_produce(9).unwrap();
@@ -750,7 +754,7 @@ fn a_truncated_passthrough_request_ends_the_session() {
     proxy.wait_for_metric("connections", &[], 0.0);
     eventually(
         PATIENCE,
-        "no broker connection but the control plane's",
+        "only the control plane's connections remain",
         || (broker.open_connections() <= 2).then_some(()),
     );
 }
@@ -769,7 +773,7 @@ fn responses_before_a_malformed_request_still_arrive() {
     for _ in 0..10 {
         let mut connection = proxy.connect();
         let id = connection.send_produce(9, -1, &[part(&broker, "orders", 0, 300)]);
-        // Rubbish, and much behind it that nobody will read.
+        // Send an invalid length, followed by many bytes that the proxy will never parse.
         connection.send_bytes(&[&[0xff; 8][..], &[1; 100_000]].concat());
         // Read only after the proxy has ended the session, so that a reset could overtake the response.
         wait_for_first_byte(&connection);
@@ -779,7 +783,7 @@ fn responses_before_a_malformed_request_still_arrive() {
     }
 }
 
-/// A rule by which large requests must be whole to be judged: their codec is looked into.
+/// A codec rule, which makes the proxy buffer large requests completely before it evaluates them.
 const HELD: &str = "rules: [{name: r, topics: [wide], codecs: {allow: [none]}}]";
 
 #[test]
@@ -800,13 +804,13 @@ fn clients_that_stop_in_the_middle_of_large_requests_starve_nobody() {
             connection
         })
         .collect();
-    // Seven fit into the two pools, and all others wait.
+    // Seven requests fit into the two pools, and the other six wait.
     eventually(PATIENCE, "memory is short", || {
         (proxy.metric("memory_waits_total", &[]) >= 6.0).then_some(())
     });
-    // The pools have 3 and 4 MiB, and each waiter holds the start of its request.
+    // The pools have 3 MiB and 4 MiB, and each waiting connection holds the start of its request.
     assert!(proxy.shared.budget.held_bytes() <= (7 << 20) + 6 * (256 << 10));
-    // Small requests, whole and in two pieces, and large ones: all are served while the others wait.
+    // Small requests are served while the stalled clients wait, whether they arrive whole or in two pieces.
     let mut working = proxy.connect();
     let waits = proxy.metric("memory_waits_total", &[]);
     for _ in 0..20 {
@@ -827,7 +831,7 @@ fn clients_that_stop_in_the_middle_of_large_requests_starve_nobody() {
         waits,
         "no small request waited for memory"
     );
-    // A large one waits until the stalled before it are given up, and they are.
+    // A large request is served once the proxy has disconnected the stalled clients ahead of it.
     let id = working.send_produce(9, -1, &[part(&broker, "wide", 2, 900_000)]);
     let response = working.read_frame_within(Duration::from_secs(180)).unwrap();
     assert_eq!(response[..4], id.to_be_bytes());
@@ -853,18 +857,18 @@ fn clients_that_drip_large_requests_starve_nobody() {
             connection
         })
         .collect();
-    eventually(PATIENCE, "four have memory and the fifth waits", || {
+    eventually(PATIENCE, "the fifth request waits for memory", || {
         (proxy.metric("memory_waits_total", &[]) >= 1.0).then_some(())
     });
     let mut waiting = proxy.connect();
     let id = waiting.send_produce(9, -1, &[part(&broker, "wide", 2, 900_000)]);
-    // A byte each half second, for as long as three minutes.
+    // Each slow client sends one byte every 500 ms, for up to three minutes.
     let response = (500_000..500_360).find_map(|at| {
         for connection in &mut dripping {
             connection.send_bytes(&bytes[at..=at]);
         }
         waiting.read_frame_within(Duration::from_millis(500)).ok()
     });
-    let response = response.expect("starved by five slow clients");
+    let response = response.expect("five slow clients starved the request");
     assert_eq!(response[..4], id.to_be_bytes());
 }

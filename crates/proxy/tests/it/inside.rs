@@ -16,26 +16,27 @@ use tokio::runtime::{Builder, Handle};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing_subscriber::fmt::MakeWriter;
 
-/// A guard against hanging.
+/// A timeout that expires only if a test hangs.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// A proxy in front of a scripted broker, on threads of its own; ends when dropped.
+/// An in-process proxy in front of a scripted broker. It runs on its own threads and stops when it is dropped.
 pub struct Inside {
     /// The state that the proxy's sessions share.
     pub shared: Arc<Shared>,
     server: RunningServer,
-    /// Its configuration but for what a test adds.
+    /// The `cluster` and `listener` sections of the configuration, to which each test appends its own YAML.
     addresses: String,
     address: SocketAddr,
-    /// Those before are of other proxies, whose clients may have had the same ports.
+    /// The index in [`LOG`] at which this proxy started. Earlier lines come from other proxies, whose clients may have used the
+    /// same ports.
     first_log_line: usize,
-    /// Stops the runtime that accepts clients.
+    /// A guard that stops the runtime that accepts clients.
     _stop: DropGuard,
 }
 
 impl Inside {
-    /// Starts it with `yaml` below the addresses; `listener` are further lines of that section. It knows the
-    /// broker's topics and their limits when this returns.
+    /// Starts a proxy, and waits until it knows the broker's topics and their limits. The `listener` lines are added to that
+    /// section of the configuration, and `yaml` is appended at the top level.
     pub fn start(broker: &Broker, listener: &[&str], yaml: &str) -> Self {
         Self::start_with(
             &format!("\"{}\"", broker.bootstrap()),
@@ -45,7 +46,7 @@ impl Inside {
         )
     }
 
-    /// As [`Inside::start`], with these `bootstrap_servers`.
+    /// Starts a proxy like [`Inside::start`], but with `bootstrap` as its `bootstrap_servers`.
     pub fn start_with(bootstrap: &str, broker: &Broker, listener: &[&str], yaml: &str) -> Self {
         capture_log();
         let first_port = ports::free_ports(3);
@@ -68,7 +69,7 @@ impl Inside {
             _stop: stop.drop_guard(),
         };
         for topic in &broker.cluster.topics {
-            eventually(PATIENCE, "topics and limits known", || {
+            eventually(PATIENCE, "the proxy knows the topic's limit", || {
                 inside
                     .shared
                     .cluster
@@ -79,12 +80,12 @@ impl Inside {
         inside
     }
 
-    /// The clients' bootstrap address.
+    /// Returns the bootstrap address for clients.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Returns the runtimes on which its sessions run.
+    /// Returns the runtimes on which the proxy's sessions run.
     pub fn workers(&self) -> &[Handle] {
         self.server.workers()
     }
@@ -105,28 +106,28 @@ impl Inside {
         }
     }
 
-    /// A connection to it.
+    /// Opens a connection to the proxy's bootstrap address.
     pub fn connect(&self) -> Connection {
         Connection::open(self.address)
     }
 
-    /// Drains as SIGTERM does: no connection is accepted, and each session ends once its requests are answered.
+    /// Starts a drain, as SIGTERM does: no new connection is accepted, and each session ends once its requests are answered.
     pub fn drain(&self) {
         self.server.drain();
     }
 
-    /// Puts `yaml` in force in place of what it was started with.
+    /// Replaces the proxy's policy with the one that `yaml` defines.
     pub fn reload(&self, yaml: &str) {
         let policy = Policy::compile(&config(&self.addresses, yaml)).unwrap();
         self.shared.policy.store(Arc::new(policy));
     }
 
-    /// All metrics now.
+    /// Returns a snapshot of all metrics.
     pub fn metrics(&self) -> Metrics {
         Metrics::parse(&self.shared.metrics.render().unwrap())
     }
 
-    /// The sum of all samples with these labels.
+    /// Returns the sum of a metric's samples that have these labels.
     pub fn metric(&self, name: &str, labels: &[(&str, &str)]) -> f64 {
         self.metrics().sum(name, labels)
     }
@@ -138,14 +139,14 @@ impl Inside {
         });
     }
 
-    /// Waits until no byte is held.
+    /// Waits until all memory of the budget has been released.
     pub fn wait_until_nothing_is_held(&self) {
-        eventually(PATIENCE, "no byte held", || {
+        eventually(PATIENCE, "all memory is released", || {
             (self.shared.budget.held_bytes() == 0).then_some(())
         });
     }
 
-    /// The first log line about the client of `connection` that holds all of `words`, once there is one.
+    /// Waits for a log line that names the client of `connection` and contains all `words`, and returns the first such line.
     pub fn log_line(&self, connection: &Connection, words: &[&str]) -> String {
         let client = format!("={}", connection.stream().local_addr().unwrap());
         eventually(PATIENCE, &format!("a log line with {words:?}"), || {
@@ -161,7 +162,7 @@ impl Inside {
 pub fn wait_for_first_byte(connection: &Connection) {
     let stream = connection.stream();
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
-    assert_eq!(stream.peek(&mut [0]).expect("a response"), 1);
+    assert_eq!(stream.peek(&mut [0]).expect("no response arrived"), 1);
 }
 
 fn config(addresses: &str, yaml: &str) -> Config {
@@ -198,7 +199,7 @@ fn serve(config: Config, stop: CancellationToken) -> RunningServer {
     started.recv().unwrap()
 }
 
-/// The lines that this process logged so far; tests find their own by their client's address.
+/// The log lines of all proxies in this process. A test finds its own lines by its client's address.
 static LOG: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
 fn capture_log() {

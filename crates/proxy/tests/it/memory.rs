@@ -1,4 +1,4 @@
-//! Memory accounting for a decode that outlives its session.
+//! Tests memory accounting for a decode that outlives its session.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 
@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::inside::Inside;
 
-/// A guard against hanging.
+/// A timeout that expires only if a test hangs.
 const PATIENCE: Duration = Duration::from_secs(120);
 
 fn topics() -> [(&'static str, i32, u64); 1] {
@@ -23,7 +23,8 @@ fn part(broker: &Broker, batch: Vec<u8>) -> Part {
     Part::new(&broker.topic("orders"), batch.into())
 }
 
-/// Otherwise, a bomb behind a request that makes its broker close would keep a thread and its memory for nobody.
+/// Covers a decompression bomb that is being decoded when the broker closes the connection. The abandoned decode must not keep
+/// its thread or its memory.
 #[test]
 fn a_decode_releases_its_thread_and_its_memory_after_its_connection_has_closed() {
     let close = CancellationToken::new();

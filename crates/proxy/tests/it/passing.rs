@@ -20,12 +20,12 @@ use tokio_util::sync::CancellationToken;
 
 use crate::inside::Inside;
 
-/// A guard against hanging.
+/// A timeout that expires only if a test hangs.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Time for the proxy to do the wrong thing. No test depends on what it does meanwhile.
+/// A delay that gives a faulty proxy time to misbehave. A correct proxy passes regardless of timing.
 const A_WHILE: Duration = Duration::from_millis(200);
 const MIB: usize = 1 << 20;
-/// All that the proxy may hold of a request that passes: what it read with the heads.
+/// The maximum memory that the proxy may hold for a streamed request, which covers the bytes that it read with the headers.
 const LITTLE: usize = MIB;
 
 fn topics() -> [(&'static str, i32, u64); 2] {
@@ -36,7 +36,7 @@ fn broker() -> Broker {
     Broker::sound(&topics())
 }
 
-/// A frame with a batch of so many bytes.
+/// Returns a Produce frame with one batch of `wire_bytes` bytes.
 fn large(broker: &Broker, version: i16, correlation: i32, wire_bytes: usize) -> Vec<u8> {
     let part = Part::at(
         &broker.topic("orders"),
@@ -56,12 +56,12 @@ fn produce(version: i16, correlation: i32, acks: i16, parts: &[Part]) -> Vec<u8>
 }
 
 fn wait_until_arrives(broker: &Broker, bytes: usize) {
-    eventually(PATIENCE, "the broker reads what has come", || {
+    eventually(PATIENCE, "the broker receives the partial request", || {
         (broker.arriving() >= bytes).then_some(())
     });
 }
 
-/// Sends a frame but for its last bytes, which are returned, and waits until the broker reads what has come.
+/// Sends a frame except for its `last` bytes, and waits until the broker has received that prefix. Returns the unsent bytes.
 fn all_arrives_but<'a>(
     last: usize,
     frame: &'a [u8],
@@ -74,7 +74,7 @@ fn all_arrives_but<'a>(
     last
 }
 
-/// The next response, which is to be without error.
+/// Asserts that the next response has this correlation id and no error.
 fn assert_stored(connection: &mut Connection, version: i16, correlation: i32) {
     let (answered, responses) = connection.receive_produce(version).unwrap();
     assert_eq!(answered, correlation);
@@ -158,7 +158,7 @@ fn held(broker: &Broker) -> Vec<(&'static str, &'static str, Vec<u8>)> {
             "client" => {
                 "rules: [{name: r, topics: [orders], clients: {client_ids: [passing]}, limits: {batch_bytes: 1MiB}}]"
             }
-            // 200 records of 10,000 bytes come to 2,002,397 bytes, and each may grow by 11.
+            // 200 records of 10,000 bytes total 2,002,397 bytes, and each may grow by 11 bytes when the broker rewrites it.
             "growing" => {
                 "rules: [{name: r, topics: [orders], limits: {uncompressed_bytes: 2003600}}]"
             }
@@ -167,7 +167,7 @@ fn held(broker: &Broker) -> Vec<(&'static str, &'static str, Vec<u8>)> {
             _ => "",
         }
     };
-    // Its entries are not neighbours.
+    // This request names `orders` in two topic entries that are not adjacent.
     let twice = {
         let small = batch_of_bytes(300).build();
         let parts = [
@@ -178,7 +178,7 @@ fn held(broker: &Broker) -> Vec<(&'static str, &'static str, Vec<u8>)> {
         produce(9, 1, -1, &parts)
     };
     let mut with_tags = one(plain());
-    // One byte more behind everything: as much as the tags of something may take.
+    // Append one byte after the final tagged fields. A request is streamed only if nothing but empty tags follows its records.
     with_tags.push(0);
     let length = (with_tags.len() as u32 - 4).to_be_bytes();
     with_tags[..4].copy_from_slice(&length);
@@ -240,7 +240,7 @@ fn a_produce_that_its_headers_cannot_clear_is_buffered_before_it_is_forwarded() 
         let mut connection = proxy.connect();
         let before = broker.received_of(ApiKey::Produce).len();
         connection.send_bytes(&frame[..frame.len() - 1]);
-        // It has been read, and taken memory for.
+        // Wait until the proxy has reserved memory for the whole frame, which shows that it is buffering.
         eventually(PATIENCE, name, || {
             (proxy.shared.budget.held_bytes() >= frame.len()).then_some(())
         });
@@ -271,7 +271,7 @@ fn a_client_disconnect_mid_request_closes_the_broker_connection_and_counts_no_ba
         connection.send_bytes(&frame[..frame.len() / 2]);
         wait_until_arrives(&broker, frame.len() / 2 - 4);
         drop(connection);
-        eventually(PATIENCE, "the broker is told", || {
+        eventually(PATIENCE, "the broker's connection closes mid-request", || {
             (broker.cut_off() == nth + 1).then_some(())
         });
     }
@@ -279,14 +279,14 @@ fn a_client_disconnect_mid_request_closes_the_broker_connection_and_counts_no_ba
     assert_eq!(proxy.metric("batch_wire_bytes_count", &orders), 0.0);
     let verdicts = [("topic", "orders"), ("verdict", "forwarded")];
     assert_eq!(proxy.metric("produce_batches_total", &verdicts), 0.0);
-    // Nobody meets what was left of it.
+    // A new connection is not affected by the bytes of the incomplete requests.
     let mut connection = proxy.connect();
     connection.send_bytes(&large(&broker, 9, 2, MIB));
     assert_stored(&mut connection, 9, 2);
     proxy.wait_until_nothing_is_held();
 }
 
-/// A broker that answers its first Produce when the test says so.
+/// Starts a broker that delays its response to a connection's first request, if that is a Produce, until `go_on` is cancelled.
 fn slow_at_first(go_on: &CancellationToken) -> Broker {
     let go_on = go_on.clone();
     Broker::start(&topics(), move |request, cluster| {
@@ -305,7 +305,7 @@ fn a_client_that_half_closes_mid_request_gets_its_earlier_responses() {
     connection.send_bytes(&large(&broker, 9, 1, 300));
     let frame = large(&broker, 9, 2, MIB);
     connection.send_bytes(&frame[..frame.len() / 2]);
-    eventually(PATIENCE, "the first one is with the broker", || {
+    eventually(PATIENCE, "the broker receives the first request", || {
         (broker.received_of(ApiKey::Produce).len() == 1).then_some(())
     });
     connection.half_close();
@@ -378,13 +378,13 @@ fn a_broker_disconnect_during_a_streaming_request_closes_the_client_connection()
     let mut connection = proxy.connect();
     connection.send_bytes(&large(&broker, 9, 1, 300));
     let frame = large(&broker, 9, 2, 8 * MIB);
-    // The broker reads no more than the first one.
+    // The broker closes the connection after the first request, so it never reads this one.
     connection.send_bytes(&frame[..frame.len() / 2]);
     assert!(connection.is_closed_within(PATIENCE));
     proxy.wait_until_nothing_is_held();
 }
 
-/// Large and small requests in turn, in one stream.
+/// Returns a mix of large and small Produce requests, both as one byte stream and as separate frames.
 fn stream(broker: &Broker, version: i16) -> (Vec<u8>, Vec<Vec<u8>>) {
     let sizes = [300_000, 300, 66_500, 600, 500_000, 1_000_000, 70_000, 300];
     let frames: Vec<Vec<u8>> = sizes
@@ -401,7 +401,8 @@ fn requests_cut_at_every_boundary_arrive_byte_for_byte() {
     let proxy = Inside::start(&broker, &[], "");
     for version in [7, 9, 13] {
         let (stream, frames) = stream(&broker, version);
-        // Around each frame's length, head, batch's head, what is read of it at first, and its end.
+        // Cut each frame near its length prefix, its request header, its batch header, the end of the 512 bytes that the proxy
+        // peeks at, and its last byte.
         let mut cuts = Vec::new();
         let mut at = 0;
         for frame in &frames {
@@ -450,7 +451,7 @@ fn requests_in_small_pieces_arrive_byte_for_byte() {
     let (stream, frames) = stream(&broker, 9);
     for piece in [7, 511, 4097, 65_536] {
         let mut connection = proxy.connect();
-        // Byte by byte where heads are.
+        // Send the first 60 pieces separately, and then the rest at once.
         let few = stream.chunks(piece).take(60).flatten().count();
         for piece in stream[..few].chunks(piece) {
             connection.send_bytes(piece);
@@ -470,7 +471,7 @@ fn requests_in_small_pieces_arrive_byte_for_byte() {
     }
 }
 
-/// Partitions with batches of these sizes.
+/// Returns a Fetch response whose partitions contain batches of these sizes.
 fn fetched(topic: &Topic, partitions: &[Vec<usize>]) -> FetchResponse {
     let partition = |(index, sizes): (usize, &Vec<usize>)| {
         let batches = sizes.iter().map(|bytes| batch_of_bytes(*bytes).build());
@@ -524,7 +525,7 @@ fn served(nth: usize) -> Vec<Vec<usize>> {
     }
 }
 
-/// A broker that serves records, in pieces of this size at least where one is given.
+/// Starts a broker that answers Fetch requests. If `piece` is set, each response is sent in pieces of at least that size.
 fn serving(piece: Option<usize>) -> Broker {
     let made = std::sync::OnceLock::<Vec<FetchResponse>>::new();
     Broker::start(&topics(), move |request, cluster| {
@@ -546,7 +547,8 @@ fn serving(piece: Option<usize>) -> Broker {
     })
 }
 
-/// Fetches of one connection, with a Produce between them here and there; the responses as the broker gives them.
+/// Returns a stream of 40 requests, of which every fifth is a Produce and the others are Fetches. Also returns the responses
+/// that the broker sends on a direct connection.
 fn fetches(broker: &Broker, version: i16) -> (Vec<u8>, Vec<Vec<u8>>) {
     let requests: Vec<Vec<u8>> = (0..40)
         .map(|nth| match nth % 5 {
@@ -601,7 +603,7 @@ fn an_abandoned_fetch_response_does_not_leak_into_other_connections() {
     let proxy = Inside::start(&broker, &[], "");
     let (requests, responses) = fetches(&broker, 17);
     for _ in 0..20 {
-        // Runs are on their way, and nobody takes them.
+        // These clients disconnect while large responses are being spliced to them.
         let mut gone: Vec<Connection> = (0..4).map(|_| proxy.connect()).collect();
         gone.iter_mut().for_each(|gone| gone.send_bytes(&requests));
         gone.iter_mut()
@@ -627,7 +629,7 @@ fn spliced_fetch_responses_are_sampled_one_in_sixteen_and_weighted_in_metrics() 
     let orders = [("topic", "orders")];
     let mut expected = 0.0;
     for nth in 0..48 {
-        // 40 batches in a run of 640,000 bytes.
+        // The response has 40 batches with a total of 640,000 bytes, which is large enough to be spliced.
         connection.send_bytes(&fetch(&broker, 12, 2, "passing"));
         connection.read_frame().unwrap();
         if nth % 16 == 0 {
@@ -637,7 +639,7 @@ fn spliced_fetch_responses_are_sampled_one_in_sixteen_and_weighted_in_metrics() 
     }
     let bytes = proxy.metric("fetch_batch_bytes_sum", &orders);
     assert_eq!(bytes, expected * 16_000.0);
-    // What has no run is counted each time.
+    // Responses that are too small to be spliced are always counted.
     for nth in 1..4 {
         connection.send_bytes(&fetch(&broker, 12, 5, "passing"));
         connection.read_frame().unwrap();

@@ -8,11 +8,12 @@ use sizegate_test_support::fixtures::pieces::{
 
 use crate::inside::Inside;
 
-/// The idle timeout, which each test outlasts.
+/// A short idle timeout, for the test in which the broker pauses for longer than that.
 const IDLE: Duration = Duration::from_secs(2);
 
-/// Kinds of requests, as the way their responses take through the proxy: passed, watched, rewritten in the tail, held and
-/// merged, held and explained, held up to the broker list, held and rewritten.
+/// One kind of request for each path that a response can take through the proxy. In order, the response is forwarded unchanged,
+/// observed, rewritten at its end, merged with refusals, given refusal messages, buffered up to its broker list, or (for the
+/// last two) buffered and rewritten.
 const KINDS: [&str; 8] = [
     "plain",
     "fetch-4",
@@ -24,20 +25,21 @@ const KINDS: [&str; 8] = [
     "coordinator",
 ];
 
-/// Where a response of so many bytes is cut: inside its length, behind it, inside its header, behind it, in its body,
-/// before its last byte.
+/// Returns the offsets at which to cut a response of this size: inside and after its length prefix, inside and after its
+/// header, inside its body, and before its last byte.
 fn cuts(bytes: usize) -> Vec<usize> {
     let mut cuts = vec![1, 3, 4, 6, 8, 9, 40.min(bytes / 2), bytes / 2, bytes - 1];
     cuts.dedup();
     cuts
 }
 
-/// One client for each kind and cut. Every other one has further requests in flight behind the one that is cut.
+/// Starts one client for each kind of request and each cut. Every second client pipelines two more requests behind the one
+/// whose response is cut.
 fn clients(in_pieces: &InPieces, proxy: &Inside) -> Vec<Waiting> {
     let mut clients = Vec::new();
     for kind in KINDS {
         let broker = &in_pieces.broker;
-        // What the responses are where they come whole.
+        // Unfragmented responses provide the expected bytes.
         let mut whole = proxy.connect();
         let mut expected = |correlation| {
             whole.send_bytes(&request(kind, broker, correlation, "whole"));
@@ -52,7 +54,7 @@ fn clients(in_pieces: &InPieces, proxy: &Inside) -> Vec<Waiting> {
                 requests.extend(request(kind, broker, 3, "whole"));
                 expected.extend([second.clone(), third.clone()]);
             }
-            // In one piece: when the broker has the first, the proxy has read them all.
+            // Send all requests in one write, so that the proxy has read them all by the time the broker receives the first.
             let mut connection = proxy.connect();
             connection.send_bytes(&requests);
             clients.push(Waiting {
@@ -111,7 +113,7 @@ fn a_broker_that_pauses_for_longer_than_the_idle_timeout_is_waited_for() {
     let clients = clients(&in_pieces, &proxy);
     in_pieces.wait_for_first_pieces(clients.len());
     std::thread::scope(|scope| {
-        // They read from now on: one that is slow to begin when the rest comes would be idle itself.
+        // Start reading now. A client that started late after the second piece arrived could reach the idle timeout itself.
         scope.spawn(|| assert_all_get_everything(clients, false));
         std::thread::sleep(IDLE * 2);
         in_pieces.go_on.cancel();

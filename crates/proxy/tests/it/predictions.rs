@@ -1,4 +1,5 @@
-//! Seeded cases in which `explain` must predict the running proxy's outcome, and its advice must get the batch accepted.
+//! Tests with seeded cases that `explain` predicts the running proxy's outcome, and that following its advice gets a refused
+//! batch accepted.
 
 mod plans;
 
@@ -143,7 +144,8 @@ impl Case {
             );
             case.config["families"] = json!({"headroom": 1_024, "members": [{"main": "orders", "dead_letter": ["orders-dlt"], "writer_max_request_size": near(random, record + 76) + 1_024}]});
             case.topic = random.of(&["orders", "orders", "orders-dlt"]);
-            // Nothing would be left of a small limit on headers after the headroom.
+            // Raise each `headers_bytes` limit by prefixing digits, because subtracting the headroom would leave nothing of a
+            // small one.
             case.config = serde_json::from_str(
                 &case
                     .config
@@ -184,7 +186,7 @@ impl Case {
         }
     }
 
-    /// Starts a proxy, which validates the configuration.
+    /// Starts the case's broker and proxy. This also validates the configuration.
     fn start(&self) -> Setup {
         let topics: Vec<_> = self
             .topics
@@ -268,7 +270,7 @@ impl Case {
         .unwrap()
     }
 
-    /// Returns the prediction, the outcome and the error message.
+    /// Sends the batch through a new proxy. Returns the prediction, the actual outcome and the error message.
     fn run(&self) -> (Answer, Outcome, String) {
         let setup = self.start();
         let (answer, sent) = (self.explain(&setup), self.batch().build());
@@ -281,16 +283,16 @@ impl Case {
         )
     }
 
-    /// Returns what has happened to the only batch for the case's topic, which was answered with `error_code`.
+    /// Returns the outcome of the case's batch, given the `error_code` of its response.
     fn outcome(&self, setup: &Setup, error_code: i16) -> Outcome {
         if error_code != 0 {
             assert!(
                 [MESSAGE_TOO_LARGE, POLICY_VIOLATION, INVALID_RECORD].contains(&error_code),
-                "error {error_code} is no refusal"
+                "error {error_code} is not a refusal"
             );
             return Outcome::Refused(Party::Sizegate);
         }
-        // The scripted broker accepts any size.
+        // The scripted broker accepts any size, so apply the topic's limit here as a real broker would.
         if setup
             .stored(self.topic)
             .iter()
@@ -301,13 +303,13 @@ impl Case {
         setup.effect().unwrap_or(Outcome::Stored)
     }
 
-    /// Makes a change as its reader would, from its text.
+    /// Applies a recommended change by following its text, as a user would.
     fn apply(&mut self, change: &Change) {
         let (paste, name) = (&*change.paste, change.name.clone().unwrap_or_default());
         let rules = self.config["rules"].as_array_mut().unwrap();
         match change.kind {
             "topic" => {
-                // For a side topic that must be created, the text has the limit.
+                // If a side topic must be created, the limit is in `change.text` instead of `change.paste`.
                 let (_, rest) = paste
                     .split_once("max.message.bytes=")
                     .or_else(|| change.text.split_once("max.message.bytes of at least "))
@@ -325,7 +327,7 @@ impl Case {
             }
             "config" => merge(&mut self.config, paste),
             "family" => merge(&mut self.config["families"]["members"][0], paste),
-            // The value must hold a dead letter, which has the headroom's bytes in additional headers.
+            // The recommended `max.request.size` must fit a dead letter: the record plus 1,024 bytes of headroom for headers.
             "member_producer" => assert!(
                 paste["max.request.size=".len()..].parse::<usize>().unwrap()
                     > self.value_bytes + self.key_bytes + 1_024
@@ -351,7 +353,8 @@ impl Case {
         }
     }
 
-    /// Returns how far each limit of the dead-letter topic and of its producer falls short of the main topic's records.
+    /// Returns the gap of each limit of the dead-letter topic and its producer: the number of bytes by which that limit is too
+    /// small for the main topic's records.
     fn missing_bytes(&self) -> BTreeMap<String, u64> {
         if !self.topics.contains_key("orders-dlt") {
             return BTreeMap::new();
@@ -377,7 +380,8 @@ impl Case {
         all.into_iter().map(entry).collect()
     }
 
-    /// Checks the prediction and the advice. Returns the outcome, or `None` if an answer that admits its doubt was wrong.
+    /// Checks the prediction and the advice. Returns the outcome, or `None` if an answer that was marked as uncertain was
+    /// wrong.
     fn check(mut self) -> Option<Outcome> {
         let (answer, outcome, error) = self.run();
         let found = &answer.explanation;
@@ -447,7 +451,8 @@ impl Setup {
         partitions.filter_map(|data| data.records).collect()
     }
 
-    /// Returns the outcome that explains the writes to the side topic or to the object store, if there are any.
+    /// Returns `Diverted` if the proxy wrote to the side topic, `Offloaded` if it wrote to the object store, and otherwise
+    /// `None`.
     fn effect(&self) -> Option<Outcome> {
         if self.broker.control_requests(ApiKey::Produce) > 0 {
             return Some(Outcome::Diverted);
@@ -482,7 +487,8 @@ fn prediction(answer: &Answer) -> Outcome {
     }
 }
 
-/// Returns whether the verdict admits no doubt. One check that refuses outweighs others that only may.
+/// Returns whether the verdict is stated as certain. A check that definitely refuses takes precedence over checks that may
+/// refuse.
 fn is_certain(answer: &Answer) -> bool {
     let found = &answer.explanation;
     !found.verdict.contains("guessed")
@@ -515,7 +521,7 @@ fn check_seeds<T: Send>(check: fn(Case, u64) -> T) -> Vec<T> {
     results.into_iter().flatten().collect()
 }
 
-/// Sets the keys of pasted YAML in `section`.
+/// Merges a YAML snippet from the advice into `section`.
 fn merge(section: &mut Value, yaml: &str) {
     let mut path = Vec::new();
     for line in yaml.lines() {
@@ -538,7 +544,7 @@ fn the_prediction_equals_the_outcome_and_the_advice_gets_the_batch_accepted() {
             .or_default() += 1;
     }
     println!("{counts:?}");
-    // Any wrong answer that is certain has failed its seed.
+    // A wrong answer that was stated as certain has already failed an assertion, so `None` counts only wrong guesses.
     assert!(
         counts.remove(&None).unwrap_or(0) <= CASES_PER_ACTION * 4 / 50,
         "at most 2% of the answers are wrong guesses"

@@ -36,7 +36,7 @@ impl<'a> Producer<'a> {
         }
     }
 
-    /// A request for each size of a batch, to partitions in turn.
+    /// Returns one request for each batch size. The requests cycle through the partitions.
     fn frames(&self, sizes: &[usize]) -> Vec<Vec<u8>> {
         let topic = self.broker.topic(self.topic);
         let one = |(nth, bytes): (i32, &usize)| {
@@ -51,7 +51,7 @@ impl<'a> Producer<'a> {
         self.connection.send_bytes(&self.frames(sizes).concat());
     }
 
-    /// The error code of each.
+    /// Sends one request for each batch size, and returns the error codes of the responses.
     fn codes(&mut self, sizes: &[usize]) -> Vec<i16> {
         self.send(sizes);
         let code = |nth: i32| {
@@ -112,7 +112,7 @@ fn a_reload_or_a_new_topic_or_client_id_takes_effect_on_the_next_request() {
     assert_eq!(producer.codes(&[900, 900]), [0, 0]);
     producer.client_id = "two";
     assert_eq!(producer.codes(&[902, 899]), [10, 0]);
-    // Under another client id.
+    // This request has a different client id, which must not affect the next Produce request.
     producer.connection.api_versions("some", "1.0");
     assert_eq!(producer.codes(&[903]), [10]);
 }

@@ -1,4 +1,4 @@
-//! Share consumers whose tickets cannot be read yet, in front of a scripted broker.
+//! Tests share consumers against a scripted broker: tickets whose objects cannot be read yet, and draining.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 
@@ -32,7 +32,7 @@ impl Blocked {
     fn start(delivery_count: i16) -> Self {
         let issued = Issued::new();
         let object = PathBuf::from(issued.ticket().uri.trim_start_matches("file://"));
-        // A link to itself is an error other than "not found".
+        // A symbolic link to itself makes reads fail with an error other than "not found".
         fs::remove_file(&object).unwrap();
         std::os::unix::fs::symlink(&object, &object).unwrap();
         let records = batch([issued.record(&issued.ticket())]).build();
@@ -79,7 +79,7 @@ impl Blocked {
 #[test]
 fn a_redelivered_ticket_is_copied_at_its_first_failed_read() {
     let blocked = Blocked::start(2);
-    // Half of the lock would take 15 s.
+    // The limit is below 15 s, so the test fails if the proxy first waits for half of the acquisition lock's duration.
     let limit = std::time::Duration::from_secs(14);
     eventually(limit, "the ticket is copied", || {
         (blocked.proxy.metric("claim_fallback_records_total", &[]) > 0.0).then_some(())
@@ -131,7 +131,7 @@ fn a_drain_waits_for_a_share_fetch_only_if_it_has_acknowledgements() {
         connection.send(&ShareFetchRequest::default().with_topics(vec![topic]), 1);
         connection
     });
-    eventually(PATIENCE, "both are forwarded", || {
+    eventually(PATIENCE, "both requests are forwarded", || {
         (broker.received_of(ApiKey::ShareFetch).len() == 2).then_some(())
     });
     proxy.drain();

@@ -1,7 +1,8 @@
-//! No transfer waits for a kernel timer, whatever the size of the socket buffers is.
+//! Tests that no transfer waits for a kernel timer, regardless of the size of the socket buffers.
 //!
-//! A relay on each side of the proxy sends small pieces from separate pages, as a broker's `sendfile` does. A segment then
-//! runs out of pages before it is full, and Linux holds it back if the proxy has announced more data.
+//! A relay on each side of the proxy sends small pieces from separate memory pages, as a broker's `sendfile` does. A TCP
+//! segment then reaches its maximum number of pages before it is full, and Linux delays it if the proxy has signalled that more
+//! data follows.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -17,11 +18,12 @@ use sizegate_test_support::{Connection, Part, batch_of_bytes};
 
 use crate::inside::Inside;
 
-/// The transfers of one setting take a few seconds.
+/// The deadline for all transfers with one setting, which normally take a few seconds.
 const DEADLINE: Duration = Duration::from_secs(60);
-/// A silence within a response that is as long as the kernel's timer of 200 ms, less its rounding.
+/// The shortest pause within a response that counts as a stall: the kernel's 200 ms timer, less a margin for rounding.
 const STALL: Duration = Duration::from_millis(190);
-/// A busy machine causes a few such silences. With too low a limit on unsent data, small buffers cause dozens.
+/// The number of stalls tolerated per setting. A busy machine causes a few, whereas small buffers with too low a limit on
+/// unsent data cause dozens.
 const MAX_STALLS: usize = 20;
 const ROUNDS: usize = 12;
 const SIZES: [usize; 6] = [1_000, 70_000, 270_000, 400_000, 1_000_000, 4_000_000];
@@ -81,7 +83,8 @@ fn receive(connection: &Connection) -> (usize, usize) {
     (bytes, stalls)
 }
 
-/// Runs `transfer`, which returns its stalls, with each size and a growing offset, under each setting.
+/// Runs `transfer` for each socket buffer setting and size, with increasing offsets. Asserts that the stalls that it reports
+/// and the total time stay within their limits.
 fn assert_no_stalls(transfer: impl Fn(&mut Connection, &Broker, usize, i64) -> usize) {
     for setting in SETTINGS {
         let broker = Broker::start(&[("orders", 1, 10_000_000)], |request, _| {
@@ -113,7 +116,7 @@ fn assert_no_stalls(transfer: impl Fn(&mut Connection, &Broker, usize, i64) -> u
 
 #[test]
 fn responses_do_not_wait_for_a_kernel_timer() {
-    // The offset advances, because the responses of a consumer that repeats itself are copied instead of spliced.
+    // The offset must advance, because the proxy copies instead of splicing when a consumer refetches the same offset.
     assert_no_stalls(|connection, broker, bytes, offset| {
         let topics = [(broker.topic("orders"), vec![ask(0, offset, bytes as i32)])];
         connection.send(&asks(&topics, i32::MAX), 12);

@@ -1,4 +1,4 @@
-//! Faults in the middle of a request that reaches the broker in several parts.
+//! Tests requests that reach the broker in several parts, including faults between the parts.
 
 use std::sync::atomic::{AtomicI32, Ordering::SeqCst};
 
@@ -10,7 +10,7 @@ use sizegate_test_support::{ErrorKind, Part, Record, batch, batch_of_bytes};
 
 use crate::inside::Inside;
 
-/// Returns a broker that throttles the second Produce request, and refuses its second record.
+/// Returns a broker that throttles the second Produce request, and rejects its second record with `INVALID_RECORD (87)`.
 fn failing_second(max_message_bytes: u64) -> Broker {
     let count = AtomicI32::new(0);
     Broker::start(&[("logs", 4, max_message_bytes)], move |request, _| {
@@ -194,7 +194,7 @@ fn batches_that_grow_when_they_are_divided_stay_within_the_large_pool() {
     let rule =
         "rules: [{name: r, topics: [logs], action: divert, limits: {uncompressed_bytes: 100KiB}}]";
     let proxy = Inside::start(&broker, &[], &format!("memory: {{limit: 64MiB}}\n{rule}"));
-    // Each batch has 60 kB, and its parts have 3 MB.
+    // Each batch compresses to 60 kB because its records are identical. After dividing, its parts total 3 MB.
     let records = batch(vec![Record::of_random(60_000, 1); 50])
         .codec(sizegate_protocol::vocabulary::Codec::Zstd)
         .build();

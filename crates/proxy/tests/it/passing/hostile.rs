@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use super::{LITTLE, MIB, PATIENCE, assert_stored, broker, large, produce, topics};
 use crate::inside::Inside;
 
-/// Sends bytes in pieces of all sizes.
+/// Sends `bytes` in pieces of random sizes.
 fn send_in_pieces(connection: &mut Connection, mut bytes: &[u8], random: &mut Random) {
     while !bytes.is_empty() {
         let most = random.of(&[1, 20, 200, 1_000, 70_000, 400_000]);
@@ -23,19 +23,20 @@ fn send_in_pieces(connection: &mut Connection, mut bytes: &[u8], random: &mut Ra
     }
 }
 
-/// Once the headers have arrived, too few bytes remain to be worth streaming.
+/// Covers a request that has too few bytes left to be worth streaming once its headers have arrived.
 #[test]
 fn a_nearly_complete_request_is_buffered_and_charged_to_the_memory_budget() {
     let broker = broker();
     let proxy = Inside::start(&broker, &[], "");
     let frame = large(&broker, 9, 1, 66_000);
     let mut connection = proxy.connect();
-    // More than a pipe is worth is to come, and then less; few enough bytes to come in one piece.
+    // After the first piece, more than the 64 KiB minimum for splicing remains. After the second, less remains. Each piece is
+    // small enough to arrive in one read.
     for piece in [&frame[..15], &frame[15..900], &frame[900..frame.len() - 1]] {
         connection.send_bytes(piece);
         std::thread::sleep(Duration::from_millis(100));
     }
-    eventually(PATIENCE, "memory is taken for it", || {
+    eventually(PATIENCE, "memory is reserved for the request", || {
         (proxy.shared.budget.held_bytes() >= frame.len()).then_some(())
     });
     connection.send_bytes(&frame[frame.len() - 1..]);
@@ -43,14 +44,14 @@ fn a_nearly_complete_request_is_buffered_and_charged_to_the_memory_budget() {
     proxy.wait_until_nothing_is_held();
 }
 
-/// A request and what is to become of it.
+/// A request and its expected outcome.
 struct Case {
     frame: Vec<u8>,
     version: i16,
-    /// Of each partition, where a response is wanted; `None`: the request is no Produce.
+    /// The expected error codes of the partitions, sorted. `None` if the request is not a Produce request.
     codes: Option<Vec<i16>>,
     wants_response: bool,
-    /// Topic and wire bytes of each batch that is forwarded.
+    /// The topic and wire size of each batch that must be forwarded.
     forwarded: Vec<(&'static str, usize)>,
     refused: Vec<&'static str>,
 }
@@ -58,7 +59,8 @@ struct Case {
 const RULES: &str = "rules: [{name: r, topics: [other], limits: {batch_bytes: 300000}}]";
 const TIGHT: u64 = 100_000;
 
-/// A request of each kind: small or large; passing, refused by a rule, refused by what is asked for first, or in part.
+/// Returns a random Metadata or Produce request. A Produce request is small or large, and each of its batches either passes,
+/// exceeds a rule's limit, or exceeds its topic's own limit.
 fn case(broker: &Broker, nth: i32, random: &mut Random) -> Case {
     let version = random.of(&[3, 7, 8, 9, 12, 13]);
     let batches: Vec<(&'static str, usize)> = match random.place(9) {
@@ -95,7 +97,7 @@ fn case(broker: &Broker, nth: i32, random: &mut Random) -> Case {
         _ => false,
     };
     let (refused, forwarded): (Vec<_>, Vec<_>) = batches.iter().copied().partition(is_refused);
-    // Without a response a refusal ends the connection.
+    // Only requests without a refused batch use `acks=0`, so that every refusal appears in a response.
     let wants_response = !refused.is_empty() || !random.one_in(4);
     let parts: Vec<Part> = batches
         .iter()
@@ -156,14 +158,14 @@ fn requests_of_every_kind_in_turn_are_answered_in_order_and_counted_exactly() {
     }
 }
 
-/// Each frame that nothing was refused of as it came, and of the others what is left.
+/// Asserts that the broker received each request without a refusal unchanged, and only the accepted batches of the others.
 fn assert_received(broker: &Broker, cases: &[Case]) {
     let expected: Vec<(usize, &Case)> = cases
         .iter()
         .enumerate()
         .filter(|(_, case)| !case.forwarded.is_empty())
         .collect();
-    let received = eventually(PATIENCE, "the broker has all of them", || {
+    let received = eventually(PATIENCE, "the broker receives all requests", || {
         let received = broker.received_of(ApiKey::Produce);
         (received.len() >= expected.len()).then_some(received)
     });
@@ -225,14 +227,14 @@ fn assert_counted(proxy: &Inside, cases: &[Case]) {
     proxy.wait_for_metric("proxy_seconds_count", &of_produce, produced);
 }
 
-/// Covers the metrics that the mixed-request test above does not check.
+/// Covers the metrics that `requests_of_every_kind_in_turn_are_answered_in_order_and_counted_exactly` does not check.
 #[test]
 fn streamed_requests_are_counted_by_proof_and_codec() {
     let broker = broker();
     let rules = "rules: [{name: r, topics: [orders], limits: {record_bytes: 3MB}}]";
     let proxy = Inside::start(&broker, &[], rules);
     let mut connection = proxy.connect();
-    // None is here with the first read.
+    // Each request is too large to arrive in a single read, so it is streamed.
     let sizes = [MIB, 500_000, 2 * MIB];
     for (nth, bytes) in sizes.into_iter().enumerate() {
         connection.send_bytes(&large(&broker, 9, nth as i32, bytes));
@@ -250,7 +252,7 @@ fn streamed_requests_are_counted_by_proof_and_codec() {
     assert_eq!(proxy.metric("client_connections_total", &[]), 1.0);
 }
 
-/// A broker that closes each connection once it has its first Produce and the test says so, if that is small.
+/// Starts a broker that stops reading a connection after a small Produce request, and closes it when `go_on` is cancelled.
 fn closing(go_on: &CancellationToken) -> Broker {
     let go_on = go_on.clone();
     Broker::start(&topics(), move |request: &Request, cluster| {
@@ -260,7 +262,7 @@ fn closing(go_on: &CancellationToken) -> Broker {
     })
 }
 
-/// The broker stops reading, so bytes accumulate in sockets and pipes. It then closes the connection.
+/// Covers a broker that stops reading, so that bytes accumulate in sockets and pipes, and then closes the connection.
 #[test]
 fn an_abandoned_produce_request_does_not_leak_into_other_connections() {
     let go_on = CancellationToken::new();
@@ -275,7 +277,7 @@ fn an_abandoned_produce_request_does_not_leak_into_other_connections() {
                 let time = Some(Duration::from_secs(3));
                 connection.stream().set_write_timeout(time).unwrap();
                 connection.send_bytes(&large(broker, 9, 1, 300));
-                // All that is taken of it; the rest never comes.
+                // Write as much as the proxy accepts, but never the complete frame.
                 let mut stream = connection.stream();
                 let most = frame.len() - 1 - nth;
                 let _ = std::io::Write::write_all(&mut stream, &frame[..most]);
@@ -288,7 +290,7 @@ fn an_abandoned_produce_request_does_not_leak_into_other_connections() {
     for connection in &mut left {
         assert!(connection.is_closed_within(PATIENCE));
     }
-    // Whoever comes next, on either worker.
+    // Later connections on both workers must forward exactly their own bytes.
     for nth in 0..12 {
         let mut connection = proxy.connect();
         let frames = [MIB + nth, 70_000 + nth, 3 * MIB + nth];

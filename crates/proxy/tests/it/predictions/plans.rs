@@ -1,5 +1,5 @@
-//! Batches of mixed sizes next to another partition: a refusal writes nothing and describes the client's batch, and the dry run,
-//! observe mode and `explain` predict what enforcing does.
+//! Tests batches with mixed record sizes, in a request that also has another partition. A refusal must write nothing and
+//! describe the client's original batch. The dry run, observe mode and `explain` must predict the enforced outcome.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,14 +14,14 @@ use sizegate_test_support::{Part, Random, Record, batch};
 use super::{Case, Outcome, Setup, check_seeds, is_certain, prediction};
 
 const REFUSED: Outcome = Outcome::Refused(Party::Sizegate);
-/// A topic without limits, which shares the request.
+/// A second topic in each request, whose batch is always within the limits.
 const BYSTANDER: &str = "bystander";
 
 /// One batch with the records of two cases, which differ only in their records.
 struct Mixed {
     large: Case,
     small: Case,
-    /// The number of small records that come first.
+    /// The number of small records that precede the large ones.
     position: usize,
 }
 
@@ -45,7 +45,7 @@ impl Mixed {
         let random = &mut Random(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15));
         let config = case.config.as_object_mut().unwrap();
         config.remove("mode");
-        // A dry run has no client and no request.
+        // A dry run has no client and no request, so remove the settings that depend on them.
         config.remove("listener");
         config.remove("memory");
         let rules = config["rules"].as_array_mut().unwrap();
@@ -81,7 +81,7 @@ impl Mixed {
         (answer.code, answer.text.unwrap_or_default())
     }
 
-    /// Checks every property, and returns the outcome of enforcing.
+    /// Checks every property, and returns the outcome in enforce mode.
     fn check(&self) -> Outcome {
         let (case, setup) = (&self.large, self.large.start());
         let dry = self.dry_run(&setup);
@@ -126,7 +126,7 @@ impl Mixed {
         };
         assert_eq!(dry, by_sizegate, "the dry run is wrong: {context}");
         self.check_explain(&setup, outcome, &context);
-        // Observe mode only estimates an offload.
+        // Observe mode is checked only for diverting rules, because it merely estimates the result of offloading.
         if case.config["rules"]
             .as_array()
             .unwrap()
@@ -170,10 +170,12 @@ impl Mixed {
         }
     }
 
-    /// `explain` takes one size at a time. Its certain answers about both kinds of records must hold for their mixture.
+    /// Asks `explain` about the large and the small records separately, because it accepts only one record size. If both
+    /// answers are certain, asserts that they are consistent with the outcome of the mixed batch.
     fn check_explain(&self, setup: &Setup, outcome: Outcome, context: &str) {
         let answers = [&self.large, &self.small].map(|case| case.explain(setup));
-        // A record's compressed size differs slightly between batches, and a mixture's ratio lies between those of its parts.
+        // Skip cases near the batch limit, because a record's compressed size differs slightly between batches. Also skip ratio
+        // limits, because a mixed batch's ratio is between those of its parts.
         let is_borderline = |check: &Check| {
             check.what == "gate batch"
                 && check
