@@ -1,4 +1,4 @@
-//! The claim check: offloading, redeeming and the `claim` commands.
+//! Tests the claim check: offloading, redeeming and the `claim` commands.
 
 pub(crate) mod commands;
 pub(crate) mod crashes;

@@ -1,4 +1,5 @@
-//! The `sizegate claim` commands against a real broker and a real S3 server, checked with an independent S3 client.
+//! Tests the `sizegate claim` commands against a real broker and a real S3 server. An independent S3 client checks the
+//! results.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 
@@ -20,7 +21,7 @@ use crate::external::claim::deployment::Deployment;
 
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// Returns a deployment that offloads the topics `STEM-…` to a bucket of their own.
+/// Returns a deployment that offloads the topics whose names start with its `stem` to a new bucket.
 fn deploy(server: Server) -> Deployment {
     let deployment = Deployment::new(Kafka::shared(LATEST_KAFKA), "c", Store::bucket(server));
     deployment.with_rules(&format!(
@@ -144,7 +145,7 @@ fn verify_distinguishes_intact_missing_corrupt_and_forged_tickets() {
         (&6.into(), &600_015.into())
     );
 
-    // Each of the three kinds once: random values do not shrink, so each object is its value.
+    // Create missing, corrupt and forged tickets. Random values do not compress, so each object has the size of its value.
     let objects = deployment.bucket().objects();
     let of = |size: u64| {
         &objects
@@ -189,14 +190,14 @@ fn verify_distinguishes_intact_missing_corrupt_and_forged_tickets() {
             (1, 1, "corrupt")
         ]
     );
-    // What has the right size is only found by reading it.
+    // `--sizes-only` misses the corrupt object that has the correct size.
     let sizes = deployment.json(&["verify", name, "--sizes-only"], 1);
     assert_eq!(sizes["counts"]["corrupt"], 1);
     let table = deployment.claim(&["verify", name]);
     assert!(table.out.contains("DigestMismatch"), "{table:?}");
 }
 
-/// The progress is one line, which is erased at the end.
+/// The progress is shown on a single line, which is cleared at the end.
 #[test]
 fn verify_shows_its_progress_on_a_terminal() {
     let kafka = Kafka::shared(LATEST_KAFKA);
@@ -221,7 +222,7 @@ fn verify_shows_its_progress_on_a_terminal() {
         kafka.bootstrap()
     );
     std::fs::write(&file, yaml).unwrap();
-    // Eight are read at once: with the ninth a second is over.
+    // `verify` reads eight objects at a time and each read takes a second, so a progress update is due at the ninth ticket.
     let output = std::process::Command::new(sizegate_test_support::toolchain::installed("python3"))
         .args([
             "-c",
@@ -269,7 +270,7 @@ fn orphans_reports_unreferenced_objects_older_than_the_grace_period() {
         ),
         (&3.into(), &3.into())
     );
-    // One that nobody named, and one of a topic that is gone.
+    // Add an object that no ticket refers to, and an object of a topic that does not exist.
     let key = deployment.bucket().objects()[0].key.clone();
     let folder = key.rsplit_once('/').unwrap().0;
     let nobodys = format!("{folder}/{}", "0".repeat(64));
@@ -277,8 +278,8 @@ fn orphans_reports_unreferenced_objects_older_than_the_grace_period() {
     deployment
         .bucket()
         .put(&nobodys.replace(name, "gone"), "of a topic that is gone");
-    // Two are found when they are older than the grace period; moto's clock has seconds.
-    let found = eventually(PATIENCE, "both are old enough", || {
+    // Both objects are reported once they are older than the grace period. moto's timestamps have a resolution of one second.
+    let found = eventually(PATIENCE, "both objects are older than the grace period", || {
         let ran = deployment.claim(&["orphans", "--output", "json"]);
         let found = ran.json();
         let old = found["topics"]
@@ -312,7 +313,7 @@ fn orphans_reports_unreferenced_objects_older_than_the_grace_period() {
 fn doctor_checks_each_store_operation_and_reports_unsuitable_topics() {
     for server in Server::ALL {
         let deployment = deploy(server);
-        // 7 days each, as Kafka has it; the tests' brokers keep records for ever.
+        // Use Kafka's default of 7 days for both settings, because the test brokers retain records indefinitely.
         let week = [("retention.ms", "604800000"), ("segment.ms", "604800000")];
         deployment.create_topic("-fine", 1, &week);
         let fine = deployment.json(&["doctor"], 0);
@@ -347,7 +348,7 @@ fn doctor_checks_each_store_operation_and_reports_unsuitable_topics() {
         assert_eq!(
             deployment.bucket().objects(),
             [],
-            "{server:?}: it takes its object away again"
+            "{server:?}: doctor must delete its test object"
         );
 
         deployment.create_topic("-compacted", 1, &[("cleanup.policy", "compact")]);
@@ -367,7 +368,7 @@ fn doctor_checks_each_store_operation_and_reports_unsuitable_topics() {
 
 #[test]
 fn doctor_reports_wrong_credentials_a_missing_bucket_and_a_bad_endpoint() {
-    // moto takes any credentials, s3s-fs any bucket.
+    // Both servers are needed, because moto accepts any credentials and s3s-fs accepts any bucket name.
     let (deployment, moto) = (deploy(Server::S3sFs), deploy(Server::Moto));
     let with = |deployment: &Deployment, from: &str, to: &str| {
         let yaml = deployment.yaml().replace(from, to);
@@ -387,7 +388,7 @@ fn doctor_reports_wrong_credentials_a_missing_bucket_and_a_bad_endpoint() {
         "s3://no-such-bucket",
     );
     assert!(bucket.contains("Create the bucket"), "{bucket}");
-    // Nobody is there, and what is no endpoint at all.
+    // Try an address at which nothing listens, and then an endpoint with an invalid port.
     let nobody = with(&deployment, "http://127.0.0.1:", "http://127.0.0.2:");
     assert!(nobody.contains("skipped"), "{nobody}");
     let yaml = deployment
@@ -401,7 +402,7 @@ fn doctor_reports_wrong_credentials_a_missing_bucket_and_a_bad_endpoint() {
     );
 }
 
-/// Without this permission, S3 reports a missing object as AccessDenied, which would hold its partition indefinitely.
+/// Without `s3:ListBucket`, S3 answers AccessDenied for a missing object, which would block the partition indefinitely.
 #[test]
 fn doctor_reports_a_missing_list_permission() {
     let kafka = Kafka::shared(LATEST_KAFKA);
@@ -426,7 +427,7 @@ fn doctor_reports_a_missing_list_permission() {
         (text("verdict"), text("said"), text("remedy"))
     };
     let s3 = S3::start();
-    // No rule offloads: that alone is a warning.
+    // The exit code is 1 because `doctor` warns that no rule offloads.
     assert_eq!(of(&checks(&s3, 1), "missing").0, "fine");
     s3.deny_missing();
     let denied = checks(&s3, 1);
@@ -445,7 +446,7 @@ fn doctor_reports_a_missing_list_permission() {
     }
 }
 
-/// The endpoint is scripted, because no GCS server is available to the tests.
+/// This test uses a scripted endpoint, because no GCS server is available to the tests.
 #[test]
 fn a_gcs_store_holds_values_and_doctor_reports_its_credential_errors() {
     let kafka = Kafka::shared(LATEST_KAFKA);
@@ -491,7 +492,7 @@ fn a_gcs_store_holds_values_and_doctor_reports_its_credential_errors() {
     google.always("PUT", Some(Fault::Error(401, "AuthenticationRequired")));
     let refused = doctor(&google.google_yaml(), 1);
     assert!(refused.contains("Provide valid credentials"), "{refused}");
-    // What the account's file is not, or is not there.
+    // Each of these options is invalid: a missing service account file, a key that is not JSON, and a malformed URL.
     for (option, words) in [
         ("service_account: /no/such/file.json", "/no/such/file.json"),
         ("service_account_key: 'no json'", "claim_check.store"),
@@ -550,7 +551,7 @@ fn retention_check_reports_the_margin_of_each_offloaded_topic() {
     assert_eq!(of("long"), ("short", Some(-86_400)));
     assert_eq!(of("for-ever"), ("short", None));
     assert_eq!(of("compacted"), ("compacted", None));
-    // A consumer that is a day late needs a day more.
+    // A consumer lag of one day requires one more day of retention.
     let late = deployment.json(&["retention-check", "--lag", "1d"], 1);
     let week = late["topics"]
         .as_array()

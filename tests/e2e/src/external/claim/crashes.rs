@@ -1,9 +1,9 @@
-//! A crash at any step of producing or consuming leaves no ticket without an object, and skips no record that is not in
-//! the fallback topic.
+//! Tests that a crash at any step of producing or consuming leaves no ticket without an object, and skips no record that is
+//! not in the fallback topic.
 //!
-//! An unresponsive store or a relay in front of a real broker blocks the proxy at the chosen step, so SIGKILL arrives
-//! exactly there without any test hook in the proxy. `CLAIM_KILLS=100` kills it a hundred times at each step. The
-//! `offload` and `redeem` modules kill it at arbitrary moments.
+//! An unresponsive store or a relay in front of a real broker blocks the proxy at the chosen step, so SIGKILL arrives exactly
+//! there without any test hook in the proxy. `CLAIM_KILLS=100` kills the proxy 100 times at each step. The `offload` and
+//! `redeem` modules kill it at arbitrary moments.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -27,7 +27,7 @@ use crate::external::claim::redeem::{
 const SECRET: &str = "a secret of thirty-two bytes, yes";
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// Kills at each step.
+/// Returns the number of times that the proxy is killed at each step.
 fn rounds() -> u64 {
     number_from("CLAIM_KILLS", 2)
 }
@@ -40,18 +40,18 @@ fn kill(mut sizegate: Sizegate) {
 /// A step of producing a batch with two values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Producing {
-    /// The store has both objects, and has not said so.
+    /// The store has written both objects, but has not acknowledged them.
     ObjectWritten,
-    /// It has said so, and the ticket is not on its way: the batch's other object is not written.
+    /// The store has acknowledged one object. The other is not written yet, so the proxy has not sent the tickets.
     ObjectAcknowledged,
-    /// The request is on its way, and no broker has it.
+    /// The proxy has sent the Produce request with the tickets, but the broker has not received it.
     TicketsSent,
-    /// The broker has it, and its response is on its way.
+    /// The broker has appended the tickets, but the proxy has not received the response.
     TicketsTaken,
 }
 
 impl Producing {
-    /// Objects of the batch, and batches on the broker, when the process is killed there.
+    /// Returns the number of objects in the store and of batches on the broker that a crash at this step leaves.
     const fn leaves(self) -> (usize, i64) {
         match self {
             Self::ObjectAcknowledged => (1, 0),
@@ -66,7 +66,7 @@ struct Producer {
     relay: Relay,
     s3: S3,
     topic: Topic,
-    /// Values on the topic, in order.
+    /// The values that were produced to the topic, in order.
     sent: Vec<Vec<u8>>,
 }
 
@@ -86,7 +86,7 @@ impl Producer {
         self.kafka.latest_offset(&self.topic.name, 0)
     }
 
-    /// Sends a batch, and waits until the process stands at the step.
+    /// Sends a batch, and waits until the proxy is blocked at `step`.
     fn stop_at(&self, step: Producing, sizegate: &Sizegate, sent: &Part) {
         let (before, puts_before) = (self.s3.objects(), self.s3.seen("PUT"));
         let labels = [("operation", "put"), ("outcome", "created")];
@@ -99,7 +99,7 @@ impl Producer {
         match step {
             Producing::ObjectWritten => self.s3.always("PUT", Some(Fault::DoneAndSilence)),
             Producing::ObjectAcknowledged => {
-                // However often it is tried.
+                // The first upload succeeds. The second gets no response, however often it is retried.
                 self.s3.always("PUT", Some(Fault::Silence));
                 self.s3.script("PUT", [Fault::Sound]);
             }
@@ -115,10 +115,11 @@ impl Producer {
                 } else {
                     1.0
                 };
-                eventually(PATIENCE, "so many objects are there", || {
+                eventually(PATIENCE, "the store has the expected number of objects", || {
                     let there = self.s3.objects() - before;
                     let acknowledged = acknowledged() - acknowledged_before;
-                    // One that the store came upon after the kill would be done.
+                    // Both uploads must reach the store before the kill, because the fault is cleared afterwards and a late
+                    // upload would succeed.
                     let are_seen = self.s3.seen("PUT") - puts_before >= 2;
                     (are_seen && there == step.leaves().0 && acknowledged == created).then_some(())
                 });
@@ -138,7 +139,7 @@ fn killed_while_producing(step: Producing) {
         topic: kafka.topic("claims", 1, &[]),
         sent: Vec::new(),
     };
-    // What the process before was killed with is sent again first, as its client would.
+    // Each new process first receives the batch that was in flight at the previous crash, as if the producer retried it.
     let mut again: Option<Part> = None;
     for round in 0..=rounds() {
         let sizegate = producer.start();
@@ -147,15 +148,15 @@ fn killed_while_producing(step: Producing) {
             let mut connection = Connection::open(sizegate.bootstrap());
             let response = connection.produce(9, -1, &[sent]);
             assert_eq!(response[0].code, 0, "{:?}", response[0].text);
-            // It found what was there, and is on the broker once.
+            // The retry reuses the existing objects, and the batch is appended only once.
             assert_eq!(producer.s3.objects() - before, 2 - step.leaves().0);
             assert_eq!(producer.end(), producer.sent.len() as i64);
         }
         if round == rounds() {
-            // Every ticket has its object: all of it is read.
+            // Reading the whole topic proves that every ticket has its object.
             let (mut next, mut seen) = (0, BTreeMap::new());
             let mut connection = Connection::open(sizegate.bootstrap());
-            eventually(PATIENCE, "all of it is read", || {
+            eventually(PATIENCE, "all records are read", || {
                 next = consume(&mut connection, &producer.topic, next, 1, &mut seen)?;
                 (next == producer.sent.len() as i64).then_some(())
             });
@@ -199,21 +200,21 @@ fn a_crash_before_the_tickets_are_acknowledged_duplicates_no_retried_record() {
     killed_while_producing(Producing::TicketsTaken);
 }
 
-/// A step of reading past a record whose object is gone.
+/// A step of skipping a record whose object is missing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Consuming {
-    /// Its object is known to be lost; what lies in the fallback topic is about to be read.
+    /// The proxy has found that the object is missing, and is about to read the existing records of the fallback topic.
     Lost,
-    /// Its fallback record is on its way, and no broker has it.
+    /// The proxy has sent the fallback record, but the broker has not received it.
     FallbackSent,
-    /// The broker has it, and its response is on its way.
+    /// The broker has appended the fallback record, but the proxy has not received the response.
     FallbackTaken,
-    /// It is acknowledged, and its consumer has no response.
+    /// The broker has acknowledged the fallback record, but the consumer may not have received its response.
     FallbackAcknowledged,
 }
 
 impl Consuming {
-    /// Fallback records of the record when the process is killed there.
+    /// Returns the number of fallback records that a crash at this step leaves for the lost record.
     const fn leaves(self) -> usize {
         match self {
             Self::Lost | Self::FallbackSent => 0,
@@ -223,7 +224,7 @@ impl Consuming {
 
     const fn held_back(self) -> Option<(Sender, ApiKey, Moment)> {
         let (key, moment) = match self {
-            // Only who reads what lies there asks for offsets.
+            // The proxy sends ListOffsets only when it reads the fallback topic.
             Self::Lost => (ApiKey::ListOffsets, Moment::Request),
             Self::FallbackSent => (ApiKey::Produce, Moment::Request),
             Self::FallbackTaken => (ApiKey::Produce, Moment::Response),
@@ -233,7 +234,7 @@ impl Consuming {
     }
 }
 
-/// A consumer that asks for so little that it is given one batch at a time.
+/// Returns a Fetch request whose size limit is so low that the response has only one batch.
 fn one_batch(topic: &Topic, offset: i64) -> FetchRequest {
     let mut request = Ask::at(12, offset).request(topic);
     request.topics[0].partitions[0].partition_max_bytes = 1;
@@ -246,13 +247,13 @@ fn is_empty(response: &FetchResponse) -> bool {
     partition.records.as_ref().is_none_or(Bytes::is_empty)
 }
 
-/// Every other value is lost; each is in a batch of its own.
+/// A consumer of a topic in which every second value is lost. Each value is in its own batch.
 struct Consumer {
     kafka: &'static Kafka,
     relay: Relay,
     folder: Folder,
     topic: Topic,
-    /// Where it is.
+    /// The next offset to fetch.
     next: i64,
     seen: BTreeMap<i64, String>,
 }
@@ -264,10 +265,10 @@ impl Consumer {
             .start()
     }
 
-    /// Reads up to this offset.
+    /// Reads the records before offset `to`.
     fn read_to(&mut self, sizegate: &Sizegate, to: i64) {
         let mut connection = Connection::open(sizegate.bootstrap());
-        eventually(PATIENCE, "it goes on", || {
+        eventually(PATIENCE, "the consumer reaches the offset", || {
             if self.next >= to {
                 return Some(());
             }
@@ -276,7 +277,7 @@ impl Consumer {
             assert_eq!(partition.error_code, 0);
             for bytes in batches(&partition.records.clone().unwrap_or_default()) {
                 let header = BatchHeader::read(&bytes).unwrap();
-                // A batch of which all is left out has none.
+                // A batch is empty if all of its records were skipped.
                 if header.records_count > 0 {
                     let batch = open(&bytes);
                     for (_, parts) in batch.parts() {
@@ -290,7 +291,7 @@ impl Consumer {
         });
     }
 
-    /// Fallback records of the record at this offset.
+    /// Returns the number of fallback records for the record at `offset`.
     fn fallen(&self, offset: i64) -> usize {
         let fallen = fallen(self.kafka, &self.topic).into_iter();
         fallen.filter(|of| of.at.2 == offset).count()
@@ -308,7 +309,7 @@ fn killed_while_consuming(step: Consuming) {
         seen: BTreeMap::new(),
     };
     let pairs = match step {
-        // The same record again and again: a process asks once what lies in the fallback topic.
+        // Every round uses the same record, because a process reads the fallback topic only once.
         Consuming::Lost => 1,
         _ => rounds(),
     };
@@ -331,7 +332,7 @@ fn killed_while_consuming(step: Consuming) {
             Consuming::Lost => 0,
             _ => 2 * i64::try_from(round).unwrap(),
         };
-        // Past what the process before was killed at.
+        // Read past the record at which the previous process was killed.
         consumer.read_to(&sizegate, at);
         if let Some(held_back) = step.held_back() {
             consumer.relay.arm(held_back);
@@ -339,7 +340,7 @@ fn killed_while_consuming(step: Consuming) {
         let request = one_batch(&consumer.topic, at);
         let mut connection = Connection::open(sizegate.bootstrap());
         std::thread::scope(|scope| {
-            // On a busy machine a response may leave with nothing, before anything is known.
+            // On a busy machine, the proxy may send an empty response before it has looked up the object.
             let asking = scope.spawn(move || {
                 loop {
                     connection.send(&request, 12);
@@ -351,9 +352,9 @@ fn killed_while_consuming(step: Consuming) {
                 }
             });
             if step == Consuming::FallbackAcknowledged {
-                // What the process before wrote is not counted again.
+                // The counter excludes the fallback records that earlier processes wrote.
                 let labels = [("topic", consumer.topic.name.as_str())];
-                eventually(PATIENCE, "it is acknowledged", || {
+                eventually(PATIENCE, "the fallback record is acknowledged", || {
                     let metrics = sizegate.metrics();
                     let written = metrics.sum("claim_fallback_records_total", &labels);
                     (written == 1.0).then_some(())
@@ -363,7 +364,7 @@ fn killed_while_consuming(step: Consuming) {
             }
             kill(sizegate);
             let went_past = asking.join().unwrap();
-            // What goes past it leaves when it is acknowledged, and not before.
+            // The proxy must not skip the record until its fallback record is acknowledged.
             assert!(
                 !went_past || step == Consuming::FallbackAcknowledged,
                 "{step:?}"
@@ -374,7 +375,7 @@ fn killed_while_consuming(step: Consuming) {
     let sizegate = consumer.start();
     let end = i64::try_from(values.len()).unwrap();
     consumer.read_to(&sizegate, end);
-    // Each lost record is in the fallback topic: once, as the next process reads what lies there.
+    // Each lost record is in the fallback topic exactly once, because a new process reads that topic before it writes.
     let lost = (0..end).step_by(2);
     let fallen: Vec<usize> = lost.map(|offset| consumer.fallen(offset)).collect();
     assert!(

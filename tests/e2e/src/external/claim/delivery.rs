@@ -1,4 +1,4 @@
-//! The claim check never loses a record, leaks a ticket or stalls a consumer. This file has the shared set-up.
+//! Provides the shared setup for the tests that the claim check never loses a record, leaks a ticket or stalls a consumer.
 
 mod lifecycle;
 mod ordering;
@@ -25,16 +25,16 @@ use sizegate_ticket::OpenBatch;
 
 use crate::external::claim::redeem::{Ask, sha256};
 
-/// A guard against hanging.
+/// The timeout after which a test is considered to hang.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(180);
 pub(crate) const SECRET: &str = "a secret of thirty-two bytes, yes";
 
-/// Returns a `claim_check` section for a store's lines, with the key `k1`.
+/// Returns a `claim_check` section with the key `k1`. `store` is the YAML that configures the store.
 pub(crate) fn claim_check(store: &str) -> String {
     format!("claim_check:\n{store}  keys: [{{id: k1, secret: '{SECRET}'}}]\n  grace: 1s\n")
 }
 
-/// Returns `rules` with one rule for a topic pattern.
+/// Returns a `rules` section with one rule, which matches the pattern `topics`.
 pub(crate) fn rule(topics: &str, action: &str) -> String {
     format!(
         "rules:\n- name: large\n  topics: ['{topics}']\n  limits: {{record_bytes: 64KiB}}\n  action: {action}\n"
@@ -70,7 +70,8 @@ impl Replica {
         fs::rename(next, self.dir.join("sizegate.yaml")).unwrap();
     }
 
-    /// Waits until a new configuration is in force. Of two reloads, at most the first can have read the old file.
+    /// Writes a new configuration and waits until it is applied. The proxy reloads twice, because the first reload may have
+    /// read the old file.
     pub(crate) fn reload(&mut self, yaml: &str) {
         self.write(yaml);
         for _ in 0..2 {
@@ -83,7 +84,8 @@ impl Replica {
         }
     }
 
-    /// Kills the process and starts a new one at the same addresses. It shares no state with the old one.
+    /// Kills the process and starts a new one at the same addresses, with the configuration `yaml`. No in-memory state
+    /// survives.
     pub(crate) fn replace(&mut self, yaml: &str) {
         self.end("KILL");
         self.write(yaml);
@@ -147,7 +149,7 @@ pub(crate) struct Received {
     pub(crate) headers: BTreeMap<String, String>,
 }
 
-/// Decodes the whole batches of a partition's records, and returns those from `from` on with the next offset.
+/// Decodes the complete batches in `records`. Returns the records from offset `from` on, and the next offset to fetch.
 pub(crate) fn decode(mut records: Bytes, from: i64) -> (Vec<Received>, i64) {
     let (mut received, mut next) = (Vec::new(), from);
     while let Ok(header) = BatchHeader::read(&records)
@@ -178,7 +180,7 @@ pub(crate) fn decode(mut records: Bytes, from: i64) -> (Vec<Received>, i64) {
     (received, next)
 }
 
-/// Returns the records of each partition in a response, in its order.
+/// Returns the records of each partition, in the order of the response.
 fn records_of(response: &FetchResponse) -> Vec<Bytes> {
     let partitions = response.responses.iter().flat_map(|of| &of.partitions);
     partitions
@@ -186,7 +188,7 @@ fn records_of(response: &FetchResponse) -> Vec<Bytes> {
         .collect()
 }
 
-/// Sends one Fetch for partition 0.
+/// Sends one Fetch request for partition 0. Returns the records and the next offset to fetch.
 pub(crate) fn fetch(connection: &mut Connection, topic: &Topic, from: i64) -> (Vec<Received>, i64) {
     decode(Ask::at(12, from).send(connection, topic), from)
 }
@@ -204,8 +206,8 @@ pub(crate) fn read(proxy: &Sizegate, topic: &Topic, end: usize) -> Digests {
     digests
 }
 
-/// Asserts that partition 0 delivers nothing and skips nothing, until the log explains why with these words and for two
-/// more requests.
+/// Asserts that partition 0 is held: it neither delivers nor skips a record. Fetches until a log line contains all of
+/// `words`, and then twice more. Returns that line.
 pub(crate) fn assert_held(proxy: &Sizegate, topic: &Topic, words: &[&str]) -> String {
     let mut connection = Connection::open(proxy.bootstrap());
     let mut fetch_nothing = || {
@@ -226,7 +228,7 @@ pub(crate) fn assert_held(proxy: &Sizegate, topic: &Topic, words: &[&str]) -> St
     line
 }
 
-/// Returns values of one size that differ from each other.
+/// Returns `count` distinct values of the same size.
 pub(crate) fn values(count: u64, bytes: usize) -> Vec<Vec<u8>> {
     let value = |seed| sizegate_test_support::batch::random(bytes, seed + 1);
     (0..count).map(value).collect()

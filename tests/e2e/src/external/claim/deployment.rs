@@ -1,4 +1,5 @@
-//! A claim check under test: its cluster, stores and configuration, and the commands that run against them.
+//! Provides a claim check deployment for tests: its cluster, stores and configuration, and helpers that run commands against
+//! it.
 
 use std::fs::File;
 use std::path::Path;
@@ -11,7 +12,7 @@ use sizegate_test_support::stores::{Bucket, Store};
 use sizegate_test_support::{Kafka, Sizegate, Topic, unique};
 
 pub const KEYS: &str = "[{id: k1, secret: 'a secret of thirty-two bytes, yes'}]";
-/// Topic settings that `claim_check.retention` covers by default.
+/// Topic settings for a retention of one week, which is within the default `claim_check.retention`.
 pub const WEEK: [(&str, &str); 2] = [("retention.ms", "604800000"), ("segment.ms", "604800000")];
 
 /// A cluster, its stores and a configuration. A clone shares the stores and the proxy, and has its own configuration.
@@ -33,7 +34,7 @@ pub struct Deployment {
     pub keys: String,
     /// Further lines of `claim_check`, each with its indentation and newline.
     pub options: String,
-    /// The sections other than `cluster` and `claim_check`.
+    /// The YAML of all sections other than `cluster` and `claim_check`.
     pub rules: String,
 }
 
@@ -55,7 +56,7 @@ impl Deployment {
         }
     }
 
-    /// Returns a deployment with a folder for each lifetime.
+    /// Returns a deployment with two folder stores: one for lifetime by age, and one for lifetime by reference.
     pub fn with_both_stores(kafka: &'static Kafka, stem: &str) -> Self {
         let mut deployment = Self::new(kafka, stem, Store::folder());
         deployment.stores = both_stores(&deployment.store, &deployment.reference);
@@ -88,12 +89,12 @@ impl Deployment {
         format!("claim_check:\n{stores}  keys: {keys}\n{options}")
     }
 
-    /// Returns a proxy's configuration. It ends in the `claim_check` section, so callers can append to that.
+    /// Returns the proxy's configuration. The `claim_check` section comes last, so callers can append settings to it.
     pub fn policy(&self) -> String {
         format!("{}\n{}", self.rules, self.claim_check())
     }
 
-    /// Returns the commands' configuration, which ends like [`Self::policy`].
+    /// Returns the configuration for commands: the `cluster` section followed by [`Self::policy`].
     pub fn yaml(&self) -> String {
         self.cluster.clone() + &self.policy()
     }
@@ -198,7 +199,7 @@ pub fn claim(yaml: &str, arguments: &[&str], code: i32) -> Value {
     claim_text(yaml, &[arguments, &["--output", "json"]].concat(), code).json()
 }
 
-/// Returns the rows of `claim doctor` with this name.
+/// Runs `claim doctor` and returns the results of the checks called `name`.
 pub fn diagnosed(yaml: &str, name: &str) -> Vec<Value> {
     let report = sizegate(&["claim", "doctor", "--output", "json"], yaml).json();
     let checks = report["checks"].as_array().unwrap().iter();

@@ -1,5 +1,5 @@
-//! The example reader, `examples/read_tickets.py`: the specification's test vectors, and real tickets read directly from a
-//! broker and a store.
+//! Tests the example reader, `examples/read_tickets.py`, with the specification's test vectors and with real tickets that it
+//! reads directly from a broker and a store.
 
 use std::fs;
 use std::path::PathBuf;
@@ -21,7 +21,7 @@ use sizegate_test_support::{
 
 const SIGNING_KEY: &str = "the-signing-key-of-the-example-tests";
 
-/// Runs a program of the repository with the examples' libraries. S3 requests go to `endpoint`.
+/// Runs a Python program from the repository with the examples' dependencies. S3 requests go to `endpoint`.
 fn python(program: &str, arguments: &[&str], endpoint: Option<&str>) -> Ran {
     let mut command = Command::new(script("install/python-env.sh", &["examples"]));
     command.arg("-B").arg(repo().join(program)).args(arguments);
@@ -86,7 +86,7 @@ fn assert_vectors_pass(vectors: &Value) {
     for (case, outcome) in cases.iter().zip(outcomes) {
         assert_eq!(outcome["result"], case["result"], "{case}\n{outcome}");
         assert_eq!(outcome["value"], case["value"], "{case}");
-        // An invalid case has no key, so this also requires that nothing was read for it.
+        // An invalid case has no object key, so this assertion also checks that the store was not read for it.
         assert_eq!(outcome["reads"][0], case["key"], "{case}");
         assert_eq!(outcome["reads"][2], case["marker"], "{case}");
     }
@@ -140,7 +140,8 @@ impl Offloaded {
         yaml.split_whitespace().nth(1).unwrap().to_owned()
     }
 
-    /// Runs the reader against the broker. `more` may override the topic and the key, or add stores and trust.
+    /// Runs the reader against the broker. The arguments in `more` may override the topic and the key, or add stores and
+    /// trusted origins.
     fn read_from(&self, addresses: &[&str], more: &[&str]) -> Ran {
         let (bootstrap, yaml) = (self.kafka.bootstrap(), self.store.yaml());
         let endpoint = yaml.split('\'').find(|part| part.starts_with("http://"));
@@ -333,7 +334,7 @@ fn a_ticket_needs_its_key_and_is_valid_in_another_topic_only_if_trusted() {
     assert_eq!(ran.out, "");
 
     let cluster = admin::metadata(&mut connection, &[]).cluster_id.unwrap();
-    // A cluster id can start with a hyphen, which only this form of the option allows.
+    // A cluster id can start with a hyphen, so the option must be written as `--trust=VALUE`.
     let trust = format!("--trust={}/{origin}", cluster.as_str());
     let ran = offloaded.read(&["--topic", &copy.name, &trust]);
     assert_eq!(ran.code, 0, "{}", ran.err);

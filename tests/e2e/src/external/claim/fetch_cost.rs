@@ -1,4 +1,4 @@
-//! The Fetch requests and bytes that a consumer of an offloaded topic needs, compared with a topic without the rule.
+//! Compares the number of Fetch requests and bytes needed to read an offloaded topic with those for a topic without a rule.
 
 use bytes::Bytes;
 use kafka_protocol::messages::FetchRequest;
@@ -86,7 +86,7 @@ fn read(proxy: &Replica, topic: &Topic, mut offsets: Vec<i64>, end: i64) -> (Cos
 fn assert_within(percent: usize, cost: usize, baseline: usize) {
     assert!(
         cost * 100 <= baseline * percent,
-        "{cost} against {baseline}"
+        "the cost is {cost}, and the baseline is {baseline}"
     );
 }
 
@@ -102,7 +102,7 @@ fn ordinary_records_after_a_ticket_need_as_many_requests_and_bytes_as_without_th
     let [with_rule, without_rule] = topics.each_ref().map(|topic| {
         send(&mut connection, topic, 0, &large);
         (0..160).for_each(|_| send(&mut connection, topic, 0, &ordinary));
-        // The first read fills the value cache, so that no response leaves without the value.
+        // The first read fills the value cache, so that no measured response is sent without the value.
         read(&proxy, topic, vec![0], 1);
         read(&proxy, topic, vec![0], 8001).0
     });
@@ -127,7 +127,7 @@ fn a_backlog_in_many_partitions_needs_as_many_requests_and_bytes_as_without_the_
         (0..4 * PARTITIONS).for_each(|n| send(&mut connection, &topic, n % PARTITIONS, &records));
         read(&proxy, &topic, vec![0; PARTITIONS], 80).0
     });
-    // A connection's first two responses are smaller.
+    // The proxy raises a connection's fetch limit gradually, so the first two responses are smaller.
     assert_within(125, with_rule.requests - 2, without_rule.requests);
     assert_within(125, with_rule.bytes, without_rule.bytes);
 }
@@ -210,9 +210,10 @@ fn a_redeemed_batch_keeps_its_header_and_a_codec_that_the_consumer_reads() {
 fn imitation(stored: &[u8]) -> Bytes {
     let member = compress(Codec::Gzip, &Record::value("small").encode(0));
     let mut forged = [&stored[..61], &member].concat();
-    // Readers ignore the padding after a gzip member.
+    // Decoders ignore the padding after a gzip member.
     forged.resize(stored.len(), 0);
-    // The CRC is linear in the bits of the gzip header's modification time, so Gaussian elimination finds them.
+    // The CRC is linear in the bits of the gzip header's modification time, so Gaussian elimination finds a time that gives
+    // the required CRC.
     let mut crc_with = |time: u32| {
         forged[65..69].copy_from_slice(&time.to_be_bytes());
         crc32c::crc32c(&forged[21..])

@@ -1,4 +1,4 @@
-//! Redeeming more data than the memory budget holds, and the tickets of aborted transactions.
+//! Tests redeeming more data than fits in the memory budget, and the tickets of aborted transactions.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 
@@ -21,8 +21,8 @@ use sizegate_ticket::{Digest, OpenBatch, offset_delta};
 
 use crate::claim_hostile::{budget, sizegate};
 
-/// Values of 5 MiB of the test below: 2,000 where somebody has the time (with `CLAIM_BUDGET_MIB=256`, and `SIZEGATE_BIN`
-/// a release build).
+/// Returns the number of 5 MiB values to produce. For a long run, set `CLAIM_VALUES=2000` and `CLAIM_BUDGET_MIB=256`, and
+/// point `SIZEGATE_BIN` at a release build.
 fn many() -> u64 {
     number_from("CLAIM_VALUES", 24)
 }
@@ -36,14 +36,14 @@ fn three_consumers_read_more_than_the_memory_budget_without_busy_polling() {
     let topic = kafka.topic("claims", 1, &[]);
     let mut connection = Connection::open(sizegate.bootstrap());
     let value = |n: u64| {
-        // Each another, and quickly made.
+        // The values are distinct and cheap to generate.
         let mut value = vec![n as u8; VALUE];
         value[..8].copy_from_slice(&n.to_be_bytes());
         value
     };
     for n in 0..many() {
         let sent = batch([Record::value(value(n))]).build();
-        eventually(PATIENCE, "it is stored", || {
+        eventually(PATIENCE, "the record is stored", || {
             let response = connection.produce(9, -1, &[Part::new(&topic, sent.clone())]);
             (response[0].code == 0).then_some(())
         });
@@ -59,7 +59,7 @@ fn three_consumers_read_more_than_the_memory_budget_without_busy_polling() {
             let before = next;
             next = take(&response, next, VALUE, &mut seen);
             if next == before {
-                // It was kept waiting, so that it does not ask in a loop.
+                // The proxy must delay an empty response, so that the consumer does not busy-poll.
                 assert!(asked.elapsed() >= Duration::from_millis(900));
             }
         }
@@ -72,7 +72,7 @@ fn three_consumers_read_more_than_the_memory_budget_without_busy_polling() {
     });
     let peak = sizegate.process().peak_rss_bytes();
     println!("{} values, {} MiB at the peak", many(), peak >> 20);
-    assert!(peak <= 2 * budget(), "{} MiB at the peak", peak >> 20);
+    assert!(peak <= 2 * budget(), "the peak RSS is {} MiB", peak >> 20);
     let _ = fs::remove_dir_all(&folder);
 }
 
@@ -116,7 +116,7 @@ fn read_committed_does_not_redeem_the_tickets_of_an_aborted_transaction() {
         .arg("large", 100)
         .arg("pad", PAD)
         .run();
-    // A commit is acknowledged before its marker is written.
+    // The broker acknowledges a commit before it writes the transaction marker, so wait for the marker.
     eventually(PATIENCE, "the last marker", || {
         let stored = fetch_stored(&kafka.bootstrap(), &topic.name, 0, 1 << 20);
         let last = BatchHeader::read(&batches(&stored).pop()?).unwrap();
@@ -124,10 +124,10 @@ fn read_committed_does_not_redeem_the_tickets_of_an_aborted_transaction() {
     });
     let of = [("topic", topic.name.as_str())];
     assert!(sizegate.metrics().sum("claim_offloaded_records_total", &of) >= 6.0);
-    // The object of what was aborted is gone.
+    // Delete the object of the aborted record.
     let aborted = format!("aborted-1 {}", "x".repeat(PAD));
     let aborted = Digest::of(aborted.as_bytes()).hex();
-    let object = eventually(PATIENCE, "its object", || find(&folder, &aborted));
+    let object = eventually(PATIENCE, "the object of the aborted record", || find(&folder, &aborted));
     fs::remove_file(object).unwrap();
     let output = Program::java("ReadAll", LATEST_KAFKA)
         .arg("bootstrap", sizegate.bootstrap())
@@ -145,7 +145,7 @@ fn read_committed_does_not_redeem_the_tickets_of_an_aborted_transaction() {
         kafka.latest_offset(&format!("{}.claim.missing", topic.name), 0),
         0
     );
-    // Who reads what is not committed asks for it, and it falls.
+    // A `read_uncommitted` consumer does need the aborted value, so its record goes to the fallback topic.
     let output = Program::java("ReadAll", LATEST_KAFKA)
         .arg("bootstrap", sizegate.bootstrap())
         .arg("topic", &topic.name)

@@ -1,5 +1,5 @@
-//! `claim gc` and `claim erase` with two stores, compacted topics, trusted copies and mirrors. This file has the shared
-//! set-up.
+//! Provides the shared setup for the tests of `claim gc` and `claim erase` with two stores, compacted topics, trusted copies
+//! and mirrors.
 
 mod compaction;
 mod doubts;
@@ -26,11 +26,12 @@ use sizegate_test_support::{
 use crate::external::claim::deployment::{Deployment, KEYS, both_stores, claim, folder_of};
 use crate::external::claim::redeem::{Ask, open, seen, sha256};
 
-/// A guard against hanging.
+/// The timeout after which a test is considered to hang.
 const PATIENCE: Duration = Duration::from_secs(180);
 const OPTIONS: &str = "  grace: 1s\n  layout: content\n";
 
-/// Starts a proxy with both stores. It offloads topics that start with `STEM-age` by age, and `STEM-ref` by reference.
+/// Starts a proxy with both stores. Topics that start with `STEM-age` have lifetime by age, and those that start with
+/// `STEM-ref` have lifetime by reference.
 fn deploy() -> Deployment {
     let mut deployment = Deployment::with_both_stores(Kafka::shared(LATEST_KAFKA), "collect");
     deployment.options = OPTIONS.to_owned();
@@ -57,7 +58,7 @@ impl Deployment {
     }
 }
 
-/// Returns the cluster that holds copies. `gc` reads all of its topics, so only these tests use it.
+/// Returns the mirror cluster. Other tests must not use it, because `gc` reads all of its topics.
 fn mirror_cluster() -> &'static Kafka {
     static MIRROR: LazyLock<Kafka> = LazyLock::new(|| {
         Kafka::start(
@@ -82,7 +83,7 @@ fn rules(stem: &str) -> String {
     )
 }
 
-/// Returns the `claim_check` section of [`deploy`] for other stores.
+/// Returns the `claim_check` section that [`deploy`] uses, with the given stores instead of its own.
 fn claim_check(age: &Store, reference: &Store) -> String {
     let stores = both_stores(age, reference);
     format!("claim_check:\n{stores}  keys: {KEYS}\n{OPTIONS}")
@@ -110,7 +111,8 @@ fn in_trash(object: &Path) -> PathBuf {
     trash.join(object.file_name().unwrap())
 }
 
-/// Asserts which values a store has at their keys and in the trash.
+/// Asserts that a store has exactly the values `in_place` outside its trash and `trashed` inside it. Values are identified by
+/// their seeds.
 #[track_caller]
 fn assert_holds(store: &Store, in_place: &[u64], trashed: &[u64]) {
     let found = store.keys().into_iter().map(|key| {
@@ -125,7 +127,7 @@ fn assert_holds(store: &Store, in_place: &[u64], trashed: &[u64]) {
 
 fn send(address: &str, topic: &Topic, record: Record) {
     let mut connection = Connection::open(address);
-    // Segments roll by the records' timestamps.
+    // The broker rolls segments based on record timestamps, so use the current time.
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis() as i64;
     let records = batch([record]).base_timestamp(now).build();
     eventually(PATIENCE, "the record is stored", || {

@@ -1,4 +1,5 @@
-//! The claim check's commands when something is wrong: they delete nothing in doubt, and they name the cause.
+//! Tests the `claim` commands under faults and misconfiguration. They must report the cause, and delete nothing that may be
+//! in use.
 
 mod doctor;
 pub(crate) mod gateway;
@@ -56,7 +57,7 @@ impl Deployment {
         ran.json()["ticket"].to_string()
     }
 
-    /// Counts the values that are in their place, that is, neither trashed nor removed.
+    /// Counts the stored values, excluding those in the trash.
     fn objects(&self) -> usize {
         let keys = self.store.keys().into_iter();
         keys.filter(|key| key.contains("/dt=") && !key.contains("/trash/"))
@@ -76,7 +77,7 @@ fn send(address: &str, topic: &Topic, record: Record) {
     assert_eq!(responses[0].code, 0, "{:?}", responses[0].text);
 }
 
-/// Returns the findings of `check --cluster` whose rule starts with `claim_` and that concern this topic or none.
+/// Returns the `claim_*` findings of `check --cluster` that name either this topic or no topic at all.
 fn claim_findings(yaml: &str, topic: &Topic) -> Vec<Value> {
     let found = sizegate(&["check", "--cluster", "--output", "json"], yaml).json();
     let all = found["findings"].as_array().unwrap().iter();

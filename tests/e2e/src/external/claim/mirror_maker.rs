@@ -1,4 +1,4 @@
-//! MirrorMaker 2 copies tickets to a second cluster, bypassing sizegate. They are redeemed there if their origin is
+//! Tests that tickets which MirrorMaker 2 copies directly to a second cluster are redeemed there only if their origin is
 //! trusted.
 
 use std::collections::BTreeMap;
@@ -14,7 +14,7 @@ use crate::external::claim::redeem::{consume, sha256, value};
 use crate::external::claim::streams::{PATIENCE, deploy, produce, rule};
 
 const VERSION: &str = "4.3.0";
-/// MirrorMaker keeps its default size limits, which these values exceed.
+/// A value size above MirrorMaker's default limits, which the test does not raise.
 const VALUE_BYTES: usize = 2_000_000;
 const SOURCE_KEY: &str = "{id: east-1, secret: 'the secret of the source cluster, 1'}";
 const TARGET_KEY: &str = "{id: west-1, secret: 'the secret of the target cluster, 1'}";
@@ -30,7 +30,7 @@ pub(crate) struct MirrorMaker {
 }
 
 impl MirrorMaker {
-    /// Starts it with direct connections to the brokers of both clusters.
+    /// Starts MirrorMaker with direct connections to the brokers of both clusters.
     fn start(source: &'static Kafka, target: &'static Kafka, topics: &str) -> Self {
         Self::start_with(
             source,
@@ -41,7 +41,8 @@ impl MirrorMaker {
         )
     }
 
-    /// Starts it with these aliases. `settings` override the others, and `TARGET` in them stands for the target's alias.
+    /// Starts MirrorMaker with the given cluster aliases. `settings` override the default properties, and `TARGET` in them is
+    /// replaced by the target cluster's alias.
     pub(crate) fn start_with(
         source: &'static Kafka,
         target: &'static Kafka,
@@ -56,7 +57,7 @@ impl MirrorMaker {
             format!("{east}->{west}.enabled=true"),
             format!("{east}->{west}.topics={topics}"),
         ];
-        // These settings only reduce the work for two single brokers.
+        // These settings only reduce the load on the two single-broker clusters.
         let frugal = [
             "replication.factor=1",
             "offset-syncs.topic.replication.factor=1",
@@ -183,13 +184,13 @@ fn mirrored_tickets_are_redeemed_only_if_their_origin_is_trusted() {
     let prefix = mirror.east.clone();
     let delete_topics = mirror.stop();
 
-    // The stores and the source's key are not enough.
+    // Access to the stores and the source cluster's key is not enough: the origin must also be trusted.
     let redeem =
         |topics: &str| format!("rules: [{{name: copies, topics: ['{topics}'], action: redeem}}]");
     west.rules = redeem(&format!("{prefix}.*"));
     assert_untrusted(&west.start(), &scans_copy, &large);
 
-    // A declared copy needs no rule.
+    // A topic that `trusted_origins` declares as a copy is redeemed without a rule.
     let cluster_id = metadata(&mut Connection::open(east.kafka.bootstrap()), &[]).cluster_id;
     west.options = format!(
         "  trusted_origins: [{{cluster_id: '{}', topics: [{}, {}], copied_to: '{prefix}.{{topic}}'}}]\n  \
@@ -205,12 +206,13 @@ fn mirrored_tickets_are_redeemed_only_if_their_origin_is_trusted() {
     assert_eq!(received(&sizegate, &table_copy, values.len()), originals);
     assert_untrusted(&sizegate, &undeclared_copy, &large);
 
-    // MirrorMaker has copied the topics' settings, which suit the lifetimes of their tickets.
+    // MirrorMaker has copied each topic's retention settings, which match the lifetime of its objects, so there are no
+    // findings.
     for copy in [&scans_copy, &table_copy] {
         let findings = west.findings(&copy.name);
         assert!(findings.is_empty(), "{findings:?}");
     }
-    // A copy that keeps tickets longer than the source cluster keeps their objects is reported.
+    // `check` reports a copy that retains tickets for longer than the store retains their objects.
     let unlimited = [("retention.ms", Some("-1"))];
     west.kafka.alter_topic_config(&scans_copy.name, &unlimited);
     let finding = eventually(PATIENCE, "the copy is reported", || {

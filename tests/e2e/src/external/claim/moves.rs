@@ -1,4 +1,5 @@
-//! Tickets stay valid when their store or topic moves, only where they are trusted, and until their value is erased.
+//! Tests that tickets stay valid when their store moves or they are copied to a topic that trusts them, until their value is
+//! erased.
 
 mod erasure;
 mod origins;
@@ -17,7 +18,7 @@ use crate::external::claim::delivery::{PATIENCE, Received, decode, fetch};
 
 const BY_REFERENCE: &str = "  offload: {lifetime: reference}\n";
 
-/// Returns the lines that configure a store as the reference store.
+/// Converts a store's YAML so that it configures the reference store.
 fn as_reference(store: &str) -> String {
     store.replace("  store", "  reference_store")
 }
@@ -75,7 +76,7 @@ fn first_from(proxy: &Sizegate, topic: &Topic, offset: i64) -> Received {
     })
 }
 
-/// Waits until a replica has listed its stores, so that it inspects only the topics that it has a reason to.
+/// Waits until a replica has listed its stores. Until then, the replica inspects every topic for tickets.
 fn wait_for_listings(proxy: &Sizegate) {
     let labels = [("operation", "list"), ("outcome", "ok")];
     eventually(PATIENCE, "the listings", || {

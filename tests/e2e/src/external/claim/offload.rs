@@ -1,6 +1,7 @@
-//! Producing through a proxy that offloads: the client's response, the records on the broker and the objects in the store.
+//! Tests producing through a proxy that offloads: the client's response, the records on the broker and the objects in the
+//! store.
 //!
-//! The tests rebuild each batch from its objects with `sizegate_ticket::redeem`, and compare it with the one sent.
+//! The tests rebuild each batch from its objects with `sizegate_ticket::redeem`, and compare it with the batch that was sent.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 
@@ -23,10 +24,10 @@ use sizegate_ticket::{
 
 const SECRET: &str = "a secret of thirty-two bytes, yes";
 const PATIENCE: Duration = Duration::from_secs(120);
-/// As the issue has it: a record of 64 KiB, a batch of 1 MiB.
+/// The `record_bytes` limit of the rule in [`Folder::yaml`].
 const ABOVE: usize = 64 * 1024;
 
-/// The store's folder, gone afterwards.
+/// A temporary folder for the store, which is deleted on drop.
 pub struct Folder(pub PathBuf);
 
 impl Drop for Folder {
@@ -53,7 +54,7 @@ impl Folder {
         Sizegate::start(kafka, &self.yaml(more))
     }
 
-    /// All objects, by their keys.
+    /// Returns all objects except markers, by key.
     pub fn objects(&self) -> BTreeMap<String, Bytes> {
         let mut objects = BTreeMap::new();
         let mut folders = vec![self.0.clone()];
@@ -68,7 +69,7 @@ impl Folder {
                 } else if !path.to_string_lossy().contains('#')
                     && !sizegate_test_support::stores::is_marker(&path)
                 {
-                    // What has a `#` is being written.
+                    // The condition excludes markers and unfinished uploads, whose names contain `#`.
                     objects.insert(self.key_of(&path), fs::read(&path).unwrap().into());
                 }
             }
@@ -82,7 +83,7 @@ impl Folder {
     }
 }
 
-/// One batch as stored, opened.
+/// A stored batch, both as raw bytes and decoded.
 pub struct Stored {
     bytes: Bytes,
     pub batch: OpenBatch,
@@ -107,7 +108,7 @@ pub fn stored(kafka: &Kafka, topic: &Topic, partition: i32) -> Vec<Stored> {
     batches
 }
 
-/// The tickets of a batch; all of them valid.
+/// Returns the ticket records of a batch, each with the result of its verification.
 fn found(kafka: &Kafka, folder: &Folder, topic: &Topic, batch: &OpenBatch) -> Vec<TicketRecord> {
     let keys = Keys::new([SigningKey::new("k1", SECRET.as_bytes()).unwrap()]).unwrap();
     let cluster = cluster_id(kafka);
@@ -121,7 +122,8 @@ fn cluster_id(kafka: &Kafka) -> String {
     metadata.cluster_id.unwrap().to_string()
 }
 
-/// The values of a batch's tickets, by record, each from its own object and each with its own sha256.
+/// Returns the record index and the original value of each ticket in a batch. Asserts that each object exists and matches its
+/// ticket's size and SHA-256.
 pub fn originals(
     kafka: &Kafka,
     folder: &Folder,
@@ -151,7 +153,7 @@ pub fn originals(
         .collect()
 }
 
-/// Clears the fields that the broker sets before the checksum: the base offset and the leader epoch.
+/// Clears the base offset and the leader epoch, which the broker sets and the checksum does not cover.
 fn without_brokers_own(batch: &[u8]) -> Vec<u8> {
     let mut batch = batch.to_vec();
     batch[..8].fill(0);
@@ -167,7 +169,8 @@ pub fn values(batch: &OpenBatch) -> Vec<Bytes> {
         .collect()
 }
 
-/// Redeemed, a stored batch is the one that was sent: byte for byte without compression, else record for record.
+/// Asserts that redeeming `stored` gives `sent`. Uncompressed batches are compared byte for byte, and compressed ones by
+/// their records.
 fn assert_is_sent(kafka: &Kafka, folder: &Folder, topic: &Topic, stored: &Stored, sent: &Bytes) {
     let originals = originals(kafka, folder, topic, &stored.batch);
     let redeemed: Bytes = redeem(&stored.batch, &originals).unwrap().concat().into();
@@ -249,10 +252,10 @@ fn batches_of_one_request_are_offloaded_refused_or_forwarded_independently() {
     let mut connection = Connection::open(sizegate.bootstrap());
     let (first, second) = (kafka.topic("mixed", 4, &[]), kafka.topic("mixed", 1, &[]));
     let small = batch([Record::value("small")]).build();
-    // A key that no ticket mends, beside a value that one would.
+    // Offloading would shrink the value, but cannot fix the oversized key.
     let unmendable = batch([Record::of_a(200_000).key(vec![b'k'; 2_000])]).build();
     let [one, two] = [3, 4].map(|seed| batch([large(400_000, seed)]).build());
-    // Nothing above the threshold, and too large together.
+    // Each value is below the offload threshold, but together they exceed the batch limit.
     let many = batch((0..30).map(|n| large(60_000, 100 + n))).build();
     let parts = [
         Part::at(&first, 0, small.clone()),
@@ -291,7 +294,7 @@ fn batches_of_one_request_are_offloaded_refused_or_forwarded_independently() {
     assert_eq!(stored(kafka, &first, 2).len(), 0);
     let together = stored(kafka, &first, 3);
     let offloaded = found(kafka, &folder, &first, &together[0].batch).len();
-    // As few as it takes: 1.8 MB to 1 MiB.
+    // The proxy offloads only as many values as are needed to reduce the batch from 1.8 MB to 1 MiB.
     assert!((13..=14).contains(&offloaded), "{offloaded}");
     assert_is_sent(kafka, &folder, &first, &together[0], &many);
 }
@@ -347,7 +350,7 @@ fn the_retention_margin_of_each_topic_is_exported_as_a_metric() {
     let sizegate = Sizegate::start(kafka, &yaml);
     for (topic, margin) in topics {
         let labels = [("topic", topic.as_str())];
-        eventually(Duration::from_secs(60), "its margin is shown", || {
+        eventually(Duration::from_secs(60), "the topic's margin is exported", || {
             let shown = sizegate
                 .metrics()
                 .sum("claim_retention_margin_seconds", &labels);
@@ -364,7 +367,7 @@ fn an_object_whose_ticket_the_broker_refused_is_an_orphan() {
     let topic = kafka.topic("orphan", 1, &[]);
     let (id, epoch) = init_producer_id(&kafka.bootstrap());
     let mut connection = Connection::open(sizegate.bootstrap());
-    // The second leaves out two sequence numbers.
+    // The second batch skips two sequence numbers, so the broker rejects it with OUT_OF_ORDER_SEQUENCE_NUMBER (45).
     for (sequence, code) in [(0, 0), (3, 45)] {
         let records = [large(300_000, 1), large(300_000, 2 + sequence as u64)];
         let records = records.into_iter().take(1 + usize::from(sequence > 0));
@@ -373,7 +376,7 @@ fn an_object_whose_ticket_the_broker_refused_is_an_orphan() {
         assert_eq!(response[0].code, code, "{:?}", response[0].text);
     }
     let labels = [("topic", topic.name.as_str())];
-    // The first object of the second has a ticket: the first batch's.
+    // Only one of the rejected batch's two objects is an orphan, because the first batch has a ticket for the other.
     assert_eq!(sizegate.metrics().sum("claim_orphans_total", &labels), 1.0);
     assert_eq!(kafka.latest_offset(&topic.name, 0), 1);
 }
@@ -400,7 +403,7 @@ fn a_forged_ticket_is_refused_with_invalid_record() {
     assert_eq!(sizegate.metrics().sum("claim_forged_total", &of), 1.0);
 }
 
-/// A store that refuses everything, at once: its folder has become a file.
+/// Starts a proxy whose store fails every request immediately, because the store's folder is replaced by a file.
 fn broken(kafka: &Kafka, more: &str) -> (Sizegate, Folder) {
     let folder = Folder::new();
     let sizegate = folder.start(kafka, more);
@@ -425,7 +428,7 @@ fn a_store_failure_returns_a_retriable_error_and_the_batch_is_not_forwarded() {
     assert_eq!(codes, [19, 0], "{responses:?}");
     assert_eq!(stored(kafka, &topic, 0).len(), 0);
     assert_eq!(stored(kafka, &topic, 1).len(), 1);
-    // Nobody waits for a response: what is too large is dropped, and the connection serves on.
+    // With `acks=0` there is no response, so the oversized batch is dropped and the connection stays open.
     connection.send_produce(9, 0, &parts);
     let responses = connection.produce(9, -1, &parts[1..]);
     assert_eq!(responses[0].code, 0);
@@ -455,7 +458,7 @@ fn inline_if_fits_forwards_only_batches_within_the_limits_when_the_store_fails()
     );
 }
 
-/// Rounds of the test below: a hundred where somebody has the time.
+/// Returns the number of times that the crash test kills the proxy. Set `CLAIM_KILLS=100` for a long run.
 fn rounds() -> u64 {
     number_from("CLAIM_KILLS", 6)
 }
@@ -473,14 +476,14 @@ fn a_crash_while_offloading_leaves_no_ticket_without_an_object() {
             let sent = batch([large(700_000, 1_000 * (round + 1) + n)]).build();
             connection.send_produce(9, -1, &[Part::new(&topic, sent)]);
         }
-        // In every round at another object.
+        // Vary the number of objects that are written before the kill.
         let wanted = before + usize::try_from(round % 5).unwrap();
-        eventually(PATIENCE, "so many objects", || {
+        eventually(PATIENCE, "the store has the expected number of objects", || {
             (folder.objects().len() >= wanted).then_some(())
         });
         sizegate.process().signal("KILL");
         sizegate.process().wait(PATIENCE);
-        // `originals` demands each ticket's object.
+        // `originals` panics if a ticket has no object.
         for stored in stored(kafka, &topic, 0) {
             let originals = originals(kafka, &folder, &topic, &stored.batch);
             assert_eq!(originals.len(), 1);
@@ -508,8 +511,8 @@ fn concurrent_offloads_larger_than_the_budget_use_at_most_twice_the_budget() {
         for _ in 0..CONNECTIONS {
             scope.spawn(|| {
                 let mut connection = Connection::open(bootstrap.as_str());
-                // Told to send again for want of memory, a client does.
-                eventually(PATIENCE, "it is stored", || {
+                // Retry NOT_ENOUGH_REPLICAS (19) as a client would. The proxy returns it when it is short of memory.
+                eventually(PATIENCE, "the record is stored", || {
                     let response = connection.produce(9, -1, &[Part::new(&topic, sent.clone())]);
                     let code = response[0].code;
                     assert!(code == 0 || code == 19, "{:?}", response[0].text);
@@ -519,11 +522,11 @@ fn concurrent_offloads_larger_than_the_budget_use_at_most_twice_the_budget() {
         }
     });
     assert_eq!(stored(kafka, &topic, 0).len(), CONNECTIONS);
-    eventually(PATIENCE, "nothing is held", || {
+    eventually(PATIENCE, "all memory is released", || {
         (sizegate.metrics().sum("held_bytes", &[]) == 0.0).then_some(())
     });
     let peak = sizegate.process().peak_rss_bytes();
-    assert!(peak <= 2 * BUDGET, "{} MiB at the peak", peak >> 20);
+    assert!(peak <= 2 * BUDGET, "the peak RSS is {} MiB", peak >> 20);
 }
 
 #[test]
@@ -533,7 +536,7 @@ fn observe_mode_reports_what_it_would_offload_and_forwards_the_batch_unchanged()
     let yaml = format!("mode: observe\n{}", folder.yaml(", above: 16KiB"));
     let sizegate = Sizegate::start(kafka, &yaml);
     let mut connection = Connection::open(sizegate.bootstrap());
-    // Over a limit; and within all limits, but above the threshold.
+    // The first value exceeds a limit. The second is within all limits, but above the offload threshold.
     for (bytes, words) in [
         (300_000, "more than the record limit of 65,536"),
         (
@@ -617,18 +620,18 @@ fn explain_predicts_the_exact_size_after_offloading_and_which_layer_refuses() {
         verdict.contains("moves the value to the object store"),
         "{verdict}"
     );
-    // A ticket mends no key.
+    // Offloading cannot fix an oversized key.
     let said = explain("2000000", "2000");
     assert_eq!(
         (&said["passes"], &said["refused_by"]),
         (&false.into(), &"sizegate".into())
     );
-    // What is small stays.
+    // A small value is not offloaded.
     assert_eq!(
         explain("1000", "24")["after_offload"],
         serde_json::Value::Null
     );
-    // Of a batch that is too large as few as it takes: to the byte what lies on the broker.
+    // An oversized batch has only as many values offloaded as needed. The predicted size must equal that of the stored batch.
     let records =
         (0..30).map(|n| Record::of_random(60_000, 70 + n).key("a key of 24 bytes, right"));
     let sent = [Part::new(&topic, batch(records).build())];

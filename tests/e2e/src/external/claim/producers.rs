@@ -1,5 +1,5 @@
-//! Real producers, with only their own size limit raised, send values that are too large for the topic. The broker
-//! receives tickets, and the store receives the values.
+//! Tests real producers that send values too large for the topic, with only their own size limits raised. The broker must
+//! receive tickets, and the store must receive the values.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 
@@ -9,7 +9,7 @@ use sizegate_ticket::redeem;
 
 use crate::external::claim::offload::{Folder, open, originals, stored, values};
 
-/// Lengths of what consumers would get, ascending; each ticket's object was compared with it.
+/// Returns the values that a consumer would receive, in offset order. Each object is verified against its ticket.
 fn redeemed(kafka: &Kafka, folder: &Folder, topic: &Topic) -> Vec<Bytes> {
     let mut all = Vec::new();
     for stored in stored(kafka, topic, 0) {
@@ -93,7 +93,7 @@ fn real_producers_have_their_oversized_values_offloaded() {
             .iter()
             .map(|stored| originals(kafka, &folder, &topic, &stored.batch).len())
             .sum();
-        assert_eq!(tickets, sizes.len() - 1, "{client}: all but the small one");
+        assert_eq!(tickets, sizes.len() - 1, "{client}: every value except the small one must be offloaded");
     }
 }
 

@@ -1,4 +1,4 @@
-//! Redeeming for Kafka Streams, Kafka Connect, consumers that rebalance or pause, topics with LogAppendTime, compacted
+//! Tests redeeming for Kafka Streams, Kafka Connect, consumers that rebalance or pause, topics with LogAppendTime, compacted
 //! batches and old Fetch versions.
 
 use std::collections::BTreeMap;
@@ -114,8 +114,8 @@ fn a_group_that_rebalances_reads_every_original() {
         .arg("group", sizegate_test_support::unique("g"))
         .arg("records", RECORDS)
         .spawn();
-    // The second member has joined, and taken over partitions.
-    reading.line("both read", |line| line["reading"] == true);
+    // Wait until the second member has joined the group and taken over some partitions.
+    reading.line("both members are reading", |line| line["reading"] == true);
     send(RECORDS / 2..RECORDS);
     let output = reading.finish();
     let end = output.lines.last().unwrap();
@@ -128,7 +128,7 @@ fn a_group_that_rebalances_reads_every_original() {
 
 #[test]
 fn a_consumer_that_pauses_and_resumes_reads_every_original() {
-    // Nothing of it depends on the broker: here a real consumer reads from the oldest.
+    // The behaviour does not depend on the broker's version, so this test also covers a real consumer with Kafka 3.9.
     let kafka = Kafka::shared("3.9.1");
     let folder = Folder::new();
     let sizegate = folder.start(kafka, "");
@@ -175,12 +175,12 @@ fn a_redeemed_batch_keeps_its_log_append_time() {
         let stored = fetch_stored(&kafka.bootstrap(), &topic.name, 0, 1 << 20);
         let stored = BatchHeader::read(&stored).unwrap();
         let mut connection = Connection::open(sizegate.bootstrap());
-        let fetched = eventually(PATIENCE, "all of it", || {
+        let fetched = eventually(PATIENCE, "the redeemed batch", || {
             let fetched = Ask::at(12, 0).send(&mut connection, &topic);
             (fetched.len() > 100_000).then_some(fetched)
         });
         let read = BatchHeader::read(&fetched).unwrap();
-        // Bit 3 of the attributes: with it, the largest timestamp is every record's.
+        // Bit 3 of the attributes selects LogAppendTime, with which the batch's maximum timestamp applies to every record.
         assert_eq!(read.attributes & 0b1000, 0b1000);
         assert_eq!(read.attributes, stored.attributes);
         assert_eq!(read.max_timestamp_ms, stored.max_timestamp_ms);
@@ -196,7 +196,7 @@ fn consumers_advance_past_a_batch_whose_last_record_was_compacted_away() {
     let configs = [
         ("cleanup.policy", "compact"),
         ("min.cleanable.dirty.ratio", "0.001"),
-        // By the broker's clock: segments are rolled by their records' time.
+        // The broker rolls segments based on record timestamps, so LogAppendTime makes `segment.ms` follow its own clock.
         ("segment.ms", "100"),
         ("message.timestamp.type", "LogAppendTime"),
     ];
@@ -209,7 +209,7 @@ fn consumers_advance_past_a_batch_whose_last_record_was_compacted_away() {
         vec![large("a", 641), large("b", 642), large("c", 643)],
     );
     produce(&sizegate, &topic, 0, vec![large("c", 644)]);
-    // Each begins a new segment; what is before the last of them is cleaned.
+    // Writing more records rolls the segment, and the log cleaner compacts all segments before the active one.
     let first = eventually(PATIENCE, "the first batch has lost its last record", || {
         produce(&sizegate, &topic, 0, vec![Record::value("small").key("d")]);
         let stored = fetch_stored(&kafka.bootstrap(), &topic.name, 0, 1 << 20);
@@ -225,10 +225,11 @@ fn consumers_advance_past_a_batch_whose_last_record_was_compacted_away() {
         (open(&first).parts().count() == 2).then_some(first)
     });
     assert_eq!(BatchHeader::read(&fetched).unwrap().last_offset_delta, 2);
-    // By themselves, and as a real consumer, which would otherwise ask for the same batch for ever.
+    // Read the topic with raw Fetch requests, and then with a real consumer, which would fetch the same batch forever if the
+    // last offset delta were wrong.
     let end = kafka.latest_offset(&topic.name, 0);
     let (mut next, mut seen) = (0, BTreeMap::new());
-    eventually(PATIENCE, "the end", || {
+    eventually(PATIENCE, "the end of the partition", || {
         next = consume(&mut connection, &topic, next, 1, &mut seen)?;
         (next == end).then_some(())
     });
@@ -240,7 +241,7 @@ fn consumers_advance_past_a_batch_whose_last_record_was_compacted_away() {
         .arg("topic", &topic.name)
         .arg("records", 4)
         .run();
-    // What is behind these is cleaned meanwhile.
+    // Check only the first three values, because the log cleaner may still remove later records.
     let mut read = output
         .lines
         .iter()
@@ -250,7 +251,7 @@ fn consumers_advance_past_a_batch_whose_last_record_was_compacted_away() {
     }
 }
 
-/// A Fetch of partition 0 in version 3, which has neither sessions nor isolation.
+/// Returns a Fetch request for partition 0 in version 3, which has neither sessions nor an isolation level.
 fn fetch_3(topic: &Topic) -> Vec<u8> {
     let mut body = Vec::new();
     body.extend(1i16.to_be_bytes()); // Fetch
@@ -275,7 +276,7 @@ fn fetch_3(topic: &Topic) -> Vec<u8> {
 
 #[test]
 fn fetch_v3_closes_the_connection_for_an_offloaded_topic_and_works_for_others() {
-    // Kafka 4 has no such versions; 3.9 still does.
+    // Kafka 4 does not support Fetch version 3, but Kafka 3.9 does.
     let kafka = Kafka::shared("3.9.1");
     let folder = Folder::new();
     let sizegate = folder.start(kafka, "");
@@ -294,11 +295,11 @@ fn fetch_v3_closes_the_connection_for_an_offloaded_topic_and_works_for_others() 
     connection.send_bytes(&fetch_3(&claims));
     assert!(
         connection.is_closed_within(PATIENCE),
-        "neither a ticket nor half an original"
+        "the proxy must close the connection without sending a ticket or a partial value"
     );
-    // It is counted when both sides have closed.
+    // The proxy counts a closed connection only after both sides have closed it.
     drop(connection);
-    eventually(PATIENCE, "it is counted", || {
+    eventually(PATIENCE, "the closed connection is counted", || {
         let why = [("reason", "malformed_request")];
         (sizegate.metrics().sum("connections_closed_total", &why) >= 1.0).then_some(())
     });
@@ -307,7 +308,7 @@ fn fetch_v3_closes_the_connection_for_an_offloaded_topic_and_works_for_others() 
         line.contains("claim check") && !line.contains("does not follow"),
         "{line}"
     );
-    // Others of that client go on.
+    // The same client can still read other topics on a new connection.
     let mut connection = Connection::open(sizegate.bootstrap());
     connection.send_bytes(&fetch_3(&others));
     assert!(connection.read_frame().is_ok());

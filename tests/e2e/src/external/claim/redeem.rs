@@ -1,5 +1,5 @@
-//! Consuming through a proxy that redeems. Consumers receive the produced bytes within their fetch limits, and a record is
-//! skipped only if it is in the fallback topic.
+//! Tests consuming through a proxy that redeems. Consumers must receive the produced bytes within their fetch limits, and a
+//! record may be skipped only if it is in the fallback topic.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 
@@ -33,7 +33,7 @@ use sizegate_ticket::{OpenBatch, offset_delta};
 const SECRET: &str = "a secret of thirty-two bytes, yes";
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// The store's folder.
+/// A temporary folder for the store, which is deleted on drop.
 pub struct Folder(pub PathBuf);
 
 impl Drop for Folder {
@@ -60,7 +60,7 @@ impl Folder {
         Sizegate::start(kafka, &self.yaml(claim))
     }
 
-    /// All objects.
+    /// Returns all objects except markers, by path.
     pub fn objects(&self) -> BTreeMap<PathBuf, Bytes> {
         let mut objects = BTreeMap::new();
         let mut folders = vec![self.0.clone()];
@@ -78,7 +78,7 @@ impl Folder {
         objects
     }
 
-    /// Where the object of a value is.
+    /// Returns the path of a value's object.
     pub fn object_of(&self, value: &[u8]) -> PathBuf {
         let name = sha256(value);
         let mut objects = self.objects().into_keys();
@@ -99,7 +99,7 @@ pub fn sha256(bytes: &[u8]) -> String {
         .collect()
 }
 
-/// A value of which every byte counts.
+/// Returns a random, incompressible value.
 pub fn value(bytes: usize, seed: u64) -> Vec<u8> {
     sizegate_test_support::batch::random(bytes, seed)
 }
@@ -165,7 +165,7 @@ pub fn open(bytes: &Bytes) -> OpenBatch {
     OpenBatch::open(bytes, u64::MAX, &mut Decoders::new()).unwrap()
 }
 
-/// Clears the fields that the broker sets before the checksum: the base offset and the leader epoch.
+/// Clears the base offset and the leader epoch, which the broker sets and the checksum does not cover.
 fn without_brokers_own(batch: &[u8]) -> Vec<u8> {
     let mut batch = batch.to_vec();
     batch[..8].fill(0);
@@ -191,8 +191,8 @@ fn every_fetch_version_returns_the_produced_records_byte_for_byte() {
         let response = connection.produce(9, -1, &[Part::new(&topic, sent.clone())]);
         assert_eq!(response[0].code, 0, "{codec}: {:?}", response[0].text);
         for version in 4..=18 {
-            let fetched = eventually(PATIENCE, "all of it", || {
-                // On a busy machine a response may leave before all originals have come.
+            let fetched = eventually(PATIENCE, "the whole batch", || {
+                // On a busy machine, the proxy may respond before it has read all values from the store.
                 let fetched = batches(&Ask::at(version, 0).send(&mut connection, &topic));
                 let last = fetched
                     .first()
@@ -217,7 +217,7 @@ fn every_fetch_version_returns_the_produced_records_byte_for_byte() {
     }
 }
 
-/// The programs that read, each with its name.
+/// Returns the consumer programs, each with its name.
 fn readers() -> Vec<(&'static str, Program)> {
     let java = || Program::java("Originals", LATEST_KAFKA);
     vec![
@@ -252,7 +252,7 @@ fn readers() -> Vec<(&'static str, Program)> {
     ]
 }
 
-/// Offset and sha256 of each record.
+/// Returns the offset and SHA-256 of each record in a consumer's output. Asserts that no record has the ticket header.
 pub fn seen(lines: &[Value]) -> Vec<(i64, String)> {
     let records = lines.iter().filter(|line| line.get("sha256").is_some());
     records
@@ -275,7 +275,7 @@ fn real_consumers_receive_the_original_values() {
     let topic = kafka.topic("claims", 1, &[]);
     let mut connection = Connection::open(sizegate.bootstrap());
     let mut expected = Vec::new();
-    // Several records a batch, with and without compression; more in all than one response has room for.
+    // Produce batches of several records, with and without compression. Together they exceed the size of one response.
     for round in 0..6u64 {
         let sizes = [300_000, 100, 2_000_000, 70_000, 1_000_000, 10];
         let values = sizes
@@ -301,7 +301,7 @@ fn real_consumers_receive_the_original_values() {
             .run();
         assert_eq!(seen(&output.lines), expected, "{name}");
     }
-    // From the middle of a batch, and back into the middle of another.
+    // Start in the middle of one batch, and then seek back to the middle of another.
     for (name, program) in [
         ("Java", Program::java("Originals", LATEST_KAFKA)),
         ("librdkafka", Program::python("originals.py")),
@@ -320,7 +320,7 @@ fn real_consumers_receive_the_original_values() {
     }
 }
 
-/// A fallback record: key, class, original topic, partition and offset.
+/// A record in the fallback topic, with its key, its error class, and its original topic, partition and offset.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Fallen {
     pub key: String,
@@ -328,7 +328,7 @@ pub struct Fallen {
     pub at: (String, i32, i64),
 }
 
-/// Returns the records of a topic's fallback topic, and checks that each has its ticket and its marker.
+/// Returns the records in a topic's fallback topic. Asserts that each has a ticket, the ticket header and an error message.
 pub fn fallen(kafka: &Kafka, topic: &Topic) -> Vec<Fallen> {
     let name = format!("{}.claim.missing", topic.name);
     let mut all = Vec::new();
@@ -360,17 +360,18 @@ pub fn fallen(kafka: &Kafka, topic: &Topic) -> Vec<Fallen> {
     all
 }
 
-/// A topic with its fallback topic.
+/// Creates a topic and its fallback topic. `configs` applies only to the fallback topic.
 pub fn with_fallback(kafka: &Kafka, configs: &[(&str, &str)]) -> Topic {
     let topic = kafka.topic("claims", 1, &[]);
     kafka.create_topic(&format!("{}.claim.missing", topic.name), 1, 1, configs);
     topic
 }
 
-/// So that a missing object is called lost soon.
+/// A short grace period, so that a missing object is soon treated as lost.
 pub const SOON: &str = "  grace: 1s\n";
 
-/// Five events of 307,206 bytes, of which the second's object is deleted and the fourth's is another.
+/// Produces five values of 307,206 bytes, in one batch if `together` is set. Then deletes the second value's object and
+/// corrupts the fourth's.
 fn five_events(
     kafka: &Kafka,
     folder: &Folder,
@@ -418,7 +419,7 @@ fn missing_and_corrupt_values_go_to_the_fallback_topic_and_the_others_are_delive
                 .arg("records", 3)
                 .run();
             assert_eq!(seen(&output.lines), expected, "{name}");
-            // The group's lag is 0.
+            // The committed offset is the end of the partition, although two records were skipped.
             let end = output.only("end", true);
             assert_eq!(end["committed"], 5, "{name}: {end}");
         }
@@ -443,7 +444,8 @@ fn missing_and_corrupt_values_go_to_the_fallback_topic_and_the_others_are_delive
     }
 }
 
-/// Fetches a partition from `from` to `end` as a consumer does: what it has seen, by offset, and how far it came.
+/// Sends `responses` Fetch requests for partition 0, starting at offset `from`, and adds each value's SHA-256 to `seen`.
+/// Returns the next offset, or `None` if the connection fails.
 pub fn consume(
     connection: &mut Connection,
     topic: &Topic,
@@ -454,7 +456,8 @@ pub fn consume(
     consume_at(12, connection, topic, from, responses, seen)
 }
 
-/// The same in another version; from 13 on by the topic's id, which a broker may not know yet.
+/// Fetches as [`consume`] does, with the given Fetch version. From version 13, requests use the topic id. The broker may not
+/// know that id yet, so UNKNOWN_TOPIC_ID (100) is ignored.
 pub fn consume_at(
     version: i16,
     connection: &mut Connection,
@@ -495,7 +498,7 @@ fn no_record_is_skipped_while_the_fallback_topic_rejects_writes() {
     let kafka = Kafka::shared(LATEST_KAFKA);
     let folder = Folder::new();
     let sizegate = folder.start(kafka, SOON);
-    // No ticket fits into it.
+    // The fallback topic's size limit is too low for any ticket.
     let topic = with_fallback(kafka, &[("max.message.bytes", "100")]);
     let mut connection = Connection::open(sizegate.bootstrap());
     let values: Vec<Vec<u8>> = (1..=3).map(|n| value(100_000, 50 + n)).collect();
@@ -507,7 +510,7 @@ fn no_record_is_skipped_while_the_fallback_topic_rejects_writes() {
     fs::remove_file(folder.object_of(&values[1])).unwrap();
     let mut seen = BTreeMap::new();
     let of = [("topic", topic.name.as_str())];
-    eventually(PATIENCE, "the fallback topic refuses", || {
+    eventually(PATIENCE, "writes to the fallback topic fail", || {
         let next = consume(&mut connection, &topic, 0, 1, &mut seen);
         assert!(next <= Some(1), "{next:?}");
         let metrics = sizegate.metrics();
@@ -521,7 +524,7 @@ fn no_record_is_skipped_while_the_fallback_topic_rejects_writes() {
         &[("max.message.bytes", Some("1000000"))],
     );
     let mut next = 1;
-    eventually(PATIENCE, "it goes on", || {
+    eventually(PATIENCE, "the consumer reaches the end of the partition", || {
         next = consume(&mut connection, &topic, next, 1, &mut seen)?;
         (next == 3).then_some(())
     });
@@ -545,13 +548,13 @@ fn a_store_outage_holds_consumers_until_the_store_recovers() {
         let response = connection.produce(9, -1, &[Part::new(&topic, sent)]);
         assert_eq!(response[0].code, 0);
     }
-    // Another's file in the folder's place: nothing below it can be read, and nobody says that it is missing.
+    // Replace the store's folder with a file. Every read then fails with an error other than "not found".
     let aside = folder.0.with_extension("aside");
     fs::rename(&folder.0, &aside).unwrap();
     fs::write(&folder.0, "not a folder").unwrap();
     let mut seen = BTreeMap::new();
     let of = [("topic", topic.name.as_str())];
-    eventually(PATIENCE, "it is held", || {
+    eventually(PATIENCE, "the partition is held", || {
         let next = consume(&mut connection, &topic, 0, 1, &mut seen);
         assert_eq!(next, Some(0));
         (sizegate.metrics().sum("claim_held_partitions", &of) == 1.0).then_some(())
@@ -559,7 +562,7 @@ fn a_store_outage_holds_consumers_until_the_store_recovers() {
     fs::remove_file(&folder.0).unwrap();
     fs::rename(&aside, &folder.0).unwrap();
     let mut next = 0;
-    eventually(PATIENCE, "it goes on by itself", || {
+    eventually(PATIENCE, "the consumer resumes after the store recovers", || {
         next = consume(&mut connection, &topic, next, 1, &mut seen)?;
         (next == 4).then_some(())
     });
@@ -571,7 +574,7 @@ fn a_store_outage_holds_consumers_until_the_store_recovers() {
     assert_eq!(fallen(kafka, &topic).len(), 0);
 }
 
-/// Rounds of the test below: a hundred where somebody has the time.
+/// Returns the number of times that the crash test kills the proxy. Set `CLAIM_KILLS=100` for a long run.
 fn rounds() -> u64 {
     number_from("CLAIM_KILLS", 5)
 }
@@ -604,7 +607,7 @@ fn a_crash_while_redeeming_skips_only_records_that_are_in_the_fallback_topic() {
             assert_eq!(
                 lost.contains(&offset),
                 is_lost,
-                "{offset} of {next}: {lost:?}"
+                "offset {offset}, consumer position {next}, fallback records {lost:?}"
             );
             let right = (!is_lost).then(|| sha256(&values[offset as usize]));
             assert_eq!(seen.get(&offset), right.as_ref(), "{offset}");
@@ -612,7 +615,7 @@ fn a_crash_while_redeeming_skips_only_records_that_are_in_the_fallback_topic() {
     };
     for round in 0..rounds() {
         let mut sizegate = folder.start(kafka, "  grace: 10ms\n");
-        // Here, because the thread may begin after the kill.
+        // Connect before spawning the thread, because the thread may not start until after the kill.
         let mut connection = Connection::open(sizegate.bootstrap());
         std::thread::scope(|scope| {
             let from = next;
@@ -627,7 +630,7 @@ fn a_crash_while_redeeming_skips_only_records_that_are_in_the_fallback_topic() {
                 }
                 reached
             });
-            // In each round at another moment.
+            // Kill the proxy at a different moment in each round.
             std::thread::sleep(Duration::from_millis(37 * (1 + round)));
             sizegate.process().signal("KILL");
             sizegate.process().wait(PATIENCE);
@@ -635,7 +638,7 @@ fn a_crash_while_redeeming_skips_only_records_that_are_in_the_fallback_topic() {
         });
         assert_nothing_skipped(next, &seen);
         if next == end {
-            // From the start again: what is there already is written again, and never not.
+            // Read from the start again. A fallback record may be written twice, but must never be missing.
             next = 0;
         }
     }
@@ -671,7 +674,7 @@ fn a_share_group_is_refused_where_it_would_lose_records() {
             .with_batch_size(10)
             .with_topics(vec![entry]);
         let mut connection = Connection::open(sizegate.bootstrap());
-        // Which topic has the id is looked up first.
+        // Retry on UNKNOWN_TOPIC_ID (100), because the topic id must be resolved first.
         let response = eventually(PATIENCE, "the topic is known", || {
             let response = connection.ask(&request, 1);
             let is_known = |code| code != 100;
@@ -696,7 +699,7 @@ fn a_share_group_is_refused_where_it_would_lose_records() {
 fn incremental_fetches_are_redeemed_and_another_connection_cannot_use_the_session() {
     let kafka = Kafka::shared(LATEST_KAFKA);
     let folder = Folder::new();
-    // A family of another test that comes or goes would begin every fetch session again.
+    // Disable family detection, so that the families that other tests create on the shared broker do not affect this test.
     let yaml = format!("families: {{detect: false}}\n{}", folder.yaml(""));
     let sizegate = Sizegate::start(kafka, &yaml);
     let topics = [kafka.topic("claims", 1, &[]), kafka.topic("claims", 1, &[])];
@@ -722,13 +725,13 @@ fn incremental_fetches_are_redeemed_and_another_connection_cannot_use_the_sessio
     };
     for version in [7, 12, 16, 18] {
         let ask = |offset| Ask::at(version, offset);
-        // Everything is named: the first topic, of which nothing is new.
+        // Open the session with a full Fetch request for the first topic, at its end offset.
         let mut full = ask(kafka.latest_offset(&topics[0].name, 0)).request(&topics[0]);
         full.session_epoch = 0;
         let begun = connection.ask(&full, version);
         assert_eq!(begun.error_code, 0);
         assert_ne!(begun.session_id, 0);
-        // The second is added, and the first is not named again.
+        // Add the second topic with an incremental request, which does not list the first topic again.
         let mut more = ask(kafka.latest_offset(&topics[1].name, 0)).request(&topics[1]);
         (more.session_id, more.session_epoch) = (begun.session_id, 1);
         assert_eq!(connection.ask(&more, version).error_code, 0);
@@ -751,7 +754,7 @@ fn incremental_fetches_are_redeemed_and_another_connection_cannot_use_the_sessio
         let mut expected: Vec<String> = values.iter().map(|value| sha256(value)).collect();
         expected.sort();
         assert_eq!(seen, expected, "{version}");
-        // Another connection has not heard of it.
+        // Another connection gets FETCH_SESSION_ID_NOT_FOUND (70) for this session.
         same.session_epoch += 1;
         let other = Connection::open(sizegate.bootstrap()).ask(&same, version);
         assert_eq!((other.error_code, other.session_id), (70, 0));
@@ -785,7 +788,7 @@ fn followers_and_unselected_clients_do_not_receive_original_values() {
         let fetched = response.responses[0].partitions[0].records.clone();
         let fetched = fetched.unwrap_or_default();
         if replica >= 0 {
-            // Whatever the broker says to one that is none of its own: it is not an original.
+            // The broker's response to a fake follower may vary, but it must never contain the original value.
             assert!(fetched.len() < 4_000);
         } else {
             assert_eq!(fetched.len() == sent.len(), is_original, "{client_id}");
@@ -806,7 +809,7 @@ fn a_response_is_truncated_to_the_fetch_limits_and_every_record_still_arrives() 
         let response = connection.produce(9, -1, &[Part::new(&topic, sent)]);
         assert_eq!(response[0].code, 0);
     }
-    // By the partition's limit, by that of all, and below the first record.
+    // The cases are a low partition limit, a low response limit, and a limit below the size of the first record.
     for (partition_bytes, max_bytes, most) in [
         (500_000, 50 << 20, 2),
         (50 << 20, 700_000, 3),
@@ -835,7 +838,7 @@ fn a_response_is_truncated_to_the_fetch_limits_and_every_record_still_arrives() 
                 }
                 next = header.base_offset + i64::from(header.last_offset_delta) + 1;
             }
-            assert!(here <= most, "{here} of {most}");
+            assert!(here <= most, "the response has {here} records, but the maximum is {most}");
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Loss and recovery from end to end, on a folder and on S3. Of five records, one loses its object and one has it
-//! corrupted. Both go to the fallback topic, and are redriven after their objects are restored.
+//! Tests loss and recovery from end to end, with a folder and with S3. Of five records, one has its object deleted and one
+//! has it corrupted. Both go to the fallback topic, and are redriven after their objects are restored.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 
@@ -15,7 +15,7 @@ use sizegate_ticket::Digest;
 const SECRET: &str = "a secret of thirty-two bytes, yes";
 const TAMPERED: &str = "{\"tampered\":true}";
 
-/// A `claim_check` over a store, and a rule.
+/// Returns a configuration that offloads the topics `claims*` to `store`.
 fn yaml(store: &Store) -> String {
     format!(
         "claim_check:\n{}  keys: [{{id: k1, secret: '{SECRET}'}}]\n  grace: 1s\n\
@@ -70,7 +70,7 @@ impl Story {
         assert_eq!(response[0].code, 0, "{:?}", response[0].text);
     }
 
-    /// Reads this many records as a group. Returns each one's key and SHA-256, and the committed offset.
+    /// Reads this many records in a new consumer group. Returns each record's key and SHA-256, and the committed offset.
     fn read(&self, program: Program, records: usize) -> (Vec<(String, String)>, i64) {
         let output = program
             .arg("bootstrap", self.sizegate.bootstrap())
@@ -126,7 +126,7 @@ fn tell(store: Store) {
     for (name, program) in readers() {
         let (read, committed) = story.read(program, 3);
         assert_eq!(read, three, "{name}");
-        // The group's lag is 0.
+        // The committed offset is the end of the partition, although two records were skipped.
         assert_eq!(committed, 5, "{name}");
     }
     assert!(story.failures("missing") >= 2.0);
@@ -148,7 +148,7 @@ fn tell(store: Store) {
         .collect();
     lost.sort_unstable();
     assert_eq!(lost, [(1, "missing"), (3, "corrupt")]);
-    // Nothing can come back yet.
+    // No record can be redriven until its object is restored.
     let plan = story.command(&["redrive", topic, "--apply", "--output", "json"]);
     assert_eq!(
         (plan.code, &plan.json()["not"]),
@@ -157,7 +157,7 @@ fn tell(store: Store) {
     );
     assert_eq!(story.kafka.latest_offset(topic, 0), 5);
 
-    // The right objects are put back: the same values are produced once more.
+    // Producing the same values again restores their objects.
     story.produce(1);
     story.produce(3);
     let plan = story.command(&["redrive", topic, "--output", "json"]);
@@ -221,7 +221,7 @@ fn a_record_of_an_aborted_transaction_is_never_redriven() {
         topic,
         events: Vec::new(),
     };
-    // This consumer has `read_uncommitted`, so it also brings the aborted record to the fallback topic.
+    // This consumer uses `read_uncommitted`, so the proxy also writes the aborted record to the fallback topic.
     let consumer =
         Program::java("Originals", LATEST_KAFKA).arg("bootstrap", story.sizegate.bootstrap());
     consumer

@@ -1,5 +1,5 @@
-//! Tickets that cannot be redeemed: when a record goes to the fallback topic, when its partition is held, and how often
-//! the store is retried.
+//! Tests tickets that cannot be redeemed: when a record goes to the fallback topic, when its partition is held, and how often
+//! store requests are retried.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -22,23 +22,23 @@ use crate::external::claim::redeem::{
 
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// Each value in a batch of its own.
+/// Produces each value in its own batch.
 fn produce(sizegate: &Sizegate, topic: &Topic, values: &[Vec<u8>]) {
     let mut connection = Connection::open(sizegate.bootstrap());
     for (value, n) in values.iter().zip(0..) {
         let sent = batch([Record::value(value.clone()).key(format!("k{n}"))]).build();
-        eventually(PATIENCE, "it is stored", || {
+        eventually(PATIENCE, "the record is stored", || {
             let response = connection.produce(9, -1, &[Part::new(topic, sent.clone())]);
             (response[0].code == 0).then_some(())
         });
     }
 }
 
-/// Reads a topic to `end`, by its id: the values, by offset.
+/// Fetches a topic by its id up to offset `end`, and returns the SHA-256 of each value by offset.
 fn read(sizegate: &Sizegate, topic: &Topic, end: i64) -> BTreeMap<i64, String> {
     let mut connection = Connection::open(sizegate.bootstrap());
     let (mut next, mut seen) = (0, BTreeMap::new());
-    eventually(PATIENCE, "it is read to its end", || {
+    eventually(PATIENCE, "the consumer reaches the end of the partition", || {
         next = consume_at(16, &mut connection, topic, next, 1, &mut seen)?;
         (next == end).then_some(())
     });
@@ -67,12 +67,12 @@ fn replicas_write_a_fallback_record_once_and_again_after_the_topic_is_recreated(
     }
     assert_eq!(sum(&first, &topic, "claim_fallback_records_total"), 1.0);
     assert_eq!(sum(&second, &topic, "claim_fallback_records_total"), 0.0);
-    // The one that comes after them, too.
+    // A replica that starts later does not write the fallback record again either.
     drop(first);
     let third = folder.start(kafka, SOON);
     assert_eq!(read(&third, &topic, 3).len(), 2);
     assert_eq!(fallen(kafka, &topic).len(), 1);
-    // Made again under its name, with the same record at the same offset.
+    // Recreate the topic with the same records at the same offsets. The lost record needs a new fallback record.
     kafka.delete_topic(&topic.name);
     let again = kafka.create_topic(&topic.name, 1, 1, &[]);
     produce(&third, &again, &values);
@@ -140,12 +140,12 @@ fn a_lost_value_holds_a_compacted_topic_and_check_reports_the_risk() {
     fs::remove_file(&object).unwrap();
     let mut connection = Connection::open(sizegate.bootstrap());
     let (mut next, mut seen) = (0, BTreeMap::new());
-    eventually(PATIENCE, "it is held", || {
+    eventually(PATIENCE, "the partition is held", || {
         next = consume(&mut connection, &topic, next, 1, &mut seen)?;
         assert!(next <= 1);
         (sum(&sizegate, &topic, "claim_held_partitions") == 1.0).then_some(())
     });
-    eventually(PATIENCE, "it is said why", || {
+    eventually(PATIENCE, "the log explains why the partition is held", || {
         assert!(consume(&mut connection, &topic, next, 1, &mut seen) <= Some(1));
         let log = sizegate.log();
         let mut lines = log.lines();
@@ -155,7 +155,7 @@ fn a_lost_value_holds_a_compacted_topic_and_check_reports_the_risk() {
     });
     assert_eq!(fallen(kafka, &topic), []);
     fs::write(&object, kept).unwrap();
-    eventually(PATIENCE, "it goes on by itself", || {
+    eventually(PATIENCE, "the consumer resumes after the object is restored", || {
         next = consume(&mut connection, &topic, next, 1, &mut seen)?;
         (next == 2).then_some(())
     });
@@ -204,13 +204,13 @@ fn on_missing_pass_delivers_the_ticket_and_on_corrupt_hold_blocks_the_partition(
     fs::write(&tampered, "{\"tampered\":true}").unwrap();
     let mut connection = Connection::open(sizegate.bootstrap());
     let (mut next, mut seen) = (0, BTreeMap::new());
-    eventually(PATIENCE, "the last is held", || {
+    eventually(PATIENCE, "the partition is held at the last record", || {
         next = consume(&mut connection, &topic, next, 1, &mut seen)?;
         assert!(next <= 3);
         (next == 3 && sum(&sizegate, &topic, "claim_held_partitions") == 1.0).then_some(())
     });
     assert_eq!(seen[&2], sha256(&values[2]));
-    // The ticket, with its mark and why.
+    // The consumer receives the ticket, with its `x-claim-check` header and the reason in `x-claim-error`.
     let fetched = Ask::at(12, 1).send(&mut connection, &topic);
     let passed = open(&batches(&fetched)[0]);
     let (_, parts) = passed.parts().next().unwrap();
@@ -220,7 +220,7 @@ fn on_missing_pass_delivers_the_ticket_and_on_corrupt_hold_blocks_the_partition(
     assert!(has(b"x-claim-check") && has(b"x-claim-error\x0emissing"));
     assert_eq!(seen[&1], sha256(&records[parts.value.unwrap()]));
     assert_eq!(sum(&sizegate, &topic, "claim_fallback_records_total"), 0.0);
-    // A process remembers for a minute what is held; one that begins looks.
+    // The proxy caches the failure for a minute, so restart it to make it read the restored object.
     fs::write(&tampered, kept).unwrap();
     sizegate.process().signal("KILL");
     let sizegate = folder.start(kafka, claim);
@@ -243,7 +243,8 @@ fn a_missing_object_is_retried_with_exponential_backoff_and_jitter() {
     let s3 = S3::start();
     let sizegate = before_scripted(kafka, &s3, "  grace: 2s\n");
     let topic = with_fallback(kafka, &[]);
-    // One after the other: who waits for one has those behind it looked for, too, and forgotten meanwhile.
+    // Produce and read one record at a time. Otherwise the proxy would also look up the later objects while it waits for the
+    // first, and those results could expire before they are needed.
     for (n, end) in [(461, 1), (462, 2), (463, 3)] {
         produce(&sizegate, &topic, &[value(100_000, n)]);
         s3.forget();
@@ -257,9 +258,9 @@ fn a_missing_object_is_retried_with_exponential_backoff_and_jitter() {
         .collect();
     assert_eq!(pauses.len(), 3);
     for pauses in &pauses {
-        // From 0.1 s, each twice the one before at most: five of them until two seconds are over.
+        // The maximum delay starts at 100 ms and doubles, so about five delays fill the grace period of two seconds.
         assert!((1..=8).contains(&pauses.len()), "{pauses:?}");
-        // And half of that at least: a busy machine makes any of them longer, and none shorter.
+        // Jitter shortens a delay by at most half, and a busy machine can only lengthen it.
         for (pause, n) in pauses.iter().zip(0..) {
             assert!(*pause >= Duration::from_millis(50 << n), "{pauses:?}");
         }
@@ -269,17 +270,18 @@ fn a_missing_object_is_retried_with_exponential_backoff_and_jitter() {
     assert!(pauses[0] != pauses[1] && pauses[1] != pauses[2]);
 }
 
-/// Three consumers fetch the same value, and the download outlasts their first responses.
+/// Three consumers fetch the same value, and the download finishes only after their first responses were sent.
 #[test]
 fn a_slow_download_is_shared_by_consumers_and_serves_their_next_fetch() {
-    // A request to the store is given eight seconds, and a response waits for five of them.
+    // A store request times out after eight seconds, and a Fetch response waits for at most five. The test is repeated if a
+    // busy machine makes it exceed the store's timeout.
     const IN_TIME: Duration = Duration::from_secs(8);
     let kafka = Kafka::shared(LATEST_KAFKA);
     let s3 = S3::start();
     let sizegate = before_scripted(kafka, &s3, "");
     let topic = kafka.topic("claims", 1, &[]);
     let mut offset = 0;
-    eventually(PATIENCE, "nobody was too busy", || {
+    eventually(PATIENCE, "an attempt finishes within the store's timeout", || {
         let content = value(100_000, 470 + offset as u64);
         produce(&sizegate, &topic, std::slice::from_ref(&content));
         let go_on = CancellationToken::new();
@@ -297,7 +299,7 @@ fn a_slow_download_is_shared_by_consumers_and_serves_their_next_fetch() {
         });
         go_on.cancel();
         for connection in &mut consumers {
-            let fetched = eventually(PATIENCE, "it is here", || {
+            let fetched = eventually(PATIENCE, "the value is delivered", || {
                 let fetched = ask.send(connection, &topic);
                 (!fetched.is_empty()).then_some(fetched)
             });
@@ -312,7 +314,7 @@ fn a_slow_download_is_shared_by_consumers_and_serves_their_next_fetch() {
     });
 }
 
-/// A second record with the same ticket is read just after the first one went to the fallback topic.
+/// A second record with the same ticket is read immediately after the first was written to the fallback topic.
 #[test]
 fn a_restored_object_is_found_immediately_for_the_next_record() {
     let kafka = Kafka::shared(LATEST_KAFKA);
@@ -361,25 +363,27 @@ fn a_missing_bucket_holds_all_partitions_and_limits_retries_to_the_store() {
         let bytes = partitions.into_iter().filter_map(|of| of.records);
         bytes.filter(|records| !records.is_empty()).count()
     };
-    // Each response without a record takes a second.
+    // The proxy delays each empty response by one second.
     let held = |sizegate: &Sizegate| sum(sizegate, &topic, "claim_held_partitions");
     for _ in 0..6 {
         assert_eq!(arrived(&request), 0);
     }
-    eventually(PATIENCE, "all are held", || {
+    eventually(PATIENCE, "all partitions are held", || {
         arrived(&request);
         (held(&sizegate) == f64::from(PARTITIONS)).then_some(())
     });
-    // One each before anybody knew, and then about one for each pause; five rounds of all would be a hundred.
+    // Expect one read per partition before the circuit breaker opens, and then about one per backoff interval. Retrying every
+    // partition five times would take 100 reads.
     let asked: usize = s3.looks().values().map(Vec::len).sum();
     assert!(asked <= 50, "{asked}");
     s3.always("GET", None);
-    eventually(PATIENCE, "all go on by themselves", || {
+    eventually(PATIENCE, "all partitions resume after the store recovers", || {
         (arrived(&request) == PARTITIONS as usize).then_some(())
     });
 }
 
-/// Puts a link in a folder's place, in one step: while nothing is there, every object is missing.
+/// Points the symbolic link at the store's path to `to`. The change is atomic, because every object would appear to be
+/// missing while the path did not exist.
 fn link(folder: &Folder, to: &Path) {
     let link = folder.0.with_extension("link");
     std::os::unix::fs::symlink(to, &link).unwrap();
@@ -393,13 +397,13 @@ fn every_record_is_delivered_or_in_the_fallback_topic_despite_repeated_store_out
     const LOST: usize = 5;
     let kafka = Kafka::shared(LATEST_KAFKA);
     let folder = Folder::new();
-    // Tickets for small values: the store is asked for few, and every record is a ticket.
+    // A low threshold turns every record into a ticket, although the store holds only a few small values.
     let yaml = folder.yaml("  grace: 100ms\n");
     let yaml = yaml.replace(
         "action: offload\n",
         "action: offload\n  offload: {above: 1KiB}\n",
     );
-    // Half of the values at most are kept: they are asked for again and again.
+    // With this budget, the cache holds at most half of the values, so they are read from the store repeatedly.
     let sizegate = Sizegate::before(&kafka.bootstrap())
         .listener("frame_bytes: 2MiB")
         .yaml(&format!("memory: {{budget: 2MiB}}\n{yaml}"))
@@ -420,7 +424,8 @@ fn every_record_is_delivered_or_in_the_fallback_topic_despite_repeated_store_out
     for lost in &values[..LOST] {
         fs::remove_file(folder.object_of(lost)).unwrap();
     }
-    // Nothing below a file can be read, and nobody says that it is missing.
+    // To simulate an outage, the store's path is linked to a file. Every read then fails with an error other than "not
+    // found".
     let aside = Folder::new();
     let (objects, file) = (aside.0.join("objects"), aside.0.join("file"));
     fs::write(&file, "not a folder").unwrap();
@@ -453,5 +458,5 @@ fn every_record_is_delivered_or_in_the_fallback_topic_despite_repeated_store_out
         assert_eq!(seen.get(&(offset as i64)), right.as_ref(), "{offset}");
         assert_eq!(fell.contains(&(offset as i64)), n < LOST, "{offset}");
     }
-    assert_eq!(fell.len(), fallen.len(), "none twice");
+    assert_eq!(fell.len(), fallen.len(), "no fallback record may be duplicated");
 }

@@ -1,4 +1,4 @@
-//! Offloading to real servers: moto and s3s-fs for S3, and Azurite for Azure. An independent client checks the objects.
+//! Tests offloading to real servers: moto and s3s-fs for S3, and Azurite for Azure. An independent client checks the objects.
 //! A scripted store covers each row of the table of store failures in docs/reference/claim-check.md.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
@@ -31,7 +31,7 @@ fn yaml(store: &str, more: &str) -> String {
     )
 }
 
-/// The batches that are stored.
+/// Returns the batches that the broker has stored in partition 0.
 fn stored(kafka: &Kafka, topic: &Topic) -> Vec<OpenBatch> {
     let mut left = fetch_stored(&kafka.bootstrap(), &topic.name, 0, 64 << 20);
     let mut batches = Vec::new();
@@ -43,7 +43,7 @@ fn stored(kafka: &Kafka, topic: &Topic) -> Vec<OpenBatch> {
     batches
 }
 
-/// The tickets on a topic, all of them valid, each with the key of its object.
+/// Returns each ticket in a topic with the key of its object. Asserts that every ticket is valid.
 fn stored_tickets(kafka: &Kafka, base: &str, topic: &Topic) -> Vec<(Ticket, String)> {
     let keys = Keys::new([SigningKey::new("k1", SECRET.as_bytes()).unwrap()]).unwrap();
     let cluster = metadata(&mut Connection::open(kafka.bootstrap()), &[]).cluster_id;
@@ -100,7 +100,7 @@ fn s3_stores_the_produced_value_under_the_tickets_key_in_every_layout() {
             let base = format!("s3://{}/all", bucket.name);
             let tickets = stored_tickets(kafka, &base, &topic);
             assert_eq!(tickets.len(), 2);
-            // The same value twice is one object, but for the layout that keeps one for each event.
+            // Equal values share one object, except in the `event` layout, which stores an object for each record.
             let is_shared = layout != "event";
             assert_eq!(
                 objects.len(),
@@ -198,14 +198,14 @@ fn azurite_stores_the_produced_value_under_the_tickets_key() {
     }
 }
 
-/// A store's behaviour, and the outcome for a batch that would also fit without offloading.
+/// A store failure, and its expected result for a batch that would also fit the limits without offloading.
 struct Row {
     /// The description in assertion messages.
     name: &'static str,
     faults: Vec<Fault>,
-    /// The code with `refuse`: 0 or 19.
+    /// The error code with `on_store_failure: refuse`: either 0 or NOT_ENOUGH_REPLICAS (19).
     code: i16,
-    /// The outcome label of the request to the store.
+    /// The expected `outcome` label of `claim_store_requests_total`.
     outcome: &'static str,
 }
 
@@ -296,7 +296,7 @@ fn each_store_failure_gives_the_producer_the_documented_response() {
         outcome,
     } in rows()
     {
-        // In the docs with the code that is asserted here.
+        // The documentation's table must state the same result that this test asserts.
         let seen = if code == 0 {
             "stored"
         } else {
@@ -349,7 +349,8 @@ fn an_unresponsive_store_is_retried_and_fails_within_the_request_timeout() {
     let s3 = S3::start();
     let sizegate = Sizegate::start(kafka, &yaml(&s3.yaml(), ""));
     let topic = kafka.topic("silent", 1, &[]);
-    // The raw client gives a request 30 s, of which the store gets 24 at most. Silent once: the next attempt stores it.
+    // The test client's request timeout is 30 s, and the proxy waits at most 24 s for the store. If only the first attempt
+    // gets no response, the retry stores the value.
     s3.script("PUT", [Fault::Silence]);
     let sent = [Part::new(
         &topic,
@@ -359,7 +360,7 @@ fn an_unresponsive_store_is_retried_and_fails_within_the_request_timeout() {
     let response = connection.produce(9, -1, &sent);
     assert_eq!(response[0].code, 0, "{:?}", response[0].text);
     assert_eq!(s3.seen("PUT"), 2);
-    // Silent for as long as anybody waits: told to send again.
+    // If the store never responds, the producer gets the retriable NOT_ENOUGH_REPLICAS (19).
     s3.script("PUT", vec![Fault::Silence; 100]);
     let sent = [Part::new(
         &topic,
@@ -370,7 +371,7 @@ fn an_unresponsive_store_is_retried_and_fails_within_the_request_timeout() {
     assert_eq!(stored(kafka, &topic).len(), 1);
 }
 
-/// The proxy is killed after the store has written the object and before it responds.
+/// The proxy is killed after the store has written the object, but before the store responds.
 #[test]
 fn a_crash_during_an_upload_leaves_an_orphan_that_the_retry_reuses() {
     let kafka = Kafka::shared(LATEST_KAFKA);
@@ -384,7 +385,7 @@ fn a_crash_during_an_upload_leaves_an_orphan_that_the_retry_reuses() {
     s3.script("PUT", [Fault::DoneAndSilence]);
     let mut connection = Connection::open(sizegate.bootstrap());
     connection.send_produce(9, -1, &sent);
-    eventually(PATIENCE, "the object is there", || {
+    eventually(PATIENCE, "the object is stored", || {
         (s3.objects() == 1).then_some(())
     });
     sizegate.process().signal("KILL");
@@ -397,7 +398,7 @@ fn a_crash_during_an_upload_leaves_an_orphan_that_the_retry_reuses() {
     assert_eq!(s3.objects(), 1);
     let tickets = stored_tickets(kafka, "s3://bucket/claims", &topic);
     assert_eq!(tickets.len(), 1);
-    // The store is told the checksum with every upload, so that it takes nothing else.
+    // Every upload includes the value's checksum, so that the store rejects corrupted data.
     let checksum = STANDARD.encode(tickets[0].0.sha256.0);
     assert_eq!(s3.checksums(), [checksum.clone(), checksum]);
 }

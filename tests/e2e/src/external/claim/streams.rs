@@ -1,4 +1,4 @@
-//! Topics that keep tickets indefinitely, such as the internal topics of Kafka Streams, need `lifetime: reference`.
+//! Tests `lifetime: reference` for topics that keep tickets indefinitely, such as the internal topics of Kafka Streams.
 
 mod application;
 mod lifetimes;
@@ -35,7 +35,7 @@ pub fn rule(name: &str, pattern: &str, lifetime: &str) -> String {
     )
 }
 
-/// Produces one record. It is retried while the store is too slow, as a client would retry it.
+/// Produces one record. Like a client, it retries NOT_ENOUGH_REPLICAS (19), which a slow store can cause.
 pub fn produce(sizegate: &Sizegate, topic: &Topic, key: &str, value: &[u8]) {
     const NOT_ENOUGH_REPLICAS: i16 = 19;
     let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as i64;

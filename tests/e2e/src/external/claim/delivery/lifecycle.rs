@@ -1,14 +1,15 @@
 //! A seeded, model-based test of the claim check's life cycle, with two replicas, a real broker and a real S3 server.
 //!
-//! Two topics offload to the S3 server by age, and a compacted one offloads to a folder by reference. After each random
-//! operation, every topic is read from its start and three invariants are checked:
+//! Two topics offload to the S3 server with lifetime by age, and a compacted one offloads to a folder with lifetime by
+//! reference. After each random operation, every topic is read from its start and three invariants are checked:
 //!
 //! 1. Every acknowledged record is delivered intact, unless the log cleaner has removed it, or the test has deleted or
-//!    erased its object and the fallback topic says which.
-//! 2. No consumer receives a ticket without `x-claim-error` unless the replica's `redeem` setting excludes it.
+//!    erased its object and the fallback topic has a record with the matching error.
+//! 2. A consumer receives a ticket only if it has the header `x-claim-error`, or if the replica has `redeem: false`.
 //! 3. An erased value is never delivered again.
 //!
-//! `SIZEGATE_MODEL_SEED` and `SIZEGATE_MODEL_ROUNDS` select another or a longer run. A round has each operation once.
+//! `SIZEGATE_MODEL_SEED` and `SIZEGATE_MODEL_ROUNDS` set the seed and the number of rounds. A round runs every operation at
+//! least once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -100,7 +101,7 @@ const RULES: [Rule; 7] = [
 struct Settings {
     rule: Rule,
     layout: &'static str,
-    /// It has the keys up to this one, and signs with the last.
+    /// The index of the replica's newest key. The replica has all keys up to this one, and signs with this one.
     newest_key: usize,
 }
 
@@ -110,7 +111,7 @@ struct Model {
     bucket: Bucket,
     link: StoreLink,
     linked_store: String,
-    /// The folder that holds the reference store, at each of its addresses.
+    /// The parent folder of the reference store's current and earlier locations.
     references: Folder,
     /// The number of times that both stores have moved.
     moves: usize,
@@ -124,7 +125,7 @@ struct Model {
     keys: BTreeMap<String, String>,
     /// The id of each acknowledged record, by topic and offset.
     acknowledged: BTreeMap<(usize, i64), String>,
-    /// The ids of the records whose objects the test has deleted, and the objects that it has yet to restore.
+    /// The ids of the records whose objects the test has deleted.
     lost: BTreeSet<String>,
     deleted: Vec<(String, String)>,
     /// The ids of the records whose values were erased.
@@ -133,7 +134,7 @@ struct Model {
     next_value: Option<String>,
 }
 
-/// Returns the name of the folder that each store has after this many moves.
+/// Returns the name of each store's folder after `moves` moves.
 fn folder(moves: usize) -> String {
     match moves {
         0 => "all".to_owned(),
@@ -190,7 +191,8 @@ impl Model {
         model
     }
 
-    /// With this retention and grace, `claim gc` may delete an unreferenced object after a few seconds.
+    /// Returns a replica's configuration. Its `retention` and `grace` let `claim gc` delete an unreferenced object after a
+    /// few seconds.
     fn yaml(&self, settings: Settings, store: &str) -> String {
         let keys = (0..=settings.newest_key).rev();
         let keys: Vec<_> = keys
@@ -229,7 +231,8 @@ impl Model {
         )
     }
 
-    /// Returns the current and earlier addresses of both stores. `store` has the bucket's first address and its options.
+    /// Returns the YAML for the current and earlier addresses of both stores. `store` is the YAML for the bucket's original
+    /// address and its options.
     fn stores(&self, store: &str) -> String {
         let by_age = |moves| format!("s3://{}/{}", self.bucket.name, folder(moves));
         let by_reference =
@@ -277,7 +280,7 @@ impl Model {
             Operation::Outage => self.outage(replica),
             Operation::LoseObject => self.lose_object(replica),
             Operation::CollectGarbage => {
-                // The second run deletes what the first has moved to the trash.
+                // The first run moves objects to the trash, and the second deletes them.
                 for _ in 0..2 {
                     self.run(replica, &["gc", "--apply", "--trash-for", "1s"]);
                 }
@@ -336,7 +339,7 @@ impl Model {
             ids.push(id.clone());
             Record::value(value).key(*key).header(ID, id)
         });
-        // Segments roll by the records' timestamps.
+        // The broker rolls segments based on record timestamps, so use the current time.
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis() as i64;
         let records = batch(records.collect::<Vec<_>>()).base_timestamp(now);
         let part = Part::new(&self.topics[topic], records.codec(codec).build());
@@ -378,12 +381,12 @@ impl Model {
         self.reload(replica, |settings| settings.rule = Rule::Action("offload"));
         let records: Vec<_> = keys.iter().map(|key| (*key, 80_000)).collect();
         let sent = self.send(replica, topic, &records, Codec::None);
-        assert!(!sent.is_empty(), "the store is up");
+        assert!(!sent.is_empty(), "the batch must be acknowledged while the store is up");
         self.reload(replica, |settings| settings.rule = rule);
         sent
     }
 
-    /// Deletes an object that expires by age. A lost value would block the compacted topic.
+    /// Deletes the object of a new record. The compacted topic is excluded, because a lost value would block it.
     fn lose_object(&mut self, replica: usize) {
         let topic = self.random.place(2);
         let (_, id) = self.offload(replica, topic);
@@ -401,8 +404,8 @@ impl Model {
     fn compact(&mut self, replica: usize) {
         let [first, second, _] = ROWS;
         let (overwritten, _) = self.offload_keys(replica, TABLE, &[first, second, second])[1];
-        eventually(PATIENCE, "the log cleaner", || {
-            // The cleaner skips the active segment, and only a write rolls it.
+        eventually(PATIENCE, "the log cleaner removes the overwritten record", || {
+            // The log cleaner skips the active segment, and the broker rolls a segment only on a write.
             self.send(replica, TABLE, &[("filler", 16)], Codec::None);
             (!self.stored_offsets(TABLE).contains(&overwritten)).then_some(())
         });
@@ -433,7 +436,7 @@ impl Model {
                 self.run(replica, &["erase", name, "0", &offset, "--apply"]),
                 0
             );
-            // The same bytes in another record must be readable, and must not bring the erased one back.
+            // A new record with the same value must be readable, and must not make the erased record readable again.
             self.next_value = Some(self.values[&id].clone());
             self.erased.insert(id);
             self.offload(replica, topic);
@@ -441,7 +444,7 @@ impl Model {
         self.run(replica, &["gc", "--restore", "--apply"]);
     }
 
-    /// A replica restarts, and clients keep producing and consuming, while the store is unavailable.
+    /// Makes the store unavailable while a replica restarts and clients continue to produce and consume.
     fn outage(&mut self, replica: usize) {
         self.link.set(self.random.of(&[
             Condition::Down,
@@ -456,7 +459,8 @@ impl Model {
         self.is_store_up = true;
     }
 
-    /// Reads every topic through a replica and checks the invariants. A replica that lacks the store or a key may stop.
+    /// Reads every topic through a replica and checks the invariants. Reading may stop early if the store is down or the
+    /// replica lacks a key.
     fn check(&self, replica: usize) {
         let (proxy, settings) = &self.replicas[replica];
         let has_all_keys = settings.newest_key >= self.replicas[1 - replica].1.newest_key;
@@ -492,7 +496,7 @@ impl Model {
                     ),
                 }
             }
-            eventually(PATIENCE, "the records of the erased values", || {
+            eventually(PATIENCE, "the erased records are in the fallback topic", || {
                 skipped
                     .is_subset(&self.fallback_offsets(topic))
                     .then_some(())
@@ -526,7 +530,8 @@ impl Model {
         assert!(is_intact || is_allowed, "{settings:?} leaked {record:?}");
     }
 
-    /// Returns the offsets that the fallback topic records, all of whose objects the test must have deleted or erased.
+    /// Returns the original offsets of the records in the fallback topic. Asserts that the test has deleted or erased each
+    /// one's object.
     fn fallback_offsets(&self, topic: &Topic) -> BTreeSet<i64> {
         let name = format!("{}.claim.missing", topic.name);
         let stored =

@@ -1,4 +1,5 @@
-//! An acknowledged record is in the log, in order, even if sizegate answered the producer's first batch with an error.
+//! Tests that acknowledged records are in the log, in order, even if sizegate answered the producer's first batch with an
+//! error.
 
 use sizegate_test_support::store_link::{Condition, StoreLink};
 use sizegate_test_support::stores::{Bucket, Server};
@@ -9,7 +10,7 @@ use sizegate_test_support::{
 use super::{Replica, offloading, read};
 use crate::external::claim::redeem::sha256;
 
-/// A large first record, then three small ones that can be told apart by their size.
+/// The value sizes: one large record, and then three small ones that can be distinguished by their size.
 const SIZES: [usize; 4] = [2_000_000, 1_001, 1_002, 1_003];
 
 /// Returns idempotent producers that send each record in its own batch without waiting for responses.
@@ -166,7 +167,7 @@ fn later_sequences_fail_until_the_batch_is_resent_or_the_epoch_changes() {
     assert_eq!(producer.send(1, 1, 10), 0);
 }
 
-/// Leadership moves away while a batch is retried, and returns later.
+/// Simulates a leader change: the batch is retried at another broker, and leadership later returns to the first one.
 #[test]
 fn a_batch_that_was_retried_on_another_connection_does_not_block_the_first_one() {
     let kafka = Kafka::shared(LATEST_KAFKA);
@@ -194,7 +195,8 @@ fn a_batch_that_was_retried_on_another_connection_does_not_block_the_first_one()
     assert_eq!(read(&proxy, &topic, 2).len(), 2);
 }
 
-/// Without a claim check too: sizegate answers for a partition that does not exist yet if the batch breaks a rule.
+/// Ordering also matters without a claim check. If a batch for a nonexistent partition violates a rule, sizegate itself
+/// answers with UNKNOWN_TOPIC_OR_PARTITION (3), and later batches must not overtake it.
 #[test]
 fn a_batch_for_a_partition_that_does_not_exist_yet_is_not_overtaken() {
     let kafka = Kafka::shared(LATEST_KAFKA);
@@ -206,7 +208,8 @@ fn a_batch_for_a_partition_that_does_not_exist_yet_is_not_overtaken() {
     assert_eq!(producer.send(1, 0, 2_000_000), 3);
     admin::create_partitions(&kafka.bootstrap(), &topic.name, 2);
     assert_eq!(kafka.latest_offset(&topic.name, 1), 0);
-    // A small batch has the shape of the previous request, and a large one is judged by its head.
+    // These batches exercise both fast paths. A small request has the same shape as the previous one, and a large request is
+    // evaluated from its header alone.
     for (sequence, bytes) in [(1, 10), (2, 10), (3, 900_000)] {
         assert_eq!(producer.send(0, sequence, bytes), 0);
         assert_eq!(producer.send(1, sequence, bytes), 3);

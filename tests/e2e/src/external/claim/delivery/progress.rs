@@ -1,4 +1,4 @@
-//! No client setting, value size, mix of partitions or slow link starves a consumer or a producer.
+//! Tests that no client setting, value size, mix of partitions or slow link starves a consumer or a producer.
 
 use kafka_protocol::messages::FetchRequest;
 use sizegate_protocol::vocabulary::Codec;
@@ -15,10 +15,10 @@ use super::{
 use crate::external::claim::redeem::{Ask, sha256};
 
 const MIB: usize = 1024 * 1024;
-/// Longer than a test connection waits for a response, so a request that waits this long fails its test.
+/// A Fetch wait time that exceeds the test connection's timeout, so the test fails if the broker waits for all of it.
 const FOREVER_MS: i32 = 3_600_000;
 
-/// Asks for these offsets of partitions 0, 1 and so on, with the default limit of 1 MiB for each.
+/// Returns a Fetch request that reads partition `i` from `offsets[i]`, with the default limit of 1 MiB per partition.
 fn request(topic: &Topic, offsets: &[i64]) -> FetchRequest {
     let mut request = Ask::at(12, 0).request(topic);
     let first = request.topics[0].partitions.remove(0);
@@ -54,7 +54,7 @@ fn fetch_min_bytes_does_not_delay_a_consumer_that_has_data_waiting() {
         (_, next) = decode(records_of(&response).remove(0), next);
         requests += 1;
     }
-    // Ordinary records come a megabyte at a time, not in 55 pieces of 64 KiB.
+    // Ordinary records must arrive about 1 MiB at a time. Responses of 64 KiB would need 55 requests.
     assert!(requests <= 20, "{requests} requests");
 }
 
@@ -96,7 +96,8 @@ fn a_held_partition_does_not_starve_the_others() {
     let proxy = Replica::start(kafka, &(section + &rule));
     produce(&proxy, &topic, 0, &values(1, 1_100_000));
     store.delete(&store.keys()[0]);
-    // Values above the client's limit, and ordinary batches above the limit for partitions with tickets.
+    // The other partitions get values above the client's fetch limit. Partition 2 also gets ordinary batches above the
+    // reduced limit that the proxy requests for partitions with tickets.
     produce(&proxy, &topic, 1, &values(3, 1_200_000));
     produce(&proxy, &topic, 2, &values(1, 1_300_000));
     produce(&proxy, &topic, 2, &values(2, 200_000));
@@ -132,7 +133,8 @@ fn a_slow_consumer_with_an_ordinary_backlog_gets_its_values_although_others_fill
         assert_ne!(records[1], "");
         decode(records[0].clone(), offset)
     };
-    // A response with ordinary records does not wait for a value, but on a busy machine it may get one.
+    // A response that has ordinary records does not wait for an offloaded value, but on a busy machine the value may arrive
+    // in time anyway.
     let mut next = 0;
     while let (_, after) = fetch_both(next)
         && after > next
@@ -200,11 +202,11 @@ fn consumers_are_served_while_producers_wait_for_long_decodes() {
     let decoded = proxy.metrics().sum("produce_batches_total", &labels);
     assert!(
         decoded < (PRODUCERS * 16 / 2) as f64,
-        "{decoded} decodes came first"
+        "{decoded} batches were decoded before the consumer was served"
     );
 }
 
-/// The transfers take longer than the 8 s after which an idle one is retried, and than the producer's timeout.
+/// The transfers take longer than both the producer's timeout and the 8 s after which a stalled transfer is retried.
 #[test]
 fn a_slow_link_carries_each_value_once() {
     const VALUE_BYTES: usize = 3 * MIB;
@@ -212,7 +214,7 @@ fn a_slow_link_carries_each_value_once() {
     let bucket = Bucket::new(Server::S3sFs);
     let (link, store) = bucket.behind_link();
     let topic = kafka.topic("claims", 1, &[]);
-    // The retries must find the same objects even though this layout does not name them by their content.
+    // The retries must reuse the objects, even though this layout does not derive their keys from their content.
     let section = claim_check(&store) + "  layout: event\n";
     let proxy = Replica::start(kafka, &(section + &rule("claims*", "offload")));
     link.set(Condition::Throttled(MIB as u64));

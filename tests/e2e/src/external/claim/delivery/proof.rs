@@ -1,4 +1,4 @@
-//! A record is skipped only if the right store says that its object is gone.
+//! Tests that a record is skipped only if the correct store confirms that its object is missing.
 
 use std::fs;
 use std::path::Path;
@@ -81,11 +81,12 @@ fn an_empty_store_holds_the_tickets_of_topics_that_have_no_rule() {
         assert_held(&proxy, topic, &["NoTraceInStore"]);
     }
 
-    // One topic has a rule, and its tickets show that the store cannot be trusted about the other.
+    // Only the first topic has a rule. The store has no trace of its tickets, so the proxy stops trusting the store's listing
+    // for the second topic too.
     proxy.replace(&(without_rules + &rule(&topics[0].name, "redeem")));
     assert_held(&proxy, &topics[0], &["NoTraceInStore"]);
     proxy.log_line(&["level=warn", "may be the wrong one"]);
-    // The last trusted listing has a lease of one second, and nothing reports its expiry.
+    // The proxy trusts its last listing for one second, and no log line or metric shows when that time ends.
     std::thread::sleep(Duration::from_secs(1));
     assert_held(&proxy, &topics[1], &["NoTraceInStore"]);
 
@@ -130,7 +131,7 @@ fn only_a_ticket_younger_than_grace_waits_for_its_object() {
     store.delete(&key);
     assert_held(&proxy, &topic, &["missing"]);
 
-    // The same ticket, written two hours ago to a topic that has been in this store for longer.
+    // Backdate the ticket by two hours. The topic marker shows that the topic has used this store for longer than that.
     let stored = admin::fetch_stored(&kafka.bootstrap(), &topic.name, 0, 1 << 20);
     let mut ticket =
         Ticket::from_json(&sizegate_test_support::fixtures::tickets::values(&stored)[0]).unwrap();
@@ -143,7 +144,7 @@ fn only_a_ticket_younger_than_grace_waits_for_its_object() {
     let old = Record::value(ticket.to_json())
         .key("k")
         .header("x-claim-check", signature);
-    // Tickets of one object share a wait, so the young ticket's must end first.
+    // Tickets for the same object share one grace period, so restart the proxy to end that of the recent ticket.
     proxy.replace(&yaml);
     let mut connection = Connection::open(proxy.bootstrap());
     let part = Part::new(&topic, batch(vec![old; 3]).build());

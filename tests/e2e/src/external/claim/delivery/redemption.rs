@@ -1,4 +1,4 @@
-//! Tickets are redeemed whatever has happened to their rule, and no producer can write one.
+//! Tests that tickets are redeemed even after their rule is changed or removed, and that producers cannot forge them.
 
 use std::fs;
 
@@ -71,7 +71,7 @@ fn a_replica_without_the_rule_redeems_the_first_ticket_of_a_waiting_fetch() {
     let kafka = Kafka::shared(LATEST_KAFKA);
     for store in [Store::folder(), Store::bucket(Server::S3sFs)] {
         let topic = kafka.topic("claims", 1, &[]);
-        // With an empty store and no rule, a replica would inspect every topic anyway.
+        // Put an object into the store first. With an empty store and no rule, a replica would inspect every topic anyway.
         let mut writer = Replica::start(kafka, &offloading(&store.yaml()));
         produce(
             &writer,
@@ -92,7 +92,7 @@ fn a_replica_without_the_rule_redeems_the_first_ticket_of_a_waiting_fetch() {
         for mut connection in waiting {
             let (_, response) = connection.receive(12);
             let (mut received, _) = decode(records_of(&response).remove(0), 0);
-            // On a busy machine the value can be too late for this response.
+            // On a busy machine, the value may arrive too late for this response.
             while received.is_empty() {
                 (received, _) = fetch(&mut connection, &topic, 0);
             }
@@ -139,7 +139,7 @@ fn a_replica_that_cannot_list_the_store_holds_tickets_and_serves_other_topics() 
     }
     link.set(Condition::Stalled);
     let reader = Replica::start(kafka, &claim_check(&store));
-    // One response has the ordinary topic's record and not the ticket.
+    // Fetch both topics in one request. The response must contain the ordinary record and omit the ticket.
     let mut both = Ask::at(12, 0).request(&topic);
     both.topics.extend(Ask::at(12, 0).request(&ordinary).topics);
     let mut connection = Connection::open(reader.bootstrap());
@@ -214,7 +214,7 @@ fn the_tickets_of_both_secrets_are_redeemed_after_following_the_log_about_an_ove
     let checked = command::sizegate(&["check", "--cluster"], &yaml).out;
     assert!(!checked.contains("claim_key_"), "{checked}");
 
-    // The header's id must stay too.
+    // The key id in the tickets' header must also remain configured, even if another id has the same secret.
     let counts = claim(
         &yaml.replace("id: k1", "id: k3"),
         &["verify", &topic.name],
@@ -278,7 +278,7 @@ fn a_made_up_ticket_header_is_refused_on_every_redeemed_topic() {
             let part = Part::new(topic, batch(records).codec(codec).build());
             connection.produce(9, -1, &[part]).remove(0)
         };
-        // The second batch is too large to be searched on the session's thread.
+        // The zstd batch is too large to be searched for ticket headers on the session's own thread.
         for (codec, padding) in [(Codec::None, 1), (Codec::Zstd, 10), (Codec::Lz4, 1)] {
             let mut records = vec![Record::of_a(60_000); padding];
             records.push(Record::value(

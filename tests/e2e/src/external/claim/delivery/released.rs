@@ -1,4 +1,5 @@
-//! Tickets and objects written by commit 615bc8d stay readable. `tests/data/claims-v1/README.md` describes them.
+//! Tests that the tickets and objects written by commit 615bc8d stay readable. `tests/data/claims-v1/README.md` describes
+//! them.
 
 use std::fs;
 
@@ -24,7 +25,7 @@ fn every_layout_and_encoding_is_redeemed_without_a_rule_or_a_marker() {
     let topic = kafka.create_topic("scans", 1, 1, &[("retention.ms", "-1")]);
     let mut direct = Connection::open(kafka.bootstrap());
     for stored in batches(&fs::read(fixture.join("scans-0.log")).unwrap().into()) {
-        // A producer sends base offset 0.
+        // Reset the base offset to 0, as in a batch from a producer.
         let sent = [&[0; 8], &stored[8..]].concat();
         assert_eq!(
             direct.produce(9, -1, &[Part::new(&topic, sent.into())])[0].code,

@@ -1,4 +1,5 @@
-//! A Java share consumer receives original values, and the broker archives no record that it has not received.
+//! Tests that a Java share consumer receives the original values, and that the broker archives no record that the consumer
+//! has not received.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,7 +20,7 @@ use sizegate_ticket::Namespace;
 use super::{Digests, PATIENCE, Replica, claim_check, offloading, produce, rule, values};
 use crate::external::claim::redeem::{fallen, sha256, with_fallback};
 
-/// The acquisition lock of [`broker_with_short_locks`].
+/// The duration of an acquisition lock on [`broker_with_short_locks`].
 const LOCK: Duration = Duration::from_secs(3);
 /// The number of lock periods in which the broker would deliver a record five times and archive it.
 const LOCKS_UNTIL_ARCHIVED: u32 = 6;
@@ -33,8 +34,8 @@ fn broker_with_short_locks() -> Arc<Kafka> {
     KAFKA.get(|| Kafka::start(LATEST_KAFKA, options))
 }
 
-/// Lets the broker's locks expire `count` times. Each period lasts until the proxy has answered another ShareFetch
-/// request, so a stalled consumer is not mistaken for one that was given nothing.
+/// Waits for `count` lock periods. Each period is extended until the proxy has answered another ShareFetch request, which
+/// proves that the consumer is still fetching.
 fn keep_fetching_for_locks(proxy: &Replica, count: u32) {
     let labels = [("api", "ShareFetch")];
     let fetches = || proxy.metrics().sum("request_seconds_count", &labels);
@@ -87,7 +88,7 @@ fn received(consumers: &[&Running], topic: &Topic) -> Digests {
     records(consumers, topic).into_iter().map(digest).collect()
 }
 
-/// Waits until the consumers have received exactly these records between them.
+/// Waits until the consumers together have received exactly the `expected` records.
 fn wait_for_all(consumers: &[&Running], topic: &Topic, expected: &Digests) {
     let all = eventually(PATIENCE, "all records", || {
         for consumer in consumers {
@@ -178,7 +179,7 @@ fn values_arrive_on_their_first_delivery_and_missing_or_erased_ones_go_to_the_fa
     erase_object(&store, &large[19]);
     assert_eq!(expected.remove(&38), Some(sha256(&large[19])));
 
-    // The clients use ShareFetch 1 and 2. A response has room for two of a batch's four values, so most
+    // The two clients use ShareFetch versions 1 and 2. Only two of a batch's four large values fit into a response, so most
     // acknowledgements are sent while the partition is paused.
     let consumers = ["4.1.1", LATEST_KAFKA].map(|version| {
         let program = share_consumer_of(version, &proxy, &[&topic]);
@@ -271,8 +272,8 @@ fn a_missing_value_without_a_fallback_topic_is_not_archived_and_its_neighbours_a
     eventually(PATIENCE, "a failed write to the fallback topic", || {
         (proxy.count("claim_fallback_failures_total", &topic) > 0.0).then_some(())
     });
-    // The pause outlives the connection, and applies to the group's other consumers. The second consumer joins before
-    // the first leaves, because a pause ends if the group may have been reset.
+    // The partition stays paused after the first consumer disconnects, also for the group's other consumers. The second
+    // consumer joins before the first leaves, because the proxy ends the pause if the group may have been reset.
     let other = kafka.topic("claims", 1, &[]);
     produce(&proxy, &other, 0, &["joined".into()]);
     let second = start(&[&topic, &other]);
@@ -336,7 +337,7 @@ fn a_ticket_that_uses_up_deliveries_across_restarts_is_copied_to_the_fallback_to
     let copied = BTreeSet::from([(0, "transient".to_owned())]);
     assert_eq!(fallback_records(&kafka, &topic), copied);
 
-    // The copy does not make consumers skip the record.
+    // Consumers still receive the record, although it was copied to the fallback topic.
     proxy.reload(&complete);
     wait_for_all(&[&consumer], &topic, &expected);
 }
@@ -354,7 +355,7 @@ fn a_batch_that_is_too_large_to_open_is_delivered_as_stored_before_it_can_be_arc
     proxy.replace(&small_budget);
     let consumer = share_consumer(&proxy, &[&topic]).spawn();
     proxy.log_line(&[&topic.name, "BatchTooLarge"]);
-    // The broker records the delivery when its lock expires.
+    // The broker counts the delivery attempt only when its acquisition lock expires.
     keep_fetching_for_locks(&proxy, 2);
     assert_eq!(received(&[&consumer], &topic), Digests::new());
 
@@ -364,7 +365,8 @@ fn a_batch_that_is_too_large_to_open_is_delivered_as_stored_before_it_can_be_arc
     let ticket = received(&[&consumer], &topic).remove(&0).unwrap();
     assert_ne!(ticket, expected[&0]);
 
-    // With the advised budget, the group receives the other records, and another group receives the value.
+    // With the budget that the log recommends, the first group receives the remaining records, and a new group also receives
+    // the original value.
     proxy.replace(&small_budget.replace("8MiB", "12MiB"));
     let other_group = share_consumer(&proxy, &[&topic]).spawn();
     wait_for_all(&[&other_group], &topic, &expected);
@@ -420,7 +422,7 @@ fn a_compacted_topic_is_refused_unless_both_actions_are_pass() {
 
     proxy.reload(&yaml("  fallback: {on_missing: pass, on_corrupt: pass}\n"));
     wait_for_all(&[&consumer], &topic, &expected);
-    // Nothing was acquired before the refusal.
+    // A delivery count of 1 shows that the record was not acquired while the topic was refused.
     assert_eq!(records(&[&consumer], &topic)[0]["deliveries"], 1);
 }
 

@@ -1,4 +1,4 @@
-//! Stores without conditional writes, stores that close connections, and credentials that change.
+//! Tests stores that lack conditional writes, stores that close connections, and the rotation of store credentials.
 
 use std::fs;
 
@@ -8,12 +8,13 @@ use sizegate_test_support::{Connection, Kafka, LATEST_KAFKA, Part, Record, batch
 
 use super::{PATIENCE, Replica, offloading, produce, read, values};
 
-/// Adds an entry to the `store_options` of a store's lines.
+/// Adds `option` to the `store_options` in a store's YAML.
 fn with_option(store: &str, option: &str) -> String {
     store.replace("store_options: {", &format!("store_options: {{{option}, "))
 }
 
-/// Produces a value twice, each at the first attempt, and reads both records.
+/// Produces the same value twice and reads both records back. Each request must succeed without a retry. `between` runs after
+/// the first.
 fn assert_stores_and_resends(store: &str, between: impl FnOnce()) {
     let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("claims", 1, &[]);
@@ -68,7 +69,7 @@ fn the_configured_checksum_algorithm_is_used() {
         &with_option(&s3.yaml(), "checksum_algorithm: crc64nvme"),
         || {},
     );
-    assert_eq!(s3.checksums(), Vec::<String>::new(), "no SHA-256 is sent");
+    assert_eq!(s3.checksums(), Vec::<String>::new(), "no SHA-256 checksum may be sent");
 }
 
 #[test]
@@ -90,7 +91,7 @@ fn a_rotated_secret_file_of_the_store_is_used_without_a_restart() {
     );
 
     fs::write(&file, format!("{SECRET}\n")).unwrap();
-    // Large enough to be sent by the client that observes progress.
+    // The value is large enough to be uploaded by the HTTP client that tracks progress.
     let sent = produce(&proxy, &topic, 0, &values(1, 500_000));
     assert_eq!(read(&proxy, &topic, 1), sent);
     eventually(PATIENCE, "the reload is logged", || {

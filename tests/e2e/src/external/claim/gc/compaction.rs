@@ -1,4 +1,4 @@
-//! Objects with `lifetime: reference` live as long as their tickets.
+//! Tests that an object with `lifetime: reference` is kept for as long as a ticket refers to it.
 
 use serde_json::json;
 use sizegate_test_support::stores::Store;
@@ -23,19 +23,19 @@ fn overwritten_and_tombstoned_values_are_collected_after_the_log_cleaner_removes
     deployment.produce(&table, "overwritten", 1);
     deployment.produce(&table, "deleted", 2);
     deployment.produce(&table, "kept", 3);
-    // This record shares its object with the previous one, which stays.
+    // This record shares its object with the record `kept`, which survives compaction.
     deployment.produce(&table, "overwritten", 3);
     deployment.produce(&table, "overwritten", 4);
     send(&broker, &table, Record::default().key("deleted"));
 
-    // A consumer can still read the old values.
+    // The topic is not compacted yet, so consumers can still read the old values and `gc` must keep them.
     deployment.collect(&yaml, &[]);
     assert_holds(&deployment.reference, &[1, 2, 3, 4], &[]);
 
     let lag = [("min.compaction.lag.ms", Some("0"))];
     deployment.kafka.alter_topic_config(&table.name, &lag);
-    eventually(PATIENCE, "the log cleaner", || {
-        // The cleaner skips the active segment, and only a write rolls it.
+    eventually(PATIENCE, "the log cleaner removes the overwritten records", || {
+        // The log cleaner skips the active segment, and the broker rolls a segment only on a write.
         send(&broker, &table, Record::value("x").key("filler"));
         let offsets = read(&broker, &table, 0).into_iter().map(|(at, _)| at);
         offsets.take(2).eq([2, 4]).then_some(())

@@ -1,4 +1,4 @@
-//! `claim gc` keeps every object whose ticket it may not have seen, and collects the others.
+//! Tests that `claim gc` keeps every object whose ticket it may have missed, and collects the others.
 
 use std::fs;
 
@@ -70,7 +70,7 @@ fn gc_accepts_an_empty_store_and_skips_only_the_topic_that_it_cannot_verify() {
 fn a_ticket_without_headers_in_a_share_groups_dead_letter_topic_protects_its_object() {
     let deployment = deploy();
     let (kafka, yaml) = (deployment.kafka, deployment.yaml());
-    // The finding concerns the whole cluster, so the other tests' broker must not have such a topic.
+    // A dead-letter topic causes a cluster-wide finding that would affect other tests, so this test starts its own broker.
     let kafka = &Kafka::start(kafka.version(), KafkaOptions::default());
     let yaml = yaml.replace(&cluster(deployment.kafka), &cluster(kafka));
     let proxy = Sizegate::start(kafka, &yaml.replace(&cluster(kafka), ""));

@@ -1,4 +1,4 @@
-//! `claim erase`, and how consumers and the other commands treat an erased value.
+//! Tests `claim erase`, and how consumers and the other commands treat an erased value.
 
 use std::fs;
 use std::sync::{Arc, Once};
@@ -17,7 +17,7 @@ use crate::external::claim::deployment::{
 };
 use crate::external::claim::maintenance::gateway;
 
-/// Returns the topic and offset of each record in one of the command's lists.
+/// Returns the topic and offset of each record in a list from the JSON output of `claim erase`.
 fn positions(list: &Value) -> Vec<(&str, i64)> {
     let records = list["first"].as_array().unwrap().iter();
     records
@@ -86,7 +86,7 @@ fn a_consumer_of_a_compacted_topic_moves_past_an_erased_value() {
     let redeemed = claim_text(&yaml, &["redeem", name, "0", "2"], 1);
     assert_mentions(&redeemed.err, "was erased");
 
-    // An erased record is not redriven even if a backup brings its object back.
+    // An erased record is not redriven, even if its object is restored from a backup.
     fs::write(&object, value(2)).unwrap();
     let redriven = claim(&yaml, &["redrive", name, "--apply"], 0);
     assert_eq!([&redriven["erased"], &redriven["back"]], [2, 0]);
@@ -166,7 +166,7 @@ fn gc_restores_a_value_that_was_produced_again_but_never_an_erased_one() {
     claim(&yaml, &["erase", &topic.name, "0", "0", "--apply"], 0);
 
     for flags in [&[][..], &["--restore"]] {
-        // A run that was killed while it raced with the erasure leaves this copy.
+        // Simulate the copy that `gc` leaves in the trash if it is killed during a race with the erasure.
         fs::write(in_trash(&object), value(1)).unwrap();
         let plan = claim(&yaml, &[&["gc"], flags].concat(), 1);
         assert_holds(&deployment.reference, &[], &[1]);
@@ -179,7 +179,8 @@ fn gc_restores_a_value_that_was_produced_again_but_never_an_erased_one() {
     let verified = claim(&yaml, &["verify", &topic.name], 0);
     assert_eq!(verified["counts"]["erased"], 1);
 
-    // A replica of 0.2.0 writes the same key again, and the object is moved to the trash two days later.
+    // Simulate a replica of release 0.2.0 that writes the erased key again, and a move of that object to the trash two days
+    // later.
     fs::write(in_trash(&object), value(1)).unwrap();
     let later = SystemTime::now() + Duration::from_secs(2 * 86_400);
     set_modified(&in_trash(&object), later);
@@ -212,7 +213,7 @@ fn a_restore_that_races_with_an_erasure_deletes_its_copy() {
         if request.contains("x-amz-copy-source") {
             once.call_once(|| {
                 claim(&direct, &["erase", &topic.name, "0", "0", "--apply"], 0);
-                // The copy succeeds, as if it had read its source before the erasure.
+                // Recreate the source, so that the copy succeeds as if the store had read it before the erasure.
                 shared.put(&trashed, &text);
             });
         }

@@ -1,4 +1,4 @@
-//! `claim gc` and `claim erase` with a second cluster that holds copies of the tickets.
+//! Tests `claim gc` and `claim erase` with a second cluster that holds copies of the tickets.
 
 use std::fs;
 use std::path::PathBuf;
@@ -13,7 +13,7 @@ use crate::external::claim::deployment::{
 };
 use crate::external::claim::redeem::Folder;
 
-/// A topic with the values 1 to 3, and its copy in another cluster, which has only the first so far.
+/// A topic with the values 1 to 3, and its copy in a mirror cluster. The copy initially has only the first ticket.
 struct Mirrored {
     source: Deployment,
     topic: Topic,
@@ -65,7 +65,8 @@ impl Mirrored {
         file
     }
 
-    /// Returns the source's configuration, with a mirror whose file has this text.
+    /// Returns the source cluster's configuration, which declares the mirror. `mirror` is the text of its `config_file`, if
+    /// it has one.
     fn source_yaml(&self, mirror: Option<&str>) -> String {
         let file = mirror.map(|yaml| self.write("mirror.yaml", yaml));
         let file = file.map(|file| format!(", config_file: '{}'", file.display()));
@@ -77,7 +78,7 @@ impl Mirrored {
         )
     }
 
-    /// Leaves only the third ticket in the source.
+    /// Deletes the first two records from the source topic, and backdates all objects.
     fn expire(&self) {
         admin::delete_records(&self.source.kafka.bootstrap(), &self.topic.name, 2);
         self.source.age_by_days(30);
@@ -90,7 +91,7 @@ fn gc_keeps_an_object_while_either_cluster_references_it() {
     let (source, copy) = (&mirrored.source, &mirrored.copy);
     mirrored.expire();
 
-    // The mirror's own runs never touch the source's prefix.
+    // Running `gc` for the mirror cluster never changes the objects under the source cluster's prefix.
     let arguments = ["gc", &copy.name, "--apply", "--gone-topics"];
     let report = claim(&mirrored.target_yaml(), &arguments, 0);
     assert_eq!(report["topics"], json!([]));
@@ -113,7 +114,7 @@ fn gc_keeps_an_object_while_either_cluster_references_it() {
     let servers = cluster_at(&proxy.bootstrap());
     let yaml = mirrored.source_yaml(Some(&(servers + &mirrored.trusting())));
 
-    // The second ticket was in transit during the first run.
+    // The second ticket reaches the mirror only after the first `gc` run, so the next run must restore its object.
     send(
         &mirrored.target.bootstrap(),
         copy,
@@ -122,7 +123,7 @@ fn gc_keeps_an_object_while_either_cluster_references_it() {
     source.collect(&yaml, &[]);
     assert_holds(&source.reference, &[1, 2, 3], &[]);
 
-    // An override in the environment applies only to the source's configuration.
+    // An environment variable overrides only the source cluster's configuration, and not the mirror's `config_file`.
     admin::delete_records(&mirrored.target.bootstrap(), &copy.name, 1);
     source.age_by_days(30);
     let output = Command::new(sizegate_test_support::sizegate::program())
@@ -168,7 +169,7 @@ fn gc_deletes_nothing_unless_it_has_read_the_declared_mirror() {
         assert_holds(&source.reference, &[1, 2, 3], &[]);
     }
 
-    // The same holds for objects that are already in the trash, which can still be restored.
+    // Objects that are already in the trash are not deleted either, and can still be restored.
     source.collect(&source.yaml(), &[]);
     source.age_by_days(30);
     let yaml = mirrored.source_yaml(None);

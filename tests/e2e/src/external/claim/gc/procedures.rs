@@ -1,4 +1,4 @@
-//! The manual's procedures, and the cases at their edges.
+//! Tests the manual's procedures for operating the claim check, and their edge cases.
 
 use std::fs;
 
@@ -173,7 +173,7 @@ fn a_fallback_record_whose_redrive_may_be_deleted_is_sent_only_on_request() {
         Connection::open(kafka.bootstrap()).produce(9, -1, &parts)[0].code,
         0
     );
-    // Only the original is deleted, so its transaction may have been aborted.
+    // Once the original record is deleted, `redrive` cannot tell whether it belonged to an aborted transaction.
     admin::delete_records(&kafka.bootstrap(), name, 1);
     assert_eq!(
         claim(&yaml, &["redrive", name, "--apply"], 1)["records"][0]["withheld"],

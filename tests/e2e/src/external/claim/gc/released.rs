@@ -1,4 +1,5 @@
-//! Everything that commit 8572810 stored stays readable. `tests/data/claims-0.2.0/README.md` describes it.
+//! Tests that the data stored by release 0.2.0 (commit 8572810) stays readable. `tests/data/claims-0.2.0/README.md` describes
+//! it.
 
 use std::fs;
 use std::process::Command;
@@ -26,7 +27,7 @@ fn both_lifetimes_the_markers_and_the_fallback_records_of_release_0_2_0_are_read
                 .unwrap()
                 .into(),
         ) {
-            // A producer sends base offset 0.
+            // Reset the base offset to 0, as in a batch from a producer.
             let sent = [&[0; 8], &stored[8..]].concat();
             assert_eq!(
                 direct.produce(9, -1, &[Part::new(&topic, sent.into())])[0].code,
@@ -61,13 +62,13 @@ fn both_lifetimes_the_markers_and_the_fallback_records_of_release_0_2_0_are_read
     let mut classes = [0, 1].map(|index| records[index]["class"].as_str().unwrap());
     classes.sort_unstable();
     assert_eq!(classes, ["erased", "missing"]);
-    // The records have the id of the topic that the fixture was written with.
+    // The fallback records have the topic id from the fixture's cluster, so `redrive` treats the topic as recreated.
     assert_mentions(
         &claim(&yaml, &["redrive", "scans", "--apply"], 1)["records"],
         "was deleted and created again",
     );
     assert_eq!(kafka.latest_offset("scans", 0), 3);
-    // The key's marker shows that a changed secret has signed tickets.
+    // `doctor` detects from the key's marker that the tickets were signed with a different secret.
     let changed = yaml.replace("a secret of", "another secret of");
     assert!(
         diagnosed(&changed, "tickets")

@@ -1,4 +1,5 @@
-//! The commands follow tickets to another topic and objects to another store.
+//! Tests the `claim` commands with tickets that were copied to another topic, and with objects that were moved to another
+//! store.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! `claim doctor` tries what renewals and `gc` need, and reports versioning.
+//! Tests that `claim doctor` checks the store operations needed by object renewal and `gc`, and reports bucket versioning.
 
 use std::collections::HashSet;
 use std::sync::Mutex;
@@ -15,7 +15,7 @@ fn a_store_that_forbids_overwriting_or_copying_is_reported() {
     for name in ["renew", "copy"] {
         assert_eq!(diagnosed(&deployment.yaml(), name)[0]["verdict"], "fine");
     }
-    // Like GCS without storage.objects.delete: objects can be created but not replaced.
+    // Simulate GCS without the permission `storage.objects.delete`: objects can be created but not overwritten.
     let written = Mutex::new(HashSet::new());
     let create_only = gateway::before(&direct, move |head| {
         let path = head.strip_prefix("put ")?.split(' ').next()?.to_owned();

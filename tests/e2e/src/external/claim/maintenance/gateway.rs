@@ -1,4 +1,4 @@
-//! An HTTP gateway in front of a real S3 server, for faults that the server will not produce.
+//! Provides an HTTP gateway in front of a real S3 server, to inject faults that the server cannot produce.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{Shutdown, TcpStream};
@@ -6,11 +6,12 @@ use std::net::{Shutdown, TcpStream};
 use regex::Regex;
 use sizegate_test_support::tcp;
 
-/// Returns the status and error code with which to refuse a request, given its head in lower case.
+/// A function that receives a request's line and headers in lowercase, and returns a status and an error code to reject the
+/// request.
 type Filter = dyn Fn(&str) -> Option<(u16, &'static str)> + Send + Sync;
 
-/// Starts a gateway and returns `store_yaml` with the gateway as its endpoint. Listings have two keys per page. The
-/// server must not check signatures.
+/// Starts a gateway and returns `store_yaml` with the gateway as its endpoint. The gateway limits listings to two keys per
+/// page. This modifies the requests, so the server must not verify their signatures.
 pub fn before(
     store_yaml: &str,
     filter: impl Fn(&str) -> Option<(u16, &'static str)> + Send + Sync + 'static,

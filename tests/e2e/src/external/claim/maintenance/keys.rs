@@ -1,4 +1,5 @@
-//! `check --cluster` and `claim doctor` notice when a key or the claim check that tickets need is gone.
+//! Tests that `check --cluster` and `claim doctor` report a removed key or `claim_check` section that existing tickets still
+//! need.
 
 use std::time::{Duration, SystemTime};
 
@@ -103,7 +104,7 @@ fn a_keys_marker_warns_until_its_tickets_must_have_expired() {
         ["warning claim_key_changed"]
     );
 
-    // The topics keep a record for 14 days at most.
+    // The topics retain a record for at most 14 days (`retention.ms` plus `segment.ms`).
     let topic = topic.clone();
     deployment.proxy = None;
     for (days, expected) in [(13, 1), (15, 0)] {

@@ -1,4 +1,4 @@
-//! An S3 server whose certificate comes from a private CA.
+//! Tests an S3 server whose certificate is signed by a private CA.
 
 use std::fs;
 use std::process::Command;

@@ -1,4 +1,4 @@
-//! `gc` and `orphans` call an object unreferenced only after reading every place that could reference it.
+//! Tests that `gc` and `orphans` treat an object as unreferenced only after reading every topic that could refer to it.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -25,7 +25,7 @@ fn assert_stops(ran: &Ran, cause: &str) {
     assert!(ran.err.contains(cause), "no `{cause}` in {ran:?}");
 }
 
-/// Leaves one old object whose only ticket is a copy in `holder`, in the form that `copy` gives it.
+/// Creates an old object whose only remaining ticket is in the topic `holder`. `copy` transforms the ticket's text.
 fn move_ticket(deployment: &Deployment, holder: &Topic, copy: impl Fn(String) -> String) {
     let offset = deployment
         .kafka
@@ -61,7 +61,7 @@ fn tickets_protect_their_objects_when_the_store_has_another_address() {
     }
     assert_stops(&moved.claim(&["orphans"]), &theirs);
 
-    // Without the proxy's key the tickets cannot be verified, and they protect their objects anyway.
+    // Without the proxy's key, the tickets cannot be verified, but they still protect their objects.
     let keyless = moved.with_keys("[{id: other, secret: 'another secret of thirty-two bytes'}]");
     let ran = keyless.claim(&["gc", "--apply", "--output", "json"]);
     assert_eq!(ran.json()["topics"][0]["with_ticket"], 2, "{ran:?}");
@@ -136,7 +136,7 @@ fn side_topics_protect_objects_after_the_rule_or_the_topic_is_gone() {
     for suffix in [".claim.missing", "-retry-0", "-dlt"] {
         move_ticket(&deployment, &deployment.sibling(suffix), |ticket| ticket);
     }
-    // One object that nothing references, to show that each run does collect.
+    // Add an unreferenced object before each run, to prove that the run collects garbage.
     let add_garbage = || {
         let key = deployment
             .store
@@ -199,7 +199,7 @@ fn gc_does_not_treat_a_topic_hidden_by_acls_as_deleted() {
     };
     acl(&other.name, READ, true);
     acl(&format!("{}.claim.missing", other.name), DESCRIBE, true);
-    // The ACLs take effect a moment later.
+    // ACLs take effect asynchronously, so retry until `gc` reports the hidden topic.
     let stops_for = |variant: &Deployment, hidden: &str| {
         let cause = format!("sizegate: topic {hidden} may hold tickets");
         let ran = eventually(PATIENCE, "gc names the hidden topic", || {
@@ -215,7 +215,8 @@ fn gc_does_not_treat_a_topic_hidden_by_acls_as_deleted() {
     };
     stops_for(&restricted, name);
 
-    // Consumers get tickets and copy them to a dead-letter topic, which is hidden.
+    // With `redeem: false`, consumers receive tickets and may copy them to the dead-letter topic, which the ACLs hide from
+    // `gc`.
     acl(name, READ, true);
     acl(&format!("{name}.claim.missing"), DESCRIBE, true);
     let copies = restricted.with_rules(&rule(name, "action: offload, offload: {redeem: false}"));
@@ -238,7 +239,7 @@ fn gc_does_not_treat_a_topic_hidden_by_acls_as_deleted() {
     let ran = eventually(PATIENCE, "everything can be read", || {
         Some(exact.claim(&["gc", "--apply", "--output", "json"])).filter(|ran| ran.code == 0)
     });
-    // The first object's ticket has expired.
+    // `gc` collects the first object, because the record with its ticket was deleted.
     assert_eq!(deployment.objects(), 1, "{ran:?}");
 }
 
@@ -273,7 +274,8 @@ fn reading_through_a_proxy_that_redeems_deletes_nothing() {
     assert_eq!(ran.json()["counts"]["tickets"], 1, "{ran:?}");
 }
 
-/// A proxy of commit 615bc8d redeems for `claim gc` too, and the topic then looks like this one.
+/// A proxy built from commit 615bc8d redeems tickets even for `claim gc`, which then sees large values but no tickets. This
+/// test creates a topic that looks the same.
 #[test]
 fn a_topic_with_objects_and_large_values_but_no_ticket_deletes_nothing() {
     let deployment = deploy(Store::folder());

@@ -1,4 +1,4 @@
-//! `claim redrive` returns a record to the partition that it came from.
+//! Tests that `claim redrive` returns each record to its original partition.
 
 use sizegate_test_support::admin::fetch_stored;
 use sizegate_test_support::stores::Store;
@@ -44,7 +44,7 @@ fn records_that_librdkafka_partitioned_return_to_their_partitions() {
         .collect();
     keys.iter()
         .for_each(|key| deployment.store.rename(key, &format!("{key}.lost")));
-    eventually(PATIENCE, "all six are in the fallback topic", || {
+    eventually(PATIENCE, "all six records are in the fallback topic", || {
         for partition in (0..PARTITIONS).filter(|partition| before[*partition as usize] > 0) {
             fetch_stored(&deployment.proxy().bootstrap(), name, partition, 1 << 20);
         }
@@ -53,7 +53,7 @@ fn records_that_librdkafka_partitioned_return_to_their_partitions() {
     keys.iter()
         .for_each(|key| deployment.store.rename(&format!("{key}.lost"), key));
 
-    // More partitions change where a key would go.
+    // Adding partitions changes the partition to which each key hashes.
     admin::create_partitions(&kafka.bootstrap(), name, PARTITIONS + 3);
     let ran = deployment.claim(&["redrive", name, "--apply"]);
     assert_eq!(ran.code, 0, "{ran:?}");

@@ -1,4 +1,5 @@
-//! The advice for a topic that must not be offloaded is `action: redeem`, and it strands no ticket.
+//! Tests that sizegate recommends `action: redeem` for a topic that must not be offloaded, and that existing tickets stay
+//! redeemable.
 
 use kafka_protocol::messages::IncrementalAlterConfigsRequest;
 use kafka_protocol::messages::incremental_alter_configs_request::{
@@ -43,7 +44,7 @@ fn switching_to_action_redeem_clears_the_findings_and_keeps_old_values_readable(
         let proxy = advised.start();
         let read = fetch_stored(&proxy.bootstrap(), &topic.name, 0, 1 << 20);
         assert!(memchr::memmem::find(&read, &random(100_000, 1)).is_some());
-        // MESSAGE_TOO_LARGE: the rule's limit applies, and nothing more is offloaded.
+        // The value is no longer offloaded, so the rule's limit refuses it with MESSAGE_TOO_LARGE (10).
         assert_eq!(produce(&proxy), 10);
     }
 }

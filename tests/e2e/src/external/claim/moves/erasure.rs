@@ -1,4 +1,4 @@
-//! Erasure as consumers see it.
+//! Tests how erasing a value affects consumers.
 
 use std::time::Duration;
 
@@ -60,7 +60,7 @@ fn a_cached_value_is_skipped_after_its_erasure_whatever_on_missing_says() {
 
     erase(&store, &key_of(&store, &values[0]));
     sent.remove(&0);
-    // Reading a cached value does not keep it in the cache.
+    // Reading a cached value does not extend its time in the cache.
     eventually(PATIENCE, "the cached value expires", || {
         std::thread::sleep(Duration::from_secs(1));
         (read(&proxy, &topic, 2) == sent).then_some(())
@@ -101,7 +101,8 @@ fn a_compacted_topic_skips_an_erased_value_but_not_a_later_loss_of_the_same_valu
     store.delete(&key);
     assert_held(&proxy, &topic, &["compacted"]);
 
-    // The fallback topic does not exist, and the record is written once it does.
+    // The erased record is skipped although the fallback topic does not exist. Its fallback record is written once the topic
+    // is created.
     erase(&store, &key);
     assert_eq!(first_from(&proxy, &topic, 0).offset, 1);
     proxy.log_line(&[
@@ -114,7 +115,7 @@ fn a_compacted_topic_skips_an_erased_value_but_not_a_later_loss_of_the_same_valu
     produce(&proxy, &topic, 0, &values[..1]);
     assert_eq!(first_from(&proxy, &topic, 2).sha256, sha256(&values[0]));
 
-    // The erased key is never written again.
+    // The value is stored under a new object key, because an erased key is never reused.
     let mut keys = store.keys();
     keys.retain(|other| !other.contains(&sha256(&values[1])));
     assert!(keys.len() == 1 && keys[0] != key, "{keys:?}");
@@ -122,7 +123,7 @@ fn a_compacted_topic_skips_an_erased_value_but_not_a_later_loss_of_the_same_valu
     proxy.replace(&config);
     assert_eq!(first_from(&proxy, &topic, 0).offset, 1);
     let mut connection = Connection::open(proxy.bootstrap());
-    eventually(PATIENCE, "the loss is held", || {
+    eventually(PATIENCE, "the partition is held at the lost value", || {
         let is_held = proxy.log().contains("the topic is compacted");
         assert_eq!(fetch(&mut connection, &topic, 2).1, 2);
         is_held.then_some(())

@@ -1,4 +1,4 @@
-//! Tickets in a topic or cluster other than the one that they were issued for.
+//! Tests tickets in a topic or cluster other than the one that they were issued for.
 
 use std::fs;
 use std::sync::Arc;
@@ -133,7 +133,7 @@ fn a_trusted_origin_is_redeemed_without_a_rule_and_cannot_be_forged() {
     wait_for_listings(&proxy);
     assert_held(&proxy, &copy, &["claim_check.keys"]);
 
-    // Both clusters call their key `k1`.
+    // Both clusters use the key id `k1`, so the origin's secret is added under another id.
     let config = without_key.replacen(
         "'}]",
         &format!("'}}, {{id: east, secret: '{EAST_SECRET}'}}]"),
@@ -156,7 +156,7 @@ fn a_trusted_origin_is_redeemed_without_a_rule_and_cannot_be_forged() {
     ]);
     assert!(!proxy.log().contains("the object store is empty"));
 
-    // A store that has not received the origin's objects yet does not count as a loss.
+    // Objects that have not been replicated from the origin yet must not be treated as lost.
     let pending = issue_in_east(&store, "scans", &values[2]);
     assert_eq!(send(proxy.bootstrap(), &copy, vec![pending.record()]).0, 0);
     let (folder, away) = (

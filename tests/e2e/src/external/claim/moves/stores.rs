@@ -1,4 +1,4 @@
-//! The reference store, and stores whose address has changed.
+//! Tests the reference store, and stores whose address has changed.
 
 use std::fs;
 
@@ -62,7 +62,8 @@ fn a_by_reference_topic_outlives_everything_in_the_expiring_store() {
     );
     assert_eq!(StoredTicket::at(kafka, &topic, 0).ticket.uri, object);
 
-    // A replica that lacks the store and the rule withholds the ticket, and cannot gain them by a reload.
+    // A replica without the reference store and its rule withholds the ticket. Adding them requires a restart, not just a
+    // reload.
     let other_rule = rule("other*", "offload");
     proxy.replace(&(claim_check(&age.yaml()) + &other_rule));
     wait_for_listings(&proxy);
@@ -71,7 +72,7 @@ fn a_by_reference_topic_outlives_everything_in_the_expiring_store() {
     proxy.process().signal("HUP");
     proxy.log_line(&["offload.lifetime", "restart sizegate"]);
 
-    // The lifecycle rule expires every marker while no replica is running.
+    // Simulate a bucket lifecycle rule that expires every marker while no replica is running.
     proxy.end("KILL");
     fs::remove_dir_all(folder_of(&age)).unwrap();
     proxy.write(&(claim_check(&lines) + &other_rule));

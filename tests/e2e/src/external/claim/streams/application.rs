@@ -1,4 +1,4 @@
-//! A Kafka Streams application processes 2 MB values exactly once, and restores them after losing its local state.
+//! Tests that a Kafka Streams application processes 2 MB values exactly once, and restores them after losing its local state.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use super::{deploy, produce, rule};
 use crate::external::claim::redeem::{sha256, value};
 
 const VERSION: &str = LATEST_KAFKA;
-/// About twice the broker's `message.max.bytes`.
+/// A value size of about twice the broker's `message.max.bytes`.
 const VALUE_BYTES: usize = 2_000_000;
 
 /// The application `StreamsMerge`, and the results that it must produce.
@@ -95,8 +95,8 @@ fn processes_and_restores_large_values(protocol: &'static str) {
     deployment.options = format!("  fallback: {{topic: {fallback}}}\n");
     let rules = |lifetime| format!("rules: [{}]", rule("merge", &format!("{id}-*"), lifetime));
 
-    // With lifetime by age, the internal topics are refused, and the application reports the remedy. A failed
-    // instance stays in its group until its session expires, so it gets an id of its own.
+    // With lifetime by age, sizegate refuses to create the internal topics, and the application reports the remedy. This run
+    // uses its own application id, because a failed instance stays in its group until its session expires.
     deployment.rules = rules("age");
     let failure =
         application.run_as(&format!("{id}-refused"), &deployment.start())["failure"].to_string();
@@ -118,14 +118,14 @@ fn processes_and_restores_large_values(protocol: &'static str) {
     );
     assert_eq!(deployment.findings(&id), [] as [Value; 0]);
 
-    // The new proxy has an empty cache, so the restored values come from the store. Document b gets no further part:
-    // it can only be in the new instance's state store if it was restored.
+    // The new proxy has an empty cache, so the restored values come from the store. Document `b` gets no new part, so the new
+    // instance's state store contains it only if it was restored.
     drop(sizegate);
     let sizegate = deployment.start();
     application.add_part(&sizegate, "a");
     assert_eq!(application.run(&sizegate), application.expected(3));
 
-    // Each of the four parts makes an object in the input, repartition, changelog and output topics.
+    // Each of the four parts creates one object for each of the input, repartition, changelog and output topics.
     assert_eq!(deployment.reference.keys().len(), 16);
     assert_eq!(deployment.store.keys().len(), 0);
     assert_eq!(kafka.latest_offset(&fallback, 0), 0);
@@ -138,7 +138,7 @@ fn an_application_that_creates_its_topics_restores_large_values() {
     processes_and_restores_large_values("classic");
 }
 
-/// With the Streams group protocol, the topics' configs are part of StreamsGroupHeartbeat.
+/// With the Streams group protocol, the broker creates the internal topics from the configs in StreamsGroupHeartbeat.
 #[test]
 fn an_application_whose_topics_the_broker_creates_restores_large_values() {
     processes_and_restores_large_values("streams");

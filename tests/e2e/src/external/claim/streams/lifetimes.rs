@@ -1,5 +1,5 @@
-//! The `config` gate, the findings and the retention checks accept any retention with `lifetime: reference`, and name
-//! it as the remedy otherwise.
+//! Tests that the `config` gate, the findings and the retention checks accept any retention with `lifetime: reference`, and
+//! otherwise recommend that setting.
 
 use serde_json::Value;
 use sizegate_test_support::admin::delete_records;
@@ -12,7 +12,7 @@ use crate::governed::{create, is_refused, set};
 
 const REMEDY: &str = "lifetime: reference";
 const YEAR_MS: &str = "31536000000";
-/// The settings that `claim_check.retention` does not cover, by a name for their topic.
+/// Topic settings that keep tickets for longer than `claim_check.retention`, each with a suffix for the topic's name.
 const UNCOVERED: [(&str, (&str, &str)); 3] = [
     ("compacted", ("cleanup.policy", "compact")),
     ("long", ("retention.ms", YEAR_MS)),
@@ -29,7 +29,7 @@ fn summary(findings: &[Value]) -> Vec<String> {
     findings.iter().map(line).collect()
 }
 
-/// Returns a deployment whose topics share a fallback topic, which `claim_check.retention` covers.
+/// Returns a deployment whose topics share one fallback topic, with a retention that is within `claim_check.retention`.
 fn deploy_with_fallback(kafka: &'static Kafka) -> Deployment {
     let mut deployment = deploy(kafka);
     deployment.options = format!(
@@ -142,7 +142,7 @@ fn the_checks_accept_any_retention_after_their_advice_is_followed() {
     };
     assert_eq!(verdict(&aged), ("enough", Some(86_400)));
 
-    // All margins are published together.
+    // The proxy publishes all margins together, so waiting for one of them is enough.
     let sizegate = deployment.start();
     let margin = |topic: &str| {
         let metrics = sizegate.metrics();
@@ -294,7 +294,8 @@ fn a_removed_key_is_reported_while_a_topic_may_keep_its_tickets_indefinitely() {
     let mut deployment = deploy_with_fallback(kafka);
     deployment.rules = format!("rules: [{}]", rule("large", &topic.name, "reference"));
     produce(&deployment.start(), &topic, "key", &value(100_000, 1));
-    // No sample proves the loss, so the finding depends on the store's key marker.
+    // After this deletion, `check` cannot sample a ticket signed with the old key, so the finding must come from the key's
+    // marker in the store.
     delete_records(&kafka.bootstrap(), &topic.name, 1);
 
     deployment.keys = "[{id: k2, secret: 'another secret, of thirty-two bytes'}]".to_owned();
