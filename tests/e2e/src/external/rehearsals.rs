@@ -1,7 +1,8 @@
 //! Follows the manual against a real broker while ordinary applications run, and checks that no step harms them.
 //!
-//! A journey takes one [`reader`] through several [`pages`], whose commands, configuration, permissions and client settings it
-//! reads from their text. After each change, the [`applications`] send a backlog, and [`verdict`] judges what has arrived.
+//! Each test in [`journeys`] takes one simulated [`reader`] through several [`pages`] of the manual. The commands,
+//! configuration, permissions and client settings come from the pages' text. After each change, the [`applications`] send a
+//! backlog of records, and [`verdict`] checks which of them have arrived.
 
 mod applications;
 mod backlog;

@@ -1,4 +1,4 @@
-//! The producers and consumers whose records no step of the manual may harm. Each producer writes to every topic.
+//! Runs the producers and consumers that must keep working at every step of the manual. Each producer writes to every topic.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs;
@@ -14,7 +14,7 @@ use super::clients::{CLIENTS, Client, Endpoint};
 use super::verdict::{Harm, Ledger};
 
 const PATIENCE: Duration = Duration::from_secs(180);
-/// The time for which the records of a producer without acknowledgements may still arrive after it has exited.
+/// The maximum time for which records sent with `acks=0` may still arrive after their producer has exited.
 const IN_FLIGHT: Duration = Duration::from_secs(60);
 
 /// A topic with its consumer.
@@ -22,14 +22,14 @@ struct Topic {
     traffic: Traffic,
     ledger: Ledger,
     consumer: Option<Running>,
-    /// The consumer's output, and the bytes and lines of it that the ledger has.
+    /// The consumer's output file. `read_bytes` and `read_lines` count how much of it the ledger has received.
     out: PathBuf,
     read_bytes: usize,
     read_lines: usize,
 }
 
 impl Topic {
-    /// Restarts the consumer, which continues after the records that it has written.
+    /// Restarts the consumer at the endpoint `to`. The consumer resumes after the last record in its output file.
     fn connect(&mut self, to: &Endpoint) {
         self.consumer = None;
         let read = fs::read_to_string(&self.out).unwrap_or_default();
@@ -74,7 +74,7 @@ impl Topic {
     }
 }
 
-/// The numbers of harmed records, by topic and producer.
+/// The number of records with an unexpected outcome, by topic, producer and kind of harm.
 pub type Harms = BTreeMap<(String, Client, Harm), usize>;
 
 pub struct Applications {
@@ -106,7 +106,7 @@ impl Applications {
         }
     }
 
-    /// Starts the consumer of an existing topic, which receives a part of every later backlog.
+    /// Starts the consumer of an existing topic, and includes the topic in every later backlog.
     pub fn add(&mut self, traffic: Traffic) {
         let mut topic = Topic {
             out: self.dir.join(&traffic.topic),
@@ -125,7 +125,7 @@ impl Applications {
         all.find(|traffic| traffic.topic == name).unwrap()
     }
 
-    /// Restarts the consumers of some topics where the producers connect.
+    /// Restarts the consumers of the topics that `is_moved` selects, at the producers' endpoint.
     pub fn move_consumers(&mut self, is_moved: impl Fn(&str) -> bool) {
         let topics = self.topics.iter_mut();
         for topic in topics.filter(|topic| is_moved(&topic.traffic.topic)) {
@@ -133,7 +133,8 @@ impl Applications {
         }
     }
 
-    /// Lets every producer send a backlog. Fails if a consumer stops, or if a record is harmed.
+    /// Sends a backlog from every producer. Panics if a consumer stops, or if a record's outcome differs from what the manual
+    /// states.
     #[track_caller]
     pub fn send_backlogs(&mut self, step: &str) {
         let sent = self.send();
@@ -167,7 +168,7 @@ impl Applications {
         }
     }
 
-    /// Lets every producer send a backlog, without judging the result.
+    /// Sends a backlog from every producer, without checking the outcome.
     pub fn send(&mut self) -> Vec<(Client, Sent)> {
         self.rounds += 1;
         let producers = self.clients.iter().flat_map(|client| {
@@ -209,7 +210,7 @@ impl Applications {
         })
     }
 
-    /// Judges these records once the consumers have read their topics.
+    /// Waits until the consumers have read their topics, and counts the records in `sent` that have an unexpected outcome.
     pub fn harms(&mut self, sent: &[(Client, Sent)]) -> Harms {
         let mut harms = Harms::new();
         for topic in &mut self.topics {

@@ -11,20 +11,21 @@ use sizegate_test_support::batch::{put_varint, random};
 
 use super::clients::Client;
 
-/// A backlog starts with this many records of medium size. They fill a batch of kafka-go, which holds at most 100 records.
+/// The number of medium-sized records at the start of a backlog. They fill one kafka-go batch, which holds at most 100
+/// records.
 const MEDIUM_RECORDS: usize = 100;
 const MEDIUM_BYTES: usize = 20_000;
 /// The number of oversized records in a backlog for one topic.
 pub const OVERSIZED_RECORDS: usize = 3;
 
-/// Text that compresses as little as ids and hashes do.
+/// Random text that compresses as poorly as ids and hashes do.
 static TEXT: LazyLock<String> =
     LazyLock::new(|| base64::engine::general_purpose::STANDARD.encode(random(8_000_000, 1)));
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Format {
     Text,
-    /// A record with one string, behind a schema registry's framing for the schema id 1.
+    /// An Avro record with one string field, preceded by the schema registry header for schema id 1.
     Avro,
 }
 
@@ -32,13 +33,13 @@ pub enum Format {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fate {
     Delivered,
-    /// The record fails. So may the records around it, unless the client is Java.
+    /// The producer reports an error. Neighbouring records may fail too, except with the Java client.
     Refused,
     /// The producer sees success, and the record arrives only after a redrive.
     Diverted,
 }
 
-/// The traffic of one topic: two bursts of small records, of which the second also has oversized ones.
+/// The traffic of one topic: two bursts of small records. The second burst also contains oversized records.
 #[derive(Debug, Clone)]
 pub struct Traffic {
     pub topic: String,
@@ -52,7 +53,7 @@ pub struct Traffic {
 }
 
 impl Traffic {
-    /// Returns traffic whose oversized records are above the limit of every guide, and below Kafka's.
+    /// Returns traffic whose oversized records exceed the limit used in every guide, but not Kafka's default limit.
     pub fn new(topic: &str, format: Format) -> Self {
         Self {
             topic: topic.to_owned(),
@@ -70,17 +71,17 @@ impl Traffic {
 #[derive(Debug)]
 pub struct Sent {
     pub topic: String,
-    /// The line that a consumer writes for it: `ROUND-CLIENT-INDEX BYTES`.
+    /// The line that a consumer prints for this record: `ROUND-CLIENT-INDEX BYTES`.
     pub line: String,
-    /// Its line number in the backlog's file.
+    /// The record's line number in the backlog file.
     pub number: usize,
     pub is_oversized: bool,
-    /// Whether its burst has oversized records.
+    /// Whether the record is in the burst that contains oversized records.
     pub is_near_oversized: bool,
     pub has_failed: bool,
 }
 
-/// Returns the file and the records of a backlog that sends to all of these topics at once.
+/// Returns the file contents and the records of a backlog that interleaves the traffic of all `topics`.
 pub fn build(round: usize, client: Client, topics: &[&Traffic]) -> (String, Vec<Sent>) {
     let (mut file, mut records) = (String::new(), Vec::new());
     let longest = topics.iter().map(|traffic| traffic.burst_records).max();
@@ -122,7 +123,7 @@ pub fn build(round: usize, client: Client, topics: &[&Traffic]) -> (String, Vec<
     (file, records)
 }
 
-/// Returns the bytes that precede a text of this length in its value, in hexadecimal.
+/// Returns, in hexadecimal, the bytes that `format` puts before a text of `text_bytes` bytes.
 fn prefix(format: Format, text_bytes: usize) -> String {
     let mut bytes = Vec::new();
     if format == Format::Avro {

@@ -1,4 +1,4 @@
-//! Starts the real clients of the rehearsals, with the login that the applications have.
+//! Starts the real clients of the rehearsals, with the applications' credentials.
 
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
@@ -23,7 +23,7 @@ pub const CLIENTS: [Client; 5] = [
     Client::KafkaGo,
 ];
 
-/// The clients whose limit for one record also sizes their batches, each with its name in the manual.
+/// The clients whose record size limit also sets their batch size, each with its name in the manual.
 pub const GO_CLIENTS: [(Client, &str); 3] = [
     (Client::FranzGo, "franz-go"),
     (Client::Sarama, "sarama"),
@@ -38,7 +38,7 @@ pub enum Security {
     SaslTls(PathBuf),
 }
 
-/// The address that the applications connect to, and their way to log in.
+/// The address that the applications connect to, and their authentication method.
 #[derive(Debug, Clone)]
 pub struct Endpoint {
     pub bootstrap: String,
@@ -77,7 +77,7 @@ impl Endpoint {
         format!("security.protocol={protocol}\nsasl.mechanism=PLAIN\n{credentials}\n")
     }
 
-    /// Points a program for Java or librdkafka at this address, and gives it these lines of properties.
+    /// Configures a Java or librdkafka program with this address and with `properties`, which has one `key=value` per line.
     pub fn configure(&self, program: Program, properties: &str) -> Program {
         let properties = properties.lines().map(|line| line.split_once('=').unwrap());
         properties.fold(
@@ -98,8 +98,8 @@ impl Client {
         self != Self::KafkaGo
     }
 
-    /// Sends the backlog in `file`, and returns the line numbers of the failed records. `settings` is the manual's code for
-    /// this client.
+    /// Sends the backlog in `file`, and returns the line numbers of the failed records. `settings` is the manual's
+    /// configuration snippet for this client.
     pub fn send(self, to: &Endpoint, settings: &str, file: &Path) -> HashSet<usize> {
         let go = |name| {
             let program = Program::go("backlog").arg("client", name);

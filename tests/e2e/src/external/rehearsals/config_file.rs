@@ -1,8 +1,9 @@
-//! The edits that the guides ask a reader to make in `sizegate.yaml`. They change its text, as an editor does.
+//! Provides the edits that the guides ask a reader to make in `sizegate.yaml`. They change the file's text without parsing
+//! it.
 
 use regex::Regex;
 
-/// Adds the rule of a block with the key `rules` to a file, in place of any rule with the same name.
+/// Adds the rule from a guide's `rules:` block to `file`, replacing any rule with the same name.
 pub fn put_rule(file: &mut String, block: &str) {
     let rule = block.strip_prefix("rules:\n").expect(block);
     if !file.contains("\nrules:\n") {
@@ -14,7 +15,7 @@ pub fn put_rule(file: &mut String, block: &str) {
     file.replace_range(place, rule);
 }
 
-/// Adds the entries of a block with the key `ignore` to a file.
+/// Adds the entries from a guide's `ignore:` block to `file`.
 pub fn put_ignore(file: &mut String, block: &str) {
     match file.find("\nignore:\n") {
         Some(start) => file.replace_range(start + 1..start + "\nignore:\n".len(), block),
@@ -35,7 +36,7 @@ pub fn find_rule(file: &str, name: &str) -> Option<std::ops::Range<usize>> {
     Some(pattern.find(file)?.range())
 }
 
-/// Gives every key that matches a pattern a new value. There must be one.
+/// Sets every key that matches the regular expression `key` to `value`. Panics if no key matches.
 pub fn set(text: &mut String, key: &str, value: &str) {
     replace(text, &format!(r"\b({key}): \w+"), &format!("$1: {value}"));
 }

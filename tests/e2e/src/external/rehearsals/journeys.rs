@@ -1,4 +1,4 @@
-//! The orders in which readers go through the manual.
+//! Tests several sequences in which a reader may follow the pages of the manual.
 
 use sizegate_test_support::guide::Guide;
 
@@ -10,7 +10,7 @@ use super::pages::{
 };
 use super::reader::{Reader, UNMATCHED};
 
-/// Returns traffic for which `suggest` proposes the limits that the rollout shows.
+/// Returns traffic for which `suggest` proposes the limits shown in the rollout guide.
 fn rolled_out(topic: &str) -> Traffic {
     Traffic {
         oversized_bytes: 150_000,

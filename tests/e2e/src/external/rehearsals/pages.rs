@@ -1,4 +1,5 @@
-//! Follows each page of the manual step by step. A step or a block that a module does not know fails the test.
+//! Follows each page of the manual step by step. The test fails if a page has a step or code block that its module does not
+//! handle.
 
 pub mod claim_check;
 pub mod claim_removal;

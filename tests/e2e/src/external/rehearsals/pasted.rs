@@ -1,4 +1,4 @@
-//! Pastes the log line of a refused batch into `explain --error`, and follows the answer literally.
+//! Passes the log line of a refused batch to `explain --error`, and applies exactly the changes that the answer lists.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -23,7 +23,7 @@ const SMALL_RECORDS: usize = 15_000;
 const LARGE_BYTES: usize = 5_000_000;
 const UPLOAD: Duration = Duration::from_secs(12);
 
-/// Returns the settings of a producer that has raised only its own limit, and whose other settings allow full batches.
+/// Returns producer settings that raise only the client's own size limit, and that let the client fill its batches.
 fn raised(client: Client) -> &'static str {
     match client {
         Client::FranzGo => {
@@ -36,7 +36,7 @@ fn raised(client: Client) -> &'static str {
         Client::Librdkafka => {
             "message.max.bytes=10000000\nbatch.size=10000000\nbatch.num.messages=100000\nlinger.ms=2000\n"
         }
-        Client::Java => unreachable!("its limit does not size its batches"),
+        Client::Java => unreachable!("the Java client's size limit does not set its batch size"),
     }
 }
 
@@ -59,7 +59,8 @@ impl Case {
         }
     }
 
-    /// Sends records that are smaller than a ticket, after any large value. Returns whether the client reports no failure.
+    /// Sends the `large` value, if any, and then many records that are smaller than a ticket. Returns whether the client
+    /// reports no failure.
     fn send(&self, sizegate: &Sizegate, settings: &str, large: Option<&[u8]>) -> bool {
         let small = Vec::from_iter((0..SMALL_RECORDS).map(|index| random(200, index as u64)));
         let mut backlog = String::new();
@@ -79,7 +80,8 @@ impl Case {
         self.client.send(&to, settings, &file).is_empty()
     }
 
-    /// Provokes a refusal, and returns the answers to its log line with the configuration and without it.
+    /// Causes a refusal and passes its log line to `explain`. Returns the full answer, and the change that `explain` derives
+    /// from the log line alone, without the configuration.
     fn explain_refusal(&self, yaml: &str, large: Option<&[u8]>) -> (Value, Value) {
         let sizegate = Sizegate::start(self.kafka, yaml);
         self.send(&sizegate, raised(self.client), large);

@@ -1,4 +1,5 @@
-//! Follows the advice of `explain` and of a refusal on raising the limit of each client whose batches it also sizes.
+//! Follows the advice that `explain` and refusal messages give on raising the size limit of clients where that limit also
+//! sets the batch size.
 
 use std::collections::HashMap;
 use std::fs;
@@ -20,7 +21,7 @@ use crate::trust::claim_check;
 
 const LARGE_BYTES: usize = 5_000_000;
 
-/// One client's producer, which writes to a topic with large values and to another one. Both have one rule.
+/// One client's producer, which writes to a topic with large values and to a second topic. Both topics share one rule.
 struct Setup {
     kafka: &'static Kafka,
     store: Store,
@@ -60,7 +61,8 @@ impl Setup {
         format!("{}rules: {}\n", claim_check(&self.store), json!(self.rules))
     }
 
-    /// Starts sizegate, and applications whose small values are smaller than a ticket, so that offloading cannot save them.
+    /// Starts sizegate and the applications. Their small values are smaller than a ticket, so offloading cannot shrink a
+    /// batch of them.
     fn start(&self, settings: &str) -> (Sizegate, Applications) {
         let sizegate = Sizegate::start(self.kafka, &self.yaml());
         let mut applications = Applications::new(self.kafka.bootstrap(), endpoint(&sizegate));
@@ -77,7 +79,7 @@ impl Setup {
         (sizegate, applications)
     }
 
-    /// Checks that a backlog arrives whole if the topic has a producer of its own, and that only its large values are offloaded.
+    /// Asserts that every record arrives when the topic has its own producer, and that only the large values are offloaded.
     fn assert_harmless(&self, settings: &str) {
         let (sizegate, mut applications) = self.start(settings);
         applications
@@ -158,7 +160,7 @@ fn the_rule_in_a_refusal_delivers_large_values_and_every_small_record() {
             "kafka-go, the limit for a record",
         ),
     ] {
-        // Only the producer's limit is raised. The other topic has no rule, so nothing can save its batches.
+        // Only the producer's limit is raised. The other topic has no rule, so its oversized batches cannot be offloaded.
         let block = guide().block(setting);
         let settings = block.lines().next().unwrap();
         let mut setup = Setup::new(client);
@@ -228,7 +230,7 @@ fn a_producer_of_several_topics_loses_nothing_if_each_of_them_is_raised() {
 #[test]
 fn the_guides_timeouts_outlast_an_upload_that_the_clients_defaults_do_not() {
     const VALUE_BYTES: usize = 1_200_000;
-    /// The default timeouts allow at most ten seconds.
+    /// The upload duration. It exceeds the clients' default timeouts, which are at most ten seconds.
     const UPLOAD_SECONDS: usize = 13;
     let (kafka, bucket) = (Kafka::shared(LATEST_KAFKA), Bucket::new(Server::S3sFs));
     let topic = kafka
@@ -251,7 +253,7 @@ fn the_guides_timeouts_outlast_an_upload_that_the_clients_defaults_do_not() {
                     .zip(["kgo.", "config.Producer", "writer."]),
             )
         {
-            // The prefix is hexadecimal, so the value can be incompressible.
+            // The value goes into the backlog line's hexadecimal prefix, which can hold incompressible binary data.
             let value = sizegate_test_support::batch::random(VALUE_BYTES, seed);
             let prefix = String::from_iter(value.iter().map(|byte| format!("{byte:02x}")));
             let (file, to) = (dir.join(name), endpoint(&sizegate));

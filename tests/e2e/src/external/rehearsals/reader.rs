@@ -1,4 +1,5 @@
-//! A reader of the manual, with a secured cluster, its applications, one configuration file and one login for sizegate.
+//! Simulates a reader of the manual, who has a secured cluster, its applications, one configuration file and one login for
+//! sizegate.
 //!
 //! Invariant: the login has only the permissions that the steps so far have named.
 
@@ -28,7 +29,7 @@ pub struct Reader {
     /// The text of `sizegate.yaml`.
     file: String,
     sizegate: Option<Supervised>,
-    /// sizegate's bootstrap address and its admin server.
+    /// sizegate's bootstrap address.
     proxy: String,
     pub admin: SocketAddr,
     /// The clients' direct path to the broker.
@@ -64,8 +65,8 @@ fn start_kafka(firewall: &Firewall, has_tls: bool) -> Kafka {
 }
 
 impl Reader {
-    /// Starts the applications directly at the broker, where they must lose nothing. Their topics are `traffic`'s, which
-    /// gets these configs, and [`UNMATCHED`].
+    /// Starts the broker and the applications, and checks that they lose no records without sizegate. Creates the topic of
+    /// `traffic` with `configs`, and the topic [`UNMATCHED`].
     pub fn new(has_tls: bool, traffic: Traffic, configs: &[(&str, &str)]) -> Self {
         let (firewall, dir) = (Firewall::start(), new_dir("reader"));
         let kafka = start_kafka(&firewall, has_tls);
@@ -155,13 +156,14 @@ impl Reader {
         }
     }
 
-    /// Creates `sizegate.yaml`, which only the first page of a journey may do.
+    /// Creates `sizegate.yaml`. Panics if an earlier page has already created it.
     pub fn create_file(&mut self, block: &str) {
         assert_eq!(self.file, "", "a later page replaces the reader's file");
         self.edit(|file| file.push_str(block));
     }
 
-    /// Creates the file from a block with only `cluster`. It gets the login and the permissions of the guide to TLS and SASL.
+    /// Creates `sizegate.yaml` from a block that has only a `cluster` section. Adds the login from the guide to TLS and SASL,
+    /// and grants the permissions that the guide lists.
     pub fn create_file_with_login(&mut self, block: &str) {
         let guide = Guide::read("docs/secured-cluster.md");
         guide
@@ -196,7 +198,7 @@ impl Reader {
         }
     }
 
-    /// Changes `sizegate.yaml` while sizegate is stopped.
+    /// Stops sizegate, changes `sizegate.yaml`, and starts sizegate again.
     pub fn edit_and_restart(&mut self, change: impl FnOnce(&mut String)) {
         self.stop_sizegate();
         self.edit(change);
@@ -222,7 +224,7 @@ impl Reader {
         Metrics::parse(&http::get(self.admin, "/metrics").unwrap().1)
     }
 
-    /// Starts the consumer of a topic directly at the broker, wherever the producers connect.
+    /// Adds a topic whose consumer connects directly to the broker, even if the producers connect to sizegate.
     pub fn add_at_broker(&mut self, traffic: Traffic) {
         let direct = self.firewall.address.to_string();
         let producers = std::mem::replace(&mut self.applications.endpoint.bootstrap, direct);

@@ -12,8 +12,8 @@ use sizegate_test_support::{eventually, http};
 
 pub const PATIENCE: Duration = Duration::from_secs(120);
 
-/// The starts of lines that are not part of a command's result. kcat names the file with its login, and sizegate prints its
-/// notice only if the cluster is slow to answer.
+/// The prefixes of output lines to ignore. kcat prints the name of its configuration file, and sizegate prints its notice
+/// only if the cluster is slow to respond.
 const NOTICES: [&str; 2] = [
     "% Reading configuration from file kcat.conf",
     "sizegate: waiting for ",
@@ -21,13 +21,13 @@ const NOTICES: [&str; 2] = [
 
 pub struct Terminal {
     pub dir: PathBuf,
-    /// The manual's addresses, paths and names, each with what stands for it in this run.
+    /// The manual's addresses, paths and names, each with its replacement in this run.
     pub replacements: Vec<(&'static str, String)>,
     pub env: Vec<(&'static str, String)>,
 }
 
 impl Terminal {
-    /// Translates the manual's text for this run.
+    /// Applies `replacements` to text from the manual.
     pub fn local(&self, text: &str) -> String {
         self.replacements
             .iter()
@@ -42,7 +42,7 @@ impl Terminal {
         command
     }
 
-    /// Runs commands, of which the first that fails must exit with `code`. Returns their output.
+    /// Runs a script that stops at its first failing command. Asserts that it exits with `code`, and returns its output.
     #[track_caller]
     pub fn run(&self, script: &str, code: i32) -> String {
         let output = self.command(script).output().unwrap();
@@ -52,7 +52,8 @@ impl Terminal {
         text.split_inclusive('\n').filter(is_shown).collect()
     }
 
-    /// Runs the step's next commands, and compares their output with any that it shows. The step must state an exit code other than 0.
+    /// Runs the step's next `sh` block, and compares the output with the guide's, if it shows any. If `code` is not 0, the
+    /// step's text must mention that exit code.
     #[track_caller]
     pub fn follow(&self, step: &mut Step, code: i32) -> String {
         if code != 0 {
@@ -63,7 +64,7 @@ impl Terminal {
         output
     }
 
-    /// Compares output with the step's next block, if that shows any.
+    /// Compares `output` with the step's next block, if that is a `text` block.
     #[track_caller]
     pub fn compare(&self, step: &mut Step, output: &str) {
         if let Some(shown) = step.take_if("text") {

@@ -5,7 +5,7 @@ use std::collections::{HashMap, HashSet};
 use super::backlog::{Fate, Sent};
 use super::clients::{CLIENTS, Client};
 
-/// A difference between what has happened to a record and what the manual states.
+/// A way in which a record's outcome differs from the one that the manual states.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Harm {
     /// A record that should be delivered has not been read.
@@ -18,11 +18,11 @@ pub enum Harm {
     OutOfSequence,
 }
 
-/// The history of one topic.
+/// The state of one topic: the records that its consumer has read, and those that are still expected.
 #[derive(Default)]
 pub struct Ledger {
     read: HashSet<String>,
-    /// The index of the last record of each backlog of an idempotent producer.
+    /// The index of the most recently read record of each backlog, for idempotent producers only.
     last: HashMap<String, usize>,
     /// The diverted records that have not been read yet.
     pub waiting: HashSet<String>,
@@ -31,14 +31,14 @@ pub struct Ledger {
 }
 
 impl Ledger {
-    /// Records the next line of the consumer.
+    /// Processes the next line of the consumer's output.
     pub fn receive(&mut self, line: &str) {
         self.read.insert(line.to_owned());
-        // A redrive appends a record out of its order, but only once.
+        // A redriven record arrives out of order, which is allowed once.
         if self.waiting.remove(line) {
             return;
         }
-        // Placeholders and the lines of the guides' own commands have no id.
+        // Placeholders and the records that the guides' own commands produce have no id.
         let Some((backlog, rest)) = line.rsplit_once('-') else {
             return;
         };
@@ -51,7 +51,8 @@ impl Ledger {
         }
     }
 
-    /// Judges one record. `fate` is the outcome that the manual states for this client's oversized records.
+    /// Returns how a record's outcome differs from the expected one, if it does. `fate` is the outcome that the manual states
+    /// for this client's oversized records.
     pub fn judge(&self, client: Client, fate: Fate, record: &Sent) -> Option<Harm> {
         let is_read = self.read.contains(&record.line);
         let is_told_of_failure = record.has_failed || !client.has_acks();

@@ -1,6 +1,7 @@
-//! Follows the claim check's tutorial, the steps that enable offloading for a family, and the rotation of its key.
+//! Follows the claim check guide: the tutorial, enabling offloading for a family, and rotating the signing key.
 //!
-//! A change that prevents harm is made only if the step asks for it, so that the next backlog shows whether the step suffices.
+//! The test takes a precaution only if the guide's text asks for it, so that the next backlog shows whether that text is
+//! sufficient.
 
 use std::fs;
 use std::time::{Duration, SystemTime};
@@ -17,9 +18,9 @@ use crate::external::rehearsals::config_file::{edit_rule, put_ignore, set};
 use crate::external::rehearsals::reader::Reader;
 use crate::external::rehearsals::terminal::{self, Terminal};
 
-/// The main topic, which takes the place of the guide's `scans`.
+/// The main topic, which replaces the guide's example topic `scans`.
 pub const TOPIC: &str = "orders";
-/// The size that the guide allows in the producers and the topic.
+/// The size limit that the guide sets for the producers and the topic.
 pub const LIMIT: &str = "10000000";
 pub const CHECK: &str = "sizegate check --config sizegate.yaml --cluster";
 
@@ -62,7 +63,7 @@ pub fn tutorial(reader: &mut Reader) {
     });
 }
 
-/// Returns the main topic, and its members if the step includes them with these words.
+/// Returns the main topic, and also its family's members if the step's text contains `words`.
 fn topics(step: &Step, words: &str) -> Vec<&'static str> {
     let members = MEMBERS.into_iter().filter(|_| step.says(words));
     [TOPIC].into_iter().chain(members).collect()
@@ -134,7 +135,7 @@ fn add_rule(reader: &mut Reader, step: &mut Step) {
 fn make_room(reader: &mut Reader, step: &mut Step) {
     for (client, name) in GO_CLIENTS {
         if step.says(name) && step.says("Give the topic its own producer") {
-            // The same producers write the dead letters.
+            // The main topic's separate producer also writes to the dead-letter topic.
             let own = [TOPIC, DEAD_LETTERS].map(str::to_owned).into();
             reader.applications.own_producers.insert(client, own);
         }
@@ -152,8 +153,9 @@ fn make_room(reader: &mut Reader, step: &mut Step) {
     });
 }
 
-/// Sends the backlogs, of which exactly the oversized values of the main topic and the dead-letter topic must be offloaded. A
-/// batch that exceeds a limit would have its small values offloaded too, and would fail if they were smaller than their tickets.
+/// Sends the backlogs, and asserts that only the oversized values of the main topic and the dead-letter topic are offloaded.
+/// A batch that exceeded a limit would have its small values offloaded too, or would fail if they were smaller than their
+/// tickets.
 fn send_and_offload(reader: &mut Reader, step: &Step) {
     let offloaded =
         |reader: &Reader| reader.metrics().sum("claim_offloaded_records_total", &[]) as usize;
@@ -167,7 +169,7 @@ fn send_and_offload(reader: &mut Reader, step: &Step) {
     );
 }
 
-/// Deletes the records that the family's consumers have read, which stands in for the topics' retention.
+/// Simulates retention by deleting all records of the family's topics, which their consumers have already read.
 pub fn expire_records(reader: &Reader) {
     for topic in [TOPIC].into_iter().chain(MEMBERS) {
         let end = reader.kafka.latest_offset(topic, 0);

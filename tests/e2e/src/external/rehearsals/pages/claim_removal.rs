@@ -1,6 +1,7 @@
-//! Follows the steps that remove the claim check from a family, and keeps sizegate.
+//! Follows the steps that remove the claim check from a family while sizegate stays in use.
 //!
-//! A change that prevents harm is made only if the step asks for it, so that the next backlog shows whether the step suffices.
+//! The test takes a precaution only if the guide's text asks for it, so that the next backlog shows whether that text is
+//! sufficient.
 
 use sizegate_test_support::guide::{Guide, Step, is_abridged};
 
@@ -10,7 +11,7 @@ use crate::external::rehearsals::config_file::{edit_rule, remove, set};
 use crate::external::rehearsals::reader::Reader;
 
 pub fn follow(reader: &mut Reader) {
-    // The proxy works with the family's first value, so a reader may never have changed it.
+    // Offloading also works with the family's original `writer_max_request_size`, so a reader may never have changed it.
     reader.edit(|file| set(file, "writer_max_request_size", "1MiB"));
     let guide = Guide::read("docs/claim-operations.md").part("Removing the claim check");
     reader.read(
@@ -65,7 +66,7 @@ fn raise_limits(reader: &mut Reader, step: &mut Step) {
     reader.edit(|file| edit_rule(file, TOPIC, |rule| set(rule, r"\w+_bytes", LIMIT)));
 }
 
-/// Takes the step's actions in its order, and sends a backlog after the restart.
+/// Performs the step's actions in the order that the guide lists them, and sends a backlog after the restart.
 fn delete_the_rest(reader: &mut Reader, step: &Step) {
     let position = |words: &str| step.text.find(words).expect(words);
     let delete_topics = |reader: &Reader| {

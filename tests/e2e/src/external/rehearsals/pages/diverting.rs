@@ -22,8 +22,8 @@ pub fn without_placeholders(client: Client) -> Fate {
     }
 }
 
-/// Follows the whole guide. `start_traffic` runs after the guide's own record is back, because the guide prints the counts
-/// for that record alone.
+/// Follows the whole guide. `start_traffic` runs only after the guide's example record has been redriven, because the guide's
+/// output counts that record alone.
 pub fn follow(reader: &mut Reader, start_traffic: impl Fn(&mut Reader)) {
     reader.read(&guide(), |reader, mut step| {
         match step.title.as_str() {
@@ -65,7 +65,8 @@ pub fn set_up(reader: &mut Reader, step: &mut Step) {
     reader.edit(|file| edit_rule(file, "logs", |rule| set(rule, "action", "divert")));
 }
 
-/// Raises the topic's limit as for a large record, accepts the findings, and restores the limit for the later steps.
+/// Raises the topic's limit as if to redrive a large record, and checks that the guide's `ignore` block silences the
+/// findings. Then restores the limit for the later steps.
 fn leave_the_limit_raised(reader: &mut Reader, step: &mut Step) {
     reader.terminal.run(CHECK, 0);
     reader

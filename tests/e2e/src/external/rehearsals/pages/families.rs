@@ -15,7 +15,7 @@ pub fn follow(reader: &mut Reader) {
             reader.edit(|file| file.push_str(&step.take("yaml")));
             let checked = reader.terminal.follow(&mut step, 0);
             assert!(MEMBERS.iter().all(|member| checked.contains(member)), "{checked}");
-            // The largest limit that the guide names passes too.
+            // `check` must also accept the largest limit that the guide mentions.
             let (_, largest) = step.text.split_once("`record_bytes` can be up to ").unwrap();
             let largest = largest.split_once('.').unwrap().0.replace(' ', "");
             let script = format!("sed s/128KiB/{largest}/ sizegate.yaml > largest.yaml\nsizegate check -c largest.yaml --cluster");

@@ -11,7 +11,8 @@ use crate::external::rehearsals::clients::Client;
 use crate::external::rehearsals::reader::Reader;
 use crate::external::rehearsals::terminal::PATIENCE;
 
-/// Sends a backlog from a log shipper whose limit was raised to 10 MB for sizegate, with lines of almost that size.
+/// Sends a backlog from a log shipper whose size limit was raised to 10 MB for use with sizegate. The longest lines are
+/// almost that large.
 fn ship_long_lines(reader: &mut Reader, step: &str) {
     let applications = &mut reader.applications;
     let clients = replace(&mut applications.clients, vec![Client::Librdkafka]);
@@ -23,7 +24,7 @@ fn ship_long_lines(reader: &mut Reader, step: &str) {
     (applications.clients, applications.settings) = (clients, settings);
 }
 
-/// Removes sizegate. No step may cost a record, and every acknowledged record must then be in its topic.
+/// Removes sizegate. No step may lose a record, and every acknowledged record must be in its topic at the end.
 pub fn follow(reader: &mut Reader) {
     reader.read(
         &Guide::read("docs/removing.md"),

@@ -14,9 +14,11 @@ const OBSERVING: &str = "    action: observe\n";
 #[derive(Clone, Copy)]
 pub struct Choices {
     pub topic: &'static str,
-    /// Whether other rules must stay in effect, so that the topic's rule observes instead of the mode.
+    /// Whether other rules must stay enforced. If so, the reader sets `action: observe` on the topic's rule instead of `mode:
+    /// observe`.
     pub keeps_other_rules: bool,
-    /// Whether the reader takes the suggested rule. Otherwise the reader takes the guide's rule, and declares a family.
+    /// Whether the reader uses the rule that `suggest` prints. Otherwise the reader uses the guide's rule, and declares a
+    /// family.
     pub takes_suggestion: bool,
     pub blocks_direct_access: bool,
 }
@@ -30,7 +32,7 @@ pub fn follow(reader: &mut Reader, choices: Choices) {
             .replace("131,073", "524,289");
     }
     if choices.keeps_other_rules {
-        // The other rules can add advice and ignored findings.
+        // The other rules can add advice and ignored findings to the output of `check`.
         guide = guide.replace(
             "Checked … and 1 broker: 0 errors, 0 warnings.",
             "…0 errors, 0 warnings…",
@@ -69,7 +71,8 @@ pub fn follow(reader: &mut Reader, choices: Choices) {
     });
 }
 
-/// Makes only those changes that the step asks for, so that the next backlog shows whether they suffice.
+/// Switches the topic to observing. Makes only the changes that the step asks for, so that the next backlog shows whether
+/// they are sufficient.
 fn observe(reader: &mut Reader, step: &mut Step, choices: Choices) {
     let (topic, mut lines) = (choices.topic, step.take("yaml"));
     let has_rule = reader.has_rule(topic);
