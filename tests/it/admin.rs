@@ -22,7 +22,7 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-/// A guard against hanging.
+/// A timeout that only keeps a test from hanging.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// Text that a browser would run if it were not escaped.
 const HOSTILE: &str = "<script>alert(1)</script>\"'&\r\nX-Injected: 1";
@@ -227,7 +227,7 @@ struct Response {
 }
 
 impl Response {
-    /// All that comes until the server closes.
+    /// Reads a response until the server closes the connection.
     async fn read(stream: &mut TcpStream) -> io::Result<Self> {
         let mut bytes = Vec::new();
         stream.read_to_end(&mut bytes).await?;
@@ -255,7 +255,7 @@ impl Response {
     }
 }
 
-/// An explanation is slow with ten thousand rules, and the thread that serves admin requests also accepts clients.
+/// Explaining is slow with ten thousand rules, so it must not block the admin thread, which also accepts client connections.
 #[tokio::test]
 async fn a_slow_explain_request_does_not_block_other_requests() {
     let (go_on, wait) = std::sync::mpsc::channel();
@@ -263,7 +263,7 @@ async fn a_slow_explain_request_does_not_block_other_requests() {
     let server = Server::start(AdminState {
         explain: Arc::new(move |_| {
             let waited = wait.lock().unwrap().recv_timeout(Duration::from_secs(60));
-            waited.expect("nobody was served meanwhile");
+            waited.expect("the other request was blocked");
             Err(BadQuestion::NoTopic)
         }),
         ..state(Readiness::default())
@@ -551,7 +551,7 @@ async fn topics_are_listed_by_name_with_their_limits_and_sources() {
     );
 }
 
-/// Starts a peer that sends this response once.
+/// Starts a peer that sends this response on every connection.
 async fn peer_that_says(answer: Vec<u8>) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -561,7 +561,7 @@ async fn peer_that_says(answer: Vec<u8>) -> SocketAddr {
             tokio::spawn(async move {
                 let mut request = [0; 1_024];
                 let _ = stream.read(&mut request).await;
-                // Whoever has heard enough hangs up.
+                // Ignore the error: the client may disconnect before it has read everything.
                 let _ = stream.write_all(&answer).await;
             });
         }
@@ -577,7 +577,7 @@ fn http_response(body: &str) -> Vec<u8> {
 /// A peer is untrusted: it may not respond, send an invalid or oversized response, or be this process itself.
 #[tokio::test]
 async fn failing_peers_are_reported_and_data_from_the_others_is_returned() {
-    // Its backlog takes the connection, and nobody reads from it.
+    // The kernel accepts connections into this listener's backlog, but nothing ever responds.
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let silent_at = silent.local_addr().unwrap();
     let endless = peer_that_says(http_response(&" ".repeat(9 << 20))).await;
@@ -629,7 +629,7 @@ async fn failing_peers_are_reported_and_data_from_the_others_is_returned() {
     assert_eq!(
         replicas.len(),
         8,
-        "this one is left out of its peers: {body}"
+        "a replica must not list itself as a peer: {body}"
     );
     for (address, error) in [
         (silent_at, "no response within 3 s"),
@@ -665,7 +665,7 @@ async fn failing_peers_are_reported_and_data_from_the_others_is_returned() {
     assert!(groups.iter().all(|group| group["topic"].is_string()));
     assert_eq!(groups.len(), 1);
 
-    // One that did not answer is not waited for with every question.
+    // A peer that timed out is skipped for a while, so the next request does not connect to it again.
     let body = server.json("/api/v1/clients?peers=1").await;
     let replicas = body["replicas"].as_array().unwrap();
     let again = replicas
@@ -674,7 +674,7 @@ async fn failing_peers_are_reported_and_data_from_the_others_is_returned() {
     assert_eq!(again.unwrap()["error"], "no response within 3 s");
     let silent = silent.into_std().unwrap();
     silent.set_nonblocking(true).unwrap();
-    assert!(silent.accept().is_ok(), "asked once");
+    assert!(silent.accept().is_ok(), "the peer was contacted once");
     assert_eq!(
         silent.accept().unwrap_err().kind(),
         io::ErrorKind::WouldBlock
@@ -746,7 +746,7 @@ async fn an_invalid_query_returns_400_with_a_json_error() {
             "{query}"
         );
     }
-    // What is wrong with a query is JSON too, whatever path was asked.
+    // An invalid query gets a JSON error on every API path.
     for path in ["topics?name=orders", "sizes", "refusals?topics=orders"] {
         let response = server.get(&format!("/api/v1/{path}")).await;
         let body: Value = serde_json::from_str(&response.body).unwrap();
@@ -802,10 +802,10 @@ async fn request_headers_larger_than_16_kib_are_rejected() {
         }
         io::Result::Ok(())
     };
-    // The server closes long before a megabyte is read, so writing fails or the response is a refusal.
+    // The server closes the connection long before it has read a megabyte, so the write fails or the response is 431.
     let written = tokio::time::timeout(PATIENCE, endless)
         .await
-        .expect("the server reads on and on");
+        .expect("the server did not close the connection");
     if written.is_ok() {
         let response = Response::read(&mut stream).await;
         assert!(response.is_err() || response.is_ok_and(|response| response.status == 431));
@@ -841,13 +841,13 @@ async fn an_incomplete_request_times_out() {
     assert!(closed.is_ok(), "still open after {:?}", started.elapsed());
     assert!(
         started.elapsed() > Duration::from_secs(4),
-        "cut off after {:?}",
+        "closed too early, after {:?}",
         started.elapsed()
     );
 }
 
-/// Health checks and questions are answered before the first peer's silence is over, which is 5 s. Tried again: the
-/// machine may be busy.
+/// Returns whether the server responds while `silent` other connections have incomplete requests, without waiting for their 5
+/// s timeout. Makes up to five attempts, because the machine may be busy.
 async fn is_served_beside(silent: usize) -> bool {
     for _ in 0..5 {
         let server = Server::ready().await;
@@ -878,7 +878,8 @@ async fn connections_with_incomplete_requests_do_not_delay_others() {
 #[tokio::test]
 async fn peers_that_do_not_read_their_responses_delay_no_health_check() {
     let mut state = state(Readiness::default());
-    // Larger than what these sockets take, and no larger: all sixteen must have begun before the first is given up.
+    // The response must exceed the socket buffers, but be small enough that all 16 responses start before the first times
+    // out.
     state.config = Arc::new(|| json!("x".repeat(3 << 20)));
     let server = Server::start(state).await;
     let mut stalled = Vec::new();
@@ -888,14 +889,14 @@ async fn peers_that_do_not_read_their_responses_delay_no_health_check() {
         let mut stream = socket.connect(server.address).await.unwrap();
         let request = b"GET /api/v1/config HTTP/1.1\r\nHost: localhost\r\n\r\n";
         stream.write_all(request).await.unwrap();
-        // Its response has begun: it has its place.
+        // Once the response has started, it holds one of the server's 16 response permits.
         stream.read_exact(&mut [0; 12]).await.unwrap();
         stalled.push(stream);
     }
     for path in ["/livez", "/readyz"] {
         assert_eq!(server.get(path).await.status, 200, "{path}");
     }
-    // What takes memory waits for its place, and has it when a peer is gone.
+    // A request other than a health check waits for a permit, and gets one when a stalled peer disconnects.
     let mut waiting = Box::pin(server.get("/api/v1/clients"));
     let crowded = tokio::time::timeout(Duration::from_millis(300), &mut waiting).await;
     assert!(crowded.is_err());
@@ -913,7 +914,7 @@ async fn a_bind_failure_names_the_address_and_the_config_key() {
     )
     .await
     else {
-        panic!("two servers on {}", server.address);
+        panic!("a second server could bind {}", server.address);
     };
     let text = error.to_string();
     assert_eq!(error.kind(), io::ErrorKind::AddrInUse);
@@ -934,7 +935,7 @@ async fn shutdown_completes_in_flight_requests_and_refuses_new_connections() {
         released.lock().unwrap().recv_timeout(PATIENCE).unwrap();
         vec![view("orders")]
     });
-    // Bound without listening: the port stays ours when the server has let go of it.
+    // Bind without listening, so that the port stays reserved after the server has released it.
     let kept = TcpSocket::new_v4().unwrap();
     kept.set_reuseaddr(true).unwrap();
     kept.bind(([127, 0, 0, 1], 0).into()).unwrap();
@@ -960,10 +961,10 @@ async fn shutdown_completes_in_flight_requests_and_refuses_new_connections() {
     assert!(response.body.contains("orders"));
     tokio::time::timeout(PATIENCE, server.running)
         .await
-        .expect("it ends")
+        .expect("the server shuts down")
         .unwrap();
-    // A process that another test is starting holds a copy of every socket until it runs its program.
-    let error = sizegate_test_support::eventually(PATIENCE, "nobody listens", || {
+    // Poll, because a child process that another test is spawning holds a copy of every socket until it calls exec.
+    let error = sizegate_test_support::eventually(PATIENCE, "connections are refused", || {
         std::net::TcpStream::connect(address).err()
     });
     assert_eq!(error.kind(), io::ErrorKind::ConnectionRefused);
@@ -974,17 +975,17 @@ async fn a_peer_that_holds_its_connection_does_not_hold_up_the_shutdown() {
     let server = Server::ready().await;
     let mut stream = server.connect().await;
     stream.write_all(b"GET /livez HTTP/1.1\r\n").await.unwrap();
-    // Accepted for sure: a later connection was served.
+    // A later connection has been served, so the server must have accepted the first one.
     assert_eq!(server.get("/livez").await.status, 200);
     server.shutdown.cancel();
     tokio::time::timeout(PATIENCE, server.running)
         .await
-        .expect("it ends")
+        .expect("the server shuts down")
         .unwrap();
     drop(stream);
 }
 
-/// Of one connection, as bytes: head and body.
+/// Sends a request on a new connection, and returns the response's lowercased head and its raw body.
 async fn bytes_of(server: &Server, request: &str) -> (String, Vec<u8>) {
     let mut stream = server.connect().await;
     stream.write_all(request.as_bytes()).await.unwrap();

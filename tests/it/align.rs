@@ -1,4 +1,4 @@
-//! Reads a cluster, as `sizegate align` does, while one of its topics is being deleted.
+//! Tests surveying a cluster, as `sizegate align` does, while topics are being deleted.
 
 use kafka_protocol::messages::ApiKey;
 use sizegate_cluster::TopicSelection;

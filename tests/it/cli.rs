@@ -1,4 +1,4 @@
-//! The definition of the command line: its consistency, the examples in its help, and shell completions.
+//! Tests the command-line definition: its consistency, the examples in its help, and shell completions.
 
 use std::process::Command;
 

@@ -1,11 +1,11 @@
-//! Builds a control plane that does not poll, as the commands use it.
+//! Builds a control plane that does not poll, like the one that the CLI commands use.
 
 use sizegate_cluster::Cluster;
 use sizegate_config::{Config, ENV_PREFIX, Overrides};
 use sizegate_net::Connector;
 use tokio::runtime::{Builder, Runtime};
 
-/// One that only answers what it is asked, as commands use it.
+/// Returns a control plane that queries the cluster only on demand. `more` holds additional config overrides.
 pub fn unpolled(bootstrap: &str, more: &[(&str, &str)]) -> Cluster {
     let config = configured(bootstrap, more);
     let connector = Connector::new(&config.cluster).unwrap();

@@ -1,4 +1,4 @@
-//! The streaming Fetch request reader that the root library keeps for compatibility.
+//! Tests the streaming Fetch request reader that the root library keeps for compatibility.
 
 use sizegate::wire::fetch::{RequestReader, RequestVisitor};
 use sizegate_protocol::wire::fetch::{PartitionRequest, VERSIONS};
@@ -52,7 +52,7 @@ fn a_fragmented_fetch_request_is_parsed_in_every_version() {
     for version in VERSIONS {
         for (epoch, starts_anew) in [(-1, true), (0, true), (5, false)] {
             if version < 7 && epoch != -1 {
-                continue; // no sessions yet
+                continue; // Fetch sessions require v7 or later.
             }
             let request = asks(&topics, 50_000).with_session_epoch(epoch);
             let bytes = frame(&request, version, 9, Some("checkout"));

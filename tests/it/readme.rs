@@ -1,4 +1,4 @@
-//! The configurations, commands, links and file names in the documentation are valid.
+//! Tests that the configurations, commands, links and file names in the documentation are valid.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpListener};
@@ -380,7 +380,7 @@ fn every_relative_link_points_to_an_existing_file_and_heading() {
     assert!(count > 30, "{count}");
 }
 
-/// `make dist` fails on a dead link, but only after its compilation.
+/// `make dist` also fails on a dead link, but only after it has compiled the release.
 #[test]
 fn every_linked_file_is_in_the_release_packages() {
     let root = programs::repo().canonicalize().unwrap();

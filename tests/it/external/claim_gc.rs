@@ -1,5 +1,5 @@
-//! `sizegate claim gc` moves unreferenced objects to the trash and deletes them later, in every kind of store. It keeps or
-//! restores referenced objects, even while producers are running.
+//! Tests that `sizegate claim gc` moves unreferenced objects to the trash and deletes them later, in every kind of store. The
+//! command must keep or restore referenced objects, even while producers are running.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::atomic::AtomicBool;
@@ -30,7 +30,7 @@ struct Setup {
     store: Store,
     stem: String,
     retention: &'static str,
-    /// In the store's place.
+    /// A scripted S3 server that replaces `store`, if set.
     s3: Option<S3>,
 }
 
@@ -47,7 +47,8 @@ impl Setup {
         }
     }
 
-    /// An object is old after half of the retention, and the grace.
+    /// Returns the claim check configuration. `gc` may collect an object that is older than half the retention plus the
+    /// grace.
     fn claims(&self) -> String {
         format!(
             "claim_check:\n{}  keys: [{{id: k1, secret: '{SECRET}'}}]\n  retention: {}\n  grace: 2s\n\
@@ -88,7 +89,7 @@ fn produce(connection: &mut Connection, topic: &Topic, value: Vec<u8>) -> bool {
     connection.produce(9, -1, &[Part::new(topic, sent)])[0].code == 0
 }
 
-/// The numbers of the one topic that there is.
+/// Returns the named counters of the only topic in a `gc` report.
 fn numbers(found: &Value, names: [&str; 5]) -> [u64; 5] {
     names.map(|name| found["topics"][0][name].as_u64().unwrap())
 }
@@ -122,8 +123,8 @@ fn gc_moves_unreferenced_objects_to_the_trash_and_deletes_them_later() {
             .store
             .put(&format!("{prefix}readme.txt"), "somebody's own");
         delete_records(&setup.kafka.bootstrap(), &topic.name, 2);
-        // A plan, which moves nothing.
-        let plan = eventually(PATIENCE, "all are old enough", || {
+        // Without `--apply`, `gc` only prints a plan and moves nothing.
+        let plan = eventually(PATIENCE, "all objects are old enough to collect", || {
             let ran = setup.run(&["gc", "--output", "json"]);
             let plan = ran.json();
             (numbers(&plan, NUMBERS) == [3, 1, 2, 0, 0]).then_some((ran.code, plan))
@@ -136,7 +137,7 @@ fn gc_moves_unreferenced_objects_to_the_trash_and_deletes_them_later() {
             table.out.contains("Use --apply to make these changes"),
             "{table:?}"
         );
-        // Into the trash; what lies there is young, and nothing else is left to do.
+        // The first run moves two objects to the trash. The second changes nothing, because they are too recent to delete.
         let done = setup.gc(&["--apply"], 0);
         assert_eq!(numbers(&done, NUMBERS), [3, 1, 2, 0, 0]);
         let trash = |key: &String| key.starts_with(&format!("{prefix}trash/dt="));
@@ -146,7 +147,7 @@ fn gc_moves_unreferenced_objects_to_the_trash_and_deletes_them_later() {
         );
         let again = setup.gc(&["--apply"], 0);
         assert_eq!(numbers(&again, NUMBERS), [1, 1, 0, 2, 0]);
-        // Back, and into it again.
+        // Restore the objects, then move them to the trash again.
         assert_eq!(setup.gc(&["--restore"], 1)["topics"][0]["restored"], 2);
         assert_eq!(
             setup.gc(&["--restore", "--apply"], 0)["topics"][0]["restored"],
@@ -154,14 +155,14 @@ fn gc_moves_unreferenced_objects_to_the_trash_and_deletes_them_later() {
         );
         let back: Vec<String> = setup.store.keys();
         assert!(keys.iter().all(|key| back.contains(key)), "{back:?}");
-        // Each is old enough in a second of its own.
+        // The objects may become old enough in different seconds, so add up the results of several runs.
         let (mut moved, mut gone) = (0, 0);
-        eventually(PATIENCE, "they are old again", || {
+        eventually(PATIENCE, "both objects are in the trash again", || {
             moved += numbers(&setup.gc(&["--apply"], 0), NUMBERS)[2];
             (moved == 2).then_some(())
         });
-        // They have lain there for long enough.
-        eventually(PATIENCE, "they are gone", || {
+        // The objects are deleted once they have been in the trash for `--trash-for`.
+        eventually(PATIENCE, "both objects are deleted", || {
             let done = setup.gc(&["--apply", "--trash-for", "1s"], 0);
             gone += numbers(&done, NUMBERS)[4];
             (gone == 2).then_some(())
@@ -188,7 +189,7 @@ fn a_referenced_object_in_the_trash_is_readable_and_gc_restores_it() {
         assert!(read.windows(100_000).any(|part| part == random(100_000, 7)));
         assert_eq!(setup.run(&["verify", &topic.name]).code, 0);
         assert_eq!(setup.run(&["verify", &topic.name, "--sizes-only"]).code, 0);
-        // However long it has lain there.
+        // A referenced object is restored even if its time in the trash has expired.
         let plan = setup.gc(&["--trash-for", "0s"], 1);
         assert_eq!(plan["topics"][0]["restored"], 1, "{plan:#}");
         setup.gc(&["--apply", "--trash-for", "0s"], 0);
@@ -205,7 +206,7 @@ fn objects_of_topics_whose_tickets_were_not_read_are_left_alone() {
     assert!(produce(&mut connection, &topic, random(100_000, 8)));
     let other = setup.kafka.topic("others", 1, &[]);
     let key = setup.store.keys().remove(0);
-    // The one that is waited for last: when it is old enough, both are.
+    // Write last the object that the test waits for, so that both are old enough when that one is.
     for name in ["gone", &other.name] {
         setup
             .store
@@ -220,8 +221,8 @@ fn objects_of_topics_whose_tickets_were_not_read_are_left_alone() {
     let left = setup.gc(&[], 0);
     assert_eq!(of(&left, &other.name, "left"), Some(1), "{left:#}");
     assert_eq!(of(&left, gone, "left"), Some(1));
-    // Asked for by name, and by what is no more.
-    eventually(PATIENCE, "it is old enough", || {
+    // Such objects are collected only if their topic is named, or with `--gone-topics` if the topic does not exist.
+    eventually(PATIENCE, "the object is old enough to collect", || {
         let done = setup.gc(&[&other.name, "--apply"], 0);
         (of(&done, &other.name, "into_trash") == Some(1)).then_some(())
     });
@@ -234,9 +235,9 @@ fn objects_of_topics_whose_tickets_were_not_read_are_left_alone() {
 #[test]
 fn gc_keeps_an_object_whose_value_is_produced_again_during_the_run() {
     for (method, retention, outcome) in [
-        // It has read the topics, and is about to look at the objects: this one is young, and given to a new ticket.
+        // `gc` has read the topics and is about to list the objects. The new ticket reuses the object, which is still recent.
         ("GET", "10m", "young"),
-        // It is about to move an object that is old, and written again for a new ticket.
+        // `gc` is about to move an old object, which the proxy rewrites for the new ticket.
         ("HEAD", "2s", "written_again"),
     ] {
         let s3 = S3::start();
@@ -255,13 +256,13 @@ fn gc_keeps_an_object_whose_value_is_produced_again_during_the_run() {
         };
         send(0);
         delete_records(&setup.kafka.bootstrap(), &topic.name, 1);
-        // Older than `grace`, and than what goes under the short retention.
+        // Wait until the object is older than `grace`, and old enough to be collected under the 2 s retention.
         std::thread::sleep(Duration::from_secs(4));
         let go_on = CancellationToken::new();
         s3.script(method, [Fault::Held(go_on.clone())]);
         let done = std::thread::scope(|scope| {
             let gc = scope.spawn(|| setup.gc(&["--apply"], 0));
-            eventually(PATIENCE, "it stands there", || {
+            eventually(PATIENCE, "gc's request reaches the store", || {
                 (s3.seen("HELD") == 1).then_some(())
             });
             send(1);
@@ -279,10 +280,10 @@ fn gc_keeps_an_object_whose_value_is_produced_again_during_the_run() {
     }
 }
 
-/// Keys that tickets on a topic name.
+/// Returns the keys of the objects that the topic's tickets refer to.
 fn named(kafka: &Kafka, store: &Store, topic: &Topic) -> BTreeSet<String> {
     let Store::Folder(folder) = store else {
-        panic!("a folder");
+        panic!("the store must be a folder");
     };
     let namespace = Namespace::new(&format!("file://{}", folder.display()), "any");
     let mut keys = BTreeSet::new();
@@ -307,8 +308,9 @@ fn named(kafka: &Kafka, store: &Store, topic: &Topic) -> BTreeSet<String> {
     keys
 }
 
-/// Each value is sent to partition 0, whose tickets go at once, and most of them once more, a while later, to partition 1,
-/// whose tickets stay: when its object is young, old, about to be moved, in the trash, or gone. Nobody sends it again.
+/// Sends each value to partition 0, whose tickets the test deletes immediately, and later resends most values to partition 1,
+/// whose tickets are kept. By then the object may be recent, old, about to be moved, in the trash or deleted. No value is
+/// sent a third time, so a wrongly deleted object stays missing.
 fn send_twice(
     setup: &Setup,
     proxy: &Sizegate,
@@ -320,7 +322,7 @@ fn send_twice(
     let mut again: VecDeque<(Instant, u64)> = VecDeque::new();
     let send = |connection: &mut Connection, partition: i32, seed: u64| {
         let sent = batch([Record::value(random(70_000, seed)).key("k")]).build();
-        eventually(PATIENCE, "it is stored", || {
+        eventually(PATIENCE, "the record is stored", || {
             let response = connection.produce(9, -1, &[Part::at(topic, partition, sent.clone())]);
             (response[0].code == 0).then_some(())
         });
@@ -331,7 +333,7 @@ fn send_twice(
         }
         send(&mut connection, 0, seed);
         if seed % 4 != 0 {
-            // From one second to eleven: an object is old after seven.
+            // The delay is between 1 and 11 s, and an object can be collected after 7 s.
             let due = Duration::from_millis(1_000 + seed * 997 % 10_000);
             let at = again.partition_point(|(other, _)| *other < Instant::now() + due);
             again.insert(at, (Instant::now() + due, seed));
@@ -341,7 +343,7 @@ fn send_twice(
         }
         std::thread::sleep(Duration::from_millis(40));
     }
-    panic!("{}: more time than values", setup.stem);
+    panic!("{}: ran out of values before the test ended", setup.stem);
 }
 
 #[test]
@@ -364,14 +366,14 @@ fn gc_deletes_no_referenced_object_while_producers_are_running() {
         let began = Instant::now();
         eventually(
             PATIENCE,
-            "objects went into the trash and out of it",
+            "objects are moved to the trash and deleted",
             || {
                 let end = setup.kafka.latest_offset(&topic.name, 0);
                 delete_records(&setup.kafka.bootstrap(), &topic.name, end);
                 let done = setup.gc(&["--apply", "--trash-for", "1s"], 0);
                 let all = moved.iter_mut().zip(count(&done));
                 all.for_each(|(sum, n)| *sum += n);
-                // Where nothing comes out of it, what is lost is told below.
+                // Stop waiting if too few objects are deleted, so that the assertions below can report any lost ones.
                 let is_in_vain = began.elapsed() > PATIENCE / 2;
                 (moved[2] >= 60 && (moved[4] >= 30 || is_in_vain)).then_some(())
             },
@@ -382,7 +384,7 @@ fn gc_deletes_no_referenced_object_while_producers_are_running() {
     assert!(named.len() > 10, "{}", named.len());
     let verified = setup.run(&["verify", &topic.name]);
     assert_eq!(verified.code, 0, "{verified:?}");
-    // What lies in the trash and is named after all comes back.
+    // A final run restores the objects in the trash that have been referenced again.
     setup.gc(&["--apply"], 0);
     let keys: BTreeSet<String> = setup.store.keys().into_iter().collect();
     let lost: Vec<&String> = named.difference(&keys).collect();

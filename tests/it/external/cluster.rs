@@ -8,7 +8,7 @@ use uuid::Uuid;
 
 use crate::external::control_plane::{PATIENCE, Running};
 
-/// With so rare refreshes that only questions can learn anything.
+/// A refresh interval so long that only on-demand lookups can observe a change.
 const NO_REFRESH: (&str, &str) = ("CLUSTER__ADMIN__REFRESH_INTERVAL", "1h");
 
 #[test]
@@ -78,25 +78,25 @@ fn a_changed_limit_is_picked_up_on_demand_and_by_the_periodic_refresh() {
     let running = Running::start(&kafka.bootstrap(), &[NO_REFRESH]).up();
     let refreshing = Running::start(&kafka.bootstrap(), &[]).up();
     let topic = running.find(&name);
-    // The largest is above segment.bytes by default, which is 1 GiB.
+    // The largest limit exceeds the default `segment.bytes` of 1 GiB, which then becomes the effective limit.
     for (limit, in_force) in [
         (0, (0, LimitSource::Topic)),
         (1_000, (1_000, LimitSource::Topic)),
         (2_147_483_647, (1 << 30, LimitSource::Segment)),
     ] {
         kafka.alter_topic_config(&name, &[("max.message.bytes", Some(&limit.to_string()))]);
-        // The broker answers AlterConfigs a moment before it has taken the change over itself.
-        eventually(PATIENCE, "a reading sees it", || {
+        // The broker acknowledges a config change shortly before it applies it.
+        eventually(PATIENCE, "an on-demand read sees the new limit", || {
             (running.read(&topic, 1).unwrap().batch_limit()? == in_force).then_some(())
         });
         assert_eq!(topic.batch_limit(), Some(in_force));
         let refreshed = refreshing.find(&name);
-        eventually(PATIENCE, "a refresh sees it", || {
+        eventually(PATIENCE, "a refresh sees the new limit", || {
             (refreshed.batch_limit()? == in_force).then_some(())
         });
     }
     kafka.alter_topic_config(&name, &[("max.message.bytes", None)]);
-    eventually(PATIENCE, "the broker's default is back", || {
+    eventually(PATIENCE, "the broker's default applies again", || {
         (running.read(&topic, 1).unwrap().batch_limit()? == (1_048_588, LimitSource::Broker))
             .then_some(())
     });
@@ -129,12 +129,12 @@ fn a_deleted_topic_is_evicted_and_a_recreated_one_has_a_new_id() {
     let running = Running::start(&kafka.bootstrap(), &[]).up();
     let first = running.find(&name);
     kafka.delete_topic(&name);
-    eventually(PATIENCE, "it leaves", || {
+    eventually(PATIENCE, "the topic is evicted", || {
         running.cluster.topic(&name).is_none().then_some(())
     });
     assert!(first.is_retired());
     kafka.create_topic(&name, 1, 1, &[]);
-    let second = eventually(PATIENCE, "it comes back", || running.cluster.topic(&name));
+    let second = eventually(PATIENCE, "the recreated topic is found", || running.cluster.topic(&name));
     assert_ne!(first.id, second.id);
     assert!(!second.is_retired());
     assert!(matches!(running.look_up_id(first.id), Lookup::Absent));
@@ -146,9 +146,9 @@ fn default_limits_are_tracked_per_broker() {
     let name = kafka.create_topic("inherits", 2, 2, &[]).name;
     let running = Running::start(&kafka.bootstrap(), &[NO_REFRESH]).up();
     let topic = running.find(&name);
-    // A broker answers AlterConfigs before it applies its own config.
+    // A broker acknowledges a config change before it applies it.
     let becomes = |node_id, limit| {
-        eventually(PATIENCE, "the broker's own default", || {
+        eventually(PATIENCE, "the broker reports the new default", || {
             let found = running.read(&topic, node_id).ok()?.batch_limit()?;
             (found == (limit, LimitSource::Broker)).then_some(())
         });
@@ -156,7 +156,7 @@ fn default_limits_are_tracked_per_broker() {
     kafka.alter_broker_config("", &[("message.max.bytes", Some("900000"))]);
     becomes(1, 900_000);
     becomes(2, 900_000);
-    // A broker's own config is changed at that broker.
+    // A per-broker config change must be sent to that broker.
     sizegate_test_support::admin::alter_broker_config(
         &kafka.node(2),
         "2",
@@ -164,7 +164,7 @@ fn default_limits_are_tracked_per_broker() {
     );
     becomes(2, 800_000);
     becomes(1, 900_000);
-    // Known now, one broker by one: no question more.
+    // Each broker's limit is cached separately, so no further request is needed.
     for (node_id, limit) in [(1, 900_000), (2, 800_000)] {
         let known = running
             .cluster

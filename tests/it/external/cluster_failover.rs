@@ -18,7 +18,7 @@ use sizegate_test_support::{
     batch, batch_of_bytes, eventually, ports, unique,
 };
 
-/// A guard against hanging, no measure.
+/// A timeout that only keeps a test from hanging.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Three brokers, the proxy, and a topic of which each broker leads at least one partition.
@@ -26,7 +26,7 @@ struct Trio {
     kafka: Kafka,
     sizegate: Sizegate,
     topic: Topic,
-    /// Partition to leader.
+    /// The node id of each partition's leader.
     leaders: BTreeMap<i32, i32>,
 }
 
@@ -55,7 +55,7 @@ fn trio() -> Arc<Trio> {
 }
 
 impl Trio {
-    /// A broker that does not lead this partition.
+    /// Returns the id of a broker that does not lead this partition.
     fn stranger(&self, partition: i32) -> i32 {
         self.leaders[&partition] % 3 + 1
     }
@@ -69,7 +69,7 @@ impl Trio {
             .0
     }
 
-    /// No broker's own port, in any form in which a response holds one.
+    /// Asserts that the frame does not contain any broker's real host and port.
     fn assert_names_no_broker(&self, case: &str, frame: &[u8]) {
         for address in self.kafka.bootstrap().split(',') {
             let port: u16 = address.rsplit(':').next().unwrap().parse().unwrap();
@@ -77,7 +77,7 @@ impl Trio {
             let hosts = (0..frame.len())
                 .filter(|at| frame[*at] == b'1' && frame[*at..].starts_with(b"127.0.0.1"));
             for at in hosts {
-                assert!(!frame[at..].starts_with(&said), "{case} names {address}");
+                assert!(!frame[at..].starts_with(&said), "{case} reveals {address}");
             }
         }
     }
@@ -96,7 +96,7 @@ fn produce_leader_hints_point_to_the_proxy_with_or_without_a_refusal() {
     let trio = trio();
     for version in 3..=13 {
         for refused in [false, true] {
-            let case = format!("v{version}, a refusal beside it: {refused}");
+            let case = format!("v{version}, with a refusal: {refused}");
             let (wrong, own) = (0, trio.led_by(trio.stranger(0)));
             let mut parts = vec![Part::at(&trio.topic, wrong, batch_of_bytes(200).build())];
             if refused {
@@ -161,7 +161,7 @@ fn fetch_leader_hints_point_to_the_proxy_at_any_response_size() {
     let wrong = 1;
     let node_id = trio.stranger(wrong);
     let own = trio.led_by(node_id);
-    // From a response that fits into one read to one that streams past for a while.
+    // The cases range from a response that fits in one read to one that the proxy streams over many reads.
     for (stored, batches) in [(0, 0), (300, 1), (400_000, 1), (400_000, 8)] {
         for _ in 0..batches {
             let records = batch([Record::of_random(stored, 1)]).build();
@@ -185,8 +185,9 @@ fn fetch_leader_hints_point_to_the_proxy_at_any_response_size() {
                 direct.send(&request, version);
                 direct.receive::<FetchResponse>(version).1
             };
-            // Other tests write to the topic, too.
-            let (response, original) = eventually(PATIENCE, "nobody writes meanwhile", || {
+            // Other tests also write to the topic, so retry until the direct responses before and after the proxied one are
+            // equal.
+            let (response, original) = eventually(PATIENCE, "no concurrent write changes the response", || {
                 let before = directly();
                 connection.send(&request, version);
                 let frame = connection.read_frame().unwrap();
@@ -206,12 +207,12 @@ fn fetch_leader_hints_point_to_the_proxy_at_any_response_size() {
             assert_eq!(part(own).error_code, 0, "{case}");
             assert!(
                 original.responses == response.responses,
-                "{case}: what is fetched differs"
+                "{case}: the fetched data differs"
             );
             assert_eq!(
                 original.node_endpoints.len(),
                 usize::from(version >= 16),
-                "{case}: the broker gives no hint"
+                "{case}: the broker should send a leader hint from v16"
             );
             for endpoint in &response.node_endpoints {
                 assert_eq!(endpoint.node_id.0, trio.leaders[&wrong], "{case}");
@@ -225,9 +226,9 @@ fn fetch_leader_hints_point_to_the_proxy_at_any_response_size() {
             }
             assert!(
                 response.node_endpoints.len() == original.node_endpoints.len() || batches > 0,
-                "{case}: no hint left"
+                "{case}: the leader hint was dropped"
             );
-            // The connection is in step.
+            // The connection is still usable: the next request gets its own response, `MESSAGE_TOO_LARGE (10)`.
             assert_eq!(
                 connection.produce(
                     8,
@@ -281,7 +282,7 @@ fn discovery_responses_list_each_broker_at_its_proxy_address() {
     };
     let trio = trio();
     let expected: BTreeMap<i32, String> = (1..=3).map(|id| (id, trio.sizegate.node(id))).collect();
-    // Whichever listener is asked.
+    // Every listener must report the same addresses.
     for address in [
         trio.sizegate.bootstrap(),
         trio.sizegate.node(1),
@@ -289,7 +290,7 @@ fn discovery_responses_list_each_broker_at_its_proxy_address() {
         trio.sizegate.node(3),
     ] {
         let mut connection = Connection::open(address.as_str());
-        // Version 0 says "all topics" in another way.
+        // Version 0 is skipped because it requests all topics with an empty list instead of null.
         for version in 1..=13 {
             let brokers = connection
                 .ask(&MetadataRequest::default().with_topics(None), version)
@@ -359,7 +360,7 @@ fn a_dead_bootstrap_address_is_skipped() {
     }
 }
 
-/// A partition moves to another broker while it is read.
+/// The partition is reassigned to another broker in the middle of the read.
 #[test]
 fn reading_stored_batches_follows_the_leader() {
     let trio = trio();

@@ -35,17 +35,17 @@ fn every_sasl_mechanism_authenticates_and_outlasts_the_session_lifetime() {
     let running = MECHANISMS.map(|(mechanism, user)| {
         Running::start(&kafka.sasl_bootstrap(), &sasl(mechanism, user)).up()
     });
-    // Whoever does not authenticate again is thrown out in every session; a machine that was too busy, in one.
+    // A connection that does not reauthenticate is closed in every attempt, whereas a busy machine fails only some attempts.
     let is_any = (0..ATTEMPTS).any(|_| stay_up(kafka, &running, SESSION + SESSION / 3));
     assert!(is_any, "{:?}", running.map(|one| one.cluster.status()));
 }
 
-/// Whether all stay up for so long, and the broker ends no session.
+/// Returns whether all control planes stay up for `time` without the broker expiring a session.
 fn stay_up(kafka: &Kafka, running: &[Running], time: Duration) -> bool {
     let expired = || kafka.log(1).matches("expired").count();
-    // One that fell in the last attempt would else fail all the others at once.
+    // Wait for recovery first: a control plane that went down in the previous attempt would fail this one immediately.
     let are_up = || running.iter().all(|one| one.cluster.status().is_up);
-    eventually(PATIENCE, "all are up", || are_up().then_some(()));
+    eventually(PATIENCE, "all control planes are up", || are_up().then_some(()));
     let (began, before) = (Instant::now(), expired());
     while began.elapsed() < time {
         if !are_up() {
@@ -136,12 +136,12 @@ fn missing_permissions_are_reported_with_the_required_acl_until_it_is_granted() 
     assert!(matches!(running.look_up_id(topic.id), Lookup::Hidden));
 
     allow(kafka, "User:bob", &topic.name, DESCRIBE);
-    let found = eventually(PATIENCE, "the topic is seen", || {
+    let found = eventually(PATIENCE, "the topic is visible", || {
         running.cluster.topic(&topic.name)
     });
     assert_eq!(found.id, topic.id);
     assert_eq!(running.read(&found, 1), Err(LimitsError::Forbidden));
-    let missing = eventually(PATIENCE, "the right is missed", || {
+    let missing = eventually(PATIENCE, "the missing permission is reported", || {
         running
             .cluster
             .status()
@@ -155,7 +155,7 @@ fn missing_permissions_are_reported_with_the_required_acl_until_it_is_granted() 
     assert_eq!(found.batch_limit(), None);
 
     allow(kafka, "User:bob", &topic.name, DESCRIBE_CONFIGS);
-    eventually(PATIENCE, "the right is there", || {
+    eventually(PATIENCE, "no permission is reported as missing", || {
         running
             .cluster
             .status()
@@ -169,7 +169,7 @@ fn missing_permissions_are_reported_with_the_required_acl_until_it_is_granted() 
     );
 }
 
-/// AclOperation
+/// The code of `AclOperation.READ`.
 const READ: i8 = 3;
 
 #[test]
@@ -201,16 +201,16 @@ fn stored_batches_are_read_with_our_credentials_once_read_is_granted() {
             Ok(batches.next().await?.map(|batch| batch.bytes.len()))
         })
     };
-    // A cold broker may take longer for a handshake than it is given.
+    // Retry on timeouts, because the handshake with a cold broker can be slow.
     let read = || {
-        eventually(PATIENCE, "a handshake in time", || match read_once() {
+        eventually(PATIENCE, "the handshake completes in time", || match read_once() {
             Err(ReadError::Call(error)) if error.to_string().ends_with("timed out") => None,
             read => Some(read),
         })
     };
     let forbidden = |read: &Result<_, ReadError>| matches!(read, Err(ReadError::Forbidden(_)));
     assert!(forbidden(&read()), "{:?}", read());
-    // Describe alone shows the topic; Read implies it. (Who sees a topic and may not read its limits is not up.)
+    // Describe and DescribeConfigs make the topic and its limits visible, but reading its records requires Read.
     allow(kafka, "User:dave", &topic.name, DESCRIBE_CONFIGS);
     allow(kafka, "User:dave", &topic.name, DESCRIBE);
     assert!(forbidden(&read()), "{:?}", read());

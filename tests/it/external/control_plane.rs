@@ -1,4 +1,4 @@
-//! A control plane for tests, without the rest of the proxy.
+//! Runs a control plane for tests, without the rest of the proxy.
 
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -12,16 +12,16 @@ use uuid::Uuid;
 
 use crate::control_plane::{runtime, unpolled};
 
-/// A guard against hanging.
+/// A timeout that only keeps a test from hanging.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 const NOW: Duration = Duration::ZERO;
 
-/// The control plane on a thread of its own, as in the product.
+/// A control plane that runs on its own thread, as it does in the product.
 pub struct Running {
     pub cluster: Cluster,
     shutdown: CancellationToken,
     thread: Option<JoinHandle<()>>,
-    /// Where this test asks from: another runtime, as sessions do.
+    /// The runtime for the test's calls. Like the sessions' runtime, it is separate from the control plane's.
     runtime: Runtime,
 }
 
@@ -47,12 +47,12 @@ impl Running {
         self
     }
 
-    /// Waits as a session would, on another runtime than the control plane's.
+    /// Runs a future as a session would, on a different runtime from the control plane's.
     pub fn wait<T>(&self, what: impl Future<Output = T>) -> T {
         self.runtime.block_on(what)
     }
 
-    /// The first error that is not a cold broker's slow handshake.
+    /// Waits for an error and returns it. Timeouts are ignored, because the handshake with a cold broker can be slow.
     pub fn error(&self) -> String {
         eventually(PATIENCE, "an error", || {
             let error = self.cluster.status().error;
@@ -75,9 +75,9 @@ impl Running {
         }
     }
 
-    /// Reads the limits now, from this broker; again where it did not answer in time.
+    /// Reads a topic's limits from this broker, bypassing the cache, and retries while the broker is unreachable.
     pub fn read(&self, topic: &Arc<Topic>, node_id: i32) -> Result<TopicLimit, LimitsError> {
-        eventually(PATIENCE, "the broker answers", || {
+        eventually(PATIENCE, "the broker responds", || {
             let read = self.read_once(topic, node_id);
             (read != Err(LimitsError::Unreachable)).then_some(read)
         })
@@ -98,9 +98,9 @@ impl Drop for Running {
     }
 }
 
-/// A question has 5 s, and a busy broker may take longer.
+/// Retries a lookup until the broker responds. A lookup times out after 5 s, and a busy broker may take longer.
 fn answered(look_up: impl Fn() -> Lookup) -> Lookup {
-    eventually(PATIENCE, "the broker answers", || {
+    eventually(PATIENCE, "the broker responds", || {
         Some(look_up()).filter(|found| !matches!(found, Lookup::Unreachable))
     })
 }

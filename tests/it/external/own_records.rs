@@ -40,7 +40,7 @@ fn outcomes(
     each.collect()
 }
 
-/// By offset, as another decoder reads them.
+/// Returns a partition's records by offset, decoded by `kafka-protocol` instead of sizegate's own code.
 fn stored(address: &str, topic: &str, partition: i32) -> BTreeMap<i64, Record> {
     let mut bytes = admin::fetch_stored(address, topic, partition, ALL);
     let batches = RecordBatchDecoder::decode_all(&mut bytes).unwrap();
@@ -88,11 +88,11 @@ fn records_are_stored_intact_at_their_acknowledged_offsets() {
                 assert_eq!(
                     known.unwrap_or(partition),
                     partition,
-                    "a key has one partition"
+                    "records with the same key go to the same partition"
                 );
             }
         }
-        // In each partition in the order in which they were offered.
+        // Each partition stores its records in the order in which they were offered.
         for part in &parts {
             let numbers = part.values().map(|record| {
                 let text = text(record.value.as_ref());
@@ -112,7 +112,7 @@ fn records_for_a_missing_topic_are_delivered_once_it_is_created() {
     let waiting: Vec<PendingWrite> = (0..10)
         .map(|n| producer.offer(numbered(&late, n)).unwrap())
         .collect();
-    // Nobody else waits for it.
+    // The missing topic does not delay writes to other topics.
     assert!(running.wait(producer.write(numbered(&here, 0))).is_ok());
     kafka.create_topic(&late, 1, 1, &[]);
     for (n, written) in (0..).zip(outcomes(&running, waiting)) {
@@ -144,7 +144,7 @@ fn a_full_buffer_rejects_writes_immediately_without_affecting_other_producers() 
     assert!(waiting.len() > 10);
     let other = running.cluster.producer(ROOM);
     assert!(running.wait(other.write(numbered(&here, 0))).is_ok());
-    // Each ends some day, and its room is given back.
+    // Each pending write eventually expires and releases its buffer space.
     for outcome in outcomes(&running, waiting) {
         let Err(WriteError::Expired(why)) = outcome else {
             panic!("{outcome:?}")
@@ -201,7 +201,7 @@ fn writes_fail_with_topic_authorization_failed_until_write_is_granted() {
     };
     assert!(why.contains("TOPIC_AUTHORIZATION_FAILED"), "{why}");
     allow(kafka, "User:alice", &topic, WRITE);
-    // Right after CreateAcls the broker may not know of it.
+    // The broker may not apply the ACL immediately after CreateAcls.
     let written = eventually(PATIENCE, "alice may write", || {
         running.wait(producer.write(numbered(&topic, 1))).ok()
     });

@@ -39,17 +39,17 @@ use uuid::Uuid;
 
 const EVENTS: &str = "library.events";
 const PAYMENTS: &str = "payments";
-/// A guard against hanging.
+/// A timeout that only keeps a test from hanging.
 const PATIENCE: Duration = Duration::from_secs(120);
-/// The same for all checks of a browser: on a busy machine they take minutes.
+/// The timeout for a whole browser script, which can take minutes on a busy machine.
 const BROWSING: Duration = Duration::from_secs(900);
 const REMEDY: &str = "Put the document in the object store and its address in the event: https://wiki.example/events";
 
-/// Runs where a page makes markup of text, or an attribute of it.
+/// Text that runs a script if the page inserts it as markup or into an attribute without escaping.
 const HOSTILE: &str =
     "\"'><img src=x onerror=\"globalThis.ran=1\"><script>globalThis.ran=1</script>&amp;";
 
-/// Every check of a browser program passed.
+/// Asserts that a browser script ran at least `at_least` checks and that all of them passed.
 fn assert_all_passed(output: &Output, at_least: usize) {
     let failed: Vec<String> = output
         .lines
@@ -63,10 +63,11 @@ fn assert_all_passed(output: &Output, at_least: usize) {
     assert!(output.lines.len() >= at_least, "{:?}", output.lines);
 }
 
-/// No time: a batch of another day would be deleted, and one built slowly would look as if it had lingered.
+/// Kafka's value for "no timestamp". With an old timestamp, retention would delete a batch. With the current time, a batch
+/// that is built slowly would be reported as lingering.
 const NO_TIME: i64 = -1;
 
-/// Opens a connection that identifies its client id and client library.
+/// Opens a connection with this client id, and reports this client library in ApiVersions.
 fn connect(sizegate: &Sizegate, id: &str, software: &str, version: &str) -> Connection {
     let mut connection = Connection::open(sizegate.node(1).as_str());
     connection.client_id = Some(id.into());
@@ -94,7 +95,7 @@ fn typical_sizes(count: usize, max_bytes: usize) -> Vec<usize> {
     (0..count).map(|n| size(n).min(max_bytes)).collect()
 }
 
-/// The topics of a small shop, and what was produced to them through `sizegate`.
+/// The topics of a small example shop, and the proxy through which the test produces to them.
 struct Shop<'a> {
     kafka: &'a Kafka,
     claims: Claims,
@@ -132,7 +133,7 @@ impl<'a> Shop<'a> {
         }
     }
 
-    /// Everything a page can show happens; the clients that did it stay connected.
+    /// Produces accepted, observed and refused batches for the page to show, and returns the open client connections.
     fn trade(&self) -> Vec<Connection> {
         let mut checkout = connect(
             &self.sizegate,
@@ -164,10 +165,10 @@ impl<'a> Shop<'a> {
         vec![checkout, invoicing, library]
     }
 
-    /// A real producer whose large records wait for nothing. A machine that is too busy keeps all records alike: then
-    /// it sends again.
+    /// Runs a real producer whose large records wait needlessly for `linger.ms`. Retries until the proxy detects this,
+    /// because a busy machine can delay all records equally.
     fn linger(&self) {
-        eventually(PATIENCE, "a record that lingers", || {
+        eventually(PATIENCE, "a lingering record is detected", || {
             Program::java("TimedLoad", LATEST_KAFKA)
                 .arg("bootstrap", self.sizegate.bootstrap())
                 .arg("topic", PAYMENTS)
@@ -182,7 +183,7 @@ impl<'a> Shop<'a> {
         });
     }
 
-    /// A consumer that does not get past the first, large batch.
+    /// Simulates a stuck consumer, which repeatedly fetches the same batch because it exceeds the fetch size.
     fn get_stuck(&self) {
         let mut checkout = connect(
             &self.sizegate,
@@ -201,12 +202,12 @@ impl<'a> Shop<'a> {
         }
     }
 
-    /// Values go to the store and come back, some are lost, and somebody waits for one.
+    /// Generates claim check traffic until an object is reported missing and a consumer is held at a record.
     fn lend(&self) {
         let mut rounds = 0..;
         eventually(
             PATIENCE,
-            "a value that is lost, and one that is waited for",
+            "a missing object and a held record are reported",
             || {
                 self.claims.make(&self.sizegate, rounds.next()?);
                 let seen = self.sizegate.json("/api/v1/claims");
@@ -218,7 +219,7 @@ impl<'a> Shop<'a> {
         );
     }
 
-    /// How near sizes came to a limit inside the batch is counted, and the largest of each part is kept.
+    /// Asserts that the API reports the record gate's violations and the largest accepted record, key and value.
     fn assert_nearness_is_known(&self) {
         let view = self
             .sizegate
@@ -230,7 +231,7 @@ impl<'a> Shop<'a> {
         let largest = &topic["largest"];
         assert_eq!(
             largest["value_bytes"], 64_000,
-            "refused ones left out: {largest}"
+            "refused records must not count: {largest}"
         );
         assert_eq!(largest["key_bytes"], 0, "{largest}");
         assert!(
@@ -239,14 +240,14 @@ impl<'a> Shop<'a> {
         );
     }
 
-    /// The configuration file gets a mistake, and the proxy notices.
+    /// Introduces a typo into the configuration file, and waits until the reload fails.
     fn mistype(&mut self) {
         let config = self.sizegate.process().dir().join("sizegate.yaml");
         let good = std::fs::read_to_string(&config).unwrap();
         let bad = good.replace("record_bytes: 64KiB", "record_byte: 64KiB");
         std::fs::write(&config, bad).unwrap();
         self.sizegate.process().signal("HUP");
-        eventually(PATIENCE, "a reload that fails", || {
+        eventually(PATIENCE, "the reload fails", || {
             let failed = self.sizegate.json("/api/v1/status")["reload"]["error"].is_string();
             failed.then_some(())
         });
@@ -255,7 +256,7 @@ impl<'a> Shop<'a> {
 
 #[test]
 fn the_page_supports_the_on_call_workflow_in_a_real_browser() {
-    // Of its own: its topics have names that people know, and the page shows every topic.
+    // The cluster cannot be shared, because the topics have fixed, realistic names and the page lists every topic.
     let kafka = Kafka::start("4.3.0", KafkaOptions::default());
     let mut shop = Shop::open(&kafka);
     let _connected = shop.trade();
@@ -284,7 +285,7 @@ fn the_page_supports_the_on_call_workflow_in_a_real_browser() {
     assert_eq!(shop.kafka.latest_offset("orders", 0), 122);
 }
 
-/// A consumer that asks for a value until it is dropped: who has not asked for a minute waits no more.
+/// A consumer that keeps fetching a held record until it is dropped, because a hold expires after a minute without a fetch.
 struct Waiting {
     is_over: Arc<AtomicBool>,
     asking: Option<JoinHandle<()>>,
@@ -369,7 +370,7 @@ async fn the_page_handles_a_thousand_topics_and_renders_hostile_names_as_text() 
     let bind = SocketAddr::from(([127, 0, 0, 1], 0));
     let crowd = crowd();
     let metrics = Arc::clone(&crowd.metrics);
-    // Who has not asked for a minute waits no more.
+    // Renew the hold, which would otherwise expire after a minute.
     let waiting = tokio::spawn(async move {
         let mut asks = tokio::time::interval(Duration::from_secs(1));
         loop {
@@ -392,11 +393,11 @@ async fn the_page_handles_a_thousand_topics_and_renders_hostile_names_as_text() 
     assert_all_passed(&output, 6);
 }
 
-/// 1,000 topics, 100 refusals; whatever can bear a name of someone else's bears [`HOSTILE`].
+/// Returns an admin state with 1,000 topics and 100 refusals, in which untrusted strings are set to [`HOSTILE`].
 pub fn crowd() -> AdminState {
     let metrics = Metrics::new(1_000);
     let client = metrics.client_software(HOSTILE, HOSTILE, HOSTILE);
-    // It stays connected for as long as the process runs.
+    // Leak the guard, so that the client counts as connected until the process exits.
     std::mem::forget(client);
     lose(&metrics);
     let refusals = Arc::new(Refusals::default());
@@ -421,7 +422,7 @@ pub fn crowd() -> AdminState {
     }
 }
 
-/// A claim check of which everything is wrong.
+/// Records every kind of claim check failure in the metrics.
 fn lose(metrics: &Metrics) {
     let claims = metrics.claims();
     let topic = claims.topic(HOSTILE);

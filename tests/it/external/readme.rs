@@ -1,4 +1,5 @@
-//! The commands of the guides work against a real broker, and print what the guides show. The README repeats the first ones.
+//! Tests that the guides' commands work against a real broker and print what the guides show. The README's quick start uses
+//! some of the same commands.
 
 use std::path::Path;
 use std::process::Command;
@@ -56,7 +57,7 @@ fn started_as_shown(kafka: &Kafka, first_port: u16) -> (Supervised, std::net::So
 /// Runs a line of the guide, and returns its stdout and stderr.
 fn what_it_prints(line: &str) -> String {
     let output = shell(line).output().unwrap();
-    // A producer that exits with 0 has not waited for the refusal, and prints it only by chance.
+    // Every producer must fail. One that exits with 0 has not waited for the refusal, and would print it only by chance.
     assert_eq!(
         output.status.success(),
         line.contains("--create"),
@@ -102,7 +103,7 @@ fn each_client_of_the_quick_start_is_refused_by_sizegate_at_its_default_settings
         let refusals = refusals["refusals"]
             .as_array()
             .unwrap_or_else(|| panic!("{refusals}"));
-        // The console producer resends after 1.5 s without a response, so a busy machine can refuse it twice.
+        // The console producer resends after 1.5 s without a response, so on a busy machine its record can be refused twice.
         let by_console = refusals
             .iter()
             .filter(|one| one["client_id"] == "console-producer");
@@ -231,7 +232,7 @@ fn the_guide_to_tls_and_scram_works_and_its_certificate_prevents_direct_access()
             kafka.latest_offset("orders", 0),
             if requires_certificate { 0 } else { 1 }
         );
-        // The rollout's command must work with this file.
+        // The `sizegate probe` command in the rollout guide must also work with this configuration.
         let probe = Guide::read("docs/rollout.md").block("sizegate probe");
         let bind = format!(
             "export SIZEGATE__LISTENER__BIND={}; exec 2>&1",

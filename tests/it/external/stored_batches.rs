@@ -1,5 +1,5 @@
-//! Reads stored batches with the control plane's credentials: every batch once and in order, at any size, and while
-//! records are being deleted.
+//! Tests reading stored batches with the control plane's credentials. Every batch must be read once and in order, at any
+//! size, and even while records are being deleted.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ async fn reader(bootstrap: &str, topic: &str) -> TopicReader {
     unpolled(bootstrap, &[]).reader(topic).await.unwrap()
 }
 
-/// All batches of a partition from `from` up to its end now.
+/// Reads all batches of a partition from offset `from` to its current end.
 async fn read(reader: &mut TopicReader, partition: i32, from: i64) -> Vec<StoredBatch> {
     let end = reader.offset(partition, Position::End).await.unwrap();
     let mut batches = reader.batches(partition, from, end);
@@ -43,7 +43,7 @@ fn produce(kafka: &Kafka, topic: &Topic, partition: i32, records: Bytes) {
     assert_eq!(response[0].code, 0, "{:?}", response[0].text);
 }
 
-/// Batches of one to three records, small and large ones in turn; offsets 0 to 15.
+/// Produces eight small and large batches of one to three records each, at offsets 0 to 14.
 fn fill(kafka: &Kafka, topic: &Topic) {
     for (at, size) in [100, 70_000, 3_000_000, 200, 5, 900_000, 64_000, 64_001]
         .into_iter()
@@ -78,7 +78,7 @@ fn every_batch_is_read_once_in_order_and_unchanged() {
                 assert_eq!(first, [0, 1, 3, 6, 7, 9, 12, 13]);
                 assert_eq!(last, [0, 2, 5, 6, 8, 11, 12, 14]);
                 assert!(bytes(&all) == stored, "{version}, {fetch_bytes}");
-                // From the middle of a batch to the middle of another: both come whole.
+                // A range that starts and ends inside a batch returns both of those batches in full.
                 let mut some = Vec::new();
                 let mut batches = reader.batches(0, 4, 8);
                 while let Some(batch) = batches.next().await.unwrap() {
@@ -145,7 +145,7 @@ fn read_errors_name_the_topic_partition_and_offset() {
         );
         assert_eq!((read, error), (2, said));
 
-        // Beyond the end: a log that was cut off, or a topic that was made again.
+        // Reading past the end simulates a truncated log or a recreated topic.
         let mut impatient = reader().await.stall_timeout(Duration::from_millis(500));
         let error = impatient.batches(0, 20, 30).next().await.unwrap_err();
         let said = format!(

@@ -83,7 +83,8 @@ fn arguments(command: &Command) -> Vec<[String; 2]> {
     arguments.into_iter().map(argument).collect()
 }
 
-/// Returns the flags that several commands describe alike. Each name appears once, with its most frequent description.
+/// Returns the flags that have the same description in several commands. Each appears once, with its most frequent
+/// description.
 fn shared_flags(commands: &[&Command]) -> Vec<[String; 2]> {
     let rows = Vec::from_iter(commands.iter().flat_map(|command| arguments(command)));
     let count = |row: &[String; 2]| rows.iter().filter(|other| *other == row).count();

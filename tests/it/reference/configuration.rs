@@ -10,7 +10,7 @@ const HEADER: [&str; 5] = ["Key", "Description", "Values", "Default", "Live"];
 
 fn values(key: &Key) -> String {
     let one = match &key.takes {
-        // Its description lists every finding, which is too long for a table cell.
+        // This key's list of values names every finding, which is too long for a table cell.
         _ if key.path == "ignore[].finding" => "a [finding](errors.md#findings)".to_owned(),
         AcceptedValue::Section => "section".to_owned(),
         AcceptedValue::Options => "map of strings".to_owned(),

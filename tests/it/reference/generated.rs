@@ -38,7 +38,7 @@ fn reconcile(file: &Path, expected: &str, is_update: bool) -> Result<(), String>
         return Ok(());
     }
     if is_update {
-        // Renamed into place, because other tests may be reading the file.
+        // Write a new file and rename it, because other tests may be reading the old one.
         let new = file.with_extension("new");
         let written = fs::write(&new, expected).and_then(|()| fs::rename(&new, file));
         return written.map_err(|error| format!("cannot be written: {error}"));

@@ -23,7 +23,7 @@ pub struct Key {
     pub default: Option<Value>,
     /// Whether a reload applies a change. For a section, this holds for all of its keys.
     pub is_live: bool,
-    /// Whether the comment of the key, or of a section around it, has the live mark.
+    /// Whether the comment of the key, or of an enclosing section, contains `[live]`.
     has_live_mark: bool,
 }
 
@@ -52,7 +52,7 @@ const REPEATED_SECTIONS: [(&str, &str); 3] = [
     ("rules[].offload.redeem.clients.", "rules[].clients."),
 ];
 
-/// Has every section that has defaults, but sets only the keys that these sections require.
+/// A configuration that has every section with defaults, but sets only the required keys.
 const REQUIRED_ONLY: &str = "
 cluster:
   bootstrap_servers: [a:9092]
@@ -65,7 +65,7 @@ families: {members: [{main: a, retry: [b], dead_letter: [c]}]}
 claim_check: {store: 's3://a/a', keys: [{id: a, secret_file: DIR/a}]}
 ";
 
-/// Has the keys that are reloaded only for the same OAuth client and reference store.
+/// A configuration for the keys that a reload applies only if the OAuth client or the reference store stays the same.
 const WITH_TOKEN: &str = "
 cluster:
   bootstrap_servers: [a:9092]
@@ -245,7 +245,7 @@ impl Defaults {
         }
     }
 
-    /// Returns the value that a key has in effect although it is not written.
+    /// Returns a key's default: its effective value if the configuration does not set it.
     fn of(&self, path: &str) -> Option<Value> {
         // A rule has `offload` or `divert` only with that action, so it takes three rules to see every default.
         (0..3).find_map(|entry| {

@@ -5,7 +5,7 @@ use sizegate_test_support::fixtures::metrics::everything;
 
 use super::{generated, markdown};
 
-/// Formats the row of one metric, given its lines from the name in `# HELP` onwards.
+/// Formats one metric's table row from its exposition lines, which start after `# HELP `.
 fn row(family: &str, label: &Regex) -> [String; 4] {
     let mut lines = family.lines();
     let (name, help) = lines.next().unwrap().split_once(' ').unwrap();

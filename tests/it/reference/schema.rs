@@ -118,12 +118,13 @@ impl Target {
     }
 }
 
-/// Matches a whole value, ignoring the whitespace that sizegate trims, or any text with a variable.
+/// Returns a regular expression that matches `value` with optional surrounding whitespace, or any text that contains a
+/// variable.
 fn pattern(value: &str) -> String {
     format!(r"^\s*({value})\s*$|{VARIABLE}")
 }
 
-/// Formats a schema with one line for each key that has no keys of its own.
+/// Formats a schema as JSON, with each leaf key on a single line.
 fn format(value: &Value, indent: &str, is_key_list: bool) -> String {
     let inner = format!("{indent}  ");
     let (brackets, items): (_, Vec<String>) = match value {

@@ -1,4 +1,5 @@
-//! The parts of the surface that can be listed without running a proxy: command line, configuration, metrics and chart.
+//! Checks the parts of the public surface that need no running proxy: the command line, configuration, metrics and Helm
+//! chart.
 
 use std::fs;
 
@@ -86,7 +87,7 @@ fn metric_names_types_and_labels() {
     let (metrics, _cluster) = sizegate_test_support::fixtures::metrics::everything();
     let label = Regex::new(r#"[{,](\w+)=""#).unwrap();
     let mut entries = Entries::new();
-    // Checked for the default too: a metric that only `histograms: all` has is lost to most users.
+    // Use the default setting, because a metric that appears only with `histograms: all` is unavailable to most users.
     let text = metrics
         .render_with(sizegate_config::Histograms::Few)
         .unwrap();

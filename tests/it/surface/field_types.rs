@@ -1,4 +1,4 @@
-//! The types of the exported fields. Changing one breaks a program that reads the field, even if its struct can grow.
+//! Checks the types of exported fields. Changing one breaks programs that read the field, even in a non-exhaustive struct.
 
 use std::any::type_name_of_val;
 use std::fs;
@@ -53,7 +53,7 @@ fn describe(item: &Item) -> Vec<String> {
 
 #[test]
 fn no_exported_field_changes_its_type() {
-    // A macro declares these structs, with one type for the fields of all sizes.
+    // A macro declares these structs, so the parser cannot see them. Their per-record size fields all have the same type.
     let (limits, sizes) = (ContentLimits::default(), RecordSizes::default());
     let of_gates = [
         (

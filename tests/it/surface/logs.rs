@@ -1,7 +1,7 @@
-//! The fields of log lines, read from the source code because many lines appear only in rare failures.
+//! Checks the fields of log lines. They are read from the source code, because many lines appear only after rare failures.
 //!
-//! An entry is the target and the field names of one logging call. It names neither the message nor the file, so both may
-//! change. An entry is still provided while some call has all of its fields.
+//! An entry is the target and the field names of one logging call. It includes neither the message nor the file, so both may
+//! change. An entry counts as present as long as some call has all of its fields.
 
 use std::fs;
 use std::path::Path;
@@ -13,7 +13,7 @@ use sizegate_test_support::programs::repo;
 use super::snapshot;
 use super::snapshot::Entries;
 
-/// Comments, string and character literals, words, and single symbols.
+/// A pattern that matches comments, string and character literals, words, and single symbols.
 static TOKEN: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(r##"(?s)//[^\n]*|r#".*?"#|"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])'|[\w.]+|\S"##).unwrap()
 });

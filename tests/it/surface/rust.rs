@@ -1,4 +1,4 @@
-//! The public Rust items, so that each addition shows in review. `make compat` guards them against removal.
+//! Records the public Rust items, so that each addition is visible in review. `make compat` guards them against removal.
 //!
 //! An entry is the crate, kind and name of a `pub` item, and the number of items that share them. The `unreachable_pub` lint
 //! ensures that every such item is exported.
@@ -19,7 +19,7 @@ static ITEM: LazyLock<Regex> = LazyLock::new(|| {
 fn add_files(package: &str, directory: &Path, files: &mut Vec<(String, PathBuf)>) {
     for entry in fs::read_dir(directory).unwrap() {
         let path = entry.unwrap().path();
-        // No release compiles these modules.
+        // Release builds do not include the simulation modules.
         if path.file_stem().is_some_and(|stem| stem == "simulation") {
             continue;
         }

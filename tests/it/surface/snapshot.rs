@@ -6,10 +6,10 @@ use std::path::Path;
 
 use sizegate_test_support::programs::repo;
 
-/// One line for each public name, in sorted order.
+/// The sorted lines of a snapshot, one for each public name.
 pub type Entries = BTreeSet<String>;
 
-/// Tells whether a current entry (the first argument) still provides everything that a recorded one promised.
+/// A function that returns whether a current entry (the first argument) provides everything that a recorded entry did.
 pub type Covers = fn(&str, &str) -> bool;
 
 const HEADER: &str = "# The public surface. Add entries with `make update-surface`. Never remove one: users depend on them.";
@@ -24,7 +24,7 @@ pub fn check_all(snapshots: &[(&str, &Entries)]) {
     check_with(snapshots, |current, recorded| current == recorded);
 }
 
-/// Checks like [`check_all`], for entries that can grow without breaking their users.
+/// Checks snapshots like [`check_all`], but compares entries with `covers`, so that an entry may be extended.
 pub fn check_with(snapshots: &[(&str, &Entries)], covers: Covers) {
     let is_update = std::env::var_os("SIZEGATE_UPDATE_SURFACE").is_some();
     let failures = snapshots.iter().filter_map(|(name, current)| {

@@ -1,5 +1,5 @@
-//! The members of the exported types that a program can build or match exhaustively. Adding one breaks such a program, and
-//! `make compat` would notice that only for the types that a release's own programs use in this way.
+//! Checks the members of exported types that a program can construct or match exhaustively. Adding a member breaks such a
+//! program, and `make compat` detects that only for the types that an earlier release's own programs use in this way.
 
 use std::fmt::Debug;
 use std::fs;
@@ -12,7 +12,8 @@ use syn::{Attribute, Fields, Ident, Item, Token, Variant, Visibility};
 use super::rust::source_files;
 use super::snapshot::{self, Entries};
 
-/// The macros that declare exported types. [`describe`] reads the uses of the first, and the test asks the compiler about the second.
+/// The macros that declare exported types. [`describe`] parses calls of `labelled!`, and the test inspects the compiled types
+/// of `gates!`.
 const KNOWN_MACROS: [&str; 2] = ["labelled", "gates"];
 
 fn is_exhaustive(attributes: &[Attribute]) -> bool {
@@ -43,7 +44,7 @@ fn describe_enum<'a>(
     variants: impl Iterator<Item = &'a Variant> + Clone,
 ) -> Vec<String> {
     let names = sorted(variants.clone().map(|variant| variant.ident.to_string()));
-    // A variant's fields are frozen even if its enum can grow.
+    // A variant's fields are frozen even if its enum is non-exhaustive.
     let with_fields =
         variants.filter(|variant| !variant.fields.is_empty() && is_exhaustive(&variant.attrs));
     let describe = |variant: &Variant| {
@@ -122,7 +123,7 @@ fn no_exhaustive_type_gains_or_loses_a_member() {
         let described = file.items.iter().flat_map(describe);
         entries.extend(described.map(|entry| format!("{package} {entry}")));
     }
-    // A type has one entry, so a new member removes the recorded entry, which no update accepts.
+    // Each type has a single entry, so adding a member counts as removing the recorded entry, which an update never accepts.
     snapshot::check("types", &entries);
 }
 

@@ -1,8 +1,8 @@
-//! Sends a record through the proxy, has one refused, sends another, and reads the topic.
+//! Sends a small record, an oversized record and another small record through the proxy, then reads the topic.
 //!
-//! `bootstrap= topic=`. One JSON line: the refusal's text, the values read.
-//! With `values=FILE`, the client only reads, and writes each value and a newline to `FILE`.
-//! With `bytes=N`, it sends one record of that size, and fails with the error.
+//! Arguments: `bootstrap= topic=`. The client prints one JSON line with the refusal message and the values that it read. With
+//! `values=FILE`, the client only reads, and writes each value and a newline to `FILE`. With `bytes=N`, the client sends one
+//! record of that size, and exits with the error if it is refused.
 
 use std::collections::{BTreeMap, HashMap};
 use std::error::Error;

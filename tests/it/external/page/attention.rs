@@ -1,4 +1,5 @@
-//! The page after the rollout's probe and a dead letter. The checks are in `tests/browser/attention.mjs`.
+//! Tests which refusals the page flags after `sizegate probe` and a large dead letter. The checks are in
+//! `tests/browser/attention.mjs`.
 
 use sizegate_test_support::{Kafka, LATEST_KAFKA, Program, Sizegate, command};
 

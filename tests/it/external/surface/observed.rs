@@ -1,6 +1,7 @@
-//! The parts of the surface that only a running proxy shows: JSON fields, exit codes and the fields of refusal messages.
+//! Checks the parts of the public surface that need a running proxy: JSON fields, exit codes and the fields of refusal
+//! messages.
 //!
-//! One scenario on a cluster of its own fills every list and optional object, so that the result is the same in every run.
+//! One scenario on a dedicated cluster populates every list and optional object, so that the result is the same in every run.
 
 use std::net::SocketAddr;
 use std::process::Command;
@@ -48,7 +49,7 @@ rules:
   - {name: logs, topics: [logs], limits: {record_bytes: 1000}, action: divert}
 ";
 
-/// Every `GET` route with JSON, and every query parameter.
+/// The `GET` routes that return JSON, covering every query parameter.
 const ROUTES: [&str; 13] = [
     "status",
     "topics",
@@ -65,7 +66,7 @@ const ROUTES: [&str; 13] = [
     "config",
 ];
 
-/// Commands that take `--output json` and `--config`. Later ones change what earlier ones look at.
+/// The commands that take `--output json` and `--config`. The order matters, because some change state that others report.
 const COMMANDS: [&str; 31] = [
     "check",
     "check --no-secrets",
@@ -100,7 +101,7 @@ const COMMANDS: [&str; 31] = [
     "claim erase loans 0 0",
 ];
 
-/// Objects whose keys are data, such as the outcome of a request, instead of field names.
+/// The JSON objects whose keys are data, such as the outcome of a request, instead of field names.
 const MAPS: [&str; 4] = [
     "outcomes",
     "fallback_records",
@@ -156,7 +157,7 @@ fn list_refusal(case: &str, message: Option<&str>, entries: &mut Entries) {
     );
 }
 
-/// Makes a refusal of every form for a Produce request.
+/// Triggers every form of Produce refusal and lists the fields of its message.
 fn refuse_batches(kafka: &Kafka, sizegate: &Sizegate, entries: &mut Entries) {
     let zeros = |bytes| batch([Record::of_a(bytes)]).codec(Codec::Gzip);
     let garbage = || {
@@ -223,7 +224,7 @@ fn send_mixed_batch(kafka: &Kafka, sizegate: &Sizegate, topic: &str) -> Option<S
     refusals["refusals"][0]["text"].as_str().map(str::to_owned)
 }
 
-/// Makes a refusal of every form for a request that sets a config.
+/// Triggers every form of refusal for a config change and lists the fields of its message.
 fn refuse_configs(sizegate: &Sizegate, entries: &mut Entries) {
     const TOPIC: i8 = 2;
     const BROKER: i8 = 4;
@@ -281,7 +282,7 @@ fn refuse_configs(sizegate: &Sizegate, entries: &mut Entries) {
     }
 }
 
-/// Lists the routes of a proxy, the fields of its log and of its refusal records.
+/// Lists a proxy's routes, and the fields of its log lines and refusal records.
 fn list_proxy(kafka: &Kafka, sizegate: &Sizegate) -> Entries {
     let mut entries = Entries::new();
     for route in [
@@ -354,7 +355,7 @@ fn list_proxy(kafka: &Kafka, sizegate: &Sizegate) -> Entries {
     entries
 }
 
-/// Lists the lists that fill only when clients misbehave for a while, from an admin server with prepared state.
+/// Lists the fields that appear only after clients have misbehaved for a while, using an admin server with prepared state.
 fn list_observations(entries: &mut Entries) {
     let state = crate::external::page::crowd();
     let (topic, consumer) = ("orders".to_owned(), Peer::new("app", "java", "10.0.0.7:1"));
@@ -441,7 +442,7 @@ fn list_offline_commands(entries: &mut Entries) {
         std::fs::write(&file, content).unwrap();
         file.display().to_string()
     };
-    // A few large records hold most bytes, which yields both a tighter limit and the advice to offload.
+    // A few large records account for most of the bytes, so `suggest` recommends both a tighter limit and offloading.
     let buckets = [
         ("256", 9_999),
         ("512", 9_999),
@@ -525,7 +526,7 @@ fn json_fields_exit_codes_and_refusal_fields() {
         );
         assert_eq!(Connection::open(address).produce(9, 1, &[part])[0].code, 0);
     };
-    // Bypasses the proxy, so that `scan` finds a violation.
+    // This record bypasses the proxy, so that `scan` finds a violation.
     store(&kafka.bootstrap(), 2_000);
     let mut sizegate = Sizegate::before(&kafka.bootstrap())
         .listener("frame_bytes: 2MiB")

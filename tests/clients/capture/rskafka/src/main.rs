@@ -1,8 +1,8 @@
-//! Sends given records with rskafka, all in one batch.
+//! Sends the given records with rskafka, all in one batch.
 //!
-//! `bootstrap= topic= records=FILE [codec=none|gzip|snappy|lz4|zstd]`
+//! Arguments: `bootstrap= topic= records=FILE [codec=none|gzip|snappy|lz4|zstd]`
 //!
-//! FILE has a line for each record: its key, a space, its value in base64.
+//! Each line of `FILE` is one record: its key, a space, and its value in base64.
 
 use std::collections::{BTreeMap, HashMap};
 use std::error::Error;
