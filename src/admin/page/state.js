@@ -85,7 +85,7 @@ export function attention(state) {
   const held = stuck(state.lingering);
   if (held.length) {
     state.badges.consumers = { kind: "over", text: number(held.length), words: "stuck" };
-    add("over", el("strong", {}, `${count(held.length, "consumer", "consumers")} may be stuck on a large batch. `), link("consumers", {}, "Consumers"));
+    add("over", el("strong", {}, `${count(held.length, "consumer is", "consumers are")} stuck on a large batch, or pausing. `), link("consumers", {}, "Consumers"));
   }
   if (status.memory_waits > 0) {
     add("near", el("strong", {}, `Connections waited for memory ${count(status.memory_waits, "time")} `),
