@@ -171,7 +171,11 @@ mod tests {
             ),
             "{page}"
         );
-        assert_eq!(page.matches("<script").count(), 1, "only the page's own script should be present");
+        assert_eq!(
+            page.matches("<script").count(),
+            1,
+            "only the page's own script should be present"
+        );
     }
 
     #[test]

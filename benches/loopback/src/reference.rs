@@ -61,7 +61,10 @@ impl Libraries {
         let output = &mut self.output[..];
         match codec {
             Codec::None => Ok(payload.len()),
-            Codec::Gzip => self.gzip.gzip_decompress(payload, output).map_err(io::Error::other),
+            Codec::Gzip => self
+                .gzip
+                .gzip_decompress(payload, output)
+                .map_err(io::Error::other),
             Codec::Zstd => self.zstd.decompress_to_buffer(payload, output),
             Codec::Snappy => blocks(&payload[XERIAL_HEADER_BYTES..], u32::from_be_bytes)
                 .map(|block| Ok(snap::raw::Decoder::new().decompress(block, output)?))

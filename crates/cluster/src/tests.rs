@@ -68,7 +68,8 @@ impl Running {
     }
 
     async fn until_up(&self) {
-        self.until("the control plane is up", |cluster| cluster.status().is_up).await;
+        self.until("the control plane is up", |cluster| cluster.status().is_up)
+            .await;
     }
 
     /// Waits until the control plane is up and has read every broker's settings, so that no background DescribeConfigs
@@ -77,8 +78,10 @@ impl Running {
         self.until_up().await;
         let registry = &self.cluster.0.control_plane.registry;
         let is_asked = |id| registry.node(id).is_some_and(|node| !node.frame.is_due());
-        self.until("every broker's settings are read", |_| registry.node_ids().into_iter().all(is_asked))
-            .await;
+        self.until("every broker's settings are read", |_| {
+            registry.node_ids().into_iter().all(is_asked)
+        })
+        .await;
     }
 }
 
@@ -213,12 +216,17 @@ async fn a_failed_topic_or_node_lookup_is_cached_until_the_negative_ttl_expires(
         }
         let received = broker.control_requests(ApiKey::Metadata) - before;
         let was_in_time = began.elapsed() < crate::registry::NEGATIVE_CACHE_TTL;
-        assert!(received <= 3 || !was_in_time, "the broker received {received} Metadata requests");
+        assert!(
+            received <= 3 || !was_in_time,
+            "the broker received {received} Metadata requests"
+        );
         was_in_time && received == 3
     };
     let mut attempts = 0..ATTEMPTS;
     while !is_cached().await {
-        attempts.next().expect("at least one attempt should finish in time");
+        attempts
+            .next()
+            .expect("at least one attempt should finish in time");
     }
     put_topic(&broker, "late", 8, None);
     tokio::time::sleep(crate::registry::NEGATIVE_CACHE_TTL + Duration::from_millis(50)).await;
@@ -344,7 +352,9 @@ async fn a_connection_that_the_broker_closed_meanwhile_is_replaced() {
         topic.is_some_and(|topic| topic.limits_age().is_some())
     };
     // Wait until the refresh, which has its own connection, has finished.
-    running.until("the limits of orders are read", is_read).await;
+    running
+        .until("the limits of orders are read", is_read)
+        .await;
     running.until_quiet().await;
     let topic = running.cluster.topic("orders").unwrap();
     let read = || running.cluster.read_limits(&topic, Some(1), NOW);
@@ -367,10 +377,14 @@ async fn the_status_reports_a_broker_outage_and_the_recovery() {
     running.until_up().await;
     drop(broker);
     running
-        .until("the control plane is down", |cluster| !cluster.status().is_up)
+        .until("the control plane is down", |cluster| {
+            !cluster.status().is_up
+        })
         .await;
     running
-        .until("the cluster is unreachable", |cluster| !cluster.is_reached())
+        .until("the cluster is unreachable", |cluster| {
+            !cluster.is_reached()
+        })
         .await;
     let error = running.cluster.status().error.unwrap();
     assert!(error.contains(&format!("127.0.0.1:{port}")), "{error}");
@@ -393,7 +407,9 @@ async fn reading_limits_from_an_unresponsive_broker_times_out() {
     put_topic(&broker, "orders", 1, None);
     let running = run(&config_for(&broker));
     running
-        .until("the topic is known", |cluster| cluster.topic("orders").is_some())
+        .until("the topic is known", |cluster| {
+            cluster.topic("orders").is_some()
+        })
         .await;
     let topic = running.cluster.topic("orders").unwrap();
     let began = Instant::now();
@@ -449,7 +465,9 @@ async fn a_broker_that_closes_the_connection_at_metadata_counts_as_reached_but_n
     let broker = start_scripted(when(ApiKey::Metadata, vec![Step::Close]));
     let running = run(&config_for(&broker));
     running
-        .until("an error is reported", |cluster| cluster.status().error.is_some())
+        .until("an error is reported", |cluster| {
+            cluster.status().error.is_some()
+        })
         .await;
     assert!(running.cluster.is_reached());
     assert!(!running.cluster.status().is_up);
@@ -459,7 +477,9 @@ async fn a_broker_that_closes_the_connection_at_metadata_counts_as_reached_but_n
 async fn an_expired_sasl_session_is_reauthenticated_on_the_same_connection() {
     let mut attempts = 0..ATTEMPTS;
     while !authenticates_again().await {
-        attempts.next().expect("at least one attempt should finish in time");
+        attempts
+            .next()
+            .expect("at least one attempt should finish in time");
     }
 }
 

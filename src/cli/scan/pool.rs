@@ -216,7 +216,10 @@ mod tests {
         assert!((0..chunks).all(|_| accepts(&mut pool, CHUNK_BYTES)));
         assert!(!accepts(&mut pool, CHUNK_BYTES));
         drop(waiting.try_recv().unwrap());
-        assert!(accepts(&mut pool, CHUNK_BYTES), "a processed chunk should free its capacity");
+        assert!(
+            accepts(&mut pool, CHUNK_BYTES),
+            "a processed chunk should free its capacity"
+        );
         assert!(!accepts(&mut pool, CHUNK_BYTES));
     }
 

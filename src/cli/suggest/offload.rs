@@ -86,7 +86,11 @@ mod tests {
             "one large record is too small a share of the bytes"
         );
         let large = [(64 << 10, 0.0), (1 << 20, 50.0)];
-        assert_eq!(gain(&records(&large, 50.0), 100.0), None, "too few records were measured");
+        assert_eq!(
+            gain(&records(&large, 50.0), 100.0),
+            None,
+            "too few records were measured"
+        );
         assert_eq!(gain(&records(&[], 0.0), 0.0), None);
         // Records above the highest bucket bound count as that bound.
         assert_eq!(

@@ -62,7 +62,11 @@ pub fn create(
             .iter()
             .filter(|topic| &*topic.name.0 == *name)
             .collect();
-        assert_eq!(found.len(), 1, "expected one result for {name}: {response:?}");
+        assert_eq!(
+            found.len(),
+            1,
+            "expected one result for {name}: {response:?}"
+        );
         let message = found[0].error_message.as_deref().unwrap_or_default();
         (found[0].error_code, message.to_owned())
     });

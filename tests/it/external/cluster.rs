@@ -134,7 +134,9 @@ fn a_deleted_topic_is_evicted_and_a_recreated_one_has_a_new_id() {
     });
     assert!(first.is_retired());
     kafka.create_topic(&name, 1, 1, &[]);
-    let second = eventually(PATIENCE, "the recreated topic is found", || running.cluster.topic(&name));
+    let second = eventually(PATIENCE, "the recreated topic is found", || {
+        running.cluster.topic(&name)
+    });
     assert_ne!(first.id, second.id);
     assert!(!second.is_retired());
     assert!(matches!(running.look_up_id(first.id), Lookup::Absent));

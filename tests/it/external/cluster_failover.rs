@@ -187,15 +187,16 @@ fn fetch_leader_hints_point_to_the_proxy_at_any_response_size() {
             };
             // Other tests also write to the topic, so retry until the direct responses before and after the proxied one are
             // equal.
-            let (response, original) = eventually(PATIENCE, "no concurrent write changes the response", || {
-                let before = directly();
-                connection.send(&request, version);
-                let frame = connection.read_frame().unwrap();
-                trio.assert_names_no_broker(&case, &frame);
-                let original = directly();
-                let is_stable = before.responses == original.responses;
-                is_stable.then(|| (decode(frame, version), original))
-            });
+            let (response, original) =
+                eventually(PATIENCE, "no concurrent write changes the response", || {
+                    let before = directly();
+                    connection.send(&request, version);
+                    let frame = connection.read_frame().unwrap();
+                    trio.assert_names_no_broker(&case, &frame);
+                    let original = directly();
+                    let is_stable = before.responses == original.responses;
+                    is_stable.then(|| (decode(frame, version), original))
+                });
             let part = |index: i32| {
                 response.responses[0]
                     .partitions

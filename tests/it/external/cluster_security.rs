@@ -45,7 +45,9 @@ fn stay_up(kafka: &Kafka, running: &[Running], time: Duration) -> bool {
     let expired = || kafka.log(1).matches("expired").count();
     // Wait for recovery first: a control plane that went down in the previous attempt would fail this one immediately.
     let are_up = || running.iter().all(|one| one.cluster.status().is_up);
-    eventually(PATIENCE, "all control planes are up", || are_up().then_some(()));
+    eventually(PATIENCE, "all control planes are up", || {
+        are_up().then_some(())
+    });
     let (began, before) = (Instant::now(), expired());
     while began.elapsed() < time {
         if !are_up() {
@@ -203,10 +205,14 @@ fn stored_batches_are_read_with_our_credentials_once_read_is_granted() {
     };
     // Retry on timeouts, because the handshake with a cold broker can be slow.
     let read = || {
-        eventually(PATIENCE, "the handshake completes in time", || match read_once() {
-            Err(ReadError::Call(error)) if error.to_string().ends_with("timed out") => None,
-            read => Some(read),
-        })
+        eventually(
+            PATIENCE,
+            "the handshake completes in time",
+            || match read_once() {
+                Err(ReadError::Call(error)) if error.to_string().ends_with("timed out") => None,
+                read => Some(read),
+            },
+        )
     };
     let forbidden = |read: &Result<_, ReadError>| matches!(read, Err(ReadError::Forbidden(_)));
     assert!(forbidden(&read()), "{:?}", read());

@@ -124,7 +124,10 @@ impl Connection {
     pub fn ask<R: Request>(&mut self, request: &R, version: i16) -> R::Response {
         let sent = self.send(request, version);
         let (correlation, response) = self.receive::<R::Response>(version);
-        assert_eq!(correlation, sent, "the response has the wrong correlation id");
+        assert_eq!(
+            correlation, sent,
+            "the response has the wrong correlation id"
+        );
         response
     }
 
@@ -155,7 +158,11 @@ impl Connection {
             .expect("a response header");
         let response = R::decode(&mut body, version)
             .unwrap_or_else(|error| panic!("cannot decode the response: {error}"));
-        assert!(body.is_empty(), "{} trailing bytes after the response", body.len());
+        assert!(
+            body.is_empty(),
+            "{} trailing bytes after the response",
+            body.len()
+        );
         Ok((header.correlation_id, response))
     }
 
@@ -225,7 +232,10 @@ impl Connection {
         let (answered, responses) = self
             .receive_produce(version)
             .unwrap_or_else(|end| panic!("no response: {end:?}"));
-        assert_eq!(answered, correlation, "the response has the wrong correlation id");
+        assert_eq!(
+            answered, correlation,
+            "the response has the wrong correlation id"
+        );
         responses
     }
 

@@ -18,21 +18,27 @@ async fn cached_limits_keep_their_last_value_while_refreshes_fail() {
     // Only 4 bytes of a 100-byte frame arrive before the connection closes.
     let half: Script = |_| vec![Step::Send(vec![0, 0, 0, 100, 0, 0, 0, 1]), Step::Close];
     let script: [(&str, ApiKey, Script); 6] = [
-        ("closes the connection at Metadata", ApiKey::Metadata, |_| {
-            vec![Step::Close]
-        }),
-        ("closes the connection at DescribeConfigs", ApiKey::DescribeConfigs, |_| {
-            vec![Step::Close]
-        }),
+        (
+            "closes the connection at Metadata",
+            ApiKey::Metadata,
+            |_| vec![Step::Close],
+        ),
+        (
+            "closes the connection at DescribeConfigs",
+            ApiKey::DescribeConfigs,
+            |_| vec![Step::Close],
+        ),
         ("truncates the Metadata response", ApiKey::Metadata, half),
         (
             "truncates the DescribeConfigs response",
             ApiKey::DescribeConfigs,
             half,
         ),
-        ("sends a malformed response", ApiKey::DescribeConfigs, |request| {
-            vec![Step::Send(request.raw_response(&[0xff; 40]))]
-        }),
+        (
+            "sends a malformed response",
+            ApiKey::DescribeConfigs,
+            |request| vec![Step::Send(request.raw_response(&[0xff; 40]))],
+        ),
         ("is slow", ApiKey::Metadata, |_| vec![Step::Deaf]),
     ];
     for (what, api, reply) in script {

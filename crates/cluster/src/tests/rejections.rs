@@ -37,7 +37,9 @@ async fn check_until(running: &Running, broker: &Broker, api: ApiKey, further: u
         cluster.note_connect_failure();
         broker.control_requests(api) >= wanted
     };
-    running.until("the broker has received the requests", is_done).await;
+    running
+        .until("the broker has received the requests", is_done)
+        .await;
 }
 
 #[tokio::test]
@@ -59,7 +61,9 @@ async fn a_paused_check_sends_only_api_versions_and_withdraws_the_trust_in_its_b
     assert!(running.cluster.serves_anonymous(&address));
     check_until(&running, &broker, ApiKey::ApiVersions, 5).await;
     running
-        .until("the broker is no longer trusted", |cluster| !cluster.serves_anonymous(&address))
+        .until("the broker is no longer trusted", |cluster| {
+            !cluster.serves_anonymous(&address)
+        })
         .await;
     assert_eq!(broker.control_requests(ApiKey::Metadata), sent + 1);
     assert_eq!(running.cluster.health_error(), None);
@@ -68,7 +72,9 @@ async fn a_paused_check_sends_only_api_versions_and_withdraws_the_trust_in_its_b
     running.cluster.reload_sasl(&config_for(&broker));
     running.until_up().await;
     running
-        .until("the broker is trusted again", |cluster| cluster.serves_anonymous(&address))
+        .until("the broker is trusted again", |cluster| {
+            cluster.serves_anonymous(&address)
+        })
         .await;
 }
 

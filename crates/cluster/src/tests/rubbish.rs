@@ -20,7 +20,9 @@ async fn first_error(
     put_topic(&broker, "orders", 1, None);
     let running = run(&config_for(&broker));
     running
-        .until("an error is reported", |cluster| cluster.status().error.is_some())
+        .until("an error is reported", |cluster| {
+            cluster.status().error.is_some()
+        })
         .await;
     running.cluster.status().error.unwrap()
 }

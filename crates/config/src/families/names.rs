@@ -301,7 +301,11 @@ mod tests {
         }
         for layer in ["-dlt", "__dlq"] {
             let deep = format!("none{}", layer.repeat(48));
-            assert_eq!(infer_family(&deep, &exists), None, "a long chain of suffixes should not resolve");
+            assert_eq!(
+                infer_family(&deep, &exists),
+                None,
+                "a long chain of suffixes should not resolve"
+            );
         }
     }
 

@@ -297,7 +297,11 @@ families: {{members: [{{main: orders, retry: [orders-again], dead_letter: [lost]
     assert_eq!(main.inside.record_bytes, Some(36 * KIB));
     assert_eq!(main.inside.key_bytes, Some(300));
     let members: Vec<&str> = main.members.iter().map(|bound| &*bound.topic).collect();
-    assert_eq!(members, ["lost", "orders-again"], "the learned limits of both members should apply");
+    assert_eq!(
+        members,
+        ["lost", "orders-again"],
+        "the learned limits of both members should apply"
+    );
     assert_eq!(
         main.error_code,
         sizegate_protocol::vocabulary::ErrorCode::PolicyViolation,
@@ -387,7 +391,11 @@ families: {headroom: 100, members: [{main: 'a*', retry: ['b*']}, {main: 'b*', re
         "a1 b1",
     );
     let circles = policy.families().cycles();
-    assert_eq!(circles, [topics("a1 b1")], "the cycle should be reported once");
+    assert_eq!(
+        circles,
+        [topics("a1 b1")],
+        "the cycle should be reported once"
+    );
     for topic in ["a1", "b1"] {
         assert!(limit(&reported(&policy, topic), Gate::Record).is_some());
     }
@@ -473,7 +481,10 @@ fn writer_max_request_size_minus_headroom_caps_the_main_topics_estimate() {
         limit.map(|limit| {
             assert_eq!(limit.source, LimitSource::Family);
             assert_eq!(limit.member_limit, Some(crate::MemberLimit::Writer));
-            assert!(policy.is_configured(&limit), "the limit should need no confirmation from the broker");
+            assert!(
+                policy.is_configured(&limit),
+                "the limit should need no confirmation from the broker"
+            );
             (limit.value, limit.headroom_bytes)
         })
     };

@@ -117,7 +117,10 @@ fn linger_is_not_reported_without_a_baseline() {
     connection.sends(0, 0, 12, 16_000);
     connection.sends(10, 10, 12, 16_000);
     connection.sends(1_000, 2_000, 1, LARGE);
-    assert!(connection.found.is_empty(), "two batches are too few for a baseline");
+    assert!(
+        connection.found.is_empty(),
+        "two batches are too few for a baseline"
+    );
 }
 
 #[test]
@@ -153,7 +156,10 @@ fn a_short_wait_is_reported_only_when_repeated_and_a_very_short_wait_is_ignored(
     connection.sends(1_000, 1_203, 1, LARGE);
     assert!(connection.found.is_empty());
     connection.sends(2_000, 2_350, 1, LARGE);
-    assert!(connection.found.is_empty(), "a wait of a different length is not a repetition");
+    assert!(
+        connection.found.is_empty(),
+        "a wait of a different length is not a repetition"
+    );
     connection.sends(3_000, 3_207, 1, LARGE);
     assert_eq!(connection.found_ms(), [207]);
     for n in 4..20 {
@@ -200,7 +206,10 @@ fn a_client_pause_is_not_reported_as_linger() {
     connection.arrives(1_005, 2_001, 12, 16_000);
     connection.responds(2_000, 2_010, 0);
     connection.responds(2_001, 2_011, 0);
-    assert!(connection.found.is_empty(), "the next batch was equally late");
+    assert!(
+        connection.found.is_empty(),
+        "the next batch was equally late"
+    );
 }
 
 #[test]
@@ -223,7 +232,10 @@ fn waits_caused_by_slow_responses_throttling_in_flight_limits_or_slow_links_are_
     let mut connection = Connection::with_baseline(0);
     connection.in_flight = 4;
     connection.sends(1_000, 2_000, 1, LARGE);
-    assert!(connection.found.is_empty(), "the producer may have been at its in-flight limit");
+    assert!(
+        connection.found.is_empty(),
+        "the producer may have been at its in-flight limit"
+    );
 
     let mut connection = Connection::with_baseline(0);
     connection.request(100, 1_990);
@@ -303,10 +315,16 @@ fn a_record_overtaken_by_only_one_request_is_still_reported() {
 fn the_baseline_expires() {
     let mut connection = Connection::with_baseline(0);
     connection.sends(1_000_000, 1_001_000, 1, LARGE);
-    assert!(connection.found.is_empty(), "the baseline should have expired");
+    assert!(
+        connection.found.is_empty(),
+        "the baseline should have expired"
+    );
     connection.sends(1_100_000, 1_100_000, 12, 16_000);
     connection.sends(1_500_000, 1_501_000, 1, LARGE);
-    assert!(connection.found.is_empty(), "one recent batch is too few for a baseline");
+    assert!(
+        connection.found.is_empty(),
+        "one recent batch is too few for a baseline"
+    );
 }
 
 #[test]

@@ -120,7 +120,11 @@ fn a_consumer_that_seeks_back_is_detected_at_the_third_read_regardless_of_prefet
         }
         connection.reads(15);
     }
-    assert_eq!(connection.found, [3], "offsets 100 to 300 were prefetched each time");
+    assert_eq!(
+        connection.found,
+        [3],
+        "offsets 100 to 300 were prefetched each time"
+    );
 }
 
 #[test]
@@ -356,7 +360,11 @@ fn closed_histories_stay_bounded_under_churn_and_retain_a_stuck_consumer() {
         one(&n.to_string());
         assert!(watch.left.len() <= capacity);
     }
-    assert_eq!(one("stuck"), [3], "the only consumer seen twice should not be evicted");
+    assert_eq!(
+        one("stuck"),
+        [3],
+        "the only consumer seen twice should not be evicted"
+    );
 }
 
 #[test]

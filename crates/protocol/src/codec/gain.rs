@@ -133,7 +133,9 @@ mod tests {
         let packed = |plain: &[u8]| {
             let mut encoder =
                 flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
-            encoder.write_all(plain).expect("writing to a Vec cannot fail");
+            encoder
+                .write_all(plain)
+                .expect("writing to a Vec cannot fail");
             encoder.finish().expect("writing to a Vec cannot fail")
         };
         for (plain, min, max) in [(vec![7; 400_000], 90, 100), (noise(400_000), 0, 0)] {

@@ -277,6 +277,9 @@ mod tests {
         assert_eq!(held(&mut sampler, 1 << 20, now), 17);
         let next = now + WINDOW + Duration::from_millis(1);
         assert_eq!(held(&mut sampler, 64 << 10, next), 261);
-        assert!(!sampler.may_sample(next), "buffering and sampling share one time budget");
+        assert!(
+            !sampler.may_sample(next),
+            "buffering and sampling share one time budget"
+        );
     }
 }

@@ -104,7 +104,10 @@ fn a_drain_starts_no_further_request_and_answers_all_that_were_forwarded() {
     let mut answered = 0;
     while connection.receive_produce(9).is_ok() {
         answered += 1;
-        assert!(answered < 2_000, "the drain answered more requests than the sockets can hold");
+        assert!(
+            answered < 2_000,
+            "the drain answered more requests than the sockets can hold"
+        );
     }
     assert_eq!(broker.received_of(ApiKey::Produce).len(), answered);
     sender.join().unwrap();

@@ -135,7 +135,9 @@ fn the_ratio_gate_refuses_one_byte_over_its_limit_and_exempts_small_batches() {
     for codec in COMPRESSED {
         // Find two consecutive uncompressed sizes that have the same wire size.
         let same = |bytes: &usize| zeros(codec, *bytes).len() == zeros(codec, bytes + 1).len();
-        let bytes = (2_000_000..2_000_100).find(same).expect("no two sizes have the same wire size");
+        let bytes = (2_000_000..2_000_100)
+            .find(same)
+            .expect("no two sizes have the same wire size");
         let wire = zeros(codec, bytes).len();
         // The limit is halfway between the ratios of the two sizes, so rounding its last digit cannot change either verdict.
         let limit = format!("{:.6}", (bytes as f64 + 0.5) / wire as f64);

@@ -196,9 +196,11 @@ fn a_reset_ends_the_work_on_queued_requests_unless_they_have_acks_0() {
         );
         proxy.wait_until_nothing_is_held();
         let expected = if acks == 0 { 4 } else { 1 };
-        eventually(PATIENCE, "the broker receives the expected requests", || {
-            (broker.received_of(ApiKey::Produce).len() == expected).then_some(())
-        });
+        eventually(
+            PATIENCE,
+            "the broker receives the expected requests",
+            || (broker.received_of(ApiKey::Produce).len() == expected).then_some(()),
+        );
     }
 }
 

@@ -554,7 +554,10 @@ fn a_client_that_does_not_read_its_responses_gets_backpressure() {
         let mut sent = 0usize;
         while let Ok(n) = connection.stream().write(&request[sent % request.len()..]) {
             sent += n;
-            assert!(sent < 256 << 20, "{sent} bytes were accepted without backpressure");
+            assert!(
+                sent < 256 << 20,
+                "{sent} bytes were accepted without backpressure"
+            );
         }
         let held = proxy.shared.budget.held_bytes();
         assert!(held <= 4 << 20, "{held} bytes held");

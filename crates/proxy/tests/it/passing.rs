@@ -271,9 +271,11 @@ fn a_client_disconnect_mid_request_closes_the_broker_connection_and_counts_no_ba
         connection.send_bytes(&frame[..frame.len() / 2]);
         wait_until_arrives(&broker, frame.len() / 2 - 4);
         drop(connection);
-        eventually(PATIENCE, "the broker's connection closes mid-request", || {
-            (broker.cut_off() == nth + 1).then_some(())
-        });
+        eventually(
+            PATIENCE,
+            "the broker's connection closes mid-request",
+            || (broker.cut_off() == nth + 1).then_some(()),
+        );
     }
     let orders = [("topic", "orders")];
     assert_eq!(proxy.metric("batch_wire_bytes_count", &orders), 0.0);

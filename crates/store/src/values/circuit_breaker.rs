@@ -264,7 +264,10 @@ mod tests {
         breaker.changed(&key("b", 2)).await;
         let now = Instant::now();
         assert_eq!(breaker.check(&key("b", 2), now), None);
-        assert!(breaker.check(&key("a", 1), now).is_some(), "only one probe may run at a time");
+        assert!(
+            breaker.check(&key("a", 1), now).is_some(),
+            "only one probe may run at a time"
+        );
         // The first probe fails and the second succeeds.
         breaker.record(&key("b", 2), Some(&failure("NoSuchBucket")), now);
         assert!(breaker.check(&key("b", 2), now).is_some());
@@ -308,7 +311,11 @@ mod tests {
         assert_eq!(breaker.check(&key("a", 5), now), None);
         breaker.record(&key("a", 5), Some(&denied), now);
         assert!(breaker.check(&key("a", 6), now).is_some());
-        assert_eq!(breaker.check(&key("b", 6), now), None, "other topics are unaffected");
+        assert_eq!(
+            breaker.check(&key("b", 6), now),
+            None,
+            "other topics are unaffected"
+        );
     }
 
     #[test]

@@ -28,7 +28,8 @@ impl Guest {
         let mut hosts = lock(&HOSTS);
         let host = hosts.entry(version.to_owned());
         let (port, _) = host.or_insert_with(|| start(version));
-        let mut stream = TcpStream::connect(("127.0.0.1", *port)).expect("the shared JVM is running");
+        let mut stream =
+            TcpStream::connect(("127.0.0.1", *port)).expect("the shared JVM is running");
         writeln!(stream, "{}", dir.display()).unwrap();
         Self {
             version: version.to_owned(),

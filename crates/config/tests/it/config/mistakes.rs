@@ -59,7 +59,8 @@ fn empty_or_invalid_client_selectors_are_rejected() {
 #[test]
 fn a_misspelt_key_is_not_also_reported_as_missing() {
     assert_eq!(
-        load("cluster: {bootstrap_server: [b:1]}\n").expect_err("a misspelt key should be rejected"),
+        load("cluster: {bootstrap_server: [b:1]}\n")
+            .expect_err("a misspelt key should be rejected"),
         [
             "F:1: cluster.bootstrap_server: unknown key; did you mean `bootstrap_servers`? Keys allowed in this section: \
           bootstrap_servers, broker_addresses, tls, admin"
@@ -201,7 +202,8 @@ fn invalid_or_unsupported_yaml_is_rejected_with_its_line_number() {
     let deep = format!("a: {}", "[".repeat(100_000));
     let mistakes = load(&deep).expect_err("deep nesting should be rejected");
     assert_eq!(mistakes.len(), 1, "{mistakes:?}");
-    let nothing = load("# nothing but a comment\n").expect_err("bootstrap servers should be required");
+    let nothing =
+        load("# nothing but a comment\n").expect_err("bootstrap servers should be required");
     assert!(
         nothing[0].starts_with("F: cluster.bootstrap_servers: is missing"),
         "{nothing:?}"

@@ -85,7 +85,10 @@ fn a_partially_decoded_batch_reports_the_largest_record_seen_so_far() {
         );
         let seen = found.seen.map(|record| record.index);
         assert_eq!((found.largest, seen), (None, Some(index)));
-        assert!(!found.is_cut, "the size limit, not the budget, should stop the decode");
+        assert!(
+            !found.is_cut,
+            "the size limit, not the budget, should stop the decode"
+        );
     }
 }
 

@@ -32,7 +32,11 @@ fn assert_near_at(batch: &[u8], gate: Gate, size: u64, limits: impl Fn(u64) -> C
             "{gate} {limit_bytes}"
         );
         let found = look(batch, &limits(limit_bytes), InspectOptions::VERDICT);
-        assert_eq!(found.near.gates().count(), 0, "near gates were not requested");
+        assert_eq!(
+            found.near.gates().count(),
+            0,
+            "near gates were not requested"
+        );
     }
 }
 

@@ -239,7 +239,10 @@ fn an_announced_throttle_time_above_thirty_seconds_does_not_count_against_a_brok
         .iter()
         .map(|client| client.finished_at)
         .max();
-    assert!(last_at > Some(START + 40_000), "no client waited for memory");
+    assert!(
+        last_at > Some(START + 40_000),
+        "no client waited for memory"
+    );
     assert_eq!(close_reasons(&history, 0), ["client_closed"]);
 }
 

@@ -385,7 +385,10 @@ fn applying_the_fixes_from_check_repeatedly_converges_without_reverting_any() {
             .filter(|command| command.contains("--entity-name "))
             .collect();
         if commands.is_empty() {
-            assert!(round > 0, "the first round must have something to fix: {found:#?}");
+            assert!(
+                round > 0,
+                "the first round must have something to fix: {found:#?}"
+            );
             let own = ["bills", "notes-dlt", "wide"];
             let topics = found
                 .iter()
@@ -407,7 +410,10 @@ fn applying_the_fixes_from_check_repeatedly_converges_without_reverting_any() {
             }
             return;
         }
-        assert!(round < 6, "the fixes do not converge: {commands:#?}\n{given:#?}");
+        assert!(
+            round < 6,
+            "the fixes do not converge: {commands:#?}\n{given:#?}"
+        );
         for command in commands {
             let after = |word: &str| {
                 let (_, rest) = command.split_once(word)?;

@@ -152,7 +152,11 @@ fn produce(
     let responses = connection.produce(9, -1, &[Part::new(topic, records.into())]);
     assert_eq!(responses[0].code, 10, "{responses:?}");
     let text = told(sizegate, &topic.name);
-    assert_eq!(responses[0].text.as_ref(), Some(&text), "the client and the API must get the same message");
+    assert_eq!(
+        responses[0].text.as_ref(),
+        Some(&text),
+        "the client and the API must get the same message"
+    );
     text
 }
 
@@ -184,7 +188,10 @@ fn the_remedy_depends_on_whether_compression_shrank_or_grew_the_batch() {
             "{text}"
         );
         assert!(text.contains("is already compressed with"), "{text}");
-        assert!(!text.contains("enable compression"), "the batch is already compressed: {text}");
+        assert!(
+            !text.contains("enable compression"),
+            "the batch is already compressed: {text}"
+        );
         assert!(
             text.contains("Send smaller records, or set max.message.bytes on the topic."),
             "{text}"
@@ -733,5 +740,10 @@ fn a_broker_disconnect_on_a_large_produce_is_logged_once_with_the_request_size()
         .lines()
         .filter(|line| line.contains("request_bytes="))
         .count();
-    assert_eq!(lines, 1, "the warning must be logged at most once a minute: {}", sizegate.log());
+    assert_eq!(
+        lines,
+        1,
+        "the warning must be logged at most once a minute: {}",
+        sizegate.log()
+    );
 }

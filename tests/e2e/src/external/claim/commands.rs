@@ -279,16 +279,20 @@ fn orphans_reports_unreferenced_objects_older_than_the_grace_period() {
         .bucket()
         .put(&nobodys.replace(name, "gone"), "of a topic that is gone");
     // Both objects are reported once they are older than the grace period. moto's timestamps have a resolution of one second.
-    let found = eventually(PATIENCE, "both objects are older than the grace period", || {
-        let ran = deployment.claim(&["orphans", "--output", "json"]);
-        let found = ran.json();
-        let old = found["topics"]
-            .as_array()
-            .unwrap()
-            .iter()
-            .all(|of| of["young"] == 0);
-        old.then_some((ran.code, found))
-    });
+    let found = eventually(
+        PATIENCE,
+        "both objects are older than the grace period",
+        || {
+            let ran = deployment.claim(&["orphans", "--output", "json"]);
+            let found = ran.json();
+            let old = found["topics"]
+                .as_array()
+                .unwrap()
+                .iter()
+                .all(|of| of["young"] == 0);
+            old.then_some((ran.code, found))
+        },
+    );
     assert_eq!(found.0, 1);
     let topics = found.1["topics"].as_array().unwrap().clone();
     let of = |name: &str| {

@@ -115,14 +115,19 @@ impl Producer {
                 } else {
                     1.0
                 };
-                eventually(PATIENCE, "the store has the expected number of objects", || {
-                    let there = self.s3.objects() - before;
-                    let acknowledged = acknowledged() - acknowledged_before;
-                    // Both uploads must reach the store before the kill, because the fault is cleared afterwards and a late
-                    // upload would succeed.
-                    let are_seen = self.s3.seen("PUT") - puts_before >= 2;
-                    (are_seen && there == step.leaves().0 && acknowledged == created).then_some(())
-                });
+                eventually(
+                    PATIENCE,
+                    "the store has the expected number of objects",
+                    || {
+                        let there = self.s3.objects() - before;
+                        let acknowledged = acknowledged() - acknowledged_before;
+                        // Both uploads must reach the store before the kill, because the fault is cleared afterwards and a late
+                        // upload would succeed.
+                        let are_seen = self.s3.seen("PUT") - puts_before >= 2;
+                        (are_seen && there == step.leaves().0 && acknowledged == created)
+                            .then_some(())
+                    },
+                );
             }
             Producing::TicketsSent | Producing::TicketsTaken => self.relay.wait(PATIENCE),
         }

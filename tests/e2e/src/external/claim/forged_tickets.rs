@@ -127,7 +127,9 @@ fn read_committed_does_not_redeem_the_tickets_of_an_aborted_transaction() {
     // Delete the object of the aborted record.
     let aborted = format!("aborted-1 {}", "x".repeat(PAD));
     let aborted = Digest::of(aborted.as_bytes()).hex();
-    let object = eventually(PATIENCE, "the object of the aborted record", || find(&folder, &aborted));
+    let object = eventually(PATIENCE, "the object of the aborted record", || {
+        find(&folder, &aborted)
+    });
     fs::remove_file(object).unwrap();
     let output = Program::java("ReadAll", LATEST_KAFKA)
         .arg("bootstrap", sizegate.bootstrap())

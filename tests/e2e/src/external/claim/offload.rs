@@ -350,12 +350,16 @@ fn the_retention_margin_of_each_topic_is_exported_as_a_metric() {
     let sizegate = Sizegate::start(kafka, &yaml);
     for (topic, margin) in topics {
         let labels = [("topic", topic.as_str())];
-        eventually(Duration::from_secs(60), "the topic's margin is exported", || {
-            let shown = sizegate
-                .metrics()
-                .sum("claim_retention_margin_seconds", &labels);
-            (shown == margin).then_some(())
-        });
+        eventually(
+            Duration::from_secs(60),
+            "the topic's margin is exported",
+            || {
+                let shown = sizegate
+                    .metrics()
+                    .sum("claim_retention_margin_seconds", &labels);
+                (shown == margin).then_some(())
+            },
+        );
     }
 }
 
@@ -478,9 +482,11 @@ fn a_crash_while_offloading_leaves_no_ticket_without_an_object() {
         }
         // Vary the number of objects that are written before the kill.
         let wanted = before + usize::try_from(round % 5).unwrap();
-        eventually(PATIENCE, "the store has the expected number of objects", || {
-            (folder.objects().len() >= wanted).then_some(())
-        });
+        eventually(
+            PATIENCE,
+            "the store has the expected number of objects",
+            || (folder.objects().len() >= wanted).then_some(()),
+        );
         sizegate.process().signal("KILL");
         sizegate.process().wait(PATIENCE);
         // `originals` panics if a ticket has no object.

@@ -93,7 +93,11 @@ fn real_producers_have_their_oversized_values_offloaded() {
             .iter()
             .map(|stored| originals(kafka, &folder, &topic, &stored.batch).len())
             .sum();
-        assert_eq!(tickets, sizes.len() - 1, "{client}: every value except the small one must be offloaded");
+        assert_eq!(
+            tickets,
+            sizes.len() - 1,
+            "{client}: every value except the small one must be offloaded"
+        );
     }
 }
 

@@ -524,10 +524,14 @@ fn no_record_is_skipped_while_the_fallback_topic_rejects_writes() {
         &[("max.message.bytes", Some("1000000"))],
     );
     let mut next = 1;
-    eventually(PATIENCE, "the consumer reaches the end of the partition", || {
-        next = consume(&mut connection, &topic, next, 1, &mut seen)?;
-        (next == 3).then_some(())
-    });
+    eventually(
+        PATIENCE,
+        "the consumer reaches the end of the partition",
+        || {
+            next = consume(&mut connection, &topic, next, 1, &mut seen)?;
+            (next == 3).then_some(())
+        },
+    );
     assert_eq!(seen[&0], sha256(&values[0]));
     assert_eq!(seen[&2], sha256(&values[2]));
     assert!(!seen.contains_key(&1));
@@ -562,10 +566,14 @@ fn a_store_outage_holds_consumers_until_the_store_recovers() {
     fs::remove_file(&folder.0).unwrap();
     fs::rename(&aside, &folder.0).unwrap();
     let mut next = 0;
-    eventually(PATIENCE, "the consumer resumes after the store recovers", || {
-        next = consume(&mut connection, &topic, next, 1, &mut seen)?;
-        (next == 4).then_some(())
-    });
+    eventually(
+        PATIENCE,
+        "the consumer resumes after the store recovers",
+        || {
+            next = consume(&mut connection, &topic, next, 1, &mut seen)?;
+            (next == 4).then_some(())
+        },
+    );
     let seen: Vec<String> = seen.into_values().collect();
     assert_eq!(
         seen,
@@ -838,7 +846,10 @@ fn a_response_is_truncated_to_the_fetch_limits_and_every_record_still_arrives() 
                 }
                 next = header.base_offset + i64::from(header.last_offset_delta) + 1;
             }
-            assert!(here <= most, "the response has {here} records, but the maximum is {most}");
+            assert!(
+                here <= most,
+                "the response has {here} records, but the maximum is {most}"
+            );
         }
     }
 }

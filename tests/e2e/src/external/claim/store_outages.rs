@@ -38,10 +38,14 @@ fn produce(sizegate: &Sizegate, topic: &Topic, values: &[Vec<u8>]) {
 fn read(sizegate: &Sizegate, topic: &Topic, end: i64) -> BTreeMap<i64, String> {
     let mut connection = Connection::open(sizegate.bootstrap());
     let (mut next, mut seen) = (0, BTreeMap::new());
-    eventually(PATIENCE, "the consumer reaches the end of the partition", || {
-        next = consume_at(16, &mut connection, topic, next, 1, &mut seen)?;
-        (next == end).then_some(())
-    });
+    eventually(
+        PATIENCE,
+        "the consumer reaches the end of the partition",
+        || {
+            next = consume_at(16, &mut connection, topic, next, 1, &mut seen)?;
+            (next == end).then_some(())
+        },
+    );
     seen
 }
 
@@ -145,20 +149,28 @@ fn a_lost_value_holds_a_compacted_topic_and_check_reports_the_risk() {
         assert!(next <= 1);
         (sum(&sizegate, &topic, "claim_held_partitions") == 1.0).then_some(())
     });
-    eventually(PATIENCE, "the log explains why the partition is held", || {
-        assert!(consume(&mut connection, &topic, next, 1, &mut seen) <= Some(1));
-        let log = sizegate.log();
-        let mut lines = log.lines();
-        lines
-            .any(|line| line.contains("the topic is compacted") && line.contains(&topic.name))
-            .then_some(())
-    });
+    eventually(
+        PATIENCE,
+        "the log explains why the partition is held",
+        || {
+            assert!(consume(&mut connection, &topic, next, 1, &mut seen) <= Some(1));
+            let log = sizegate.log();
+            let mut lines = log.lines();
+            lines
+                .any(|line| line.contains("the topic is compacted") && line.contains(&topic.name))
+                .then_some(())
+        },
+    );
     assert_eq!(fallen(kafka, &topic), []);
     fs::write(&object, kept).unwrap();
-    eventually(PATIENCE, "the consumer resumes after the object is restored", || {
-        next = consume(&mut connection, &topic, next, 1, &mut seen)?;
-        (next == 2).then_some(())
-    });
+    eventually(
+        PATIENCE,
+        "the consumer resumes after the object is restored",
+        || {
+            next = consume(&mut connection, &topic, next, 1, &mut seen)?;
+            (next == 2).then_some(())
+        },
+    );
     assert_eq!(seen[&1], sha256(&values[1]));
 
     let yaml = format!(
@@ -281,37 +293,41 @@ fn a_slow_download_is_shared_by_consumers_and_serves_their_next_fetch() {
     let sizegate = before_scripted(kafka, &s3, "");
     let topic = kafka.topic("claims", 1, &[]);
     let mut offset = 0;
-    eventually(PATIENCE, "an attempt finishes within the store's timeout", || {
-        let content = value(100_000, 470 + offset as u64);
-        produce(&sizegate, &topic, std::slice::from_ref(&content));
-        let go_on = CancellationToken::new();
-        let before = s3.seen("GET");
-        s3.script("GET", [Fault::Held(go_on.clone())]);
-        let began = Instant::now();
-        let mut consumers = [(); 3].map(|()| Connection::open(sizegate.bootstrap()));
-        let ask = Ask::at(12, offset);
-        let were_empty = std::thread::scope(|scope| {
-            let asking = consumers.each_mut().map(|connection| {
-                let topic = &topic;
-                scope.spawn(move || ask.send(connection, topic).is_empty())
+    eventually(
+        PATIENCE,
+        "an attempt finishes within the store's timeout",
+        || {
+            let content = value(100_000, 470 + offset as u64);
+            produce(&sizegate, &topic, std::slice::from_ref(&content));
+            let go_on = CancellationToken::new();
+            let before = s3.seen("GET");
+            s3.script("GET", [Fault::Held(go_on.clone())]);
+            let began = Instant::now();
+            let mut consumers = [(); 3].map(|()| Connection::open(sizegate.bootstrap()));
+            let ask = Ask::at(12, offset);
+            let were_empty = std::thread::scope(|scope| {
+                let asking = consumers.each_mut().map(|connection| {
+                    let topic = &topic;
+                    scope.spawn(move || ask.send(connection, topic).is_empty())
+                });
+                asking.map(|asking| asking.join().unwrap())
             });
-            asking.map(|asking| asking.join().unwrap())
-        });
-        go_on.cancel();
-        for connection in &mut consumers {
-            let fetched = eventually(PATIENCE, "the value is delivered", || {
-                let fetched = ask.send(connection, &topic);
-                (!fetched.is_empty()).then_some(fetched)
-            });
-            let batch = open(&fetched);
-            let (_, parts) = batch.parts().next().unwrap();
-            assert!(batch.records()[parts.value.unwrap()] == content);
-        }
-        offset += 1;
-        let asked = s3.seen("GET") - before;
-        let was_in_time = began.elapsed() < IN_TIME;
-        was_in_time.then(|| assert_eq!((were_empty, asked), ([true; 3], 1)))
-    });
+            go_on.cancel();
+            for connection in &mut consumers {
+                let fetched = eventually(PATIENCE, "the value is delivered", || {
+                    let fetched = ask.send(connection, &topic);
+                    (!fetched.is_empty()).then_some(fetched)
+                });
+                let batch = open(&fetched);
+                let (_, parts) = batch.parts().next().unwrap();
+                assert!(batch.records()[parts.value.unwrap()] == content);
+            }
+            offset += 1;
+            let asked = s3.seen("GET") - before;
+            let was_in_time = began.elapsed() < IN_TIME;
+            was_in_time.then(|| assert_eq!((were_empty, asked), ([true; 3], 1)))
+        },
+    );
 }
 
 /// A second record with the same ticket is read immediately after the first was written to the fallback topic.
@@ -377,9 +393,11 @@ fn a_missing_bucket_holds_all_partitions_and_limits_retries_to_the_store() {
     let asked: usize = s3.looks().values().map(Vec::len).sum();
     assert!(asked <= 50, "{asked}");
     s3.always("GET", None);
-    eventually(PATIENCE, "all partitions resume after the store recovers", || {
-        (arrived(&request) == PARTITIONS as usize).then_some(())
-    });
+    eventually(
+        PATIENCE,
+        "all partitions resume after the store recovers",
+        || (arrived(&request) == PARTITIONS as usize).then_some(()),
+    );
 }
 
 /// Points the symbolic link at the store's path to `to`. The change is atomic, because every object would appear to be
@@ -458,5 +476,9 @@ fn every_record_is_delivered_or_in_the_fallback_topic_despite_repeated_store_out
         assert_eq!(seen.get(&(offset as i64)), right.as_ref(), "{offset}");
         assert_eq!(fell.contains(&(offset as i64)), n < LOST, "{offset}");
     }
-    assert_eq!(fell.len(), fallen.len(), "no fallback record may be duplicated");
+    assert_eq!(
+        fell.len(),
+        fallen.len(),
+        "no fallback record may be duplicated"
+    );
 }

@@ -97,15 +97,25 @@ fn the_worked_example_enforces_its_limits_on_a_java_producer() {
         "[gate=batch size_bytes=1100074 limit_bytes=983052 source=family member=library.events-dlt headroom_bytes=65536 ",
     );
     let output = send(&direct, &over.to_string(), "random", &[large_requests]);
-    assert!(!refusal(&output).contains("sizegate"), "the broker itself refuses it");
+    assert!(
+        !refusal(&output).contains("sizegate"),
+        "the broker itself refuses it"
+    );
     assert_eq!(stored(), 5);
 
     // The broker accepts this record once it is compressed, but sizegate checks the uncompressed value.
     let squeezed = [large_requests, ("compression.type", "zstd")];
     let output = send(&direct, &over.to_string(), "a", &[large_requests]);
-    assert!(!refusal(&output).contains("sizegate"), "the broker itself refuses it");
+    assert!(
+        !refusal(&output).contains("sizegate"),
+        "the broker itself refuses it"
+    );
     send(&direct, &over.to_string(), "a", &squeezed).only("ok", true);
-    assert_eq!(stored(), 6, "the broker alone accepts the compressed record");
+    assert_eq!(
+        stored(),
+        6,
+        "the broker alone accepts the compressed record"
+    );
     let output = send(&guarded, &over.to_string(), "a", &squeezed);
     let text = refusal(&output);
     // A record stores its value's length before the value, so the refusal has the exact size.

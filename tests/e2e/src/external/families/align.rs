@@ -466,10 +466,14 @@ fn the_command_that_explain_prints_aligns(kafka: &Kafka) {
         &["--bootstrap-servers", &servers],
     ] {
         taken("1048588");
-        let advice = eventually(std::time::Duration::from_secs(60), "explain advises raising the member's limit", || {
-            let advice = explain(arguments);
-            (advice["state"] == "change").then_some(advice)
-        });
+        let advice = eventually(
+            std::time::Duration::from_secs(60),
+            "explain advises raising the member's limit",
+            || {
+                let advice = explain(arguments);
+                (advice["state"] == "change").then_some(advice)
+            },
+        );
         let line = advice["command"].as_str().unwrap();
         assert!(line.ends_with(" --detected --apply"), "{line}");
         paste(line);
@@ -485,16 +489,22 @@ fn the_command_that_explain_prints_aligns(kafka: &Kafka) {
     std::fs::write(&file, format!("{minimal}{family}")).unwrap();
     taken("1048588");
     let arguments = ["--config", file.to_str().unwrap()];
-    let advice = eventually(std::time::Duration::from_secs(60), "explain advises raising the member's limit", || {
-        let advice = explain(&arguments);
-        (advice["state"] == "change").then_some(advice)
-    });
+    let advice = eventually(
+        std::time::Duration::from_secs(60),
+        "explain advises raising the member's limit",
+        || {
+            let advice = explain(&arguments);
+            (advice["state"] == "change").then_some(advice)
+        },
+    );
     let line = advice["command"].as_str().unwrap();
     assert!(line.contains("name bills_dead_letter_queue "), "{line}");
     sizegate_test_support::command::kafka_tool(line);
-    eventually(std::time::Duration::from_secs(60), "explain finds the member's limit large enough", || {
-        (explain(&arguments)["state"] == "fine").then_some(())
-    });
+    eventually(
+        std::time::Duration::from_secs(60),
+        "explain finds the member's limit large enough",
+        || (explain(&arguments)["state"] == "fine").then_some(()),
+    );
 }
 
 #[test]
@@ -648,7 +658,11 @@ fn commands_report_missing_permissions_with_the_acls_that_grant_them() {
         .cluster(&format!("admin: {{sasl: {{mechanism: SCRAM-SHA-256, username: {username}, password: {password}}}, refresh_interval: 300ms}}"))
         .yaml("rules: [{name: small, topics: [orders], limits: {value_bytes: 2000}}]")
         .start();
-    assert_eq!(proxy.get("/readyz").0, 200, "the proxy must be ready without permissions");
+    assert_eq!(
+        proxy.get("/readyz").0,
+        200,
+        "the proxy must be ready without permissions"
+    );
     eventually(
         std::time::Duration::from_secs(60),
         "the control plane is up",

@@ -145,16 +145,12 @@ fn an_enforced_family_keeps_connect_from_dropping_oversized_dead_letters() {
     eventually(PATIENCE, "the small record is dead-lettered", || {
         (arrived(&watched) >= 1).then_some(())
     });
-    eventually(
-        PATIENCE,
-        "Connect logs a RecordTooLargeException",
-        || {
-            let said = running.last_words();
-            let log = std::fs::read_to_string(running.dir().join("stderr")).unwrap_or_default();
-            (said.contains("RecordTooLargeException") || log.contains("RecordTooLargeException"))
-                .then_some(())
-        },
-    );
+    eventually(PATIENCE, "Connect logs a RecordTooLargeException", || {
+        let said = running.last_words();
+        let log = std::fs::read_to_string(running.dir().join("stderr")).unwrap_or_default();
+        (said.contains("RecordTooLargeException") || log.contains("RecordTooLargeException"))
+            .then_some(())
+    });
     assert_eq!(arrived(&watched), 1);
 }
 

@@ -433,9 +433,11 @@ fn the_family_limit_is_updated_when_members_are_created_and_deleted() {
             })
         });
         kafka.delete_topic(&name);
-        eventually(PATIENCE, "the deleted member's limit no longer applies", || {
-            (produce(&mut connection, 13, &main, 100_000).code == 0).then_some(())
-        });
+        eventually(
+            PATIENCE,
+            "the deleted member's limit no longer applies",
+            || (produce(&mut connection, 13, &main, 100_000).code == 0).then_some(()),
+        );
     }
 }
 

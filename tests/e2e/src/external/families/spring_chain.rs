@@ -135,9 +135,11 @@ fn is_stuck_at(application: &Running, chain: &Chain<'_>, topic: &str) {
         failed.count()
     };
     let before = failures(LARGE);
-    eventually(PATIENCE, "the large record is redelivered five times", || {
-        (failures(LARGE) >= before + 5).then_some(())
-    });
+    eventually(
+        PATIENCE,
+        "the large record is redelivered five times",
+        || (failures(LARGE) >= before + 5).then_some(()),
+    );
     assert_eq!(failures(SMALL), 0, "the next record must not be delivered");
     assert_eq!(chain.kafka.latest_offset(&chain.dead_letters(), 0), 0);
 }
@@ -163,7 +165,9 @@ fn a_dead_letter_that_outgrows_its_topic_blocks_the_partition_until_it_is_aligne
         "{line}"
     );
     let application = chain.application(&sizegate, &[("bytes", "1000000")]);
-    application.line("the large record is accepted", |line| is(line, "sent", LARGE));
+    application.line("the large record is accepted", |line| {
+        is(line, "sent", LARGE)
+    });
     let mut headers = 0;
     for topic in [chain.main.clone()]
         .into_iter()
@@ -259,7 +263,9 @@ fn a_recoverer_is_stuck_despite_aligned_topics_until_its_max_request_size_is_rai
         "its producer accepts",
     ]);
     let application = chain.application(&sizegate, &[("bytes", "1000000"), DEFAULT_WRITER]);
-    application.line("the large record is accepted", |line| is(line, "sent", LARGE));
+    application.line("the large record is accepted", |line| {
+        is(line, "sent", LARGE)
+    });
     let refused = said(&application, "refused", LARGE, &chain.dead_letters());
     assert!(
         text(&refused).contains("which is the value of the max.request.size configuration"),
@@ -280,7 +286,9 @@ fn a_record_too_large_for_a_default_recoverer_is_refused_at_the_main_topic() {
     let sizegate = Sizegate::start(chain.kafka, &at_default(&chain.family()));
     known(&sizegate, &chain);
     let application = chain.application(&sizegate, &[("bytes", "1000000"), DEFAULT_WRITER]);
-    let told = application.line("the large record is refused", |line| is(line, "told", LARGE));
+    let told = application.line("the large record is refused", |line| {
+        is(line, "told", LARGE)
+    });
     assert!(
         text(&told).contains("more than the estimate limit of 983,040 derived from family member")
             && text(&told)
@@ -304,7 +312,9 @@ fn enforced_alignment_refuses_the_record_at_the_first_send() {
     let sizegate = Sizegate::start(chain.kafka, &chain.family());
     known(&sizegate, &chain);
     let application = chain.application(&sizegate, &[("bytes", "1000000")]);
-    let told = application.line("the large record is refused", |line| is(line, "told", LARGE));
+    let told = application.line("the large record is refused", |line| {
+        is(line, "told", LARGE)
+    });
     assert_eq!(told["exception"], "RecordTooLargeException", "{told}");
     let numbers = "more than the batch limit of 983,052 derived from family member";
     assert!(
@@ -334,7 +344,9 @@ fn an_uncompressed_retry_blocks_the_partition_unless_limits_account_for_its_size
     );
     known(&sizegate, &chain);
     let application = chain.application(&sizegate, &sent);
-    application.line("the large record is accepted", |line| is(line, "sent", LARGE));
+    application.line("the large record is accepted", |line| {
+        is(line, "sent", LARGE)
+    });
     let refused = said(&application, "refused", LARGE, &chain.retry(0));
     assert!(
         text(&refused).contains("The batch is not compressed (codec=none).")
@@ -359,7 +371,9 @@ fn an_uncompressed_retry_blocks_the_partition_unless_limits_account_for_its_size
     let sizegate = Sizegate::start(chain.kafka, &format!("{rules}{}", chain.family()));
     known(&sizegate, &chain);
     let application = chain.application(&sizegate, &sent);
-    let told = application.line("the large record is refused", |line| is(line, "told", LARGE));
+    let told = application.line("the large record is refused", |line| {
+        is(line, "told", LARGE)
+    });
     assert!(
         text(&told).contains(" bytes uncompressed, ")
             && text(&told)

@@ -517,13 +517,17 @@ impl Transactions {
                 .with_v3_and_below_producer_id(self.producer.0.into())
                 .with_v3_and_below_producer_epoch(self.producer.1)
                 .with_v3_and_below_topics(vec![entry]);
-            eventually(PATIENCE, "the partition is added to the transaction", || {
-                let response = self.connection.ask(&request, 3);
-                (response.results_by_topic_v3_and_below[0].results_by_partition[0]
-                    .partition_error_code
-                    == 0)
-                    .then_some(())
-            });
+            eventually(
+                PATIENCE,
+                "the partition is added to the transaction",
+                || {
+                    let response = self.connection.ask(&request, 3);
+                    (response.results_by_topic_v3_and_below[0].results_by_partition[0]
+                        .partition_error_code
+                        == 0)
+                        .then_some(())
+                },
+            );
         }
         self.is_begun = true;
         let records: Bytes = batch_of_bytes(bytes)
@@ -531,11 +535,15 @@ impl Transactions {
             .producer(self.producer.0, self.producer.1, self.sequence)
             .build();
         let request = produce_request(Some(&self.id), -1, &[Part::new(&self.topic, records)]);
-        let response = eventually(PATIENCE, "the previous transaction's markers are written", || {
-            let response: ProduceResponse = self.connection.ask(&request, self.version);
-            let response = responses(&response, self.version).remove(0);
-            (response.code != CONCURRENT_TRANSACTIONS).then_some(response)
-        });
+        let response = eventually(
+            PATIENCE,
+            "the previous transaction's markers are written",
+            || {
+                let response: ProduceResponse = self.connection.ask(&request, self.version);
+                let response = responses(&response, self.version).remove(0);
+                (response.code != CONCURRENT_TRANSACTIONS).then_some(response)
+            },
+        );
         if response.code == 0 {
             self.sequence += 1;
         }
@@ -549,10 +557,14 @@ impl Transactions {
             .with_producer_epoch(self.producer.1)
             .with_committed(is_commit);
         let version = if self.version >= 12 { 5 } else { 4 };
-        let response = eventually(PATIENCE, "the previous transaction's markers are written", || {
-            let response = self.connection.ask(&request, version);
-            (response.error_code != CONCURRENT_TRANSACTIONS).then_some(response)
-        });
+        let response = eventually(
+            PATIENCE,
+            "the previous transaction's markers are written",
+            || {
+                let response = self.connection.ask(&request, version);
+                (response.error_code != CONCURRENT_TRANSACTIONS).then_some(response)
+            },
+        );
         if response.error_code == 0 && self.version >= 12 {
             // Since Produce version 12, each transaction has a new producer epoch.
             self.producer = (response.producer_id.0, response.producer_epoch);

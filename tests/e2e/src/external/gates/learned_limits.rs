@@ -200,7 +200,10 @@ fn a_change_of_the_brokers_default_limit_applies_without_a_restart() {
             eventually(PATIENCE, "the new default is in force", || {
                 batches += 1;
                 let response = produce(&mut connection, 13, &inherits, limit + 1);
-                assert_eq!(response.code, 10, "either sizegate or the broker must refuse the batch: {response:?}");
+                assert_eq!(
+                    response.code, 10,
+                    "either sizegate or the broker must refuse the batch: {response:?}"
+                );
                 response
                     .text
                     .as_deref()
@@ -287,7 +290,10 @@ fn a_smaller_segment_size_is_the_limit_and_refuses_with_message_too_large() {
         let direct = Connection::open(kafka.bootstrap())
             .produce(8, -1, &sent)
             .remove(0);
-        assert_eq!(direct.code, 18, "the broker itself must return RECORD_LIST_TOO_LARGE");
+        assert_eq!(
+            direct.code, 18,
+            "the broker itself must return RECORD_LIST_TOO_LARGE"
+        );
         for version in 3..=13 {
             let response = Connection::open(sizegate.bootstrap())
                 .produce(version, -1, &sent)

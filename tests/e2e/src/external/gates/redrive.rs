@@ -381,9 +381,11 @@ fn a_run_after_a_kill_sends_exactly_the_remaining_records() {
         .arg(file)
         .spawn()
         .unwrap();
-    eventually(Duration::from_secs(120), "the first record is redriven", || {
-        (kafka().latest_offset(&topics.main.name, 1) > 0).then_some(())
-    });
+    eventually(
+        Duration::from_secs(120),
+        "the first record is redriven",
+        || (kafka().latest_offset(&topics.main.name, 1) > 0).then_some(()),
+    );
     first.kill().unwrap();
     first.wait().unwrap();
     topics.run("redrive --apply", HIGH, 0);

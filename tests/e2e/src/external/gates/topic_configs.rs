@@ -368,7 +368,10 @@ fn broker_configs_are_checked_only_if_the_rule_includes_brokers() {
         &[(4, "", &[(0, max, Some("20000000"))])],
         false,
     );
-    assert_eq!(told[0].0, 0, "broker configs must not be checked unless a rule includes brokers");
+    assert_eq!(
+        told[0].0, 0,
+        "broker configs must not be checked unless a rule includes brokers"
+    );
     let mut other = Connection::open(free.bootstrap());
     let told = change(
         &mut other,

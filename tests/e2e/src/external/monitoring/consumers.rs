@@ -56,9 +56,11 @@ fn metric(sizegate: &Sizegate, name: &str, topic: &Topic) -> f64 {
 
 /// Waits until exactly `left` connections are open.
 fn gone(sizegate: &Sizegate, left: f64) {
-    eventually(Duration::from_secs(60), "the connections are closed", || {
-        (sizegate.metrics().sum("connections", &[]) == left).then_some(())
-    });
+    eventually(
+        Duration::from_secs(60),
+        "the connections are closed",
+        || (sizegate.metrics().sum("connections", &[]) == left).then_some(()),
+    );
 }
 
 /// The configs of a topic for large batches. Retention is unlimited, because these tests' batches have old timestamps.
@@ -508,7 +510,10 @@ fn java_consumers_that_reread_for_legitimate_reasons_are_not_reported_as_stuck()
             .run();
         assert_eq!(found(&sizegate, &topic), [], "{version} {protocol}");
         let served = metric(&sizegate, "fetch_batch_bytes_count", &topic);
-        assert!(served >= 30.0, "the consumers read through the proxy: {served}");
+        assert!(
+            served >= 30.0,
+            "the consumers read through the proxy: {served}"
+        );
     }
 }
 

@@ -140,7 +140,10 @@ fn each_refusal_is_written_with_the_apis_fields_and_the_configured_key_format() 
             assert_eq!(json["record"], 2);
             let text = in_api["text"].as_str().unwrap();
             assert!(text.starts_with(json["message"].as_str().unwrap()));
-            assert!(!json.to_string().contains("aaaaaaaaaa"), "the record's value is not included");
+            assert!(
+                !json.to_string().contains("aaaaaaaaaa"),
+                "the record's value is not included"
+            );
         }
         if record_key != "none" {
             sizegate.log_line(&["record_key=", shown.as_str().unwrap()]);

@@ -124,7 +124,9 @@ fn a_rolling_restart_disrupts_neither_a_producer_nor_a_consumer_group() {
         .arg("hold", go_on.display())
         .spawn();
     for (replica, at) in replicas.iter_mut().zip([2_000, 5_000]) {
-        producer.line("enough records", |line| line["progress"].as_u64() >= Some(at));
+        producer.line("enough records", |line| {
+            line["progress"].as_u64() >= Some(at)
+        });
         fleet.replace(replica);
     }
     fs::write(go_on, "").unwrap();

@@ -56,7 +56,11 @@ fn a_broker_rejects_a_wrong_crc_deduplicates_a_retry_and_applies_a_changed_limit
     let (id, epoch) = admin::init_producer_id(&kafka.bootstrap());
     let first = || batch([Record::of_a(10)]).producer(id, epoch, 0).build();
     assert_eq!((code(first()), code(first())), (0, 0));
-    assert_eq!(kafka.latest_offset(&topic.name, 0), 1, "the retried batch is stored once");
+    assert_eq!(
+        kafka.latest_offset(&topic.name, 0),
+        1,
+        "the retried batch is stored once"
+    );
 
     // A broker acknowledges a config change before the change takes effect.
     for (limit, judged) in [(Some("100"), 10), (None, 0)] {
@@ -136,9 +140,11 @@ fn a_topic_on_a_shared_broker_is_deleted_when_its_test_ends_not_when_a_helper_th
     let of_test = made_by(std::thread::Builder::new().name("a test".into()));
     let mut connection = Connection::open(kafka.bootstrap());
     let mut code = |name: &str| admin::metadata(&mut connection, &[name]).topics[0].error_code;
-    eventually(Duration::from_secs(60), "the test's topic is deleted", || {
-        (code(&of_test) == 3).then_some(())
-    });
+    eventually(
+        Duration::from_secs(60),
+        "the test's topic is deleted",
+        || (code(&of_test) == 3).then_some(()),
+    );
     assert_eq!(code(&of_helper), 0);
 }
 

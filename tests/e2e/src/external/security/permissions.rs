@@ -81,7 +81,11 @@ fn without_describe_configs_rules_still_apply_and_the_missing_permission_is_repo
     up(1.0);
     assert_eq!(sizegate.get("/readyz"), (200, "ready\n".to_owned()));
     sizegate.log_line(&["the limits of all topics can be read now"]);
-    assert_eq!(sizegate.log().matches(said).count(), 1, "the warning is logged once");
+    assert_eq!(
+        sizegate.log().matches(said).count(),
+        1,
+        "the warning is logged once"
+    );
     // Retry, because sizegate leaves the check to the broker if it cannot confirm the limit within 5 s.
     let text = eventually(PATIENCE, "the limit is confirmed", || {
         let text = send(&[1_900; 3]).text.unwrap_or_default();

@@ -381,7 +381,10 @@ impl Model {
         self.reload(replica, |settings| settings.rule = Rule::Action("offload"));
         let records: Vec<_> = keys.iter().map(|key| (*key, 80_000)).collect();
         let sent = self.send(replica, topic, &records, Codec::None);
-        assert!(!sent.is_empty(), "the batch must be acknowledged while the store is up");
+        assert!(
+            !sent.is_empty(),
+            "the batch must be acknowledged while the store is up"
+        );
         self.reload(replica, |settings| settings.rule = rule);
         sent
     }
@@ -404,11 +407,15 @@ impl Model {
     fn compact(&mut self, replica: usize) {
         let [first, second, _] = ROWS;
         let (overwritten, _) = self.offload_keys(replica, TABLE, &[first, second, second])[1];
-        eventually(PATIENCE, "the log cleaner removes the overwritten record", || {
-            // The log cleaner skips the active segment, and the broker rolls a segment only on a write.
-            self.send(replica, TABLE, &[("filler", 16)], Codec::None);
-            (!self.stored_offsets(TABLE).contains(&overwritten)).then_some(())
-        });
+        eventually(
+            PATIENCE,
+            "the log cleaner removes the overwritten record",
+            || {
+                // The log cleaner skips the active segment, and the broker rolls a segment only on a write.
+                self.send(replica, TABLE, &[("filler", 16)], Codec::None);
+                (!self.stored_offsets(TABLE).contains(&overwritten)).then_some(())
+            },
+        );
     }
 
     /// Moves the objects of both stores, so that nothing remains at the old addresses.
@@ -496,11 +503,15 @@ impl Model {
                     ),
                 }
             }
-            eventually(PATIENCE, "the erased records are in the fallback topic", || {
-                skipped
-                    .is_subset(&self.fallback_offsets(topic))
-                    .then_some(())
-            });
+            eventually(
+                PATIENCE,
+                "the erased records are in the fallback topic",
+                || {
+                    skipped
+                        .is_subset(&self.fallback_offsets(topic))
+                        .then_some(())
+                },
+            );
         }
     }
 

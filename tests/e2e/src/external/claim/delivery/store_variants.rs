@@ -69,7 +69,11 @@ fn the_configured_checksum_algorithm_is_used() {
         &with_option(&s3.yaml(), "checksum_algorithm: crc64nvme"),
         || {},
     );
-    assert_eq!(s3.checksums(), Vec::<String>::new(), "no SHA-256 checksum may be sent");
+    assert_eq!(
+        s3.checksums(),
+        Vec::<String>::new(),
+        "no SHA-256 checksum may be sent"
+    );
 }
 
 #[test]

@@ -34,12 +34,16 @@ fn overwritten_and_tombstoned_values_are_collected_after_the_log_cleaner_removes
 
     let lag = [("min.compaction.lag.ms", Some("0"))];
     deployment.kafka.alter_topic_config(&table.name, &lag);
-    eventually(PATIENCE, "the log cleaner removes the overwritten records", || {
-        // The log cleaner skips the active segment, and the broker rolls a segment only on a write.
-        send(&broker, &table, Record::value("x").key("filler"));
-        let offsets = read(&broker, &table, 0).into_iter().map(|(at, _)| at);
-        offsets.take(2).eq([2, 4]).then_some(())
-    });
+    eventually(
+        PATIENCE,
+        "the log cleaner removes the overwritten records",
+        || {
+            // The log cleaner skips the active segment, and the broker rolls a segment only on a write.
+            send(&broker, &table, Record::value("x").key("filler"));
+            let offsets = read(&broker, &table, 0).into_iter().map(|(at, _)| at);
+            offsets.take(2).eq([2, 4]).then_some(())
+        },
+    );
     let orphans = &claim(&yaml, &["orphans"], 1)["topics"][0];
     let counts = ["store", "orphans", "past_retention"].map(|name| &orphans[name]);
     assert_eq!(counts, [&json!("reference"), &json!(2), &json!(0)]);

@@ -44,12 +44,16 @@ fn records_that_librdkafka_partitioned_return_to_their_partitions() {
         .collect();
     keys.iter()
         .for_each(|key| deployment.store.rename(key, &format!("{key}.lost")));
-    eventually(PATIENCE, "all six records are in the fallback topic", || {
-        for partition in (0..PARTITIONS).filter(|partition| before[*partition as usize] > 0) {
-            fetch_stored(&deployment.proxy().bootstrap(), name, partition, 1 << 20);
-        }
-        (kafka.latest_offset(&fallback.name, 0) == 6).then_some(())
-    });
+    eventually(
+        PATIENCE,
+        "all six records are in the fallback topic",
+        || {
+            for partition in (0..PARTITIONS).filter(|partition| before[*partition as usize] > 0) {
+                fetch_stored(&deployment.proxy().bootstrap(), name, partition, 1 << 20);
+            }
+            (kafka.latest_offset(&fallback.name, 0) == 6).then_some(())
+        },
+    );
     keys.iter()
         .for_each(|key| deployment.store.rename(&format!("{key}.lost"), key));
 

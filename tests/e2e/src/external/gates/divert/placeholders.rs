@@ -177,9 +177,11 @@ fn a_compacted_topic_gets_no_placeholder() {
     let keyed = || batch([Record::of_a(1).key("a"), Record::of_a(LIMIT).key("b")]);
     assert_eq!(send(&sizegate, &main, idempotent(keyed()).build()).code, 0);
     kafka().alter_topic_config(&main.name, &[("cleanup.policy", Some("compact"))]);
-    let text = eventually(PATIENCE, "the proxy learns that the topic is compacted", || {
-        send(&sizegate, &main, idempotent(keyed()).build()).text
-    });
+    let text = eventually(
+        PATIENCE,
+        "the proxy learns that the topic is compacted",
+        || send(&sizegate, &main, idempotent(keyed()).build()).text,
+    );
     assert!(
         text.contains("divert.placeholder would replace the key's value"),
         "{text}"

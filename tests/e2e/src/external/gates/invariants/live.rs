@@ -188,9 +188,11 @@ fn a_rule_applies_to_open_connections_while_describe_is_revoked_and_restored() {
     let mut sessions = [9, 13].map(|version| (version, session(sizegate.node(1))));
     let mut settle = |partition: i32| {
         for (version, connection) in &mut sessions {
-            eventually(PATIENCE, "the large batch is refused and the small one is stored", || {
-                holds(connection, *version, &topic, partition).then_some(())
-            });
+            eventually(
+                PATIENCE,
+                "the large batch is refused and the small one is stored",
+                || holds(connection, *version, &topic, partition).then_some(()),
+            );
         }
     };
     settle(0);

@@ -34,11 +34,15 @@ fn a_record_that_librdkafka_retried_during_an_outage_returns_once() {
         .start();
     kafka.kill(follower);
     let patience = Duration::from_secs(120);
-    eventually(patience, "the broker returns NOT_ENOUGH_REPLICAS (19)", || {
-        // The broker continues to accept these probe records until it notices that the follower is down.
-        let part = Part::new(&main, batch([Record::value("probe")]).build());
-        (Connection::open(kafka.node(1)).produce(9, -1, &[part])[0].code == 19).then_some(())
-    });
+    eventually(
+        patience,
+        "the broker returns NOT_ENOUGH_REPLICAS (19)",
+        || {
+            // The broker continues to accept these probe records until it notices that the follower is down.
+            let part = Part::new(&main, batch([Record::value("probe")]).build());
+            (Connection::open(kafka.node(1)).produce(9, -1, &[part])[0].code == 19).then_some(())
+        },
+    );
     let producer = Program::python("produce.py")
         .arg("client", "confluent")
         .arg("bootstrap", proxy.bootstrap())

@@ -121,7 +121,10 @@ impl Trouble {
     /// Provokes each problem once.
     pub fn make(&mut self) {
         self.round += 1;
-        let lingering = self.lingering.as_ref().expect("the lingering producer was started");
+        let lingering = self
+            .lingering
+            .as_ref()
+            .expect("the lingering producer was started");
         assert!(lingering.is_running(), "{}", lingering.last_words());
         // A busy machine can delay all of a producer's records equally, which hides the lingering. Retry with a new producer.
         if self.round.is_multiple_of(50)
@@ -213,7 +216,10 @@ impl Trouble {
         connection.send_bytes(&[
             0, 0, 0, 14, 0, 0, 0, 9, 0, 0, 0, 1, 0, 1, b'x', 0x7f, 0x7f, 0x7f,
         ]);
-        assert!(connection.read_frame().is_err(), "sizegate closes the connection");
+        assert!(
+            connection.read_frame().is_err(),
+            "sizegate closes the connection"
+        );
         let mut connection = self.connect("kgo", "1.22.0");
         let records = (0..5).map(|seed| Record::of_random(1_000_000, seed));
         let part = Part::new(&self.orders, batch(records).build());
