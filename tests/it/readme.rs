@@ -132,7 +132,11 @@ fn documents() -> Vec<Document> {
 
 #[test]
 fn readme_is_short() {
-    assert!(document("README.md").text.lines().count() <= 200);
+    let text = document("README.md").text;
+    assert!(text.lines().count() <= 200);
+    assert!(text.split_whitespace().count() <= 850);
+    let start = String::from_iter(text.lines().take(45));
+    assert!(start.contains("make demo") && start.contains("make test"));
 }
 
 #[test]
@@ -210,7 +214,7 @@ fn ready_admin() -> SocketAddr {
 /// Runs `sizegate check` and `check --ready` on a configuration, with a temporary file in place of each file in `/run/secrets`.
 fn assert_accepted(name: &str, config: &str) {
     let folder = tempfile::tempdir().unwrap();
-    let certs = Certs::make(folder.path());
+    let certs = Certs::generate(folder.path());
     let secret = Regex::new(r"/run/secrets/([\w.-]+)").unwrap();
     let local = secret.replace_all(config, |found: &Captures<'_>| {
         let path = match &found[1] {
