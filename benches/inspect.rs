@@ -40,7 +40,7 @@ fn walk(c: &mut Criterion) {
     let mut group = c.benchmark_group("walk");
     // A value of 90 bytes gives a record of about 100 bytes.
     let content: Vec<_> = (0..10_000)
-        .map(|i| make::value(make::noise(i, 90)))
+        .map(|i| make::value(make::random_bytes(i, 90)))
         .collect();
     let records = make::records(&content);
     group.throughput(Throughput::Elements(10_000));

@@ -23,7 +23,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 /// A timeout that only keeps a test from hanging.
-const PATIENCE: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 /// Text that a browser would run if it were not escaped.
 const HOSTILE: &str = "<script>alert(1)</script>\"'&\r\nX-Injected: 1";
 
@@ -258,7 +258,7 @@ impl Response {
 /// Explaining is slow with ten thousand rules, so it must not block the admin thread, which also accepts client connections.
 #[tokio::test]
 async fn a_slow_explain_request_does_not_block_other_requests() {
-    let (go_on, wait) = std::sync::mpsc::channel();
+    let (resume, wait) = std::sync::mpsc::channel();
     let wait = std::sync::Mutex::new(wait);
     let server = Server::start(AdminState {
         explain: Arc::new(move |_| {
@@ -276,7 +276,7 @@ async fn a_slow_explain_request_does_not_block_other_requests() {
     );
     let meanwhile = async {
         let response = server.get("/api/v1/config").await;
-        go_on.send(()).unwrap();
+        resume.send(()).unwrap();
         response.status
     };
     let (explained, other) = tokio::join!(server.send(&question), meanwhile);
@@ -803,7 +803,7 @@ async fn request_headers_larger_than_16_kib_are_rejected() {
         io::Result::Ok(())
     };
     // The server closes the connection long before it has read a megabyte, so the write fails or the response is 431.
-    let written = tokio::time::timeout(PATIENCE, endless)
+    let written = tokio::time::timeout(HANG_TIMEOUT, endless)
         .await
         .expect("the server did not close the connection");
     if written.is_ok() {
@@ -837,7 +837,7 @@ async fn an_incomplete_request_times_out() {
         .await
         .unwrap();
     let mut response = Vec::new();
-    let closed = tokio::time::timeout(PATIENCE, stream.read_to_end(&mut response)).await;
+    let closed = tokio::time::timeout(HANG_TIMEOUT, stream.read_to_end(&mut response)).await;
     assert!(closed.is_ok(), "still open after {:?}", started.elapsed());
     assert!(
         started.elapsed() > Duration::from_secs(4),
@@ -932,7 +932,7 @@ async fn shutdown_completes_in_flight_requests_and_refuses_new_connections() {
     let released = std::sync::Mutex::new(released);
     state.topics = Arc::new(move || {
         started.blocking_send(()).unwrap();
-        released.lock().unwrap().recv_timeout(PATIENCE).unwrap();
+        released.lock().unwrap().recv_timeout(HANG_TIMEOUT).unwrap();
         vec![view("orders")]
     });
     // Bind without listening, so that the port stays reserved after the server has released it.
@@ -950,7 +950,7 @@ async fn shutdown_completes_in_flight_requests_and_refuses_new_connections() {
     server.shutdown.cancel();
     // The request stays in flight until the shutdown has closed the listener.
     let closed = tokio::task::spawn_blocking(move || {
-        sizegate_test_support::eventually(PATIENCE, "the listener is closed", || {
+        sizegate_test_support::eventually(HANG_TIMEOUT, "the listener is closed", || {
             std::net::TcpStream::connect(address).is_err().then_some(())
         });
     });
@@ -959,12 +959,12 @@ async fn shutdown_completes_in_flight_requests_and_refuses_new_connections() {
     let response = Response::read(&mut stream).await.unwrap();
     assert_eq!(response.status, 200);
     assert!(response.body.contains("orders"));
-    tokio::time::timeout(PATIENCE, server.running)
+    tokio::time::timeout(HANG_TIMEOUT, server.running)
         .await
         .expect("the server shuts down")
         .unwrap();
     // Poll, because a child process that another test is spawning holds a copy of every socket until it calls exec.
-    let error = sizegate_test_support::eventually(PATIENCE, "connections are refused", || {
+    let error = sizegate_test_support::eventually(HANG_TIMEOUT, "connections are refused", || {
         std::net::TcpStream::connect(address).err()
     });
     assert_eq!(error.kind(), io::ErrorKind::ConnectionRefused);
@@ -978,7 +978,7 @@ async fn a_peer_that_holds_its_connection_does_not_hold_up_the_shutdown() {
     // A later connection has been served, so the server must have accepted the first one.
     assert_eq!(server.get("/livez").await.status, 200);
     server.shutdown.cancel();
-    tokio::time::timeout(PATIENCE, server.running)
+    tokio::time::timeout(HANG_TIMEOUT, server.running)
         .await
         .expect("the server shuts down")
         .unwrap();

@@ -13,7 +13,7 @@ fn a_topic_deleted_during_a_survey_is_omitted() {
         ("goes", 1, 1_000),
         ("goes-dlt", 1, 1_000),
     ];
-    let broker = Broker::start_behind(
+    let broker = Broker::start_with_control_script(
         &topics,
         |_, _| None,
         |request, cluster| {
@@ -21,7 +21,9 @@ fn a_topic_deleted_during_a_survey_is_omitted() {
             if request.api_key == ApiKey::DescribeConfigs as i16 {
                 cluster.topics.truncate(1);
             }
-            Some(vec![Step::Send(scripted::sound(request, &cluster)?)])
+            Some(vec![Step::Send(scripted::default_response(
+                request, &cluster,
+            )?)])
         },
     );
     let cluster = crate::control_plane::unpolled(&broker.bootstrap(), &[]);

@@ -5,7 +5,7 @@ use sizegate_protocol::wire::fetch::{PartitionRequest, VERSIONS};
 use sizegate_protocol::wire::produce::TopicKey;
 use sizegate_test_support::Topic;
 use sizegate_test_support::client::frame;
-use sizegate_test_support::fixtures::fetch::{ask, asks};
+use sizegate_test_support::fixtures::fetch::{fetch_request, partition_request};
 use uuid::Uuid;
 
 fn topic(n: u128) -> Topic {
@@ -44,17 +44,20 @@ fn a_fragmented_fetch_request_is_parsed_in_every_version() {
     let topics = [
         (
             topic(1),
-            vec![ask(0, 17, 1_000), ask(3, i64::MAX, i32::MAX)],
+            vec![
+                partition_request(0, 17, 1_000),
+                partition_request(3, i64::MAX, i32::MAX),
+            ],
         ),
         (topic(2), vec![]),
-        (topic(3), vec![ask(7, 0, 1)]),
+        (topic(3), vec![partition_request(7, 0, 1)]),
     ];
     for version in VERSIONS {
         for (epoch, starts_anew) in [(-1, true), (0, true), (5, false)] {
             if version < 7 && epoch != -1 {
                 continue; // Fetch sessions require v7 or later.
             }
-            let request = asks(&topics, 50_000).with_session_epoch(epoch);
+            let request = fetch_request(&topics, 50_000).with_session_epoch(epoch);
             let bytes = frame(&request, version, 9, Some("checkout"));
             let mut expected = vec![
                 format!("client {:?}", Some(b"checkout")),

@@ -440,7 +440,9 @@ impl Rig {
                 let (first, response) = through.ask_for_first_byte(&frame)?;
                 let (records, _) = fetched(response, n as i64)?;
                 if records.len() < FIRST_BYTES {
-                    return Err(io::Error::other("no original in time"));
+                    return Err(io::Error::other(
+                        "the original value did not arrive in time",
+                    ));
                 }
                 redeemed.latencies_ns.push(first.as_nanos() as u64);
                 let began = Instant::now();
@@ -451,7 +453,7 @@ impl Rig {
                 let value: Result<Bytes, object_store::Error> =
                     runtime.block_on(async { objects.get(&path).await?.bytes().await });
                 if value?.len() != FIRST_BYTES {
-                    return Err(io::Error::other("another object"));
+                    return Err(io::Error::other("the object has the wrong size"));
                 }
                 by_hand.latencies_ns.push(began.elapsed().as_nanos() as u64);
             }
@@ -641,7 +643,9 @@ fn redeem(peer: &Peer, partition: i32, value_bytes: usize, count: usize) -> io::
         correlation_id += 1;
         let (records, behind) = fetched(response, next)?;
         if records.len() < value_bytes * (behind - next) as usize {
-            return Err(io::Error::other("tickets, not originals"));
+            return Err(io::Error::other(
+                "the response has tickets instead of the original values",
+            ));
         }
         next = behind;
     }

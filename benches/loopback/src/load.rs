@@ -251,7 +251,7 @@ impl Client {
             for _ in 0..count {
                 let sent_at = sent_at
                     .pop_front()
-                    .ok_or_else(|| bad("a response to nothing"))?;
+                    .ok_or_else(|| bad("a response arrived without a request"))?;
                 outcome
                     .latencies_ns
                     .push(sent_at.elapsed().as_nanos() as u64);
@@ -349,7 +349,7 @@ fn check_produce_or_fetch(
             i16::from_be_bytes([code[0], code[1]]),
             String::from_utf8_lossy(&response[error_at..]),
         ))),
-        None => Err(bad("a short answer")),
+        None => Err(bad("the response is truncated")),
     }
 }
 

@@ -403,7 +403,7 @@ async fn the_status_reports_a_broker_outage_and_the_recovery() {
 
 #[tokio::test]
 async fn reading_limits_from_an_unresponsive_broker_times_out() {
-    let broker = start_scripted(when(ApiKey::DescribeConfigs, vec![Step::Deaf]));
+    let broker = start_scripted(when(ApiKey::DescribeConfigs, vec![Step::Hang]));
     put_topic(&broker, "orders", 1, None);
     let running = run(&config_for(&broker));
     running
@@ -425,7 +425,7 @@ async fn reading_limits_from_an_unresponsive_broker_times_out() {
 
 #[tokio::test]
 async fn a_silent_first_bootstrap_server_does_not_hide_the_second() {
-    let silent = start_scripted(|_| Some(vec![Step::Deaf]));
+    let silent = start_scripted(|_| Some(vec![Step::Hang]));
     let good = start_broker();
     put_topic(&good, "orders", 1, None);
     let config = config_with(&[address_of(&silent), address_of(&good)]);

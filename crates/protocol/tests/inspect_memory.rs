@@ -24,7 +24,7 @@ use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::inspect::{ContentLimits, InspectOptions, Scratch, inspect};
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::inspect::make::{
-    self, COMPRESSED, XERIAL_HEADER, batch, batch_of, noise, text, value,
+    self, COMPRESSED, XERIAL_HEADER, batch, batch_of, random_bytes, text, value,
 };
 
 #[global_allocator]
@@ -40,7 +40,7 @@ fn peak_bytes(run: impl FnOnce()) -> usize {
 
 /// The maximum memory that inspection may allocate: the sum of the largest lz4 block, two snappy buffers (the old and the
 /// new one during a reallocation), the output buffer and the inflate state.
-const MOST_BYTES: usize = (4 << 20) + (4 << 20) + (128 << 10) + (256 << 10);
+const MAX_BYTES: usize = (4 << 20) + (4 << 20) + (128 << 10) + (256 << 10);
 
 #[test]
 fn inspecting_allocates_a_fixed_amount_at_most_and_nothing_once_warm() {
@@ -89,7 +89,7 @@ fn no_batch_makes_the_decoders_hold_more_than_a_fixed_amount() {
                 inspect(&header, batch, &limits, InspectOptions::MEASURES, scratch);
             }
         });
-        assert!(peak <= MOST_BYTES, "{peak} for a batch of {}", batch.len());
+        assert!(peak <= MAX_BYTES, "{peak} for a batch of {}", batch.len());
     };
     // Declare huge sizes in snappy blocks, xerial chunks, zstd frames and record counts.
     for claim in [
@@ -97,7 +97,7 @@ fn no_batch_makes_the_decoders_hold_more_than_a_fixed_amount() {
         [0xff, 0xff, 0xff, 0xff, 0x0f],
         [0x80, 0x80, 0x80, 0x80, 0x04],
     ] {
-        let block = [&claim[..], &noise(1, 5_000)].concat();
+        let block = [&claim[..], &random_bytes(1, 5_000)].concat();
         look(&mut scratch, &batch_of(Codec::Snappy, &block, 1));
         let chunk = [
             &XERIAL_HEADER[..],

@@ -77,20 +77,20 @@ mod tests {
     #[test]
     fn a_record_has_the_outcome_of_its_producers_next_marker() {
         let data = |producer| {
-            batch([Record::of_a(1)])
+            batch([Record::filled(1)])
                 .producer(producer, 0, 0)
                 .transactional()
         };
         // The key of a marker is its version and its type: 0 for an abort, and 1 for a commit.
         let marker = |producer, kind| {
-            batch([Record::of_a(6).key([0, 0, 0, kind])])
+            batch([Record::filled(6).key([0, 0, 0, kind])])
                 .producer(producer, 0, -1)
                 .attributes(CONTROL)
         };
         let log = [
             data(1),
             data(2),
-            batch([Record::of_a(1)]),
+            batch([Record::filled(1)]),
             marker(2, 1),
             marker(1, 0),
             data(1),

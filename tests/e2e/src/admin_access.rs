@@ -7,7 +7,7 @@ use std::time::Duration;
 use sizegate_test_support::scripted::Broker;
 use sizegate_test_support::{Connection, Part, Sizegate, batch_of_bytes, eventually};
 
-pub const PATIENCE: Duration = Duration::from_secs(120);
+pub const HANG_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub struct Reply {
     pub status: u16,
@@ -17,7 +17,7 @@ pub struct Reply {
 
 pub fn send_get(admin: SocketAddr, path: &str, token: Option<&str>) -> TcpStream {
     let mut stream = TcpStream::connect(admin).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(HANG_TIMEOUT)).unwrap();
     let authorization = token.map_or(String::new(), |token| {
         format!("Authorization: Bearer {token}\r\n")
     });
@@ -47,8 +47,8 @@ fn memory_stays_bounded_with_many_fast_slow_and_vanishing_readers() {
         .map(|n| format!("orders-of-department-{n:05}"))
         .collect();
     let topics: Vec<_> = names.iter().map(|name| (&**name, 1, 1_048_588)).collect();
-    let broker = Broker::sound(&topics);
-    let mut sizegate = Sizegate::before(&broker.bootstrap())
+    let broker = Broker::healthy(&topics);
+    let mut sizegate = Sizegate::builder(&broker.bootstrap())
         .yaml("limits: {record_bytes: 64KiB, uncompressed_bytes: 8MiB}")
         .start();
     let admin = sizegate.admin();
@@ -92,8 +92,8 @@ fn memory_stays_bounded_with_many_fast_slow_and_vanishing_readers() {
 fn topics_with_refusals_get_labels_in_preference_to_quiet_ones() {
     let names: Vec<String> = (0..20).map(|n| format!("topic-{n:02}")).collect();
     let topics: Vec<_> = names.iter().map(|name| (&**name, 1, 1_048_588)).collect();
-    let broker = Broker::sound(&topics);
-    let sizegate = Sizegate::before(&broker.bootstrap())
+    let broker = Broker::healthy(&topics);
+    let sizegate = Sizegate::builder(&broker.bootstrap())
         .yaml("limits: {record_bytes: 2000}\ntelemetry: {topics: 5}")
         .start();
     let mut connection = Connection::open(sizegate.bootstrap());
@@ -111,7 +111,7 @@ fn topics_with_refusals_get_labels_in_preference_to_quiet_ones() {
             [10, 10, 0]
         );
     }
-    let metrics = eventually(PATIENCE, "the last batch is counted", || {
+    let metrics = eventually(HANG_TIMEOUT, "the last batch is counted", || {
         let metrics = sizegate.metrics();
         (metrics.sum("records_total", &[("topic", "topic-19")]) == 1.0).then_some(metrics)
     });

@@ -39,7 +39,7 @@ fn refuse(
     connection.api_versions(name, version);
     let part = Part::new(
         &broker.topic("logs"),
-        batch([Record::of_random(300_000, 1)]).build(),
+        batch([Record::random(300_000, 1)]).build(),
     );
     let response = connection.produce(9, 1, &[part]).remove(0);
     assert_eq!(response.code, 10);
@@ -123,10 +123,10 @@ fn explain_fails_on_a_diversion_only_on_request() {
 
 #[test]
 fn a_refusals_reason_outranks_the_clients_default() {
-    let broker = Broker::sound(&[("logs", 1, 1_000_000), ("logs.oversized", 1, 100_000)]);
+    let broker = Broker::healthy(&[("logs", 1, 1_000_000), ("logs.oversized", 1, 100_000)]);
     let rule =
         "rules: [{name: logs, topics: [logs], limits: {record_bytes: 256KiB}, action: divert}]";
-    let sizegate = Sizegate::before(&broker.bootstrap()).yaml(rule).start();
+    let sizegate = Sizegate::builder(&broker.bootstrap()).yaml(rule).start();
     let refusal = refuse(&sizegate, &broker, "producer-1", JAVA).unwrap();
     assert!(
         refusal.contains("the side topic logs.oversized is too small"),
@@ -147,8 +147,8 @@ fn a_refusals_reason_outranks_the_clients_default() {
 
 #[test]
 fn the_latest_refusal_is_that_of_the_texts_library_or_else_of_any_client() {
-    let broker = Broker::sound(&[("logs", 1, 1_000_000)]);
-    let sizegate = Sizegate::before(&broker.bootstrap())
+    let broker = Broker::healthy(&[("logs", 1, 1_000_000)]);
+    let sizegate = Sizegate::builder(&broker.bootstrap())
         .yaml("limits: {record_bytes: 256KiB}")
         .start();
     refuse(&sizegate, &broker, "first", JAVA);
@@ -178,8 +178,8 @@ fn the_limit_of_a_new_topic_is_read_or_reported_as_unread() {
         (false, "Raise the limit of topic new"),
         (true, "the limits of topic new have not been read"),
     ] {
-        let broker = Broker::sound(&[("logs", 1, 1_000_000)]);
-        let sizegate = Sizegate::before(&broker.bootstrap()).start();
+        let broker = Broker::healthy(&[("logs", 1, 1_000_000)]);
+        let sizegate = Sizegate::builder(&broker.bootstrap()).start();
         broker.update(|cluster| {
             cluster.topics.extend(
                 sizegate_test_support::scripted::Cluster::new(&[("new", 1, 1_000_000)]).topics,
@@ -197,8 +197,8 @@ fn the_limit_of_a_new_topic_is_read_or_reported_as_unread() {
 
 #[test]
 fn a_deleted_configuration_file_causes_a_warning() {
-    let broker = Broker::sound(&[]);
-    let mut sizegate = Sizegate::before(&broker.bootstrap()).start();
+    let broker = Broker::healthy(&[]);
+    let mut sizegate = Sizegate::builder(&broker.bootstrap()).start();
     fs::remove_file(sizegate.process().dir().join("sizegate.yaml")).unwrap();
     sizegate.log_line(&["level=warn", "the configuration file is missing"]);
 }
@@ -215,7 +215,7 @@ fn a_broker_with_a_newer_api_causes_one_warning() {
             };
             (request.api_key == ApiKey::ApiVersions as i16).then(response)
         });
-        let mut sizegate = Sizegate::before(&broker.bootstrap()).start();
+        let mut sizegate = Sizegate::builder(&broker.bootstrap()).start();
         for _ in 0..3 {
             assert_eq!(
                 Connection::open(sizegate.bootstrap())
@@ -226,7 +226,7 @@ fn a_broker_with_a_newer_api_causes_one_warning() {
             );
         }
         // The log is complete once the process has ended.
-        sizegate.end("TERM");
+        sizegate.stop_with_signal("TERM");
         assert_eq!(
             sizegate.log().matches("sizegate does not know").count(),
             warnings,

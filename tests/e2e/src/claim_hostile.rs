@@ -8,14 +8,14 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::fixtures::tickets::{
-    Issued, PATIENCE, SECRET, TOPIC, VERSION, broker, fetch, request, response, values,
+    HANG_TIMEOUT, SECRET, TOPIC, TicketFixture, VERSION, broker, fetch, request, response, values,
 };
-use sizegate_test_support::{Connection, Record, Sizegate, batch, eventually, number_from};
+use sizegate_test_support::{Connection, Record, Sizegate, batch, env_number, eventually};
 use sizegate_ticket::{Digest, ObjectForm, Ticket};
 
 /// Returns the proxy's memory budget in bytes: 64 MiB, unless `CLAIM_BUDGET_MIB` overrides it.
 pub fn budget() -> u64 {
-    number_from("CLAIM_BUDGET_MIB", 64) << 20
+    env_number("CLAIM_BUDGET_MIB", 64) << 20
 }
 
 fn yaml(folder: &std::path::Path) -> String {
@@ -27,7 +27,7 @@ fn yaml(folder: &std::path::Path) -> String {
 }
 
 pub fn sizegate(bootstrap: &str, folder: &std::path::Path) -> Sizegate {
-    Sizegate::before(bootstrap)
+    Sizegate::builder(bootstrap)
         .listener("frame_bytes: 32MiB")
         .yaml(&yaml(folder))
         .start()
@@ -35,7 +35,7 @@ pub fn sizegate(bootstrap: &str, folder: &std::path::Path) -> Sizegate {
 
 #[test]
 fn a_forged_or_inconsistent_ticket_is_never_redeemed_and_memory_stays_bounded() {
-    let issued = Issued::new();
+    let issued = TicketFixture::new();
     let answer = Arc::new(Mutex::new(Vec::new()));
     let broker = broker(&answer);
     let mut sizegate = sizegate(&broker.bootstrap(), &issued.folder);
@@ -67,7 +67,7 @@ fn a_forged_or_inconsistent_ticket_is_never_redeemed_and_memory_stays_bounded() 
     for ticket in [&elsewhere, &absent] {
         for key_id in ["k1", "k9"] {
             let sent = batch([unsigned(ticket, key_id)]).build();
-            let passed = eventually(PATIENCE, "the ticket is delivered", || {
+            let passed = eventually(HANG_TIMEOUT, "the ticket is delivered", || {
                 Some(ask(sent.clone())).filter(|passed| !passed.is_empty())
             });
             assert_eq!(values(&passed), [ticket.to_json()]);
@@ -108,7 +108,7 @@ fn a_forged_or_inconsistent_ticket_is_never_redeemed_and_memory_stays_bounded() 
     }
 
     // A decompression bomb contains no offloaded value, so it is delivered unchanged.
-    let bomb = batch([Record::of_a(200_000_000)])
+    let bomb = batch([Record::filled(200_000_000)])
         .codec(Codec::Zstd)
         .build();
     assert_eq!(ask(bomb.clone()), bomb);
@@ -127,7 +127,7 @@ fn a_forged_or_inconsistent_ticket_is_never_redeemed_and_memory_stays_bounded() 
 
 #[test]
 fn a_corrupted_fetch_response_causes_no_panic_and_memory_stays_bounded() {
-    let issued = Issued::new();
+    let issued = TicketFixture::new();
     let answer = Arc::new(Mutex::new(Vec::new()));
     let broker = broker(&answer);
     let mut sizegate = sizegate(&broker.bootstrap(), &issued.folder);
@@ -173,7 +173,7 @@ fn a_corrupted_fetch_response_causes_no_panic_and_memory_stays_bounded() {
 /// response has been sent.
 #[test]
 fn the_fallback_write_is_attempted_even_after_the_fetch_response_was_sent() {
-    let issued = Issued::new();
+    let issued = TicketFixture::new();
     let shorter = Ticket {
         size: 1_000,
         ..issued.ticket()
@@ -187,14 +187,14 @@ fn the_fallback_write_is_attempted_even_after_the_fetch_response_was_sent() {
     let held = broker.hold_control_plane();
     let counted = |name| (sizegate.metrics().sum(name, &[]) > 0.0).then_some(());
     // The counter is read before the fetch, so the last fetch starts after the value is known to be corrupt.
-    eventually(PATIENCE, "the corruption is detected", || {
+    eventually(HANG_TIMEOUT, "the corruption is detected", || {
         let was_found = counted("claim_redeem_failures_total");
         assert_eq!(fetch(&sizegate.bootstrap()).unwrap(), batches[0]);
         was_found
     });
     held.cancel();
     // This broker has no fallback topic, so the attempted write counts as a failure.
-    eventually(PATIENCE, "the fallback write is attempted", || {
+    eventually(HANG_TIMEOUT, "the fallback write is attempted", || {
         counted("claim_fallback_failures_total")
     });
 }

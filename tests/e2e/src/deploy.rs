@@ -16,7 +16,7 @@ use sizegate_test_support::process::new_dir;
 use sizegate_test_support::sizegate::program;
 use sizegate_test_support::{Sizegate, ports, programs, unique};
 
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub fn check(arguments: &[&str], env: &[(&str, String)]) -> Output {
     Command::new(program())
@@ -28,7 +28,7 @@ pub fn check(arguments: &[&str], env: &[(&str, String)]) -> Output {
 }
 
 fn notification(socket: &UnixDatagram) -> String {
-    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    socket.set_read_timeout(Some(HANG_TIMEOUT)).unwrap();
     let mut datagram = [0; 1_024];
     let bytes = socket.recv(&mut datagram).unwrap();
     String::from_utf8_lossy(&datagram[..bytes]).into_owned()
@@ -54,7 +54,7 @@ fn systemd_is_notified_of_readiness_reloads_and_shutdown() {
         let hear = || notification(&socket);
         // sizegate notifies systemd without waiting for Kafka.
         let nobody = format!("127.0.0.1:{}", ports::free_ports(1));
-        let mut sizegate = Sizegate::before(&nobody)
+        let mut sizegate = Sizegate::builder(&nobody)
             .env("NOTIFY_SOCKET", &told)
             .start_unready();
         let ready = hear();
@@ -79,7 +79,7 @@ fn systemd_is_notified_of_readiness_reloads_and_shutdown() {
             }
         }
         assert!(heard.starts_with("STOPPING=1\n"), "{heard}");
-        assert_eq!(sizegate.process().wait(PATIENCE), Some(0));
+        assert_eq!(sizegate.process().wait(HANG_TIMEOUT), Some(0));
     }
     fs::remove_dir_all(dir).unwrap();
 }
@@ -92,12 +92,12 @@ fn every_reload_fails_until_the_certificate_matches_its_key() {
     let (failure, _) = pattern.split_once('"').unwrap();
 
     let dir = new_dir("reload-tls");
-    let certs = Certs::make(&dir);
+    let certs = Certs::generate(&dir);
     let (cert, key) = (dir.join("tls.crt"), certs.key("server"));
     fs::copy(certs.cert("server"), &cert).unwrap();
     let name = unique("sizegate-reload");
     let socket = UnixDatagram::bind_addr(&SocketName::from_abstract_name(&name).unwrap()).unwrap();
-    let mut sizegate = Sizegate::before(&format!("127.0.0.1:{}", ports::free_ports(1)))
+    let mut sizegate = Sizegate::builder(&format!("127.0.0.1:{}", ports::free_ports(1)))
         .listener(&format!("tls: {{cert_file: {cert:?}, key_file: {key:?}}}"))
         .env("NOTIFY_SOCKET", &format!("@{name}"))
         .start_unready();
@@ -125,7 +125,7 @@ fn a_reload_logs_the_rules_and_values_that_changed() {
     };
     let [a, b, c, d] = ["a", "b", "c", "d"].map(rule);
     let before = format!("rules:\n{a}{b}{c}");
-    let mut sizegate = Sizegate::before(&format!("127.0.0.1:{}", ports::free_ports(1)))
+    let mut sizegate = Sizegate::builder(&format!("127.0.0.1:{}", ports::free_ports(1)))
         .yaml(&before)
         .start_unready();
     sizegate.log_line(&["is listening"]);

@@ -138,7 +138,7 @@ pub fn families(main: &str, alignment: &str) -> String {
 fn the_config_gate_waits_and_rereads_when_a_broker_reports_a_change_late() {
     let readings = Arc::new(Mutex::new(None::<Vec<Instant>>));
     let noted = Arc::clone(&readings);
-    let broker = Broker::start_behind(
+    let broker = Broker::start_with_control_script(
         &[("late", 1, 100_000), ("late-dlt", 1, 165_536)],
         |request, _| {
             let is_change = request.api_key == ApiKey::IncrementalAlterConfigs as i16;
@@ -158,10 +158,10 @@ fn the_config_gate_waits_and_rereads_when_a_broker_reports_a_change_late() {
             let mut raised = cluster.clone();
             raised.topics[1].max_message_bytes = Some(265_536);
             let told = if readings.len() > 1 { &raised } else { cluster };
-            Some(vec![Step::Send(scripted::sound(request, told)?)])
+            Some(vec![Step::Send(scripted::default_response(request, told)?)])
         },
     );
-    let sizegate = Sizegate::before(&broker.bootstrap())
+    let sizegate = Sizegate::builder(&broker.bootstrap())
         .cluster("admin: {refresh_interval: 1h}")
         .yaml(&families("late", "enforce"))
         .start();
@@ -186,7 +186,7 @@ fn unverifiable_topics_are_refused_and_the_others_are_forwarded_unchanged() {
             )]
         })
     });
-    let sizegate = Sizegate::before(&broker.bootstrap()).yaml(RULE).start();
+    let sizegate = Sizegate::builder(&broker.bootstrap()).yaml(RULE).start();
     let mut connection = Connection::open(sizegate.bootstrap());
     let told = create(&mut connection, 7, &[("gov-a", &[])]);
     is_refused(
@@ -197,7 +197,7 @@ fn unverifiable_topics_are_refused_and_the_others_are_forwarded_unchanged() {
             "reason=unread",
         ],
     );
-    assert!(broker.received_of(ApiKey::CreateTopics).is_empty());
+    assert!(broker.received_with_key(ApiKey::CreateTopics).is_empty());
     // A request that sets every restricted config needs no inherited value. In every version, it is forwarded unchanged, with
     // its topics in order.
     let given: Configs<'_> = &[
@@ -212,7 +212,7 @@ fn unverifiable_topics_are_refused_and_the_others_are_forwarded_unchanged() {
             sizegate_test_support::client::frame(&request, version, 70 + i32::from(version), None);
         connection.send_bytes(&sent);
         connection.read_frame().unwrap();
-        let received = broker.received_of(ApiKey::CreateTopics);
+        let received = broker.received_with_key(ApiKey::CreateTopics);
         assert_eq!(received.last().unwrap().body, sent[4..], "{version}");
     }
     // The second of three topics is refused, and the other two are forwarded unchanged.
@@ -229,7 +229,7 @@ fn unverifiable_topics_are_refused_and_the_others_are_forwarded_unchanged() {
         (response.topics.len(), &*response.topics[0].name.0),
         (1, "gov-bad")
     );
-    let received = broker.received_of(ApiKey::CreateTopics);
+    let received = broker.received_with_key(ApiKey::CreateTopics);
     let kept: CreateTopicsRequest = received.last().unwrap().decode();
     let names: Vec<&str> = kept.topics.iter().map(|topic| &*topic.name.0).collect();
     assert_eq!(names, ["gov-b", "free"]);

@@ -10,11 +10,11 @@ use std::process::Command;
 use std::time::Duration;
 
 use serde_json::Value;
-use sizegate_test_support::command::Ran;
+use sizegate_test_support::command::CommandOutput;
 use sizegate_test_support::process::new_dir;
 use sizegate_test_support::sizegate::program;
 
-pub const PATIENCE: Duration = Duration::from_secs(90);
+pub const HANG_TIMEOUT: Duration = Duration::from_secs(90);
 pub const MINIMAL: &str = "cluster: {bootstrap_servers: ['127.0.0.1:1']}\n";
 
 /// Returns a loopback address that is reserved for this process and on which nothing listens.
@@ -46,7 +46,7 @@ impl Folder {
         arguments: &[&str],
         yaml: impl AsRef<[u8]>,
         env: &[(&str, &str)],
-    ) -> Ran {
+    ) -> CommandOutput {
         self.write("F", yaml);
         let mut command = Command::new(program());
         command
@@ -81,9 +81,9 @@ impl Folder {
         assert_eq!(ran.code, 0, "{script}: {ran:?}");
     }
 
-    fn run(&self, mut command: Command) -> Ran {
+    fn run(&self, mut command: Command) -> CommandOutput {
         let output = command.current_dir(&self.0).output().unwrap();
-        Ran {
+        CommandOutput {
             code: output.status.code().unwrap_or(-1),
             out: String::from_utf8_lossy(&output.stdout).into_owned(),
             err: String::from_utf8_lossy(&output.stderr).into_owned(),

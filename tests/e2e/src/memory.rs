@@ -16,7 +16,7 @@ use sizegate_test_support::{Connection, ErrorKind, Part, Sizegate, Topic, eventu
 use tokio_util::sync::CancellationToken;
 
 /// The timeout that keeps a failing test from hanging.
-const PATIENCE: Duration = Duration::from_secs(120);
+const HANG_TIMEOUT: Duration = Duration::from_secs(120);
 
 fn topics() -> [(&'static str, i32, u64); 1] {
     [("orders", 4, 200_000_000)]
@@ -28,7 +28,7 @@ fn part(broker: &Broker, batch: Vec<u8>) -> Part {
 
 /// Waits until the proxy has released all held memory, and asserts that its peak RSS was at most twice `budget`.
 fn assert_took_twice_at_most(sizegate: &mut Sizegate, budget: u64) {
-    eventually(PATIENCE, "all memory is released", || {
+    eventually(HANG_TIMEOUT, "all memory is released", || {
         (sizegate.metrics().sum("held_bytes", &[]) == 0.0).then_some(())
     });
     let peak = sizegate.process().peak_rss_bytes();
@@ -48,8 +48,8 @@ fn assert_took_twice_at_most(sizegate: &mut Sizegate, budget: u64) {
 #[test]
 fn sixty_four_concurrent_decompression_bombs_use_at_most_twice_the_budget() {
     const BUDGET: u64 = 128 << 20;
-    let broker = Broker::sound(&topics());
-    let mut sizegate = Sizegate::before(&broker.bootstrap())
+    let broker = Broker::healthy(&topics());
+    let mut sizegate = Sizegate::builder(&broker.bootstrap())
         .listener("frame_bytes: 60MiB")
         .yaml(
             "memory: {budget: 128MiB}\nrules: [{name: r, topics: [orders], limits: {uncompressed_bytes: 16MiB}}]",
@@ -85,8 +85,8 @@ fn sixty_four_concurrent_decompression_bombs_use_at_most_twice_the_budget() {
 fn millions_of_empty_entries_in_a_request_use_at_most_twice_the_budget() {
     // The pages of an unoptimised binary take up a third of this budget.
     const BUDGET: u64 = 48 << 20;
-    let broker = Broker::sound(&topics());
-    let mut sizegate = Sizegate::before(&broker.bootstrap())
+    let broker = Broker::healthy(&topics());
+    let mut sizegate = Sizegate::builder(&broker.bootstrap())
         .listener("frame_bytes: 48MiB")
         .yaml("memory: {budget: 48MiB}")
         .start();
@@ -130,19 +130,20 @@ fn millions_of_empty_entries_in_a_request_use_at_most_twice_the_budget() {
 fn state_for_thousands_of_unknown_topics_is_charged_to_the_memory_budget() {
     const BUDGET: u64 = 64 << 20;
     const SESSIONS: usize = 12;
-    let (go_on, until) = pair();
+    let (resume, until) = pair();
     // All sessions send the same request, so the response is built only once.
     let response: OnceLock<Vec<u8>> = OnceLock::new();
     let broker = Broker::start(&topics(), move |request, cluster| {
         let is_large = request.api_key == 0 && request.body.len() > 100_000;
         is_large.then(|| {
-            let response = response.get_or_init(|| scripted::sound(request, cluster).unwrap());
-            vec![Step::Until(until.clone()), Step::Send(response.clone())]
+            let response =
+                response.get_or_init(|| scripted::default_response(request, cluster).unwrap());
+            vec![Step::WaitFor(until.clone()), Step::Send(response.clone())]
         })
     });
     let rules =
         "rules: [{name: r, topics: ['*'], limits: {batch_bytes: 1MiB, record_bytes: 64KiB}}]";
-    let mut sizegate = Sizegate::before(&broker.bootstrap())
+    let mut sizegate = Sizegate::builder(&broker.bootstrap())
         .listener("frame_bytes: 8MiB")
         .yaml(&format!("memory: {{budget: 64MiB}}\n{rules}"))
         .arg("--workers=2")
@@ -165,21 +166,21 @@ fn state_for_thousands_of_unknown_topics_is_charged_to_the_memory_budget() {
         connection.send_bytes(&request);
     }
     let held = |sizegate: &Sizegate| sizegate.metrics().sum("held_bytes", &[]);
-    eventually(PATIENCE, "all requests are forwarded", || {
-        (broker.received_of(ApiKey::Produce).len() == SESSIONS).then_some(())
+    eventually(HANG_TIMEOUT, "all requests are forwarded", || {
+        (broker.received_with_key(ApiKey::Produce).len() == SESSIONS).then_some(())
     });
     // Until the broker responds, the state of the forwarded topics is charged to the budget. Only some of the topics have
     // state.
     let remembered = held(&sizegate);
     let range = SESSIONS as f64 * 256.0 * 400.0..BUDGET as f64 / 2.0;
     assert!(range.contains(&remembered), "{remembered} bytes held");
-    go_on.cancel();
+    resume.cancel();
     for connection in &mut sessions {
         let response = connection.read_frame().unwrap();
         assert!(response.len() > 8000 * 50, "{} bytes", response.len());
     }
     // The memory is released although the sessions stay open.
-    eventually(PATIENCE, "all memory is released", || {
+    eventually(HANG_TIMEOUT, "all memory is released", || {
         (held(&sizegate) == 0.0).then_some(())
     });
     for connection in &mut sessions {
@@ -193,8 +194,8 @@ fn state_for_thousands_of_unknown_topics_is_charged_to_the_memory_budget() {
 /// double the pool's resident memory.
 #[test]
 fn a_large_request_after_a_full_pool_of_small_ones_stays_within_the_limit() {
-    let broker = Broker::sound(&topics());
-    let mut sizegate = Sizegate::before(&broker.bootstrap())
+    let broker = Broker::healthy(&topics());
+    let mut sizegate = Sizegate::builder(&broker.bootstrap())
         .yaml("memory: {limit: 128MiB}\nlimits: {record_bytes: 64KiB}")
         .start();
     let idle_bytes = sizegate.process().rss_bytes();
@@ -214,7 +215,7 @@ fn a_large_request_after_a_full_pool_of_small_ones_stays_within_the_limit() {
         senders
             .iter_mut()
             .for_each(|sender| sender.send_bytes(start));
-        eventually(PATIENCE, "all requests are buffered", || {
+        eventually(HANG_TIMEOUT, "all requests are buffered", || {
             (sizegate.metrics().sum("held_bytes", &[]) >= 60e6).then_some(())
         });
         for sender in &mut senders {
@@ -236,8 +237,8 @@ fn pair() -> (CancellationToken, CancellationToken) {
 
 #[test]
 fn glibc_malloc_thresholds_are_set_unless_the_environment_overrides_them() {
-    let broker = Broker::sound(&topics());
-    let before = || Sizegate::before(&broker.bootstrap());
+    let broker = Broker::healthy(&topics());
+    let before = || Sizegate::builder(&broker.bootstrap());
     let assert_told = |builder: Builder, expected: [&str; 2]| {
         let mut sizegate = builder.start();
         let path = format!("/proc/{}/environ", sizegate.process().pid());

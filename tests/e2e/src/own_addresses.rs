@@ -10,7 +10,7 @@ use sizegate_test_support::sizegate::program;
 use sizegate_test_support::{Connection, Sizegate, eventually, ports};
 
 /// The timeout that keeps a failing test from hanging.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub fn check(yaml: &str, arguments: &[&str]) -> (i32, String, String) {
     let dir = tempfile::TempDir::new().unwrap();
@@ -115,7 +115,7 @@ fn two_proxies_that_point_at_each_other_detect_and_report_the_loop() {
     let first = ports::free_ports(2);
     let (one, two) = (first, first + 1);
     let start = |bind: u16, other: u16| {
-        Sizegate::before(&format!("127.0.0.1:{other}"))
+        Sizegate::builder(&format!("127.0.0.1:{other}"))
             .env("SIZEGATE__LISTENER__BIND", &format!("127.0.0.1:{bind}"))
             .start_unready()
     };
@@ -125,7 +125,7 @@ fn two_proxies_that_point_at_each_other_detect_and_report_the_loop() {
             status == 503 && body.contains("loop back to this sizegate through another proxy")
         })
     };
-    eventually(PATIENCE, "a proxy detects the loop", || {
+    eventually(HANG_TIMEOUT, "a proxy detects the loop", || {
         proxies.iter().any(looped).then_some(())
     });
     let closed = || -> f64 {
@@ -137,11 +137,11 @@ fn two_proxies_that_point_at_each_other_detect_and_report_the_loop() {
     };
     // Wait for several looped connections: each has its own client id, but they must share one log line. If both proxies
     // detect the loop at the same time, neither forwards the other's connections, so no more of them loop back.
-    eventually(PATIENCE, "several connections loop back", || {
+    eventually(HANG_TIMEOUT, "several connections loop back", || {
         (proxies.iter().all(looped) || closed() >= 5.0).then_some(())
     });
     // A connection is counted, and then logged, when both of its sides have closed.
-    let lines = eventually(PATIENCE, "the looped connection is logged", || {
+    let lines = eventually(HANG_TIMEOUT, "the looped connection is logged", || {
         let lines = proxies.iter().map(|sizegate| {
             let log = sizegate.log();
             log.matches("the client is this sizegate itself").count()
@@ -153,9 +153,9 @@ fn two_proxies_that_point_at_each_other_detect_and_report_the_loop() {
     for port in [one, two] {
         let mut connection = Connection::open(format!("127.0.0.1:{port}"));
         connection.send_bytes(&[0, 0, 0, 12, 0, 18, 0, 0, 0, 0, 0, 1, 0, 2, b'a', b'b']);
-        assert!(connection.is_closed_within(PATIENCE));
+        assert!(connection.is_closed_within(HANG_TIMEOUT));
     }
-    eventually(PATIENCE, "no connection is left", || {
+    eventually(HANG_TIMEOUT, "no connection is left", || {
         let open = |sizegate: &Sizegate| sizegate.metrics().sum("connections", &[]);
         (proxies.iter().map(open).sum::<f64>() <= 1.0).then_some(())
     });
@@ -164,9 +164,9 @@ fn two_proxies_that_point_at_each_other_detect_and_report_the_loop() {
 /// The operating system reuses a source port for connections to different destinations.
 #[test]
 fn a_client_with_the_source_port_of_a_broker_connection_is_not_mistaken_for_a_loop() {
-    let broker = Broker::sound(&[("orders", 1, 1_000)]);
+    let broker = Broker::healthy(&[("orders", 1, 1_000)]);
     let bind = ports::free_ports(1);
-    let sizegate = Sizegate::before(&broker.bootstrap())
+    let sizegate = Sizegate::builder(&broker.bootstrap())
         .env("SIZEGATE__LISTENER__BIND", &format!("0.0.0.0:{bind}"))
         .start();
     // Each open client connection keeps one connection to the broker open.
@@ -188,7 +188,7 @@ fn a_client_with_the_source_port_of_a_broker_connection_is_not_mistaken_for_a_lo
         .map(|address| TcpStream::connect(address).unwrap())
         .find(is_hit)
         .expect("no client got the source port of a broker connection");
-    let mut client = Connection::over(stream);
+    let mut client = Connection::from_stream(stream);
     client.api_versions("raw", "1");
     let closed = [("reason", "loop")];
     let metrics = sizegate.metrics();

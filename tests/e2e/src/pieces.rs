@@ -1,15 +1,15 @@
 //! Tests that a client receives all of a fragmented response, even if shutdown begins between two fragments.
 
 use sizegate_test_support::fixtures::pieces::{
-    InPieces, PATIENCE, Waiting, assert_all_get_everything, request,
+    HANG_TIMEOUT, SplittingBroker, Waiting, assert_all_receive_expected, request,
 };
 use sizegate_test_support::{Connection, Sizegate};
 
 #[test]
 fn sigterm_during_a_partly_received_response_still_delivers_every_byte() {
-    let in_pieces = InPieces::start();
+    let in_pieces = SplittingBroker::start();
     let broker = &in_pieces.broker;
-    let mut sizegate = Sizegate::before(&broker.bootstrap()).start();
+    let mut sizegate = Sizegate::builder(&broker.bootstrap()).start();
     let (mut clients, mut idle) = (Vec::new(), Vec::new());
     for (kind, at) in [("fetch-4", 2000), ("fetch-17", 600_000), ("merged", 20)] {
         let mut whole = Connection::open(sizegate.bootstrap());
@@ -30,9 +30,9 @@ fn sigterm_during_a_partly_received_response_still_delivers_every_byte() {
     // Idle sessions close as soon as draining begins. Waiting for that ensures that the second fragments arrive during the
     // drain.
     for mut connection in idle {
-        assert!(connection.is_closed_within(PATIENCE));
+        assert!(connection.is_closed_within(HANG_TIMEOUT));
     }
-    in_pieces.go_on.cancel();
-    assert_all_get_everything(clients, true);
-    assert_eq!(sizegate.process().wait(PATIENCE), Some(0));
+    in_pieces.resume.cancel();
+    assert_all_receive_expected(clients, true);
+    assert_eq!(sizegate.process().wait(HANG_TIMEOUT), Some(0));
 }

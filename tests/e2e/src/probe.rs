@@ -32,13 +32,13 @@ fn probe_finds_the_limit_of_its_temporary_topic_despite_lagging_metadata() {
                 if ![0, 2].contains(&looks.fetch_add(1, Ordering::SeqCst)) {
                     cluster.topics[0].topic.name = name;
                 }
-                scripted::sound(request, &cluster)?
+                scripted::default_response(request, &cluster)?
             }
             _ => return None,
         };
         Some(vec![Step::Send(response)])
     };
-    let broker = Broker::start_behind(&[("before", 1, 7_000)], |_, _| None, script);
+    let broker = Broker::start_with_control_script(&[("before", 1, 7_000)], |_, _| None, script);
     let yaml = format!("cluster: {{bootstrap_servers: ['{}']}}", broker.bootstrap());
     let arguments = ["probe", "--output=json", "--through", &broker.bootstrap()];
     let ran = command::sizegate(&arguments, &yaml);

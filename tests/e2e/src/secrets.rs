@@ -9,7 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use search::Pieces;
 use serde_json::json;
 use sizegate_test_support::certs::Certs;
-use sizegate_test_support::{Random, number_from};
+use sizegate_test_support::{Random, env_number};
 
 use crate::inputs::Folder;
 
@@ -27,11 +27,11 @@ pub struct Secrets {
 
 impl Secrets {
     pub fn new() -> Self {
-        let mut random = Random(number_from("SECRETS_SEED", 1));
+        let mut random = Random(env_number("SECRETS_SEED", 1));
         let bytes: Vec<u8> = (0..36).map(|_| random.below(256) as u8).collect();
         let password = STANDARD.encode(&bytes);
         let folder = Folder::new();
-        let key = std::fs::read_to_string(Certs::make(&folder.0).key("server")).unwrap();
+        let key = std::fs::read_to_string(Certs::generate(&folder.0).key("server")).unwrap();
         let body: String = key
             .lines()
             .filter(|line| !line.starts_with("-----"))
@@ -178,7 +178,7 @@ fn malformed_passwords_and_tokens_are_never_printed() {
                 // The secret comes from a variable, and is sometimes assigned by mistake to the key that expects a path.
                 filled(
                     &template,
-                    secrets.random.of(&[key, file_key]),
+                    secrets.random.choose(&[key, file_key]),
                     b"'${SECRET}'",
                 ),
             ] {

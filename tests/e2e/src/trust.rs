@@ -25,7 +25,7 @@ pub fn offloading(topic: &Topic) -> String {
 
 /// Builds a batch that is large enough to be offloaded. Each seed gives a different value.
 pub fn large(topic: &Topic, seed: u64) -> Part {
-    Part::new(topic, batch([Record::of_random(100_000, seed)]).build())
+    Part::new(topic, batch([Record::random(100_000, seed)]).build())
 }
 
 /// Lists the objects that hold values of this topic.

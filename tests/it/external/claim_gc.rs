@@ -11,7 +11,7 @@ use sizegate_cluster::Position;
 use sizegate_protocol::codec::Decoders;
 use sizegate_test_support::admin::{delete_records, fetch_stored};
 use sizegate_test_support::batch::random;
-use sizegate_test_support::command::{Ran, sizegate};
+use sizegate_test_support::command::{CommandOutput, sizegate};
 use sizegate_test_support::scripted_s3::{Fault, S3};
 use sizegate_test_support::stores::{Server, Store};
 use sizegate_test_support::{
@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 use crate::control_plane::{runtime, unpolled};
 
 const SECRET: &str = "a secret of thirty-two bytes, yes";
-const PATIENCE: Duration = Duration::from_secs(120);
+const HANG_TIMEOUT: Duration = Duration::from_secs(120);
 
 struct Setup {
     kafka: &'static Kafka,
@@ -70,7 +70,7 @@ impl Setup {
         Sizegate::start(self.kafka, &self.claims())
     }
 
-    fn run(&self, words: &[&str]) -> Ran {
+    fn run(&self, words: &[&str]) -> CommandOutput {
         let servers = self.kafka.bootstrap();
         let claims = self.claims();
         let yaml = format!("cluster: {{bootstrap_servers: ['{servers}']}}\n{claims}");
@@ -124,11 +124,15 @@ fn gc_moves_unreferenced_objects_to_the_trash_and_deletes_them_later() {
             .put(&format!("{prefix}readme.txt"), "somebody's own");
         delete_records(&setup.kafka.bootstrap(), &topic.name, 2);
         // Without `--apply`, `gc` only prints a plan and moves nothing.
-        let plan = eventually(PATIENCE, "all objects are old enough to collect", || {
-            let ran = setup.run(&["gc", "--output", "json"]);
-            let plan = ran.json();
-            (numbers(&plan, NUMBERS) == [3, 1, 2, 0, 0]).then_some((ran.code, plan))
-        });
+        let plan = eventually(
+            HANG_TIMEOUT,
+            "all objects are old enough to collect",
+            || {
+                let ran = setup.run(&["gc", "--output", "json"]);
+                let plan = ran.json();
+                (numbers(&plan, NUMBERS) == [3, 1, 2, 0, 0]).then_some((ran.code, plan))
+            },
+        );
         assert_eq!(plan.0, 1);
         assert_eq!(plan.1["foreign_objects"], 1);
         assert_eq!(setup.store.keys().len(), 4);
@@ -157,12 +161,12 @@ fn gc_moves_unreferenced_objects_to_the_trash_and_deletes_them_later() {
         assert!(keys.iter().all(|key| back.contains(key)), "{back:?}");
         // The objects may become old enough in different seconds, so add up the results of several runs.
         let (mut moved, mut gone) = (0, 0);
-        eventually(PATIENCE, "both objects are in the trash again", || {
+        eventually(HANG_TIMEOUT, "both objects are in the trash again", || {
             moved += numbers(&setup.gc(&["--apply"], 0), NUMBERS)[2];
             (moved == 2).then_some(())
         });
         // The objects are deleted once they have been in the trash for `--trash-for`.
-        eventually(PATIENCE, "both objects are deleted", || {
+        eventually(HANG_TIMEOUT, "both objects are deleted", || {
             let done = setup.gc(&["--apply", "--trash-for", "1s"], 0);
             gone += numbers(&done, NUMBERS)[4];
             (gone == 2).then_some(())
@@ -222,7 +226,7 @@ fn objects_of_topics_whose_tickets_were_not_read_are_left_alone() {
     assert_eq!(of(&left, &other.name, "left"), Some(1), "{left:#}");
     assert_eq!(of(&left, gone, "left"), Some(1));
     // Such objects are collected only if their topic is named, or with `--gone-topics` if the topic does not exist.
-    eventually(PATIENCE, "the object is old enough to collect", || {
+    eventually(HANG_TIMEOUT, "the object is old enough to collect", || {
         let done = setup.gc(&[&other.name, "--apply"], 0);
         (of(&done, &other.name, "into_trash") == Some(1)).then_some(())
     });
@@ -258,15 +262,15 @@ fn gc_keeps_an_object_whose_value_is_produced_again_during_the_run() {
         delete_records(&setup.kafka.bootstrap(), &topic.name, 1);
         // Wait until the object is older than `grace`, and old enough to be collected under the 2 s retention.
         std::thread::sleep(Duration::from_secs(4));
-        let go_on = CancellationToken::new();
-        s3.script(method, [Fault::Held(go_on.clone())]);
+        let resume = CancellationToken::new();
+        s3.script(method, [Fault::Held(resume.clone())]);
         let done = std::thread::scope(|scope| {
             let gc = scope.spawn(|| setup.gc(&["--apply"], 0));
-            eventually(PATIENCE, "gc's request reaches the store", || {
-                (s3.seen("HELD") == 1).then_some(())
+            eventually(HANG_TIMEOUT, "gc's request reaches the store", || {
+                (s3.request_count("HELD") == 1).then_some(())
             });
             send(1);
-            go_on.cancel();
+            resume.cancel();
             gc.join().unwrap()
         });
         let of = &done["topics"][0];
@@ -322,7 +326,7 @@ fn send_twice(
     let mut again: VecDeque<(Instant, u64)> = VecDeque::new();
     let send = |connection: &mut Connection, partition: i32, seed: u64| {
         let sent = batch([Record::value(random(70_000, seed)).key("k")]).build();
-        eventually(PATIENCE, "the record is stored", || {
+        eventually(HANG_TIMEOUT, "the record is stored", || {
             let response = connection.produce(9, -1, &[Part::at(topic, partition, sent.clone())]);
             (response[0].code == 0).then_some(())
         });
@@ -365,7 +369,7 @@ fn gc_deletes_no_referenced_object_while_producers_are_running() {
         let count = |found: &Value| numbers(found, NUMBERS);
         let began = Instant::now();
         eventually(
-            PATIENCE,
+            HANG_TIMEOUT,
             "objects are moved to the trash and deleted",
             || {
                 let end = setup.kafka.latest_offset(&topic.name, 0);
@@ -374,7 +378,7 @@ fn gc_deletes_no_referenced_object_while_producers_are_running() {
                 let all = moved.iter_mut().zip(count(&done));
                 all.for_each(|(sum, n)| *sum += n);
                 // Stop waiting if too few objects are deleted, so that the assertions below can report any lost ones.
-                let is_in_vain = began.elapsed() > PATIENCE / 2;
+                let is_in_vain = began.elapsed() > HANG_TIMEOUT / 2;
                 (moved[2] >= 60 && (moved[4] >= 30 || is_in_vain)).then_some(())
             },
         );

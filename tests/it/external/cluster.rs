@@ -6,7 +6,7 @@ use sizegate_protocol::vocabulary::{Codec, CompressionType, LimitSource};
 use sizegate_test_support::{KAFKA_VERSIONS, Kafka, KafkaOptions, LATEST_KAFKA, eventually};
 use uuid::Uuid;
 
-use crate::external::control_plane::{PATIENCE, Running};
+use crate::external::control_plane::{HANG_TIMEOUT, Running};
 
 /// A refresh interval so long that only on-demand lookups can observe a change.
 const NO_REFRESH: (&str, &str) = ("CLUSTER__ADMIN__REFRESH_INTERVAL", "1h");
@@ -86,17 +86,17 @@ fn a_changed_limit_is_picked_up_on_demand_and_by_the_periodic_refresh() {
     ] {
         kafka.alter_topic_config(&name, &[("max.message.bytes", Some(&limit.to_string()))]);
         // The broker acknowledges a config change shortly before it applies it.
-        eventually(PATIENCE, "an on-demand read sees the new limit", || {
+        eventually(HANG_TIMEOUT, "an on-demand read sees the new limit", || {
             (running.read(&topic, 1).unwrap().batch_limit()? == in_force).then_some(())
         });
         assert_eq!(topic.batch_limit(), Some(in_force));
         let refreshed = refreshing.find(&name);
-        eventually(PATIENCE, "a refresh sees the new limit", || {
+        eventually(HANG_TIMEOUT, "a refresh sees the new limit", || {
             (refreshed.batch_limit()? == in_force).then_some(())
         });
     }
     kafka.alter_topic_config(&name, &[("max.message.bytes", None)]);
-    eventually(PATIENCE, "the broker's default applies again", || {
+    eventually(HANG_TIMEOUT, "the broker's default applies again", || {
         (running.read(&topic, 1).unwrap().batch_limit()? == (1_048_588, LimitSource::Broker))
             .then_some(())
     });
@@ -129,12 +129,12 @@ fn a_deleted_topic_is_evicted_and_a_recreated_one_has_a_new_id() {
     let running = Running::start(&kafka.bootstrap(), &[]).up();
     let first = running.find(&name);
     kafka.delete_topic(&name);
-    eventually(PATIENCE, "the topic is evicted", || {
+    eventually(HANG_TIMEOUT, "the topic is evicted", || {
         running.cluster.topic(&name).is_none().then_some(())
     });
     assert!(first.is_retired());
     kafka.create_topic(&name, 1, 1, &[]);
-    let second = eventually(PATIENCE, "the recreated topic is found", || {
+    let second = eventually(HANG_TIMEOUT, "the recreated topic is found", || {
         running.cluster.topic(&name)
     });
     assert_ne!(first.id, second.id);
@@ -150,7 +150,7 @@ fn default_limits_are_tracked_per_broker() {
     let topic = running.find(&name);
     // A broker acknowledges a config change before it applies it.
     let becomes = |node_id, limit| {
-        eventually(PATIENCE, "the broker reports the new default", || {
+        eventually(HANG_TIMEOUT, "the broker reports the new default", || {
             let found = running.read(&topic, node_id).ok()?.batch_limit()?;
             (found == (limit, LimitSource::Broker)).then_some(())
         });
@@ -170,7 +170,7 @@ fn default_limits_are_tracked_per_broker() {
     for (node_id, limit) in [(1, 900_000), (2, 800_000)] {
         let known = running
             .cluster
-            .known_limits(&topic, Some(node_id), PATIENCE)
+            .known_limits(&topic, Some(node_id), HANG_TIMEOUT)
             .unwrap();
         assert_eq!(known.batch_limit(), Some((limit, LimitSource::Broker)));
     }

@@ -14,12 +14,12 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::{Decodable, HeaderVersion};
 use sizegate_test_support::client::{produce_request, text};
 use sizegate_test_support::{
-    Connection, Kafka, KafkaOptions, LATEST_KAFKA, Lent, Part, Record, Sizegate, Topic, admin,
-    batch, batch_of_bytes, eventually, ports, unique,
+    Connection, Kafka, KafkaOptions, LATEST_KAFKA, Part, Record, SharedResource, Sizegate, Topic,
+    admin, batch, batch_of_bytes, eventually, ports, unique,
 };
 
 /// A timeout that only keeps a test from hanging.
-const PATIENCE: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Three brokers, the proxy, and a topic of which each broker leads at least one partition.
 struct Trio {
@@ -31,7 +31,7 @@ struct Trio {
 }
 
 fn trio() -> Arc<Trio> {
-    static TRIO: Lent<Trio> = Lent::to_tests(6);
+    static TRIO: SharedResource<Trio> = SharedResource::for_tests(6);
     TRIO.get(|| {
         let kafka = Kafka::start(LATEST_KAFKA, KafkaOptions::nodes(3));
         let sizegate = Sizegate::start(
@@ -164,7 +164,7 @@ fn fetch_leader_hints_point_to_the_proxy_at_any_response_size() {
     // The cases range from a response that fits in one read to one that the proxy streams over many reads.
     for (stored, batches) in [(0, 0), (300, 1), (400_000, 1), (400_000, 8)] {
         for _ in 0..batches {
-            let records = batch([Record::of_random(stored, 1)]).build();
+            let records = batch([Record::random(stored, 1)]).build();
             let mut connection = Connection::open(trio.sizegate.node(node_id));
             assert_eq!(
                 connection.produce(8, -1, &[Part::at(&trio.topic, own, records)])[0].code,
@@ -187,8 +187,10 @@ fn fetch_leader_hints_point_to_the_proxy_at_any_response_size() {
             };
             // Other tests also write to the topic, so retry until the direct responses before and after the proxied one are
             // equal.
-            let (response, original) =
-                eventually(PATIENCE, "no concurrent write changes the response", || {
+            let (response, original) = eventually(
+                HANG_TIMEOUT,
+                "no concurrent write changes the response",
+                || {
                     let before = directly();
                     connection.send(&request, version);
                     let frame = connection.read_frame().unwrap();
@@ -196,7 +198,8 @@ fn fetch_leader_hints_point_to_the_proxy_at_any_response_size() {
                     let original = directly();
                     let is_stable = before.responses == original.responses;
                     is_stable.then(|| (decode(frame, version), original))
-                });
+                },
+            );
             let part = |index: i32| {
                 response.responses[0]
                     .partitions
@@ -345,7 +348,7 @@ fn discovery_responses_list_each_broker_at_its_proxy_address() {
 fn a_dead_bootstrap_address_is_skipped() {
     let trio = trio();
     let dead = format!("127.0.0.1:{}", ports::free_ports(1));
-    let sizegate = Sizegate::before(&format!("{dead},{}", trio.kafka.node(2))).start();
+    let sizegate = Sizegate::builder(&format!("{dead},{}", trio.kafka.node(2))).start();
     for version in [8, 13] {
         let mut connection = Connection::open(sizegate.bootstrap());
         let own = trio.led_by(2);
@@ -371,7 +374,7 @@ fn reading_stored_batches_follows_the_leader() {
     for at in 0..6 {
         let sent = [Part::new(
             &topic,
-            batch([Record::of_random(5_000, at)]).build(),
+            batch([Record::random(5_000, at)]).build(),
         )];
         let response = Connection::open(old.as_str()).produce(9, -1, &sent);
         assert_eq!(response[0].code, 0, "{:?}", response[0].text);

@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 use sizegate_cluster::{LimitsError, Lookup, ReadError};
 use sizegate_protocol::vocabulary::LimitSource;
 use sizegate_test_support::fixtures::secured::{
-    DESCRIBE, DESCRIBE_CONFIGS, SESSION, allow, guarded,
+    DESCRIBE, DESCRIBE_CONFIGS, SESSION, allow, secured_kafka,
 };
-use sizegate_test_support::kafka::{GRANTED_USER, PLAIN_USER, SCRAM_256_USER, SCRAM_512_USER};
+use sizegate_test_support::kafka::{ACL_TEST_USER, PLAIN_USER, SCRAM_256_USER, SCRAM_512_USER};
 use sizegate_test_support::{Connection, Kafka, Part, Record, batch, eventually};
 
-use crate::external::control_plane::{PATIENCE, Running};
+use crate::external::control_plane::{HANG_TIMEOUT, Running};
 
 const ATTEMPTS: usize = 8;
 
@@ -31,7 +31,7 @@ const MECHANISMS: [(&str, (&str, &str)); 3] = [
 
 #[test]
 fn every_sasl_mechanism_authenticates_and_outlasts_the_session_lifetime() {
-    let kafka = guarded();
+    let kafka = secured_kafka();
     let running = MECHANISMS.map(|(mechanism, user)| {
         Running::start(&kafka.sasl_bootstrap(), &sasl(mechanism, user)).up()
     });
@@ -45,7 +45,7 @@ fn stay_up(kafka: &Kafka, running: &[Running], time: Duration) -> bool {
     let expired = || kafka.log(1).matches("expired").count();
     // Wait for recovery first: a control plane that went down in the previous attempt would fail this one immediately.
     let are_up = || running.iter().all(|one| one.cluster.status().is_up);
-    eventually(PATIENCE, "all control planes are up", || {
+    eventually(HANG_TIMEOUT, "all control planes are up", || {
         are_up().then_some(())
     });
     let (began, before) = (Instant::now(), expired());
@@ -62,7 +62,7 @@ fn stay_up(kafka: &Kafka, running: &[Running], time: Duration) -> bool {
 fn a_wrong_password_error_names_the_user_and_the_mechanism() {
     for (mechanism, (username, _)) in MECHANISMS {
         let credentials = sasl(mechanism, (username, "wrong"));
-        let running = Running::start(&guarded().sasl_bootstrap(), &credentials);
+        let running = Running::start(&secured_kafka().sasl_bootstrap(), &credentials);
         let error = running.error();
         assert!(
             error.contains(&format!("user \"{username}\" with {mechanism}")),
@@ -76,7 +76,7 @@ fn a_wrong_password_error_names_the_user_and_the_mechanism() {
 
 #[test]
 fn a_security_protocol_mismatch_is_diagnosed() {
-    let kafka = guarded();
+    let kafka = secured_kafka();
     let none = Running::start(&kafka.sasl_bootstrap(), &[]).error();
     assert!(none.contains("is cluster.admin.sasl missing?"), "{none}");
     let needless = Running::start(&kafka.bootstrap(), &sasl("PLAIN", PLAIN_USER)).error();
@@ -87,7 +87,7 @@ fn a_security_protocol_mismatch_is_diagnosed() {
 
 #[test]
 fn tls_is_verified() {
-    let kafka = guarded();
+    let kafka = secured_kafka();
     let ca = kafka.certs().ca().display().to_string();
     let ca = ("CLUSTER__TLS__CA_FILE", ca.as_str());
     Running::start(&kafka.tls_bootstrap(), &[ca]).up();
@@ -107,7 +107,7 @@ fn tls_is_verified() {
 
 #[test]
 fn the_client_certificate_is_sent_to_a_broker_that_requires_one() {
-    let kafka = guarded();
+    let kafka = secured_kafka();
     let path = |path: std::path::PathBuf| path.display().to_string();
     let (ca, cert, key) = (
         path(kafka.certs().ca()),
@@ -127,7 +127,7 @@ fn the_client_certificate_is_sent_to_a_broker_that_requires_one() {
 
 #[test]
 fn missing_permissions_are_reported_with_the_required_acl_until_it_is_granted() {
-    let kafka = guarded();
+    let kafka = secured_kafka();
     let topic = kafka.topic("guarded", 1, &[]);
     let running = Running::start(
         &kafka.sasl_bootstrap(),
@@ -138,12 +138,12 @@ fn missing_permissions_are_reported_with_the_required_acl_until_it_is_granted() 
     assert!(matches!(running.look_up_id(topic.id), Lookup::Hidden));
 
     allow(kafka, "User:bob", &topic.name, DESCRIBE);
-    let found = eventually(PATIENCE, "the topic is visible", || {
+    let found = eventually(HANG_TIMEOUT, "the topic is visible", || {
         running.cluster.topic(&topic.name)
     });
     assert_eq!(found.id, topic.id);
     assert_eq!(running.read(&found, 1), Err(LimitsError::Forbidden));
-    let missing = eventually(PATIENCE, "the missing permission is reported", || {
+    let missing = eventually(HANG_TIMEOUT, "the missing permission is reported", || {
         running
             .cluster
             .status()
@@ -157,7 +157,7 @@ fn missing_permissions_are_reported_with_the_required_acl_until_it_is_granted() 
     assert_eq!(found.batch_limit(), None);
 
     allow(kafka, "User:bob", &topic.name, DESCRIBE_CONFIGS);
-    eventually(PATIENCE, "no permission is reported as missing", || {
+    eventually(HANG_TIMEOUT, "no permission is reported as missing", || {
         running
             .cluster
             .status()
@@ -176,7 +176,7 @@ const READ: i8 = 3;
 
 #[test]
 fn stored_batches_are_read_with_our_credentials_once_read_is_granted() {
-    let kafka = guarded();
+    let kafka = secured_kafka();
     let topic = kafka.topic("stored", 1, &[]);
     let sent = batch([Record::value("stored")]).build();
     let response =
@@ -188,7 +188,7 @@ fn stored_batches_are_read_with_our_credentials_once_read_is_granted() {
         path(kafka.certs().cert("client")),
         path(kafka.certs().key("client")),
     );
-    let mut settings = sasl("SCRAM-SHA-256", GRANTED_USER);
+    let mut settings = sasl("SCRAM-SHA-256", ACL_TEST_USER);
     settings.extend([
         ("CLUSTER__TLS__CA_FILE", ca.as_str()),
         ("CLUSTER__TLS__CERT_FILE", &cert),
@@ -206,7 +206,7 @@ fn stored_batches_are_read_with_our_credentials_once_read_is_granted() {
     // Retry on timeouts, because the handshake with a cold broker can be slow.
     let read = || {
         eventually(
-            PATIENCE,
+            HANG_TIMEOUT,
             "the handshake completes in time",
             || match read_once() {
                 Err(ReadError::Call(error)) if error.to_string().ends_with("timed out") => None,
@@ -221,7 +221,7 @@ fn stored_batches_are_read_with_our_credentials_once_read_is_granted() {
     allow(kafka, "User:dave", &topic.name, DESCRIBE);
     assert!(forbidden(&read()), "{:?}", read());
     allow(kafka, "User:dave", &topic.name, READ);
-    let bytes = eventually(PATIENCE, "dave may read", || match read() {
+    let bytes = eventually(HANG_TIMEOUT, "dave may read", || match read() {
         Ok(bytes) => bytes,
         error => {
             assert!(forbidden(&error), "{error:?}");

@@ -13,7 +13,7 @@ use uuid::Uuid;
 use crate::control_plane::{runtime, unpolled};
 
 /// A timeout that only keeps a test from hanging.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 const NOW: Duration = Duration::ZERO;
 
 /// A control plane that runs on its own thread, as it does in the product.
@@ -41,7 +41,7 @@ impl Running {
 
     /// Waits for the first refresh.
     pub fn up(self) -> Self {
-        eventually(PATIENCE, "the control plane is up", || {
+        eventually(HANG_TIMEOUT, "the control plane is up", || {
             self.cluster.status().is_up.then_some(())
         });
         self
@@ -54,7 +54,7 @@ impl Running {
 
     /// Waits for an error and returns it. Timeouts are ignored, because the handshake with a cold broker can be slow.
     pub fn error(&self) -> String {
-        eventually(PATIENCE, "an error", || {
+        eventually(HANG_TIMEOUT, "an error", || {
             let error = self.cluster.status().error;
             error.filter(|error| !error.ends_with("timed out"))
         })
@@ -77,7 +77,7 @@ impl Running {
 
     /// Reads a topic's limits from this broker, bypassing the cache, and retries while the broker is unreachable.
     pub fn read(&self, topic: &Arc<Topic>, node_id: i32) -> Result<TopicLimit, LimitsError> {
-        eventually(PATIENCE, "the broker responds", || {
+        eventually(HANG_TIMEOUT, "the broker responds", || {
             let read = self.read_once(topic, node_id);
             (read != Err(LimitsError::Unreachable)).then_some(read)
         })
@@ -100,7 +100,7 @@ impl Drop for Running {
 
 /// Retries a lookup until the broker responds. A lookup times out after 5 s, and a busy broker may take longer.
 fn answered(look_up: impl Fn() -> Lookup) -> Lookup {
-    eventually(PATIENCE, "the broker responds", || {
+    eventually(HANG_TIMEOUT, "the broker responds", || {
         Some(look_up()).filter(|found| !matches!(found, Lookup::Unreachable))
     })
 }

@@ -8,12 +8,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use kafka_protocol::records::{Record, RecordBatchDecoder};
 use sizegate_cluster::{NewRecord, PendingWrite, Producer, RecordLocation, WriteError};
-use sizegate_test_support::fixtures::secured::{WRITE, allow, guarded};
+use sizegate_test_support::fixtures::secured::{WRITE, allow, secured_kafka};
 use sizegate_test_support::kafka::PLAIN_USER;
 use sizegate_test_support::{KAFKA_VERSIONS, Kafka, KafkaOptions, admin, eventually, unique};
 
 use crate::external::cluster_security::sasl;
-use crate::external::control_plane::{PATIENCE, Running};
+use crate::external::control_plane::{HANG_TIMEOUT, Running};
 
 const ROOM: u32 = 1 << 20;
 const ALL: i32 = 64 << 20;
@@ -182,7 +182,7 @@ fn a_record_over_the_topics_limit_is_refused_alone() {
 
 #[test]
 fn writes_fail_with_topic_authorization_failed_until_write_is_granted() {
-    let kafka = guarded();
+    let kafka = secured_kafka();
     let topic = kafka.topic("own-guarded", 1, &[]).name;
     let ca = kafka.certs().ca().display().to_string();
     let own = kafka.certs().cert("client").display().to_string();
@@ -202,7 +202,7 @@ fn writes_fail_with_topic_authorization_failed_until_write_is_granted() {
     assert!(why.contains("TOPIC_AUTHORIZATION_FAILED"), "{why}");
     allow(kafka, "User:alice", &topic, WRITE);
     // The broker may not apply the ACL immediately after CreateAcls.
-    let written = eventually(PATIENCE, "alice may write", || {
+    let written = eventually(HANG_TIMEOUT, "alice may write", || {
         running.wait(producer.write(numbered(&topic, 1))).ok()
     });
     assert_eq!(written.offset, Some(0));

@@ -28,7 +28,9 @@ use sizegate_telemetry::{
     BatchCounts, GateCounts, LargestSizes, LastSizes, LingeringRecord, Metrics, ObserverFindings,
     Peer, RefusalRecord, Refusals,
 };
-use sizegate_test_support::claims::{Claims, DEPOSITS, LOANS, RETURNS};
+use sizegate_test_support::claims::{
+    Claims, MISSING_OBJECTS_TOPIC, NO_FALLBACK_TOPIC, REDEEMED_TOPIC,
+};
 use sizegate_test_support::programs::Output;
 use sizegate_test_support::{
     Connection, Kafka, KafkaOptions, LATEST_KAFKA, Part, Program, Record, Sizegate, Topic, batch,
@@ -40,7 +42,7 @@ use uuid::Uuid;
 const EVENTS: &str = "library.events";
 const PAYMENTS: &str = "payments";
 /// A timeout that only keeps a test from hanging.
-const PATIENCE: Duration = Duration::from_secs(120);
+const HANG_TIMEOUT: Duration = Duration::from_secs(120);
 /// The timeout for a whole browser script, which can take minutes on a busy machine.
 const BROWSING: Duration = Duration::from_secs(900);
 const REMEDY: &str = "Put the document in the object store and its address in the event: https://wiki.example/events";
@@ -82,7 +84,7 @@ fn send(connection: &mut Connection, topic: &str, values: &[usize]) -> Vec<i16> 
         id: Uuid::nil(),
     };
     let mut code = |bytes: usize| {
-        let record = Record::of_random(bytes, bytes as u64);
+        let record = Record::random(bytes, bytes as u64);
         let records = batch([record]).base_timestamp(NO_TIME).build();
         connection.produce(9, 1, &[Part::new(&topic, records)])[0].code
     };
@@ -168,7 +170,7 @@ impl<'a> Shop<'a> {
     /// Runs a real producer whose large records wait needlessly for `linger.ms`. Retries until the proxy detects this,
     /// because a busy machine can delay all records equally.
     fn linger(&self) {
-        eventually(PATIENCE, "a lingering record is detected", || {
+        eventually(HANG_TIMEOUT, "a lingering record is detected", || {
             Program::java("TimedLoad", LATEST_KAFKA)
                 .arg("bootstrap", self.sizegate.bootstrap())
                 .arg("topic", PAYMENTS)
@@ -206,15 +208,17 @@ impl<'a> Shop<'a> {
     fn lend(&self) {
         let mut rounds = 0..;
         eventually(
-            PATIENCE,
+            HANG_TIMEOUT,
             "a missing object and a held record are reported",
             || {
-                self.claims.make(&self.sizegate, rounds.next()?);
+                self.claims.run_round(&self.sizegate, rounds.next()?);
                 let seen = self.sizegate.json("/api/v1/claims");
                 let topics = seen["topics"].as_array()?;
-                let lost = topics.iter().find(|topic| topic["topic"] == RETURNS)?;
+                let lost = topics
+                    .iter()
+                    .find(|topic| topic["topic"] == MISSING_OBJECTS_TOPIC)?;
                 let is_lost = lost["fallback_records"]["missing"].as_u64()? > 0;
-                (is_lost && seen["held"][0]["topic"] == DEPOSITS).then_some(())
+                (is_lost && seen["held"][0]["topic"] == NO_FALLBACK_TOPIC).then_some(())
             },
         );
     }
@@ -247,7 +251,7 @@ impl<'a> Shop<'a> {
         let bad = good.replace("record_bytes: 64KiB", "record_byte: 64KiB");
         std::fs::write(&config, bad).unwrap();
         self.sizegate.process().signal("HUP");
-        eventually(PATIENCE, "the reload fails", || {
+        eventually(HANG_TIMEOUT, "the reload fails", || {
             let failed = self.sizegate.json("/api/v1/status")["reload"]["error"].is_string();
             failed.then_some(())
         });
@@ -275,9 +279,9 @@ fn the_page_supports_the_on_call_workflow_in_a_real_browser() {
         .arg("lingers", PAYMENTS)
         .arg("remedy", REMEDY)
         .arg("mistake", "record_byte")
-        .arg("loans", LOANS)
-        .arg("returns", RETURNS)
-        .arg("deposits", DEPOSITS)
+        .arg("loans", REDEEMED_TOPIC)
+        .arg("returns", MISSING_OBJECTS_TOPIC)
+        .arg("deposits", NO_FALLBACK_TOPIC)
         .limit(BROWSING)
         .run();
     drop(waiting);
@@ -297,7 +301,12 @@ impl Waiting {
         let (bootstrap, over) = (sizegate.bootstrap(), Arc::clone(&is_over));
         let asking = std::thread::spawn(move || {
             while !over.load(Ordering::Relaxed) {
-                sizegate_test_support::admin::fetch_stored(&bootstrap, DEPOSITS, 0, 1 << 20);
+                sizegate_test_support::admin::fetch_stored(
+                    &bootstrap,
+                    NO_FALLBACK_TOPIC,
+                    0,
+                    1 << 20,
+                );
                 std::thread::sleep(Duration::from_secs(1));
             }
         });

@@ -11,12 +11,12 @@ use sizegate_test_support::kafka::{SCRAM_256_USER, SCRAM_512_USER};
 use sizegate_test_support::process::{Supervised, new_dir};
 use sizegate_test_support::sizegate::program;
 use sizegate_test_support::{
-    KAFKA_VERSIONS, Kafka, KafkaOptions, Sizegate, eventually, http, ports,
+    KAFKA_VERSIONS, Kafka, KafkaOptions, Sizegate, eventually, http, ports, programs,
 };
 
 use crate::readme::document;
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const HANG_TIMEOUT: Duration = Duration::from_secs(120);
 /// The addresses in the guide, which the test replaces with its own.
 const KAFKA: &str = "localhost:9092";
 const SIZEGATE: &str = "localhost:19092";
@@ -47,8 +47,8 @@ fn started_as_shown(kafka: &Kafka, first_port: u16) -> (Supervised, std::net::So
     ]);
     let admin = admin.parse().unwrap();
     let sizegate = Supervised::spawn(&command, &new_dir("quick-start"));
-    eventually(PATIENCE, "the quick start's sizegate is ready", || {
-        assert!(sizegate.is_running(), "{}", sizegate.last_words());
+    eventually(HANG_TIMEOUT, "the quick start's sizegate is ready", || {
+        assert!(sizegate.is_running(), "{}", sizegate.output_tail());
         matches!(http::get(admin, "/readyz"), Ok((200, _))).then_some(())
     });
     (sizegate, admin)
@@ -134,6 +134,13 @@ fn printed_by(script: &str, dir: &Path, code: i32) -> String {
 }
 
 #[test]
+fn the_readme_shows_the_real_output_of_the_demo() {
+    let demo = format!("COLUMNS=100 SIZEGATE_BIN='{}' make demo", program());
+    let output = printed_by(&demo, programs::repo(), 0);
+    Guide::read("README.md").assert_shows("make demo", &output);
+}
+
+#[test]
 fn the_guide_to_errors_shows_the_real_explanation() {
     let (dir, guide) = (new_dir("explain"), Guide::read("docs/explain.md"));
     let output = shell(&guide.block("--error")).current_dir(dir).output();
@@ -196,7 +203,7 @@ fn the_guide_to_tls_and_scram_works_and_its_certificate_prevents_direct_access()
         let file = dir.join("sizegate.yaml");
         std::fs::write(&file, local(&config)).unwrap();
         guide.assert_shows("--cluster", &printed_by(&guide.block("--cluster"), &dir, 0));
-        let sizegate = Sizegate::before(&kafka.sasl_tls_bootstrap())
+        let sizegate = Sizegate::builder(&kafka.sasl_tls_bootstrap())
             .file(file.to_str().unwrap())
             .start();
         std::fs::write(

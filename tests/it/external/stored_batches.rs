@@ -49,7 +49,7 @@ fn fill(kafka: &Kafka, topic: &Topic) {
         .into_iter()
         .enumerate()
     {
-        let records = (0..=at as u64 % 3).map(|seed| Record::of_random(size, seed));
+        let records = (0..=at as u64 % 3).map(|seed| Record::random(size, seed));
         let codec = Codec::ALL[at % Codec::ALL.len()];
         produce(kafka, topic, 0, batch(records).codec(codec).build());
     }
@@ -180,7 +180,12 @@ fn a_quota_that_withholds_a_batch_is_named_and_raising_it_helps() {
     // The quota applies to every reader of the broker.
     let kafka = Kafka::start(KAFKA_VERSIONS[1], KafkaOptions::default());
     let topic = kafka.topic("quota", 1, &[("max.message.bytes", "2000000")]);
-    produce(&kafka, &topic, 0, batch([Record::of_a(1_500_000)]).build());
+    produce(
+        &kafka,
+        &topic,
+        0,
+        batch([Record::filled(1_500_000)]).build(),
+    );
     let read = || {
         runtime().block_on(async {
             let mut reader = reader(&kafka.bootstrap(), &topic.name)

@@ -1,7 +1,7 @@
 //! Generates `docs/reference/metrics.md` from an exposition in which every metric has a sample.
 
 use regex::Regex;
-use sizegate_test_support::fixtures::metrics::everything;
+use sizegate_test_support::fixtures::metrics::populated_registry;
 
 use super::{generated, markdown};
 
@@ -28,7 +28,7 @@ fn row(family: &str, label: &Regex) -> [String; 4] {
 
 #[test]
 fn the_documentation_lists_every_family() {
-    let (metrics, _cluster) = everything();
+    let (metrics, _cluster) = populated_registry();
     let text = metrics.render().unwrap();
     let label = Regex::new(r#"[{,](\w+)=""#).unwrap();
     let families = text.split("# HELP ").skip(1);

@@ -84,7 +84,7 @@ fn config_keys() {
 
 #[test]
 fn metric_names_types_and_labels() {
-    let (metrics, _cluster) = sizegate_test_support::fixtures::metrics::everything();
+    let (metrics, _cluster) = sizegate_test_support::fixtures::metrics::populated_registry();
     let label = Regex::new(r#"[{,](\w+)=""#).unwrap();
     let mut entries = Entries::new();
     // Use the default setting, because a metric that appears only with `histograms: all` is unavailable to most users.

@@ -35,7 +35,7 @@ use kafka_protocol::messages::{
 use super::client::{Connection, Topic, text};
 use super::eventually;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 /// The codes of `ConfigResource.Type`.
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
@@ -87,7 +87,7 @@ pub fn create_topic(
     };
     for broker in metadata(&mut connection, &[]).brokers {
         let broker = format!("{}:{}", broker.host, broker.port);
-        eventually(PATIENCE, &format!("{broker} knows {name}"), || {
+        eventually(HANG_TIMEOUT, &format!("{broker} knows {name}"), || {
             // Metadata may still list a broker that was just killed.
             let Ok(mut connection) = Connection::try_open(broker.as_str()) else {
                 return Some(());
@@ -109,7 +109,7 @@ pub fn create_topic(
 /// Returns the address of a partition's leader. `address` is a comma-separated bootstrap list.
 pub fn leader(address: &str, topic: &str, partition: i32) -> String {
     eventually(
-        PATIENCE,
+        HANG_TIMEOUT,
         &format!("a leader of {topic}-{partition}"),
         || {
             let mut connection = open_any(address)?;
@@ -137,7 +137,7 @@ fn open_any(bootstrap: &str) -> Option<Connection> {
 /// Returns the offset that the partition's next record will get.
 pub fn latest_offset(address: &str, topic: &str, partition: i32) -> i64 {
     eventually(
-        PATIENCE,
+        HANG_TIMEOUT,
         &format!("the latest offset of {topic}-{partition}"),
         || {
             let leader = leader(address, topic, partition);
@@ -184,17 +184,21 @@ pub fn fetch_stored(address: &str, topic: &str, partition: i32, max_bytes: i32) 
 pub fn alter_topic_config(address: &str, topic: &str, changes: &[(&str, Option<&str>)]) {
     alter_config(address, TOPIC, topic, changes);
     for (key, value) in changes {
-        eventually(PATIENCE, &format!("{topic} has {key}={value:?}"), || {
-            let (told, is_own) = topic_config(address, topic, key);
-            (is_own.then_some(told.as_str()) == *value).then_some(())
-        });
+        eventually(
+            HANG_TIMEOUT,
+            &format!("{topic} has {key}={value:?}"),
+            || {
+                let (told, is_own) = topic_config(address, topic, key);
+                (is_own.then_some(told.as_str()) == *value).then_some(())
+            },
+        );
     }
 }
 
 /// Returns the value of a topic's config, and whether the topic overrides it.
 pub fn topic_config(address: &str, topic: &str, key: &str) -> (String, bool) {
     /// The code of `ConfigSource.TOPIC_CONFIG`.
-    const SET_ON_TOPIC: i8 = 1;
+    const DYNAMIC_TOPIC_CONFIG: i8 = 1;
     let resource = DescribeConfigsResource::default()
         .with_resource_type(TOPIC)
         .with_resource_name(text(topic))
@@ -203,7 +207,7 @@ pub fn topic_config(address: &str, topic: &str, key: &str) -> (String, bool) {
     let response = Connection::open(address).ask(&request, 4);
     let config = &response.results[0].configs[0];
     let value = config.value.as_deref().unwrap_or_default().to_owned();
-    (value, config.config_source == SET_ON_TOPIC)
+    (value, config.config_source == DYNAMIC_TOPIC_CONFIG)
 }
 
 /// Sets or unsets keys of a broker's dynamic configuration. An empty `id` selects the cluster-wide default.
@@ -267,15 +271,19 @@ pub fn move_partition(address: &str, topic: &str, partition: i32, to: i32) {
         response.responses[0].partitions[0].error_code, 0,
         "{response:?}"
     );
-    eventually(PATIENCE, &format!("{to} leads {topic}-{partition}"), || {
-        let mut connection = open_any(address)?;
-        let metadata = metadata(&mut connection, &[topic]);
-        let parts = &metadata.topics.first()?.partitions;
-        let part = parts
-            .iter()
-            .find(|part| part.partition_index == partition)?;
-        (part.leader_id.0 == to).then_some(())
-    });
+    eventually(
+        HANG_TIMEOUT,
+        &format!("{to} leads {topic}-{partition}"),
+        || {
+            let mut connection = open_any(address)?;
+            let metadata = metadata(&mut connection, &[topic]);
+            let parts = &metadata.topics.first()?.partitions;
+            let part = parts
+                .iter()
+                .find(|part| part.partition_index == partition)?;
+            (part.leader_id.0 == to).then_some(())
+        },
+    );
 }
 
 /// An ACL on one topic, or on all topics if `topic` is `*`. `operation` is an `AclOperation` code.
@@ -339,7 +347,7 @@ pub fn delete_topic(address: &str, topic: &str) {
 }
 
 /// Deletes these topics, ignoring any that no longer exist.
-pub fn delete_if_there(address: &str, topics: &[Topic]) {
+pub fn delete_if_exists(address: &str, topics: &[Topic]) {
     let by_id = |topic: &Topic| {
         DeleteTopicState::default()
             .with_name(None)
@@ -353,7 +361,7 @@ pub fn delete_if_there(address: &str, topics: &[Topic]) {
 
 /// Returns a producer id and epoch for an idempotent producer without transactions.
 pub fn init_producer_id(address: &str) -> (i64, i16) {
-    eventually(PATIENCE, "a producer id", || {
+    eventually(HANG_TIMEOUT, "a producer id", || {
         let request = InitProducerIdRequest::default()
             .with_transactional_id(None)
             .with_transaction_timeout_ms(60_000);

@@ -31,12 +31,12 @@ impl Record {
     }
 
     /// Returns a record with a null key, whose value is the letter `A` repeated `value_bytes` times.
-    pub fn of_a(value_bytes: usize) -> Self {
+    pub fn filled(value_bytes: usize) -> Self {
         Self::value(vec![b'A'; value_bytes])
     }
 
     /// Returns a record with a null key, whose value is seeded random bytes and therefore incompressible.
-    pub fn of_random(value_bytes: usize, seed: u64) -> Self {
+    pub fn random(value_bytes: usize, seed: u64) -> Self {
         Self::value(random(value_bytes, seed))
     }
 
@@ -100,7 +100,7 @@ pub struct Batch {
     count: Option<i32>,
     payload: Option<Vec<u8>>,
     length: Option<i32>,
-    crc_wrong: bool,
+    invalid_crc: bool,
     trailing: Vec<u8>,
 }
 
@@ -119,7 +119,7 @@ pub fn batch(records: impl IntoIterator<Item = Record>) -> Batch {
         count: None,
         payload: None,
         length: None,
-        crc_wrong: false,
+        invalid_crc: false,
         trailing: Vec::new(),
     }
 }
@@ -128,13 +128,13 @@ pub fn batch(records: impl IntoIterator<Item = Record>) -> Batch {
 /// the length varint makes that size impossible. For example, no record has 8,194 bytes: a body of 8,191 bytes gives 8,193,
 /// and a body of 8,192 gives 8,195.
 pub fn batch_of_bytes(wire_bytes: usize) -> Batch {
-    for first in [vec![], vec![Record::of_a(1)]] {
+    for first in [vec![], vec![Record::filled(1)]] {
         for overhead in HEADER_BYTES + 7..HEADER_BYTES + 32 {
             let Some(value_bytes) = wire_bytes.checked_sub(overhead) else {
                 continue;
             };
             let mut records = first.clone();
-            records.push(Record::of_a(value_bytes));
+            records.push(Record::filled(value_bytes));
             let batch = batch(records);
             if batch.uncompressed_bytes() == wire_bytes {
                 return batch;
@@ -206,8 +206,8 @@ impl Batch {
     }
 
     /// Makes the CRC invalid.
-    pub fn crc_wrong(mut self) -> Self {
-        self.crc_wrong = true;
+    pub fn invalid_crc(mut self) -> Self {
+        self.invalid_crc = true;
         self
     }
 
@@ -250,7 +250,7 @@ impl Batch {
         covered.extend(self.base_sequence.to_be_bytes());
         covered.extend(count.to_be_bytes());
         covered.extend(payload);
-        let crc = crc32c::crc32c(&covered) ^ u32::from(self.crc_wrong);
+        let crc = crc32c::crc32c(&covered) ^ u32::from(self.invalid_crc);
 
         let mut out = Vec::with_capacity(covered.len() + 21 + self.trailing.len());
         out.extend(self.base_offset.to_be_bytes());

@@ -19,7 +19,7 @@ use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, Str
 use uuid::Uuid;
 
 /// The timeout for a response. It only keeps a test from hanging.
-const PATIENCE: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A topic's name and id. Produce uses the name up to v12, and the id from v13.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -79,7 +79,7 @@ pub enum ErrorKind {
     /// The peer closed the connection.
     Closed,
     /// The read timed out.
-    Silent,
+    TimedOut,
 }
 
 /// A client connection to a broker or to the proxy.
@@ -102,13 +102,13 @@ impl Connection {
             .to_socket_addrs()?
             .next()
             .ok_or(io::ErrorKind::AddrNotAvailable)?;
-        let stream = TcpStream::connect_timeout(&address, PATIENCE)?;
+        let stream = TcpStream::connect_timeout(&address, HANG_TIMEOUT)?;
         stream.set_nodelay(true)?;
-        Ok(Self::over(stream))
+        Ok(Self::from_stream(stream))
     }
 
     /// Wraps an established TCP connection.
-    pub fn over(stream: TcpStream) -> Self {
+    pub fn from_stream(stream: TcpStream) -> Self {
         Self {
             stream,
             next_correlation: 1,
@@ -179,7 +179,7 @@ impl Connection {
 
     /// Reads the next frame and returns it without its length prefix.
     pub fn read_frame(&mut self) -> Result<Vec<u8>, ErrorKind> {
-        self.read_frame_within(PATIENCE)
+        self.read_frame_within(HANG_TIMEOUT)
     }
 
     /// Reads the next frame like [`Self::read_frame`], but waits at most `limit` for it to begin.
@@ -191,7 +191,7 @@ impl Connection {
             usize::try_from(i32::from_be_bytes(prefix))
                 .expect("a length that is not negative")
         ];
-        self.read_exact(&mut body, PATIENCE)?;
+        self.read_exact(&mut body, HANG_TIMEOUT)?;
         Ok(body)
     }
 
@@ -200,7 +200,7 @@ impl Connection {
         self.stream
             .read_exact(buffer)
             .map_err(|error| match error.kind() {
-                io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => ErrorKind::Silent,
+                io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => ErrorKind::TimedOut,
                 _ => ErrorKind::Closed,
             })
     }
@@ -216,7 +216,7 @@ impl Connection {
         let mut byte = [0];
         match self.read_exact(&mut byte, limit) {
             Err(ErrorKind::Closed) => true,
-            Err(ErrorKind::Silent) => false,
+            Err(ErrorKind::TimedOut) => false,
             Ok(()) => panic!(
                 "received a byte ({}) after {:?}, but expected a close",
                 byte[0],

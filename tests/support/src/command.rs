@@ -8,7 +8,7 @@ use super::programs;
 
 /// The exit code and output of a finished command.
 #[derive(Debug)]
-pub struct Ran {
+pub struct CommandOutput {
     pub code: i32,
     /// The standard output.
     pub out: String,
@@ -16,13 +16,13 @@ pub struct Ran {
     pub err: String,
 }
 
-impl Ran {
+impl CommandOutput {
     /// Parses the standard output as JSON.
     pub fn json(&self) -> serde_json::Value {
         serde_json::from_str(&self.out).unwrap_or_else(|error| panic!("{error}: {self:?}"))
     }
 
-    fn of(mut command: Command) -> Self {
+    fn run(mut command: Command) -> Self {
         let output = command.output().unwrap();
         Self {
             code: output.status.code().unwrap_or(-1),
@@ -33,31 +33,35 @@ impl Ran {
 }
 
 /// Runs `sizegate` with these arguments and a config file that contains `yaml`.
-pub fn sizegate(arguments: &[&str], yaml: &str) -> Ran {
+pub fn sizegate(arguments: &[&str], yaml: &str) -> CommandOutput {
     run(Command::new(super::sizegate::program()), arguments, yaml)
 }
 
 /// Runs the command like [`sizegate`], but limits its private memory, including thread stacks, to `data_kib` KiB.
-pub fn sizegate_within(data_kib: usize, arguments: &[&str], yaml: &str) -> Ran {
+pub fn sizegate_with_memory_limit(
+    data_kib: usize,
+    arguments: &[&str],
+    yaml: &str,
+) -> CommandOutput {
     let mut shell = Command::new("bash");
     shell.args(["-c", "ulimit -d \"$0\" && exec \"$@\""]);
     shell.args([&data_kib.to_string(), super::sizegate::program()]);
     run(shell, arguments, yaml)
 }
 
-fn run(mut command: Command, arguments: &[&str], yaml: &str) -> Ran {
+fn run(mut command: Command, arguments: &[&str], yaml: &str) -> CommandOutput {
     let dir = new_dir("command");
     let file = dir.join("sizegate.yaml");
     std::fs::write(&file, yaml).unwrap();
     command.args(arguments).arg("--config").arg(&file);
-    let ran = Ran::of(command);
+    let ran = CommandOutput::run(command);
     let _ = std::fs::remove_dir_all(&dir);
     ran
 }
 
 /// Runs a shell command line that calls `kafka-configs.sh`, `kafka-acls.sh` or `kafka-topics.sh` of the latest Kafka release.
 /// Bash splits the line into arguments, and then a single JVM runs all of the commands.
-pub fn kafka_tool(line: &str) -> Ran {
+pub fn kafka_tool(line: &str) -> CommandOutput {
     let dir = new_dir("tool");
     let script = format!(
         "set -e\n\
@@ -67,11 +71,11 @@ pub fn kafka_tool(line: &str) -> Ran {
          kafka-topics.sh() {{ note org.apache.kafka.tools.TopicCommand \"$@\"; }}\n\
          {line}\n\
          exec {} Mains commands\n",
-        programs::java_line(LATEST_KAFKA, "tools"),
+        programs::java_command_line(LATEST_KAFKA, "tools"),
     );
     let mut command = Command::new("bash");
     command.args(["-c", &script]).current_dir(&dir);
-    let ran = Ran::of(command);
+    let ran = CommandOutput::run(command);
     assert_eq!(ran.code, 0, "{line}: {ran:?}");
     let _ = std::fs::remove_dir_all(&dir);
     ran
@@ -98,7 +102,7 @@ pub fn shell(script: &str) -> Command {
 }
 
 /// Asserts that `docs/explain.md` or `docs/reference/rules.md` quotes this command output exactly.
-pub fn docs_show(output: &str) {
+pub fn assert_docs_show(output: &str) {
     let guides = ["docs/explain.md", "docs/reference/rules.md"];
     let docs = guides.map(|path| std::fs::read_to_string(programs::repo().join(path)).unwrap());
     assert!(

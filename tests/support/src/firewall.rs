@@ -31,7 +31,7 @@ impl Firewall {
     }
 
     /// Sets the address to which connections are forwarded.
-    pub fn protect(&self, server: String) {
+    pub fn set_upstream(&self, server: String) {
         self.state.server.set(server).unwrap();
     }
 

@@ -11,7 +11,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use base64::Engine;
-use host::Guest;
+use host::HostedNode;
 pub(crate) use host::oauth_server_address;
 
 use super::certs::Certs;
@@ -26,10 +26,10 @@ pub const SCRAM_256_USER: (&str, &str) = ("bob", "bob-pw");
 /// The name and password of the SCRAM-SHA-512 user.
 pub const SCRAM_512_USER: (&str, &str) = ("carol", "carol-pw");
 /// A second SCRAM-SHA-256 user, to whom tests may grant permissions. Other tests count the topics that bob and carol can see.
-pub const GRANTED_USER: (&str, &str) = ("dave", "dave-pw");
+pub const ACL_TEST_USER: (&str, &str) = ("dave", "dave-pw");
 
 /// The timeout for a broker's startup: ten times what a loaded two-core machine needs.
-const START_LIMIT: Duration = Duration::from_secs(300);
+const START_TIMEOUT: Duration = Duration::from_secs(300);
 const READY: &str = "Kafka Server started";
 
 /// The settings of a cluster to start.
@@ -126,27 +126,27 @@ pub struct Kafka {
 /// The topics that a test created on shared brokers, by broker address. They are deleted when the test's thread exits. Every
 /// proxy describes all topics at startup, so leftover topics would cause more than half of a shared broker's load.
 #[derive(Default)]
-struct TopicsOfTest(HashMap<String, Vec<Topic>>);
+struct TestTopics(HashMap<String, Vec<Topic>>);
 
 thread_local! {
-    static TOPICS_OF_TEST: RefCell<TopicsOfTest> = RefCell::default();
+    static TEST_TOPICS: RefCell<TestTopics> = RefCell::default();
 }
 
-impl TopicsOfTest {
+impl TestTopics {
     fn add(address: String, topic: &Topic) {
         // An unnamed thread was spawned by a test and exits before the test does, so it must not delete topics.
         if std::thread::current().name().is_some() {
-            TOPICS_OF_TEST
+            TEST_TOPICS
                 .with_borrow_mut(|all| all.0.entry(address).or_default().push(topic.clone()));
         }
     }
 }
 
-impl Drop for TopicsOfTest {
+impl Drop for TestTopics {
     fn drop(&mut self) {
         for (address, topics) in &self.0 {
             // A panic that escapes a thread-local destructor would abort the whole test process.
-            let _ = std::panic::catch_unwind(|| admin::delete_if_there(address, topics));
+            let _ = std::panic::catch_unwind(|| admin::delete_if_exists(address, topics));
         }
     }
 }
@@ -159,22 +159,22 @@ struct Node {
     /// The node's directory, which survives a kill and is removed with the cluster.
     dir: PathBuf,
     /// The running node, or `None` while the node is down.
-    life: Mutex<Option<Life>>,
+    instance: Mutex<Option<Instance>>,
 }
 
 /// A running node, either in its own process or in the shared JVM.
-enum Life {
-    Apart(Supervised),
-    Hosted(Guest),
+enum Instance {
+    OwnProcess(Supervised),
+    SharedJvm(HostedNode),
 }
 
-const NOT_APART: &str = "only a node that is up and in KafkaOptions::apart has a process";
+const NO_OWN_PROCESS: &str = "only a node that is up and in KafkaOptions::apart has a process";
 
-const PORTS_A_NODE: u16 = 5;
+const PORTS_PER_NODE: u16 = 5;
 
 impl Node {
     fn is_up(&self) -> bool {
-        lock(&self.life).is_some()
+        lock(&self.instance).is_some()
     }
 }
 
@@ -183,9 +183,9 @@ impl Kafka {
     pub fn start(version: &str, options: KafkaOptions) -> Self {
         toolchain::require("a Kafka broker");
         let count = options.nodes;
-        let first = ports::free_ports(PORTS_A_NODE * count as u16);
+        let first = ports::free_ports(PORTS_PER_NODE * count as u16);
         let ids: Vec<i32> = (1..=count).collect();
-        let port = |id: i32| first + PORTS_A_NODE * (id - 1) as u16;
+        let port = |id: i32| first + PORTS_PER_NODE * (id - 1) as u16;
         let voters: Vec<String> = ids
             .iter()
             .map(|id| format!("{id}@127.0.0.1:{}", port(*id) + 1))
@@ -195,12 +195,12 @@ impl Kafka {
             first_port: port(*id),
             is_controller: true,
             dir: new_dir(&format!("kafka-{id}")),
-            life: Mutex::new(None),
+            instance: Mutex::new(None),
         });
         let nodes: Vec<Node> = nodes.collect();
         let certs = options
             .tls
-            .then(|| Certs::make(&nodes[0].dir.join("certs")));
+            .then(|| Certs::generate(&nodes[0].dir.join("certs")));
         let kafka = Self {
             version: version.to_string(),
             cluster_id: options.cluster_id.clone().unwrap_or_else(random_cluster_id),
@@ -302,26 +302,26 @@ impl Kafka {
 
     /// Returns a node's log so far.
     pub fn log(&self, id: i32) -> String {
-        assert!(self.options.apart.contains(&id), "{NOT_APART}");
+        assert!(self.options.apart.contains(&id), "{NO_OWN_PROCESS}");
         fs::read_to_string(self.find(id).dir.join("stdout")).unwrap_or_default()
     }
 
     /// Kills a node with SIGKILL.
     pub fn kill(&self, id: i32) {
-        let Some(Life::Apart(process)) = lock(&self.find(id).life).take() else {
-            panic!("node {id}: {NOT_APART}");
+        let Some(Instance::OwnProcess(process)) = lock(&self.find(id).instance).take() else {
+            panic!("node {id}: {NO_OWN_PROCESS}");
         };
         process.kill();
     }
 
     /// Shuts a node down gracefully, as a rolling restart does.
     pub fn shut_down(&self, id: i32) {
-        let Some(Life::Apart(mut process)) = lock(&self.find(id).life).take() else {
-            panic!("node {id}: {NOT_APART}");
+        let Some(Instance::OwnProcess(mut process)) = lock(&self.find(id).instance).take() else {
+            panic!("node {id}: {NO_OWN_PROCESS}");
         };
         process.signal("TERM");
         assert!(
-            process.wait(START_LIMIT).is_some(),
+            process.wait(START_TIMEOUT).is_some(),
             "node {id} did not exit"
         );
         process.kill();
@@ -338,8 +338,8 @@ impl Kafka {
     }
 
     fn signal(&self, id: i32, name: &str) {
-        let Some(Life::Apart(process)) = &*lock(&self.find(id).life) else {
-            panic!("node {id}: {NOT_APART}");
+        let Some(Instance::OwnProcess(process)) = &*lock(&self.find(id).instance) else {
+            panic!("node {id}: {NO_OWN_PROCESS}");
         };
         process.signal(name);
     }
@@ -367,10 +367,10 @@ impl Kafka {
         let id = self.nodes.iter().map(|node| node.id).max().unwrap_or(0) + 1;
         let node = Node {
             id,
-            first_port: ports::free_ports(PORTS_A_NODE),
+            first_port: ports::free_ports(PORTS_PER_NODE),
             is_controller: false,
             dir: new_dir(&format!("kafka-{id}")),
-            life: Mutex::new(None),
+            instance: Mutex::new(None),
         };
         self.launch(&node);
         self.wait_until_up(&node, 1);
@@ -394,7 +394,7 @@ impl Kafka {
     ) -> Topic {
         let topic = admin::create_topic(&self.any(), name, partitions, replicas, configs);
         if self.is_shared {
-            TopicsOfTest::add(self.any(), &topic);
+            TestTopics::add(self.any(), &topic);
         }
         topic
     }
@@ -433,20 +433,20 @@ impl Kafka {
 
     fn launch(&self, node: &Node) {
         fs::write(node.dir.join("server.properties"), self.properties(node)).unwrap();
-        let life = if self.options.apart.contains(&node.id) {
+        let instance = if self.options.apart.contains(&node.id) {
             let mut command = self.script("kafka/kafka-node.sh", node);
             let mut jvm_options = self.options.jvm_options.clone();
             if self.options.is_optimized {
                 jvm_options.push("-XX:TieredStopAtLevel=4".to_owned());
             }
             command.env("KAFKA_JAVA_OPTS", jvm_options.join(" "));
-            Life::Apart(Supervised::spawn(&command, &node.dir))
+            Instance::OwnProcess(Supervised::spawn(&command, &node.dir))
         } else {
             let formatted = self.script("kafka/kafka-format.sh", node).output().unwrap();
             assert!(formatted.status.success(), "{formatted:?}");
-            Life::Hosted(Guest::launch(&self.version, &node.dir))
+            Instance::SharedJvm(HostedNode::launch(&self.version, &node.dir))
         };
-        *lock(&node.life) = Some(life);
+        *lock(&node.instance) = Some(instance);
     }
 
     /// Returns the command that runs one of the scripts that format this node's directory.
@@ -464,7 +464,7 @@ impl Kafka {
             [
                 scram("SCRAM-SHA-256", SCRAM_256_USER),
                 scram("SCRAM-SHA-512", SCRAM_512_USER),
-                scram("SCRAM-SHA-256", GRANTED_USER),
+                scram("SCRAM-SHA-256", ACL_TEST_USER),
             ]
             .join("\n"),
         );
@@ -472,12 +472,12 @@ impl Kafka {
     }
 
     fn wait_until_up(&self, node: &Node, starts: usize) {
-        let life = lock(&node.life);
-        let process = match life.as_ref().unwrap() {
-            Life::Apart(process) => process,
-            Life::Hosted(guest) => return guest.wait_until_up(),
+        let instance = lock(&node.instance);
+        let process = match instance.as_ref().unwrap() {
+            Instance::OwnProcess(process) => process,
+            Instance::SharedJvm(guest) => return guest.wait_until_up(),
         };
-        eventually(START_LIMIT, &format!("node {} is ready", node.id), || {
+        eventually(START_TIMEOUT, &format!("node {} is ready", node.id), || {
             if process.stdout().matches(READY).count() >= starts {
                 return Some(());
             }
@@ -485,7 +485,7 @@ impl Kafka {
                 process.is_running(),
                 "node {} exited during startup\n{}",
                 node.id,
-                process.last_words()
+                process.output_tail()
             );
             None
         });
@@ -496,7 +496,7 @@ impl Kafka {
         let up: Vec<&Node> = self.nodes.iter().filter(|node| node.is_up()).collect();
         for node in &up {
             eventually(
-                START_LIMIT,
+                START_TIMEOUT,
                 &format!("node {} lists the other nodes", node.id),
                 || {
                     let address = format!("127.0.0.1:{}", node.first_port);
@@ -635,7 +635,7 @@ impl Drop for Kafka {
     fn drop(&mut self) {
         for node in &self.nodes {
             // A running node removes its own directory when it is dropped.
-            if lock(&node.life).take().is_none() {
+            if lock(&node.instance).take().is_none() {
                 let _ = fs::remove_dir_all(&node.dir);
             }
         }

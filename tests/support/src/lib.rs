@@ -81,7 +81,7 @@ pub fn eventually<T>(limit: Duration, what: &str, mut probe: impl FnMut() -> Opt
 }
 
 /// Runs a timing-dependent check up to five times, and panics if every attempt fails. A real defect fails all of them.
-pub fn at_last(attempt: impl Fn() -> Result<(), String>) {
+pub fn retry_if_timing_fails(attempt: impl Fn() -> Result<(), String>) {
     const ATTEMPTS: usize = 5;
     let mut failures = Vec::new();
     while let Err(failure) = attempt() {
@@ -92,13 +92,13 @@ pub fn at_last(attempt: impl Fn() -> Result<(), String>) {
 }
 
 /// An expensive resource that tests share. It is dropped when the last test that uses it ends.
-pub struct Lent<T> {
+pub struct SharedResource<T> {
     state: Mutex<(usize, Option<Arc<T>>)>,
 }
 
-impl<T> Lent<T> {
+impl<T> SharedResource<T> {
     /// Creates a resource for `count` tests that each call [`Self::get`] once. Any further call starts a separate instance.
-    pub const fn to_tests(count: usize) -> Self {
+    pub const fn for_tests(count: usize) -> Self {
         Self {
             state: Mutex::new((count, None)),
         }
@@ -123,7 +123,7 @@ pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 /// Returns the number in an environment variable, or `default`. Developers set these variables for longer manual runs.
-pub fn number_from(variable: &str, default: u64) -> u64 {
+pub fn env_number(variable: &str, default: u64) -> u64 {
     std::env::var(variable).map_or(default, |text| {
         let number = text.parse();
         number.unwrap_or_else(|error| panic!("{variable}={text}: {error}"))

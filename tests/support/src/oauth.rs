@@ -23,7 +23,7 @@ use crate::programs::{repo, script};
 use crate::{Connection, KAFKA_VERSIONS, Kafka, KafkaOptions, Program, eventually, http, unique};
 
 /// A timeout that only keeps a test from hanging.
-const PATIENCE: Duration = Duration::from_secs(120);
+const HANG_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Returns the shared broker that uses [`options`]. `bootstrap()` needs no authentication, so the helper methods of [`Kafka`]
 /// work. `sasl_bootstrap()` and `sasl_tls_bootstrap()` accept only OAUTHBEARER.
@@ -113,7 +113,7 @@ impl Client {
         let credentials = STANDARD.encode(format!("{}:{}", self.id, self.secret));
         let form = "grant_type=client_credentials";
         let mut stream = TcpStream::connect(server()).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(HANG_TIMEOUT)).unwrap();
         write!(
             stream,
             "POST /token HTTP/1.0\r\nAuthorization: Basic {credentials}\r\n\
@@ -206,8 +206,8 @@ fn server() -> SocketAddr {
             .arg(repo().join("tests/oauth/server/server.js"))
             .arg(address.port().to_string());
         let process = Supervised::spawn(&command, &new_dir("oauth"));
-        eventually(PATIENCE, "the OAuth server listens", || {
-            assert!(process.is_running(), "{}", process.last_words());
+        eventually(HANG_TIMEOUT, "the OAuth server listens", || {
+            assert!(process.is_running(), "{}", process.output_tail());
             http::get(address, "/jwks").ok()
         });
         process

@@ -15,7 +15,7 @@ const RANGE: Range<u16> = 20_000..30_976;
 /// The number of ports in a block. The first port is the lock, and the others are allocated to tests.
 const BLOCK: u16 = 33;
 /// The number of random blocks to try before concluding that none is free.
-const TRIES: usize = 10_000;
+const MAX_ATTEMPTS: usize = 10_000;
 
 struct Block {
     ports: Range<u16>,
@@ -44,13 +44,13 @@ pub fn free_ports(count: u16) -> u16 {
                 }
             }
         }
-        let found = (0..TRIES).find_map(|_| lock_a_block());
+        let found = (0..MAX_ATTEMPTS).find_map(|_| try_lock_block());
         blocks.push(found.expect("a free block of ports"));
     }
 }
 
 /// Locks a random block, or returns `None` if it is already taken.
-fn lock_a_block() -> Option<Block> {
+fn try_lock_block() -> Option<Block> {
     let random = RandomState::new().build_hasher().finish();
     let number = (random % u64::from(RANGE.len() as u16 / BLOCK)) as u16;
     let first = RANGE.start + number * BLOCK;

@@ -37,7 +37,7 @@ pub struct Supervised {
 
 /// Creates a directory that is removed when the test process exits.
 pub fn new_dir(stem: &str) -> PathBuf {
-    static ROOT: LazyLock<(PathBuf, Child)> = LazyLock::new(removed_with_this_process);
+    static ROOT: LazyLock<(PathBuf, Child)> = LazyLock::new(create_temp_root);
     let dir = ROOT.0.join(super::unique(stem));
     fs::create_dir_all(&dir).unwrap();
     dir
@@ -45,7 +45,7 @@ pub fn new_dir(stem: &str) -> PathBuf {
 
 /// Creates a temporary directory, and starts a shell that removes it when this process exits. The shell retries for a few
 /// seconds, because child processes that are being killed may still write to the directory.
-fn removed_with_this_process() -> (PathBuf, Child) {
+fn create_temp_root() -> (PathBuf, Child) {
     const REMOVER: &str = r#"
 read -r word
 tries=0
@@ -137,7 +137,7 @@ impl Supervised {
     }
 
     /// Returns the last lines of the standard output and standard error, for a failure message.
-    pub fn last_words(&self) -> String {
+    pub fn output_tail(&self) -> String {
         let tail = |text: String| {
             let lines: Vec<&str> = text.lines().collect();
             lines[lines.len().saturating_sub(40)..].join("\n")
@@ -193,7 +193,7 @@ impl Supervised {
     }
 
     /// Returns the resident memory in bytes and the number of open file descriptors, or `None` if the process has exited.
-    pub fn takes(&self) -> Option<(u64, u64)> {
+    pub fn resource_usage(&self) -> Option<(u64, u64)> {
         let rss_bytes = self.try_status_bytes("VmRSS:")?;
         let descriptors = fs::read_dir(format!("/proc/{}/fd", self.pid)).ok()?.count();
         Some((rss_bytes, descriptors as u64))

@@ -12,7 +12,7 @@ use std::process::Command;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-pub use java::{java_line, read_by_kafka};
+pub use java::{java_command_line, parse_with_kafka};
 use serde_json::Value;
 
 use super::process::{Supervised, new_dir};
@@ -153,15 +153,15 @@ impl Program {
 
     /// Prepares the program in the directory `tests/clients/go/NAME`.
     pub fn go(name: &str) -> Self {
-        Self::go_of("tests/clients/go", name)
+        Self::go_in("tests/clients/go", name)
     }
 
     /// Prepares the Go client of `make soak`.
     pub fn go_soak() -> Self {
-        Self::go_of("tests/compatibility/go", "soak")
+        Self::go_in("tests/compatibility/go", "soak")
     }
 
-    fn go_of(folder: &str, name: &str) -> Self {
+    fn go_in(folder: &str, name: &str) -> Self {
         let binaries = script("install/go-clients.sh", &[folder]);
         Self::new(name, &binaries.join(name).display().to_string())
     }
@@ -210,7 +210,7 @@ impl Program {
     /// Runs the program to completion, and asserts that it exits with 0.
     pub fn run(self) -> Output {
         let name = self.name.clone();
-        let output = self.run_any();
+        let output = self.run_unchecked();
         assert_eq!(
             output.code, 0,
             "{name} failed: {:?}\n{}",
@@ -220,7 +220,7 @@ impl Program {
     }
 
     /// Runs the program to completion, and accepts any exit code.
-    pub fn run_any(self) -> Output {
+    pub fn run_unchecked(self) -> Output {
         if self.shares_jvm {
             resident::run(&self)
         } else {
@@ -257,7 +257,7 @@ impl Running {
                 found.is_some() || running,
                 "{} exited before {what}\n{}",
                 self.name,
-                self.process.last_words()
+                self.process.output_tail()
             );
             found
         })
@@ -278,26 +278,26 @@ impl Running {
     }
 
     /// Returns the last lines of the program's output, for a failure message.
-    pub fn last_words(&self) -> String {
-        self.process.last_words()
+    pub fn output_tail(&self) -> String {
+        self.process.output_tail()
     }
 
     /// Waits for the program to exit and returns its exit code, without parsing its output.
-    pub fn end(&mut self) -> i32 {
+    pub fn wait(&mut self) -> i32 {
         let start = Instant::now();
         self.process.wait(self.limit).unwrap_or_else(|| {
             panic!(
                 "{} is still running after {:?}\n{}",
                 self.name,
                 start.elapsed(),
-                self.process.last_words()
+                self.process.output_tail()
             )
         })
     }
 
     /// Waits for the program to exit and returns its parsed output.
     pub fn finish(mut self) -> Output {
-        let code = self.end();
+        let code = self.wait();
         self.output(code)
     }
 
@@ -323,7 +323,7 @@ impl Running {
 
 impl Output {
     /// Returns the lines whose `field` equals `value`.
-    pub fn where_is(&self, field: &str, value: impl Into<Value>) -> Vec<&Value> {
+    pub fn lines_where(&self, field: &str, value: impl Into<Value>) -> Vec<&Value> {
         let value = value.into();
         self.lines
             .iter()
@@ -334,7 +334,7 @@ impl Output {
     /// Returns the line whose `field` equals `value`, and asserts that there is exactly one.
     pub fn only(&self, field: &str, value: impl Into<Value>) -> &Value {
         let value = value.into();
-        let found = self.where_is(field, value.clone());
+        let found = self.lines_where(field, value.clone());
         assert_eq!(
             found.len(),
             1,

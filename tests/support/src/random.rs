@@ -14,13 +14,13 @@ impl Random {
     }
 
     /// Returns an index in `0..n`.
-    pub fn place(&mut self, n: usize) -> usize {
+    pub fn index(&mut self, n: usize) -> usize {
         self.below(n as u64) as usize
     }
 
     /// Returns a number between the two bounds, inclusive.
-    pub fn between(&mut self, least: usize, most: usize) -> usize {
-        least + self.place(most - least + 1)
+    pub fn between(&mut self, min: usize, max: usize) -> usize {
+        min + self.index(max - min + 1)
     }
 
     /// Returns true with a probability of 1/`n`.
@@ -29,13 +29,13 @@ impl Random {
     }
 
     /// Returns a random element, or `None` if the slice is empty. The generator advances in both cases.
-    pub fn pick<T: Clone>(&mut self, from: &[T]) -> Option<T> {
-        let at = self.place(from.len().max(1));
+    pub fn try_choose<T: Clone>(&mut self, from: &[T]) -> Option<T> {
+        let at = self.index(from.len().max(1));
         from.get(at).cloned()
     }
 
     /// Returns a random element of a non-empty slice.
-    pub fn of<T: Copy>(&mut self, choices: &[T]) -> T {
-        choices[self.place(choices.len())]
+    pub fn choose<T: Copy>(&mut self, choices: &[T]) -> T {
+        choices[self.index(choices.len())]
     }
 }

@@ -28,7 +28,7 @@ pub enum Sender {
 
 /// The phase of an exchange at which the relay holds back a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Moment {
+pub enum Phase {
     /// The request is held back before it reaches the broker.
     Request,
     /// The broker has processed the request, and its response is held back.
@@ -36,7 +36,7 @@ pub enum Moment {
 }
 
 /// The point at which a frame is held back.
-pub type Step = (Sender, ApiKey, Moment);
+pub type Step = (Sender, ApiKey, Phase);
 
 #[derive(Default)]
 struct State {
@@ -47,7 +47,7 @@ struct State {
 #[derive(Default)]
 struct Trap {
     state: Mutex<State>,
-    told: Condvar,
+    caught: Condvar,
 }
 
 impl Trap {
@@ -58,7 +58,7 @@ impl Trap {
         if is_it {
             state.armed = None;
             state.is_caught = true;
-            self.told.notify_all();
+            self.caught.notify_all();
         }
         is_it
     }
@@ -72,20 +72,20 @@ pub struct Relay {
 
 impl Relay {
     /// Starts a relay in front of a broker.
-    pub fn before(broker: &str) -> Self {
+    pub fn start(broker: &str) -> Self {
         let trap = Arc::<Trap>::default();
         let (shared, broker) = (Arc::clone(&trap), broker.to_owned());
         let address = tcp::listen(move |client| {
             let link = Link {
                 trap: Arc::clone(&shared),
-                asked: Mutex::default(),
+                pending: Mutex::default(),
                 address: client.local_addr()?,
             };
             tcp::forward(
                 client,
                 broker.as_str(),
-                |from, to| link.pass(from, to, Moment::Request),
-                |from, to| link.pass(from, to, Moment::Response),
+                |from, to| link.pass(from, to, Phase::Request),
+                |from, to| link.pass(from, to, Phase::Response),
             )
         });
         Self { address, trap }
@@ -115,20 +115,20 @@ impl Relay {
                 state.armed
             );
             let second = Duration::from_secs(1);
-            state = self.trap.told.wait_timeout(state, second).unwrap().0;
+            state = self.trap.caught.wait_timeout(state, second).unwrap().0;
         }
     }
 }
 
 /// A request that has no response yet.
 #[derive(Clone, Copy)]
-struct Asked {
+struct PendingRequest {
     sender: Sender,
     key: i16,
     version: i16,
 }
 
-impl Asked {
+impl PendingRequest {
     fn read(request: &[u8]) -> Option<Self> {
         let short = |at: usize| {
             Some(i16::from_be_bytes([
@@ -149,7 +149,7 @@ impl Asked {
         })
     }
 
-    fn step(self, moment: Moment) -> Option<Step> {
+    fn step(self, moment: Phase) -> Option<Step> {
         Some((self.sender, ApiKey::try_from(self.key).ok()?, moment))
     }
 }
@@ -157,32 +157,33 @@ impl Asked {
 /// The state of one relayed connection.
 struct Link {
     trap: Arc<Trap>,
-    asked: Mutex<VecDeque<Asked>>,
+    pending: Mutex<VecDeque<PendingRequest>>,
     address: SocketAddr,
 }
 
 impl Link {
-    fn pass(&self, mut from: &TcpStream, to: &TcpStream, moment: Moment) -> io::Result<()> {
+    fn pass(&self, mut from: &TcpStream, to: &TcpStream, moment: Phase) -> io::Result<()> {
         loop {
             let mut body = tcp::read_frame(from)?;
-            let asked = match moment {
-                Moment::Request => {
-                    let asked = Asked::read(&body);
-                    self.asked.lock().unwrap().extend(asked);
-                    asked
+            let pending = match moment {
+                Phase::Request => {
+                    let pending = PendingRequest::read(&body);
+                    self.pending.lock().unwrap().extend(pending);
+                    pending
                 }
-                Moment::Response => self.asked.lock().unwrap().pop_front(),
+                Phase::Response => self.pending.lock().unwrap().pop_front(),
             };
-            let step = asked.and_then(|asked| asked.step(moment));
+            let step = pending.and_then(|pending| pending.step(moment));
             if step.is_some_and(|step| self.trap.catches(step)) {
                 // Block until the connection closes. The test kills the process that is waiting for this frame.
                 return from.read_exact(&mut [0]);
             }
-            if let Some(asked) = asked
-                && let Ok(key @ (ApiKey::Metadata | ApiKey::FindCoordinator)) = asked.key.try_into()
-                && moment == Moment::Response
+            if let Some(pending) = pending
+                && let Ok(key @ (ApiKey::Metadata | ApiKey::FindCoordinator)) =
+                    pending.key.try_into()
+                && moment == Phase::Response
             {
-                body = self.named(body, key, asked.version);
+                body = self.named(body, key, pending.version);
             }
             tcp::write_frame(to, &body)?;
         }

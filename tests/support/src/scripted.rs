@@ -3,7 +3,7 @@
 //!
 //! Requests from the control plane, whose client id is `sizegate` or starts with `sizegate-`, get normal responses and bypass
 //! the script. A test therefore scripts only its own connections. To script the control plane too, for example to simulate
-//! stale metadata, use [`Broker::start_behind`].
+//! stale metadata, use [`Broker::start_with_control_script`].
 
 mod cluster;
 
@@ -52,13 +52,13 @@ pub enum Step {
     /// Sleeps for this duration.
     Wait(Duration),
     /// Waits until the test cancels the token.
-    Until(CancellationToken),
+    WaitFor(CancellationToken),
     /// Increments the counter, so that the test can observe the script's progress.
-    Tell(Arc<AtomicUsize>),
+    Increment(Arc<AtomicUsize>),
     /// Closes the connection.
     Close,
     /// Keeps the connection open and never reads again.
-    Deaf,
+    Hang,
 }
 
 /// A function that returns the steps for one request, or `None` for the default response.
@@ -72,7 +72,7 @@ pub struct Broker {
     control_counts: Arc<Mutex<HashMap<i16, usize>>>,
     received: Arc<Mutex<Vec<Request>>>,
     open: Arc<AtomicUsize>,
-    arriving: Arc<Arriving>,
+    arriving: Arc<PartialRequests>,
     peers: Arc<Mutex<Vec<SocketAddr>>>,
     /// The token that must be cancelled before the broker responds to the control plane.
     held: Arc<Mutex<CancellationToken>>,
@@ -86,20 +86,20 @@ impl Broker {
         topics: &[(&str, i32, u64)],
         script: impl Fn(&Request, &Cluster) -> Option<Vec<Step>> + Send + Sync + 'static,
     ) -> Self {
-        Self::start_behind(topics, script, |_, _| None)
+        Self::start_with_control_script(topics, script, |_, _| None)
     }
 
     /// Starts a broker like [`Self::start`], with a second script for the control plane's requests.
-    pub fn start_behind(
+    pub fn start_with_control_script(
         topics: &[(&str, i32, u64)],
         script: impl Fn(&Request, &Cluster) -> Option<Vec<Step>> + Send + Sync + 'static,
         control: impl Fn(&Request, &Cluster) -> Option<Vec<Step>> + Send + Sync + 'static,
     ) -> Self {
-        Self::serving(Cluster::new(topics), script, control)
+        Self::start_with_cluster(Cluster::new(topics), script, control)
     }
 
     /// Starts a broker at `cluster.address`, which may be the address of a broker that has stopped.
-    pub fn serving(
+    pub fn start_with_cluster(
         cluster: Cluster,
         script: impl Fn(&Request, &Cluster) -> Option<Vec<Step>> + Send + Sync + 'static,
         control: impl Fn(&Request, &Cluster) -> Option<Vec<Step>> + Send + Sync + 'static,
@@ -112,11 +112,11 @@ impl Broker {
         let current = Arc::new(Mutex::new(Arc::new(cluster.clone())));
         let control_counts = Arc::default();
         let (received, open, stop) = (Arc::default(), Arc::default(), CancellationToken::new());
-        let (peers, arriving) = (Arc::default(), Arc::<Arriving>::default());
+        let (peers, arriving) = (Arc::default(), Arc::<PartialRequests>::default());
         let free = CancellationToken::new();
         free.cancel();
         let held = Arc::new(Mutex::new(free));
-        let serving = Serving {
+        let serving = ServerState {
             current: Arc::clone(&current),
             control_counts: Arc::clone(&control_counts),
             script: Box::new(script),
@@ -156,7 +156,7 @@ impl Broker {
     }
 
     /// Starts a broker that gives the default response to every request.
-    pub fn sound(topics: &[(&str, i32, u64)]) -> Self {
+    pub fn healthy(topics: &[(&str, i32, u64)]) -> Self {
         Self::start(topics, |_, _| None)
     }
 
@@ -200,7 +200,7 @@ impl Broker {
     }
 
     /// Returns the client requests with this API key that have been received so far.
-    pub fn received_of(&self, api_key: ApiKey) -> Vec<Request> {
+    pub fn received_with_key(&self, api_key: ApiKey) -> Vec<Request> {
         self.received()
             .into_iter()
             .filter(|request| request.api_key == api_key as i16)
@@ -213,12 +213,12 @@ impl Broker {
     }
 
     /// Returns the number of bytes received for requests that are still incomplete, excluding their length prefixes.
-    pub fn arriving(&self) -> usize {
+    pub fn partial_request_bytes(&self) -> usize {
         self.arriving.bytes.load(Ordering::SeqCst)
     }
 
     /// Returns the number of requests whose connection closed before they were complete.
-    pub fn cut_off(&self) -> usize {
+    pub fn truncated_requests(&self) -> usize {
         self.arriving.cut_off.load(Ordering::SeqCst)
     }
 
@@ -239,26 +239,26 @@ impl Drop for Broker {
     }
 }
 
-struct Serving {
+struct ServerState {
     current: Arc<Mutex<Arc<Cluster>>>,
     control_counts: Arc<Mutex<HashMap<i16, usize>>>,
     script: Box<Script>,
     control: Box<Script>,
     received: Arc<Mutex<Vec<Request>>>,
     open: Arc<AtomicUsize>,
-    arriving: Arc<Arriving>,
+    arriving: Arc<PartialRequests>,
     peers: Arc<Mutex<Vec<SocketAddr>>>,
     held: Arc<Mutex<CancellationToken>>,
 }
 
 /// Counters for partly received requests.
 #[derive(Default)]
-struct Arriving {
+struct PartialRequests {
     bytes: AtomicUsize,
     cut_off: AtomicUsize,
 }
 
-impl Arriving {
+impl PartialRequests {
     async fn read(&self, stream: &mut TcpStream, body: &mut [u8]) -> std::io::Result<()> {
         let mut here = 0;
         while here < body.len() {
@@ -276,7 +276,7 @@ impl Arriving {
     }
 }
 
-async fn serve(listener: TcpListener, serving: Arc<Serving>) {
+async fn serve(listener: TcpListener, serving: Arc<ServerState>) {
     let mut connections = 0;
     loop {
         let (stream, peer) = listener.accept().await.unwrap();
@@ -287,13 +287,17 @@ async fn serve(listener: TcpListener, serving: Arc<Serving>) {
         serving.open.fetch_add(1, Ordering::SeqCst);
         tokio::spawn(async move {
             // Ignore I/O errors: these tests expect the peer to disconnect at any time.
-            let _ = talk(stream, &serving, connection).await;
+            let _ = serve_connection(stream, &serving, connection).await;
             serving.open.fetch_sub(1, Ordering::SeqCst);
         });
     }
 }
 
-async fn talk(mut stream: TcpStream, serving: &Serving, connection: usize) -> std::io::Result<()> {
+async fn serve_connection(
+    mut stream: TcpStream,
+    serving: &ServerState,
+    connection: usize,
+) -> std::io::Result<()> {
     for nth in 0.. {
         let length = stream.read_i32().await?;
         let mut body = vec![0; usize::try_from(length).map_err(std::io::Error::other)?];
@@ -314,7 +318,7 @@ async fn talk(mut stream: TcpStream, serving: &Serving, connection: usize) -> st
             body,
         };
         let cluster = Arc::clone(&serving.current.lock().unwrap());
-        let steps = if request.is_of_control_plane() {
+        let steps = if request.is_from_control_plane() {
             *serving
                 .control_counts
                 .lock()
@@ -330,7 +334,7 @@ async fn talk(mut stream: TcpStream, serving: &Serving, connection: usize) -> st
         };
         let steps = match steps {
             Some(steps) => steps,
-            None => match sound(&request, &cluster) {
+            None => match default_response(&request, &cluster) {
                 Some(bytes) => vec![Step::Send(bytes)],
                 None => vec![],
             },
@@ -339,12 +343,12 @@ async fn talk(mut stream: TcpStream, serving: &Serving, connection: usize) -> st
             match step {
                 Step::Send(bytes) => stream.write_all(&bytes).await?,
                 Step::Wait(time) => tokio::time::sleep(time).await,
-                Step::Until(told) => told.cancelled().await,
-                Step::Tell(count) => {
+                Step::WaitFor(told) => told.cancelled().await,
+                Step::Increment(count) => {
                     count.fetch_add(1, Ordering::SeqCst);
                 }
                 Step::Close => return Ok(()),
-                Step::Deaf => std::future::pending().await,
+                Step::Hang => std::future::pending().await,
             }
         }
     }
@@ -354,7 +358,7 @@ async fn talk(mut stream: TcpStream, serving: &Serving, connection: usize) -> st
 impl Request {
     /// Returns whether the control plane sent the request. Its client id is `sizegate-…` for the first request of a
     /// connection, and `sizegate` afterwards.
-    fn is_of_control_plane(&self) -> bool {
+    fn is_from_control_plane(&self) -> bool {
         let is_named = |id: &[u8]| id == b"sizegate" || id.starts_with(b"sizegate-");
         self.client_id().is_some_and(is_named)
     }
@@ -399,7 +403,11 @@ impl Request {
 }
 
 /// Returns a ShareFetch response that acquires the first record of partition 0 for 30 seconds.
-pub fn acquired(topic: &Topic, records: Bytes, delivery_count: i16) -> ShareFetchResponse {
+pub fn share_fetch_response(
+    topic: &Topic,
+    records: Bytes,
+    delivery_count: i16,
+) -> ShareFetchResponse {
     let range = share::AcquiredRecords::default().with_delivery_count(delivery_count);
     let partition = share::PartitionData::default()
         .with_records(Some(records))
@@ -413,7 +421,7 @@ pub fn acquired(topic: &Topic, records: Bytes, delivery_count: i16) -> ShareFetc
 }
 
 /// Returns a normal broker's response, or `None` if it sends none (acks 0).
-pub fn sound(request: &Request, cluster: &Cluster) -> Option<Vec<u8>> {
+pub fn default_response(request: &Request, cluster: &Cluster) -> Option<Vec<u8>> {
     match ApiKey::try_from(request.api_key).ok()? {
         ApiKey::ApiVersions if request.version > 4 || request.version < 0 => {
             let refused = Request {
@@ -438,14 +446,14 @@ pub fn sound(request: &Request, cluster: &Cluster) -> Option<Vec<u8>> {
         }
         ApiKey::Produce => {
             let asked: ProduceRequest = request.decode();
-            (asked.acks != 0).then(|| request.response(&produced(&asked, request.version)))
+            (asked.acks != 0).then(|| request.response(&produce_response(&asked, request.version)))
         }
         _ => None,
     }
 }
 
 /// Returns a Produce response that reports success for every partition in the request.
-pub fn produced(asked: &ProduceRequest, version: i16) -> ProduceResponse {
+pub fn produce_response(asked: &ProduceRequest, version: i16) -> ProduceResponse {
     let topics = asked.topic_data.iter().map(|topic| {
         let partitions = topic.partition_data.iter().map(|partition| {
             let response = PartitionProduceResponse::default()

@@ -25,15 +25,15 @@ pub enum Fault {
     /// Returns the object with one byte changed.
     Tampered,
     /// Processes the request, then closes the connection without responding.
-    DoneAndReset,
+    ResetAfterProcessing,
     /// Processes the request, but never responds.
-    DoneAndSilence,
+    HangAfterProcessing,
     /// Closes the connection before reading the request's body.
-    ResetInTheMiddle,
-    /// Processes the request after a delay of one second. Works only with [`S3::always`].
-    Late,
+    ResetBeforeBody,
+    /// Processes the request after a delay of one second. Works only with [`S3::set_persistent_fault`].
+    Delayed,
     /// Processes the request normally. This lets a script skip a request.
-    Sound,
+    NoFault,
     /// Processes the request after the test cancels the token. [`S3::seen`] counts the waiting request as `HELD`.
     Held(CancellationToken),
 }
@@ -82,7 +82,7 @@ impl S3 {
         self.bucket.lock().unwrap().faults.extend(faults);
     }
 
-    pub fn seen(&self, method: &str) -> usize {
+    pub fn request_count(&self, method: &str) -> usize {
         let bucket = self.bucket.lock().unwrap();
         bucket
             .seen
@@ -92,7 +92,7 @@ impl S3 {
     }
 
     /// Returns the times of all GET requests by path, excluding those for the trash.
-    pub fn looks(&self) -> BTreeMap<String, Vec<Instant>> {
+    pub fn get_times_by_path(&self) -> BTreeMap<String, Vec<Instant>> {
         let mut looks: BTreeMap<String, Vec<Instant>> = BTreeMap::new();
         for (at, seen) in &self.bucket.lock().unwrap().seen {
             let path = seen
@@ -106,7 +106,7 @@ impl S3 {
     }
 
     /// Sets the fault for every later request with this method.
-    pub fn always(&self, method: &str, fault: Option<Fault>) {
+    pub fn set_persistent_fault(&self, method: &str, fault: Option<Fault>) {
         self.bucket.lock().unwrap().always = fault.map(|fault| (method.to_owned(), fault));
     }
 
@@ -121,7 +121,7 @@ impl S3 {
     }
 
     /// Deletes all objects except for markers.
-    pub fn forget(&self) {
+    pub fn delete_objects(&self) {
         let objects = &mut self.bucket.lock().unwrap().objects;
         objects.retain(|key, _| is_marker(key));
     }
@@ -194,7 +194,7 @@ impl S3 {
         if let Some(checksum) = header("x-amz-checksum-sha256").filter(|_| is_scripted(&path)) {
             self.bucket.lock().unwrap().checksums.push(checksum);
         }
-        match self.before_the_body(&method, &path) {
+        match self.take_early_fault(&method, &path) {
             Some(Fault::Held(token)) => {
                 while !token.is_cancelled() {
                     std::thread::sleep(Duration::from_millis(5));
@@ -211,7 +211,7 @@ impl S3 {
         let google = header("x-goog-if-generation-match").is_some_and(|of| of == "0");
         let is_create = google || header("if-none-match").is_some();
         let late = self.bucket.lock().unwrap().always.clone();
-        if late.is_some_and(|(on, fault)| on == method && matches!(fault, Fault::Late)) {
+        if late.is_some_and(|(on, fault)| on == method && matches!(fault, Fault::Delayed)) {
             std::thread::sleep(Duration::from_secs(1));
         }
         let response = self.response(&method, &path, body, is_create);
@@ -219,10 +219,10 @@ impl S3 {
     }
 
     /// Takes the next fault if it applies before the request's body is read.
-    fn before_the_body(&self, method: &str, path: &str) -> Option<Fault> {
+    fn take_early_fault(&self, method: &str, path: &str) -> Option<Fault> {
         let mut bucket = self.bucket.lock().unwrap();
         let seen = match bucket.faults.front().filter(|_| is_scripted(path)) {
-            Some((on, Fault::ResetInTheMiddle)) if *on == method => format!("{method} {path}"),
+            Some((on, Fault::ResetBeforeBody)) if *on == method => format!("{method} {path}"),
             Some((on, Fault::Held(_))) if *on == method => "HELD".to_owned(),
             _ => return None,
         };
@@ -290,8 +290,8 @@ impl S3 {
             other => panic!("{other:?}"),
         };
         match (fault, response) {
-            (Some(Fault::DoneAndReset), _) => Response::Close,
-            (Some(Fault::DoneAndSilence), _) => Response::Silence,
+            (Some(Fault::ResetAfterProcessing), _) => Response::Close,
+            (Some(Fault::HangAfterProcessing), _) => Response::Silence,
             (Some(Fault::Cut), Response::Object(object, written)) => Response::Cut(object, written),
             (Some(Fault::Tampered), Response::Object(mut object, written)) => {
                 object[0] ^= 1;

@@ -13,7 +13,7 @@ use super::programs::repo;
 use super::{eventually, http, ports};
 
 /// A timeout that only keeps a test from hanging.
-const PATIENCE: Duration = Duration::from_secs(120);
+const HANG_TIMEOUT: Duration = Duration::from_secs(120);
 /// The number of ports reserved for nodes, which leaves room for brokers that are added later.
 const NODE_PORTS: u16 = 6;
 
@@ -31,7 +31,7 @@ pub fn program() -> &'static str {
                 // Test binaries are in `deps`, one level below the binary.
                 let test = std::env::current_exe().unwrap();
                 let path = test.parent().unwrap().with_file_name("sizegate");
-                build_if_cargo_has_not(path.parent().unwrap());
+                build_if_needed(path.parent().unwrap());
                 path
             }
         };
@@ -47,7 +47,7 @@ pub fn program() -> &'static str {
 
 /// Builds the binary in this directory when Cargo runs the end-to-end package directly, because that package does not depend
 /// on the binary. The test scripts build the binary themselves and set `BINARY_IS_BUILT`.
-fn build_if_cargo_has_not(directory: &Path) {
+fn build_if_needed(directory: &Path) {
     let is_e2e = std::env::var_os("CARGO_PKG_NAME").is_some_and(|name| name == "sizegate-e2e");
     let cargo = std::env::var_os("CARGO")
         .filter(|_| is_e2e && std::env::var_os("BINARY_IS_BUILT").is_none());
@@ -105,11 +105,11 @@ impl Sizegate {
     /// Starts sizegate in front of `kafka` and waits until it is ready. `yaml` adds top-level keys, such as `rules` or
     /// `mode`.
     pub fn start(kafka: &Kafka, yaml: &str) -> Self {
-        Self::before(&kafka.bootstrap()).yaml(yaml).start()
+        Self::builder(&kafka.bootstrap()).yaml(yaml).start()
     }
 
     /// Returns a builder for a sizegate in front of these bootstrap servers.
-    pub fn before(bootstrap: &str) -> Builder {
+    pub fn builder(bootstrap: &str) -> Builder {
         Builder {
             bootstrap: bootstrap.to_string(),
             listener: String::new(),
@@ -142,7 +142,7 @@ impl Sizegate {
     /// Sends a GET request to the admin server, and returns the status and body.
     pub fn get(&self, path: &str) -> (u16, String) {
         http::get(self.admin, path)
-            .unwrap_or_else(|error| panic!("GET {path}: {error}\n{}", self.process.last_words()))
+            .unwrap_or_else(|error| panic!("GET {path}: {error}\n{}", self.process.output_tail()))
     }
 
     /// Sends a GET request to the admin server, asserts that the status is 200, and parses the body as JSON.
@@ -161,11 +161,11 @@ impl Sizegate {
 
     /// Waits until `/readyz` returns 200. [`Builder::start`] already does this.
     pub fn wait_until_ready(&self) {
-        eventually(PATIENCE, "sizegate is ready", || {
+        eventually(HANG_TIMEOUT, "sizegate is ready", || {
             assert!(
                 self.process.is_running(),
                 "sizegate exited during startup\n{}",
-                self.process.last_words()
+                self.process.output_tail()
             );
             matches!(http::get(self.admin, "/readyz"), Ok((200, _))).then_some(())
         });
@@ -173,7 +173,7 @@ impl Sizegate {
 
     /// Returns the log so far, from both streams, after the queued lines have been written.
     pub fn log(&self) -> String {
-        eventually(PATIENCE, "the log's thread is idle", || {
+        eventually(HANG_TIMEOUT, "the log's thread is idle", || {
             (!self.process.is_thread_busy("log")).then_some(())
         });
         self.process.stdout() + &self.process.stderr()
@@ -181,7 +181,7 @@ impl Sizegate {
 
     /// Waits for a log line that contains all of `words`, and returns the first such line.
     pub fn log_line(&self, words: &[&str]) -> String {
-        eventually(PATIENCE, &format!("a log line with {words:?}"), || {
+        eventually(HANG_TIMEOUT, &format!("a log line with {words:?}"), || {
             let log = self.log();
             log.lines()
                 .find(|line| words.iter().all(|word| line.contains(word)))
@@ -195,15 +195,15 @@ impl Sizegate {
     }
 
     /// Sends a signal (`KILL` or `TERM`) and waits for the process to exit.
-    pub fn end(&mut self, signal: &str) {
+    pub fn stop_with_signal(&mut self, signal: &str) {
         self.process.signal(signal);
-        let ended = self.process.wait(PATIENCE);
+        let ended = self.process.wait(HANG_TIMEOUT);
         assert!(ended.is_some(), "sizegate did not exit: {}", self.log());
     }
 
     /// Restarts an exited sizegate at the same addresses, and waits until it is ready. This requires [`Builder::file`],
     /// because a generated config file is deleted together with the old process's directory.
-    pub fn start_again(&mut self) {
+    pub fn restart(&mut self) {
         self.process = Supervised::spawn(&self.command, &new_dir("proxy"));
         self.wait_until_ready();
     }
@@ -212,7 +212,7 @@ impl Sizegate {
     pub fn terminate(mut self) -> i32 {
         self.process.signal("TERM");
         self.process
-            .wait(PATIENCE)
+            .wait(HANG_TIMEOUT)
             .unwrap_or_else(|| panic!("sizegate did not exit: {}", self.log()))
     }
 }

@@ -20,7 +20,7 @@ pub enum Condition {
     /// Connections stay open, and nothing is forwarded.
     Stalled,
     /// Another server answers with this status line and body.
-    Answers(&'static str, &'static str),
+    Responds(&'static str, &'static str),
     /// All connections share this many bytes per second.
     Throttled(u64),
 }
@@ -43,7 +43,7 @@ pub struct StoreLink {
 
 impl StoreLink {
     /// Starts a link to a port on the loopback interface.
-    pub fn to(store_port: u16) -> Self {
+    pub fn start(store_port: u16) -> Self {
         let state = Arc::<State>::default();
         let (watched, shared) = (Arc::clone(&state), Arc::clone(&state));
         let is_open = move || !watched.is_dropped.load(Relaxed);
@@ -94,14 +94,14 @@ impl State {
             match condition {
                 _ if bytes == 0 => return Ok(()),
                 Condition::Down => return Ok(()),
-                Condition::Answers(status, body) if is_request => {
+                Condition::Responds(status, body) if is_request => {
                     let length = body.len();
                     let head = format!("content-length: {length}\r\nconnection: close");
                     let response = format!("HTTP/1.1 {status}\r\n{head}\r\n\r\n{body}");
                     return from.write_all(response.as_bytes());
                 }
                 Condition::Throttled(rate) => self.wait_for_link(bytes, rate),
-                Condition::Up | Condition::Stalled | Condition::Answers(..) => {}
+                Condition::Up | Condition::Stalled | Condition::Responds(..) => {}
             }
             let counter = if is_request {
                 &self.sent_bytes

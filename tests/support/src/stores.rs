@@ -15,7 +15,7 @@ use super::store_link::StoreLink;
 use super::{eventually, http, ports, unique};
 
 /// A timeout that only keeps a test from hanging. It is long because Python starts slowly on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(180);
+const HANG_TIMEOUT: Duration = Duration::from_secs(180);
 const KEY: &str = "access-key";
 pub const SECRET: &str = "secret-key-of-the-tests";
 
@@ -60,11 +60,11 @@ impl Azurite {
             .args(["--skipApiVersionCheck", "--silent", "--location"])
             .arg(&dir);
         let process = Supervised::spawn(&command, &dir);
-        eventually(PATIENCE, "Azurite responds", || {
+        eventually(HANG_TIMEOUT, "Azurite responds", || {
             assert!(
                 process.is_running(),
                 "Azurite exited\n{}",
-                process.last_words()
+                process.output_tail()
             );
             http::get(([127, 0, 0, 1], port).into(), "/").ok()
         });
@@ -168,11 +168,11 @@ fn port_of(server: Server) -> u16 {
     };
     command.env("RUST_LOG", "warn");
     let process = Supervised::spawn(&command, &dir);
-    eventually(PATIENCE, &format!("{server:?} responds"), || {
+    eventually(HANG_TIMEOUT, &format!("{server:?} responds"), || {
         assert!(
             process.is_running(),
             "{server:?} exited\n{}",
-            process.last_words()
+            process.output_tail()
         );
         http::get(([127, 0, 0, 1], port).into(), "/").ok()
     });
@@ -198,11 +198,11 @@ impl Bucket {
 
     /// Returns the `store` and `store_options` keys of `claim_check`, indented by two spaces.
     pub fn yaml(&self) -> String {
-        self.yaml_as(KEY, SECRET)
+        self.yaml_with_credentials(KEY, SECRET)
     }
 
     /// Returns the same configuration as [`Self::yaml`], but with these credentials.
-    pub fn yaml_as(&self, key: &str, secret: &str) -> String {
+    pub fn yaml_with_credentials(&self, key: &str, secret: &str) -> String {
         format!(
             "  store: s3://{}/all\n  store_options: {{endpoint: 'http://127.0.0.1:{}', region: us-east-1, \
              allow_http: 'true', access_key_id: {key}, secret_access_key: {secret}}}\n",
@@ -217,7 +217,7 @@ impl Bucket {
 
     /// Starts a link to the server, and returns it with the configuration that reaches the bucket through it.
     pub fn behind_link(&self) -> (StoreLink, String) {
-        let link = StoreLink::to(self.port);
+        let link = StoreLink::start(self.port);
         let address = |port: u16| format!("127.0.0.1:{port}");
         let yaml = self
             .yaml()
@@ -333,7 +333,7 @@ impl Drop for Store {
 }
 
 /// The folder in a bucket that [`Bucket::yaml`] names.
-const IN_BUCKET: &str = "all/";
+const BUCKET_PREFIX: &str = "all/";
 
 impl Store {
     pub fn folder() -> Self {
@@ -359,7 +359,7 @@ impl Store {
             Self::Bucket(bucket) => {
                 let objects = bucket.objects().into_iter();
                 objects
-                    .map(|object| object.key.trim_start_matches(IN_BUCKET).to_owned())
+                    .map(|object| object.key.trim_start_matches(BUCKET_PREFIX).to_owned())
                     .collect()
             }
         };
@@ -370,7 +370,7 @@ impl Store {
     pub fn delete(&self, key: &str) {
         match self {
             Self::Folder(folder) => fs::remove_file(folder.join(key)).unwrap(),
-            Self::Bucket(bucket) => bucket.delete(&format!("{IN_BUCKET}{key}")),
+            Self::Bucket(bucket) => bucket.delete(&format!("{BUCKET_PREFIX}{key}")),
         }
     }
 
@@ -381,7 +381,7 @@ impl Store {
                 fs::create_dir_all(path.parent().unwrap()).unwrap();
                 fs::write(path, text).unwrap();
             }
-            Self::Bucket(bucket) => bucket.put(&format!("{IN_BUCKET}{key}"), text),
+            Self::Bucket(bucket) => bucket.put(&format!("{BUCKET_PREFIX}{key}"), text),
         }
     }
 
@@ -393,7 +393,7 @@ impl Store {
                 fs::rename(folder.join(key), to).unwrap();
             }
             Self::Bucket(bucket) => {
-                let [key, to] = [key, to].map(|key| format!("{IN_BUCKET}{key}"));
+                let [key, to] = [key, to].map(|key| format!("{BUCKET_PREFIX}{key}"));
                 bucket.ask("rename", &[("object", &key), ("to", &to)]);
             }
         }

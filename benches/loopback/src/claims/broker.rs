@@ -23,7 +23,7 @@ use crate::frames::{CLAIMS_TOPIC_ID, next_offset};
 use crate::sink::control;
 
 /// The maximum size of a request, which equals sizegate's default.
-const MOST_BYTES: usize = 100 << 20;
+const MAX_BYTES: usize = 100 << 20;
 
 /// The batches of each partition, in offset order.
 type Logs = Arc<Mutex<HashMap<i32, Vec<Bytes>>>>;
@@ -100,12 +100,13 @@ fn serve(mut stream: TcpStream, port: u16, logs: &Logs) -> io::Result<()> {
         let mut prefix = [0; 4];
         stream.read_exact(&mut prefix)?;
         let length = u32::from_be_bytes(prefix) as usize;
-        if !(8..=MOST_BYTES).contains(&length) {
+        if !(8..=MAX_BYTES).contains(&length) {
             return Err(io::Error::other("no request"));
         }
         let mut body = vec![0; length];
         stream.read_exact(&mut body)?;
-        let response = answer(body.into(), port, logs).ok_or_else(|| io::Error::other("unspoken"));
+        let response =
+            answer(body.into(), port, logs).ok_or_else(|| io::Error::other("unsupported request"));
         stream.write_all(&response?)?;
     }
 }

@@ -252,7 +252,7 @@ async fn get(
     while let Some(path) = paths.get(next.fetch_add(1, Ordering::Relaxed)) {
         let value = store.get(path).await?.bytes().await?;
         if value.len() != args.value_bytes {
-            return Err(io::Error::other("another object"));
+            return Err(io::Error::other("the store returned a different object"));
         }
         if let Some(client) = &mut client {
             let value = digested(value).await?;

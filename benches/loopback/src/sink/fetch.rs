@@ -1,6 +1,6 @@
 //! Answers Fetch requests with `partition_max_bytes` of records for each partition, in batches of `min_bytes`.
 //!
-//! The response body is built once for each kind of request and cached. Only the correlation id changes.
+//! The response body is built once for each shape of request and cached. Only the correlation id changes.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -13,32 +13,42 @@ use kafka_protocol::protocol::Encodable;
 use crate::frames::{self, Content, TOPIC_ID};
 
 thread_local! {
-    static MADE: RefCell<HashMap<Kind, Bytes>> = RefCell::default();
+    static CACHE: RefCell<HashMap<Shape, Bytes>> = RefCell::default();
 }
 
-/// The cache key: the number of partitions, the bytes of records per partition, and the size of a batch.
-type Kind = (usize, i32, i32);
+/// The properties of a request that determine its response.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+struct Shape {
+    partitions: usize,
+    /// The bytes of records in each partition.
+    records_bytes: i32,
+    batch_bytes: i32,
+}
 
 /// Returns the body of the response to a Fetch request.
 pub fn response(request: &FetchRequest, version: i16) -> Option<Bytes> {
     let partitions = &request.topics.first()?.partitions;
-    let kind = (
-        partitions.len(),
-        partitions.first()?.partition_max_bytes,
-        request.min_bytes,
-    );
-    MADE.with_borrow_mut(|made| {
-        if let Some(body) = made.get(&kind) {
+    let shape = Shape {
+        partitions: partitions.len(),
+        records_bytes: partitions.first()?.partition_max_bytes,
+        batch_bytes: request.min_bytes,
+    };
+    CACHE.with_borrow_mut(|cache| {
+        if let Some(body) = cache.get(&shape) {
             return Some(body.clone());
         }
-        let body = make(kind, version)?;
-        made.insert(kind, body.clone());
+        let body = make(shape, version)?;
+        cache.insert(shape, body.clone());
         Some(body)
     })
 }
 
-fn make(kind: Kind, version: i16) -> Option<Bytes> {
-    let (partitions, records_bytes, batch_bytes) = kind;
+fn make(shape: Shape, version: i16) -> Option<Bytes> {
+    let Shape {
+        partitions,
+        records_bytes,
+        batch_bytes,
+    } = shape;
     let count = usize::try_from(records_bytes.checked_div(batch_bytes)?).ok()?;
     let batch = |n| frames::batch(batch_bytes as usize, Content::Json, n as u64);
     let records = Bytes::from((0..count).flat_map(batch).collect::<Vec<u8>>());

@@ -39,7 +39,7 @@ async fn cached_limits_keep_their_last_value_while_refreshes_fail() {
             ApiKey::DescribeConfigs,
             |request| vec![Step::Send(request.raw_response(&[0xff; 40]))],
         ),
-        ("is slow", ApiKey::Metadata, |_| vec![Step::Deaf]),
+        ("is slow", ApiKey::Metadata, |_| vec![Step::Hang]),
     ];
     for (what, api, reply) in script {
         let is_on = Arc::new(AtomicBool::new(false));

@@ -33,7 +33,7 @@ pub(super) fn start_serving(
     cluster: Cluster,
     script: impl Fn(&Request) -> Option<Vec<Step>> + Send + Sync + 'static,
 ) -> Broker {
-    Broker::serving(
+    Broker::start_with_cluster(
         cluster,
         |request, _| panic!("not from the control plane: {request:?}"),
         move |request, _| {

@@ -633,7 +633,7 @@ fn the_documented_explain_output_is_current() {
     let question = with(ask(2_000_000), |question| {
         question.client = Some("connect".to_owned())
     });
-    command::docs_show(&answered(families, topics, 104_857_600, &question).summary());
+    command::assert_docs_show(&answered(families, topics, 104_857_600, &question).summary());
 }
 
 #[test]

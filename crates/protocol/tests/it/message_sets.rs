@@ -51,7 +51,7 @@ fn a_record_batch_inside_a_message_set_is_inspected() {
     };
     for codec in [Codec::None, Codec::Gzip] {
         let found = |value_bytes| {
-            let batch = batch([10, value_bytes].map(Record::of_a)).codec(codec);
+            let batch = batch([10, value_bytes].map(Record::filled)).codec(codec);
             let set = [message_of_bytes(1, 100), batch.build().to_vec()].concat();
             inspect_message_set(&set, &limits, InspectOptions::VERDICT, &mut Scratch::new()).finding
         };
@@ -85,7 +85,7 @@ fn a_wrapper_with_a_declared_size_is_decoded_only_if_a_message_may_be_near_the_l
 #[test]
 fn a_converted_message_set_is_over_the_limit_only_if_its_checksums_are_valid() {
     let sound = [message_of_bytes(1, 1_000), message_of_bytes(1, 1_000)].concat();
-    let stored = batch([966, 966].map(Record::of_a)).build().len() as u64;
+    let stored = batch([966, 966].map(Record::filled)).build().len() as u64;
     let mut damaged = sound.clone();
     damaged[1_999] ^= 1;
     let limits = ContentLimits {

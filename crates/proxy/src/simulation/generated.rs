@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use parking_lot::Mutex;
 use sizegate_protocol::error_code::POLICY_VIOLATION;
-use sizegate_test_support::number_from;
+use sizegate_test_support::env_number;
 
 use super::broker::side_topic;
 use super::checks::check;
@@ -25,8 +25,8 @@ const MAX_THREADS: usize = 4;
 /// Returns `SIZEGATE_SIMULATION_RUNS` seeds (one by default) starting at `SIZEGATE_SIMULATION_SEED`, if that variable is set.
 fn chosen_seeds() -> Option<Range<u64>> {
     std::env::var_os("SIZEGATE_SIMULATION_SEED")?;
-    let first = number_from("SIZEGATE_SIMULATION_SEED", 0);
-    Some(first..first + number_from("SIZEGATE_SIMULATION_RUNS", 1))
+    let first = env_number("SIZEGATE_SIMULATION_SEED", 0);
+    Some(first..first + env_number("SIZEGATE_SIMULATION_RUNS", 1))
 }
 
 #[test]

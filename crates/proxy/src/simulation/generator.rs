@@ -39,9 +39,9 @@ pub(super) fn generate(seed: u64) -> Scenario {
     // Neighbouring seeds of a linear congruential generator start with similar numbers.
     let mut random = Random(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15));
     let scenario = Scenario {
-        memory_limit_mib: random.of(&LIMITS_MIB),
+        memory_limit_mib: random.choose(&LIMITS_MIB),
         brokers: random.between(2, 3),
-        max_request_bytes: random.of(&[8 * MIB, 100 * MIB, 100 * MIB, 100 * MIB]),
+        max_request_bytes: random.choose(&[8 * MIB, 100 * MIB, 100 * MIB, 100 * MIB]),
         ..Scenario::sidecar()
     };
     let mut generator = Generator {
@@ -53,10 +53,10 @@ pub(super) fn generate(seed: u64) -> Scenario {
     for _ in 0..generator.random.between(1, 3) {
         generator.add_crowd();
     }
-    for _ in 0..generator.random.of(&[0, 0, 1, 1, 2, 3]) {
+    for _ in 0..generator.random.choose(&[0, 0, 1, 1, 2, 3]) {
         generator.add_fault();
     }
-    for _ in 0..generator.random.of(&[0, 0, 1, 1, 2]) {
+    for _ in 0..generator.random.choose(&[0, 0, 1, 1, 2]) {
         generator.add_operation();
     }
     for _ in 0..generator.random.between(3, 4) {
@@ -90,10 +90,10 @@ impl Generator {
 
     /// Picks the episode of a random crowd. Occasionally replaces its time and partition group with random ones.
     fn episode(&mut self) -> Episode {
-        let mut episode = self.random.of(&self.episodes);
+        let mut episode = self.random.choose(&self.episodes);
         if self.random.one_in(5) {
             episode.at = self.time(2000, LAST_START);
-            episode.group = self.random.place(self.scenario.brokers);
+            episode.group = self.random.index(self.scenario.brokers);
         }
         episode
     }
@@ -113,7 +113,8 @@ impl Generator {
             if !self.random.one_in(3) {
                 let (limits, action) = (
                     self.limits(),
-                    self.random.of(&["reject", "observe", "divert", "divert"]),
+                    self.random
+                        .choose(&["reject", "observe", "divert", "divert"]),
                 );
                 rules.rules.push(Rule {
                     topic,
@@ -129,9 +130,9 @@ impl Generator {
     fn limits(&mut self) -> Limits {
         let random = &mut self.random;
         Limits {
-            record_bytes: random.of(&[None, Some(32 * KIB), Some(32 * KIB), Some(128 * KIB)]),
-            batch_bytes: random.of(&[None, None, None, Some(256 * KIB)]),
-            uncompressed_bytes: random.of(&[None, None, None, Some(4 * MIB)]),
+            record_bytes: random.choose(&[None, Some(32 * KIB), Some(32 * KIB), Some(128 * KIB)]),
+            batch_bytes: random.choose(&[None, None, None, Some(256 * KIB)]),
+            uncompressed_bytes: random.choose(&[None, None, None, Some(4 * MIB)]),
         }
     }
 
@@ -141,9 +142,9 @@ impl Generator {
             group,
             acks: self
                 .random
-                .of(&[Acks::None, Acks::Leader, Acks::All, Acks::Idempotent]),
-            produce_version: self.random.of(&[7, 9, 12, 13]),
-            max_in_flight: self.random.of(&[1, 3, 5, 5]),
+                .choose(&[Acks::None, Acks::Leader, Acks::All, Acks::Idempotent]),
+            produce_version: self.random.choose(&[7, 9, 12, 13]),
+            max_in_flight: self.random.choose(&[1, 3, 5, 5]),
             timeout_ms: 30_000,
             has_odd_requests: self.random.one_in(8),
             path: Path::LOCAL,
@@ -169,12 +170,12 @@ impl Generator {
         for _ in 0..self.random.between(3, 5) {
             let bytes = self
                 .random
-                .of(&[1000, 50_000, 300_000, 800_000, 800_000, 1_000_000]);
+                .choose(&[1000, 50_000, 300_000, 800_000, 800_000, 1_000_000]);
             let mut workload = Workload::new(&mut self.random, bytes, is_consumer);
             if episode.workload.bytes <= 2_000_000 && self.random.one_in(3) {
                 workload = episode.workload;
             }
-            at += self.random.of(&[0, 500, 1000, 1000, 2000, 8000]);
+            at += self.random.choose(&[0, 500, 1000, 1000, 2000, 8000]);
             client.requests.push((
                 at,
                 workload.request(&mut self.random, episode.group, self.scenario.brokers),
@@ -191,10 +192,10 @@ impl Generator {
         let Episode { at, group, .. } = self.episode();
         let mut client = self.client(group);
         let (held_ms, processing_ms) = (
-            self.random.of(&[0, 3000, 20_000]),
-            self.random.of(&[500, 4000, 15_000]),
+            self.random.choose(&[0, 3000, 20_000]),
+            self.random.choose(&[500, 4000, 15_000]),
         );
-        let max_bytes = self.random.of(&[1_000_000, 4_000_000]);
+        let max_bytes = self.random.choose(&[1_000_000, 4_000_000]);
         (client.connects_at, client.max_in_flight) = (at - 1000, 1);
         client.habit = Habit::Prefetch { processing_ms };
         client.requests = vec![(at - 500, RequestPlan::Fetch { max_bytes }); 3];
@@ -205,7 +206,7 @@ impl Generator {
     fn add_crowd(&mut self) {
         let (at, group) = (
             self.time(2000, LAST_START),
-            self.random.place(self.scenario.brokers),
+            self.random.index(self.scenario.brokers),
         );
 
         let mut template = self.client(group);
@@ -228,20 +229,20 @@ impl Generator {
                     2_000_000, 6_000_000, 20_000_000,
                 ]
             };
-            bytes = self.random.of(sizes);
+            bytes = self.random.choose(sizes);
             size = self
                 .random
-                .of::<usize>(&[1, 2, 8, 10, 12, 12])
+                .choose::<usize>(&[1, 2, 8, 10, 12, 12])
                 .min(MAX_CROWD_BYTES / bytes);
             requests = self
                 .random
-                .of::<usize>(&[1, 1, 2, 3])
+                .choose::<usize>(&[1, 1, 2, 3])
                 .min(MAX_CROWD_BYTES / bytes / size);
             self.add_trouble(&mut template, at, bytes);
         } else {
             // A producer keeps a deep pipeline of small requests full, and its broker is the bottleneck.
             (bytes, requests, size) = (16_000, 600, 1);
-            template.max_in_flight = self.random.of(&[64, 200]);
+            template.max_in_flight = self.random.choose(&[64, 200]);
             template.service = Service::Slow {
                 bytes_per_second: 1_000_000,
             };
@@ -271,16 +272,16 @@ impl Generator {
     /// Gives a client a random problem: a misbehaviour, a slow link, or a slow or dead broker. The client's requests have
     /// `bytes` bytes each and start at time `at`.
     fn add_trouble(&mut self, client: &mut ClientPlan, at: Time, bytes: usize) {
-        let duration_ms = self.random.of(&[500, 2000, 2000, 8000, 15_000]);
+        let duration_ms = self.random.choose(&[500, 2000, 2000, 8000, 15_000]);
         match self.random.below(14) {
             0..=2 => {
                 client.path.bytes_per_second =
-                    Some((bytes / self.random.of::<usize>(&[3, 12, 12])).max(10_000))
+                    Some((bytes / self.random.choose::<usize>(&[3, 12, 12])).max(10_000))
             }
             3..=5 => {
                 // Favour pauses near the end of a request. With `acks=0`, the client cannot detect that such a request has
                 // failed.
-                let from_bytes = self.random.of(&[1, bytes - bytes / 10]);
+                let from_bytes = self.random.choose(&[1, bytes - bytes / 10]);
                 let after_bytes = self.random.between(from_bytes, bytes);
                 client.habit = Habit::Pause {
                     after_bytes,
@@ -295,7 +296,7 @@ impl Generator {
             }
             7..=9 => {
                 client.service = Service::Quota {
-                    bytes_per_second: self.random.of(&[20_000, 100_000]),
+                    bytes_per_second: self.random.choose(&[20_000, 100_000]),
                 }
             }
             10 => {
@@ -314,10 +315,11 @@ impl Generator {
         if client.habit == Habit::None {
             let (at, exit) = (
                 at + self.time(100, 3000),
-                self.random.of(&[Exit::Close, Exit::Reset, Exit::Silence]),
+                self.random
+                    .choose(&[Exit::Close, Exit::Reset, Exit::Silence]),
             );
             let timeout_ms = self.time(500, 5000);
-            client.habit = self.random.of(&[
+            client.habit = self.random.choose(&[
                 Habit::None,
                 Habit::None,
                 Habit::GiveUp { timeout_ms },
@@ -332,8 +334,8 @@ impl Generator {
             group: broker,
             ..
         } = self.episode();
-        let (delay_ms, after_append) = (self.random.of(&[200, 3000]), self.random.one_in(2));
-        let kind = self.random.of(&[
+        let (delay_ms, after_append) = (self.random.choose(&[200, 3000]), self.random.one_in(2));
+        let kind = self.random.choose(&[
             FaultKind::Slow { delay_ms },
             FaultKind::Errors { after_append },
             FaultKind::MoveLeaders,
@@ -342,13 +344,13 @@ impl Generator {
             FaultKind::Silence,
             FaultKind::Silence,
         ]);
-        let offset_ms = self.random.of(&[400, 600, 4000]);
+        let offset_ms = self.random.choose(&[400, 600, 4000]);
         let from = episode_at - 400 + self.time(0, offset_ms);
         let duration_ms = match kind {
             FaultKind::MoveLeaders => 0,
             // With a duration of 0, only the existing connections are lost.
-            FaultKind::Silence => self.random.of(&[0, 0, 0, 5000, 30_000]),
-            _ => self.random.of(&[500, 5000, 12_000]),
+            FaultKind::Silence => self.random.choose(&[0, 0, 0, 5000, 30_000]),
+            _ => self.random.choose(&[500, 5000, 12_000]),
         };
         let period = from..=FAULTS_END.min(from + duration_ms);
         self.scenario.faults.push(Fault {
@@ -364,7 +366,7 @@ impl Generator {
             Operation::Reload(self.rules())
         } else {
             Operation::Restart {
-                drain_timeout_ms: self.random.of(&[5000, 25_000]),
+                drain_timeout_ms: self.random.choose(&[5000, 25_000]),
             }
         };
         self.scenario.operations.push((at, operation));

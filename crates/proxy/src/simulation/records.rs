@@ -19,7 +19,7 @@ pub(super) const MIN_VALUE_BYTES: usize = 12;
 const FETCHED_BATCH_BYTES: usize = 100_000;
 
 static TEXT: LazyLock<Vec<u8>> = LazyLock::new(|| make::text(1, 2 * MIB));
-static NOISE: LazyLock<Vec<u8>> = LazyLock::new(|| make::noise(1, 2 * MIB));
+static NOISE: LazyLock<Vec<u8>> = LazyLock::new(|| make::random_bytes(1, 2 * MIB));
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct RecordId {

@@ -12,7 +12,7 @@ use crate::inside::Inside;
 
 #[test]
 fn a_bootstrap_server_that_begins_to_hang_is_abandoned_and_not_tried_first_again() {
-    let ((first, hangs), second) = (hanging(), Broker::sound(&TOPICS));
+    let ((first, hangs), second) = (hanging(), Broker::healthy(&TOPICS));
     let servers = format!("\"{}\", \"{}\"", first.bootstrap(), second.bootstrap());
     // This proxy runs no health check, which would otherwise trigger the failover before a client does.
     let proxy = Inside::start_with(&servers, &first, &[], "");
@@ -21,7 +21,7 @@ fn a_bootstrap_server_that_begins_to_hang_is_abandoned_and_not_tried_first_again
         assert_eq!(bootstrap(proxy.address()), "scripted");
     }
     assert_eq!(first.received().len(), 1);
-    assert_eq!(second.received_of(ApiKey::ApiVersions).len(), 3);
+    assert_eq!(second.received_with_key(ApiKey::ApiVersions).len(), 3);
 }
 
 #[test]

@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::inside::Inside;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 const TOPICS: [(&str, i32, u64); 1] = [("orders", 1, 20_000_000)];
 const SIDECAR: &str = "memory: {limit: 64MiB}\nlimits: {record_bytes: 64KiB}";
 
@@ -27,8 +27,8 @@ fn pausing() -> (Broker, CancellationToken) {
     let until = resume.clone();
     let broker = Broker::start(&TOPICS, move |request, cluster| {
         (request.api_key == ApiKey::Produce as i16).then(|| {
-            let response = scripted::sound(request, cluster).map(Step::Send);
-            [Step::Until(until.clone())]
+            let response = scripted::default_response(request, cluster).map(Step::Send);
+            [Step::WaitFor(until.clone())]
                 .into_iter()
                 .chain(response)
                 .collect()
@@ -39,11 +39,11 @@ fn pausing() -> (Broker, CancellationToken) {
 
 #[test]
 fn a_client_keeps_its_connection_while_its_broker_briefly_refuses_connections() {
-    let broker = Broker::sound(&TOPICS);
+    let broker = Broker::healthy(&TOPICS);
     let proxy = Inside::start(&broker, &[], "");
     let cluster = broker.cluster.clone();
     drop(broker);
-    eventually(PATIENCE, "the broker's port is closed", || {
+    eventually(HANG_TIMEOUT, "the broker's port is closed", || {
         TcpStream::connect(cluster.address).err()
     });
     let mut node = proxy.address();
@@ -53,7 +53,7 @@ fn a_client_keeps_its_connection_while_its_broker_briefly_refuses_connections() 
         connection.send(&MetadataRequest::default(), 9);
         assert!(!connection.is_closed_within(Duration::from_millis(300)));
     }
-    let _broker = Broker::serving(cluster, |_, _| None, |_, _| None);
+    let _broker = Broker::start_with_cluster(cluster, |_, _| None, |_, _| None);
     for connection in &mut connections {
         connection.read_frame().unwrap();
     }
@@ -64,7 +64,7 @@ fn a_close_frees_the_request_for_a_blocked_broker_unless_it_has_acks_0() {
     for acks in [-1, 0] {
         let (broker, resume) = pausing();
         let proxy = Inside::start(&broker, &[], SIDECAR);
-        let records = batch(vec![Record::of_a(50_000); 200]).build();
+        let records = batch(vec![Record::filled(50_000); 200]).build();
         let mut connection = proxy.connect();
         connection.send_produce(9, acks, &part(&broker, 100));
         connection.send_produce(9, acks, &[Part::new(&broker.topic("orders"), records)]);
@@ -73,8 +73,8 @@ fn a_close_frees_the_request_for_a_blocked_broker_unless_it_has_acks_0() {
             // Wait for longer than the proxy keeps the request of a closed client that expects a response.
             std::thread::sleep(Duration::from_secs(2));
             resume.cancel();
-            eventually(PATIENCE, "both requests arrive", || {
-                (broker.received_of(ApiKey::Produce).len() == 2).then_some(())
+            eventually(HANG_TIMEOUT, "both requests arrive", || {
+                (broker.received_with_key(ApiKey::Produce).len() == 2).then_some(())
             });
         }
         let closed = [("reason", "client_closed")];
@@ -96,7 +96,7 @@ fn a_drain_starts_no_further_request_and_answers_all_that_were_forwarded() {
     let mut connection = proxy.connect();
     let mut stream = connection.stream().try_clone().unwrap();
     let sender = std::thread::spawn(move || while stream.write_all(&request).is_ok() {});
-    eventually(PATIENCE, "the broker is blocked", || {
+    eventually(HANG_TIMEOUT, "the broker is blocked", || {
         (proxy.shared.budget.held_bytes() > 100_000).then_some(())
     });
     proxy.drain();
@@ -109,7 +109,7 @@ fn a_drain_starts_no_further_request_and_answers_all_that_were_forwarded() {
             "the drain answered more requests than the sockets can hold"
         );
     }
-    assert_eq!(broker.received_of(ApiKey::Produce).len(), answered);
+    assert_eq!(broker.received_with_key(ApiKey::Produce).len(), answered);
     sender.join().unwrap();
 }
 
@@ -137,7 +137,7 @@ fn consumers_that_read_nothing_are_closed_only_once_their_sockets_exceed_the_lim
     // Each connection holds 176 KiB of received and 64 KiB of unsent data, so at most 204 fit into the 48 MiB that are
     // available under the memory limit.
     let mut later = stop_reading(340);
-    eventually(PATIENCE, "the excess connections are closed", || {
+    eventually(HANG_TIMEOUT, "the excess connections are closed", || {
         (closed() >= 168.0).then_some(())
     });
     assert_eq!(

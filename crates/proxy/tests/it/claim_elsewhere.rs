@@ -14,7 +14,7 @@ use kafka_protocol::messages::fetch_response::{
 };
 use kafka_protocol::messages::{ApiKey, BrokerId, FetchRequest, TopicName};
 use sizegate_test_support::client::{frame, text};
-use sizegate_test_support::fixtures::tickets::{Issued, SECRET, TOPIC, values};
+use sizegate_test_support::fixtures::tickets::{SECRET, TOPIC, TicketFixture, values};
 use sizegate_test_support::scripted::{Broker, Cluster, Request, Step};
 use sizegate_test_support::{Connection, Topic, batch, batch_of_bytes, eventually};
 use tokio_util::sync::CancellationToken;
@@ -22,9 +22,9 @@ use tokio_util::sync::CancellationToken;
 use crate::inside::Inside;
 
 /// A timeout that expires only if a test hangs.
-const PATIENCE: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 /// A delay that gives a faulty proxy time to misbehave. A correct proxy passes regardless of timing.
-const A_WHILE: Duration = Duration::from_millis(200);
+const SETTLE_TIME: Duration = Duration::from_millis(200);
 /// A topic whose values are never offloaded.
 const OTHER: &str = "others";
 /// The size of each batch that the broker returns for [`OTHER`].
@@ -36,7 +36,7 @@ const MAX_BYTES: i32 = 50 << 20;
 const LOWERED: (i32, i32) = (64 << 10, 8 << 20);
 
 /// Returns a configuration with a `claim_check` section and no rules.
-fn store(issued: &Issued) -> String {
+fn store(issued: &TicketFixture) -> String {
     format!(
         "claim_check: {{store: 'file://{}', keys: [{{id: k1, secret: '{SECRET}'}}]}}\n",
         issued.folder.display()
@@ -44,7 +44,7 @@ fn store(issued: &Issued) -> String {
 }
 
 /// Returns a configuration with a `claim_check` section and a rule that offloads and redeems `topics`.
-pub fn redeems(issued: &Issued, topics: &str) -> String {
+pub fn redeems(issued: &TicketFixture, topics: &str) -> String {
     let rule = format!(
         "{{name: large, topics: ['{topics}'], limits: {{record_bytes: 64KiB}}, action: offload}}"
     );
@@ -57,15 +57,15 @@ struct Halves {
     /// The size of the first half of the latest response.
     first: Arc<AtomicUsize>,
     /// The token that the test cancels to make the broker send the second half.
-    go_on: Arc<Mutex<CancellationToken>>,
+    resume: Arc<Mutex<CancellationToken>>,
 }
 
 impl Halves {
     fn start(ticket: Bytes) -> Self {
         let first_bytes = Arc::new(AtomicUsize::new(0));
         let first_half = Arc::clone(&first_bytes);
-        let go_on = Arc::new(Mutex::new(CancellationToken::new()));
-        let (session, told) = (Mutex::new(BTreeSet::new()), Arc::clone(&go_on));
+        let resume = Arc::new(Mutex::new(CancellationToken::new()));
+        let (session, told) = (Mutex::new(BTreeSet::new()), Arc::clone(&resume));
         let other = batch_of_bytes(OTHER_BYTES).build();
         let topics = [(TOPIC, 1, 1 << 20), (OTHER, 1, 1 << 20)];
         let broker = Broker::start(&topics, move |request, cluster| {
@@ -86,14 +86,14 @@ impl Halves {
             let until = told.lock().unwrap().clone();
             Some(vec![
                 Step::Send(first),
-                Step::Until(until),
+                Step::WaitFor(until),
                 Step::Send(second),
             ])
         });
         Self {
             broker,
             first: first_bytes,
-            go_on,
+            resume,
         }
     }
 
@@ -113,27 +113,27 @@ impl Halves {
         version: i16,
         streams: bool,
     ) -> FetchResponse {
-        eventually(PATIENCE, "the response streams", || {
-            let go_on = CancellationToken::new();
-            *self.go_on.lock().unwrap() = go_on.clone();
-            let before = self.broker.received_of(ApiKey::Fetch).len();
+        eventually(HANG_TIMEOUT, "the response streams", || {
+            let resume = CancellationToken::new();
+            *self.resume.lock().unwrap() = resume.clone();
+            let before = self.broker.received_with_key(ApiKey::Fetch).len();
             connection.send(request, version);
-            eventually(PATIENCE, "the broker receives the request", || {
-                (self.broker.received_of(ApiKey::Fetch).len() > before).then_some(())
+            eventually(HANG_TIMEOUT, "the broker receives the request", || {
+                (self.broker.received_with_key(ApiKey::Fetch).len() > before).then_some(())
             });
             let stream = connection.stream();
-            stream.set_read_timeout(Some(A_WHILE)).unwrap();
+            stream.set_read_timeout(Some(SETTLE_TIME)).unwrap();
             let began = stream.peek(&mut [0; 1]).is_ok();
             assert!(streams || !began, "{version}: {request:?}");
             if began {
-                eventually(PATIENCE, "the first half arrives", || {
+                eventually(HANG_TIMEOUT, "the first half arrives", || {
                     let mut here = vec![0; self.first.load(SeqCst).min(20_000)];
                     let bytes = stream.peek(&mut here).ok()?;
                     (bytes > 0 && bytes == here.len()).then_some(())
                 });
             }
             stream.set_read_timeout(None).unwrap();
-            go_on.cancel();
+            resume.cancel();
             let (_, response) = connection.receive(version);
             (!streams || (began && self.is_last_unchanged())).then_some(response)
         })
@@ -145,7 +145,7 @@ impl Halves {
 
     /// Returns the latest Fetch request that the broker has received.
     fn last(&self) -> Request {
-        let received = self.broker.received_of(ApiKey::Fetch);
+        let received = self.broker.received_with_key(ApiKey::Fetch);
         received.last().unwrap().clone()
     }
 }
@@ -215,7 +215,7 @@ fn served(response: &FetchResponse, topic: &Topic) -> Vec<Bytes> {
 
 #[test]
 fn one_connection_streams_topics_without_tickets_and_redeems_the_others() {
-    let issued = Issued::new();
+    let issued = TicketFixture::new();
     let record = issued.record(&issued.ticket());
     let halves = Halves::start(batch([record]).build());
     let proxy = Inside::start(&halves.broker, &[], &redeems(&issued, "claims*"));
@@ -275,10 +275,10 @@ fn one_connection_streams_topics_without_tickets_and_redeems_the_others() {
 
 #[test]
 fn a_fragmented_fetch_request_is_handled_like_a_complete_one() {
-    let issued = Issued::new();
+    let issued = TicketFixture::new();
     let record = issued.record(&issued.ticket());
     let halves = Halves::start(batch([record]).build());
-    halves.go_on.lock().unwrap().cancel();
+    halves.resume.lock().unwrap().cancel();
     let proxy = Inside::start(&halves.broker, &[], &redeems(&issued, "claims*"));
     let (claims, other) = (halves.topic(TOPIC), halves.topic(OTHER));
     for version in [12, 16] {
@@ -287,7 +287,7 @@ fn a_fragmented_fetch_request_is_handled_like_a_complete_one() {
             for (topic, is_claims) in [(&claims, true), (&other, false)] {
                 let sent = frame(&request(&[topic], -1), version, nth as i32, Some("pieces"));
                 let (first, second) = sent.split_at(at);
-                let response = eventually(PATIENCE, "the store has been listed", || {
+                let response = eventually(HANG_TIMEOUT, "the store has been listed", || {
                     connection.send_bytes(first);
                     // The pause makes it likely that the proxy reads the first piece separately. The test passes either way.
                     std::thread::sleep(Duration::from_millis(20));
@@ -308,7 +308,7 @@ fn a_fragmented_fetch_request_is_handled_like_a_complete_one() {
 
 #[test]
 fn a_fetch_session_continues_across_reloads_and_follows_the_redeem_setting() {
-    let issued = Issued::new();
+    let issued = TicketFixture::new();
     let record = issued.record(&issued.ticket());
     let stored = record.value.clone().unwrap();
     let halves = Halves::start(batch([record]).build());

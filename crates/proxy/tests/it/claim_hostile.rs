@@ -11,7 +11,7 @@ use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::fixtures::batches::batches;
 use sizegate_test_support::fixtures::tickets::{
-    Issued, PATIENCE, TOPIC, VERSION, broker, fetch, request, response, values,
+    HANG_TIMEOUT, TOPIC, TicketFixture, VERSION, broker, fetch, request, response, values,
 };
 use sizegate_test_support::{Record, batch, eventually};
 
@@ -20,7 +20,7 @@ use crate::inside::Inside;
 
 #[test]
 fn batches_without_tickets_are_unchanged_between_redeemed_batches() {
-    let issued = Issued::new();
+    let issued = TicketFixture::new();
     let answer = Arc::new(Mutex::new(Vec::new()));
     let broker = broker(&answer);
     let proxy = Inside::start(&broker, &[], &redeems(&issued, TOPIC));
@@ -36,7 +36,7 @@ fn batches_without_tickets_are_unchanged_between_redeemed_batches() {
         empty.base_offset(1).build(),
         commit.base_offset(6).build(),
         batch([ticket()]).magic(1).base_offset(7).build(),
-        batch([ticket()]).crc_wrong().base_offset(8).build(),
+        batch([ticket()]).invalid_crc().base_offset(8).build(),
         batch([plain()]).codec(Codec::Zstd).base_offset(9).build(),
     ];
     // Attribute bit 6 means that the base timestamp is the delete horizon of the batch's tombstones.
@@ -48,7 +48,7 @@ fn batches_without_tickets_are_unchanged_between_redeemed_batches() {
     ];
     let sent: Vec<Bytes> = [&bearing[..1], &others, &bearing[1..]].concat();
     *answer.lock().unwrap() = response(sent.concat().into());
-    let fetched = eventually(PATIENCE, "a response has all batches", || {
+    let fetched = eventually(HANG_TIMEOUT, "a response has all batches", || {
         // On a busy machine, the proxy may respond when it has redeemed only the first ticket.
         let fetched = batches(&fetch(&proxy.address().to_string()).expect("a response"));
         (fetched.len() >= sent.len()).then_some(fetched)
@@ -74,7 +74,7 @@ fn batches_without_tickets_are_unchanged_between_redeemed_batches() {
 #[test]
 fn a_redeemed_response_is_capped_at_48_mib_regardless_of_max_bytes() {
     const MOST: usize = 48 << 20;
-    let issued = Issued::new();
+    let issued = TicketFixture::new();
     let answer = Arc::new(Mutex::new(Vec::new()));
     let broker = broker(&answer);
     let proxy = Inside::start(&broker, &[], &redeems(&issued, TOPIC));
@@ -85,7 +85,7 @@ fn a_redeemed_response_is_capped_at_48_mib_regardless_of_max_bytes() {
     asked.max_bytes = i32::MAX;
     asked.topics[0].partitions[0].partition_max_bytes = i32::MAX;
     let mut connection = proxy.connect();
-    let fetched = eventually(PATIENCE, "a response is filled up to the cap", || {
+    let fetched = eventually(HANG_TIMEOUT, "a response is filled up to the cap", || {
         // On a busy machine, the proxy may respond before it has read the original value from the store.
         let response: FetchResponse = connection.ask(&asked, VERSION);
         let records = response.responses[0].partitions[0].records.clone()?;

@@ -17,9 +17,9 @@ use sizegate_test_support::{Connection, ErrorKind, Part, Record, batch, eventual
 use crate::inside::Inside;
 
 /// A timeout that expires only if a test hangs.
-const PATIENCE: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 /// The maximum number of queued requests per connection.
-const MOST_WAITING: usize = 16;
+const MAX_QUEUED: usize = 16;
 
 /// A mock S3 server that delays its response to each PUT until the test releases the object. An object is identified by its
 /// first byte.
@@ -106,9 +106,11 @@ impl HeldStore {
     /// Waits until exactly these objects have unanswered PUTs.
     fn wait_until_held(&self, objects: impl IntoIterator<Item = u8>) {
         let objects: Vec<u8> = objects.into_iter().collect();
-        eventually(PATIENCE, &format!("the store holds {objects:?}"), || {
-            (self.held() == objects).then_some(())
-        });
+        eventually(
+            HANG_TIMEOUT,
+            &format!("the store holds {objects:?}"),
+            || (self.held() == objects).then_some(()),
+        );
     }
 
     /// Allows the current or future PUTs of these objects to succeed, and waits until they have been answered.
@@ -117,7 +119,7 @@ impl HeldStore {
         let (state, changed) = &*self.state;
         state.lock().unwrap().released.extend(&objects);
         changed.notify_all();
-        eventually(PATIENCE, &format!("{objects:?} are stored"), || {
+        eventually(HANG_TIMEOUT, &format!("{objects:?} are stored"), || {
             objects
                 .is_subset(&state.lock().unwrap().answered)
                 .then_some(())
@@ -152,7 +154,7 @@ struct Setting {
 }
 
 fn setting() -> Setting {
-    setting_before(Broker::sound(&topics()))
+    setting_before(Broker::healthy(&topics()))
 }
 
 fn setting_before(broker: Broker) -> Setting {
@@ -184,7 +186,7 @@ impl Setting {
     /// Returns a batch of about `bytes` whose records are too small to be offloaded.
     fn plain(&self, bytes: usize) -> Part {
         let records = bytes.div_ceil(10_000);
-        self.part(batch((0..records).map(|_| Record::of_a(bytes / records))).build())
+        self.part(batch((0..records).map(|_| Record::filled(bytes / records))).build())
     }
 
     /// Returns a batch that is refused for its oversized key, which offloading cannot fix. The key depends on `n`, because the
@@ -204,7 +206,7 @@ impl Setting {
     /// Returns the correlation id of each Produce request that the broker has received from `client_id`, and whether the
     /// request still contained a large value.
     fn forwarded(&self, client_id: &str) -> Vec<(i32, bool)> {
-        let received = self.broker.received_of(ApiKey::Produce);
+        let received = self.broker.received_with_key(ApiKey::Produce);
         received
             .iter()
             .filter(|request| request.client_id() == Some(client_id.as_bytes()))
@@ -236,7 +238,7 @@ fn next_code(connection: &mut Connection, correlation_id: i32) -> i16 {
 }
 
 fn assert_closed(connection: &mut Connection) {
-    let end = connection.read_frame_within(PATIENCE);
+    let end = connection.read_frame_within(HANG_TIMEOUT);
     assert_eq!(end.err(), Some(ErrorKind::Closed));
 }
 
@@ -329,17 +331,17 @@ fn mixed_pipelined_requests_are_forwarded_and_answered_in_order() {
 fn at_most_16_requests_of_a_connection_upload_concurrently() {
     let setting = setting();
     let mut connection = setting.connect("many");
-    let many = 2 * MOST_WAITING as u8 + 5;
+    let many = 2 * MAX_QUEUED as u8 + 5;
     let sent = setting.send(
         &mut connection,
         (1..=many).map(|object| setting.large(object)),
     );
-    setting.store.wait_until_held(1..=MOST_WAITING as u8);
+    setting.store.wait_until_held(1..=MAX_QUEUED as u8);
     setting.assert_others_work();
-    assert_eq!(setting.store.held().len(), MOST_WAITING);
+    assert_eq!(setting.store.held().len(), MAX_QUEUED);
     // When one request leaves the queue, the next one starts its upload.
     setting.store.release([1]);
-    setting.store.wait_until_held(2..=MOST_WAITING as u8 + 1);
+    setting.store.wait_until_held(2..=MAX_QUEUED as u8 + 1);
     setting.store.release(2..=many);
     for correlation_id in &sent {
         assert_eq!(next_code(&mut connection, *correlation_id), 0);
@@ -498,13 +500,13 @@ fn a_queued_request_is_evaluated_with_the_rules_in_effect_when_it_arrived() {
 fn a_queued_request_is_not_refused_by_a_stale_broker_limit() {
     let limit = Arc::new(AtomicU64::new(1_000));
     let theirs = Arc::clone(&limit);
-    let broker = Broker::start_behind(
+    let broker = Broker::start_with_control_script(
         &topics(),
         |_, _| None,
         move |request, cluster| {
             let mut cluster = cluster.clone();
             cluster.topics[0].max_message_bytes = Some(theirs.load(Ordering::SeqCst));
-            scripted::sound(request, &cluster).map(|bytes| vec![Step::Send(bytes)])
+            scripted::default_response(request, &cluster).map(|bytes| vec![Step::Send(bytes)])
         },
     );
     let (store, port) = HeldStore::start();
@@ -517,7 +519,7 @@ fn a_queued_request_is_not_refused_by_a_stale_broker_limit() {
     };
     let mut connection = setting.connect("raised");
     // A ticket fits within the limit of 1,000 bytes, but 30 records of 100 bytes do not.
-    let many = setting.part(batch((0..30).map(|_| Record::of_a(100))).build());
+    let many = setting.part(batch((0..30).map(|_| Record::filled(100))).build());
     let refused = setting.send(&mut connection, [many.clone()])[0];
     assert_eq!(next_code(&mut connection, refused), 10);
     let sent = setting.send(&mut connection, [setting.large(1), many.clone(), many]);
@@ -525,11 +527,11 @@ fn a_queued_request_is_not_refused_by_a_stale_broker_limit() {
     setting.assert_others_work();
     // This later request is refused only after the earlier lookups have finished, so no response with the old limit is still in
     // flight afterwards.
-    let more = setting.part(batch((0..31).map(|_| Record::of_a(100))).build());
+    let more = setting.part(batch((0..31).map(|_| Record::filled(100))).build());
     assert_eq!(setting.connect("after").produce(9, -1, &[more])[0].code, 10);
     setting.assert_others_work();
     // The proxy trusts a limit for 5 ms without reading it again.
-    eventually(PATIENCE, "the cached limit is older than 5 ms", || {
+    eventually(HANG_TIMEOUT, "the cached limit is older than 5 ms", || {
         let age = setting.proxy.shared.cluster.topic("wide")?.limits_age()?;
         (age > Duration::from_millis(5)).then_some(())
     });

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::inspect::make::{
-    COMPRESSED, Record, batch_of, compress, records, seal, text, value,
+    COMPRESSED, Record, batch_of, compress, records, text, update_crc, value,
 };
 use sizegate_test_support::scripted::Broker;
 use sizegate_test_support::{Connection, Part, Response};
@@ -50,7 +50,7 @@ fn assert_refused(response: &Response, words: &str) {
 
 #[test]
 fn every_content_gate_passes_at_its_limit_and_refuses_one_byte_more_with_the_sizes() {
-    let broker = Broker::sound(&TOPICS);
+    let broker = Broker::healthy(&TOPICS);
     let header = |value: usize| vec![(b"name".to_vec(), Some(text(9, value)))];
     let record = |key: usize, value: usize, headers: usize| Record {
         key: Some(text(1, key)),
@@ -131,7 +131,7 @@ fn zeros(codec: Codec, uncompressed: usize) -> Vec<u8> {
 
 #[test]
 fn the_ratio_gate_refuses_one_byte_over_its_limit_and_exempts_small_batches() {
-    let broker = Broker::sound(&TOPICS);
+    let broker = Broker::healthy(&TOPICS);
     for codec in COMPRESSED {
         // Find two consecutive uncompressed sizes that have the same wire size.
         let same = |bytes: &usize| zeros(codec, *bytes).len() == zeros(codec, bytes + 1).len();
@@ -162,7 +162,7 @@ fn the_ratio_gate_refuses_one_byte_over_its_limit_and_exempts_small_batches() {
 
 #[test]
 fn batches_too_large_to_decode_inline_are_evaluated_and_answered_in_order() {
-    let broker = Broker::sound(&TOPICS);
+    let broker = Broker::healthy(&TOPICS);
     let yaml = "rules: [{name: r, topics: [deep], error_code: MESSAGE_TOO_LARGE, limits: {record_bytes: 100000}}]";
     let proxy = Inside::start(&broker, &[], yaml);
     let mut connection = proxy.connect();
@@ -208,7 +208,7 @@ fn batches_too_large_to_decode_inline_are_evaluated_and_answered_in_order() {
 #[test]
 fn concurrent_decompression_bombs_are_refused_while_another_client_is_served() {
     const BUDGET: usize = 64 << 20;
-    let broker = Broker::sound(&TOPICS);
+    let broker = Broker::healthy(&TOPICS);
     let yaml = "memory: {budget: 64MiB}\n\
         rules: [{name: r, topics: [bombed], limits: {uncompressed_bytes: 16MiB}}]";
     let proxy = Inside::start(&broker, &["frame_bytes: 60MiB"], yaml);
@@ -263,7 +263,7 @@ fn concurrent_decompression_bombs_are_refused_while_another_client_is_served() {
 
 #[test]
 fn undecodable_batches_are_refused_under_a_content_limit_unless_the_crc_is_wrong() {
-    let broker = Broker::sound(&TOPICS);
+    let broker = Broker::healthy(&TOPICS);
     let yaml = "rules: [{name: r, topics: [deep], limits: {record_bytes: 1000}}]";
     let proxy = Inside::start(&broker, &[], yaml);
     let mut connection = proxy.connect();
@@ -303,7 +303,7 @@ fn undecodable_batches_are_refused_under_a_content_limit_unless_the_crc_is_wrong
     let mut unknown = sizegate_test_support::inspect::make::batch(Codec::None, &[value("x")]);
     for id in 5..=7 {
         unknown[22] = id;
-        seal(&mut unknown);
+        update_crc(&mut unknown);
         let response = send(&mut connection, &broker, "deep", unknown.clone());
         assert_eq!(response.code, 87, "{response:?}");
         assert_eq!(

@@ -19,7 +19,7 @@ const FRAMING: &[u8] = b"\0\0\0\0\x01";
 
 /// Starts a broker whose topics have this `cleanup.policy`.
 fn broker(cleanup: &'static str) -> Broker {
-    Broker::start_behind(
+    Broker::start_with_control_script(
         &TOPICS,
         |_, _| None,
         move |request, cluster| {
@@ -49,7 +49,7 @@ fn send(proxy: &Inside, broker: &Broker, batch: Batch) -> Response {
 
 /// Returns the sizes of the values that the clients' connections have delivered to the broker.
 fn forwarded(broker: &Broker) -> Vec<usize> {
-    let requests = broker.received_of(ApiKey::Produce).into_iter();
+    let requests = broker.received_with_key(ApiKey::Produce).into_iter();
     let topics = requests.flat_map(|request| request.decode::<ProduceRequest>().topic_data);
     let batches = topics.flat_map(|topic| topic.partition_data);
     let records = batches.flat_map(|partition| {
@@ -132,7 +132,7 @@ fn an_observed_rule_keeps_its_divert_section_and_predicts_what_enforcing_does() 
 
 #[test]
 fn a_member_reports_the_limit_that_it_inherits_and_forwards_the_record() {
-    let broker = Broker::sound(&[("orders", 1, 1 << 20), ("orders-dlt", 1, 2 << 20)]);
+    let broker = Broker::healthy(&[("orders", 1, 1 << 20), ("orders-dlt", 1, 2 << 20)]);
     let yaml = "rules: [{name: orders, topics: [orders], limits: {record_bytes: 1000}}]\n\
                 families: {members: [{main: orders, dead_letter: [orders-dlt]}]}";
     let proxy = Inside::start(&broker, &[], yaml);
@@ -140,7 +140,7 @@ fn a_member_reports_the_limit_that_it_inherits_and_forwards_the_record() {
     let names = ["orders", "orders-dlt"].map(Arc::from);
     let policy = proxy.shared.policy.load().with_families_among(&names);
     proxy.shared.policy.store(Arc::new(policy.unwrap()));
-    let records = batch([Record::of_a(200_000)]).build();
+    let records = batch([Record::filled(200_000)]).build();
     let parts = [Part::new(&broker.topic("orders-dlt"), records)];
     let observed = [("topic", "orders-dlt"), ("action", "observe")];
     assert_eq!(proxy.connect().produce(9, -1, &parts)[0].code, 0);

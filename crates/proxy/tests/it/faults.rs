@@ -19,7 +19,7 @@ use crate::inside::{Inside, wait_for_first_byte};
 
 const LIMIT: u64 = 1000;
 /// A timeout that expires only if a test hangs.
-const PATIENCE: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Returns two clones of one token: one for the test and one for its broker.
 fn pair() -> (CancellationToken, CancellationToken) {
@@ -56,7 +56,7 @@ fn assert_works(connection: &mut Connection, broker: &Broker) {
 /// Asserts that a new connection is served. Retries if the connection is closed, because a short idle timeout can expire on a
 /// busy machine.
 fn assert_others_work(proxy: &Inside, broker: &Broker) {
-    sizegate_test_support::eventually(PATIENCE, "another connection is served", || {
+    sizegate_test_support::eventually(HANG_TIMEOUT, "another connection is served", || {
         let mut connection = proxy.connect();
         connection.send_produce(9, -1, &[part(broker, "orders", 0, 500)]);
         let (_, responses) = connection.receive_produce(9).ok()?;
@@ -68,7 +68,7 @@ fn assert_others_work(proxy: &Inside, broker: &Broker) {
 /// Waits until the learned limit of `orders` is so old that the proxy must confirm it before refusing a batch. The proxy trusts
 /// a limit for 5 ms.
 fn wait_until_limit_needs_confirming(proxy: &Inside) {
-    sizegate_test_support::eventually(PATIENCE, "the cached limit is older than 10 ms", || {
+    sizegate_test_support::eventually(HANG_TIMEOUT, "the cached limit is older than 10 ms", || {
         let age = proxy.shared.cluster.topic("orders")?.limits_age()?;
         (age > Duration::from_millis(10)).then_some(())
     });
@@ -77,7 +77,7 @@ fn wait_until_limit_needs_confirming(proxy: &Inside) {
 /// Asserts that the connection closes before another complete frame arrives.
 fn assert_closed(connection: &mut Connection) {
     assert_eq!(
-        connection.read_frame_within(PATIENCE).err(),
+        connection.read_frame_within(HANG_TIMEOUT).err(),
         Some(ErrorKind::Closed)
     );
 }
@@ -88,7 +88,7 @@ fn responses_come_in_the_order_of_requests_with_refusals_between_them() {
         is_produce(request).then(|| {
             vec![
                 Step::Wait(Duration::from_millis(20)),
-                Step::Send(scripted::sound(request, cluster).unwrap()),
+                Step::Send(scripted::default_response(request, cluster).unwrap()),
             ]
         })
     });
@@ -118,7 +118,7 @@ fn responses_come_in_the_order_of_requests_with_refusals_between_them() {
 fn refusals_are_merged_whatever_order_the_broker_answers_in() {
     let broker = Broker::start(&topics(), |request, _| {
         is_produce(request).then(|| {
-            let mut response = scripted::produced(&request.decode(), request.version);
+            let mut response = scripted::produce_response(&request.decode(), request.version);
             response.responses.reverse();
             response
                 .responses
@@ -152,7 +152,7 @@ fn refusals_are_merged_whatever_order_the_broker_answers_in() {
         }
     }
     // The broker receives only the batches that are within their limits, at their original sizes.
-    for request in broker.received_of(ApiKey::Produce) {
+    for request in broker.received_with_key(ApiKey::Produce) {
         let asked: ProduceRequest = request.decode();
         let mut sizes: Vec<usize> = asked
             .topic_data
@@ -183,7 +183,7 @@ fn assert_rubbish_closes(
     assert_works(&mut victim, &broker);
     victim.send_produce(9, -1, &[part(&broker, "orders", 0, 900)]);
     // A valid response may precede the malformed bytes.
-    while victim.read_frame_within(PATIENCE).is_ok() {}
+    while victim.read_frame_within(HANG_TIMEOUT).is_ok() {}
     assert_closed(&mut victim);
     proxy.log_line(
         &victim,
@@ -203,14 +203,16 @@ fn a_response_with_an_unknown_correlation_id_closes_one_connection() {
             correlation_id: request.correlation_id + 1000,
             ..request.clone()
         };
-        vec![Step::Send(scripted::sound(&wrong, cluster).unwrap())]
+        vec![Step::Send(
+            scripted::default_response(&wrong, cluster).unwrap(),
+        )]
     });
 }
 
 #[test]
 fn a_response_sent_twice_closes_one_connection() {
     assert_rubbish_closes("unexpected_response", |request, cluster| {
-        let response = scripted::sound(request, cluster).unwrap();
+        let response = scripted::default_response(request, cluster).unwrap();
         vec![Step::Send([response.clone(), response].concat())]
     });
 }
@@ -259,7 +261,7 @@ fn a_response_cut_off_in_the_middle_is_reported_as_the_brokers_close() {
     for sent_bytes in [2, 20] {
         let broker = Broker::start(&topics(), move |request, cluster| {
             (is_produce(request) && request.body.len() > 700).then(|| {
-                let response = scripted::sound(request, cluster).unwrap();
+                let response = scripted::default_response(request, cluster).unwrap();
                 vec![Step::Send(response[..sent_bytes].to_vec()), Step::Close]
             })
         });
@@ -281,10 +283,10 @@ fn a_broker_that_stalls_mid_response_does_not_affect_other_connections() {
     let broker = Broker::start(&topics(), |request, cluster| {
         let stops = is_produce(request) && request.body.len() > 700;
         stops.then(|| {
-            let response = scripted::sound(request, cluster).unwrap();
+            let response = scripted::default_response(request, cluster).unwrap();
             vec![
                 Step::Send(response[..response.len() - 3].to_vec()),
-                Step::Deaf,
+                Step::Hang,
             ]
         })
     });
@@ -294,7 +296,7 @@ fn a_broker_that_stalls_mid_response_does_not_affect_other_connections() {
     assert_others_work(&proxy, &broker);
     assert_closed(&mut victim);
     assert_others_work(&proxy, &broker);
-    sizegate_test_support::eventually(PATIENCE, "the idle close is counted", || {
+    sizegate_test_support::eventually(HANG_TIMEOUT, "the idle close is counted", || {
         let idle = proxy.metric("connections_closed_total", &[("reason", "idle")]);
         (idle >= 1.0).then_some(())
     });
@@ -304,7 +306,7 @@ fn a_broker_that_stalls_mid_response_does_not_affect_other_connections() {
 fn an_unsolicited_response_closes_the_connection() {
     let broker = Broker::start(&topics(), |request, cluster| {
         is_produce(request).then(|| {
-            let response = scripted::sound(request, cluster).unwrap();
+            let response = scripted::default_response(request, cluster).unwrap();
             vec![
                 Step::Send(response),
                 Step::Wait(Duration::from_millis(200)),
@@ -324,7 +326,7 @@ fn a_broker_disconnect_closes_only_the_affected_session() {
     let broker = Broker::start(&topics(), |request, cluster| {
         is_produce(request).then(|| {
             vec![
-                Step::Send(scripted::sound(request, cluster).unwrap()),
+                Step::Send(scripted::default_response(request, cluster).unwrap()),
                 Step::Close,
             ]
         })
@@ -332,7 +334,7 @@ fn a_broker_disconnect_closes_only_the_affected_session() {
     let proxy = Inside::start(&broker, &[], "");
     let mut connection = proxy.connect();
     assert_works(&mut connection, &broker);
-    assert!(connection.is_closed_within(PATIENCE));
+    assert!(connection.is_closed_within(HANG_TIMEOUT));
     assert_works(&mut proxy.connect(), &broker);
     assert_eq!(proxy.metric("malformed_total", &[]), 0.0);
 }
@@ -343,7 +345,7 @@ fn a_half_closed_client_gets_all_fifty_responses() {
         is_produce(request).then(|| {
             vec![
                 Step::Wait(Duration::from_millis(10)),
-                Step::Send(scripted::sound(request, cluster).unwrap()),
+                Step::Send(scripted::default_response(request, cluster).unwrap()),
             ]
         })
     });
@@ -376,12 +378,12 @@ fn a_half_closed_client_gets_all_fifty_responses() {
 /// a response from the broker.
 #[test]
 fn a_half_closed_client_gets_responses_that_wait_for_the_control_plane_or_the_broker() {
-    let (go_on, until) = pair();
+    let (resume, until) = pair();
     let broker = Broker::start(&topics(), move |request, cluster| {
         is_produce(request).then(|| {
             vec![
-                Step::Until(until.clone()),
-                Step::Send(scripted::sound(request, cluster).unwrap()),
+                Step::WaitFor(until.clone()),
+                Step::Send(scripted::default_response(request, cluster).unwrap()),
             ]
         })
     });
@@ -391,7 +393,7 @@ fn a_half_closed_client_gets_responses_that_wait_for_the_control_plane_or_the_br
     let mut judged = proxy.connect();
     let judged_id = judged.send_produce(9, -1, &[part(&broker, "orders", 0, 2000)]);
     judged.half_close();
-    sizegate_test_support::eventually(PATIENCE, "the request is being evaluated", || {
+    sizegate_test_support::eventually(HANG_TIMEOUT, "the request is being evaluated", || {
         // On a stalled machine, the proxy's wait for the control plane may already have timed out.
         let is_refused = proxy.metric("produce_batches_total", &[("verdict", "refused")]) > 0.0;
         (proxy.shared.budget.held_bytes() > 0 || is_refused).then_some(())
@@ -406,8 +408,8 @@ fn a_half_closed_client_gets_responses_that_wait_for_the_control_plane_or_the_br
         })
         .to_vec();
     behind.half_close();
-    sizegate_test_support::eventually(PATIENCE, "the broker has the valid batch", || {
-        (!broker.received_of(ApiKey::Produce).is_empty()).then_some(())
+    sizegate_test_support::eventually(HANG_TIMEOUT, "the broker has the valid batch", || {
+        (!broker.received_with_key(ApiKey::Produce).is_empty()).then_some(())
     });
     proxy.wait_for_workers();
     held.cancel();
@@ -415,7 +417,7 @@ fn a_half_closed_client_gets_responses_that_wait_for_the_control_plane_or_the_br
     assert_eq!((id, responses[0].code), (judged_id, 10));
     assert_closed(&mut judged);
     proxy.wait_for_workers();
-    go_on.cancel();
+    resume.cancel();
     let answered: Vec<(i32, i16)> = ids
         .iter()
         .map(|_| behind.receive_produce(9).unwrap())
@@ -428,7 +430,7 @@ fn a_half_closed_client_gets_responses_that_wait_for_the_control_plane_or_the_br
 
 #[test]
 fn a_client_that_half_closes_before_its_broker_is_connected_to_gets_its_response() {
-    let broker = Broker::sound(&topics());
+    let broker = Broker::healthy(&topics());
     let proxy = Inside::start(&broker, &[], "");
     // Simulate a second broker whose accept queue is full, so that no new connection is established until the queue is emptied.
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -483,7 +485,7 @@ fn a_client_that_half_closes_before_its_broker_is_connected_to_gets_its_response
 
 #[test]
 fn the_idle_timeout_does_not_apply_while_a_client_waits_for_the_proxy() {
-    let broker = Broker::sound(&topics());
+    let broker = Broker::healthy(&topics());
     // The codec rule makes the proxy buffer each request completely, so a large request must wait for memory.
     let limits = "limits: {uncompressed_bytes: 2MB}, codecs: {allow: [none, gzip]}";
     let rules = format!("rules: [{{name: r, topics: [wide], {limits}}}]");
@@ -527,16 +529,18 @@ fn the_idle_timeout_does_not_apply_while_a_client_waits_for_the_proxy() {
 
 #[test]
 fn a_reload_does_not_affect_a_request_that_is_being_evaluated() {
-    let broker = Broker::sound(&topics());
+    let broker = Broker::healthy(&topics());
     let proxy = Inside::start(&broker, &[], "");
     let held = broker.hold_control_plane();
     wait_until_limit_needs_confirming(&proxy);
     let mut connection = proxy.connect();
     // The batch exceeds a learned limit, so the proxy must confirm that limit before refusing it.
     connection.send_produce(9, -1, &[part(&broker, "orders", 0, 2000)]);
-    sizegate_test_support::eventually(PATIENCE, "the request waits for the confirmation", || {
-        (proxy.shared.budget.held_bytes() > 0).then_some(())
-    });
+    sizegate_test_support::eventually(
+        HANG_TIMEOUT,
+        "the request waits for the confirmation",
+        || (proxy.shared.budget.held_bytes() > 0).then_some(()),
+    );
     proxy.reload("mode: observe");
     held.cancel();
     assert_eq!(connection.receive_produce(9).unwrap().1[0].code, 10);
@@ -555,7 +559,7 @@ fn long_to_decode() -> bytes::Bytes {
 
 #[test]
 fn a_refusal_with_acks_0_forwards_the_valid_partitions_and_keeps_the_connection() {
-    let broker = Broker::sound(&topics());
+    let broker = Broker::healthy(&topics());
     let proxy = Inside::start(&broker, &[], "");
     let mut connection = proxy.connect();
     // A request that precedes the refused one is still answered.
@@ -574,7 +578,7 @@ fn a_refusal_with_acks_0_forwards_the_valid_partitions_and_keeps_the_connection(
         0
     );
     proxy.wait_for_metric("produce_batches_total", &[("verdict", "refused")], 1.0);
-    let forwarded = broker.received_of(ApiKey::Produce);
+    let forwarded = broker.received_with_key(ApiKey::Produce);
     assert_eq!(forwarded.len(), 3);
     let asked: ProduceRequest = forwarded[1].decode();
     assert_eq!((asked.acks, asked.topic_data.len()), (0, 1));
@@ -583,7 +587,7 @@ fn a_refusal_with_acks_0_forwards_the_valid_partitions_and_keeps_the_connection(
 
 #[test]
 fn a_request_with_acks_0_for_an_unknown_topic_id_closes_the_connection_as_the_broker_does() {
-    let broker = Broker::sound(&topics());
+    let broker = Broker::healthy(&topics());
     let proxy = Inside::start(&broker, &[], "limits: {record_bytes: 64KiB}");
     let mut connection = proxy.connect();
     let mut deleted = part(&broker, "orders", 0, 300);
@@ -595,7 +599,7 @@ fn a_request_with_acks_0_for_an_unknown_topic_id_closes_the_connection_as_the_br
 
 #[test]
 fn acks_0_requests_do_not_disturb_the_responses_to_other_requests() {
-    let broker = Broker::sound(&topics());
+    let broker = Broker::healthy(&topics());
     let proxy = Inside::start(&broker, &[], "");
     let mut connection = proxy.connect();
     for round in 0..20 {
@@ -608,20 +612,20 @@ fn acks_0_requests_do_not_disturb_the_responses_to_other_requests() {
         );
     }
     // The proxy answers the last request itself, so earlier requests may not have reached the broker yet.
-    sizegate_test_support::eventually(PATIENCE, "every valid request has arrived", || {
-        (broker.received_of(ApiKey::Produce).len() == 35).then_some(())
+    sizegate_test_support::eventually(HANG_TIMEOUT, "every valid request has arrived", || {
+        (broker.received_with_key(ApiKey::Produce).len() == 35).then_some(())
     });
 }
 
 #[test]
 fn an_unreachable_broker_resets_the_client_connection_and_is_logged() {
-    let broker = Broker::sound(&topics());
+    let broker = Broker::healthy(&topics());
     let proxy = Inside::start(&broker, &[], "");
     let address = proxy.address();
     let dead = broker.cluster.address;
     drop(broker);
     // A child process that another test is spawning can briefly hold a copy of the broker's listening socket.
-    sizegate_test_support::eventually(PATIENCE, "the broker's port is closed", || {
+    sizegate_test_support::eventually(HANG_TIMEOUT, "the broker's port is closed", || {
         TcpStream::connect(dead).err()
     });
     let mut connection = Connection::open(address);
@@ -633,7 +637,7 @@ fn an_unreachable_broker_resets_the_client_connection_and_is_logged() {
 
 #[test]
 fn the_first_bootstrap_server_may_be_dead() {
-    let broker = Broker::sound(&topics());
+    let broker = Broker::healthy(&topics());
     let dead = format!("127.0.0.1:{}", sizegate_test_support::ports::free_ports(1));
     let proxy = Inside::start_with(
         &format!("\"{dead}\", \"{}\"", broker.bootstrap()),
@@ -650,7 +654,7 @@ fn a_refusal_waits_for_the_responses_before_it_and_comes_before_those_after_it()
     let held: Mutex<Option<Vec<u8>>> = Mutex::new(None);
     let broker = Broker::start(&topics(), move |request, cluster| {
         is_produce(request).then(|| {
-            let response = scripted::sound(request, cluster).unwrap();
+            let response = scripted::default_response(request, cluster).unwrap();
             let before = held.lock().unwrap().take();
             match before {
                 None => {
@@ -678,7 +682,7 @@ fn a_refusal_waits_for_the_responses_before_it_and_comes_before_those_after_it()
 fn a_metadata_response_that_arrives_byte_by_byte_is_rewritten() {
     let broker = Broker::start(&topics(), |request, cluster| {
         (request.api_key == ApiKey::Metadata as i16).then(|| {
-            let response = scripted::sound(request, cluster).unwrap();
+            let response = scripted::default_response(request, cluster).unwrap();
             response
                 .chunks(1)
                 .map(|byte| Step::Send(byte.to_vec()))
@@ -756,7 +760,7 @@ fn a_fetch_response_of_many_mebibytes_streams_through_to_a_slow_reader_in_bounde
 #[test]
 fn a_broker_that_stops_reading_blocks_only_one_client_in_bounded_memory() {
     let broker = Broker::start(&topics(), |request, _| {
-        (is_produce(request) && request.body.len() > 100_000).then(|| vec![Step::Deaf])
+        (is_produce(request) && request.body.len() > 100_000).then(|| vec![Step::Hang])
     });
     let proxy = Inside::start(&broker, &["frame_bytes: 8MiB"], "memory: {budget: 16MiB}");
     let connection = proxy.connect();
@@ -824,7 +828,7 @@ fn broker_refusals_do_not_spawn_a_task_each() {
     let broker = Broker::start(&topics, |request, _| {
         is_produce(request).then(|| {
             let mut response: ProduceResponse =
-                scripted::produced(&request.decode(), request.version);
+                scripted::produce_response(&request.decode(), request.version);
             let all = response
                 .responses
                 .iter_mut()
@@ -862,7 +866,7 @@ fn ten_thousand_refusals_by_the_broker_are_explained_before_their_client_gives_u
     let broker = Broker::start(&[("many", 10_000, 1_000_000)], |request, _| {
         is_produce(request).then(|| {
             let mut response: ProduceResponse =
-                scripted::produced(&request.decode(), request.version);
+                scripted::produce_response(&request.decode(), request.version);
             let all = response
                 .responses
                 .iter_mut()

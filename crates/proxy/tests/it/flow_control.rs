@@ -12,10 +12,10 @@ use tokio_util::sync::CancellationToken;
 
 use crate::inside::{Inside, wait_for_first_byte};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn sidecar(yaml: &str) -> (Broker, Inside) {
-    let broker = Broker::sound(&[("orders", 1, 2_000_000)]);
+    let broker = Broker::healthy(&[("orders", 1, 2_000_000)]);
     let proxy = Inside::start(
         &broker,
         &[],
@@ -26,7 +26,7 @@ fn sidecar(yaml: &str) -> (Broker, Inside) {
 
 /// Returns a request with this many records of 50 kB.
 fn request(broker: &Broker, acks: i16, codec: Codec, records: usize) -> Vec<u8> {
-    let records = batch(vec![Record::of_a(50_000); records]).codec(codec);
+    let records = batch(vec![Record::filled(50_000); records]).codec(codec);
     frame(
         &produce_request(
             None,
@@ -78,7 +78,7 @@ fn neither_declared_lengths_nor_incomplete_logins_make_a_request_wait() {
         .iter()
         .map(|start| send(&proxy, start))
         .collect();
-    eventually(PATIENCE, "memory is reserved for the logins", || {
+    eventually(HANG_TIMEOUT, "memory is reserved for the logins", || {
         (proxy.shared.budget.held_bytes() > 11_700_000).then_some(())
     });
     assert_stored(send(&proxy, &produce));
@@ -90,7 +90,7 @@ fn a_silent_client_is_disconnected_only_while_others_wait_for_its_pool() {
     let (broker, proxy) = sidecar("");
     let produce = request(&broker, -1, Codec::None, 20);
     let mut stalled = send(&proxy, &produce[..500_000]);
-    eventually(PATIENCE, "memory is reserved for the request", || {
+    eventually(HANG_TIMEOUT, "memory is reserved for the request", || {
         (proxy.shared.budget.held_bytes() >= produce.len()).then_some(())
     });
     let _rest: Vec<_> = std::iter::from_fn(|| proxy.shared.budget.try_admit(100_000)).collect();
@@ -106,8 +106,8 @@ fn a_stalled_client_first_receives_its_outstanding_responses() {
     let until = respond.clone();
     let broker = Broker::start(&[("orders", 1, 2_000_000)], move |request, cluster| {
         (request.api_key == 0 && request.body.len() < 100_000).then(|| {
-            let response = scripted::sound(request, cluster).unwrap();
-            vec![Step::Until(until.clone()), Step::Send(response)]
+            let response = scripted::default_response(request, cluster).unwrap();
+            vec![Step::WaitFor(until.clone()), Step::Send(response)]
         })
     });
     let yaml = "memory: {limit: 64MiB}\nlimits: {record_bytes: 64KiB}";
@@ -115,14 +115,14 @@ fn a_stalled_client_first_receives_its_outstanding_responses() {
     let produce = request(&broker, -1, Codec::None, 20);
     let mut stalled = send(&proxy, &request(&broker, -1, Codec::None, 1));
     stalled.send_bytes(&produce[..500_000]);
-    eventually(PATIENCE, "memory is reserved for the request", || {
+    eventually(HANG_TIMEOUT, "memory is reserved for the request", || {
         (proxy.shared.budget.held_bytes() >= produce.len()).then_some(())
     });
     let _rest = occupy_memory(&proxy);
     assert_stored(send(&proxy, &produce));
     respond.cancel();
     assert_eq!(stalled.receive_produce(9).unwrap().1[0].code, 0);
-    assert!(stalled.is_closed_within(PATIENCE));
+    assert!(stalled.is_closed_within(HANG_TIMEOUT));
     proxy.log_line(&stalled, &["too slow to send a request"]);
 }
 
@@ -141,7 +141,7 @@ fn a_request_that_waits_for_memory_is_dropped_when_its_client_closes_unless_it_h
         let _memory = (acks != 0).then_some(memory);
         let closed = [("reason", "client_closed")];
         proxy.wait_for_metric("connections_closed_total", &closed, 1.0);
-        let stored = broker.received_of(ApiKey::Produce).len();
+        let stored = broker.received_with_key(ApiKey::Produce).len();
         assert_eq!(stored, usize::from(acks == 0));
     }
 }
@@ -149,10 +149,10 @@ fn a_request_that_waits_for_memory_is_dropped_when_its_client_closes_unless_it_h
 #[test]
 fn without_a_rule_to_enforce_a_request_is_streamed_instead_of_waiting_for_memory() {
     for policy in ["", "mode: observe\nlimits: {record_bytes: 1KiB}"] {
-        let broker = Broker::sound(&[("orders", 4, 2_000_000)]);
+        let broker = Broker::healthy(&[("orders", 4, 2_000_000)]);
         let proxy = Inside::start(&broker, &[], &format!("memory: {{limit: 64MiB}}\n{policy}"));
         let _memory = occupy_memory(&proxy);
-        let records = batch([Record::of_a(800_000)]).build();
+        let records = batch([Record::filled(800_000)]).build();
         let parts =
             [0, 1, 2, 3].map(|index| Part::at(&broker.topic("orders"), index, records.clone()));
         let mut connection = proxy.connect();
@@ -162,7 +162,7 @@ fn without_a_rule_to_enforce_a_request_is_streamed_instead_of_waiting_for_memory
             results.iter().map(|result| result.code).collect::<Vec<_>>(),
             [0; 4]
         );
-        assert_eq!(broker.received_of(ApiKey::Produce).len(), 2);
+        assert_eq!(broker.received_with_key(ApiKey::Produce).len(), 2);
         let counts = ["skipped_measurements_total", "memory_waits_total"];
         assert_eq!(counts.map(|name| proxy.metric(name, &[])), [2.0, 0.0]);
     }
@@ -182,7 +182,7 @@ fn a_reset_ends_the_work_on_queued_requests_unless_they_have_acks_0() {
             // The proxy stops reading at the end of the stream, so no read reports the reset.
             connection.half_close();
         }
-        eventually(PATIENCE, "the requests are queued", || {
+        eventually(HANG_TIMEOUT, "the requests are queued", || {
             (proxy.shared.budget.held_bytes() > 0).then_some(())
         });
         proxy.wait_for_workers();
@@ -197,9 +197,9 @@ fn a_reset_ends_the_work_on_queued_requests_unless_they_have_acks_0() {
         proxy.wait_until_nothing_is_held();
         let expected = if acks == 0 { 4 } else { 1 };
         eventually(
-            PATIENCE,
+            HANG_TIMEOUT,
             "the broker receives the expected requests",
-            || (broker.received_of(ApiKey::Produce).len() == expected).then_some(()),
+            || (broker.received_with_key(ApiKey::Produce).len() == expected).then_some(()),
         );
     }
 }
@@ -207,8 +207,8 @@ fn a_reset_ends_the_work_on_queued_requests_unless_they_have_acks_0() {
 #[test]
 fn the_key_of_a_record_deep_in_a_batch_comes_from_its_background_decode() {
     let (broker, proxy) = sidecar("refusals: {record_key: full}");
-    let mut records = vec![Record::of_a(50_000); 100];
-    records.push(Record::of_a(70_000).key("the-last-key"));
+    let mut records = vec![Record::filled(50_000); 100];
+    records.push(Record::filled(70_000).key("the-last-key"));
     let mut connection = proxy.connect();
     let parts = [Part::new(
         &broker.topic("orders"),

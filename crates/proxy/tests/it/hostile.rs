@@ -15,7 +15,7 @@ use crate::inside::{Inside, wait_for_first_byte};
 
 const LIMIT: u64 = 1000;
 /// A timeout that expires only if a test hangs.
-const PATIENCE: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn topics() -> [(&'static str, i32, u64); 3] {
     [
@@ -40,7 +40,7 @@ fn assert_works(connection: &mut Connection, broker: &Broker) {
 
 fn assert_closed(connection: &mut Connection) {
     assert_eq!(
-        connection.read_frame_within(PATIENCE).err(),
+        connection.read_frame_within(HANG_TIMEOUT).err(),
         Some(ErrorKind::Closed)
     );
 }
@@ -74,7 +74,7 @@ fn assert_closes(bytes: &[u8], words: &[&str]) {
 
 /// Starts a broker and a proxy. Each case needs its own proxy, which logs only one line per minute for each client and reason.
 fn broker_and_proxy() -> (Broker, Inside) {
-    let broker = Broker::sound(&topics());
+    let broker = Broker::healthy(&topics());
     let proxy = Inside::start(&broker, &[], "");
     (broker, proxy)
 }
@@ -182,7 +182,7 @@ fn tls_and_http_on_the_plaintext_port_are_identified_in_the_log() {
 
 #[test]
 fn tls_is_identified_even_if_its_first_bytes_are_a_valid_request_length() {
-    let broker = Broker::sound(&topics());
+    let broker = Broker::healthy(&topics());
     let proxy = Inside::start(&broker, &["frame_bytes: 1GiB"], "memory: {budget: 2GiB}");
     let mut connection = proxy.connect();
     connection
@@ -256,7 +256,7 @@ fn sasl_tokens_after_a_v0_handshake_may_be_short_or_empty() {
         let bytes = [&(token.len() as i32).to_be_bytes()[..], token].concat();
         connection.send_bytes(&bytes);
         assert_eq!(
-            connection.read_frame_within(PATIENCE).as_deref(),
+            connection.read_frame_within(HANG_TIMEOUT).as_deref(),
             Ok(&[][..]),
             "{token:?}"
         );
@@ -283,7 +283,7 @@ fn a_produce_sent_instead_of_a_sasl_token_is_still_evaluated() {
         let responses = connection.produce(version, -1, &[part(&broker, "orders", 0, bytes)]);
         assert_eq!(responses[0].code, 10);
     }
-    assert!(broker.received_of(ApiKey::Produce).is_empty());
+    assert!(broker.received_with_key(ApiKey::Produce).is_empty());
     // A Produce version that the proxy does not support cannot pass as a token either.
     let mut bytes = vec![0, 0, 0, 20, 0, 0, 0, 14];
     bytes.resize(24, 0);
@@ -301,7 +301,7 @@ fn a_produce_sent_instead_of_a_sasl_token_is_still_evaluated() {
 
 #[test]
 fn api_versions_of_any_version_is_answered_and_the_connection_stays() {
-    let broker = Broker::sound(&topics());
+    let broker = Broker::healthy(&topics());
     let proxy = Inside::start(&broker, &[], "");
     let mut connection = proxy.connect();
     for version in [-1i16, 5, 6, 100, i16::MAX, i16::MIN] {
@@ -325,7 +325,7 @@ fn api_versions_of_any_version_is_answered_and_the_connection_stays() {
 
 #[test]
 fn a_partition_with_null_records_is_refused_and_the_others_are_forwarded() {
-    let broker = Broker::sound(&topics());
+    let broker = Broker::healthy(&topics());
     let proxy = Inside::start(&broker, &[], "");
     for version in 3..=13 {
         let mut connection = proxy.connect();
@@ -357,7 +357,7 @@ fn a_partition_with_null_records_is_refused_and_the_others_are_forwarded() {
 /// has a complete transactional batch but no transactional id. The proxy must still refuse the batches that violate a rule.
 #[test]
 fn an_invalid_batch_does_not_let_other_batches_in_its_request_bypass_the_limits() {
-    let broker = Broker::sound(&topics());
+    let broker = Broker::healthy(&topics());
     let rules =
         "rules:\n  - {name: r, topics: [wide], limits: {batch_bytes: 1000, record_bytes: 600}}";
     let proxy = Inside::start(&broker, &[], rules);
@@ -392,8 +392,11 @@ fn an_invalid_batch_does_not_let_other_batches_in_its_request_bypass_the_limits(
             // The scripted broker returns one result per batch, even if a partition is repeated.
             codes.dedup();
             assert_eq!(codes, [(0, 0), (1, 10), (2, 10)], "{name} v{version}");
-            let asked: ProduceRequest =
-                broker.received_of(ApiKey::Produce).last().unwrap().decode();
+            let asked: ProduceRequest = broker
+                .received_with_key(ApiKey::Produce)
+                .last()
+                .unwrap()
+                .decode();
             let forwarded = &asked.topic_data[0].partition_data;
             assert!(
                 forwarded.iter().all(|entry| entry.index == 0),
@@ -405,7 +408,7 @@ fn an_invalid_batch_does_not_let_other_batches_in_its_request_bypass_the_limits(
 
 #[test]
 fn a_topic_repeated_a_thousand_times_reaches_the_broker_once() {
-    let broker = Broker::sound(&topics());
+    let broker = Broker::healthy(&topics());
     let proxy = Inside::start(&broker, &[], "");
     let (orders, payments) = (broker.topic("orders"), broker.topic("payments"));
     // The topics alternate, so each batch gets its own topic entry. Every partition of both topics appears 250 times.
@@ -424,7 +427,11 @@ fn a_topic_repeated_a_thousand_times_reaches_the_broker_once() {
         let responses = connection.produce(version, -1, &parts);
         assert_eq!(responses.len(), 8, "v{version}");
         assert!(responses.iter().all(|response| response.code == 0));
-        let asked: ProduceRequest = broker.received_of(ApiKey::Produce).last().unwrap().decode();
+        let asked: ProduceRequest = broker
+            .received_with_key(ApiKey::Produce)
+            .last()
+            .unwrap()
+            .decode();
         assert_eq!(asked.topic_data.len(), 2);
         assert!(
             asked
@@ -437,7 +444,7 @@ fn a_topic_repeated_a_thousand_times_reaches_the_broker_once() {
 
 #[test]
 fn only_the_last_batch_of_a_duplicated_partition_is_evaluated() {
-    let broker = Broker::sound(&topics());
+    let broker = Broker::healthy(&topics());
     let proxy = Inside::start(&broker, &[], "");
     let mut connection = proxy.connect();
     for (sizes, code) in [([2000, 300], 0), ([300, 2000], 10)] {
@@ -483,7 +490,7 @@ fn unknown_api_keys_and_versions_are_forwarded_unchanged() {
         let answered = key > 100 || version > 50;
         assert!(answered);
         assert_eq!(
-            connection.read_frame_within(PATIENCE).unwrap()[4..],
+            connection.read_frame_within(HANG_TIMEOUT).unwrap()[4..],
             *b"anything",
             "{key} v{version}"
         );
@@ -494,7 +501,7 @@ fn unknown_api_keys_and_versions_are_forwarded_unchanged() {
 
 #[test]
 fn a_request_with_ten_thousand_partitions_is_answered_before_the_client_times_out() {
-    let broker = Broker::sound(&[("many", 10_000, 1_000), ("few", 4, 1_000)]);
+    let broker = Broker::healthy(&[("many", 10_000, 1_000), ("few", 4, 1_000)]);
     let proxy = Inside::start(&broker, &[], "");
     let topic = broker.topic("many");
     let (small, large) = (batch_of_bytes(100).build(), batch_of_bytes(1001).build());
@@ -533,7 +540,7 @@ fn a_request_with_ten_thousand_partitions_is_answered_before_the_client_times_ou
 
 #[test]
 fn a_client_that_does_not_read_its_responses_gets_backpressure() {
-    let broker = Broker::sound(&topics());
+    let broker = Broker::healthy(&topics());
     let proxy = Inside::start(&broker, &[], "");
     // The refusal responses are much larger than these requests.
     let parts: Vec<Part> = (0..4)
@@ -567,7 +574,7 @@ fn a_client_that_does_not_read_its_responses_gets_backpressure() {
 
 #[test]
 fn a_refused_request_releases_its_memory_while_the_connection_stays_open() {
-    let broker = Broker::sound(&topics());
+    let broker = Broker::healthy(&topics());
     let proxy = Inside::start(&broker, &["frame_bytes: 4MiB"], "memory: {budget: 4MiB}");
     let mut idle = Vec::new();
     for _ in 0..8 {
@@ -619,7 +626,7 @@ fn produce_oversized(
 
 #[test]
 fn an_oversized_produce_is_answered_for_each_partition_and_the_connection_lives() {
-    let broker = Broker::sound(&[("orders", 4, LIMIT), ("many", 120, 10_000_000)]);
+    let broker = Broker::healthy(&[("orders", 4, LIMIT), ("many", 120, 10_000_000)]);
     let proxy = Inside::start(&broker, &["frame_bytes: 1MiB"], "");
     let mut connection = proxy.connect();
     for version in 3..=13 {
@@ -629,13 +636,13 @@ fn an_oversized_produce_is_answered_for_each_partition_and_the_connection_lives(
     let proxy = Inside::start(&broker, &[], "");
     let mut connection = proxy.connect();
     produce_oversized(&proxy, &broker, &mut connection, 9, (100 << 20) + 1);
-    let forwarded = broker.received_of(ApiKey::Produce);
+    let forwarded = broker.received_with_key(ApiKey::Produce);
     assert!(forwarded.iter().all(|request| request.body.len() < 1000));
 }
 
 #[test]
 fn a_truncated_oversized_produce_releases_its_connection_and_memory() {
-    let broker = Broker::sound(&topics());
+    let broker = Broker::healthy(&topics());
     let proxy = Inside::start(&broker, &["frame_bytes: 1MiB"], "");
     let bytes = frame(
         &produce_request(None, -1, &[part(&broker, "wide", 0, 3_000_000)]),
@@ -656,7 +663,7 @@ fn a_truncated_oversized_produce_releases_its_connection_and_memory() {
 
 #[test]
 fn an_oversized_acks_0_request_is_dropped_and_one_of_another_api_closes_the_connection() {
-    let broker = Broker::sound(&topics());
+    let broker = Broker::healthy(&topics());
     let proxy = Inside::start(&broker, &["frame_bytes: 1MiB"], "");
     let mut connection = proxy.connect();
     connection.send_produce(9, 0, &[part(&broker, "wide", 0, 3_000_000)]);
@@ -664,7 +671,7 @@ fn an_oversized_acks_0_request_is_dropped_and_one_of_another_api_closes_the_conn
         connection.produce(9, -1, &[part(&broker, "wide", 0, 300)])[0].code,
         0
     );
-    assert_eq!(broker.received_of(ApiKey::Produce).len(), 1);
+    assert_eq!(broker.received_with_key(ApiKey::Produce).len(), 1);
     proxy.wait_for_metric("frames_refused_total", &[], 1.0);
     let mut connection = proxy.connect();
     let names = vec![
@@ -682,7 +689,7 @@ fn an_oversized_acks_0_request_is_dropped_and_one_of_another_api_closes_the_conn
 
 #[test]
 fn an_oversized_produce_with_an_impossible_count_closes_the_connection() {
-    let broker = Broker::sound(&topics());
+    let broker = Broker::healthy(&topics());
     let proxy = Inside::start(&broker, &["frame_bytes: 1MiB"], "");
     // `lies` declares more entries than its bytes can hold, and `short` has 500 extra bytes after its body.
     let sound = frame(
@@ -723,7 +730,8 @@ fn an_oversized_produce_that_is_only_observed_passes_in_order_with_addresses_rew
             .with_node_id(BrokerId(1))
             .with_host(text("secret.example"))
             .with_port(9092);
-        let response = scripted::produced(&asked, request.version).with_node_endpoints(vec![node]);
+        let response =
+            scripted::produce_response(&asked, request.version).with_node_endpoints(vec![node]);
         (asked.acks != 0)
             .then(|| vec![Step::Send(request.response(&response))])
             .or(Some(vec![]))
@@ -743,7 +751,7 @@ fn an_oversized_produce_that_is_only_observed_passes_in_order_with_addresses_rew
 
 #[test]
 fn a_truncated_passthrough_request_ends_the_session() {
-    let broker = Broker::sound(&topics());
+    let broker = Broker::healthy(&topics());
     let proxy = Inside::start(&broker, &[], "");
     let request = MetadataRequest::default().with_topics(None);
     let bytes = frame(&request, 9, 7, Some("half"));
@@ -756,7 +764,7 @@ fn a_truncated_passthrough_request_ends_the_session() {
     }
     proxy.wait_for_metric("connections", &[], 0.0);
     eventually(
-        PATIENCE,
+        HANG_TIMEOUT,
         "only the control plane's connections remain",
         || (broker.open_connections() <= 2).then_some(()),
     );
@@ -768,7 +776,7 @@ fn responses_before_a_malformed_request_still_arrive() {
         (request.api_key == 0).then(|| {
             vec![
                 Step::Wait(Duration::from_millis(100)),
-                Step::Send(scripted::sound(request, cluster).unwrap()),
+                Step::Send(scripted::default_response(request, cluster).unwrap()),
             ]
         })
     });
@@ -791,7 +799,7 @@ const HELD: &str = "rules: [{name: r, topics: [wide], codecs: {allow: [none]}}]"
 
 #[test]
 fn clients_that_stop_in_the_middle_of_large_requests_starve_nobody() {
-    let broker = Broker::sound(&topics());
+    let broker = Broker::healthy(&topics());
     let yaml = format!("memory: {{budget: 4MiB}}\n{HELD}");
     let proxy = Inside::start(&broker, &["frame_bytes: 1MiB"], &yaml);
     let half = frame(
@@ -808,7 +816,7 @@ fn clients_that_stop_in_the_middle_of_large_requests_starve_nobody() {
         })
         .collect();
     // Seven requests fit into the two pools, and the other six wait.
-    eventually(PATIENCE, "memory is short", || {
+    eventually(HANG_TIMEOUT, "memory is short", || {
         (proxy.metric("memory_waits_total", &[]) >= 6.0).then_some(())
     });
     // The pools have 3 MiB and 4 MiB, and each waiting connection holds the start of its request.
@@ -844,7 +852,7 @@ fn clients_that_stop_in_the_middle_of_large_requests_starve_nobody() {
 
 #[test]
 fn clients_that_drip_large_requests_starve_nobody() {
-    let broker = Broker::sound(&topics());
+    let broker = Broker::healthy(&topics());
     let yaml = format!("memory: {{budget: 2MiB}}\n{HELD}");
     let proxy = Inside::start(&broker, &["frame_bytes: 1MiB"], &yaml);
     let bytes = frame(
@@ -860,7 +868,7 @@ fn clients_that_drip_large_requests_starve_nobody() {
             connection
         })
         .collect();
-    eventually(PATIENCE, "the fifth request waits for memory", || {
+    eventually(HANG_TIMEOUT, "the fifth request waits for memory", || {
         (proxy.metric("memory_waits_total", &[]) >= 1.0).then_some(())
     });
     let mut waiting = proxy.connect();

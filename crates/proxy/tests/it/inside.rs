@@ -17,7 +17,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing_subscriber::fmt::MakeWriter;
 
 /// A timeout that expires only if a test hangs.
-const PATIENCE: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// An in-process proxy in front of a scripted broker. It runs on its own threads and stops when it is dropped.
 pub struct Inside {
@@ -69,7 +69,7 @@ impl Inside {
             _stop: stop.drop_guard(),
         };
         for topic in &broker.cluster.topics {
-            eventually(PATIENCE, "the proxy knows the topic's limit", || {
+            eventually(HANG_TIMEOUT, "the proxy knows the topic's limit", || {
                 inside
                     .shared
                     .cluster
@@ -134,14 +134,16 @@ impl Inside {
 
     /// Waits until a metric has this value.
     pub fn wait_for_metric(&self, name: &str, labels: &[(&str, &str)], value: f64) {
-        eventually(PATIENCE, &format!("{name} {labels:?} = {value}"), || {
-            (self.metric(name, labels) == value).then_some(())
-        });
+        eventually(
+            HANG_TIMEOUT,
+            &format!("{name} {labels:?} = {value}"),
+            || (self.metric(name, labels) == value).then_some(()),
+        );
     }
 
     /// Waits until all memory of the budget has been released.
     pub fn wait_until_nothing_is_held(&self) {
-        eventually(PATIENCE, "all memory is released", || {
+        eventually(HANG_TIMEOUT, "all memory is released", || {
             (self.shared.budget.held_bytes() == 0).then_some(())
         });
     }
@@ -149,7 +151,7 @@ impl Inside {
     /// Waits for a log line that names the client of `connection` and contains all `words`, and returns the first such line.
     pub fn log_line(&self, connection: &Connection, words: &[&str]) -> String {
         let client = format!("={}", connection.stream().local_addr().unwrap());
-        eventually(PATIENCE, &format!("a log line with {words:?}"), || {
+        eventually(HANG_TIMEOUT, &format!("a log line with {words:?}"), || {
             lock(&LOG)[self.first_log_line..]
                 .iter()
                 .find(|line| line.contains(&client) && words.iter().all(|word| line.contains(word)))
@@ -161,7 +163,7 @@ impl Inside {
 /// Waits until the first byte of a response has arrived, and leaves it unread.
 pub fn wait_for_first_byte(connection: &Connection) {
     let stream = connection.stream();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(HANG_TIMEOUT)).unwrap();
     assert_eq!(stream.peek(&mut [0]).expect("no response arrived"), 1);
 }
 

@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use crate::inside::Inside;
 
 /// A timeout that expires only if a test hangs.
-const PATIENCE: Duration = Duration::from_secs(120);
+const HANG_TIMEOUT: Duration = Duration::from_secs(120);
 
 fn topics() -> [(&'static str, i32, u64); 1] {
     [("orders", 4, 200_000_000)]
@@ -31,7 +31,7 @@ fn a_decode_releases_its_thread_and_its_memory_after_its_connection_has_closed()
     let told = close.clone();
     let broker = Broker::start(&topics(), move |request, _| {
         let until = told.clone();
-        (request.api_key == 0).then(|| vec![Step::Until(until), Step::Close])
+        (request.api_key == 0).then(|| vec![Step::WaitFor(until), Step::Close])
     });
     let rules = "rules: [{name: r, topics: [orders], limits: {uncompressed_bytes: 1GB}}]";
     let proxy = Inside::start(&broker, &[], rules);
@@ -46,10 +46,12 @@ fn a_decode_releases_its_thread_and_its_memory_after_its_connection_has_closed()
     let mut connection = proxy.connect();
     connection.send_produce(9, -1, &[part(&broker, batch(Codec::None, &[value("a")]))]);
     connection.send_produce(9, -1, &[part(&broker, bomb)]);
-    eventually(PATIENCE, "the decode begins", || {
+    eventually(HANG_TIMEOUT, "the decode begins", || {
         is_decoding().then_some(())
     });
     close.cancel();
     assert_eq!(connection.read_frame().err(), Some(ErrorKind::Closed));
-    eventually(PATIENCE, "the decode ends", || has_ended().then_some(()));
+    eventually(HANG_TIMEOUT, "the decode ends", || {
+        has_ended().then_some(())
+    });
 }

@@ -21,9 +21,9 @@ use tokio_util::sync::CancellationToken;
 use crate::inside::Inside;
 
 /// A timeout that expires only if a test hangs.
-const PATIENCE: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 /// A delay that gives a faulty proxy time to misbehave. A correct proxy passes regardless of timing.
-const A_WHILE: Duration = Duration::from_millis(200);
+const SETTLE_TIME: Duration = Duration::from_millis(200);
 const MIB: usize = 1 << 20;
 /// The maximum memory that the proxy may hold for a streamed request, which covers the bytes that it read with the headers.
 const LITTLE: usize = MIB;
@@ -33,7 +33,7 @@ fn topics() -> [(&'static str, i32, u64); 2] {
 }
 
 fn broker() -> Broker {
-    Broker::sound(&topics())
+    Broker::healthy(&topics())
 }
 
 /// Returns a Produce frame with one batch of `wire_bytes` bytes.
@@ -56,9 +56,11 @@ fn produce(version: i16, correlation: i32, acks: i16, parts: &[Part]) -> Vec<u8>
 }
 
 fn wait_until_arrives(broker: &Broker, bytes: usize) {
-    eventually(PATIENCE, "the broker receives the partial request", || {
-        (broker.arriving() >= bytes).then_some(())
-    });
+    eventually(
+        HANG_TIMEOUT,
+        "the broker receives the partial request",
+        || (broker.partial_request_bytes() >= bytes).then_some(()),
+    );
 }
 
 /// Sends a frame except for its `last` bytes, and waits until the broker has received that prefix. Returns the unsent bytes.
@@ -95,7 +97,7 @@ fn a_large_produce_streams_to_the_broker_before_it_is_fully_received() {
         assert!(proxy.shared.budget.held_bytes() <= LITTLE, "{version}");
         connection.send_bytes(last);
         assert_stored(&mut connection, version, 7);
-        let received = broker.received_of(ApiKey::Produce);
+        let received = broker.received_with_key(ApiKey::Produce);
         assert!(received.last().unwrap().body == frame[4..], "{version}");
     }
     let orders = [("topic", "orders")];
@@ -122,7 +124,14 @@ fn a_multi_partition_produce_streams_once_its_last_batch_header_arrives() {
         let last = all_arrives_but(MIB, &frame, &mut connection, &broker);
         connection.send_bytes(last);
         assert_stored(&mut connection, version, 3);
-        assert!(broker.received_of(ApiKey::Produce).last().unwrap().body == frame[4..]);
+        assert!(
+            broker
+                .received_with_key(ApiKey::Produce)
+                .last()
+                .unwrap()
+                .body
+                == frame[4..]
+        );
     }
     proxy.wait_until_nothing_is_held();
 }
@@ -135,10 +144,10 @@ fn held(broker: &Broker) -> Vec<(&'static str, &'static str, Vec<u8>)> {
         ..orders.clone()
     };
     let plain = || batch_of_bytes(2 * MIB).build();
-    let many = || batch((0..200).map(|_| Record::of_a(10_000))).build();
+    let many = || batch((0..200).map(|_| Record::filled(10_000))).build();
     let one = |records: Bytes| produce(9, 1, -1, &[Part::at(&orders, 1, records)]);
     let compressed = || {
-        batch([Record::of_random(2 * MIB, 1)])
+        batch([Record::random(2 * MIB, 1)])
             .codec(Codec::Lz4)
             .build()
     };
@@ -238,17 +247,17 @@ fn a_produce_that_its_headers_cannot_clear_is_buffered_before_it_is_forwarded() 
     for (name, yaml, frame) in held(&broker) {
         let proxy = Inside::start(&broker, &[], yaml);
         let mut connection = proxy.connect();
-        let before = broker.received_of(ApiKey::Produce).len();
+        let before = broker.received_with_key(ApiKey::Produce).len();
         connection.send_bytes(&frame[..frame.len() - 1]);
         // Wait until the proxy has reserved memory for the whole frame, which shows that it is buffering.
-        eventually(PATIENCE, name, || {
+        eventually(HANG_TIMEOUT, name, || {
             (proxy.shared.budget.held_bytes() >= frame.len()).then_some(())
         });
-        std::thread::sleep(A_WHILE);
-        assert_eq!(broker.arriving(), 0, "{name}");
+        std::thread::sleep(SETTLE_TIME);
+        assert_eq!(broker.partial_request_bytes(), 0, "{name}");
         connection.send_bytes(&frame[frame.len() - 1..]);
         let end = connection.read_frame();
-        let received = broker.received_of(ApiKey::Produce).len() - before;
+        let received = broker.received_with_key(ApiKey::Produce).len() - before;
         match name {
             "over a rule" | "over a rule for its client" => {
                 assert!(end.is_ok(), "{name}: {end:?}");
@@ -272,9 +281,9 @@ fn a_client_disconnect_mid_request_closes_the_broker_connection_and_counts_no_ba
         wait_until_arrives(&broker, frame.len() / 2 - 4);
         drop(connection);
         eventually(
-            PATIENCE,
+            HANG_TIMEOUT,
             "the broker's connection closes mid-request",
-            || (broker.cut_off() == nth + 1).then_some(()),
+            || (broker.truncated_requests() == nth + 1).then_some(()),
         );
     }
     let orders = [("topic", "orders")];
@@ -288,55 +297,57 @@ fn a_client_disconnect_mid_request_closes_the_broker_connection_and_counts_no_ba
     proxy.wait_until_nothing_is_held();
 }
 
-/// Starts a broker that delays its response to a connection's first request, if that is a Produce, until `go_on` is cancelled.
-fn slow_at_first(go_on: &CancellationToken) -> Broker {
-    let go_on = go_on.clone();
+/// Starts a broker that delays its response to a connection's first request, if that is a Produce, until `resume` is cancelled.
+fn slow_at_first(resume: &CancellationToken) -> Broker {
+    let resume = resume.clone();
     Broker::start(&topics(), move |request, cluster| {
         let is_first = request.api_key == ApiKey::Produce as i16 && request.nth == 0;
-        let sound = sizegate_test_support::scripted::sound(request, cluster)?;
-        is_first.then(|| vec![Step::Until(go_on.clone()), Step::Send(sound)])
+        let sound = sizegate_test_support::scripted::default_response(request, cluster)?;
+        is_first.then(|| vec![Step::WaitFor(resume.clone()), Step::Send(sound)])
     })
 }
 
 #[test]
 fn a_client_that_half_closes_mid_request_gets_its_earlier_responses() {
-    let go_on = CancellationToken::new();
-    let broker = slow_at_first(&go_on);
+    let resume = CancellationToken::new();
+    let broker = slow_at_first(&resume);
     let proxy = Inside::start(&broker, &[], "");
     let mut connection = proxy.connect();
     connection.send_bytes(&large(&broker, 9, 1, 300));
     let frame = large(&broker, 9, 2, MIB);
     connection.send_bytes(&frame[..frame.len() / 2]);
-    eventually(PATIENCE, "the broker receives the first request", || {
-        (broker.received_of(ApiKey::Produce).len() == 1).then_some(())
-    });
+    eventually(
+        HANG_TIMEOUT,
+        "the broker receives the first request",
+        || (broker.received_with_key(ApiKey::Produce).len() == 1).then_some(()),
+    );
     connection.half_close();
     // The broker is slow to answer. The half-close follows unread bytes, so no event marks its arrival.
-    std::thread::sleep(A_WHILE);
+    std::thread::sleep(SETTLE_TIME);
     proxy.wait_for_workers();
-    go_on.cancel();
+    resume.cancel();
     assert_stored(&mut connection, 9, 1);
-    let end = connection.read_frame_within(PATIENCE).err();
+    let end = connection.read_frame_within(HANG_TIMEOUT).err();
     assert_eq!(end, Some(ErrorKind::Closed));
-    assert_eq!(broker.received_of(ApiKey::Produce).len(), 1);
+    assert_eq!(broker.received_with_key(ApiKey::Produce).len(), 1);
     proxy.wait_until_nothing_is_held();
 }
 
 #[test]
 fn a_client_that_half_closes_after_the_last_byte_gets_its_response() {
-    let go_on = CancellationToken::new();
-    let broker = slow_at_first(&go_on);
+    let resume = CancellationToken::new();
+    let broker = slow_at_first(&resume);
     let proxy = Inside::start(&broker, &[], "");
     let mut connection = proxy.connect();
     connection.send_bytes(&large(&broker, 9, 1, MIB));
     connection.half_close();
-    eventually(PATIENCE, "the broker has the whole request", || {
-        (broker.received_of(ApiKey::Produce).len() == 1).then_some(())
+    eventually(HANG_TIMEOUT, "the broker has the whole request", || {
+        (broker.received_with_key(ApiKey::Produce).len() == 1).then_some(())
     });
     proxy.wait_for_workers();
-    go_on.cancel();
+    resume.cancel();
     assert_stored(&mut connection, 9, 1);
-    let end = connection.read_frame_within(PATIENCE).err();
+    let end = connection.read_frame_within(HANG_TIMEOUT).err();
     assert_eq!(end, Some(ErrorKind::Closed));
 }
 
@@ -351,7 +362,7 @@ fn a_drain_waits_for_a_streaming_request_and_its_response() {
     proxy.wait_for_workers();
     connection.send_bytes(last);
     assert_stored(&mut connection, 13, 5);
-    let end = connection.read_frame_within(PATIENCE).err();
+    let end = connection.read_frame_within(HANG_TIMEOUT).err();
     assert_eq!(end, Some(ErrorKind::Closed));
 }
 
@@ -368,7 +379,7 @@ fn a_reload_during_a_streaming_request_applies_from_the_next_request() {
     connection.send_bytes(&frame);
     let (_, responses) = connection.receive_produce(13).unwrap();
     assert_eq!(responses[0].code, 10);
-    assert_eq!(broker.received_of(ApiKey::Produce).len(), 1);
+    assert_eq!(broker.received_with_key(ApiKey::Produce).len(), 1);
 }
 
 #[test]
@@ -382,7 +393,7 @@ fn a_broker_disconnect_during_a_streaming_request_closes_the_client_connection()
     let frame = large(&broker, 9, 2, 8 * MIB);
     // The broker closes the connection after the first request, so it never reads this one.
     connection.send_bytes(&frame[..frame.len() / 2]);
-    assert!(connection.is_closed_within(PATIENCE));
+    assert!(connection.is_closed_within(HANG_TIMEOUT));
     proxy.wait_until_nothing_is_held();
 }
 
@@ -416,7 +427,7 @@ fn requests_cut_at_every_boundary_arrive_byte_for_byte() {
             at += frame.len();
         }
         cuts.retain(|cut| (1..stream.len()).contains(cut));
-        let before = broker.received_of(ApiKey::Produce).len();
+        let before = broker.received_with_key(ApiKey::Produce).len();
         let mut clients: Vec<(usize, Connection)> =
             cuts.iter().map(|cut| (*cut, proxy.connect())).collect();
         std::thread::scope(|scope| {
@@ -425,13 +436,13 @@ fn requests_cut_at_every_boundary_arrive_byte_for_byte() {
                 scope.spawn(move || {
                     let (first, last) = stream.split_at(*cut);
                     connection.send_bytes(first);
-                    std::thread::sleep(A_WHILE / 10);
+                    std::thread::sleep(SETTLE_TIME / 10);
                     connection.send_bytes(last);
                     (0..count).for_each(|nth| assert_stored(connection, version, nth as i32));
                 });
             }
         });
-        let received = broker.received_of(ApiKey::Produce);
+        let received = broker.received_with_key(ApiKey::Produce);
         let received = &received[before..];
         assert_eq!(received.len(), cuts.len() * frames.len());
         for Request {
@@ -467,7 +478,7 @@ fn requests_in_small_pieces_arrive_byte_for_byte() {
         correlation_id,
         body,
         ..
-    } in broker.received_of(ApiKey::Produce)
+    } in broker.received_with_key(ApiKey::Produce)
     {
         assert!(body == frames[correlation_id as usize][4..]);
     }
@@ -581,14 +592,14 @@ fn spliced_and_copied_fetch_responses_arrive_byte_for_byte() {
                         connection.send_bytes(&requests);
                         for (nth, expected) in responses.iter().enumerate() {
                             if is_slow && nth % 8 == 0 {
-                                std::thread::sleep(A_WHILE);
+                                std::thread::sleep(SETTLE_TIME);
                             }
                             let got = connection.read_frame().unwrap();
                             assert!(got == *expected, "{version}, response {nth}");
                         }
                         if is_slow {
                             connection.half_close();
-                            let end = connection.read_frame_within(PATIENCE).err();
+                            let end = connection.read_frame_within(HANG_TIMEOUT).err();
                             assert_eq!(end, Some(ErrorKind::Closed));
                         }
                     });

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use sizegate_test_support::fixtures::pieces::{
-    InPieces, Waiting, assert_all_get_everything, request,
+    SplittingBroker, Waiting, assert_all_receive_expected, request,
 };
 
 use crate::inside::Inside;
@@ -35,7 +35,7 @@ fn cuts(bytes: usize) -> Vec<usize> {
 
 /// Starts one client for each kind of request and each cut. Every second client pipelines two more requests behind the one
 /// whose response is cut.
-fn clients(in_pieces: &InPieces, proxy: &Inside) -> Vec<Waiting> {
+fn clients(in_pieces: &SplittingBroker, proxy: &Inside) -> Vec<Waiting> {
     let mut clients = Vec::new();
     for kind in KINDS {
         let broker = &in_pieces.broker;
@@ -69,64 +69,64 @@ fn clients(in_pieces: &InPieces, proxy: &Inside) -> Vec<Waiting> {
 
 #[test]
 fn a_client_that_half_closes_right_after_its_request_gets_every_byte() {
-    let in_pieces = InPieces::start();
+    let in_pieces = SplittingBroker::start();
     let proxy = Inside::start(&in_pieces.broker, &[], "");
     let mut clients = clients(&in_pieces, &proxy);
     clients.iter_mut().for_each(Waiting::half_close);
     in_pieces.wait_for_first_pieces(clients.len());
-    in_pieces.go_on.cancel();
-    assert_all_get_everything(clients, true);
+    in_pieces.resume.cancel();
+    assert_all_receive_expected(clients, true);
     proxy.wait_until_nothing_is_held();
 }
 
 #[test]
 fn a_client_that_half_closes_between_two_pieces_gets_every_byte() {
-    let in_pieces = InPieces::start();
+    let in_pieces = SplittingBroker::start();
     let proxy = Inside::start(&in_pieces.broker, &[], "");
     let mut clients = clients(&in_pieces, &proxy);
     in_pieces.wait_for_first_pieces(clients.len());
     clients.iter_mut().for_each(Waiting::half_close);
     proxy.wait_for_workers();
-    in_pieces.go_on.cancel();
-    assert_all_get_everything(clients, true);
+    in_pieces.resume.cancel();
+    assert_all_receive_expected(clients, true);
     proxy.wait_until_nothing_is_held();
 }
 
 #[test]
 fn a_drain_between_two_pieces_waits_for_every_byte() {
-    let in_pieces = InPieces::start();
+    let in_pieces = SplittingBroker::start();
     let proxy = Inside::start(&in_pieces.broker, &[], "");
     let clients = clients(&in_pieces, &proxy);
     in_pieces.wait_for_first_pieces(clients.len());
     proxy.drain();
     proxy.wait_for_workers();
-    in_pieces.go_on.cancel();
-    assert_all_get_everything(clients, true);
+    in_pieces.resume.cancel();
+    assert_all_receive_expected(clients, true);
     proxy.wait_until_nothing_is_held();
 }
 
 #[test]
 fn a_broker_that_pauses_for_longer_than_the_idle_timeout_is_waited_for() {
-    let in_pieces = InPieces::start();
+    let in_pieces = SplittingBroker::start();
     let idle = format!("idle_timeout: {}s", IDLE.as_secs());
     let proxy = Inside::start(&in_pieces.broker, &[&idle], "");
     let clients = clients(&in_pieces, &proxy);
     in_pieces.wait_for_first_pieces(clients.len());
     std::thread::scope(|scope| {
         // Start reading now. A client that started late after the second piece arrived could reach the idle timeout itself.
-        scope.spawn(|| assert_all_get_everything(clients, false));
+        scope.spawn(|| assert_all_receive_expected(clients, false));
         std::thread::sleep(IDLE * 2);
-        in_pieces.go_on.cancel();
+        in_pieces.resume.cancel();
     });
 }
 
 #[test]
 fn a_reload_between_two_pieces_does_not_change_the_response() {
-    let in_pieces = InPieces::start();
+    let in_pieces = SplittingBroker::start();
     let proxy = Inside::start(&in_pieces.broker, &[], "");
     let clients = clients(&in_pieces, &proxy);
     in_pieces.wait_for_first_pieces(clients.len());
     proxy.reload("mode: observe\nrules: [{name: r, topics: ['*'], limits: {batch_bytes: 100}}]");
-    in_pieces.go_on.cancel();
-    assert_all_get_everything(clients, false);
+    in_pieces.resume.cancel();
+    assert_all_receive_expected(clients, false);
 }

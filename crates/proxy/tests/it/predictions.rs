@@ -91,7 +91,7 @@ impl Case {
         );
         let record = (plain - 61) / case.records as usize;
         let near = |random: &mut Random, size: usize| {
-            random.of(&[size / 2, size - 1, size, size + 1, size * 2, size * 3])
+            random.choose(&[size / 2, size - 1, size, size + 1, size * 2, size * 3])
         };
         let mut limits = || {
             let sizes = [
@@ -116,7 +116,7 @@ impl Case {
         let for_member = json!({"name": "member", "topics": ["orders-dlt"], "limits": limits()});
         case.config["limits"] = limits();
         if random.one_in(5) {
-            rule["codecs"] = json!({"allow": [random.of(Codec::ALL)], "above": 5_000, "unless_incompressible": false});
+            rule["codecs"] = json!({"allow": [random.choose(Codec::ALL)], "above": 5_000, "unless_incompressible": false});
         }
         if action == "offload" {
             rule["offload"] = json!({"above": near(random, case.value_bytes)});
@@ -143,7 +143,7 @@ impl Case {
                 near(random, wire / case.records as usize) as u64 + 1_024,
             );
             case.config["families"] = json!({"headroom": 1_024, "members": [{"main": "orders", "dead_letter": ["orders-dlt"], "writer_max_request_size": near(random, record + 76) + 1_024}]});
-            case.topic = random.of(&["orders", "orders", "orders-dlt"]);
+            case.topic = random.choose(&["orders", "orders", "orders-dlt"]);
             // Raise each `headers_bytes` limit by prefixing digits, because subtracting the headroom would leave nothing of a
             // small one.
             case.config = serde_json::from_str(
@@ -156,7 +156,7 @@ impl Case {
         }
         if random.one_in(2) && !case.config.to_string().contains("batch_bytes") {
             case.config["listener"] =
-                json!({"frame_bytes": random.of(&[20_000, 1 << 20, 1 << 20])});
+                json!({"frame_bytes": random.choose(&[20_000, 1 << 20, 1 << 20])});
             case.config["memory"] = json!({"budget": "1MiB", "limit": "none"});
         }
         if random.one_in(15) {
@@ -193,7 +193,7 @@ impl Case {
             .iter()
             .map(|(name, bytes)| (&**name, 1, *bytes))
             .collect();
-        let (broker, store) = (Broker::sound(&topics), tempfile::tempdir().unwrap());
+        let (broker, store) = (Broker::healthy(&topics), tempfile::tempdir().unwrap());
         let mut config = self.config.clone();
         if config.to_string().contains("offload") {
             let url = format!("file://{}", store.path().display());
@@ -443,7 +443,7 @@ impl Case {
 impl Setup {
     /// Returns the batches that the broker has received for a topic.
     fn stored(&self, topic: &str) -> Vec<Bytes> {
-        let requests = self.broker.received_of(ApiKey::Produce).into_iter();
+        let requests = self.broker.received_with_key(ApiKey::Produce).into_iter();
         let topics = requests.flat_map(|request| request.decode::<ProduceRequest>().topic_data);
         let partitions = topics
             .filter(|data| data.topic_id == self.broker.topic(topic).id)

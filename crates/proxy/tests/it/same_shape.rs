@@ -70,14 +70,14 @@ fn an_oversized_request_is_refused_in_order_and_the_others_are_forwarded_and_cou
         (9, "uncompressed", rule("uncompressed_bytes: 1000"), 1_000),
         (13, "batch", String::new(), 5_000),
     ] {
-        let broker = Broker::sound(&TOPICS);
+        let broker = Broker::healthy(&TOPICS);
         let proxy = Inside::start(&broker, &[], &yaml);
         let mut producer = Producer::new(&broker, &proxy, version);
         let sizes = [100, 300, limit - 1, limit, limit + 1, 100, limit, 300];
         assert_eq!(producer.codes(&sizes), [0, 0, 0, 0, 10, 0, 0, 0]);
         let mut forwarded = producer.frames(&sizes);
         forwarded.remove(4);
-        let received = broker.received_of(ApiKey::Produce);
+        let received = broker.received_with_key(ApiKey::Produce);
         let received = received.iter().map(|request| &request.body[..]);
         assert!(received.eq(forwarded.iter().map(|frame| &frame[4..])));
         for (name, labels, value) in [
@@ -96,7 +96,7 @@ fn an_oversized_request_is_refused_in_order_and_the_others_are_forwarded_and_cou
 
 #[test]
 fn a_reload_or_a_new_topic_or_client_id_takes_effect_on_the_next_request() {
-    let broker = Broker::sound(&TOPICS);
+    let broker = Broker::healthy(&TOPICS);
     let proxy = Inside::start(&broker, &[], "");
     let mut producer = Producer::new(&broker, &proxy, 9);
     assert_eq!(producer.codes(&[900, 900]), [0, 0]);
@@ -120,7 +120,7 @@ fn a_reload_or_a_new_topic_or_client_id_takes_effect_on_the_next_request() {
 #[test]
 fn the_frame_gate_applies_to_each_pipelined_request() {
     const LIMIT: usize = 2_048;
-    let broker = Broker::sound(&TOPICS);
+    let broker = Broker::healthy(&TOPICS);
     let proxy = Inside::start(&broker, &[&format!("frame_bytes: {LIMIT}")], "");
     let mut producer = Producer::new(&broker, &proxy, 9);
     let fits = LIMIT - (producer.frames(&[LIMIT])[0].len() - 4 - LIMIT);
@@ -129,7 +129,7 @@ fn the_frame_gate_applies_to_each_pipelined_request() {
 
 #[test]
 fn acks_0_requests_are_counted_and_await_no_response() {
-    let broker = Broker::sound(&TOPICS);
+    let broker = Broker::healthy(&TOPICS);
     let proxy = Inside::start(&broker, &[], "");
     let mut producer = Producer::new(&broker, &proxy, 9);
     producer.acks = 0;
@@ -144,7 +144,7 @@ fn a_broker_refusal_among_coalesced_responses_is_counted_and_its_batch_is_not() 
     let due = std::sync::Mutex::new(Vec::new());
     let broker = Broker::start(&TOPICS, move |request, _| {
         (request.api_key == ApiKey::Produce as i16).then(|| {
-            let mut response = scripted::produced(&request.decode(), request.version);
+            let mut response = scripted::produce_response(&request.decode(), request.version);
             if request.nth == 2 {
                 response.responses[0].partition_responses[0].error_code = 10;
             }

@@ -11,8 +11,8 @@ use kafka_protocol::messages::share_fetch_request::{
 };
 use kafka_protocol::messages::{ApiKey, GroupId, ShareFetchRequest, ShareFetchResponse};
 use sizegate_test_support::client::text;
-use sizegate_test_support::fixtures::tickets::{Issued, PATIENCE, TOPIC, values};
-use sizegate_test_support::scripted::{Broker, Step, acquired};
+use sizegate_test_support::fixtures::tickets::{HANG_TIMEOUT, TOPIC, TicketFixture, values};
+use sizegate_test_support::scripted::{Broker, Step, share_fetch_response};
 use sizegate_test_support::{Connection, batch, eventually};
 
 use crate::claim_elsewhere::redeems;
@@ -20,7 +20,7 @@ use crate::inside::Inside;
 
 /// A consumer that has acquired one ticket, whose object cannot be read.
 struct Blocked {
-    issued: Issued,
+    issued: TicketFixture,
     object: PathBuf,
     broker: Broker,
     proxy: Inside,
@@ -30,7 +30,7 @@ struct Blocked {
 
 impl Blocked {
     fn start(delivery_count: i16) -> Self {
-        let issued = Issued::new();
+        let issued = TicketFixture::new();
         let object = PathBuf::from(issued.ticket().uri.trim_start_matches("file://"));
         // A symbolic link to itself makes reads fail with an error other than "not found".
         fs::remove_file(&object).unwrap();
@@ -41,7 +41,8 @@ impl Blocked {
         let broker = Broker::start(&topics, move |request, cluster| {
             let asked: ShareFetchRequest =
                 (request.api_key == ApiKey::ShareFetch as i16).then(|| request.decode())?;
-            let mut response = acquired(&cluster.topics[0].topic, records.clone(), delivery_count);
+            let mut response =
+                share_fetch_response(&cluster.topics[0].topic, records.clone(), delivery_count);
             response.responses.retain(|_| !asked.topics.is_empty());
             Some(vec![Step::Send(request.response(&response))])
         });
@@ -54,7 +55,7 @@ impl Blocked {
             proxy,
             epoch: 0,
         };
-        eventually(PATIENCE, "the ticket is blocked", || {
+        eventually(HANG_TIMEOUT, "the ticket is blocked", || {
             blocked.poll();
             (blocked.proxy.metric("claim_held_partitions", &[]) == 1.0).then_some(())
         });
@@ -94,7 +95,7 @@ fn a_withheld_record_arrives_with_the_time_that_remains_of_its_lock() {
     let withheld_ms = since.elapsed().as_millis() as i32;
     fs::remove_file(&blocked.object).unwrap();
     fs::write(&blocked.object, &blocked.issued.value).unwrap();
-    let (lock_ms, records) = eventually(PATIENCE, "the record is delivered", || {
+    let (lock_ms, records) = eventually(HANG_TIMEOUT, "the record is delivered", || {
         let response = blocked.poll();
         let records = response.responses.first()?.partitions[0]
             .records
@@ -120,7 +121,7 @@ fn a_drain_waits_for_a_share_fetch_only_if_it_has_acknowledgements() {
     let broker = Broker::start(&[(TOPIC, 1, 1 << 20)], move |request, _| {
         let response = || Step::Send(request.response(&ShareFetchResponse::default()));
         (request.api_key == ApiKey::ShareFetch as i16)
-            .then(|| vec![Step::Until(held.clone()), response()])
+            .then(|| vec![Step::WaitFor(held.clone()), response()])
     });
     let proxy = Inside::start(&broker, &[], "");
     let accepted = AcknowledgementBatch::default().with_acknowledge_types(vec![1]);
@@ -131,12 +132,12 @@ fn a_drain_waits_for_a_share_fetch_only_if_it_has_acknowledgements() {
         connection.send(&ShareFetchRequest::default().with_topics(vec![topic]), 1);
         connection
     });
-    eventually(PATIENCE, "both requests are forwarded", || {
-        (broker.received_of(ApiKey::ShareFetch).len() == 2).then_some(())
+    eventually(HANG_TIMEOUT, "both requests are forwarded", || {
+        (broker.received_with_key(ApiKey::ShareFetch).len() == 2).then_some(())
     });
     proxy.drain();
-    assert!(fetching.is_closed_within(PATIENCE));
+    assert!(fetching.is_closed_within(HANG_TIMEOUT));
     assert!(!acknowledging.is_closed_within(Duration::from_millis(500)));
     answered.cancel();
-    assert!(acknowledging.read_frame_within(PATIENCE).is_ok());
+    assert!(acknowledging.read_frame_within(HANG_TIMEOUT).is_ok());
 }

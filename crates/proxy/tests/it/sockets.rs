@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use kafka_protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
 use kafka_protocol::messages::{ApiKey, FetchRequest, FetchResponse};
 use rustix::pipe::{SpliceFlags, splice};
-use sizegate_test_support::fixtures::fetch::{ask, asks};
+use sizegate_test_support::fixtures::fetch::{fetch_request, partition_request};
 use sizegate_test_support::scripted::{Broker, Request, Step};
 use sizegate_test_support::{Connection, Part, batch_of_bytes};
 
@@ -118,8 +118,11 @@ fn assert_no_stalls(transfer: impl Fn(&mut Connection, &Broker, usize, i64) -> u
 fn responses_do_not_wait_for_a_kernel_timer() {
     // The offset must advance, because the proxy copies instead of splicing when a consumer refetches the same offset.
     assert_no_stalls(|connection, broker, bytes, offset| {
-        let topics = [(broker.topic("orders"), vec![ask(0, offset, bytes as i32)])];
-        connection.send(&asks(&topics, i32::MAX), 12);
+        let topics = [(
+            broker.topic("orders"),
+            vec![partition_request(0, offset, bytes as i32)],
+        )];
+        connection.send(&fetch_request(&topics, i32::MAX), 12);
         let (received_bytes, stalls) = receive(connection);
         assert!(
             (bytes..bytes + 200).contains(&received_bytes),

@@ -15,8 +15,8 @@ fn failing_second(max_message_bytes: u64) -> Broker {
     let count = AtomicI32::new(0);
     Broker::start(&[("logs", 4, max_message_bytes)], move |request, _| {
         (request.api_key == 0 && count.fetch_add(1, SeqCst) == 1).then(|| {
-            let mut response =
-                scripted::produced(&request.decode(), request.version).with_throttle_time_ms(70);
+            let mut response = scripted::produce_response(&request.decode(), request.version)
+                .with_throttle_time_ms(70);
             let result = &mut response.responses[0].partition_responses[0];
             result.error_code = 87;
             result.record_errors = vec![BatchIndexAndErrorMessage::default().with_batch_index(1)];
@@ -51,7 +51,7 @@ fn the_merged_response_has_each_result_and_the_largest_throttle_time() {
 fn the_merged_response_has_the_address_of_every_new_leader() {
     let broker = Broker::start(&[("logs", 4, 5_000_000)], |request, _| {
         (request.api_key == 0).then(|| {
-            let mut response = scripted::produced(&request.decode(), request.version);
+            let mut response = scripted::produce_response(&request.decode(), request.version);
             let result = &mut response.responses[0].partition_responses[0];
             let leader = BrokerId(1 + result.index % 2);
             (result.error_code, result.current_leader.leader_id) = (6, leader);
@@ -92,7 +92,7 @@ fn a_truncated_request_gets_no_response_for_its_earlier_parts() {
     connection.send_bytes(&frame(&too_large_to_buffer(&broker), 9, 1, None)[..9_000_000]);
     connection.half_close();
     assert_eq!(connection.read_frame().err(), Some(ErrorKind::Closed));
-    assert_eq!(broker.received_of(ApiKey::Produce).len(), 2);
+    assert_eq!(broker.received_with_key(ApiKey::Produce).len(), 2);
     proxy.wait_until_nothing_is_held();
 }
 
@@ -121,7 +121,7 @@ fn the_frame_limit_judges_the_request_and_not_its_parts() {
             .iter()
             .all(|result| result.code == 10)
     );
-    assert!(broker.received_of(ApiKey::Produce).is_empty());
+    assert!(broker.received_with_key(ApiKey::Produce).is_empty());
 }
 
 #[test]
@@ -134,14 +134,14 @@ fn no_part_of_a_divided_batch_follows_one_that_failed() {
     );
     let mut connection = proxy.connect();
     for records in [12, 1] {
-        let records = batch(vec![Record::of_a(10_000); records]).build();
+        let records = batch(vec![Record::filled(10_000); records]).build();
         connection.send_produce(9, -1, &[Part::new(&broker.topic("logs"), records)]);
     }
     // Each part has three records, so the second record of the second part is the client's fifth.
     let failed = connection.receive_produce(9).unwrap().1.remove(0);
     assert_eq!((failed.code, failed.record_errors), (87, vec![(4, None)]));
     assert_eq!(connection.receive_produce(9).unwrap().1[0].code, 0);
-    let received = broker.received_of(ApiKey::Produce);
+    let received = broker.received_with_key(ApiKey::Produce);
     assert_eq!(
         received
             .iter()
@@ -154,12 +154,12 @@ fn no_part_of_a_divided_batch_follows_one_that_failed() {
 
 #[test]
 fn later_batches_wait_until_java_has_resent_a_request_above_the_frame_limit() {
-    let broker = Broker::sound(&[("logs", 1, 5_000_000)]);
+    let broker = Broker::healthy(&[("logs", 1, 5_000_000)]);
     let proxy = Inside::start(&broker, &["frame_bytes: 1MiB"], "");
     let mut connection = proxy.connect();
     connection.api_versions("apache-kafka-java", "4.4.0");
     for (sequence, records, code) in [(0, 2, 10), (2, 1, 19), (0, 1, 0), (1, 1, 0), (2, 1, 0)] {
-        let records = batch(vec![Record::of_a(600_000); records])
+        let records = batch(vec![Record::filled(600_000); records])
             .producer(7, 0, sequence)
             .build();
         assert_eq!(
@@ -172,7 +172,7 @@ fn later_batches_wait_until_java_has_resent_a_request_above_the_frame_limit() {
 
 #[test]
 fn dividing_a_batch_does_not_evade_a_codec_rule() {
-    let broker = Broker::sound(&[("logs", 1, 35_000)]);
+    let broker = Broker::healthy(&[("logs", 1, 35_000)]);
     let proxy = Inside::start(
         &broker,
         &[],
@@ -181,21 +181,21 @@ fn dividing_a_batch_does_not_evade_a_codec_rule() {
     for sizes in [[30_000, 10_000], [10_000, 30_000]] {
         let parts = [Part::new(
             &broker.topic("logs"),
-            batch(sizes.map(Record::of_a)).build(),
+            batch(sizes.map(Record::filled)).build(),
         )];
         assert_eq!(proxy.connect().produce(9, -1, &parts)[0].code, 44);
     }
-    assert!(broker.received_of(ApiKey::Produce).is_empty());
+    assert!(broker.received_with_key(ApiKey::Produce).is_empty());
 }
 
 #[test]
 fn batches_that_grow_when_they_are_divided_stay_within_the_large_pool() {
-    let broker = Broker::sound(&[("logs", 8, 1_000_000)]);
+    let broker = Broker::healthy(&[("logs", 8, 1_000_000)]);
     let rule =
         "rules: [{name: r, topics: [logs], action: divert, limits: {uncompressed_bytes: 100KiB}}]";
     let proxy = Inside::start(&broker, &[], &format!("memory: {{limit: 64MiB}}\n{rule}"));
     // Each batch compresses to 60 kB because its records are identical. After dividing, its parts total 3 MB.
-    let records = batch(vec![Record::of_random(60_000, 1); 50])
+    let records = batch(vec![Record::random(60_000, 1); 50])
         .codec(sizegate_protocol::vocabulary::Codec::Zstd)
         .build();
     let mut parts: Vec<Part> = (0..8)
@@ -210,7 +210,7 @@ fn batches_that_grow_when_they_are_divided_stay_within_the_large_pool() {
         );
         parts.drain(..stored);
     }
-    let received = broker.received_of(ApiKey::Produce);
+    let received = broker.received_with_key(ApiKey::Produce);
     let batches = received.iter().map(|request| {
         request.decode::<ProduceRequest>().topic_data[0]
             .partition_data

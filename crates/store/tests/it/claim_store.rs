@@ -189,15 +189,15 @@ fn transient_failures_are_retried_until_the_request_succeeds() {
         let put = runtime().block_on(store_on(&s3, quick()).put(&at, &value, DAY));
         assert_eq!(put, Ok(PutOutcome::Created), "{fault:?}");
         assert_eq!(s3.object(&at).as_deref(), Some(VALUE));
-        assert_eq!(s3.seen("PUT"), 3, "{fault:?}");
+        assert_eq!(s3.request_count("PUT"), 3, "{fault:?}");
         // After a lost connection the object may exist, so each retry first checks for it with HEAD.
         let looks = if matches!(fault, Fault::Reset) { 2 } else { 0 };
-        assert_eq!(s3.seen("HEAD"), looks, "{fault:?}");
+        assert_eq!(s3.request_count("HEAD"), looks, "{fault:?}");
 
         s3.script("GET", [fault.clone(), fault.clone()]);
         let got = runtime().block_on(store_on(&s3, quick()).get(&at, VALUE.len() as u64));
         assert_eq!(got, Ok(value), "{fault:?}");
-        assert_eq!(s3.seen("GET"), 3, "{fault:?}");
+        assert_eq!(s3.request_count("GET"), 3, "{fault:?}");
     }
 }
 
@@ -212,7 +212,7 @@ fn attempts_are_bounded() {
         (failure.class, failure.code.as_str()),
         (FailureClass::Transient, "SlowDown")
     );
-    assert_eq!(s3.seen("PUT"), 4);
+    assert_eq!(s3.request_count("PUT"), 4);
 }
 
 #[test]
@@ -241,7 +241,11 @@ fn configuration_failures_are_not_retried() {
                 (FailureClass::Config, code)
             );
         }
-        assert_eq!((s3.seen("PUT"), s3.seen("GET")), (1, 1), "{code}");
+        assert_eq!(
+            (s3.request_count("PUT"), s3.request_count("GET")),
+            (1, 1),
+            "{code}"
+        );
     }
 }
 
@@ -260,10 +264,10 @@ fn no_such_key_is_classified_as_a_missing_object() {
 fn a_put_whose_response_was_lost_is_not_repeated() {
     let s3 = S3::start();
     let at = place("orders", VALUE);
-    s3.script("PUT", [Fault::DoneAndReset]);
+    s3.script("PUT", [Fault::ResetAfterProcessing]);
     let put = runtime().block_on(store_on(&s3, quick()).put(&at, &Bytes::from_static(VALUE), DAY));
     assert_eq!(put, Ok(PutOutcome::There));
-    assert_eq!((s3.seen("PUT"), s3.seen("HEAD")), (1, 1));
+    assert_eq!((s3.request_count("PUT"), s3.request_count("HEAD")), (1, 1));
 }
 
 #[test]
@@ -281,7 +285,7 @@ fn an_existing_object_is_reused_only_if_it_is_recent_and_has_the_right_size() {
             runtime().block_on(store_on(&s3, quick()).put(&at, &Bytes::from_static(VALUE), DAY));
         assert_eq!(put, Ok(expected));
         assert_eq!(s3.object(&at).as_deref(), Some(VALUE));
-        assert_eq!(s3.seen("HEAD"), 1);
+        assert_eq!(s3.request_count("HEAD"), 1);
     }
     // The PUT reports that the object exists, but the HEAD finds nothing, as after a deletion. The object is written again.
     let s3 = S3::start();
@@ -289,7 +293,7 @@ fn an_existing_object_is_reused_only_if_it_is_recent_and_has_the_right_size() {
     s3.script("PUT", [Fault::Error(412, "PreconditionFailed")]);
     let put = runtime().block_on(store_on(&s3, quick()).put(&at, &Bytes::from_static(VALUE), DAY));
     assert_eq!(put, Ok(PutOutcome::Created));
-    assert_eq!((s3.seen("PUT"), s3.seen("HEAD")), (2, 1));
+    assert_eq!((s3.request_count("PUT"), s3.request_count("HEAD")), (2, 1));
 }
 
 #[test]
@@ -310,7 +314,7 @@ fn an_unanswered_request_times_out_and_is_retried() {
         (failure.class, failure.code.as_str()),
         (FailureClass::Transient, "Timeout")
     );
-    assert_eq!(s3.seen("GET"), 4);
+    assert_eq!(s3.request_count("GET"), 4);
 }
 
 #[test]
@@ -322,10 +326,10 @@ fn a_truncated_body_is_retried_but_a_size_mismatch_is_not() {
     s3.script("GET", [Fault::Cut, Fault::Cut]);
     let got = runtime().block_on(store.get(&at, VALUE.len() as u64));
     assert_eq!(got.as_deref(), Ok(VALUE));
-    assert_eq!(s3.seen("GET"), 3);
+    assert_eq!(s3.request_count("GET"), 3);
     let got = runtime().block_on(store.get(&at, VALUE.len() as u64 + 1));
     assert_eq!(got.unwrap_err().class, FailureClass::Corrupt);
-    assert_eq!(s3.seen("GET"), 4);
+    assert_eq!(s3.request_count("GET"), 4);
 }
 
 /// Returns the ticket, the object key and the object's content for an offloaded value.
@@ -357,14 +361,14 @@ fn a_value_that_does_not_match_its_ticket_is_reported_as_corrupt() {
         s3.put(&place, &object, SystemTime::now());
         assert_eq!(value(&ticket).as_deref(), Ok(VALUE), "{form:?}");
         let corrupt = |ticket: &Ticket, why: &str| {
-            let before = s3.seen("GET");
+            let before = s3.request_count("GET");
             let failure = value(ticket).unwrap_err();
             assert_eq!(
                 failure.class,
                 FailureClass::Corrupt,
                 "{form:?} {why}: {failure}"
             );
-            assert!(s3.seen("GET") <= before + 1, "{form:?} {why}");
+            assert!(s3.request_count("GET") <= before + 1, "{form:?} {why}");
         };
         s3.script("GET", [Fault::Tampered]);
         corrupt(&ticket, "a byte changed");
@@ -426,7 +430,7 @@ fn concurrent_uploads_of_the_same_object_are_coalesced() {
         assert_eq!(uploaded.put, PutOutcome::Created);
         assert_eq!(uploaded.place, place("orders", VALUE));
     }
-    assert_eq!(s3.seen("PUT"), 2);
+    assert_eq!(s3.request_count("PUT"), 2);
     let mut text = String::new();
     metrics.write(&mut text);
     let line = "sizegate_claim_store_requests_total{operation=\"put\",outcome=\"created\"} 1";

@@ -5,7 +5,9 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use sizegate_protocol::vocabulary::{Codec, Histograms};
 use sizegate_telemetry::{Metrics, OTHER};
-use sizegate_test_support::fixtures::metrics::{asking, everything, use_everything};
+use sizegate_test_support::fixtures::metrics::{
+    attach_cluster, populated_registry, record_all_topic_metrics,
+};
 use sizegate_test_support::programs::repo;
 
 /// Returns the name and labels of every series in `text`, without the values.
@@ -33,7 +35,7 @@ fn families(text: &str) -> Vec<&str> {
 
 #[test]
 fn every_metric_family_is_exported_once_it_is_used() {
-    let (metrics, _cluster) = everything();
+    let (metrics, _cluster) = populated_registry();
     let text = metrics.render().unwrap();
     let mut expected: Vec<_> = "refused_records_total collateral_records_total diverted_records_total \
          divided_batches_total skipped_measurements_total split_requests_total \
@@ -59,7 +61,7 @@ fn every_metric_family_is_exported_once_it_is_used() {
 
 #[test]
 fn samples_have_the_recorded_values() {
-    let (metrics, cluster) = everything();
+    let (metrics, cluster) = populated_registry();
     let text = metrics.render().unwrap();
     for (series, expected) in [
         (
@@ -185,7 +187,7 @@ fn a_topic_has_no_series_for_unused_metrics() {
 #[test]
 fn a_topic_has_as_many_series_as_the_documentation_says() {
     let metrics = Metrics::new(1_000);
-    let _cluster = asking(&metrics);
+    let _cluster = attach_cluster(&metrics);
     for n in 0..1_000 {
         let topic = metrics.topic(&format!("orders-of-the-department-{n}"));
         topic.forwarded.inc();
@@ -266,9 +268,9 @@ fn topic_and_client_software_labels_have_bounded_cardinality() {
 #[test]
 fn a_deleted_topic_leaves_no_series_and_frees_its_label() {
     let metrics = Metrics::new(1);
-    let cluster = asking(&metrics);
+    let cluster = attach_cluster(&metrics);
     let old = metrics.topic("orders");
-    use_everything(&old);
+    record_all_topic_metrics(&old);
     assert_eq!(metrics.topic("orders-2").label(), OTHER);
     assert!(metrics.render().unwrap().contains("topic=\"orders\""));
 
@@ -277,7 +279,7 @@ fn a_deleted_topic_leaves_no_series_and_frees_its_label() {
     assert!(old.is_forgotten() && metrics.known_topic("orders").is_none());
 
     // A session that still uses the old handle does not recreate the topic's series.
-    use_everything(&old);
+    record_all_topic_metrics(&old);
     assert!(!metrics.render().unwrap().contains("topic=\"orders\""));
     assert_eq!(metrics.topic("orders-2").label(), "orders-2");
 }

@@ -336,7 +336,7 @@ fn planned(built: &Bytes, above: u64, fit: &OffloadLimits) -> Vec<u32> {
 
 #[test]
 fn a_value_above_the_threshold_is_offloaded_and_its_neighbours_are_not() {
-    let built = batch([4_999, 5_000, 5_001, 100, 70_000].map(Record::of_a)).build();
+    let built = batch([4_999, 5_000, 5_001, 100, 70_000].map(Record::filled)).build();
     assert_eq!(planned(&built, 5_000, &OffloadLimits::default()), [2, 4]);
     assert_eq!(planned(&built, 70_000, &OffloadLimits::default()), NONE);
 }
@@ -344,7 +344,7 @@ fn a_value_above_the_threshold_is_offloaded_and_its_neighbours_are_not() {
 #[test]
 fn a_value_is_offloaded_only_if_its_ticket_makes_the_record_smaller() {
     // Measure a record that holds a ticket and its header. The ticket's length is the same for all three-digit value sizes.
-    let opened = open(&batch([Record::of_a(900)]).build());
+    let opened = open(&batch([Record::filled(900)]).build());
     let issuer = issuer(KeyLayout::Day);
     let PlanOutcome::Offload(plan) = plan_offload(&opened, 0, &OffloadLimits::default(), &issuer)
     else {
@@ -353,9 +353,9 @@ fn a_value_is_offloaded_only_if_its_ticket_makes_the_record_smaller() {
     let tickets = plan.placeholders(&issuer);
     let small = joined(offload(&opened, &plan, &tickets).unwrap());
     let grown = small.len() as u64 - 61;
-    let record_of = |value_bytes| Record::of_a(value_bytes).encode(0).len() as u64;
+    let record_of = |value_bytes| Record::filled(value_bytes).encode(0).len() as u64;
     let value = (0..900).find(|bytes| record_of(*bytes) == grown).unwrap();
-    let one = |bytes| batch([Record::of_a(bytes)]).build();
+    let one = |bytes| batch([Record::filled(bytes)]).build();
     assert_eq!(planned(&one(value), 0, &OffloadLimits::default()), NONE);
     assert_eq!(planned(&one(value + 1), 0, &OffloadLimits::default()), [0]);
     for never in [Record::default(), Record::value(""), Record::value("x")] {
@@ -368,14 +368,14 @@ fn a_value_is_offloaded_only_if_its_ticket_makes_the_record_smaller() {
 
 #[test]
 fn a_record_over_a_record_level_limit_is_offloaded() {
-    let record = Record::of_a(2_000).key("k").header("a", "b");
+    let record = Record::filled(2_000).key("k").header("a", "b");
     let sizes = open(&batch([record.clone()]).build())
         .parts()
         .next()
         .unwrap()
         .1
         .sizes;
-    let built = batch([Record::of_a(1_500), record]).build();
+    let built = batch([Record::filled(1_500), record]).build();
     type Set = fn(&mut OffloadLimits) -> &mut Option<u64>;
     let gates: [(u64, Set); 3] = [
         (sizes.value_bytes, |fit| &mut fit.value_bytes),
@@ -393,7 +393,7 @@ fn a_record_over_a_record_level_limit_is_offloaded() {
 
 #[test]
 fn batch_limits_offload_the_largest_values_first_and_no_more_than_needed() {
-    let built = batch([3_000, 9_000, 5_000, 7_000].map(Record::of_a)).build();
+    let built = batch([3_000, 9_000, 5_000, 7_000].map(Record::filled)).build();
     let total = built.len() as u64;
     for set in [
         (|fit, limit| fit.batch_bytes = Some(limit)) as fn(&mut OffloadLimits, u64),
@@ -415,7 +415,7 @@ fn batch_limits_offload_the_largest_values_first_and_no_more_than_needed() {
 #[test]
 fn offloading_a_compressed_batch_is_planned_by_its_recompressed_size() {
     for codec in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
-        let records = (0..6).map(|i| Record::of_random(20_000 + i, i as u64));
+        let records = (0..6).map(|i| Record::random(20_000 + i, i as u64));
         let built = batch(records).codec(codec).build();
         let opened = open(&built);
         let issuer = issuer(KeyLayout::Day);
@@ -463,7 +463,7 @@ fn real_tickets_stay_within_the_compression_margin_of_their_placeholders() {
                 for seed in 0..(2_000 / count as u64).min(200) {
                     let record = |n: usize| {
                         let seed = seed * 1_000 + n as u64;
-                        Record::of_random(1_000 + n % 7, seed).key(format!("key-{n}"))
+                        Record::random(1_000 + n % 7, seed).key(format!("key-{n}"))
                     };
                     let built = batch((0..count).map(record)).codec(*codec).build();
                     let batch = open(&built);
@@ -491,7 +491,7 @@ fn real_tickets_stay_within_the_compression_margin_of_their_placeholders() {
 #[test]
 fn a_ticket_that_fails_verification_is_reported_as_forged() {
     let issuer = issuer(KeyLayout::Day);
-    let opened = open(&batch([Record::of_a(9_000)]).build());
+    let opened = open(&batch([Record::filled(9_000)]).build());
     let PlanOutcome::Offload(plan) = plan_offload(&opened, 0, &OffloadLimits::default(), &issuer)
     else {
         panic!("expected an offload plan");
@@ -508,7 +508,7 @@ fn a_ticket_that_fails_verification_is_reported_as_forged() {
     let ours = keys("k1");
     let sound = marked(&|_| {}, &ours, TOPIC);
     let judge = |record: Record| {
-        let opened = open(&batch([Record::of_a(10), record]).build());
+        let opened = open(&batch([Record::filled(10), record]).build());
         plan_offload(&opened, 0, &OffloadLimits::default(), &issuer)
     };
     assert_eq!(judge(sound.clone()), PlanOutcome::Nothing);
@@ -573,7 +573,7 @@ fn a_ticket_that_fails_verification_is_reported_as_forged() {
 
 #[test]
 fn malformed_corrupt_and_control_batches_cannot_be_opened() {
-    let sound = batch([Record::of_a(900), Record::of_a(5)]);
+    let sound = batch([Record::filled(900), Record::filled(5)]);
     let open = |batch: &Bytes| OpenBatch::open(batch, ANY_SIZE, &mut Decoders::new()).map(|_| ());
     let built = sound.clone().build();
     for cut in 0..built.len() {
@@ -594,7 +594,7 @@ fn malformed_corrupt_and_control_batches_cannot_be_opened() {
         );
     }
     assert_eq!(
-        open(&sound.clone().crc_wrong().build()),
+        open(&sound.clone().invalid_crc().build()),
         Err(OpenBatchError::BadCrc)
     );
     for byte in 21..built.len() {
@@ -655,7 +655,7 @@ fn malformed_corrupt_and_control_batches_cannot_be_opened() {
 #[test]
 fn opening_a_batch_enforces_the_uncompressed_size_limit() {
     for codec in Codec::ALL {
-        let sound = batch([Record::of_a(100_000)]).codec(*codec);
+        let sound = batch([Record::filled(100_000)]).codec(*codec);
         let records_bytes = sound.uncompressed_bytes() as u64 - 61;
         let built = sound.build();
         let open = |most| OpenBatch::open(&built, most, &mut Decoders::new()).map(|_| ());
@@ -671,7 +671,7 @@ fn opening_a_batch_enforces_the_uncompressed_size_limit() {
 #[test]
 fn rewriting_rejects_tickets_or_values_that_do_not_match_the_records() {
     let issuer = issuer(KeyLayout::Day);
-    let opened = open(&batch([900, 5, 900].map(Record::of_a)).build());
+    let opened = open(&batch([900, 5, 900].map(Record::filled)).build());
     let PlanOutcome::Offload(plan) = plan_offload(&opened, 800, &OffloadLimits::default(), &issuer)
     else {
         panic!("expected an offload plan");

@@ -20,7 +20,7 @@ fn make_fifo(path: &Path) {
 }
 
 fn logging_proxy(broker: &Broker) -> Builder {
-    Sizegate::before(&broker.bootstrap())
+    Sizegate::builder(&broker.bootstrap())
         .yaml("limits: {record_bytes: 1KiB}\ntelemetry: {log: json, log_level: debug}")
 }
 
@@ -40,7 +40,7 @@ fn serve_client(sizegate: &Sizegate, broker: &Broker, number: usize) {
     for (bytes, code) in [(100, 0), (2_000, MESSAGE_TOO_LARGE)] {
         let part = Part::new(
             &broker.topic("orders"),
-            batch([Record::of_a(bytes)]).build(),
+            batch([Record::filled(bytes)]).build(),
         );
         assert_eq!(connection.produce(9, -1, &[part])[0].code, code);
     }
@@ -63,7 +63,7 @@ fn fill_log(sizegate: &Sizegate, broker: &Broker) {
 
 #[test]
 fn clients_are_served_while_the_log_is_blocked_and_one_line_counts_the_dropped_ones() {
-    let broker = Broker::sound(&TOPICS);
+    let broker = Broker::healthy(&TOPICS);
     let (mut sizegate, unread) = start_with_unread_log(&broker);
     fill_log(&sizegate, &broker);
     assert_eq!(sizegate.get("/readyz").0, 200);
@@ -86,7 +86,7 @@ fn clients_are_served_while_the_log_is_blocked_and_one_line_counts_the_dropped_o
 
 #[test]
 fn sigterm_ends_a_process_whose_log_is_blocked() {
-    let broker = Broker::sound(&TOPICS);
+    let broker = Broker::healthy(&TOPICS);
     let (sizegate, _unread) = start_with_unread_log(&broker);
     fill_log(&sizegate, &broker);
     assert_eq!(sizegate.terminate(), 0);
@@ -95,10 +95,10 @@ fn sigterm_ends_a_process_whose_log_is_blocked() {
 #[test]
 fn a_reader_that_keeps_up_gets_every_debug_line_until_the_exit() {
     const CLIENTS: usize = 3_000;
-    let broker = Broker::sound(&TOPICS);
+    let broker = Broker::healthy(&TOPICS);
     let mut sizegate = logging_proxy(&broker).start();
     (0..CLIENTS).for_each(|number| serve_client(&sizegate, &broker, number));
-    sizegate.end("TERM");
+    sizegate.stop_with_signal("TERM");
     let log = sizegate.log();
     assert!(log.len() > 1 << 20, "the log is smaller than the queue");
     let closes = log.lines().filter(|line| line.contains("\"reason\":"));
@@ -115,15 +115,17 @@ fn hang(file: &Path) {
 
 #[test]
 fn clients_are_accepted_during_each_read_of_a_changed_certificate() {
-    let broker = Broker::sound(&TOPICS);
-    let certs = Certs::make(&new_dir("certs"));
+    let broker = Broker::healthy(&TOPICS);
+    let certs = Certs::generate(&new_dir("certs"));
     let (cert, key) = (certs.cert("server"), certs.key("server"));
     let tls = format!(
         "tls: {{cert_file: {}, key_file: {}}}",
         cert.display(),
         key.display()
     );
-    let sizegate = Sizegate::before(&broker.bootstrap()).listener(&tls).start();
+    let sizegate = Sizegate::builder(&broker.bootstrap())
+        .listener(&tls)
+        .start();
     let changed = fs::read_to_string(&cert).unwrap() + "\n";
     hang(&cert);
     while !sizegate.log().contains("certificates reloaded") {

@@ -12,10 +12,10 @@ use sizegate_test_support::fixtures::bootstrap::{
 use sizegate_test_support::scripted::{Broker, Step};
 use sizegate_test_support::{Connection, Part, Record, Sizegate, batch, eventually};
 
-use super::PATIENCE;
+use super::HANG_TIMEOUT;
 
 pub fn becomes_unready(sizegate: &Sizegate, words: &str) {
-    eventually(PATIENCE, &format!("not ready: {words}"), || {
+    eventually(HANG_TIMEOUT, &format!("not ready: {words}"), || {
         let (status, body) = sizegate_test_support::http::get(sizegate.admin(), "/readyz").ok()?;
         (status == 503 && body.contains(words)).then_some(())
     });
@@ -27,31 +27,35 @@ pub fn hanging_after_api_versions(hangs: bool) -> (Broker, Arc<AtomicBool>) {
     let flag = Arc::clone(&hangs);
     let server = broker(move |request, _| {
         (flag.load(SeqCst) && request.api_key != ApiKey::ApiVersions as i16)
-            .then(|| vec![Step::Deaf])
+            .then(|| vec![Step::Hang])
     });
     (server, hangs)
 }
 
 #[test]
 fn the_last_good_broker_is_demoted_when_it_stops_answering_metadata() {
-    let ((first, hangs), second) = (hanging_after_api_versions(false), Broker::sound(&TOPICS));
-    let sizegate = Sizegate::before(&format!("{},{}", first.bootstrap(), second.bootstrap()))
+    let ((first, hangs), second) = (hanging_after_api_versions(false), Broker::healthy(&TOPICS));
+    let sizegate = Sizegate::builder(&format!("{},{}", first.bootstrap(), second.bootstrap()))
         .cluster("admin: {refresh_interval: 1h}")
         .start();
     hangs.store(true, SeqCst);
-    eventually(PATIENCE, "clients are sent to the second broker", || {
-        Connection::open(sizegate.bootstrap()).api_versions("raw", "1");
-        second.received().pop()
-    });
+    eventually(
+        HANG_TIMEOUT,
+        "clients are sent to the second broker",
+        || {
+            Connection::open(sizegate.bootstrap()).api_versions("raw", "1");
+            second.received().pop()
+        },
+    );
     assert_eq!(bootstrap(sizegate.bootstrap()), "scripted");
 }
 
 #[test]
 fn a_known_broker_serves_bootstrap_connections_when_no_bootstrap_server_does() {
-    let known = Broker::sound(&TOPICS);
+    let known = Broker::healthy(&TOPICS);
     let port = known.cluster.address.port();
     let listed = with_metadata(move |response| response.brokers[0].port = port.into());
-    let sizegate = Sizegate::before(&listed.bootstrap()).start();
+    let sizegate = Sizegate::builder(&listed.bootstrap()).start();
     drop(listed);
     assert_eq!(bootstrap(sizegate.bootstrap()), "scripted");
 }
@@ -59,7 +63,7 @@ fn a_known_broker_serves_bootstrap_connections_when_no_bootstrap_server_does() {
 #[test]
 fn readiness_follows_a_broker_that_hangs_and_recovers() {
     let (broker, hangs) = hanging();
-    let sizegate = Sizegate::before(&broker.bootstrap())
+    let sizegate = Sizegate::builder(&broker.bootstrap())
         .cluster("admin: {refresh_interval: 1h}")
         .start();
     hangs.store(true, SeqCst);
@@ -73,7 +77,7 @@ fn readiness_follows_a_broker_that_hangs_and_recovers() {
 #[test]
 fn the_log_names_the_one_broker_that_a_connection_cannot_reach() {
     let broker = broker(|_, _| None);
-    let sizegate = Sizegate::before(&broker.bootstrap()).start();
+    let sizegate = Sizegate::builder(&broker.bootstrap()).start();
     drop(broker);
     let mut connection = Connection::open(sizegate.node(1));
     connection.send(&MetadataRequest::default(), 9);
@@ -90,7 +94,7 @@ fn readiness_needs_a_broker_that_clients_can_be_sent_to() {
         let broker = &mut response.brokers[0];
         (broker.node_id.0, broker.port) = (node_id, port.unwrap_or(broker.port));
     });
-    let sizegate = Sizegate::before(&broker.bootstrap()).start_unready();
+    let sizegate = Sizegate::builder(&broker.bootstrap()).start_unready();
     becomes_unready(
         &sizegate,
         "broker ids [1001] are all outside listener.node_ports.node_ids",
@@ -103,7 +107,7 @@ fn readiness_needs_a_broker_that_clients_can_be_sent_to() {
 
 #[test]
 fn a_store_outage_shows_in_the_body_of_readyz_and_does_not_fail_it() {
-    let (broker, folder) = (Broker::sound(&TOPICS), tempfile::tempdir().unwrap());
+    let (broker, folder) = (Broker::healthy(&TOPICS), tempfile::tempdir().unwrap());
     let store = folder.path().join("store");
     std::fs::create_dir(&store).unwrap();
     let yaml = format!(
@@ -111,7 +115,7 @@ fn a_store_outage_shows_in_the_body_of_readyz_and_does_not_fail_it() {
          rules: [{{name: r, topics: [orders], action: offload, offload: {{above: 64KiB}}}}]",
         store.display()
     );
-    let sizegate = Sizegate::before(&broker.bootstrap()).yaml(&yaml).start();
+    let sizegate = Sizegate::builder(&broker.bootstrap()).yaml(&yaml).start();
     std::fs::remove_dir_all(&store).unwrap();
     std::fs::File::create(&store)
         .unwrap()
@@ -119,7 +123,7 @@ fn a_store_outage_shows_in_the_body_of_readyz_and_does_not_fail_it() {
         .unwrap();
     let large = Part::new(
         &broker.topic("orders"),
-        batch([Record::of_random(100_000, 1)]).build(),
+        batch([Record::random(100_000, 1)]).build(),
     );
     assert_eq!(
         Connection::open(sizegate.node(1)).produce(9, 1, &[large])[0].code,

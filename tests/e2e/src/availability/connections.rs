@@ -11,7 +11,7 @@ use sizegate_test_support::scripted::{Broker, Step};
 use sizegate_test_support::sizegate::{Metrics, program};
 use sizegate_test_support::{Connection, Part, Record, Sizegate, batch, eventually, http, ports};
 
-use super::PATIENCE;
+use super::HANG_TIMEOUT;
 
 const TOPICS: [(&str, i32, u64); 1] = [("orders", 1, 100_000_000)];
 
@@ -32,7 +32,7 @@ fn with_open_files(broker: &Broker, soft: u32, hard: u32) -> (Supervised, Socket
     ));
     command.arg(program()).arg(dir.join("sizegate.yaml"));
     let process = Supervised::spawn(&command, &dir);
-    eventually(PATIENCE, "sizegate is ready", || {
+    eventually(HANG_TIMEOUT, "sizegate is ready", || {
         matches!(http::get(admin, "/readyz"), Ok((200, _))).then_some(())
     });
     (process, clients, admin)
@@ -61,7 +61,7 @@ fn served_of(count: usize, address: SocketAddr) -> Vec<Connection> {
 #[test]
 #[cfg(target_os = "linux")]
 fn the_soft_limit_on_open_files_is_raised() {
-    let broker = Broker::sound(&TOPICS);
+    let broker = Broker::healthy(&TOPICS);
     let (_process, clients, _) = with_open_files(&broker, 64, 1024);
     assert_eq!(served_of(60, clients).len(), 60);
 }
@@ -69,7 +69,7 @@ fn the_soft_limit_on_open_files_is_raised() {
 #[test]
 #[cfg(target_os = "linux")]
 fn connections_are_capped_to_the_hard_limit_and_the_admin_server_still_answers() {
-    let broker = Broker::sound(&TOPICS);
+    let broker = Broker::healthy(&TOPICS);
     let (process, clients, admin) = with_open_files(&broker, 200, 200);
     let served = served_of(120, clients);
     let log = process.stdout() + &process.stderr();
@@ -99,7 +99,7 @@ fn clients_that_never_read_do_not_make_a_producer_wait_for_memory() {
         })
     });
     let yaml = "memory: {budget: 8MiB}\nlimits: {record_bytes: 1000000}";
-    let sizegate = Sizegate::before(&broker.bootstrap())
+    let sizegate = Sizegate::builder(&broker.bootstrap())
         .listener("frame_bytes: 2MiB")
         .yaml(yaml)
         .start();
@@ -112,13 +112,13 @@ fn clients_that_never_read_do_not_make_a_producer_wait_for_memory() {
             connection
         })
         .collect();
-    eventually(PATIENCE, "responses are backlogged", || {
+    eventually(HANG_TIMEOUT, "responses are backlogged", || {
         // The threshold is the memory allowed for backlogged responses, above which connections read in small steps.
         (metric("held_bytes") > (BUDGET / 4 + (3 << 20)) / 4).then_some(())
     });
 
     // A frame that never completes holds memory too.
-    let records = batch([Record::of_a(600_000), Record::of_a(600_000)]).build();
+    let records = batch([Record::filled(600_000), Record::filled(600_000)]).build();
     let part = [Part::new(&broker.topic("orders"), records)];
     let mut slow = connect();
     slow.send_bytes(&frame(&produce_request(None, 1, &part), 9, 1, None)[..100_000]);
@@ -127,7 +127,7 @@ fn clients_that_never_read_do_not_make_a_producer_wait_for_memory() {
     }
     assert_eq!(metric("memory_waits_total"), 0);
     drop((deaf, slow));
-    eventually(PATIENCE, "all memory is released", || {
+    eventually(HANG_TIMEOUT, "all memory is released", || {
         (metric("held_bytes") == 0).then_some(())
     });
 }
@@ -148,8 +148,8 @@ fn keepalive_seconds(local_port: u16, remote_port: u16) -> Option<u64> {
 #[test]
 #[cfg(target_os = "linux")]
 fn both_sides_of_an_idle_connection_use_tcp_keepalive() {
-    let broker = Broker::sound(&TOPICS);
-    let sizegate = Sizegate::before(&broker.bootstrap()).start();
+    let broker = Broker::healthy(&TOPICS);
+    let sizegate = Sizegate::builder(&broker.bootstrap()).start();
     let mut connection = Connection::open(sizegate.node(1));
     connection.api_versions("raw", "1");
     let client: &TcpStream = connection.stream();
@@ -158,7 +158,7 @@ fn both_sides_of_an_idle_connection_use_tcp_keepalive() {
         (client.peer_addr().unwrap(), client.local_addr().unwrap()),
         (upstream, broker.cluster.address),
     ] {
-        let seconds = eventually(PATIENCE, "the socket has a keepalive timer", || {
+        let seconds = eventually(HANG_TIMEOUT, "the socket has a keepalive timer", || {
             keepalive_seconds(local.port(), remote.port())
         });
         assert!(
@@ -170,8 +170,8 @@ fn both_sides_of_an_idle_connection_use_tcp_keepalive() {
 
 #[test]
 fn the_log_names_the_proxy_protocol_on_plain_and_tls_listeners() {
-    let (broker, dir) = (Broker::sound(&TOPICS), tempfile::tempdir().unwrap());
-    let certs = Certs::make(&dir.path().join("certs"));
+    let (broker, dir) = (Broker::healthy(&TOPICS), tempfile::tempdir().unwrap());
+    let certs = Certs::generate(&dir.path().join("certs"));
     let tls = format!(
         "tls: {{cert_file: {}, key_file: {}}}",
         certs.cert("server").display(),
@@ -185,7 +185,7 @@ fn the_log_names_the_proxy_protocol_on_plain_and_tls_listeners() {
         (&tls, version_1),
         (&tls, version_2),
     ] {
-        let sizegate = Sizegate::before(&broker.bootstrap())
+        let sizegate = Sizegate::builder(&broker.bootstrap())
             .listener(listener)
             .start();
         Connection::open(sizegate.bootstrap()).send_bytes(header);
@@ -196,8 +196,8 @@ fn the_log_names_the_proxy_protocol_on_plain_and_tls_listeners() {
 
 #[test]
 fn the_start_up_line_has_the_admin_address() {
-    let broker = Broker::sound(&TOPICS);
-    let sizegate = Sizegate::before(&broker.bootstrap()).start();
+    let broker = Broker::healthy(&TOPICS);
+    let sizegate = Sizegate::builder(&broker.bootstrap()).start();
     let line = sizegate.log_line(&["sizegate is listening"]);
     assert!(
         line.contains(&format!(" admin={}", sizegate.admin())),

@@ -13,7 +13,7 @@ use sizegate_test_support::client::{frame, produce_request};
 use sizegate_test_support::scripted::Broker;
 use sizegate_test_support::{Part, Record, Sizegate, batch, eventually};
 
-use super::PATIENCE;
+use super::HANG_TIMEOUT;
 
 fn connect(address: &str, certs: &Certs) -> StreamOwned<ClientConnection, TcpStream> {
     let mut roots = RootCertStore::empty();
@@ -29,32 +29,32 @@ fn connect(address: &str, certs: &Certs) -> StreamOwned<ClientConnection, TcpStr
     let tls = ClientConnection::new(Arc::new(config), "localhost".try_into().unwrap()).unwrap();
     let socket = TcpStream::connect(address).unwrap();
     socket.set_nodelay(true).unwrap();
-    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    socket.set_read_timeout(Some(HANG_TIMEOUT)).unwrap();
     StreamOwned::new(tls, socket)
 }
 
 #[test]
 fn the_bytes_of_an_incomplete_tls_record_count_as_progress() {
-    let broker = Broker::sound(&[("orders", 1, 100_000_000)]);
+    let broker = Broker::healthy(&[("orders", 1, 100_000_000)]);
     let dir = tempfile::tempdir().unwrap();
-    let certs = Certs::make(&dir.path().join("certs"));
+    let certs = Certs::generate(&dir.path().join("certs"));
     let (cert, key) = (certs.cert("server"), certs.key("server"));
     let tls = format!(
         "tls: {{cert_file: {}, key_file: {}}}",
         cert.display(),
         key.display()
     );
-    let sizegate = Sizegate::before(&broker.bootstrap())
+    let sizegate = Sizegate::builder(&broker.bootstrap())
         .listener(&tls)
         .yaml("memory: {limit: 64MiB}\nlimits: {record_bytes: 64KiB}")
         .start();
-    let records = batch(vec![Record::of_a(50_000); 160]).build();
+    let records = batch(vec![Record::filled(50_000); 160]).build();
     let parts = [Part::new(&broker.topic("orders"), records)];
     let request = frame(&produce_request(None, -1, &parts), 9, 1, None);
     let metric = |name| sizegate.metrics().sum(name, &[]);
     let [mut slow, mut waiting] = [(); 2].map(|()| connect(&sizegate.node(1), &certs));
     slow.write_all(&request[..100_000]).unwrap();
-    eventually(PATIENCE, "memory is reserved for the request", || {
+    eventually(HANG_TIMEOUT, "memory is reserved for the request", || {
         (metric("held_bytes") >= 8e6).then_some(())
     });
     slow.conn

@@ -7,11 +7,11 @@ use sizegate_test_support::scripted::Broker;
 use sizegate_test_support::sizegate::program;
 use sizegate_test_support::{eventually, http, ports};
 
-use super::PATIENCE;
+use super::HANG_TIMEOUT;
 
 /// Returns the first port and the output of a proxy that has become ready. util-linux's `script` provides the terminal.
 fn startup_output(env: &[(&str, &str)]) -> (u16, String) {
-    let broker = Broker::sound(&[("orders", 1, 1_000_000)]);
+    let broker = Broker::healthy(&[("orders", 1, 1_000_000)]);
     let port = ports::free_ports(12);
     let admin = format!("127.0.0.1:{}", port + 11);
     let run = format!(
@@ -27,8 +27,8 @@ fn startup_output(env: &[(&str, &str)]) -> (u16, String) {
         .env("SIZEGATE__ADMIN__BIND", &admin)
         .envs(env.iter().copied());
     let process = Supervised::spawn(&command, &new_dir("terminal"));
-    eventually(PATIENCE, "sizegate is ready", || {
-        assert!(process.is_running(), "{}", process.last_words());
+    eventually(HANG_TIMEOUT, "sizegate is ready", || {
+        assert!(process.is_running(), "{}", process.output_tail());
         let is_ready = matches!(http::get(admin.parse().unwrap(), "/readyz"), Ok((200, _)));
         let output = process.stdout();
         (is_ready && output.contains("is listening") && output.ends_with('\n'))

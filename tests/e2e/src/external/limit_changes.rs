@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use sizegate_test_support::{Connection, Kafka, Part, Topic, batch_of_bytes, eventually};
 
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 /// The maximum number of batches before a change must take effect. Sending them takes about a second on an idle
 /// machine. The tests count batches instead of time, so that they also pass on a busy machine.
 pub const SOON: usize = 100;
@@ -30,7 +30,7 @@ pub fn applies(kafka: &Kafka, topic: &Topic, limit: usize) {
 /// Waits until the broker at this address, which must lead the partition, enforces a limit.
 pub fn applies_at(broker: &str, topic: &Topic, partition: i32, limit: usize) {
     let mut connection = Connection::open(broker);
-    eventually(PATIENCE, &format!("the broker applies {limit}"), || {
+    eventually(HANG_TIMEOUT, &format!("the broker applies {limit}"), || {
         let [fits, not] = [limit, limit + 1].map(|bytes| {
             let part = Part::at(topic, partition, fresh(bytes));
             connection.produce(8, -1, &[part]).remove(0).code

@@ -12,7 +12,7 @@ pub fn listener(cert: &str, key: &str) -> String {
 #[test]
 fn an_expired_certificate_is_reported_by_check_and_at_start() {
     let folder = Folder::new();
-    let certs = Certs::make(&folder.0);
+    let certs = Certs::generate(&folder.0);
     assert_eq!(
         folder.accepted(listener("server.crt", "server.key"))["advice"],
         serde_json::json!([])
@@ -28,7 +28,7 @@ fn an_expired_certificate_is_reported_by_check_and_at_start() {
         cert.display(),
         key.display()
     );
-    let proxy = Sizegate::before(&super::unused_address())
+    let proxy = Sizegate::builder(&super::unused_address())
         .listener(&tls)
         .start_unready();
     proxy.log_line(&["sizegate is listening"]);

@@ -2,7 +2,7 @@
 
 use sizegate_test_support::{Sizegate, eventually};
 
-use super::{Folder, PATIENCE};
+use super::{Folder, HANG_TIMEOUT};
 
 #[test]
 fn rotated_token_and_store_option_files_trigger_one_reload_each() {
@@ -17,7 +17,7 @@ fn rotated_token_and_store_option_files_trigger_one_reload_each() {
          'http://{endpoint}', allow_http: true, access_key_id: id, secret_access_key_file: {secret}}}",
         "s".repeat(32)
     );
-    let proxy = Sizegate::before(&super::unused_address())
+    let proxy = Sizegate::builder(&super::unused_address())
         .yaml(&yaml)
         .env("SIZEGATE__ADMIN__TOKEN_FILE", &token)
         .start_unready();
@@ -26,7 +26,7 @@ fn rotated_token_and_store_option_files_trigger_one_reload_each() {
     proxy.log_line(&["configuration reloaded", "admin.token_file"]);
     folder.write("secret", "second");
     proxy.log_line(&["claim_check.store_options.secret_access_key"]);
-    eventually(PATIENCE, "two reloads are counted", || {
+    eventually(HANG_TIMEOUT, "two reloads are counted", || {
         (proxy.metrics().sum("config_reloads_total", &[]) == 2.0).then_some(())
     });
 }

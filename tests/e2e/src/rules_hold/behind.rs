@@ -17,7 +17,7 @@ use sizegate_test_support::{
     Connection, ErrorKind, Part, Record, Response, Sizegate, Topic, batch, eventually,
 };
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 const RULE: &str = "rules: [{name: small, topics: [orders], limits: {record_bytes: 1000}}]";
 const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
 const MESSAGE_TOO_LARGE: i16 = 10;
@@ -135,7 +135,7 @@ impl View {
 /// Starts a broker that accepts every batch and answers the control plane's Metadata requests from `view`.
 fn broker(view: &Arc<Mutex<View>>) -> Broker {
     let view = Arc::clone(view);
-    Broker::start_behind(
+    Broker::start_with_control_script(
         &[("orders", 9, 5_000)],
         |_, _| None,
         move |request, cluster| view.lock().unwrap().response(request, cluster),
@@ -144,7 +144,7 @@ fn broker(view: &Arc<Mutex<View>>) -> Broker {
 
 /// Starts a proxy in front of `broker` that lists all topics at the interval `refresh`.
 fn proxy(broker: &Broker, refresh: &str, yaml: &str) -> Sizegate {
-    Sizegate::before(&broker.bootstrap())
+    Sizegate::builder(&broker.bootstrap())
         .cluster(&format!("admin: {{refresh_interval: {refresh}}}"))
         .yaml(yaml)
         .start()
@@ -161,7 +161,7 @@ pub fn value(bytes: usize) -> Bytes {
     static TIME: Mutex<i64> = Mutex::new(1_700_000_000_000);
     let mut time = TIME.lock().unwrap();
     *time += 1;
-    batch([Record::of_a(bytes)]).base_timestamp(*time).build()
+    batch([Record::filled(bytes)]).base_timestamp(*time).build()
 }
 
 fn small() -> Bytes {
@@ -179,7 +179,7 @@ fn send(connection: &mut Connection, version: i16, parts: &[Part]) -> Vec<i16> {
 
 /// Returns the sizes of the batches that the broker received.
 fn stored(broker: &Broker) -> Vec<usize> {
-    let requests = broker.received_of(ApiKey::Produce);
+    let requests = broker.received_with_key(ApiKey::Produce);
     let requests = requests.iter().map(|request| {
         let asked: kafka_protocol::messages::ProduceRequest = request.decode();
         asked
@@ -231,7 +231,7 @@ fn a_rule_is_enforced_on_a_newly_added_partition() {
         let parts = [Part::at(&topic, 7, large()), Part::at(&topic, 8, small())];
         new.send_produce(version, 0, &parts);
         assert_eq!(new.read_frame(), Err(ErrorKind::Closed));
-        let all = eventually(PATIENCE, "the batch with acks=0 is stored", || {
+        let all = eventually(HANG_TIMEOUT, "the batch with acks=0 is stored", || {
             Some(stored(&broker)).filter(|all| all.len() == 6)
         });
         assert!(
@@ -272,7 +272,7 @@ fn a_rule_is_enforced_when_a_brokers_metadata_lags_behind_its_log() {
     view.lock().unwrap().error = 0;
     let mut connection = Connection::open(sizegate.node(1));
     for version in [9, 13] {
-        eventually(PATIENCE, "the proxy finds the topic", || {
+        eventually(HANG_TIMEOUT, "the proxy finds the topic", || {
             let parts = [Part::at(&topic, 0, large())];
             let codes = send(&mut connection, version, &parts);
             assert!(
@@ -312,14 +312,18 @@ fn an_unknown_partition_is_looked_up_on_the_sessions_own_broker() {
         assert_eq!(send(&mut connection, version, &parts), [0]);
         // The session's broker gains a partition, while the other broker still does not know the topic.
         ahead.lock().unwrap().partitions = 2;
-        eventually(PATIENCE, "the cached metadata expires after 5 ms", || {
-            let codes = send(&mut connection, version, &[Part::at(&topic, 1, large())]);
-            assert!(
-                matches!(codes[..], [UNKNOWN_TOPIC_OR_PARTITION | MESSAGE_TOO_LARGE]),
-                "{codes:?}"
-            );
-            (codes == [MESSAGE_TOO_LARGE]).then_some(())
-        });
+        eventually(
+            HANG_TIMEOUT,
+            "the cached metadata expires after 5 ms",
+            || {
+                let codes = send(&mut connection, version, &[Part::at(&topic, 1, large())]);
+                assert!(
+                    matches!(codes[..], [UNKNOWN_TOPIC_OR_PARTITION | MESSAGE_TOO_LARGE]),
+                    "{codes:?}"
+                );
+                (codes == [MESSAGE_TOO_LARGE]).then_some(())
+            },
+        );
         let all = stored(&two);
         assert!(all.len() == 1 && all[0] < 1_000, "{all:?}");
         assert!(stored(&one).is_empty());
@@ -329,7 +333,7 @@ fn an_unknown_partition_is_looked_up_on_the_sessions_own_broker() {
 /// Waits for two more listings of all topics, because the first may already have been in progress.
 fn listed_anew(view: &Mutex<View>) {
     let before = view.lock().unwrap().lists;
-    eventually(PATIENCE, "all topics are listed again", || {
+    eventually(HANG_TIMEOUT, "all topics are listed again", || {
         (view.lock().unwrap().lists >= before + 2).then_some(())
     });
 }
@@ -400,7 +404,7 @@ fn open_sessions_resolve_a_topic_again_after_it_was_missing_from_a_listing() {
         let labels = [("topic", "orders"), ("verdict", verdict)];
         sizegate.metrics().sum("produce_batches_total", &labels)
     };
-    eventually(PATIENCE, "the topic is gone", || {
+    eventually(HANG_TIMEOUT, "the topic is gone", || {
         (counted("forwarded") == 0.0).then_some(())
     });
     {
@@ -422,7 +426,7 @@ fn open_sessions_resolve_a_topic_again_after_it_was_missing_from_a_listing() {
         let parts = [Part::at(
             &topic,
             1,
-            batch(vec![Record::of_a(900); 6]).build(),
+            batch(vec![Record::filled(900); 6]).build(),
         )];
         let response: Response = connection.produce(*version, -1, &parts).remove(0);
         let text = response.text.as_deref().unwrap_or_default();
@@ -485,7 +489,9 @@ fn rules_still_apply_when_an_exceeded_learned_limit_is_left_to_the_broker() {
             [UNKNOWN_TOPIC_OR_PARTITION]
         );
         // A transactional batch without a transactional id makes the broker refuse the whole request.
-        let spoils = batch([Record::of_a(10)]).producer(7, 0, 0).transactional();
+        let spoils = batch([Record::filled(10)])
+            .producer(7, 0, 0)
+            .transactional();
         let parts = [
             Part::at(&topic, 0, spoils.build()),
             Part::at(&topic, 1, value(6_000)),
@@ -513,11 +519,11 @@ fn a_transactional_batch_bypasses_learned_limits_but_not_rules() {
     let topic = orders(&broker);
     let mut connection = Connection::open(sizegate.node(1));
     for (version, records, code) in [
-        (9, vec![Record::of_a(900); 6], 0),
-        (13, vec![Record::of_a(900); 6], 0),
-        (9, vec![Record::of_a(2_000)], MESSAGE_TOO_LARGE),
-        (13, vec![Record::of_a(2_000)], MESSAGE_TOO_LARGE),
-        (9, vec![Record::of_a(6_000)], MESSAGE_TOO_LARGE),
+        (9, vec![Record::filled(900); 6], 0),
+        (13, vec![Record::filled(900); 6], 0),
+        (9, vec![Record::filled(2_000)], MESSAGE_TOO_LARGE),
+        (13, vec![Record::filled(2_000)], MESSAGE_TOO_LARGE),
+        (9, vec![Record::filled(6_000)], MESSAGE_TOO_LARGE),
     ] {
         let records = batch(records).producer(7, 0, 0).transactional().build();
         let request = produce_request(Some("tx"), -1, &[Part::at(&topic, 0, records)]);

@@ -13,7 +13,7 @@ use sizegate_test_support::{Connection, Part, Record, Sizegate, batch};
 
 use super::{TOPIC_AUTHORIZATION_FAILED, claim_check, large, objects, offloading};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 const TOPICS: [(&str, i32, u64); 1] = [("scans", 1, 1_000_000)];
 
 #[test]
@@ -21,7 +21,7 @@ fn at_most_48_pipelined_requests_are_uploaded_if_the_broker_reports_no_permissio
     let broker = Broker::start(&TOPICS, |request, _| {
         (request.api_key == ApiKey::Produce as i16).then(|| {
             let mut response =
-                scripted::produced(&request.decode::<ProduceRequest>(), request.version);
+                scripted::produce_response(&request.decode::<ProduceRequest>(), request.version);
             response.responses[0].partition_responses[0].error_code = TOPIC_AUTHORIZATION_FAILED;
             // Delaying the first denial gives the proxy time to reach its maximum number of uploads.
             let delay = Duration::from_secs(if request.nth == 0 { 2 } else { 0 });
@@ -30,7 +30,7 @@ fn at_most_48_pipelined_requests_are_uploaded_if_the_broker_reports_no_permissio
     });
     let (topic, store) = (broker.topic("scans"), Store::folder());
     let yaml = format!("{}rules:\n{}", claim_check(&store), offloading(&topic));
-    let sizegate = Sizegate::before(&broker.bootstrap()).yaml(&yaml).start();
+    let sizegate = Sizegate::builder(&broker.bootstrap()).yaml(&yaml).start();
     let mut connection = Connection::open(sizegate.node(1));
     for seed in 0..100 {
         connection.send_produce(9, 1, &[large(&topic, seed)]);
@@ -68,17 +68,17 @@ fn a_clients_password_is_neither_logged_nor_replayed_after_a_broker_disconnect()
             _ => return None,
         }])
     };
-    let broker = Broker::start_behind(&TOPICS, script.clone(), script);
-    let mut sizegate = Sizegate::before(&broker.bootstrap())
+    let broker = Broker::start_with_control_script(&TOPICS, script.clone(), script);
+    let mut sizegate = Sizegate::builder(&broker.bootstrap())
         .env("SIZEGATE_LOG", "trace")
         .start();
     for address in [sizegate.bootstrap(), sizegate.node(1)] {
         let mut connection = Connection::open(address);
         connection.sasl_plain("billing", PASSWORD);
         connection.send_produce(9, 1, &[large(&broker.topic("scans"), 0)]);
-        assert!(connection.is_closed_within(PATIENCE));
+        assert!(connection.is_closed_within(HANG_TIMEOUT));
     }
-    sizegate.end("TERM");
+    sizegate.stop_with_signal("TERM");
     assert_eq!(logins.load(SeqCst), 2);
     let log = sizegate.log();
     assert!(
@@ -89,8 +89,8 @@ fn a_clients_password_is_neither_logged_nor_replayed_after_a_broker_disconnect()
 
 #[test]
 fn a_connection_above_max_connections_is_closed() {
-    let broker = Broker::sound(&TOPICS);
-    let sizegate = Sizegate::before(&broker.bootstrap())
+    let broker = Broker::healthy(&TOPICS);
+    let sizegate = Sizegate::builder(&broker.bootstrap())
         .listener("max_connections: 2")
         .start();
     let _served = [sizegate.bootstrap(), sizegate.node(1)].map(|address| {
@@ -100,9 +100,9 @@ fn a_connection_above_max_connections_is_closed() {
     });
     // The reset can arrive before `connect` returns.
     if let Ok(mut third) = Connection::try_open(sizegate.node(1)) {
-        assert!(third.is_closed_within(PATIENCE));
+        assert!(third.is_closed_within(HANG_TIMEOUT));
     }
-    sizegate_test_support::eventually(PATIENCE, "the connection is counted", || {
+    sizegate_test_support::eventually(HANG_TIMEOUT, "the connection is counted", || {
         (sizegate
             .metrics()
             .sum("connections_closed_total", &[("reason", "too_many")])
@@ -115,14 +115,14 @@ fn a_connection_above_max_connections_is_closed() {
 fn an_idle_connection_keeps_no_buffer_from_its_last_request() {
     const CONNECTIONS: u64 = 200;
     const UNRESERVED_BYTES: u64 = 64 * 1024;
-    let broker = Broker::sound(&TOPICS);
-    let mut sizegate = Sizegate::before(&broker.bootstrap())
+    let broker = Broker::healthy(&TOPICS);
+    let mut sizegate = Sizegate::builder(&broker.bootstrap())
         .yaml("limits: {record_bytes: 64KiB}")
         .arg("--workers=1")
         .start();
     let parts = [Part::new(
         &broker.topic("scans"),
-        batch(vec![Record::of_a(50_000); 4]).build(),
+        batch(vec![Record::filled(50_000); 4]).build(),
     )];
     let mut idle = Vec::new();
     // The first connections make the worker allocate its own buffers.

@@ -20,14 +20,14 @@ fn uploads_stop_after_a_denied_batch_if_the_broker_reports_no_permissions() {
     let broker = Broker::start(&[("scans", 1, 1_000_000)], |request, _| {
         (request.api_key == ApiKey::Produce as i16).then(|| {
             let mut response =
-                scripted::produced(&request.decode::<ProduceRequest>(), request.version);
+                scripted::produce_response(&request.decode::<ProduceRequest>(), request.version);
             response.responses[0].partition_responses[0].error_code = TOPIC_AUTHORIZATION_FAILED;
             vec![Step::Send(request.response(&response))]
         })
     });
     let (topic, store) = (broker.topic("scans"), Store::folder());
     let yaml = format!("{}rules:\n{}", claim_check(&store), offloading(&topic));
-    let sizegate = Sizegate::before(&broker.bootstrap()).yaml(&yaml).start();
+    let sizegate = Sizegate::builder(&broker.bootstrap()).yaml(&yaml).start();
     let mut connection = Connection::open(sizegate.node(1));
     for seed in 0..3 {
         assert_eq!(

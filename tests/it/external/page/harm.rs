@@ -18,7 +18,7 @@ fn lost_records_rank_first_and_diverted_records_are_counted() {
     let sizegate = Sizegate::start(kafka, &rules);
     let client = |id: &str| connect(&sizegate, id, "librdkafka", "2.16.1");
     let send_batch = |topic: &Topic, values: &[usize]| {
-        let records = batch(values.iter().map(|bytes| Record::of_random(*bytes, 1)));
+        let records = batch(values.iter().map(|bytes| Record::random(*bytes, 1)));
         let part = Part::new(topic, records.base_timestamp(NO_TIME).build());
         client("batching").produce(9, 1, &[part])[0].code
     };

@@ -16,7 +16,7 @@ use sizegate::cli::Cli;
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_telemetry::{FetchSetting, OversizedFetch, Peer, StuckConsumer};
 use sizegate_test_support::certs::Certs;
-use sizegate_test_support::claims::{Claims, LOANS, RETURNS};
+use sizegate_test_support::claims::{Claims, MISSING_OBJECTS_TOPIC, REDEEMED_TOPIC};
 use sizegate_test_support::client::text;
 use sizegate_test_support::sizegate::program;
 use sizegate_test_support::{
@@ -28,7 +28,7 @@ use tokio_util::sync::CancellationToken;
 use crate::surface::snapshot;
 use crate::surface::snapshot::Entries;
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const HANG_TIMEOUT: Duration = Duration::from_secs(120);
 
 const SETTINGS: &str = "
 inspection: {decode: always}
@@ -159,9 +159,9 @@ fn list_refusal(case: &str, message: Option<&str>, entries: &mut Entries) {
 
 /// Triggers every form of Produce refusal and lists the fields of its message.
 fn refuse_batches(kafka: &Kafka, sizegate: &Sizegate, entries: &mut Entries) {
-    let zeros = |bytes| batch([Record::of_a(bytes)]).codec(Codec::Gzip);
+    let zeros = |bytes| batch([Record::filled(bytes)]).codec(Codec::Gzip);
     let garbage = || {
-        batch([Record::of_a(10)])
+        batch([Record::filled(10)])
             .codec(Codec::Gzip)
             .payload(vec![7; 200])
     };
@@ -171,7 +171,7 @@ fn refuse_batches(kafka: &Kafka, sizegate: &Sizegate, entries: &mut Entries) {
         (
             "record",
             "orders",
-            batch([Record::of_a(10), Record::of_a(2_000).key("k")]),
+            batch([Record::filled(10), Record::filled(2_000).key("k")]),
         ),
         ("uncompressed", "zipped", zeros(10_000_000)),
         ("undecodable", "zipped", garbage()),
@@ -185,7 +185,7 @@ fn refuse_batches(kafka: &Kafka, sizegate: &Sizegate, entries: &mut Entries) {
         (
             "stopped producer",
             "orders",
-            batch([Record::of_a(2_000)]).producer(7, 0, 0),
+            batch([Record::filled(2_000)]).producer(7, 0, 0),
         ),
     ] {
         if case == "stopped producer" {
@@ -215,7 +215,7 @@ fn send_mixed_batch(kafka: &Kafka, sizegate: &Sizegate, topic: &str) -> Option<S
         name: topic.to_owned(),
         id: known.topics[0].topic_id,
     };
-    let records = batch([Record::of_a(10), Record::of_a(2_000)]).base_timestamp(-1);
+    let records = batch([Record::filled(10), Record::filled(2_000)]).base_timestamp(-1);
     let mut connection = Connection::open(sizegate.node(1).as_str());
     connection.api_versions("librdkafka", "2.12.0");
     let parts = [Part::new(&topic, records.build())];
@@ -340,7 +340,7 @@ fn list_proxy(kafka: &Kafka, sizegate: &Sizegate) -> Entries {
         "log line of a refusal",
         &mut entries,
     );
-    let record = eventually(PATIENCE, "the first refusal record", || {
+    let record = eventually(HANG_TIMEOUT, "the first refusal record", || {
         let stored = admin::fetch_stored(&kafka.bootstrap(), "refusals", 0, 1 << 20);
         let stored = String::from_utf8_lossy(&stored).into_owned();
         let mut values = stored.match_indices("{\"").map(|(at, _)| {
@@ -459,7 +459,7 @@ fn list_offline_commands(entries: &mut Entries) {
         entries,
     );
 
-    let certs = Certs::make(dir.path());
+    let certs = Certs::generate(dir.path());
     let (ca, cert, key) = (certs.ca(), certs.cert("server"), certs.key("server"));
     let secured = json!({
         "cluster": {
@@ -503,7 +503,7 @@ fn list_commands(sizegate: &mut Sizegate) -> Entries {
 fn json_fields_exit_codes_and_refusal_fields() {
     let kafka = Kafka::start(LATEST_KAFKA, KafkaOptions::default());
     let claims = Claims::new(&kafka);
-    kafka.alter_topic_config(LOANS, &[("retention.ms", Some("86400000"))]);
+    kafka.alter_topic_config(REDEEMED_TOPIC, &[("retention.ms", Some("86400000"))]);
     for name in [
         "zipped",
         "coded",
@@ -522,18 +522,18 @@ fn json_fields_exit_codes_and_refusal_fields() {
     let store = |address: &str, bytes| {
         let part = Part::new(
             &orders,
-            batch([Record::of_a(bytes)]).base_timestamp(-1).build(),
+            batch([Record::filled(bytes)]).base_timestamp(-1).build(),
         );
         assert_eq!(Connection::open(address).produce(9, 1, &[part])[0].code, 0);
     };
     // This record bypasses the proxy, so that `scan` finds a violation.
     store(&kafka.bootstrap(), 2_000);
-    let mut sizegate = Sizegate::before(&kafka.bootstrap())
+    let mut sizegate = Sizegate::builder(&kafka.bootstrap())
         .listener("frame_bytes: 2MiB")
         .yaml(&format!("{SETTINGS}{}{}", claims.rule(), claims.section()))
         .start();
     store(&sizegate.node(1), 900);
-    claims.make(&sizegate, 0);
+    claims.run_round(&sizegate, 0);
 
     let mut refusals = Entries::new();
     refuse_batches(&kafka, &sizegate, &mut refusals);
@@ -549,7 +549,9 @@ fn json_fields_exit_codes_and_refusal_fields() {
     let now_ms = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as i64;
     let retried = [Part::new(
         &logs,
-        batch([Record::of_a(2_000)]).base_timestamp(now_ms).build(),
+        batch([Record::filled(2_000)])
+            .base_timestamp(now_ms)
+            .build(),
     )];
     for _ in 0..2 {
         assert_eq!(
@@ -561,16 +563,17 @@ fn json_fields_exit_codes_and_refusal_fields() {
 
     sizegate.process().signal("HUP");
     eventually(
-        PATIENCE,
+        HANG_TIMEOUT,
         "a reload, and a record in the fallback topic",
         || {
-            admin::fetch_stored(&sizegate.bootstrap(), RETURNS, 0, 1 << 20);
+            admin::fetch_stored(&sizegate.bootstrap(), MISSING_OBJECTS_TOPIC, 0, 1 << 20);
             let is_reloaded = sizegate.json("/api/v1/status")["reload"].is_object();
-            (is_reloaded && kafka.latest_offset(&format!("{RETURNS}.claim.missing"), 0) > 0)
+            (is_reloaded
+                && kafka.latest_offset(&format!("{MISSING_OBJECTS_TOPIC}.claim.missing"), 0) > 0)
                 .then_some(())
         },
     );
-    eventually(PATIENCE, "a missing fallback topic is noticed", || {
+    eventually(HANG_TIMEOUT, "a missing fallback topic is noticed", || {
         (sizegate.json("/api/v1/claims")["missing_fallback_topics"] != json!([])).then_some(())
     });
     let mut api = list_proxy(&kafka, &sizegate);

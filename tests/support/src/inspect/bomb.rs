@@ -9,7 +9,7 @@ use super::make::{XERIAL_HEADER, varint, xerial_chunk};
 const GIBIBYTE: usize = 1 << 30;
 
 /// Returns the bytes before and after the value in a record whose value is `zeros` zero bytes.
-fn record_around(zeros: usize) -> (Vec<u8>, Vec<u8>) {
+fn record_head_and_tail(zeros: usize) -> (Vec<u8>, Vec<u8>) {
     let mut head = vec![0, 0, 0];
     head.extend(varint(-1));
     head.extend(varint(zeros as i64));
@@ -20,7 +20,7 @@ fn record_around(zeros: usize) -> (Vec<u8>, Vec<u8>) {
 
 /// Writes a record whose value is `zeros` zero bytes to an encoder.
 fn write_record(out: &mut impl Write, zeros: usize) {
-    let (head, tail) = record_around(zeros);
+    let (head, tail) = record_head_and_tail(zeros);
     out.write_all(&head).unwrap();
     let piece = vec![0; 1 << 20];
     for _ in 0..zeros / piece.len() {
@@ -31,7 +31,7 @@ fn write_record(out: &mut impl Write, zeros: usize) {
 
 fn gzip_bomb() -> Vec<u8> {
     // Repeat one gzip member of 4 MiB, because compressing 1 GiB would be slow.
-    let (head, tail) = record_around(GIBIBYTE);
+    let (head, tail) = record_head_and_tail(GIBIBYTE);
     let member = |write: &dyn Fn(&mut dyn Write)| {
         let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::new(1));
         write(&mut encoder);
@@ -54,7 +54,7 @@ fn zstd_bomb() -> Vec<u8> {
 
 /// Returns one lz4 frame that repeats a compressed block of zeros, with the record's head and tail in uncompressed blocks.
 fn lz4_bomb() -> Vec<u8> {
-    let (head, tail) = record_around(GIBIBYTE);
+    let (head, tail) = record_head_and_tail(GIBIBYTE);
     let mut frame = vec![0x04, 0x22, 0x4d, 0x18, 0x60, 0x70, 0x73];
     let stored =
         |bytes: &[u8]| [&(bytes.len() as u32 | 0x8000_0000).to_le_bytes()[..], bytes].concat();
@@ -70,7 +70,7 @@ fn lz4_bomb() -> Vec<u8> {
 }
 
 fn xerial_bomb() -> Vec<u8> {
-    let (head, tail) = record_around(GIBIBYTE);
+    let (head, tail) = record_head_and_tail(GIBIBYTE);
     let mut payload = XERIAL_HEADER.to_vec();
     let zeros = xerial_chunk(&vec![0; 1 << 20]);
     payload.extend(xerial_chunk(&head));
@@ -83,7 +83,7 @@ fn xerial_bomb() -> Vec<u8> {
 
 /// Returns one raw snappy block that expands to 1 GiB: a literal, followed by copies with an offset of one byte.
 fn snappy_bomb() -> Vec<u8> {
-    let (head, tail) = record_around(GIBIBYTE);
+    let (head, tail) = record_head_and_tail(GIBIBYTE);
     let mut declared = head.len() + GIBIBYTE + tail.len();
     let mut block = Vec::new();
     while declared >= 0x80 {

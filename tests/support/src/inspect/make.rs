@@ -100,12 +100,12 @@ pub fn batch_of(codec: Codec, payload: &[u8], count: i32) -> Vec<u8> {
     out.extend((-1i32).to_be_bytes());
     out.extend(count.to_be_bytes());
     out.extend_from_slice(payload);
-    seal(&mut out);
+    update_crc(&mut out);
     out
 }
 
 /// Recomputes the batch's CRC.
-pub fn seal(batch: &mut [u8]) {
+pub fn update_crc(batch: &mut [u8]) {
     let crc = crc32c::crc32c(&batch[21..]);
     batch[17..21].copy_from_slice(&crc.to_be_bytes());
 }
@@ -202,7 +202,7 @@ pub fn text(seed: u64, len: usize) -> Vec<u8> {
 }
 
 /// Returns seeded, incompressible bytes.
-pub fn noise(seed: u64, len: usize) -> Vec<u8> {
+pub fn random_bytes(seed: u64, len: usize) -> Vec<u8> {
     let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
     (0..len)
         .map(|_| {
@@ -215,23 +215,27 @@ pub fn noise(seed: u64, len: usize) -> Vec<u8> {
 }
 
 /// Inspects a batch with a new scratch buffer.
-pub fn look(batch: &[u8], limits: &ContentLimits, effort: InspectOptions) -> Inspection {
+pub fn inspect_with(batch: &[u8], limits: &ContentLimits, effort: InspectOptions) -> Inspection {
     let header = BatchHeader::read(batch).unwrap();
     inspect(&header, batch, limits, effort, &mut Scratch::new())
 }
 
 /// Inspects a batch, doing only the work that the limits require.
-pub fn judge(batch: &[u8], limits: &ContentLimits) -> Inspection {
-    look(batch, limits, InspectOptions::VERDICT)
+pub fn check_limits(batch: &[u8], limits: &ContentLimits) -> Inspection {
+    inspect_with(batch, limits, InspectOptions::VERDICT)
 }
 
 /// Takes all measurements of a batch, without applying limits.
 pub fn measure(batch: &[u8]) -> Inspection {
-    look(batch, &ContentLimits::NONE, InspectOptions::MEASURES)
+    inspect_with(batch, &ContentLimits::NONE, InspectOptions::MEASURES)
 }
 
 /// Returns an lz4 frame that declares a content size of `claim` and has a valid header checksum.
-pub fn lz4_claiming(bytes: &[u8], info: lz4_flex::frame::FrameInfo, claim: u64) -> Vec<u8> {
+pub fn lz4_with_declared_size(
+    bytes: &[u8],
+    info: lz4_flex::frame::FrameInfo,
+    claim: u64,
+) -> Vec<u8> {
     let mut frame = lz4_with(bytes, info.content_size(Some(bytes.len() as u64)));
     frame[6..14].copy_from_slice(&claim.to_le_bytes());
     let mut hash = twox_hash::XxHash32::with_seed(0);

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::{Mutex, OnceLock};
 
-use super::START_LIMIT;
+use super::START_TIMEOUT;
 use crate::process::{Supervised, new_dir};
 use crate::programs::{repo, script};
 use crate::{eventually, lock, ports};
@@ -17,12 +17,12 @@ use crate::{eventually, lock, ports};
 static HOSTS: Mutex<BTreeMap<String, (u16, Supervised)>> = Mutex::new(BTreeMap::new());
 
 /// A node in a shared JVM. Dropping it stops the node and removes its directory.
-pub(super) struct Guest {
+pub(super) struct HostedNode {
     version: String,
     stream: TcpStream,
 }
 
-impl Guest {
+impl HostedNode {
     /// Starts the node in an already formatted directory, without waiting for it.
     pub(super) fn launch(version: &str, dir: &Path) -> Self {
         let mut hosts = lock(&HOSTS);
@@ -39,9 +39,9 @@ impl Guest {
 
     /// Waits until the node is ready.
     pub(super) fn wait_until_up(&self) {
-        self.stream.set_read_timeout(Some(START_LIMIT)).unwrap();
+        self.stream.set_read_timeout(Some(START_TIMEOUT)).unwrap();
         if let Err(error) = (&self.stream).read_exact(&mut [0]) {
-            let said = lock(&HOSTS)[&self.version].1.last_words();
+            let said = lock(&HOSTS)[&self.version].1.output_tail();
             panic!("a node did not start: {error}\n{said}");
         }
     }
@@ -73,8 +73,8 @@ fn start(version: &str) -> (u16, Supervised) {
         script("install/java-classes.sh", &["host"]),
     );
     let process = Supervised::spawn(&command, &dir);
-    let port = eventually(START_LIMIT, "the brokers' JVM listens", || {
-        assert!(process.is_running(), "{}", process.last_words());
+    let port = eventually(START_TIMEOUT, "the brokers' JVM listens", || {
+        assert!(process.is_running(), "{}", process.output_tail());
         let said = process.stdout();
         said.strip_prefix("port=")?.split_once('\n')?.0.parse().ok()
     });

@@ -22,7 +22,7 @@ impl Program {
 
     /// Prepares a class in `tests/clients/java`, with all of the broker's jars. OAuth tokens need Jackson, which
     /// kafka-clients does not include.
-    pub fn java_beside_broker(class: &str, version: &str) -> Self {
+    pub fn java_with_broker_jars(class: &str, version: &str) -> Self {
         Self::jvm(class, version, "broker")
     }
 
@@ -54,12 +54,15 @@ impl Program {
 }
 
 /// Returns a shell-quoted `java` command for this set of jars, to which the caller appends a main class.
-pub fn java_line(version: &str, set: &str) -> String {
+pub fn java_command_line(version: &str, set: &str) -> String {
     format!("java '{}'", arguments(version, set).join("' '"))
 }
 
 /// Returns each batch as Kafka's own reader parses it (`tests/clients/reference`).
-pub fn read_by_kafka<T: DeserializeOwned>(version: &str, batches: &[impl AsRef<[u8]>]) -> Vec<T> {
+pub fn parse_with_kafka<T: DeserializeOwned>(
+    version: &str,
+    batches: &[impl AsRef<[u8]>],
+) -> Vec<T> {
     let program = Program::jvm("Reference", version, "reference");
     let mut framed = Vec::new();
     for batch in batches {

@@ -12,7 +12,7 @@ use crate::process::Supervised;
 
 /// The pool of idle JVMs. When it is full, the JVM that has been idle the longest is evicted.
 static IDLE: Mutex<Vec<Jvm>> = Mutex::new(Vec::new());
-const MOST_IDLE: usize = 10;
+const MAX_IDLE: usize = 10;
 
 struct Jvm {
     class_path: String,
@@ -32,13 +32,13 @@ pub(super) fn run(program: &Program) -> Output {
     let mut jvm = Jvm::idle(words[path_at]).unwrap_or_else(|| Jvm::start(program, options));
     jvm.running.name.clone_from(&program.name);
     jvm.running.limit = program.limit;
-    if !jvm.stays_after(main) {
+    if !jvm.run_main(main) {
         return jvm.running.finish();
     }
     let output = jvm.running.output(0);
     let mut idle = lock(&IDLE);
     idle.insert(0, jvm);
-    idle.truncate(MOST_IDLE);
+    idle.truncate(MAX_IDLE);
     output
 }
 
@@ -67,7 +67,7 @@ impl Jvm {
     }
 
     /// Runs a class with its arguments, and returns whether the JVM is still running afterwards.
-    fn stays_after(&self, main: &[&str]) -> bool {
+    fn run_main(&self, main: &[&str]) -> bool {
         let Running {
             name,
             process,
@@ -82,7 +82,7 @@ impl Jvm {
             Ok(bytes) => bytes == 1,
             Err(error) => panic!(
                 "{name} did not finish within {limit:?}: {error}\n{}",
-                process.last_words()
+                process.output_tail()
             ),
         }
     }

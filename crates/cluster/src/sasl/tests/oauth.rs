@@ -11,7 +11,7 @@ use super::Server;
 use crate::sasl::client_credentials::request_token;
 use crate::sasl::token_cache::TokenCache;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Returns a client with a unique id, because token caches outlive a test and ports are reused.
 fn client(server: &Server) -> ClientCredentials {
@@ -35,7 +35,7 @@ fn issued(number: usize, expires_in: u32) -> (u16, String) {
 }
 
 async fn token(cache: &Arc<TokenCache>) -> Result<String, String> {
-    match cache.token(deadline_in(PATIENCE)).await {
+    match cache.token(deadline_in(HANG_TIMEOUT)).await {
         Ok(token) => Ok(token.value.expose().to_owned()),
         Err(error) => Err(error.to_string()),
     }
@@ -47,7 +47,7 @@ async fn until(condition: impl AsyncFn() -> bool) {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, wait).await.unwrap();
+    tokio::time::timeout(HANG_TIMEOUT, wait).await.unwrap();
 }
 
 #[tokio::test]

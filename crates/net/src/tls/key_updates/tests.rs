@@ -54,7 +54,7 @@ fn limits(provider: &CryptoProvider) -> (Vec<u64>, Vec<u64>) {
 #[test]
 fn both_sides_update_tls_1_3_keys_before_javas_limit_and_keep_the_limits_of_tls_1_2() {
     let dir = tempfile::tempdir().unwrap();
-    let certs = Certs::make(dir.path());
+    let certs = Certs::generate(dir.path());
     let server = tls::server(&server_tls(&certs)).unwrap();
     let client = tls::client(&client_tls(&certs)).unwrap().config;
     #[expect(deprecated, reason = "ring has no post-quantum key exchange")]

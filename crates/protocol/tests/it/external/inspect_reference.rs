@@ -12,10 +12,11 @@ use sizegate_protocol::codec::{DecodeOutcome, DecodeSink, Decoders, scanned_boun
 use sizegate_protocol::inspect::{ContentLimits, InspectOptions, InspectVerdict, Scratch, inspect};
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::inspect::make::{
-    COMPRESSED, Record, XERIAL_HEADER, batch_of, compress, gzip, lz4, lz4_claiming, lz4_with,
-    noise, records, seal, snappy_raw, text, value, varint, xerial, xerial_chunk, zstd, zstd_sized,
+    COMPRESSED, Record, XERIAL_HEADER, batch_of, compress, gzip, lz4, lz4_with,
+    lz4_with_declared_size, random_bytes, records, snappy_raw, text, update_crc, value, varint,
+    xerial, xerial_chunk, zstd, zstd_sized,
 };
-use sizegate_test_support::programs::read_by_kafka;
+use sizegate_test_support::programs::parse_with_kafka;
 
 /// The output of `Reference.java` for one batch.
 #[derive(Debug, serde::Deserialize)]
@@ -156,7 +157,7 @@ fn payloads(bytes: &[u8]) -> Vec<(Codec, Vec<u8>)> {
         ),
         (
             Codec::Lz4,
-            lz4_claiming(bytes, info(BlockSize::Max256KB).block_checksums(true), 7),
+            lz4_with_declared_size(bytes, info(BlockSize::Max256KB).block_checksums(true), 7),
         ),
         (
             Codec::Lz4,
@@ -187,16 +188,16 @@ fn contents() -> Vec<Vec<Record>> {
             .map(|i| value(text(i, 50 + i as usize * 7)))
             .collect(),
         vec![Record {
-            key: Some(noise(1, 70)),
+            key: Some(random_bytes(1, 70)),
             value: Some(text(1, 9_000)),
             headers: vec![
                 header(b"a", Some(b"b")),
-                header(b"longer", Some(&noise(2, 200))),
+                header(b"longer", Some(&random_bytes(2, 200))),
                 header(b"null", None),
             ],
         }],
-        vec![value(text(3, 90_000)), value(noise(4, 70_000))],
-        (0..300).map(|i| value(noise(i, 3))).collect(),
+        vec![value(text(3, 90_000)), value(random_bytes(4, 70_000))],
+        (0..300).map(|i| value(random_bytes(i, 3))).collect(),
     ]
 }
 
@@ -213,7 +214,7 @@ fn damage(payload: &mut Vec<u8>, dice: &mut Dice) {
     match dice.below(8) {
         0 => payload.truncate(payload.len() - 1 - dice.below(payload.len().min(12))),
         1 => payload.truncate(dice.below(payload.len())),
-        2 => payload.extend(noise(dice.0, 1 + dice.below(40))),
+        2 => payload.extend(random_bytes(dice.0, 1 + dice.below(40))),
         3 => payload.extend(vec![0; 1 + dice.below(40)]),
         4 => {
             let at = dice.below(payload.len());
@@ -288,7 +289,7 @@ fn corners() -> Vec<Vec<u8>> {
         let mut ids = batch_of(codec, &compress(codec, &bytes), 2);
         for id in 0..8 {
             ids[22] = id;
-            seal(&mut ids);
+            update_crc(&mut ids);
             out.push(ids.clone());
         }
     }
@@ -343,9 +344,9 @@ fn corners() -> Vec<Vec<u8>> {
     ));
     // Kafka treats a truncated zstd frame after a complete one as the end of the data, if both are in the same read of
     // 131,075 bytes.
-    let next = sizegate_test_support::inspect::make::encode(&value(noise(7, 300)), 1);
+    let next = sizegate_test_support::inspect::make::encode(&value(random_bytes(7, 300)), 1);
     for len in [10].into_iter().chain(131_044..131_058) {
-        let first = zstd(&records(&[value(noise(8, len))]));
+        let first = zstd(&records(&[value(random_bytes(8, len))]));
         let (next, empty) = (zstd(&next), zstd(b""));
         for cut in [
             &next[..next.len() - 3],
@@ -361,7 +362,7 @@ fn corners() -> Vec<Vec<u8>> {
     }
     // These gzip members end at every position near the end of Java's 8 KiB buffer.
     for len in 8_050..8_200 {
-        let a = records(&[value(noise(1, len))]);
+        let a = records(&[value(random_bytes(1, len))]);
         let b = sizegate_test_support::inspect::make::encode(&value("second"), 1);
         out.push(batch_of(Codec::Gzip, &[gzip(&a), gzip(&b)].concat(), 2));
         out.push(batch_of(Codec::Gzip, &[gzip(&a), gzip(&b)].concat(), 1));
@@ -436,7 +437,11 @@ fn corpus() -> Vec<Vec<u8>> {
     }
     for codec in COMPRESSED {
         for seed in 0..50 {
-            out.push(batch_of(codec, &noise(seed, 1 + seed as usize * 3), 1));
+            out.push(batch_of(
+                codec,
+                &random_bytes(seed, 1 + seed as usize * 3),
+                1,
+            ));
         }
     }
     out
@@ -446,7 +451,7 @@ fn corpus() -> Vec<Vec<u8>> {
 fn every_batch_that_kafka_accepts_is_decoded_with_the_same_sizes() {
     let corpus = corpus();
     for version in sizegate_test_support::KAFKA_VERSIONS {
-        let lines = read_by_kafka(version, &corpus);
+        let lines = parse_with_kafka(version, &corpus);
         compare(version, &corpus, &lines);
     }
 }

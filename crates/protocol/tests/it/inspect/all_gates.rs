@@ -6,7 +6,7 @@ use sizegate_protocol::inspect::{
 };
 use sizegate_protocol::vocabulary::{Codec, Gate, Size};
 use sizegate_test_support::inspect::make::{
-    COMPRESSED, Record, batch, judge, look, records, text, value,
+    COMPRESSED, Record, batch, check_limits, inspect_with, records, text, value,
 };
 
 use super::boundaries::limit;
@@ -67,7 +67,7 @@ fn each_gate_reports_its_first_oversized_record_with_the_exact_size() {
 fn a_verdict_names_the_first_oversized_record_rather_than_the_largest() {
     let content = [keyed(0, 10), keyed(0, 1_001), keyed(0, 700_000)];
     for &codec in Codec::ALL {
-        let found = judge(&batch(codec, &content), &limit(Gate::Value, 1_000));
+        let found = check_limits(&batch(codec, &content), &limit(Gate::Value, 1_000));
         let InspectVerdict::Over(over) = found.finding else {
             panic!("{codec}: {found:?}")
         };
@@ -79,7 +79,7 @@ fn a_verdict_names_the_first_oversized_record_rather_than_the_largest() {
 fn a_partially_decoded_batch_reports_the_largest_record_seen_so_far() {
     for (first_bytes, second_bytes, index) in [(100, 900_000, 1), (250_000, 240_000, 0)] {
         let content = [keyed(0, first_bytes), keyed(0, second_bytes)];
-        let found = judge(
+        let found = check_limits(
             &batch(Codec::Gzip, &content),
             &limit(Gate::Uncompressed, 300_000),
         );
@@ -97,7 +97,7 @@ fn two_records_near_the_same_limit_report_the_gate_once() {
     let content = [keyed(0, 900), keyed(0, 950)];
     for codec in COMPRESSED {
         let effort = InspectOptions::VERDICT.with_near_share(0.5);
-        let found = look(&batch(codec, &content), &limit(Gate::Value, 1_000), effort);
+        let found = inspect_with(&batch(codec, &content), &limit(Gate::Value, 1_000), effort);
         assert_eq!(found.near.gates().collect::<Vec<_>>(), [Gate::Value]);
     }
 }

@@ -3,7 +3,7 @@
 use sizegate_protocol::inspect::{ContentLimits, InspectOptions, InspectVerdict, Undecodable};
 use sizegate_protocol::vocabulary::{Codec, Gate, Size};
 use sizegate_test_support::inspect::bomb::{small_bombs, snappy_bombs};
-use sizegate_test_support::inspect::make::{XERIAL_HEADER, batch_of, judge, look};
+use sizegate_test_support::inspect::make::{XERIAL_HEADER, batch_of, check_limits, inspect_with};
 
 #[test]
 fn a_gibibyte_of_zeros_in_any_codec_is_refused_without_unpacking_it() {
@@ -25,7 +25,7 @@ fn a_gibibyte_of_zeros_in_any_codec_is_refused_without_unpacking_it() {
                 },
             ),
         ] {
-            let found = judge(&batch, &limits);
+            let found = check_limits(&batch, &limits);
             let InspectVerdict::Over(over) = found.finding else {
                 panic!("{codec} {gate}: {found:?}")
             };
@@ -33,7 +33,7 @@ fn a_gibibyte_of_zeros_in_any_codec_is_refused_without_unpacking_it() {
             assert!(matches!(over.size, Size::AtLeast(_)), "{codec}: {over:?}");
             assert!(found.decoded_bytes < 32 << 20, "{codec} {gate}: {found:?}");
         }
-        let bounded = look(
+        let bounded = inspect_with(
             &batch,
             &ContentLimits::NONE,
             InspectOptions::MEASURES.decode_at_most(1 << 20),
@@ -57,7 +57,7 @@ fn xerial_chunks_that_claim_fifty_megabytes_and_hold_nothing_are_undecodable() {
         record_bytes: Some(64 << 10),
         ..ContentLimits::NONE
     };
-    let found = judge(&batch_of(Codec::Snappy, &payload, 1), &limits);
+    let found = check_limits(&batch_of(Codec::Snappy, &payload, 1), &limits);
     assert!(
         matches!(
             found.finding,

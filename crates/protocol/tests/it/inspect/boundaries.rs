@@ -7,23 +7,23 @@ use sizegate_protocol::inspect::{
 };
 use sizegate_protocol::vocabulary::{Codec, Gate, Size};
 use sizegate_test_support::inspect::make::{
-    COMPRESSED, Record, batch, judge, measure, noise, records, text, value,
+    COMPRESSED, Record, batch, check_limits, measure, random_bytes, records, text, value,
 };
 
 /// Returns three records. The middle one has the largest key, value and headers.
 pub fn content() -> Vec<Record> {
     let headers = vec![
-        (b"trace".to_vec(), Some(noise(2, 300))),
+        (b"trace".to_vec(), Some(random_bytes(2, 300))),
         (b"none".to_vec(), None),
     ];
     vec![
         Record {
-            key: Some(noise(3, 10)),
+            key: Some(random_bytes(3, 10)),
             value: Some(text(1, 1_000)),
             headers: vec![],
         },
         Record {
-            key: Some(noise(4, 200)),
+            key: Some(random_bytes(4, 200)),
             value: Some(text(2, 70_000)),
             headers,
         },
@@ -84,12 +84,13 @@ fn each_record_gate_passes_at_the_limit_and_refuses_one_byte_more() {
         for (gate, size) in sizes() {
             for within in [size, size + 1] {
                 assert_eq!(
-                    judge(&batch, &limit(gate, within)).finding,
+                    check_limits(&batch, &limit(gate, within)).finding,
                     InspectVerdict::Within,
                     "{codec} {gate}"
                 );
             }
-            let InspectVerdict::Over(over) = judge(&batch, &limit(gate, size - 1)).finding else {
+            let InspectVerdict::Over(over) = check_limits(&batch, &limit(gate, size - 1)).finding
+            else {
                 panic!("{codec} {gate}")
             };
             assert_eq!(
@@ -117,12 +118,12 @@ fn the_uncompressed_gate_passes_at_the_limit_and_refuses_one_byte_more() {
         for within in [uncompressed, uncompressed + 1] {
             let limits = limit(Gate::Uncompressed, within);
             assert_eq!(
-                judge(&batch, &limits).finding,
+                check_limits(&batch, &limits).finding,
                 InspectVerdict::Within,
                 "{codec}"
             );
         }
-        let found = judge(&batch, &limit(Gate::Uncompressed, uncompressed - 1));
+        let found = check_limits(&batch, &limit(Gate::Uncompressed, uncompressed - 1));
         let InspectVerdict::Over(over) = found.finding else {
             panic!("{codec}")
         };
@@ -138,7 +139,7 @@ fn the_uncompressed_gate_passes_at_the_limit_and_refuses_one_byte_more() {
 fn a_decode_that_stops_at_the_limit_reports_a_lower_bound() {
     for codec in COMPRESSED {
         let batch = batch(codec, &[value(text(1, 3_000_000))]);
-        let found = judge(&batch, &limit(Gate::Uncompressed, 1_000_000));
+        let found = check_limits(&batch, &limit(Gate::Uncompressed, 1_000_000));
         let InspectVerdict::Over(SizeViolation {
             size: Size::AtLeast(bytes),
             ..
@@ -161,7 +162,7 @@ fn a_record_far_over_its_limit_is_reported_with_a_lower_bound() {
     for codec in COMPRESSED {
         let whole = 20_000_000;
         let batch = batch(codec, &[value("small"), value(vec![b'A'; whole])]);
-        let found = judge(&batch, &limit(Gate::Record, 65_536));
+        let found = check_limits(&batch, &limit(Gate::Record, 65_536));
         let InspectVerdict::Over(over) = found.finding else {
             panic!("{codec}: {found:?}")
         };
@@ -194,12 +195,12 @@ fn the_ratio_gate_looks_at_batches_above_one_mebibyte_only() {
             "{codec}"
         );
         assert_eq!(
-            judge(&mebibyte, &ratio(2.0)).finding,
+            check_limits(&mebibyte, &ratio(2.0)).finding,
             InspectVerdict::Within,
             "{codec}"
         );
         let one_more = batch(codec, &[value(vec![b'A'; 1024 * 1024 - 61 - 10])]);
-        let InspectVerdict::Over(over) = judge(&one_more, &ratio(2.0)).finding else {
+        let InspectVerdict::Over(over) = check_limits(&one_more, &ratio(2.0)).finding else {
             panic!("{codec}")
         };
         assert_eq!(
@@ -210,13 +211,16 @@ fn the_ratio_gate_looks_at_batches_above_one_mebibyte_only() {
         let wire = one_more.len() as f64;
         let exact = (1024.0 * 1024.0 + 1.0) / wire;
         assert_eq!(
-            judge(&one_more, &ratio(exact + 0.001)).finding,
+            check_limits(&one_more, &ratio(exact + 0.001)).finding,
             InspectVerdict::Within,
             "{codec}"
         );
     }
-    let plain = batch(Codec::None, &[value(noise(1, 2_000_000))]);
-    assert_eq!(judge(&plain, &ratio(1.0)).finding, InspectVerdict::Within);
+    let plain = batch(Codec::None, &[value(random_bytes(1, 2_000_000))]);
+    assert_eq!(
+        check_limits(&plain, &ratio(1.0)).finding,
+        InspectVerdict::Within
+    );
 }
 
 #[test]
@@ -228,7 +232,7 @@ fn the_stricter_of_the_uncompressed_and_ratio_limits_is_reported() {
             ratio: Some(ratio),
             ..ContentLimits::NONE
         };
-        match judge(&batch, &limits).finding {
+        match check_limits(&batch, &limits).finding {
             InspectVerdict::Over(over) => over.gate,
             other => panic!("{other:?}"),
         }
@@ -242,9 +246,12 @@ fn the_largest_record_is_known_when_only_the_batch_is_over() {
     // This is a real-world case: one batch holds two records, each with a body of 20,008 bytes.
     let batch = batch(
         Codec::None,
-        &[value(noise(1, 20_000)), value(noise(2, 20_000))],
+        &[
+            value(random_bytes(1, 20_000)),
+            value(random_bytes(2, 20_000)),
+        ],
     );
-    let found = judge(&batch, &limit(Gate::Uncompressed, 32_768));
+    let found = check_limits(&batch, &limit(Gate::Uncompressed, 32_768));
     assert!(matches!(
         found.finding,
         InspectVerdict::Over(SizeViolation {
@@ -272,7 +279,7 @@ fn all_overs(batch: &[u8], limits: &ContentLimits) -> Vec<(Gate, Size)> {
 #[test]
 fn checking_all_gates_finds_violations_far_beyond_the_uncompressed_limit() {
     let last = Record {
-        key: Some(noise(1, 200)),
+        key: Some(random_bytes(1, 200)),
         ..value("last")
     };
     let content = [value(vec![b'A'; 8_000_000]), last];

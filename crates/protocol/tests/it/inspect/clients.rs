@@ -8,7 +8,7 @@ use sizegate_protocol::batch::{BATCH_HEADER_BYTES, BatchHeader, RecordStream};
 use sizegate_protocol::codec::{DecodeOutcome, DecodeSink, Decoders, scanned_bound};
 use sizegate_protocol::inspect::{ContentLimits, InspectOptions, InspectVerdict, Scratch, inspect};
 use sizegate_protocol::vocabulary::{Codec, Size};
-use sizegate_test_support::inspect::make::{judge, measure};
+use sizegate_test_support::inspect::make::{check_limits, measure};
 use sizegate_test_support::programs::repo;
 
 #[derive(serde::Deserialize)]
@@ -173,7 +173,7 @@ fn limits_of_exactly_the_measured_sizes_pass_every_client_and_one_less_refuses()
             ..ContentLimits::NONE
         };
         assert_eq!(
-            judge(batch, &exact).finding,
+            check_limits(batch, &exact).finding,
             InspectVerdict::Within,
             "{}",
             expected.file
@@ -194,7 +194,7 @@ fn limits_of_exactly_the_measured_sizes_pass_every_client_and_one_less_refuses()
             },
         ] {
             assert!(
-                matches!(judge(batch, &tight).finding, InspectVerdict::Over(_)),
+                matches!(check_limits(batch, &tight).finding, InspectVerdict::Over(_)),
                 "{}: {tight:?}",
                 expected.file
             );
@@ -209,7 +209,7 @@ fn every_clients_batches_are_bounded_exactly_and_only_gzip_needs_a_decode() {
         ..ContentLimits::NONE
     };
     each_batch(|expected, batch, header| {
-        let found = judge(batch, &roomy);
+        let found = check_limits(batch, &roomy);
         assert_eq!(found.finding, InspectVerdict::Within, "{}", expected.file);
         let codec = header.codec().unwrap();
         if codec != Codec::Gzip {
@@ -241,7 +241,7 @@ fn a_wrong_crc_replaces_a_size_violation_and_is_ignored_within_the_limits() {
             ..ContentLimits::NONE
         };
         assert_eq!(
-            judge(&wrong, &tight).finding,
+            check_limits(&wrong, &tight).finding,
             InspectVerdict::BadCrc,
             "{}",
             expected.file

@@ -7,8 +7,8 @@ use sizegate_protocol::codec::{DecodeError, scanned_bound};
 use sizegate_protocol::inspect::{ContentLimits, InspectVerdict, Undecodable};
 use sizegate_protocol::vocabulary::{Codec, Size};
 use sizegate_test_support::inspect::make::{
-    XERIAL_HEADER, batch_of, gzip, judge, lz4_claiming, lz4_with, measure, noise, records,
-    snappy_raw, text, value, xerial, xerial_chunk, zstd, zstd_sized,
+    XERIAL_HEADER, batch_of, check_limits, gzip, lz4_with, lz4_with_declared_size, measure,
+    random_bytes, records, snappy_raw, text, value, xerial, xerial_chunk, zstd, zstd_sized,
 };
 
 /// Limits that force a decode, regardless of the sizes that the payload's headers declare.
@@ -32,12 +32,12 @@ fn reads(codec: Codec, payload: &[u8]) {
         Some(Size::Exact(61 + content.len() as u64))
     );
     assert_eq!(measure(&batch).records, Some(300));
-    assert_eq!(judge(&batch, &DEEP).finding, InspectVerdict::Within);
+    assert_eq!(check_limits(&batch, &DEEP).finding, InspectVerdict::Within);
 }
 
 fn fails(codec: Codec, payload: &[u8], why: DecodeError) {
     let (_, count) = content();
-    let found = judge(&batch_of(codec, payload, count), &DEEP);
+    let found = check_limits(&batch_of(codec, payload, count), &DEEP);
     assert_eq!(
         found.finding,
         InspectVerdict::Undecodable(Undecodable::Payload(why))
@@ -58,7 +58,7 @@ fn concatenated_gzip_members_are_decoded_as_one_payload() {
 #[test]
 fn trailing_garbage_after_a_gzip_member_is_ignored() {
     let (content, _) = content();
-    for garbage in [vec![0], vec![0x1f], noise(1, 100), vec![0; 5_000]] {
+    for garbage in [vec![0], vec![0x1f], random_bytes(1, 100), vec![0; 5_000]] {
         reads(Codec::Gzip, &[gzip(&content), garbage].concat());
     }
 }
@@ -155,7 +155,7 @@ fn a_snappy_copy_may_reach_back_to_the_start_of_its_block() {
     // The block holds random bytes and then a copy of the first 64 of them. The copy has a four-byte offset, which Google's
     // encoder never writes. The largest block is decoded through the sliding window.
     for filler in [100_000usize, 3 * 1024 * 1024, 9 * 1024 * 1024] {
-        let plain = noise(7, filler);
+        let plain = random_bytes(7, filler);
         let record_head = records(&[value(plain.clone())]);
         let mut record = record_head.clone();
         let tail = &plain[..64];
@@ -197,7 +197,7 @@ fn literal(block: &mut Vec<u8>, bytes: &[u8]) {
 fn snappy_copies_of_every_offset_and_length_match_the_reference_decoder() {
     for offset in 1..=80usize {
         for length in 1..=64usize {
-            let seed = noise(offset as u64, 80);
+            let seed = random_bytes(offset as u64, 80);
             let mut block = unsigned(80 + length + 1);
             literal(&mut block, &seed);
             block.push(((length - 1) << 2) as u8 | 2);
@@ -268,7 +268,7 @@ fn lz4_content_checksums_and_sizes_are_not_verified() {
     reads(Codec::Lz4, &frame);
     for claim in [0, 7, u64::MAX] {
         let info = FrameInfo::new().block_size(BlockSize::Max64KB);
-        reads(Codec::Lz4, &lz4_claiming(&content, info, claim));
+        reads(Codec::Lz4, &lz4_with_declared_size(&content, info, claim));
     }
     // The content checksum is not verified, but it must be present.
     frame.pop();
@@ -363,9 +363,9 @@ fn scanning_gzip_symbols_gives_the_exact_size_for_every_block_type() {
         vec![7],
         vec![0; 1_000_000],
         text(1, 300_000),
-        noise(2, 200_000),
+        random_bytes(2, 200_000),
         skewed,
-        [text(3, 40_000), noise(4, 40_000), vec![b'A'; 40_000]].concat(),
+        [text(3, 40_000), random_bytes(4, 40_000), vec![b'A'; 40_000]].concat(),
         // Very uneven byte frequencies produce Huffman codes of every length.
         (0..16u32)
             .flat_map(|n| vec![n as u8; 1 << n])
@@ -373,7 +373,7 @@ fn scanning_gzip_symbols_gives_the_exact_size_for_every_block_type() {
             .collect(),
         (0..16u32)
             .flat_map(|n| {
-                noise(u64::from(n), 1 << n)
+                random_bytes(u64::from(n), 1 << n)
                     .into_iter()
                     .map(move |b| b & (n as u8))
             })

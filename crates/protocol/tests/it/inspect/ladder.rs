@@ -6,7 +6,8 @@ use sizegate_protocol::inspect::{
 };
 use sizegate_protocol::vocabulary::{Codec, Size};
 use sizegate_test_support::inspect::make::{
-    COMPRESSED, batch, batch_of, judge, look, measure, records, text, value, xerial, zstd_sized,
+    COMPRESSED, batch, batch_of, check_limits, inspect_with, measure, records, text, value, xerial,
+    zstd_sized,
 };
 
 const MEBIBYTE: u64 = 1024 * 1024;
@@ -19,14 +20,14 @@ const UNCOMPRESSED_4_MIB: ContentLimits = ContentLimits {
 #[test]
 fn without_limits_nothing_is_read() {
     for codec in COMPRESSED {
-        let found = judge(&batch_of(codec, b"rubbish", 1), &ContentLimits::NONE);
+        let found = check_limits(&batch_of(codec, b"rubbish", 1), &ContentLimits::NONE);
         assert_eq!(
             (found.finding, found.proof, found.decoded_bytes),
             (InspectVerdict::Within, Proof::Header, 0)
         );
         assert_eq!(found.uncompressed, None);
     }
-    let plain = judge(&batch(Codec::None, &[value("x")]), &ContentLimits::NONE);
+    let plain = check_limits(&batch(Codec::None, &[value("x")]), &ContentLimits::NONE);
     assert_eq!(plain.uncompressed, Some(Size::Exact(61 + 8)));
 }
 
@@ -38,10 +39,10 @@ fn an_uncompressed_batch_within_every_limit_by_its_header_is_not_walked() {
         ..ContentLimits::NONE
     };
     assert_eq!(
-        judge(&batch_of(Codec::None, &[0xff; 100], 1), &limits).proof,
+        check_limits(&batch_of(Codec::None, &[0xff; 100], 1), &limits).proof,
         Proof::Header
     );
-    let found = judge(&batch(Codec::None, &[value(text(1, 100))]), &limits);
+    let found = check_limits(&batch(Codec::None, &[value(text(1, 100))]), &limits);
     assert_eq!(found.proof, Proof::Walk);
 }
 
@@ -52,7 +53,7 @@ fn ordinary_batches_in_the_default_profile_are_decided_without_a_decode_except_f
             let content: Vec<_> = (0..size / 1024)
                 .map(|i| value(text(i as u64, 1_000)))
                 .collect();
-            let found = judge(&batch(codec, &content), &UNCOMPRESSED_4_MIB);
+            let found = check_limits(&batch(codec, &content), &UNCOMPRESSED_4_MIB);
             assert_eq!(
                 (found.finding, found.proof, found.decoded_bytes),
                 (InspectVerdict::Within, Proof::UpperBound, 0)
@@ -65,23 +66,23 @@ fn ordinary_batches_in_the_default_profile_are_decided_without_a_decode_except_f
 fn a_gzip_batch_is_decoded_only_if_its_maximum_expansion_could_exceed_the_limit() {
     let small = batch(Codec::Gzip, &[value(text(1, 12_000))]);
     assert!(small.len() < 4_000, "{}", small.len());
-    let found = judge(&small, &UNCOMPRESSED_4_MIB);
+    let found = check_limits(&small, &UNCOMPRESSED_4_MIB);
     assert_eq!((found.proof, found.scanned_bytes), (Proof::UpperBound, 0));
     let content = [value(text(1, 60_000))];
     let large = batch(Codec::Gzip, &content);
     assert!(large.len() > 8_000, "{}", large.len());
-    let found = judge(&large, &UNCOMPRESSED_4_MIB);
+    let found = check_limits(&large, &UNCOMPRESSED_4_MIB);
     let cost = records(&content).len() as u64;
     assert_eq!((found.proof, found.decoded_bytes), (Proof::Decode, cost));
     assert_eq!(found.scanned_bytes, 0);
     let little = InspectOptions::VERDICT.decode_at_most(cost - 1);
     assert_eq!(
-        look(&large, &UNCOMPRESSED_4_MIB, little).finding,
+        inspect_with(&large, &UNCOMPRESSED_4_MIB, little).finding,
         InspectVerdict::Unfinished
     );
     let exact = 61 + records(&content).len() as u64;
     let limited_to = |bytes| {
-        judge(
+        check_limits(
             &large,
             &ContentLimits {
                 uncompressed_bytes: Some(bytes),
@@ -109,7 +110,7 @@ fn lz4_blocks_of_4_mib_are_scanned_when_the_header_bound_is_too_loose() {
     let content: Vec<_> = (0..200).map(|i| value(text(i, 1_000))).collect();
     let payload = sizegate_test_support::inspect::make::lz4_with(&records(&content), info);
     assert!(payload.len() > 16 * 1024);
-    let found = judge(&batch_of(Codec::Lz4, &payload, 200), &UNCOMPRESSED_4_MIB);
+    let found = check_limits(&batch_of(Codec::Lz4, &payload, 200), &UNCOMPRESSED_4_MIB);
     assert_eq!((found.proof, found.decoded_bytes), (Proof::UpperBound, 0));
     assert_eq!(
         found.uncompressed,
@@ -129,7 +130,7 @@ fn declared_sizes_are_exact_where_decoders_enforce_them() {
         (Codec::Snappy, xerial(&bytes)),
         (Codec::Zstd, zstd_sized(&bytes)),
     ] {
-        let found = judge(&batch_of(codec, &payload, 1), &UNCOMPRESSED_4_MIB);
+        let found = check_limits(&batch_of(codec, &payload, 1), &UNCOMPRESSED_4_MIB);
         assert_eq!(found.proof, Proof::UpperBound);
         assert_eq!(
             found.uncompressed,
@@ -143,8 +144,8 @@ fn declared_sizes_are_exact_where_decoders_enforce_them() {
 fn measuring_sizes_changes_neither_the_verdict_nor_the_proof() {
     for codec in COMPRESSED {
         let batch = batch(codec, &[value(text(1, 3_000)), value("")]);
-        let verdict = judge(&batch, &UNCOMPRESSED_4_MIB);
-        let measured = look(&batch, &UNCOMPRESSED_4_MIB, InspectOptions::MEASURES);
+        let verdict = check_limits(&batch, &UNCOMPRESSED_4_MIB);
+        let measured = inspect_with(&batch, &UNCOMPRESSED_4_MIB, InspectOptions::MEASURES);
         assert_eq!(
             (verdict.finding, verdict.proof),
             (measured.finding, measured.proof),
@@ -156,7 +157,7 @@ fn measuring_sizes_changes_neither_the_verdict_nor_the_proof() {
             "{codec}"
         );
         // An undecodable batch is not refused if no limit requires decoding it.
-        let rubbish = look(
+        let rubbish = inspect_with(
             &batch_of(codec, b"rubbish", 1),
             &ContentLimits::NONE,
             InspectOptions::MEASURES,
@@ -178,7 +179,7 @@ fn a_decode_that_exhausts_its_budget_is_unfinished_and_can_be_retried() {
     for codec in COMPRESSED {
         let content: Vec<_> = (0..50).map(|i| value(text(i, 100_000))).collect();
         let batch = batch(codec, &content);
-        let short = look(
+        let short = inspect_with(
             &batch,
             &limits,
             InspectOptions::VERDICT.decode_at_most(256 * 1024),
@@ -186,11 +187,11 @@ fn a_decode_that_exhausts_its_budget_is_unfinished_and_can_be_retried() {
         assert_eq!(short.finding, InspectVerdict::Unfinished, "{codec}");
         assert!(short.decoded_bytes <= 256 * 1024 + 1, "{codec}");
         assert_eq!(
-            judge(&batch, &limits).finding,
+            check_limits(&batch, &limits).finding,
             InspectVerdict::Within,
             "{codec}"
         );
-        let measured = look(
+        let measured = inspect_with(
             &batch,
             &ContentLimits::NONE,
             InspectOptions::MEASURES.decode_at_most(256 * 1024),

@@ -5,8 +5,8 @@ use sizegate_protocol::codec::DecodeError;
 use sizegate_protocol::inspect::{ContentLimits, InspectVerdict, Undecodable};
 use sizegate_protocol::vocabulary::{Codec, Gate};
 use sizegate_test_support::inspect::make::{
-    COMPRESSED, XERIAL_HEADER, batch, batch_of, body, compress, encode, judge, measure, records,
-    seal, snappy_raw, text, value, varint, zstd_sized,
+    COMPRESSED, XERIAL_HEADER, batch, batch_of, body, check_limits, compress, encode, measure,
+    records, snappy_raw, text, update_crc, value, varint, zstd_sized,
 };
 
 /// Limits that force a decode, regardless of the sizes that the payload's headers declare.
@@ -17,7 +17,7 @@ const DEEP: ContentLimits = ContentLimits {
 };
 
 fn reason(batch: &[u8]) -> Undecodable {
-    match judge(batch, &DEEP).finding {
+    match check_limits(batch, &DEEP).finding {
         InspectVerdict::Undecodable(reason) => reason,
         other => panic!("{other:?}"),
     }
@@ -94,7 +94,7 @@ fn a_truncated_batch_fails_the_crc_check() {
     let mut batch = batch(Codec::Zstd, &[value(text(1, 100))]);
     batch.pop();
     assert!(matches!(
-        judge(&batch, &DEEP).finding,
+        check_limits(&batch, &DEEP).finding,
         InspectVerdict::BadCrc
     ));
 }
@@ -104,11 +104,11 @@ fn an_unknown_codec_is_undecodable_only_if_a_limit_requires_decoding() {
     for id in 5..=7u8 {
         let mut batch = batch(Codec::None, &[value("x")]);
         batch[22] = id;
-        seal(&mut batch);
+        update_crc(&mut batch);
         assert_eq!(reason(&batch), Undecodable::UnknownCodec);
         assert_eq!(reason(&batch).label(), "unknown_codec");
         assert_eq!(
-            judge(&batch, &ContentLimits::NONE).finding,
+            check_limits(&batch, &ContentLimits::NONE).finding,
             InspectVerdict::Within
         );
         assert_eq!(measure(&batch).finding, InspectVerdict::Within);
@@ -177,7 +177,8 @@ fn a_fake_gzip_trailer_does_not_hide_the_uncompressed_size() {
         uncompressed_bytes: Some(1 << 20),
         ..ContentLimits::NONE
     };
-    let InspectVerdict::Over(over) = judge(&batch_of(Codec::Gzip, &payload, 1), &limits).finding
+    let InspectVerdict::Over(over) =
+        check_limits(&batch_of(Codec::Gzip, &payload, 1), &limits).finding
     else {
         panic!()
     };
@@ -204,7 +205,7 @@ fn bytes_after_the_end_of_a_batch_are_ignored() {
         batch.extend([0xab; 16]);
         assert_eq!(measure(&batch), before, "{codec}");
         assert_eq!(
-            judge(&batch, &DEEP).finding,
+            check_limits(&batch, &DEEP).finding,
             InspectVerdict::Within,
             "{codec}"
         );
@@ -221,7 +222,7 @@ fn the_largest_of_a_hundred_thousand_tiny_records_is_found() {
             value_bytes: Some(499),
             ..ContentLimits::NONE
         };
-        let InspectVerdict::Over(over) = judge(&batch, &limits).finding else {
+        let InspectVerdict::Over(over) = check_limits(&batch, &limits).finding else {
             panic!("{codec}")
         };
         assert_eq!(
@@ -259,7 +260,7 @@ fn a_zstd_frame_cannot_evade_a_limit_by_understating_its_size() {
                 uncompressed_bytes: Some(4_000_000),
                 ..ContentLimits::NONE
             };
-            let finding = judge(&batch, &limits).finding;
+            let finding = check_limits(&batch, &limits).finding;
             assert!(
                 matches!(
                     finding,

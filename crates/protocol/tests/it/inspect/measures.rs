@@ -7,7 +7,7 @@ use sizegate_protocol::batch::{BatchHeader, walk_records};
 use sizegate_protocol::inspect::{BatchMaxima, ContentLimits, InspectOptions, InspectVerdict};
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::inspect::make::{
-    COMPRESSED, Record, batch, batch_of, compress, look, measure, records, text, value,
+    COMPRESSED, Record, batch, batch_of, compress, inspect_with, measure, records, text, value,
 };
 
 fn measured(content: &[Record]) -> BatchMaxima {
@@ -26,7 +26,7 @@ fn assert_agree(codec: Codec, content: &[Record], limits: &ContentLimits, share:
     let batch = batch(codec, content);
     let header = BatchHeader::read(&batch).unwrap();
     let effort = InspectOptions::VERDICT.with_near_share(share);
-    let found = look(&batch, limits, effort);
+    let found = inspect_with(&batch, limits, effort);
     let concluded = measured(content).within(&header, limits, effort);
     match (concluded, found.finding) {
         (Some(concluded), InspectVerdict::Within) => {

@@ -2,7 +2,7 @@
 
 use sizegate_protocol::inspect::{ContentLimits, InspectOptions, InspectVerdict};
 use sizegate_protocol::vocabulary::{Codec, Gate};
-use sizegate_test_support::inspect::make::{batch, look, records, text, value};
+use sizegate_test_support::inspect::make::{batch, inspect_with, records, text, value};
 
 use super::boundaries::{content, limit, sizes};
 
@@ -10,7 +10,7 @@ use super::boundaries::{content, limit, sizes};
 const HALF: f64 = 0.5;
 
 fn near(batch: &[u8], limits: &ContentLimits) -> (Vec<Gate>, InspectVerdict) {
-    let found = look(batch, limits, InspectOptions::VERDICT.with_near_share(HALF));
+    let found = inspect_with(batch, limits, InspectOptions::VERDICT.with_near_share(HALF));
     (found.near.gates().collect(), found.finding)
 }
 
@@ -31,7 +31,7 @@ fn assert_near_at(batch: &[u8], gate: Gate, size: u64, limits: impl Fn(u64) -> C
             (expected, InspectVerdict::Within),
             "{gate} {limit_bytes}"
         );
-        let found = look(batch, &limits(limit_bytes), InspectOptions::VERDICT);
+        let found = inspect_with(batch, &limits(limit_bytes), InspectOptions::VERDICT);
         assert_eq!(
             found.near.gates().count(),
             0,
@@ -153,8 +153,8 @@ fn exhausting_the_budget_in_a_near_limit_check_does_not_change_the_verdict() {
         let effort = InspectOptions::VERDICT
             .with_near_share(HALF)
             .decode_at_most(1_000);
-        let found = look(&batch, &limits, effort);
-        let is_proven = look(
+        let found = inspect_with(&batch, &limits, effort);
+        let is_proven = inspect_with(
             &batch,
             &limits,
             InspectOptions::VERDICT.decode_at_most(1_000),
@@ -174,7 +174,7 @@ fn a_near_limit_result_from_headers_is_kept_when_the_decode_budget_runs_out() {
     let effort = InspectOptions::MEASURES
         .with_near_share(HALF)
         .decode_at_most(1_000);
-    let found = look(&batch, &limit(Gate::Uncompressed, 220_000), effort);
+    let found = inspect_with(&batch, &limit(Gate::Uncompressed, 220_000), effort);
     assert!(found.is_cut);
     assert_eq!(found.near.gates().collect::<Vec<_>>(), [Gate::Uncompressed]);
 }

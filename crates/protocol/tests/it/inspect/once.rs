@@ -9,8 +9,8 @@ use sizegate_protocol::inspect::{
 };
 use sizegate_protocol::vocabulary::{Codec, Gate, Size};
 use sizegate_test_support::inspect::make::{
-    COMPRESSED, batch, batch_of, compress, gzip, judge, look, lz4_with, records, snappy_raw, text,
-    value,
+    COMPRESSED, batch, batch_of, check_limits, compress, gzip, inspect_with, lz4_with, records,
+    snappy_raw, text, value,
 };
 
 const README_LIMITS: ContentLimits = ContentLimits {
@@ -108,7 +108,7 @@ fn empty_deflate_blocks_count_against_the_budget() {
         .all_or_nothing();
     let (found, produced) = counted(&batch, effort);
     assert_eq!((found.finding, produced), (InspectVerdict::Unfinished, 0));
-    let found = judge(&batch, &README_LIMITS);
+    let found = check_limits(&batch, &README_LIMITS);
     assert_eq!(found.finding, InspectVerdict::Within);
 }
 
@@ -155,7 +155,7 @@ fn a_false_gzip_size_neither_hides_content_nor_escapes_the_budget() {
         let claim = claim.to_le_bytes();
         let replaced = [&honest[..honest.len() - 4], &claim].concat();
         let error = Undecodable::Payload(DecodeError::ChecksumMismatch);
-        let found = judge(&batch_of(Codec::Gzip, &replaced, 900), &README_LIMITS);
+        let found = check_limits(&batch_of(Codec::Gzip, &replaced, 900), &README_LIMITS);
         assert_eq!(
             found.finding,
             InspectVerdict::Undecodable(error),
@@ -163,7 +163,7 @@ fn a_false_gzip_size_neither_hides_content_nor_escapes_the_budget() {
         );
 
         let appended = batch_of(Codec::Gzip, &[&honest[..], &claim].concat(), 900);
-        let found = judge(&appended, &README_LIMITS);
+        let found = check_limits(&appended, &README_LIMITS);
         assert_eq!(
             found.uncompressed,
             Some(Size::Exact(61 + content.len() as u64))
@@ -193,12 +193,12 @@ fn a_broken_batch_that_cannot_exceed_a_limit_is_left_to_the_broker() {
             record_bytes: Some(record_bytes),
             ..ContentLimits::NONE
         };
-        let found = judge(&batch, &limited_to(content.len() as u64));
+        let found = check_limits(&batch, &limited_to(content.len() as u64));
         assert_eq!(
             (found.finding, found.proof),
             (InspectVerdict::Within, Proof::UpperBound)
         );
-        let found = judge(&batch, &limited_to(content.len() as u64 - 1));
+        let found = check_limits(&batch, &limited_to(content.len() as u64 - 1));
         assert!(
             matches!(found.finding, InspectVerdict::Undecodable(_)),
             "{found:?}"
@@ -217,9 +217,9 @@ fn checking_all_gates_names_the_same_first_violation_as_a_verdict() {
                 uncompressed_bytes: Some(uncompressed_bytes),
                 ..README_LIMITS
             };
-            let verdict = judge(&batch, &limits).finding;
+            let verdict = check_limits(&batch, &limits).finding;
             assert!(matches!(verdict, InspectVerdict::Over(over) if over.gate == gate));
-            let all = look(&batch, &limits, InspectOptions::VERDICT.with_all_gates());
+            let all = inspect_with(&batch, &limits, InspectOptions::VERDICT.with_all_gates());
             assert_eq!(all.finding, verdict, "{codec} {gate}");
         }
     }
@@ -262,7 +262,7 @@ fn records_are_not_decompressed_beyond_their_declared_size_or_their_first_gzip_m
         let batch = batch_of(Codec::Gzip, &payload, 900);
         assert!(decompressed(&batch).is_none());
         assert_eq!(
-            judge(&batch, &README_LIMITS).finding,
+            check_limits(&batch, &README_LIMITS).finding,
             InspectVerdict::Within
         );
     }

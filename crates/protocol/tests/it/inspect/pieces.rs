@@ -8,8 +8,8 @@ use sizegate_protocol::codec::{DecodeOutcome, DecodeSink, Decoders, scanned_boun
 use sizegate_protocol::inspect::{ContentLimits, InspectOptions, InspectVerdict, Scratch, inspect};
 use sizegate_protocol::vocabulary::{Codec, Size};
 use sizegate_test_support::inspect::make::{
-    COMPRESSED, Record, batch, batch_of, body, compress, encode, judge, look, measure, records,
-    varint, xerial, zstd_sized,
+    COMPRESSED, Record, batch, batch_of, body, check_limits, compress, encode, inspect_with,
+    measure, records, varint, xerial, zstd_sized,
 };
 
 struct Bytes(Vec<u8>);
@@ -164,7 +164,7 @@ proptest! {
         for codec in [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
             let batch = batch(codec, &content);
             for effort in [InspectOptions::VERDICT, InspectOptions::MEASURES] {
-                let found = look(&batch, &limits, effort);
+                let found = inspect_with(&batch, &limits, effort);
                 prop_assert_eq!(matches!(found.finding, InspectVerdict::Over(_)), is_over, "{} {:?}", codec, found);
                 if let Some(Size::Exact(size)) = found.uncompressed {
                     prop_assert_eq!(size, bytes.len() as u64 + 61);
@@ -188,7 +188,7 @@ proptest! {
                 Codec::Snappy | Codec::None => Vec::new(),
             };
             magic.extend(&payload);
-            let found = judge(&batch_of(codec, &magic, count), &limits);
+            let found = check_limits(&batch_of(codec, &magic, count), &limits);
             if let InspectVerdict::Over(over) = found.finding {
                 prop_assert!(over.size.bytes() > limit);
             }
@@ -231,7 +231,7 @@ fn a_wrong_record_length_is_tolerated_only_in_a_compressed_batch() {
             record_bytes: Some(5),
             ..ContentLimits::NONE
         };
-        let plain = judge(&batch_of(Codec::None, &bytes, 1), &limits);
+        let plain = check_limits(&batch_of(Codec::None, &bytes, 1), &limits);
         assert!(
             matches!(plain.finding, InspectVerdict::Undecodable(_)),
             "{plain:?}"

@@ -83,15 +83,15 @@ fn rules(random: &mut Random) -> Rules {
     let rules = TOPICS.map(|topic| Rule {
         topic,
         limits: Limits {
-            record_bytes: random.of(&[None, Some(32 * KIB), Some(32 * KIB)]),
-            batch_bytes: random.of(&[None, Some(50_000), Some(64 * KIB)]),
-            uncompressed_bytes: random.of(&[None, None, None, Some(100 * KIB)]),
+            record_bytes: random.choose(&[None, Some(32 * KIB), Some(32 * KIB)]),
+            batch_bytes: random.choose(&[None, Some(50_000), Some(64 * KIB)]),
+            uncompressed_bytes: random.choose(&[None, None, None, Some(100 * KIB)]),
         },
         codecs: random.one_in(3).then_some(Codecs {
             allow: Codec::Zstd,
             above_bytes: 16 * KIB,
         }),
-        action: random.of(&["divert", "divert", "divert", "divert", "reject"]),
+        action: random.choose(&["divert", "divert", "divert", "divert", "reject"]),
     });
     Rules {
         is_observing: random.one_in(10),
@@ -105,11 +105,11 @@ impl Generator {
     fn add_errors(&mut self) {
         let from = START + self.time(0, 40);
         let fault = Fault {
-            broker: self.random.place(2),
+            broker: self.random.index(2),
             kind: FaultKind::Errors {
                 after_append: self.random.one_in(4),
             },
-            period: from..=from + self.random.of(&[5, 500, 6000, 6000]),
+            period: from..=from + self.random.choose(&[5, 500, 6000, 6000]),
         };
         self.scenario.faults.push(fault);
     }
@@ -118,16 +118,16 @@ impl Generator {
         let mut client = self.client(0);
         let random = &mut self.random;
         client.connects_at = START - 500;
-        client.acks = random.of(&[Acks::All, Acks::All, Acks::All, Acks::Leader, client.acks]);
+        client.acks = random.choose(&[Acks::All, Acks::All, Acks::All, Acks::Leader, client.acks]);
         if random.one_in(3) {
             (client.max_in_flight, client.timeout_ms) = (6, 2000);
             client.service = Service::Slow {
                 bytes_per_second: 200_000,
             };
         }
-        let codec = random.of(Codec::ALL);
+        let codec = random.choose(Codec::ALL);
         for _ in 0..random.between(3, 6) {
-            let topics = TOPICS.into_iter().cycle().skip(random.place(TOPICS.len()));
+            let topics = TOPICS.into_iter().cycle().skip(random.index(TOPICS.len()));
             let batches = topics
                 .take(random.between(1, 3))
                 .map(|topic| batch(random, topic, codec));
@@ -141,11 +141,11 @@ impl Generator {
 
 /// Returns a batch of 1 kB records with up to two large records among them.
 fn batch(random: &mut Random, topic: Topic, codec: Codec) -> BatchPlan {
-    let mut values = vec![1000; random.of(&[0, 5, 20, 100, 300])];
+    let mut values = vec![1000; random.choose(&[0, 5, 20, 100, 300])];
     for _ in 0..random.between(values.is_empty().into(), 2) {
         values.insert(
-            random.place(values.len() + 1),
-            random.of(&[20_000, 40_000, 150_000]),
+            random.index(values.len() + 1),
+            random.choose(&[20_000, 40_000, 150_000]),
         );
     }
     BatchPlan {

@@ -32,15 +32,15 @@ impl Workload {
         let codec = if random.one_in(2) {
             Codec::None
         } else {
-            random.of(Codec::ALL)
+            random.choose(Codec::ALL)
         };
         Self {
             bytes,
             is_fetch,
             partitions: random
-                .of::<usize>(&[1, 1, 4, 4, 4, PARTITIONS])
+                .choose::<usize>(&[1, 1, 4, 4, 4, PARTITIONS])
                 .min(bytes / 500),
-            first_topic: random.place(TOPICS.len()),
+            first_topic: random.index(TOPICS.len()),
             codec: if codec == Codec::Gzip && bytes > MAX_GZIP_BYTES {
                 Codec::Zstd
             } else {
@@ -48,9 +48,9 @@ impl Workload {
             },
             is_compressible: random.one_in(3),
             value_bytes: random
-                .of::<usize>(&[100, 1000, 10_000, 20_000])
+                .choose::<usize>(&[100, 1000, 10_000, 20_000])
                 .max(bytes / MAX_RECORDS),
-            outlier_bytes: random.of(&[
+            outlier_bytes: random.choose(&[
                 None,
                 None,
                 None,
@@ -102,7 +102,7 @@ impl Workload {
             left_bytes -= bytes;
         }
         if let Some(bytes) = outlier {
-            values.insert(random.place(values.len() + 1), bytes);
+            values.insert(random.index(values.len() + 1), bytes);
         }
         values
     }

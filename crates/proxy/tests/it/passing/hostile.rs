@@ -6,17 +6,17 @@ use std::time::Duration;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{ApiKey, MetadataRequest, ProduceRequest, TopicName};
 use sizegate_test_support::client::{frame, text};
-use sizegate_test_support::scripted::{Broker, Request, Step, sound};
+use sizegate_test_support::scripted::{Broker, Request, Step, default_response};
 use sizegate_test_support::{Connection, Part, Random, batch_of_bytes, eventually};
 use tokio_util::sync::CancellationToken;
 
-use super::{LITTLE, MIB, PATIENCE, assert_stored, broker, large, produce, topics};
+use super::{HANG_TIMEOUT, LITTLE, MIB, assert_stored, broker, large, produce, topics};
 use crate::inside::Inside;
 
 /// Sends `bytes` in pieces of random sizes.
 fn send_in_pieces(connection: &mut Connection, mut bytes: &[u8], random: &mut Random) {
     while !bytes.is_empty() {
-        let most = random.of(&[1, 20, 200, 1_000, 70_000, 400_000]);
+        let most = random.choose(&[1, 20, 200, 1_000, 70_000, 400_000]);
         let (piece, rest) = bytes.split_at(random.between(1, most).min(bytes.len()));
         connection.send_bytes(piece);
         bytes = rest;
@@ -36,7 +36,7 @@ fn a_nearly_complete_request_is_buffered_and_charged_to_the_memory_budget() {
         connection.send_bytes(piece);
         std::thread::sleep(Duration::from_millis(100));
     }
-    eventually(PATIENCE, "memory is reserved for the request", || {
+    eventually(HANG_TIMEOUT, "memory is reserved for the request", || {
         (proxy.shared.budget.held_bytes() >= frame.len()).then_some(())
     });
     connection.send_bytes(&frame[frame.len() - 1..]);
@@ -62,8 +62,8 @@ const TIGHT: u64 = 100_000;
 /// Returns a random Metadata or Produce request. A Produce request is small or large, and each of its batches either passes,
 /// exceeds a rule's limit, or exceeds its topic's own limit.
 fn case(broker: &Broker, nth: i32, random: &mut Random) -> Case {
-    let version = random.of(&[3, 7, 8, 9, 12, 13]);
-    let batches: Vec<(&'static str, usize)> = match random.place(9) {
+    let version = random.choose(&[3, 7, 8, 9, 12, 13]);
+    let batches: Vec<(&'static str, usize)> = match random.index(9) {
         0 | 1 => vec![("orders", random.between(100, 3_000))],
         2 | 3 => vec![("orders", random.between(66_000, 600_000))],
         4 => vec![("other", random.between(300_001, 500_000))],
@@ -136,14 +136,14 @@ fn requests_of_every_kind_in_turn_are_answered_in_order_and_counted_exactly() {
     let mut topics = topics().to_vec();
     topics.push(("tight", 8, TIGHT));
     for seed in 0..4 {
-        let broker = Broker::sound(&topics);
+        let broker = Broker::healthy(&topics);
         let proxy = Inside::start(&broker, &[], RULES);
         let mut random = Random(seed);
         let cases: Vec<Case> = (0..60).map(|nth| case(&broker, nth, &mut random)).collect();
         let frames: Vec<&[u8]> = cases.iter().map(|case| &case.frame[..]).collect();
         let stream = frames.concat();
         let mut connection = proxy.connect();
-        let mut sending = Connection::over(connection.stream().try_clone().unwrap());
+        let mut sending = Connection::from_stream(connection.stream().try_clone().unwrap());
         std::thread::scope(|scope| {
             scope.spawn(|| send_in_pieces(&mut sending, &stream, &mut random));
             for (nth, case) in cases.iter().enumerate() {
@@ -165,8 +165,8 @@ fn assert_received(broker: &Broker, cases: &[Case]) {
         .enumerate()
         .filter(|(_, case)| !case.forwarded.is_empty())
         .collect();
-    let received = eventually(PATIENCE, "the broker receives all requests", || {
-        let received = broker.received_of(ApiKey::Produce);
+    let received = eventually(HANG_TIMEOUT, "the broker receives all requests", || {
+        let received = broker.received_with_key(ApiKey::Produce);
         (received.len() >= expected.len()).then_some(received)
     });
     assert_eq!(received.len(), expected.len());
@@ -252,21 +252,21 @@ fn streamed_requests_are_counted_by_proof_and_codec() {
     assert_eq!(proxy.metric("client_connections_total", &[]), 1.0);
 }
 
-/// Starts a broker that stops reading a connection after a small Produce request, and closes it when `go_on` is cancelled.
-fn closing(go_on: &CancellationToken) -> Broker {
-    let go_on = go_on.clone();
+/// Starts a broker that stops reading a connection after a small Produce request, and closes it when `resume` is cancelled.
+fn closing(resume: &CancellationToken) -> Broker {
+    let resume = resume.clone();
     Broker::start(&topics(), move |request: &Request, cluster| {
         let is_last = request.api_key == ApiKey::Produce as i16 && request.body.len() < 1_000;
-        sound(request, cluster)?;
-        is_last.then(|| vec![Step::Until(go_on.clone()), Step::Close])
+        default_response(request, cluster)?;
+        is_last.then(|| vec![Step::WaitFor(resume.clone()), Step::Close])
     })
 }
 
 /// Covers a broker that stops reading, so that bytes accumulate in sockets and pipes, and then closes the connection.
 #[test]
 fn an_abandoned_produce_request_does_not_leak_into_other_connections() {
-    let go_on = CancellationToken::new();
-    let broker = closing(&go_on);
+    let resume = CancellationToken::new();
+    let broker = closing(&resume);
     let proxy = Inside::start(&broker, &[], "");
     let frame = large(&broker, 9, 2, 24 * MIB);
     let mut left: Vec<Connection> = (0..4).map(|_| proxy.connect()).collect();
@@ -286,9 +286,9 @@ fn an_abandoned_produce_request_does_not_leak_into_other_connections() {
     });
     let held = proxy.shared.budget.held_bytes();
     assert!((1..=4 * 2 * LITTLE).contains(&held), "{held} bytes held");
-    go_on.cancel();
+    resume.cancel();
     for connection in &mut left {
-        assert!(connection.is_closed_within(PATIENCE));
+        assert!(connection.is_closed_within(HANG_TIMEOUT));
     }
     // Later connections on both workers must forward exactly their own bytes.
     for nth in 0..12 {
@@ -298,7 +298,7 @@ fn an_abandoned_produce_request_does_not_leak_into_other_connections() {
         connection.send_bytes(&frames.concat());
         for frame in frames {
             assert_stored(&mut connection, 9, nth as i32);
-            let bodies = broker.received_of(ApiKey::Produce);
+            let bodies = broker.received_with_key(ApiKey::Produce);
             assert!(bodies.iter().any(|of| of.body == frame[4..]), "{nth}");
         }
     }

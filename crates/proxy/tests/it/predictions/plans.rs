@@ -51,10 +51,10 @@ impl Mixed {
         let rules = config["rules"].as_array_mut().unwrap();
         rules.retain(|rule| rule["name"] != "client");
         if let Some(rule) = rules.first_mut().filter(|_| random.one_in(3)) {
-            rule["codecs"] = json!({"allow": [random.of(Codec::ALL)], "above": 5_000, "unless_incompressible": false});
+            rule["codecs"] = json!({"allow": [random.choose(Codec::ALL)], "above": 5_000, "unless_incompressible": false});
         }
-        let records = random.of(&[1, 3, 20, 60]);
-        let position = random.place(records as usize + 1);
+        let records = random.choose(&[1, 3, 20, 60]);
+        let position = random.index(records as usize + 1);
         Self::new(case, records, 1_000, position)
     }
 

@@ -4,7 +4,7 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use sizegate_test_support::fixtures::metrics::everything;
+use sizegate_test_support::fixtures::metrics::populated_registry;
 use sizegate_test_support::programs::script;
 
 fn promtool() -> PathBuf {
@@ -13,7 +13,7 @@ fn promtool() -> PathBuf {
 
 #[test]
 fn promtool_accepts_every_metric_family() {
-    let (metrics, _cluster) = everything();
+    let (metrics, _cluster) = populated_registry();
     let mut check = Command::new(promtool())
         .args(["check", "metrics"])
         .stdin(Stdio::piped())

@@ -46,7 +46,8 @@ fn kafka_reads_a_batch_with_tickets() {
     }
     let batches: Vec<&Bytes> = corpus.iter().map(|(_, batch)| batch).collect();
     for version in sizegate_test_support::KAFKA_VERSIONS {
-        let lines: Vec<Kafka> = sizegate_test_support::programs::read_by_kafka(version, &batches);
+        let lines: Vec<Kafka> =
+            sizegate_test_support::programs::parse_with_kafka(version, &batches);
         for (at, (kafka, (kept, batch))) in lines.iter().zip(&corpus).enumerate() {
             if at.is_multiple_of(2) {
                 assert_eq!(kafka.broker, None, "Kafka {version}: {kept:?}");

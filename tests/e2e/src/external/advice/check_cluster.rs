@@ -5,7 +5,7 @@ mod causes;
 mod many_topics;
 
 use serde_json::Value;
-use sizegate_test_support::command::{Ran, kafka_tool};
+use sizegate_test_support::command::{CommandOutput, kafka_tool};
 use sizegate_test_support::{
     Connection, Kafka, KafkaOptions, LATEST_KAFKA, Part, Record, Sizegate, admin, batch, command,
 };
@@ -27,12 +27,12 @@ fn yaml(kafka: &Kafka, more: &str) -> String {
     )
 }
 
-fn check(kafka: &Kafka, more: &str, arguments: &[&str]) -> Ran {
+fn check(kafka: &Kafka, more: &str, arguments: &[&str]) -> CommandOutput {
     let arguments = [&["check", "--cluster"], arguments].concat();
     command::sizegate(&arguments, &yaml(kafka, more))
 }
 
-fn findings(ran: &Ran) -> Vec<Value> {
+fn findings(ran: &CommandOutput) -> Vec<Value> {
     ran.json()["findings"]
         .as_array()
         .unwrap_or_else(|| panic!("{ran:?}"))
@@ -535,7 +535,7 @@ fn check_finds_limits_on_internal_topics_and_its_fix_lifts_them(kafka: &Kafka) {
             let sizegate = Sizegate::start(kafka, yaml);
             let mut connection = Connection::open(sizegate.bootstrap());
             for topic in &created {
-                let record = Record::of_random(70_000, 1)
+                let record = Record::random(70_000, 1)
                     .key("k")
                     .header("h", vec![b'x'; 2_000]);
                 let sent = connection.produce(8, -1, &[Part::new(topic, batch([record]).build())]);

@@ -4,7 +4,7 @@ pub(crate) mod changes;
 mod errors;
 
 use serde_json::{Value, json};
-use sizegate_test_support::command::Ran;
+use sizegate_test_support::command::CommandOutput;
 use sizegate_test_support::{Kafka, LATEST_KAFKA, Program, Sizegate, command, http};
 
 const MIB: u64 = 1 << 20;
@@ -17,7 +17,7 @@ fn yaml(kafka: &Kafka, more: &str) -> String {
     )
 }
 
-fn run(kafka: &Kafka, topic: &str, arguments: &[String]) -> Ran {
+fn run(kafka: &Kafka, topic: &str, arguments: &[String]) -> CommandOutput {
     let arguments: Vec<&str> = ["explain", topic]
         .into_iter()
         .chain(arguments.iter().map(String::as_str))

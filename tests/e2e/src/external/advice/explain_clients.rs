@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use sizegate_test_support::{
-    Kafka, KafkaOptions, LATEST_KAFKA, Lent, Program, Sizegate, command, http, unique,
+    Kafka, KafkaOptions, LATEST_KAFKA, Program, SharedResource, Sizegate, command, http, unique,
 };
 
 const MIB: usize = 1 << 20;
-const PATIENCE: Duration = Duration::from_secs(120);
+const HANG_TIMEOUT: Duration = Duration::from_secs(120);
 /// The test broker's `socket.request.max.bytes`.
 const SOCKET: usize = 3_000_000;
 /// The `listener.frame_bytes` of the proxy `Ground::sizegate`.
@@ -144,7 +144,7 @@ impl Ground {
 }
 
 fn ground() -> Arc<Ground> {
-    static GROUND: Lent<Ground> = Lent::to_tests(4);
+    static GROUND: SharedResource<Ground> = SharedResource::for_tests(4);
     GROUND.get(|| {
         let options = KafkaOptions::default().property("socket.request.max.bytes", &SOCKET.to_string());
         let kafka = Kafka::start(LATEST_KAFKA, options);
@@ -200,13 +200,13 @@ fn ground() -> Arc<Ground> {
              writer_max_request_size: none}}]}}\n",
             rules.concat()
         );
-        let before = || Sizegate::before(&kafka.bootstrap()).yaml(&yaml);
+        let before = || Sizegate::builder(&kafka.bootstrap()).yaml(&yaml);
         let sizegate = before().listener(&format!("frame_bytes: {FRAME}")).start();
         let wide = before().start();
         // The proxy reads the broker's settings after the topics' settings, so wait until it has them.
         for sizegate in [&sizegate, &wide] {
             let question = json!({"topic": format!("{stem}-plain"), "value_bytes": 1}).to_string();
-            sizegate_test_support::eventually(PATIENCE, "the broker's socket limit is known", || {
+            sizegate_test_support::eventually(HANG_TIMEOUT, "the broker's socket limit is known", || {
                 let response = ask(sizegate, &question);
                 let checks = response["checks"].as_array().unwrap();
                 let is_known = |check: &Value| check["what"] == "socket.request.max.bytes";
@@ -621,7 +621,7 @@ fn explain_quotes_the_error_that_each_client_shows_when_the_broker_disconnects()
             .arg("bootstrap", ground.kafka.bootstrap())
             .arg("topic", &topic)
             .run();
-        let refused = sent.where_is("ok", false);
+        let refused = sent.lines_where("ok", false);
         shows(&response, refused[0], client);
     }
 }

@@ -34,7 +34,7 @@ fn a_refusal_says_where_to_set_batch_size_in_the_clients_framework() {
         connection.client_id = Some(client_id.to_owned());
         connection.api_versions("apache-kafka-java", "4.3.0");
         // The records are small, so the remedy is a smaller batch.
-        let records = batch((0..40).map(|n| Record::of_a(50 + n))).build();
+        let records = batch((0..40).map(|n| Record::filled(50 + n))).build();
         let response = connection
             .produce(9, -1, &[Part::new(&topic, records)])
             .remove(0);

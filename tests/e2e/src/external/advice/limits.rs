@@ -5,14 +5,14 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use serde_json::Value;
-use sizegate_test_support::command::Ran;
-use sizegate_test_support::programs::{Output, java_line};
+use sizegate_test_support::command::CommandOutput;
+use sizegate_test_support::programs::{Output, java_command_line};
 use sizegate_test_support::sizegate::program;
 use sizegate_test_support::{
     Kafka, LATEST_KAFKA, Program, Sizegate, Topic, admin, command, eventually,
 };
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 const SMALL_RECORDS: usize = 2_000;
 const LARGE_VALUES: [usize; 6] = [400_000, 700_000, 460_000, 640_000, 520_000, 580_000];
 
@@ -47,7 +47,7 @@ fn send_mix(sizegate: &Sizegate, topic: &Topic, options: &[(&str, &str)]) -> usi
 
 /// Waits until the proxy has counted all records from [`send_mix`], and returns the YAML that `suggest` prints.
 fn suggest(sizegate: &Sizegate, topic: &Topic, more: &[&str]) -> String {
-    eventually(PATIENCE, "all records are counted", || {
+    eventually(HANG_TIMEOUT, "all records are counted", || {
         let records = sizegate
             .metrics()
             .sum("records_total", &[("topic", &topic.name)]);
@@ -138,8 +138,8 @@ fn no_limit_is_suggested_for_unopened_compressed_batches_until_all_are_measured(
             .arg("content", "a")
             .arg("p.compression.type", "zstd")
             .run();
-        assert_eq!(output.where_is("ok", true).len(), 101);
-        eventually(PATIENCE, "all records are counted", || {
+        assert_eq!(output.lines_where("ok", true).len(), 101);
+        eventually(HANG_TIMEOUT, "all records are counted", || {
             let labels = [("topic", &*topic.name), ("codec", "zstd")];
             (sizegate.metrics().sum("records_total", &labels) == 101.0).then_some(())
         });
@@ -200,7 +200,7 @@ impl RealTopic {
         outcomes(&output)
     }
 
-    fn probe(&self, more: &[&str]) -> Ran {
+    fn probe(&self, more: &[&str]) -> CommandOutput {
         let through = self.sizegate.bootstrap();
         command::sizegate(
             &[&["probe", "--output=json", "--through", &through], more].concat(),
@@ -292,7 +292,7 @@ fn probe_like_predicts_what_a_client_sees_and_leaves_the_real_topic_untouched() 
     let consumer = format!(
         "{} org.apache.kafka.tools.consumer.ConsoleConsumer --bootstrap-server {} --topic {name} --partition 0 --offset 0 \
          --max-messages {} --timeout-ms 60000 --formatter-property print.headers=true --formatter-property print.value=false",
-        java_line(LATEST_KAFKA, "tools"),
+        java_command_line(LATEST_KAFKA, "tools"),
         real.kafka.bootstrap(),
         real.end_offset()
     );

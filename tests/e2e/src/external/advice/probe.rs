@@ -4,17 +4,17 @@
 use std::time::Duration;
 
 use serde_json::Value;
-use sizegate_test_support::command::Ran;
-use sizegate_test_support::fixtures::secured::{WRITE, allow, guarded};
-use sizegate_test_support::kafka::GRANTED_USER;
+use sizegate_test_support::command::CommandOutput;
+use sizegate_test_support::fixtures::secured::{WRITE, allow, secured_kafka};
+use sizegate_test_support::kafka::ACL_TEST_USER;
 use sizegate_test_support::{
     Connection, Kafka, LATEST_KAFKA, Sizegate, admin, command, eventually,
 };
 
 const RULES: &str = "rules: [{name: small, topics: ['*probe*'], limits: {record_bytes: 50000, value_bytes: 40000, key_bytes: 300, headers_bytes: 500}}]";
-const PATIENCE: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 
-fn probe(bootstrap: &str, sizegate: &Sizegate, cluster: &str, more: &[&str]) -> Ran {
+fn probe(bootstrap: &str, sizegate: &Sizegate, cluster: &str, more: &[&str]) -> CommandOutput {
     let yaml = format!("cluster: {{bootstrap_servers: [{bootstrap:?}]{cluster}}}\n{RULES}\n");
     let through = sizegate.bootstrap();
     let arguments: Vec<&str> = ["probe", "--through", &through, "--output", "json"]
@@ -83,7 +83,7 @@ fn probe_reports_which_layer_refuses_each_size_and_deletes_its_temporary_topic()
         assert!(name.starts_with("sizegate-probe-"));
         assert_eq!(json["is_deleted"], true);
         assert_rungs(&json, 1_048_588);
-        eventually(PATIENCE, "the topic is deleted", || {
+        eventually(HANG_TIMEOUT, "the topic is deleted", || {
             (!topics(kafka).contains(&name)).then_some(())
         });
     }
@@ -145,12 +145,12 @@ fn probe_tolerates_unreachable_brokers_but_fails_on_an_unreachable_proxy() {
 
 #[test]
 fn probe_asks_for_an_existing_topic_if_it_lacks_permission_to_create_one() {
-    let kafka = guarded();
-    let (user, password) = GRANTED_USER;
+    let kafka = secured_kafka();
+    let (user, password) = ACL_TEST_USER;
     let sasl = format!(
         ", admin: {{sasl: {{mechanism: SCRAM-SHA-256, username: {user}, password: {password}}}}}"
     );
-    let sizegate = Sizegate::before(&kafka.sasl_bootstrap())
+    let sizegate = Sizegate::builder(&kafka.sasl_bootstrap())
         .cluster("admin: {refresh_interval: 300ms}")
         .yaml(RULES)
         .start_unready();
@@ -169,7 +169,7 @@ fn probe_asks_for_an_existing_topic_if_it_lacks_permission_to_create_one() {
     // With only Write permission on an existing topic, `probe` cannot read the topic's limit, so it tests only the rule's limits.
     let topic = kafka.topic("guarded-probe", 1, &[]).name;
     allow(kafka, &format!("User:{user}"), &topic, WRITE);
-    let ran = eventually(PATIENCE, "the Write permission takes effect", || {
+    let ran = eventually(HANG_TIMEOUT, "the Write permission takes effect", || {
         let ran = probe(&kafka.sasl_bootstrap(), &sizegate, &sasl, &[&topic]);
         (ran.code == 0).then_some(ran)
     });

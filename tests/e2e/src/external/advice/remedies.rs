@@ -12,13 +12,13 @@ use sizegate_test_support::{
     eventually, http,
 };
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const HANG_TIMEOUT: Duration = Duration::from_secs(120);
 
 fn pair() -> (&'static Kafka, &'static Sizegate) {
     static SIZEGATE: OnceLock<Sizegate> = OnceLock::new();
     let kafka = Kafka::shared(LATEST_KAFKA);
     let start = || {
-        Sizegate::before(&kafka.bootstrap())
+        Sizegate::builder(&kafka.bootstrap())
             .yaml(
                 "rules:\n\
                  - {name: r10, topics: ['r10-*'], limits: {record_bytes: 2000}}\n\
@@ -97,7 +97,7 @@ fn librdkafka_receives_the_error_code_of_a_refusal_without_a_message() {
         let seen = program.run();
         assert_eq!(seen.lines.len(), 12 * topics.len(), "{seen:?}");
         for (topic, _, code) in &topics {
-            for line in seen.where_is("topic", topic.name.as_str()) {
+            for line in seen.lines_where("topic", topic.name.as_str()) {
                 assert_eq!(line["code"], *code, "{line}");
                 // As with the broker, the error string is null, so the application falls back to librdkafka's own text.
                 assert_eq!(line["errstr"], Value::Null, "{software:?}: {line}");
@@ -129,7 +129,7 @@ fn the_error_message_is_sent_only_to_clients_that_handle_it_safely() {
     ] {
         let mut connection = Connection::open(sizegate.bootstrap());
         connection.api_versions(software, version);
-        let records = batch([Record::of_random(3_000, 1)]).build();
+        let records = batch([Record::random(3_000, 1)]).build();
         let responses = connection.produce(9, -1, &[Part::new(&topic, records)]);
         assert_eq!(responses[0].code, 87, "{software}");
         assert_eq!(
@@ -204,7 +204,7 @@ fn the_remedy_depends_on_whether_compression_shrank_or_grew_the_batch() {
         (Codec::Zstd, 1_048_512),
         (Codec::Snappy, 1_048_512),
     ] {
-        let built = batch([Record::of_random(bytes, 3)]).codec(codec);
+        let built = batch([Record::random(bytes, 3)]).codec(codec);
         let uncompressed = built.uncompressed_bytes();
         let records = built.build();
         assert!(
@@ -227,7 +227,7 @@ fn the_remedy_depends_on_whether_compression_shrank_or_grew_the_batch() {
         sizegate,
         &topic,
         "app",
-        batch([Record::of_random(1_100_000, 3)]).build(),
+        batch([Record::random(1_100_000, 3)]).build(),
     );
     assert!(
         text.contains("The batch is not compressed (codec=none).")
@@ -238,7 +238,7 @@ fn the_remedy_depends_on_whether_compression_shrank_or_grew_the_batch() {
         sizegate,
         &topic,
         "kgo",
-        batch([Record::of_random(1_100_000, 3)]).build(),
+        batch([Record::random(1_100_000, 3)]).build(),
     );
     assert!(
         text.contains("or franz-go skipped it because the data did not shrink"),
@@ -259,7 +259,7 @@ fn grouped(number: usize) -> String {
 fn a_refusal_names_the_oversized_record_and_says_if_not_all_records_were_measured() {
     let (kafka, sizegate) = pair();
     let topic = kafka.topic("among", 1, &[]);
-    let small = |n: usize| (0..n).map(|seed| Record::of_random(900, seed as u64));
+    let small = |n: usize| (0..n).map(|seed| Record::random(900, seed as u64));
     for codec in [
         Codec::None,
         Codec::Gzip,
@@ -268,7 +268,7 @@ fn a_refusal_names_the_oversized_record_and_says_if_not_all_records_were_measure
         Codec::Snappy,
     ] {
         let records = small(20)
-            .chain([Record::of_random(1_100_000, 99)])
+            .chain([Record::random(1_100_000, 99)])
             .chain(small(5));
         let text = produce(sizegate, &topic, "app", batch(records).codec(codec).build());
         assert!(text.contains("number 21 of 26 (1,100,0"), "{codec}: {text}");
@@ -305,7 +305,7 @@ fn a_refusal_names_the_oversized_record_and_says_if_not_all_records_were_measure
         }
     }
     // A record's size is known from its length prefix, even if sizegate does not decompress the whole record.
-    let huge = [Record::of_random(900, 1), Record::of_random(6_000_000, 2)];
+    let huge = [Record::random(900, 1), Record::random(6_000_000, 2)];
     let text = produce(
         sizegate,
         &topic,
@@ -323,11 +323,11 @@ fn a_refusal_mentions_headers_only_if_the_record_would_fit_without_them() {
     let (kafka, sizegate) = pair();
     let topic = kafka.topic("traced", 1, &[]);
     // The batch exceeds the limit by about 3,900 bytes, so it would fit without its 4,000 bytes of headers.
-    let record = Record::of_random(1_048_400, 1).header("trace", vec![b'x'; 3_995]);
+    let record = Record::random(1_048_400, 1).header("trace", vec![b'x'; 3_995]);
     let text = produce(sizegate, &topic, "app", batch([record]).build());
     assert!(text.contains("headers account for 4,000 bytes."), "{text}");
     assert!(text.contains("Send fewer or shorter headers"), "{text}");
-    let record = Record::of_random(1_060_000, 1).header("trace", vec![b'x'; 3_995]);
+    let record = Record::random(1_060_000, 1).header("trace", vec![b'x'; 3_995]);
     let text = produce(sizegate, &topic, "app", batch([record]).build());
     assert!(
         !text.contains("headers"),
@@ -335,7 +335,7 @@ fn a_refusal_mentions_headers_only_if_the_record_would_fit_without_them() {
     );
     // The same advice is given when a rule's record limit causes the refusal.
     let guarded = kafka.topic("r10", 1, &[]);
-    let record = Record::of_random(1_960, 1).header("t", vec![b'x'; 38]);
+    let record = Record::random(1_960, 1).header("t", vec![b'x'; 38]);
     let text = produce(sizegate, &guarded, "app", batch([record]).build());
     assert!(
         text.contains("headers account for 39 bytes.")
@@ -348,7 +348,7 @@ fn a_refusal_mentions_headers_only_if_the_record_would_fit_without_them() {
 fn a_remedy_uses_the_setting_names_of_the_clients_library() {
     let (kafka, sizegate) = pair();
     let topic = kafka.topic("called", 1, &[("max.message.bytes", "5000")]);
-    let many = || batch((0..10).map(|seed| Record::of_random(900, seed))).build();
+    let many = || batch((0..10).map(|seed| Record::random(900, seed))).build();
     for (client_id, words) in [
         (
             "kafkajs",
@@ -374,7 +374,7 @@ fn a_brokers_refusal_of_a_malformed_batch_is_not_reported_as_a_size_error() {
     let plain = kafka.topic("broken", 1, &[]);
     let limited = kafka.topic("broken", 1, &[("max.decompressed.message.bytes", "2000")]);
     for codec in [Codec::Gzip, Codec::Zstd, Codec::Lz4, Codec::Snappy] {
-        let broken = || batch([Record::of_a(500)]).codec(codec).count(2).build();
+        let broken = || batch([Record::filled(500)]).codec(codec).count(2).build();
         for topic in [&plain, &limited] {
             let told = |address: String| {
                 let responses =
@@ -387,7 +387,7 @@ fn a_brokers_refusal_of_a_malformed_batch_is_not_reported_as_a_size_error() {
                 "{codec}"
             );
         }
-        let large = batch([Record::of_a(3_000)]).codec(codec).build();
+        let large = batch([Record::filled(3_000)]).codec(codec).build();
         let responses =
             Connection::open(sizegate.bootstrap()).produce(9, -1, &[Part::new(&limited, large)]);
         let text = responses[0].text.as_deref().unwrap_or_default();
@@ -473,7 +473,7 @@ fn following_a_refusals_remedy_gets_the_record_accepted() {
         for (key, value) in more {
             program = program.arg(key, value);
         }
-        program.run().where_is("ok", true).len()
+        program.run().lines_where("ok", true).len()
     };
     assert_eq!(confluent(&[]), 0);
     let text = told(sizegate, &many.name);
@@ -488,7 +488,7 @@ fn following_a_refusals_remedy_gets_the_record_accepted() {
             .arg("topic", &many.name)
             .arg("sends", sends)
             .run();
-        seen.where_is("ok", false).len()
+        seen.lines_where("ok", false).len()
     };
     assert_eq!(kafkajs("0:6000,0:6000"), 1);
     let text = told(sizegate, &many.name);
@@ -520,7 +520,7 @@ fn explained(sizegate: &Sizegate, question: &Value) -> Option<Value> {
 fn applying_the_settings_that_explain_advises_gets_the_record_accepted() {
     let (kafka, sizegate) = pair();
     let command = |step: usize, question: &Value| {
-        eventually(PATIENCE, "explain knows the topic", || {
+        eventually(HANG_TIMEOUT, "explain knows the topic", || {
             let response = explained(sizegate, question)?;
             response["remedy"][step]["command"]
                 .as_str()
@@ -648,7 +648,7 @@ fn applying_the_settings_that_explain_advises_gets_the_record_accepted() {
     let topic = kafka.topic("told", 1, &[("max.message.bytes", "10000")]);
     let question =
         json!({"topic": topic.name, "value_bytes": 1_000, "records": 15, "client": "librdkafka"});
-    let response = eventually(PATIENCE, "explain knows the topic", || {
+    let response = eventually(HANG_TIMEOUT, "explain knows the topic", || {
         let response = explained(sizegate, &question)?;
         (response["passes"] == false).then_some(response)
     });
@@ -672,7 +672,7 @@ fn explain_does_not_vouch_for_records_that_a_refusal_did_not_measure() {
     let sizegate = Sizegate::start(kafka, limits);
     let records = std::iter::repeat_n(400, 12_000)
         .chain([3_000_000])
-        .map(Record::of_a);
+        .map(Record::filled);
     let part = Part::new(
         &topic,
         batch(records)
@@ -717,7 +717,7 @@ fn a_broker_disconnect_on_a_large_produce_is_logged_once_with_the_request_size()
     let kafka = Kafka::start(LATEST_KAFKA, options);
     let topic = kafka.create_topic("large", 1, 1, &[]);
     let (username, password) = SCRAM_256_USER;
-    let sizegate = Sizegate::before(&kafka.sasl_bootstrap())
+    let sizegate = Sizegate::builder(&kafka.sasl_bootstrap())
         .cluster(&format!(
             "admin: {{sasl: {{mechanism: SCRAM-SHA-256, username: {username}, password: {password}}}}}"
         ))
@@ -725,9 +725,9 @@ fn a_broker_disconnect_on_a_large_produce_is_logged_once_with_the_request_size()
     let close_on = |bytes: usize| {
         let mut connection = Connection::open(sizegate.bootstrap());
         connection.sasl_plain(PLAIN_USER.0, PLAIN_USER.1);
-        let records = batch([Record::of_random(bytes, 1)]).build();
+        let records = batch([Record::random(bytes, 1)]).build();
         connection.send_produce(9, -1, &[Part::new(&topic, records)]);
-        assert!(connection.is_closed_within(PATIENCE));
+        assert!(connection.is_closed_within(HANG_TIMEOUT));
     };
     for _ in 0..20 {
         close_on(600_000);

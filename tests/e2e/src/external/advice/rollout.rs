@@ -42,8 +42,8 @@ fn send_traffic(sizegate: &Sizegate, [main, retry, dead_letter]: &[Topic; 3]) {
     let mut connection = Connection::open(sizegate.bootstrap());
     for index in 0..=100 {
         let failed =
-            || batch([Record::of_a(500).header("stacktrace", "at ".repeat(1_000))]).build();
-        let original = batch([Record::of_a(1_000 * index)]).build();
+            || batch([Record::filled(500).header("stacktrace", "at ".repeat(1_000))]).build();
+        let original = batch([Record::filled(1_000 * index)]).build();
         let parts = [
             Part::new(main, original),
             Part::new(retry, failed()),
@@ -72,7 +72,7 @@ fn the_observed_traffic_passes_in_full_after_enforcing() {
         let topics = [main.clone(), member("orders-retry"), member("orders-dlt")];
         let families = family();
         fs::write(&file, format!("{observing}{families}")).unwrap();
-        let sizegate = Sizegate::before(&kafka.bootstrap())
+        let sizegate = Sizegate::builder(&kafka.bootstrap())
             .file(file.to_str().unwrap())
             .start();
         send_traffic(&sizegate, &topics);
@@ -103,7 +103,7 @@ fn the_observed_traffic_passes_in_full_after_enforcing() {
             connection.produce(9, -1, &[Part::new(topic, batch([record]).build())])[0].code
         };
         eventually(Duration::from_secs(60), "the rules are enforced", || {
-            (code(&main, Record::of_a(300_000)) == 10).then_some(())
+            (code(&main, Record::filled(300_000)) == 10).then_some(())
         });
         send_traffic(&sizegate, &topics);
         // The largest record has never been retried, but the members must accept it with a stack trace if it ever fails.
@@ -111,7 +111,7 @@ fn the_observed_traffic_passes_in_full_after_enforcing() {
             assert_eq!(
                 code(
                     member,
-                    Record::of_a(100_000).header("stacktrace", "x".repeat(60_000))
+                    Record::filled(100_000).header("stacktrace", "x".repeat(60_000))
                 ),
                 0
             );
@@ -122,10 +122,10 @@ fn the_observed_traffic_passes_in_full_after_enforcing() {
         eventually(
             Duration::from_secs(60),
             "the guide's rule is enforced",
-            || (code(&main, Record::of_a(150_000)) == 10).then_some(()),
+            || (code(&main, Record::filled(150_000)) == 10).then_some(()),
         );
         // A larger record that was stored before the rule existed can still fail, so the dead-letter topic must accept it.
-        assert_eq!(code(&topics[2], Record::of_a(250_000)), 0);
+        assert_eq!(code(&topics[2], Record::filled(250_000)), 0);
         guide().assert_shows("sizegate probe", &follow("sizegate probe"));
     }
 }
@@ -145,7 +145,7 @@ fn a_members_rule_below_the_headroom_is_an_error_and_does_not_stop_the_main_topi
         &member,
         "record limit of 65,536 leaves nothing",
     ]);
-    let parts = [Part::new(&main, batch([Record::of_a(500)]).build())];
+    let parts = [Part::new(&main, batch([Record::filled(500)]).build())];
     assert_eq!(
         Connection::open(sizegate.bootstrap()).produce(9, -1, &parts)[0].code,
         0
@@ -158,7 +158,7 @@ fn observe_mode_does_not_promise_to_offload_oversized_headers() {
     let topic = kafka.topic("rollout", 1, &[]);
     let rule =
         "rules: [{name: all, topics: ['*'], limits: {record_bytes: 128KiB}, action: offload}]";
-    let record = Record::of_a(10).header("trace", "x".repeat(200_000));
+    let record = Record::filled(10).header("trace", "x".repeat(200_000));
     let parts = [Part::new(&topic, batch([record]).build())];
     for (mode, code, verb) in [("observe", 0, "would refuse"), ("enforce", 10, "refused")] {
         let sizegate = Sizegate::start(

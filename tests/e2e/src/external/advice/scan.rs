@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use serde_json::Value;
 use sizegate_test_support::batch::{Codec, Record};
-use sizegate_test_support::command::Ran;
+use sizegate_test_support::command::CommandOutput;
 use sizegate_test_support::{
     Connection, Kafka, LATEST_KAFKA, Part, Sizegate, batch, batch_of_bytes, command, programs,
 };
@@ -42,14 +42,14 @@ fn batches() -> Vec<Bytes> {
         Codec::Zstd,
     ] {
         for records in [
-            vec![Record::of_a(17_999), Record::of_a(18_001)],
-            vec![Record::of_a(10).key(vec![b'k'; 201])],
-            vec![Record::of_a(10).header("name", vec![b'h'; 300])],
-            vec![Record::of_a(16_000); 7],
+            vec![Record::filled(17_999), Record::filled(18_001)],
+            vec![Record::filled(10).key(vec![b'k'; 201])],
+            vec![Record::filled(10).header("name", vec![b'h'; 300])],
+            vec![Record::filled(16_000); 7],
             // These records are close to several limits, but within them.
             vec![
-                Record::of_random(15_500, 3),
-                Record::of_a(10).key(vec![b'k'; 190]),
+                Record::random(15_500, 3),
+                Record::filled(10).key(vec![b'k'; 190]),
             ],
         ] {
             batches.push(batch(records).codec(codec).build());
@@ -68,7 +68,7 @@ fn yaml(kafka: &Kafka) -> String {
     )
 }
 
-fn scanned(kafka: &Kafka, topic: &str) -> Ran {
+fn scanned(kafka: &Kafka, topic: &str) -> CommandOutput {
     let arguments = ["scan", topic, "--examples", "100000", "--output", "json"];
     command::sizegate(&arguments, &yaml(kafka))
 }
@@ -304,12 +304,12 @@ fn scan_measures_a_batch_whose_uncompressed_size_exceeds_its_memory_limit() {
     const DATA_KIB: usize = 128 << 10;
     let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("scan-deep-large", 1, &[("max.message.bytes", "10000000")]);
-    let records = batch([Record::of_a(UNCOMPRESSED_BYTES)]).codec(Codec::Gzip);
+    let records = batch([Record::filled(UNCOMPRESSED_BYTES)]).codec(Codec::Gzip);
     let uncompressed = records.uncompressed_bytes();
     let mut direct = Connection::open(kafka.bootstrap());
     let produced = direct.produce(9, -1, &[Part::new(&topic, records.build())]);
     assert_eq!(produced[0].code, 0);
-    let ran = command::sizegate_within(
+    let ran = command::sizegate_with_memory_limit(
         DATA_KIB,
         &["scan", &topic.name, "--output", "json"],
         &yaml(kafka),

@@ -15,7 +15,7 @@ fn limits_suggested_from_a_running_proxy_accept_the_traffic_that_it_measured() {
     let mut send = |records| connection.produce(12, -1, &[Part::new(&topic, records)])[0].code;
     for n in 0..200 {
         assert_eq!(
-            send(batch((0..10).map(|_| Record::of_random(700, n))).build()),
+            send(batch((0..10).map(|_| Record::random(700, n))).build()),
             0
         );
     }
@@ -46,11 +46,11 @@ fn limits_suggested_from_a_running_proxy_accept_the_traffic_that_it_measured() {
     let mut connection = Connection::open(enforced.bootstrap());
     let mut send = |records| connection.produce(12, -1, &[Part::new(&topic, records)])[0].code;
     assert_eq!(send(batch_of_bytes(40_000).build()), 0);
-    assert_eq!(send(batch([Record::of_a(65_530)]).build()), 0);
+    assert_eq!(send(batch([Record::filled(65_530)]).build()), 0);
     // The accepted batches do not count as near the suggested limits.
     let near = [("topic", &*topic.name)];
     assert_eq!(enforced.metrics().sum("near_limit_total", &near), 0.0);
-    assert_eq!(send(batch([Record::of_a(131_066)]).build()), 10);
+    assert_eq!(send(batch([Record::filled(131_066)]).build()), 10);
 }
 
 #[test]
@@ -72,7 +72,7 @@ fn refused_and_diverted_traffic_is_disclosed_and_keeps_the_current_limit() {
         );
         let mut connection = Connection::open(proxy.bootstrap());
         let mut send = |count, bytes| {
-            let records = batch((0..count).map(|_| Record::of_a(bytes))).build();
+            let records = batch((0..count).map(|_| Record::filled(bytes))).build();
             connection.produce(9, -1, &[Part::new(&topic, records)]);
         };
         let suggest = |path: &str| {

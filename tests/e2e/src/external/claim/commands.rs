@@ -19,7 +19,7 @@ use sizegate_test_support::{
 use crate::claim_commands::SECRET;
 use crate::external::claim::deployment::Deployment;
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const HANG_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Returns a deployment that offloads the topics whose names start with its `stem` to a new bucket.
 fn deploy(server: Server) -> Deployment {
@@ -47,7 +47,7 @@ fn one_record_is_inspected_and_redeemed_by_its_offset() {
         .key("k")
         .header("content-type", "image/tiff");
     let first = batch([Record::value("small"), large.clone()]).build();
-    let second = batch([Record::of_a(200_000), large])
+    let second = batch([Record::filled(200_000), large])
         .codec(Codec::Gzip)
         .build();
     produce(&proxy, &[Part::at(&topic, 1, first)]);
@@ -128,7 +128,7 @@ fn verify_distinguishes_intact_missing_corrupt_and_forged_tickets() {
     for n in 0..6 {
         let sent = batch([
             Record::value("small"),
-            Record::of_random(100_000 + n, n as u64),
+            Record::random(100_000 + n, n as u64),
         ]);
         let sent = sent.codec(Codec::ALL[n % Codec::ALL.len()]).build();
         produce(&proxy, &[Part::at(&topic, n as i32 % 2, sent)]);
@@ -211,10 +211,10 @@ fn verify_shows_its_progress_on_a_terminal() {
     );
     let proxy = Sizegate::start(kafka, &claims);
     for n in 0..12 {
-        let sent = batch([Record::of_random(70_000, 800 + n)]).build();
+        let sent = batch([Record::random(70_000, 800 + n)]).build();
         produce(&proxy, &[Part::new(&topic, sent)]);
     }
-    s3.always("GET", Some(Fault::Late));
+    s3.set_persistent_fault("GET", Some(Fault::Delayed));
     let dir = new_dir("terminal");
     let file = dir.join("sizegate.yaml");
     let yaml = format!(
@@ -256,7 +256,7 @@ fn orphans_reports_unreferenced_objects_older_than_the_grace_period() {
             &proxy,
             &[Part::new(
                 &topic,
-                batch([Record::of_random(100_000, n)]).build(),
+                batch([Record::random(100_000, n)]).build(),
             )],
         );
     }
@@ -280,7 +280,7 @@ fn orphans_reports_unreferenced_objects_older_than_the_grace_period() {
         .put(&nobodys.replace(name, "gone"), "of a topic that is gone");
     // Both objects are reported once they are older than the grace period. moto's timestamps have a resolution of one second.
     let found = eventually(
-        PATIENCE,
+        HANG_TIMEOUT,
         "both objects are older than the grace period",
         || {
             let ran = deployment.claim(&["orphans", "--output", "json"]);
@@ -477,7 +477,7 @@ fn a_gcs_store_holds_values_and_doctor_reports_its_credential_errors() {
         &proxy,
         &[Part::new(
             &topic,
-            batch([Record::of_random(100_000, 3)]).build(),
+            batch([Record::random(100_000, 3)]).build(),
         )],
     );
     assert_eq!(google.objects(), 1);
@@ -493,7 +493,7 @@ fn a_gcs_store_holds_values_and_doctor_reports_its_credential_errors() {
     ] {
         assert!(fine.contains(words), "{words}: {fine}");
     }
-    google.always("PUT", Some(Fault::Error(401, "AuthenticationRequired")));
+    google.set_persistent_fault("PUT", Some(Fault::Error(401, "AuthenticationRequired")));
     let refused = doctor(&google.google_yaml(), 1);
     assert!(refused.contains("Provide valid credentials"), "{refused}");
     // Each of these options is invalid: a missing service account file, a key that is not JSON, and a malformed URL.

@@ -14,10 +14,10 @@ use kafka_protocol::messages::{ApiKey, FetchRequest, FetchResponse};
 use sizegate_protocol::batch::BatchHeader;
 use sizegate_test_support::admin::init_producer_id;
 use sizegate_test_support::fixtures::batches::batches;
-use sizegate_test_support::relay::{Moment, Relay, Sender};
+use sizegate_test_support::relay::{Phase, Relay, Sender};
 use sizegate_test_support::scripted_s3::{Fault, S3};
 use sizegate_test_support::{
-    Connection, Kafka, LATEST_KAFKA, Part, Record, Sizegate, Topic, batch, eventually, number_from,
+    Connection, Kafka, LATEST_KAFKA, Part, Record, Sizegate, Topic, batch, env_number, eventually,
 };
 
 use crate::external::claim::redeem::{
@@ -25,16 +25,16 @@ use crate::external::claim::redeem::{
 };
 
 const SECRET: &str = "a secret of thirty-two bytes, yes";
-const PATIENCE: Duration = Duration::from_secs(120);
+const HANG_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Returns the number of times that the proxy is killed at each step.
 fn rounds() -> u64 {
-    number_from("CLAIM_KILLS", 2)
+    env_number("CLAIM_KILLS", 2)
 }
 
 fn kill(mut sizegate: Sizegate) {
     sizegate.process().signal("KILL");
-    sizegate.process().wait(PATIENCE);
+    sizegate.process().wait(HANG_TIMEOUT);
 }
 
 /// A step of producing a batch with two values.
@@ -77,7 +77,7 @@ impl Producer {
              limits: {{record_bytes: 64KiB}}\n  action: offload\n",
             self.s3.yaml()
         );
-        Sizegate::before(&self.relay.bootstrap())
+        Sizegate::builder(&self.relay.bootstrap())
             .yaml(&yaml)
             .start()
     }
@@ -88,7 +88,7 @@ impl Producer {
 
     /// Sends a batch, and waits until the proxy is blocked at `step`.
     fn stop_at(&self, step: Producing, sizegate: &Sizegate, sent: &Part) {
-        let (before, puts_before) = (self.s3.objects(), self.s3.seen("PUT"));
+        let (before, puts_before) = (self.s3.objects(), self.s3.request_count("PUT"));
         let labels = [("operation", "put"), ("outcome", "created")];
         let acknowledged = || {
             let metrics = sizegate.metrics();
@@ -97,14 +97,16 @@ impl Producer {
         let acknowledged_before = acknowledged();
         let produce = |moment| (Sender::Session, ApiKey::Produce, moment);
         match step {
-            Producing::ObjectWritten => self.s3.always("PUT", Some(Fault::DoneAndSilence)),
+            Producing::ObjectWritten => self
+                .s3
+                .set_persistent_fault("PUT", Some(Fault::HangAfterProcessing)),
             Producing::ObjectAcknowledged => {
                 // The first upload succeeds. The second gets no response, however often it is retried.
-                self.s3.always("PUT", Some(Fault::Silence));
-                self.s3.script("PUT", [Fault::Sound]);
+                self.s3.set_persistent_fault("PUT", Some(Fault::Silence));
+                self.s3.script("PUT", [Fault::NoFault]);
             }
-            Producing::TicketsSent => self.relay.arm(produce(Moment::Request)),
-            Producing::TicketsTaken => self.relay.arm(produce(Moment::Response)),
+            Producing::TicketsSent => self.relay.arm(produce(Phase::Request)),
+            Producing::TicketsTaken => self.relay.arm(produce(Phase::Response)),
         }
         let mut connection = Connection::open(sizegate.bootstrap());
         connection.send_produce(9, -1, std::slice::from_ref(sent));
@@ -116,20 +118,20 @@ impl Producer {
                     1.0
                 };
                 eventually(
-                    PATIENCE,
+                    HANG_TIMEOUT,
                     "the store has the expected number of objects",
                     || {
                         let there = self.s3.objects() - before;
                         let acknowledged = acknowledged() - acknowledged_before;
                         // Both uploads must reach the store before the kill, because the fault is cleared afterwards and a late
                         // upload would succeed.
-                        let are_seen = self.s3.seen("PUT") - puts_before >= 2;
+                        let are_seen = self.s3.request_count("PUT") - puts_before >= 2;
                         (are_seen && there == step.leaves().0 && acknowledged == created)
                             .then_some(())
                     },
                 );
             }
-            Producing::TicketsSent | Producing::TicketsTaken => self.relay.wait(PATIENCE),
+            Producing::TicketsSent | Producing::TicketsTaken => self.relay.wait(HANG_TIMEOUT),
         }
         assert_eq!(self.s3.objects() - before, step.leaves().0, "{step:?}");
     }
@@ -139,7 +141,7 @@ fn killed_while_producing(step: Producing) {
     let kafka = Kafka::shared(LATEST_KAFKA);
     let mut producer = Producer {
         kafka,
-        relay: Relay::before(&kafka.bootstrap()),
+        relay: Relay::start(&kafka.bootstrap()),
         s3: S3::start(),
         topic: kafka.topic("claims", 1, &[]),
         sent: Vec::new(),
@@ -161,7 +163,7 @@ fn killed_while_producing(step: Producing) {
             // Reading the whole topic proves that every ticket has its object.
             let (mut next, mut seen) = (0, BTreeMap::new());
             let mut connection = Connection::open(sizegate.bootstrap());
-            eventually(PATIENCE, "all records are read", || {
+            eventually(HANG_TIMEOUT, "all records are read", || {
                 next = consume(&mut connection, &producer.topic, next, 1, &mut seen)?;
                 (next == producer.sent.len() as i64).then_some(())
             });
@@ -178,7 +180,7 @@ fn killed_while_producing(step: Producing) {
         let before = producer.end();
         producer.stop_at(step, &sizegate, &sent);
         kill(sizegate);
-        producer.s3.always("PUT", None);
+        producer.s3.set_persistent_fault("PUT", None);
         assert_eq!(producer.end() - before, 2 * step.leaves().1, "{step:?}");
         producer.sent.extend(values);
         again = Some(sent);
@@ -227,12 +229,12 @@ impl Consuming {
         }
     }
 
-    const fn held_back(self) -> Option<(Sender, ApiKey, Moment)> {
+    const fn held_back(self) -> Option<(Sender, ApiKey, Phase)> {
         let (key, moment) = match self {
             // The proxy sends ListOffsets only when it reads the fallback topic.
-            Self::Lost => (ApiKey::ListOffsets, Moment::Request),
-            Self::FallbackSent => (ApiKey::Produce, Moment::Request),
-            Self::FallbackTaken => (ApiKey::Produce, Moment::Response),
+            Self::Lost => (ApiKey::ListOffsets, Phase::Request),
+            Self::FallbackSent => (ApiKey::Produce, Phase::Request),
+            Self::FallbackTaken => (ApiKey::Produce, Phase::Response),
             Self::FallbackAcknowledged => return None,
         };
         Some((Sender::ControlPlane, key, moment))
@@ -265,7 +267,7 @@ struct Consumer {
 
 impl Consumer {
     fn start(&self) -> Sizegate {
-        Sizegate::before(&self.relay.bootstrap())
+        Sizegate::builder(&self.relay.bootstrap())
             .yaml(&self.folder.yaml("  grace: 10ms\n"))
             .start()
     }
@@ -273,7 +275,7 @@ impl Consumer {
     /// Reads the records before offset `to`.
     fn read_to(&mut self, sizegate: &Sizegate, to: i64) {
         let mut connection = Connection::open(sizegate.bootstrap());
-        eventually(PATIENCE, "the consumer reaches the offset", || {
+        eventually(HANG_TIMEOUT, "the consumer reaches the offset", || {
             if self.next >= to {
                 return Some(());
             }
@@ -307,7 +309,7 @@ fn killed_while_consuming(step: Consuming) {
     let kafka = Kafka::shared(LATEST_KAFKA);
     let mut consumer = Consumer {
         kafka,
-        relay: Relay::before(&kafka.bootstrap()),
+        relay: Relay::start(&kafka.bootstrap()),
         folder: Folder::new(),
         topic: with_fallback(kafka, &[]),
         next: 0,
@@ -359,13 +361,13 @@ fn killed_while_consuming(step: Consuming) {
             if step == Consuming::FallbackAcknowledged {
                 // The counter excludes the fallback records that earlier processes wrote.
                 let labels = [("topic", consumer.topic.name.as_str())];
-                eventually(PATIENCE, "the fallback record is acknowledged", || {
+                eventually(HANG_TIMEOUT, "the fallback record is acknowledged", || {
                     let metrics = sizegate.metrics();
                     let written = metrics.sum("claim_fallback_records_total", &labels);
                     (written == 1.0).then_some(())
                 });
             } else {
-                consumer.relay.wait(PATIENCE);
+                consumer.relay.wait(HANG_TIMEOUT);
             }
             kill(sizegate);
             let went_past = asking.join().unwrap();

@@ -26,7 +26,7 @@ use sizegate_ticket::OpenBatch;
 use crate::external::claim::redeem::{Ask, sha256};
 
 /// The timeout after which a test is considered to hang.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(180);
+pub(crate) const HANG_TIMEOUT: Duration = Duration::from_secs(180);
 pub(crate) const SECRET: &str = "a secret of thirty-two bytes, yes";
 
 /// Returns a `claim_check` section with the key `k1`. `store` is the YAML that configures the store.
@@ -57,7 +57,7 @@ impl Replica {
         let dir = new_dir("replica");
         let file = dir.join("sizegate.yaml");
         fs::write(&file, yaml).unwrap();
-        let builder = Sizegate::before(&kafka.bootstrap()).file(file.to_str().unwrap());
+        let builder = Sizegate::builder(&kafka.bootstrap()).file(file.to_str().unwrap());
         Self {
             sizegate: builder.start(),
             dir,
@@ -78,7 +78,7 @@ impl Replica {
             let reloads = |proxy: &Sizegate| proxy.log().matches("configuration reloaded").count();
             let before = reloads(self);
             self.process().signal("HUP");
-            eventually(PATIENCE, "the reload", || {
+            eventually(HANG_TIMEOUT, "the reload", || {
                 (reloads(self) > before).then_some(())
             });
         }
@@ -87,9 +87,9 @@ impl Replica {
     /// Kills the process and starts a new one at the same addresses, with the configuration `yaml`. No in-memory state
     /// survives.
     pub(crate) fn replace(&mut self, yaml: &str) {
-        self.end("KILL");
+        self.stop_with_signal("KILL");
         self.write(yaml);
-        self.start_again();
+        self.restart();
     }
 
     pub(crate) fn count(&self, metric: &str, topic: &Topic) -> f64 {
@@ -127,7 +127,7 @@ pub(crate) fn produce(
     let mut connection = Connection::open(proxy.bootstrap());
     let stored = values.iter().map(|value| {
         let sent = batch([Record::value(value.clone()).key("k")]).build();
-        let offset = eventually(PATIENCE, "the record is stored", || {
+        let offset = eventually(HANG_TIMEOUT, "the record is stored", || {
             let response = connection.produce(9, -1, &[Part::at(topic, partition, sent.clone())]);
             assert!([0, 6, 19].contains(&response[0].code), "{response:?}");
             (response[0].code == 0).then_some(response[0].base_offset)
@@ -197,7 +197,7 @@ pub(crate) fn fetch(connection: &mut Connection, topic: &Topic, from: i64) -> (V
 pub(crate) fn read(proxy: &Sizegate, topic: &Topic, end: usize) -> Digests {
     let mut connection = Connection::open(proxy.bootstrap());
     let (mut digests, mut next) = (Digests::new(), 0);
-    eventually(PATIENCE, "the end of the partition", || {
+    eventually(HANG_TIMEOUT, "the end of the partition", || {
         let (received, position) = fetch(&mut connection, topic, next);
         digests.extend(received.into_iter().map(|of| (of.offset, of.sha256)));
         next = position;
@@ -214,7 +214,7 @@ pub(crate) fn assert_held(proxy: &Sizegate, topic: &Topic, words: &[&str]) -> St
         let (received, next) = fetch(&mut connection, topic, 0);
         assert_eq!(next, 0, "{received:?}\n{}", proxy.log());
     };
-    let line = eventually(PATIENCE, &format!("a log line with {words:?}"), || {
+    let line = eventually(HANG_TIMEOUT, &format!("a log line with {words:?}"), || {
         fetch_nothing();
         let log = proxy.log();
         let mut lines = log.lines().filter(|line| line.contains(&topic.name));

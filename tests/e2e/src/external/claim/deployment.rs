@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::{Duration, SystemTime};
 
 use serde_json::Value;
-use sizegate_test_support::command::{Ran, sizegate};
+use sizegate_test_support::command::{CommandOutput, sizegate};
 use sizegate_test_support::stores::{Bucket, Store};
 use sizegate_test_support::{Kafka, Sizegate, Topic, unique};
 
@@ -140,12 +140,12 @@ impl Deployment {
         }
     }
 
-    pub fn run(&self, arguments: &[&str]) -> Ran {
+    pub fn run(&self, arguments: &[&str]) -> CommandOutput {
         sizegate(arguments, &self.yaml())
     }
 
     /// Runs a `claim` command.
-    pub fn claim(&self, arguments: &[&str]) -> Ran {
+    pub fn claim(&self, arguments: &[&str]) -> CommandOutput {
         self.run(&[&["claim"], arguments].concat())
     }
 
@@ -187,7 +187,7 @@ pub fn set_modified(path: &Path, time: SystemTime) {
 
 /// Runs a `claim` command, asserts its exit code and returns its text output.
 #[track_caller]
-pub fn claim_text(yaml: &str, arguments: &[&str], code: i32) -> Ran {
+pub fn claim_text(yaml: &str, arguments: &[&str], code: i32) -> CommandOutput {
     let ran = sizegate(&[&["claim"], arguments].concat(), yaml);
     assert_eq!(ran.code, code, "{arguments:?}\n{}{}", ran.out, ran.err);
     ran

@@ -11,7 +11,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use sizegate_test_support::batch::{Codec, compress, random};
-use sizegate_test_support::command::{self, Ran};
+use sizegate_test_support::command::{self, CommandOutput};
 use sizegate_test_support::process::{Supervised, new_dir};
 use sizegate_test_support::programs::{repo, script};
 use sizegate_test_support::stores::{SECRET, Server, Store};
@@ -22,7 +22,7 @@ use sizegate_test_support::{
 const SIGNING_KEY: &str = "the-signing-key-of-the-example-tests";
 
 /// Runs a Python program from the repository with the examples' dependencies. S3 requests go to `endpoint`.
-fn python(program: &str, arguments: &[&str], endpoint: Option<&str>) -> Ran {
+fn python(program: &str, arguments: &[&str], endpoint: Option<&str>) -> CommandOutput {
     let mut command = Command::new(script("install/python-env.sh", &["examples"]));
     command.arg("-B").arg(repo().join(program)).args(arguments);
     command
@@ -34,26 +34,26 @@ fn python(program: &str, arguments: &[&str], endpoint: Option<&str>) -> Ran {
         .envs(endpoint.map(|url| ("AWS_ENDPOINT_URL", url)));
     let mut process = Supervised::spawn(&command, &new_dir("example"));
     let code = process.wait(Duration::from_secs(120));
-    Ran {
-        code: code.unwrap_or_else(|| panic!("{program} hangs\n{}", process.last_words())),
+    CommandOutput {
+        code: code.unwrap_or_else(|| panic!("{program} hangs\n{}", process.output_tail())),
         out: process.stdout(),
         err: process.stderr(),
     }
 }
 
-fn lines(ran: &Ran) -> Vec<Value> {
+fn lines(ran: &CommandOutput) -> Vec<Value> {
     let parse = |line| serde_json::from_str(line).unwrap();
     ran.out.lines().map(parse).collect()
 }
 
 /// Returns the values that the reader printed. An erased value is `None`.
-fn values(ran: &Ran) -> Vec<Option<Vec<u8>>> {
+fn values(ran: &CommandOutput) -> Vec<Option<Vec<u8>>> {
     let value = |line: &Value| Some(STANDARD.decode(line["value"].as_str()?).unwrap());
     lines(ran).iter().map(value).collect()
 }
 
 #[track_caller]
-fn assert_fails(ran: &Ran, code: i32, message: &str) {
+fn assert_fails(ran: &CommandOutput, code: i32, message: &str) {
     assert_eq!(ran.code, code, "{}", ran.err);
     assert!(ran.err.contains(message), "{}", ran.err);
     assert!(!ran.err.contains("Traceback"), "{}", ran.err);
@@ -142,7 +142,7 @@ impl Offloaded {
 
     /// Runs the reader against the broker. The arguments in `more` may override the topic and the key, or add stores and
     /// trusted origins.
-    fn read_from(&self, addresses: &[&str], more: &[&str]) -> Ran {
+    fn read_from(&self, addresses: &[&str], more: &[&str]) -> CommandOutput {
         let (bootstrap, yaml) = (self.kafka.bootstrap(), self.store.yaml());
         let endpoint = yaml.split('\'').find(|part| part.starts_with("http://"));
         let arguments: [&[&str]; 5] = [
@@ -160,7 +160,7 @@ impl Offloaded {
         python("examples/read_tickets.py", &arguments.concat(), endpoint)
     }
 
-    fn read(&self, more: &[&str]) -> Ran {
+    fn read(&self, more: &[&str]) -> CommandOutput {
         self.read_from(&[&self.address()], more)
     }
 }

@@ -12,7 +12,7 @@ use sizegate_test_support::{
     Connection, Kafka, LATEST_KAFKA, Part, Program, Record, Topic, batch, eventually,
 };
 
-use crate::external::claim::delivery::{Digests, PATIENCE, Replica, decode, offloading};
+use crate::external::claim::delivery::{Digests, HANG_TIMEOUT, Replica, decode, offloading};
 use crate::external::claim::redeem::{Ask, open, sha256};
 
 const MIB: usize = 1024 * 1024;
@@ -28,7 +28,7 @@ fn json(bytes: usize, seed: u64) -> Vec<u8> {
 
 fn send(connection: &mut Connection, topic: &Topic, partition: usize, records: &Bytes) {
     let part = [Part::at(topic, partition as i32, records.clone())];
-    eventually(PATIENCE, "the batch is stored", || {
+    eventually(HANG_TIMEOUT, "the batch is stored", || {
         let response = connection.produce(9, -1, &part);
         assert!([0, 6, 19].contains(&response[0].code), "{response:?}");
         (response[0].code == 0).then_some(())
@@ -97,7 +97,7 @@ fn ordinary_records_after_a_ticket_need_as_many_requests_and_bytes_as_without_th
     let proxy = Replica::start(kafka, &offloading(&store.yaml()));
     let mut connection = Connection::open(proxy.bootstrap());
     let topics = ["claims", "plain"].map(|stem| kafka.topic(stem, 1, &[]));
-    let large = batch([Record::of_random(70_000, 1)]).build();
+    let large = batch([Record::random(70_000, 1)]).build();
     let ordinary = batch((0..50).map(|seed| Record::value(json(1000, seed)))).build();
     let [with_rule, without_rule] = topics.each_ref().map(|topic| {
         send(&mut connection, topic, 0, &large);
@@ -121,7 +121,7 @@ fn a_backlog_in_many_partitions_needs_as_many_requests_and_bytes_as_without_the_
     let store = Store::folder();
     let proxy = Replica::start(kafka, &offloading(&store.yaml()));
     let mut connection = Connection::open(kafka.bootstrap());
-    let records = batch((0..20).map(|_| Record::of_a(50_000))).build();
+    let records = batch((0..20).map(|_| Record::filled(50_000))).build();
     let [with_rule, without_rule] = ["claims", "plain"].map(|stem| {
         let topic = kafka.topic(stem, PARTITIONS as i32, &[]);
         (0..4 * PARTITIONS).for_each(|n| send(&mut connection, &topic, n % PARTITIONS, &records));
@@ -193,7 +193,7 @@ fn a_redeemed_batch_keeps_its_header_and_a_codec_that_the_consumer_reads() {
             if let Some(name) = software {
                 connection.api_versions(name, "1");
             }
-            let fetched = eventually(PATIENCE, "the whole batch", || {
+            let fetched = eventually(HANG_TIMEOUT, "the whole batch", || {
                 let records = Ask::at(version, 0).send(&mut connection, &topic);
                 let fetched = batches(&records).first().map(open)?;
                 (fetched.header().records_count == 3).then_some(fetched)
@@ -270,7 +270,7 @@ fn a_read_committed_consumer_skips_the_aborted_records_among_compressed_batches(
     };
     let producer = java("Transactions").arg("p.compression.type", "zstd");
     producer.arg("large", 100).arg("pad", 100_000).run();
-    let last_committed = eventually(PATIENCE, "the last commit marker", || {
+    let last_committed = eventually(HANG_TIMEOUT, "the last commit marker", || {
         let stored = fetch_stored(&kafka.bootstrap(), &topic.name, 0, MIB as i32);
         let mut headers = batches(&stored)
             .into_iter()

@@ -12,10 +12,10 @@ use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::codec::Decoders;
 use sizegate_test_support::admin::fetch_stored;
 use sizegate_test_support::fixtures::batches::batches;
-use sizegate_test_support::fixtures::tickets::{PATIENCE, VERSION, request};
+use sizegate_test_support::fixtures::tickets::{HANG_TIMEOUT, VERSION, request};
 use sizegate_test_support::process::new_dir;
 use sizegate_test_support::{
-    Connection, Kafka, LATEST_KAFKA, Part, Program, Record, batch, eventually, number_from,
+    Connection, Kafka, LATEST_KAFKA, Part, Program, Record, batch, env_number, eventually,
 };
 use sizegate_ticket::{Digest, OpenBatch, offset_delta};
 
@@ -24,7 +24,7 @@ use crate::claim_hostile::{budget, sizegate};
 /// Returns the number of 5 MiB values to produce. For a long run, set `CLAIM_VALUES=2000` and `CLAIM_BUDGET_MIB=256`, and
 /// point `SIZEGATE_BIN` at a release build.
 fn many() -> u64 {
-    number_from("CLAIM_VALUES", 24)
+    env_number("CLAIM_VALUES", 24)
 }
 
 #[test]
@@ -43,7 +43,7 @@ fn three_consumers_read_more_than_the_memory_budget_without_busy_polling() {
     };
     for n in 0..many() {
         let sent = batch([Record::value(value(n))]).build();
-        eventually(PATIENCE, "the record is stored", || {
+        eventually(HANG_TIMEOUT, "the record is stored", || {
             let response = connection.produce(9, -1, &[Part::new(&topic, sent.clone())]);
             (response[0].code == 0).then_some(())
         });
@@ -117,7 +117,7 @@ fn read_committed_does_not_redeem_the_tickets_of_an_aborted_transaction() {
         .arg("pad", PAD)
         .run();
     // The broker acknowledges a commit before it writes the transaction marker, so wait for the marker.
-    eventually(PATIENCE, "the last marker", || {
+    eventually(HANG_TIMEOUT, "the last marker", || {
         let stored = fetch_stored(&kafka.bootstrap(), &topic.name, 0, 1 << 20);
         let last = BatchHeader::read(&batches(&stored).pop()?).unwrap();
         last.is_control().then_some(())
@@ -127,7 +127,7 @@ fn read_committed_does_not_redeem_the_tickets_of_an_aborted_transaction() {
     // Delete the object of the aborted record.
     let aborted = format!("aborted-1 {}", "x".repeat(PAD));
     let aborted = Digest::of(aborted.as_bytes()).hex();
-    let object = eventually(PATIENCE, "the object of the aborted record", || {
+    let object = eventually(HANG_TIMEOUT, "the object of the aborted record", || {
         find(&folder, &aborted)
     });
     fs::remove_file(object).unwrap();

@@ -27,7 +27,7 @@ use crate::external::claim::deployment::{Deployment, KEYS, both_stores, claim, f
 use crate::external::claim::redeem::{Ask, open, seen, sha256};
 
 /// The timeout after which a test is considered to hang.
-const PATIENCE: Duration = Duration::from_secs(180);
+const HANG_TIMEOUT: Duration = Duration::from_secs(180);
 const OPTIONS: &str = "  grace: 1s\n  layout: content\n";
 
 /// Starts a proxy with both stores. Topics that start with `STEM-age` have lifetime by age, and those that start with
@@ -130,7 +130,7 @@ fn send(address: &str, topic: &Topic, record: Record) {
     // The broker rolls segments based on record timestamps, so use the current time.
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis() as i64;
     let records = batch([record]).base_timestamp(now).build();
-    eventually(PATIENCE, "the record is stored", || {
+    eventually(HANG_TIMEOUT, "the record is stored", || {
         let responses = connection.produce(9, -1, &[Part::new(topic, records.clone())]);
         assert!([0, 6, 19].contains(&responses[0].code), "{responses:?}");
         (responses[0].code == 0).then_some(())
@@ -142,7 +142,7 @@ fn read(address: &str, topic: &Topic, from: i64) -> Vec<(i64, Record)> {
     let end = admin::latest_offset(address, &topic.name, 0);
     let mut connection = Connection::open(address);
     let (mut records, mut next) = (Vec::new(), from);
-    eventually(PATIENCE, "the end of the partition", || {
+    eventually(HANG_TIMEOUT, "the end of the partition", || {
         if next >= end {
             return Some(());
         }

@@ -18,7 +18,7 @@ use sizegate_test_support::{Connection, Kafka, LATEST_KAFKA, Part, Record, Topic
 
 use crate::external::claim::deployment::{Deployment, WEEK};
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const HANG_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Starts a proxy that offloads the main topic.
 fn deploy(store: Store) -> Deployment {
@@ -41,7 +41,7 @@ fn deploy_on(
 impl Deployment {
     /// Produces a large value to the main topic.
     fn offload(&self, seed: u64) {
-        let record = Record::of_random(100_000, seed);
+        let record = Record::random(100_000, seed);
         send(&self.proxy().bootstrap(), self.main_topic(), record);
     }
 

@@ -11,7 +11,7 @@ use sizegate_test_support::{
 
 use crate::external::claim::deployment::WEEK;
 use crate::external::claim::redeem::{consume, sha256, value};
-use crate::external::claim::streams::{PATIENCE, deploy, produce, rule};
+use crate::external::claim::streams::{HANG_TIMEOUT, deploy, produce, rule};
 
 const VERSION: &str = "4.3.0";
 /// A value size above MirrorMaker's default limits, which the test does not raise.
@@ -89,8 +89,8 @@ impl MirrorMaker {
     pub(crate) fn copy_of(&self, topic: &Topic) -> Topic {
         let name = format!("{}.{}", self.east, topic.name);
         let records = self.source.latest_offset(&topic.name, 0);
-        eventually(PATIENCE, &format!("{name} is complete"), || {
-            assert!(self.running.is_running(), "{}", self.running.last_words());
+        eventually(HANG_TIMEOUT, &format!("{name} is complete"), || {
+            assert!(self.running.is_running(), "{}", self.running.output_tail());
             let mut connection = Connection::open(self.target.bootstrap());
             let found = metadata(&mut connection, &[&name]).topics.remove(0);
             let is_complete =
@@ -125,7 +125,7 @@ fn received(sizegate: &Sizegate, topic: &Topic, records: usize) -> Vec<String> {
         .arg("bootstrap", sizegate.bootstrap())
         .arg("topic", &topic.name)
         .arg("records", records)
-        .arg("seconds", PATIENCE.as_secs())
+        .arg("seconds", HANG_TIMEOUT.as_secs())
         .run();
     let digests = read.lines.iter().filter_map(|line| line["sha256"].as_str());
     digests.map(str::to_owned).collect()
@@ -135,7 +135,7 @@ fn received(sizegate: &Sizegate, topic: &Topic, records: usize) -> Vec<String> {
 fn assert_untrusted(sizegate: &Sizegate, topic: &Topic, originals: &[String]) {
     let mut connection = Connection::open(sizegate.bootstrap());
     let mut seen = BTreeMap::new();
-    eventually(PATIENCE, "the log names the setting", || {
+    eventually(HANG_TIMEOUT, "the log names the setting", || {
         consume(&mut connection, topic, 0, 1, &mut seen)?;
         let names_setting =
             |line: &str| line.contains(&topic.name) && line.contains("claim_check.trusted_origins");
@@ -215,7 +215,7 @@ fn mirrored_tickets_are_redeemed_only_if_their_origin_is_trusted() {
     // `check` reports a copy that retains tickets for longer than the store retains their objects.
     let unlimited = [("retention.ms", Some("-1"))];
     west.kafka.alter_topic_config(&scans_copy.name, &unlimited);
-    let finding = eventually(PATIENCE, "the copy is reported", || {
+    let finding = eventually(HANG_TIMEOUT, "the copy is reported", || {
         west.findings(&scans_copy.name).pop()
     });
     assert_eq!(finding["rule"], "claim_retention_short", "{finding}");

@@ -14,7 +14,7 @@ use sizegate_test_support::{
 };
 use sizegate_ticket::{TICKET_HEADER, Ticket};
 
-use crate::external::claim::delivery::{PATIENCE, Received, decode, fetch};
+use crate::external::claim::delivery::{HANG_TIMEOUT, Received, decode, fetch};
 
 const BY_REFERENCE: &str = "  offload: {lifetime: reference}\n";
 
@@ -57,7 +57,7 @@ impl StoredTicket {
 /// Produces one batch, and returns the error code and message of the first response that is not retriable.
 fn send(address: String, topic: &Topic, records: Vec<Record>) -> (i16, String) {
     let (mut connection, sent) = (Connection::open(address), batch(records).build());
-    eventually(PATIENCE, "a final response", || {
+    eventually(HANG_TIMEOUT, "a final response", || {
         let response = connection
             .produce(9, -1, &[Part::new(topic, sent.clone())])
             .remove(0);
@@ -69,7 +69,7 @@ fn send(address: String, topic: &Topic, records: Vec<Record>) -> (i16, String) {
 /// Fetches until a response has a record at or after `offset`, and returns the first such record.
 fn first_from(proxy: &Sizegate, topic: &Topic, offset: i64) -> Received {
     let (mut connection, mut next) = (Connection::open(proxy.bootstrap()), offset);
-    eventually(PATIENCE, "a record", || {
+    eventually(HANG_TIMEOUT, "a record", || {
         let (received, position) = fetch(&mut connection, topic, next);
         next = position;
         received.into_iter().next()
@@ -79,7 +79,7 @@ fn first_from(proxy: &Sizegate, topic: &Topic, offset: i64) -> Received {
 /// Waits until a replica has listed its stores. Until then, the replica inspects every topic for tickets.
 fn wait_for_listings(proxy: &Sizegate) {
     let labels = [("operation", "list"), ("outcome", "ok")];
-    eventually(PATIENCE, "the listings", || {
+    eventually(HANG_TIMEOUT, "the listings", || {
         (proxy.metrics().sum("claim_store_requests_total", &labels) >= 4.0).then_some(())
     });
 }

@@ -16,14 +16,14 @@ use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::admin::{fetch_stored, init_producer_id};
 use sizegate_test_support::process::new_dir;
 use sizegate_test_support::{
-    Connection, Kafka, LATEST_KAFKA, Part, Record, Sizegate, Topic, batch, eventually, number_from,
+    Connection, Kafka, LATEST_KAFKA, Part, Record, Sizegate, Topic, batch, env_number, eventually,
 };
 use sizegate_ticket::{
     Digest, Keys, Namespace, OpenBatch, SigningKey, TicketRecord, redeem, tickets,
 };
 
 const SECRET: &str = "a secret of thirty-two bytes, yes";
-const PATIENCE: Duration = Duration::from_secs(120);
+const HANG_TIMEOUT: Duration = Duration::from_secs(120);
 /// The `record_bytes` limit of the rule in [`Folder::yaml`].
 const ABOVE: usize = 64 * 1024;
 
@@ -188,7 +188,7 @@ fn assert_is_sent(kafka: &Kafka, folder: &Folder, topic: &Topic, stored: &Stored
 }
 
 fn large(bytes: usize, seed: u64) -> Record {
-    Record::of_random(bytes, seed)
+    Record::random(bytes, seed)
         .key(format!("key-{seed}"))
         .header("content-type", "image/png")
 }
@@ -253,7 +253,7 @@ fn batches_of_one_request_are_offloaded_refused_or_forwarded_independently() {
     let (first, second) = (kafka.topic("mixed", 4, &[]), kafka.topic("mixed", 1, &[]));
     let small = batch([Record::value("small")]).build();
     // Offloading would shrink the value, but cannot fix the oversized key.
-    let unmendable = batch([Record::of_a(200_000).key(vec![b'k'; 2_000])]).build();
+    let unmendable = batch([Record::filled(200_000).key(vec![b'k'; 2_000])]).build();
     let [one, two] = [3, 4].map(|seed| batch([large(400_000, seed)]).build());
     // Each value is below the offload threshold, but together they exceed the batch limit.
     let many = batch((0..30).map(|n| large(60_000, 100 + n))).build();
@@ -464,7 +464,7 @@ fn inline_if_fits_forwards_only_batches_within_the_limits_when_the_store_fails()
 
 /// Returns the number of times that the crash test kills the proxy. Set `CLAIM_KILLS=100` for a long run.
 fn rounds() -> u64 {
-    number_from("CLAIM_KILLS", 6)
+    env_number("CLAIM_KILLS", 6)
 }
 
 #[test]
@@ -483,12 +483,12 @@ fn a_crash_while_offloading_leaves_no_ticket_without_an_object() {
         // Vary the number of objects that are written before the kill.
         let wanted = before + usize::try_from(round % 5).unwrap();
         eventually(
-            PATIENCE,
+            HANG_TIMEOUT,
             "the store has the expected number of objects",
             || (folder.objects().len() >= wanted).then_some(()),
         );
         sizegate.process().signal("KILL");
-        sizegate.process().wait(PATIENCE);
+        sizegate.process().wait(HANG_TIMEOUT);
         // `originals` panics if a ticket has no object.
         for stored in stored(kafka, &topic, 0) {
             let originals = originals(kafka, &folder, &topic, &stored.batch);
@@ -506,7 +506,7 @@ fn concurrent_offloads_larger_than_the_budget_use_at_most_twice_the_budget() {
     let kafka = Kafka::shared(LATEST_KAFKA);
     let folder = Folder::new();
     let yaml = format!("memory: {{budget: 64MiB}}\n{}", folder.yaml(""));
-    let mut sizegate = Sizegate::before(&kafka.bootstrap())
+    let mut sizegate = Sizegate::builder(&kafka.bootstrap())
         .listener("frame_bytes: 32MiB")
         .yaml(&yaml)
         .start();
@@ -518,7 +518,7 @@ fn concurrent_offloads_larger_than_the_budget_use_at_most_twice_the_budget() {
             scope.spawn(|| {
                 let mut connection = Connection::open(bootstrap.as_str());
                 // Retry NOT_ENOUGH_REPLICAS (19) as a client would. The proxy returns it when it is short of memory.
-                eventually(PATIENCE, "the record is stored", || {
+                eventually(HANG_TIMEOUT, "the record is stored", || {
                     let response = connection.produce(9, -1, &[Part::new(&topic, sent.clone())]);
                     let code = response[0].code;
                     assert!(code == 0 || code == 19, "{:?}", response[0].text);
@@ -528,7 +528,7 @@ fn concurrent_offloads_larger_than_the_budget_use_at_most_twice_the_budget() {
         }
     });
     assert_eq!(stored(kafka, &topic, 0).len(), CONNECTIONS);
-    eventually(PATIENCE, "all memory is released", || {
+    eventually(HANG_TIMEOUT, "all memory is released", || {
         (sizegate.metrics().sum("held_bytes", &[]) == 0.0).then_some(())
     });
     let peak = sizegate.process().peak_rss_bytes();
@@ -593,7 +593,7 @@ fn explain_predicts_the_exact_size_after_offloading_and_which_layer_refuses() {
     let folder = Folder::new();
     let sizegate = folder.start(kafka, "");
     let topic = kafka.topic("explained", 1, &[]);
-    let record = Record::of_random(2_000_000, 4).key("a key of 24 bytes, right");
+    let record = Record::random(2_000_000, 4).key("a key of 24 bytes, right");
     let sent = [Part::new(&topic, batch([record]).build())];
     let response = Connection::open(sizegate.bootstrap()).produce(9, -1, &sent);
     assert_eq!(response[0].code, 0, "{:?}", response[0].text);
@@ -638,8 +638,7 @@ fn explain_predicts_the_exact_size_after_offloading_and_which_layer_refuses() {
         serde_json::Value::Null
     );
     // An oversized batch has only as many values offloaded as needed. The predicted size must equal that of the stored batch.
-    let records =
-        (0..30).map(|n| Record::of_random(60_000, 70 + n).key("a key of 24 bytes, right"));
+    let records = (0..30).map(|n| Record::random(60_000, 70 + n).key("a key of 24 bytes, right"));
     let sent = [Part::new(&topic, batch(records).build())];
     let response = Connection::open(sizegate.bootstrap()).produce(9, -1, &sent);
     assert_eq!(response[0].code, 0, "{:?}", response[0].text);

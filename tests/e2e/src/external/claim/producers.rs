@@ -76,7 +76,7 @@ fn real_producers_have_their_oversized_values_offloaded() {
             .arg("topic", &topic.name)
             .run();
         assert_eq!(
-            output.where_is("ok", false).len(),
+            output.lines_where("ok", false).len(),
             0,
             "{client}: {:?}",
             output.lines

@@ -14,7 +14,7 @@ use sizegate_test_support::{
 
 use crate::external::claim::redeem::{Ask, Folder, consume, open, sha256, value};
 
-const PATIENCE: Duration = Duration::from_secs(180);
+const HANG_TIMEOUT: Duration = Duration::from_secs(180);
 const VERSION: &str = "4.3.0";
 
 fn produce(sizegate: &Sizegate, topic: &Topic, partition: i32, records: Vec<Record>) {
@@ -86,8 +86,8 @@ fn a_connect_sink_writes_originals() {
     );
     let running = worker.raw_arg(config).raw_arg(sink).spawn();
     let expected = lines.join("\n") + "\n";
-    eventually(PATIENCE, "all lines are in the file", || {
-        assert!(running.is_running(), "{}", running.last_words());
+    eventually(HANG_TIMEOUT, "all lines are in the file", || {
+        assert!(running.is_running(), "{}", running.output_tail());
         let written = std::fs::read_to_string(&file).unwrap_or_default();
         (written.len() >= expected.len()).then_some(())
     });
@@ -175,7 +175,7 @@ fn a_redeemed_batch_keeps_its_log_append_time() {
         let stored = fetch_stored(&kafka.bootstrap(), &topic.name, 0, 1 << 20);
         let stored = BatchHeader::read(&stored).unwrap();
         let mut connection = Connection::open(sizegate.bootstrap());
-        let fetched = eventually(PATIENCE, "the redeemed batch", || {
+        let fetched = eventually(HANG_TIMEOUT, "the redeemed batch", || {
             let fetched = Ask::at(12, 0).send(&mut connection, &topic);
             (fetched.len() > 100_000).then_some(fetched)
         });
@@ -210,16 +210,20 @@ fn consumers_advance_past_a_batch_whose_last_record_was_compacted_away() {
     );
     produce(&sizegate, &topic, 0, vec![large("c", 644)]);
     // Writing more records rolls the segment, and the log cleaner compacts all segments before the active one.
-    let first = eventually(PATIENCE, "the first batch has lost its last record", || {
-        produce(&sizegate, &topic, 0, vec![Record::value("small").key("d")]);
-        let stored = fetch_stored(&kafka.bootstrap(), &topic.name, 0, 1 << 20);
-        let first = batches(&stored).remove(0);
-        let header = BatchHeader::read(&first).unwrap();
-        (header.records_count == 2).then_some(header)
-    });
+    let first = eventually(
+        HANG_TIMEOUT,
+        "the first batch has lost its last record",
+        || {
+            produce(&sizegate, &topic, 0, vec![Record::value("small").key("d")]);
+            let stored = fetch_stored(&kafka.bootstrap(), &topic.name, 0, 1 << 20);
+            let first = batches(&stored).remove(0);
+            let header = BatchHeader::read(&first).unwrap();
+            (header.records_count == 2).then_some(header)
+        },
+    );
     assert_eq!((first.base_offset, first.last_offset_delta), (0, 2));
     let mut connection = Connection::open(sizegate.bootstrap());
-    let fetched = eventually(PATIENCE, "both originals", || {
+    let fetched = eventually(HANG_TIMEOUT, "both originals", || {
         let fetched = Ask::at(12, 0).send(&mut connection, &topic);
         let first = batches(&fetched).into_iter().next()?;
         (open(&first).parts().count() == 2).then_some(first)
@@ -229,7 +233,7 @@ fn consumers_advance_past_a_batch_whose_last_record_was_compacted_away() {
     // last offset delta were wrong.
     let end = kafka.latest_offset(&topic.name, 0);
     let (mut next, mut seen) = (0, BTreeMap::new());
-    eventually(PATIENCE, "the end of the partition", || {
+    eventually(HANG_TIMEOUT, "the end of the partition", || {
         next = consume(&mut connection, &topic, next, 1, &mut seen)?;
         (next == end).then_some(())
     });
@@ -294,12 +298,12 @@ fn fetch_v3_closes_the_connection_for_an_offloaded_topic_and_works_for_others() 
     assert!(response.windows(5).any(|part| part == b"other"));
     connection.send_bytes(&fetch_3(&claims));
     assert!(
-        connection.is_closed_within(PATIENCE),
+        connection.is_closed_within(HANG_TIMEOUT),
         "the proxy must close the connection without sending a ticket or a partial value"
     );
     // The proxy counts a closed connection only after both sides have closed it.
     drop(connection);
-    eventually(PATIENCE, "the closed connection is counted", || {
+    eventually(HANG_TIMEOUT, "the closed connection is counted", || {
         let why = [("reason", "malformed_request")];
         (sizegate.metrics().sum("connections_closed_total", &why) >= 1.0).then_some(())
     });

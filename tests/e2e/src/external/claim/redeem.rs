@@ -25,13 +25,13 @@ use sizegate_test_support::client::text;
 use sizegate_test_support::fixtures::batches::batches;
 use sizegate_test_support::process::new_dir;
 use sizegate_test_support::{
-    Connection, Kafka, LATEST_KAFKA, Part, Program, Record, Sizegate, Topic, batch, eventually,
-    number_from,
+    Connection, Kafka, LATEST_KAFKA, Part, Program, Record, Sizegate, Topic, batch, env_number,
+    eventually,
 };
 use sizegate_ticket::{OpenBatch, offset_delta};
 
 const SECRET: &str = "a secret of thirty-two bytes, yes";
-const PATIENCE: Duration = Duration::from_secs(120);
+const HANG_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A temporary folder for the store, which is deleted on drop.
 pub struct Folder(pub PathBuf);
@@ -191,7 +191,7 @@ fn every_fetch_version_returns_the_produced_records_byte_for_byte() {
         let response = connection.produce(9, -1, &[Part::new(&topic, sent.clone())]);
         assert_eq!(response[0].code, 0, "{codec}: {:?}", response[0].text);
         for version in 4..=18 {
-            let fetched = eventually(PATIENCE, "the whole batch", || {
+            let fetched = eventually(HANG_TIMEOUT, "the whole batch", || {
                 // On a busy machine, the proxy may respond before it has read all values from the store.
                 let fetched = batches(&Ask::at(version, 0).send(&mut connection, &topic));
                 let last = fetched
@@ -510,7 +510,7 @@ fn no_record_is_skipped_while_the_fallback_topic_rejects_writes() {
     fs::remove_file(folder.object_of(&values[1])).unwrap();
     let mut seen = BTreeMap::new();
     let of = [("topic", topic.name.as_str())];
-    eventually(PATIENCE, "writes to the fallback topic fail", || {
+    eventually(HANG_TIMEOUT, "writes to the fallback topic fail", || {
         let next = consume(&mut connection, &topic, 0, 1, &mut seen);
         assert!(next <= Some(1), "{next:?}");
         let metrics = sizegate.metrics();
@@ -525,7 +525,7 @@ fn no_record_is_skipped_while_the_fallback_topic_rejects_writes() {
     );
     let mut next = 1;
     eventually(
-        PATIENCE,
+        HANG_TIMEOUT,
         "the consumer reaches the end of the partition",
         || {
             next = consume(&mut connection, &topic, next, 1, &mut seen)?;
@@ -558,7 +558,7 @@ fn a_store_outage_holds_consumers_until_the_store_recovers() {
     fs::write(&folder.0, "not a folder").unwrap();
     let mut seen = BTreeMap::new();
     let of = [("topic", topic.name.as_str())];
-    eventually(PATIENCE, "the partition is held", || {
+    eventually(HANG_TIMEOUT, "the partition is held", || {
         let next = consume(&mut connection, &topic, 0, 1, &mut seen);
         assert_eq!(next, Some(0));
         (sizegate.metrics().sum("claim_held_partitions", &of) == 1.0).then_some(())
@@ -567,7 +567,7 @@ fn a_store_outage_holds_consumers_until_the_store_recovers() {
     fs::rename(&aside, &folder.0).unwrap();
     let mut next = 0;
     eventually(
-        PATIENCE,
+        HANG_TIMEOUT,
         "the consumer resumes after the store recovers",
         || {
             next = consume(&mut connection, &topic, next, 1, &mut seen)?;
@@ -584,7 +584,7 @@ fn a_store_outage_holds_consumers_until_the_store_recovers() {
 
 /// Returns the number of times that the crash test kills the proxy. Set `CLAIM_KILLS=100` for a long run.
 fn rounds() -> u64 {
-    number_from("CLAIM_KILLS", 5)
+    env_number("CLAIM_KILLS", 5)
 }
 
 #[test]
@@ -641,7 +641,7 @@ fn a_crash_while_redeeming_skips_only_records_that_are_in_the_fallback_topic() {
             // Kill the proxy at a different moment in each round.
             std::thread::sleep(Duration::from_millis(37 * (1 + round)));
             sizegate.process().signal("KILL");
-            sizegate.process().wait(PATIENCE);
+            sizegate.process().wait(HANG_TIMEOUT);
             next = reading.join().unwrap();
         });
         assert_nothing_skipped(next, &seen);
@@ -653,7 +653,7 @@ fn a_crash_while_redeeming_skips_only_records_that_are_in_the_fallback_topic() {
     // On a busy machine, every kill may come before the first record. A last proxy therefore reads to the end.
     let sizegate = folder.start(kafka, "  grace: 10ms\n");
     let mut connection = Connection::open(sizegate.bootstrap());
-    eventually(PATIENCE, "the end of the partition", || {
+    eventually(HANG_TIMEOUT, "the end of the partition", || {
         next = consume(&mut connection, &topic, next, 1, &mut seen)?;
         (next == end).then_some(())
     });
@@ -683,7 +683,7 @@ fn a_share_group_is_refused_where_it_would_lose_records() {
             .with_topics(vec![entry]);
         let mut connection = Connection::open(sizegate.bootstrap());
         // Retry on UNKNOWN_TOPIC_ID (100), because the topic id must be resolved first.
-        let response = eventually(PATIENCE, "the topic is known", || {
+        let response = eventually(HANG_TIMEOUT, "the topic is known", || {
             let response = connection.ask(&request, 1);
             let is_known = |code| code != 100;
             let mut partitions = response.responses.iter().flat_map(|of| &of.partitions);

@@ -5,7 +5,7 @@
 
 use serde_json::Value;
 use sizegate_test_support::batch::random;
-use sizegate_test_support::command::{Ran, sizegate};
+use sizegate_test_support::command::{CommandOutput, sizegate};
 use sizegate_test_support::stores::{Server, Store};
 use sizegate_test_support::{
     Connection, Kafka, LATEST_KAFKA, Part, Program, Record, Sizegate, Topic, batch, unique,
@@ -97,7 +97,7 @@ impl Story {
         (format!("event-{n}"), sha256)
     }
 
-    fn command(&self, words: &[&str]) -> Ran {
+    fn command(&self, words: &[&str]) -> CommandOutput {
         let servers = self.kafka.bootstrap();
         let yaml = format!(
             "cluster: {{bootstrap_servers: ['{servers}']}}\n{}",

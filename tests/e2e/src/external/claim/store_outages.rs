@@ -20,14 +20,14 @@ use crate::external::claim::redeem::{
     Ask, Folder, SOON, consume, consume_at, fallen, open, sha256, value, with_fallback,
 };
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const HANG_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Produces each value in its own batch.
 fn produce(sizegate: &Sizegate, topic: &Topic, values: &[Vec<u8>]) {
     let mut connection = Connection::open(sizegate.bootstrap());
     for (value, n) in values.iter().zip(0..) {
         let sent = batch([Record::value(value.clone()).key(format!("k{n}"))]).build();
-        eventually(PATIENCE, "the record is stored", || {
+        eventually(HANG_TIMEOUT, "the record is stored", || {
             let response = connection.produce(9, -1, &[Part::new(topic, sent.clone())]);
             (response[0].code == 0).then_some(())
         });
@@ -39,7 +39,7 @@ fn read(sizegate: &Sizegate, topic: &Topic, end: i64) -> BTreeMap<i64, String> {
     let mut connection = Connection::open(sizegate.bootstrap());
     let (mut next, mut seen) = (0, BTreeMap::new());
     eventually(
-        PATIENCE,
+        HANG_TIMEOUT,
         "the consumer reaches the end of the partition",
         || {
             next = consume_at(16, &mut connection, topic, next, 1, &mut seen)?;
@@ -144,13 +144,13 @@ fn a_lost_value_holds_a_compacted_topic_and_check_reports_the_risk() {
     fs::remove_file(&object).unwrap();
     let mut connection = Connection::open(sizegate.bootstrap());
     let (mut next, mut seen) = (0, BTreeMap::new());
-    eventually(PATIENCE, "the partition is held", || {
+    eventually(HANG_TIMEOUT, "the partition is held", || {
         next = consume(&mut connection, &topic, next, 1, &mut seen)?;
         assert!(next <= 1);
         (sum(&sizegate, &topic, "claim_held_partitions") == 1.0).then_some(())
     });
     eventually(
-        PATIENCE,
+        HANG_TIMEOUT,
         "the log explains why the partition is held",
         || {
             assert!(consume(&mut connection, &topic, next, 1, &mut seen) <= Some(1));
@@ -164,7 +164,7 @@ fn a_lost_value_holds_a_compacted_topic_and_check_reports_the_risk() {
     assert_eq!(fallen(kafka, &topic), []);
     fs::write(&object, kept).unwrap();
     eventually(
-        PATIENCE,
+        HANG_TIMEOUT,
         "the consumer resumes after the object is restored",
         || {
             next = consume(&mut connection, &topic, next, 1, &mut seen)?;
@@ -216,11 +216,15 @@ fn on_missing_pass_delivers_the_ticket_and_on_corrupt_hold_blocks_the_partition(
     fs::write(&tampered, "{\"tampered\":true}").unwrap();
     let mut connection = Connection::open(sizegate.bootstrap());
     let (mut next, mut seen) = (0, BTreeMap::new());
-    eventually(PATIENCE, "the partition is held at the last record", || {
-        next = consume(&mut connection, &topic, next, 1, &mut seen)?;
-        assert!(next <= 3);
-        (next == 3 && sum(&sizegate, &topic, "claim_held_partitions") == 1.0).then_some(())
-    });
+    eventually(
+        HANG_TIMEOUT,
+        "the partition is held at the last record",
+        || {
+            next = consume(&mut connection, &topic, next, 1, &mut seen)?;
+            assert!(next <= 3);
+            (next == 3 && sum(&sizegate, &topic, "claim_held_partitions") == 1.0).then_some(())
+        },
+    );
     assert_eq!(seen[&2], sha256(&values[2]));
     // The consumer receives the ticket, with its `x-claim-check` header and the reason in `x-claim-error`.
     let fetched = Ask::at(12, 1).send(&mut connection, &topic);
@@ -259,12 +263,12 @@ fn a_missing_object_is_retried_with_exponential_backoff_and_jitter() {
     // first, and those results could expire before they are needed.
     for (n, end) in [(461, 1), (462, 2), (463, 3)] {
         produce(&sizegate, &topic, &[value(100_000, n)]);
-        s3.forget();
+        s3.delete_objects();
         assert_eq!(read(&sizegate, &topic, end).len(), 0);
         assert_eq!(fallen(kafka, &topic).len(), end as usize);
     }
     let pauses: Vec<Vec<Duration>> = s3
-        .looks()
+        .get_times_by_path()
         .values()
         .map(|looks| looks.windows(2).map(|pair| pair[1] - pair[0]).collect())
         .collect();
@@ -294,14 +298,14 @@ fn a_slow_download_is_shared_by_consumers_and_serves_their_next_fetch() {
     let topic = kafka.topic("claims", 1, &[]);
     let mut offset = 0;
     eventually(
-        PATIENCE,
+        HANG_TIMEOUT,
         "an attempt finishes within the store's timeout",
         || {
             let content = value(100_000, 470 + offset as u64);
             produce(&sizegate, &topic, std::slice::from_ref(&content));
-            let go_on = CancellationToken::new();
-            let before = s3.seen("GET");
-            s3.script("GET", [Fault::Held(go_on.clone())]);
+            let resume = CancellationToken::new();
+            let before = s3.request_count("GET");
+            s3.script("GET", [Fault::Held(resume.clone())]);
             let began = Instant::now();
             let mut consumers = [(); 3].map(|()| Connection::open(sizegate.bootstrap()));
             let ask = Ask::at(12, offset);
@@ -312,9 +316,9 @@ fn a_slow_download_is_shared_by_consumers_and_serves_their_next_fetch() {
                 });
                 asking.map(|asking| asking.join().unwrap())
             });
-            go_on.cancel();
+            resume.cancel();
             for connection in &mut consumers {
-                let fetched = eventually(PATIENCE, "the value is delivered", || {
+                let fetched = eventually(HANG_TIMEOUT, "the value is delivered", || {
                     let fetched = ask.send(connection, &topic);
                     (!fetched.is_empty()).then_some(fetched)
                 });
@@ -323,7 +327,7 @@ fn a_slow_download_is_shared_by_consumers_and_serves_their_next_fetch() {
                 assert!(batch.records()[parts.value.unwrap()] == content);
             }
             offset += 1;
-            let asked = s3.seen("GET") - before;
+            let asked = s3.request_count("GET") - before;
             let was_in_time = began.elapsed() < IN_TIME;
             was_in_time.then(|| assert_eq!((were_empty, asked), ([true; 3], 1)))
         },
@@ -368,7 +372,7 @@ fn a_missing_bucket_holds_all_partitions_and_limits_retries_to_the_store() {
             .iter()
             .all(|of| of.code == 0)
     );
-    s3.always("GET", Some(Fault::Error(404, "NoSuchBucket")));
+    s3.set_persistent_fault("GET", Some(Fault::Error(404, "NoSuchBucket")));
     let mut request: FetchRequest = Ask::at(12, 0).request(&topic);
     let whole = request.topics[0].partitions[0].clone();
     let partitions = (0..PARTITIONS).map(|n| whole.clone().with_partition(n));
@@ -384,17 +388,17 @@ fn a_missing_bucket_holds_all_partitions_and_limits_retries_to_the_store() {
     for _ in 0..6 {
         assert_eq!(arrived(&request), 0);
     }
-    eventually(PATIENCE, "all partitions are held", || {
+    eventually(HANG_TIMEOUT, "all partitions are held", || {
         arrived(&request);
         (held(&sizegate) == f64::from(PARTITIONS)).then_some(())
     });
     // Expect one read per partition before the circuit breaker opens, and then about one per backoff interval. Retrying every
     // partition five times would take 100 reads.
-    let asked: usize = s3.looks().values().map(Vec::len).sum();
+    let asked: usize = s3.get_times_by_path().values().map(Vec::len).sum();
     assert!(asked <= 50, "{asked}");
-    s3.always("GET", None);
+    s3.set_persistent_fault("GET", None);
     eventually(
-        PATIENCE,
+        HANG_TIMEOUT,
         "all partitions resume after the store recovers",
         || (arrived(&request) == PARTITIONS as usize).then_some(()),
     );
@@ -422,7 +426,7 @@ fn every_record_is_delivered_or_in_the_fallback_topic_despite_repeated_store_out
         "action: offload\n  offload: {above: 1KiB}\n",
     );
     // With this budget, the cache holds at most half of the values, so they are read from the store repeatedly.
-    let sizegate = Sizegate::before(&kafka.bootstrap())
+    let sizegate = Sizegate::builder(&kafka.bootstrap())
         .listener("frame_bytes: 2MiB")
         .yaml(&format!("memory: {{budget: 2MiB}}\n{yaml}"))
         .start();
@@ -462,7 +466,7 @@ fn every_record_is_delivered_or_in_the_fallback_topic_despite_repeated_store_out
             }
         });
         let began = Instant::now();
-        while next < RECORDS as i64 && began.elapsed() < PATIENCE {
+        while next < RECORDS as i64 && began.elapsed() < HANG_TIMEOUT {
             next = consume(&mut connection, &topic, next, 1, &mut seen).unwrap();
         }
         is_over.store(true, Relaxed);

@@ -18,7 +18,7 @@ use sizegate_test_support::{
 };
 use sizegate_ticket::{Digest, Keys, Namespace, OpenBatch, SigningKey, Ticket, tickets};
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const HANG_TIMEOUT: Duration = Duration::from_secs(120);
 const SECRET: &str = "a secret of thirty-two bytes, yes";
 
 fn yaml(store: &str, more: &str) -> String {
@@ -144,7 +144,7 @@ fn a_real_producer_offloads_into_each_s3() {
             .arg("values", "300000,100,5000000")
             .run();
         assert_eq!(
-            output.where_is("ok", true).len(),
+            output.lines_where("ok", true).len(),
             3,
             "{server:?}: {:?}",
             output.lines
@@ -161,11 +161,14 @@ fn a_real_producer_offloads_into_each_s3() {
 fn wrong_store_credentials_return_a_retriable_error_and_nothing_is_stored() {
     let kafka = Kafka::shared(LATEST_KAFKA);
     let bucket = Bucket::new(Server::S3sFs);
-    let sizegate = Sizegate::start(kafka, &yaml(&bucket.yaml_as("another", "secret"), ""));
+    let sizegate = Sizegate::start(
+        kafka,
+        &yaml(&bucket.yaml_with_credentials("another", "secret"), ""),
+    );
     let topic = kafka.topic("s3", 1, &[]);
     let sent = [Part::new(
         &topic,
-        batch([Record::of_random(100_000, 1)]).build(),
+        batch([Record::random(100_000, 1)]).build(),
     )];
     let response = Connection::open(sizegate.bootstrap()).produce(9, -1, &sent);
     assert_eq!(response[0].code, 19, "{:?}", response[0].text);
@@ -238,13 +241,13 @@ fn rows() -> Vec<Row> {
         ),
         row(
             "connection reset in the middle of the upload",
-            vec![Fault::ResetInTheMiddle],
+            vec![Fault::ResetBeforeBody],
             0,
             "created",
         ),
         row(
             "stored, but the response is lost",
-            vec![Fault::DoneAndReset],
+            vec![Fault::ResetAfterProcessing],
             0,
             "there",
         ),
@@ -320,10 +323,7 @@ fn each_store_failure_gives_the_producer_the_documented_response() {
             let s3 = S3::start();
             let sizegate = Sizegate::start(kafka, &yaml(&s3.yaml(), ""));
             s3.script("PUT", faults.clone());
-            let sent = [Part::new(
-                topic,
-                batch([Record::of_random(40_000, 1)]).build(),
-            )];
+            let sent = [Part::new(topic, batch([Record::random(40_000, 1)]).build())];
             let response = Connection::open(sizegate.bootstrap()).produce(9, -1, &sent);
             let is_inline = topic.name == inline.name && code != 0;
             let expected = if is_inline { 0 } else { code };
@@ -354,17 +354,17 @@ fn an_unresponsive_store_is_retried_and_fails_within_the_request_timeout() {
     s3.script("PUT", [Fault::Silence]);
     let sent = [Part::new(
         &topic,
-        batch([Record::of_random(40_000, 1)]).build(),
+        batch([Record::random(40_000, 1)]).build(),
     )];
     let mut connection = Connection::open(sizegate.bootstrap());
     let response = connection.produce(9, -1, &sent);
     assert_eq!(response[0].code, 0, "{:?}", response[0].text);
-    assert_eq!(s3.seen("PUT"), 2);
+    assert_eq!(s3.request_count("PUT"), 2);
     // If the store never responds, the producer gets the retriable NOT_ENOUGH_REPLICAS (19).
     s3.script("PUT", vec![Fault::Silence; 100]);
     let sent = [Part::new(
         &topic,
-        batch([Record::of_random(40_000, 2)]).build(),
+        batch([Record::random(40_000, 2)]).build(),
     )];
     let response = connection.produce(9, -1, &sent);
     assert_eq!(response[0].code, 19, "{:?}", response[0].text);
@@ -379,17 +379,17 @@ fn a_crash_during_an_upload_leaves_an_orphan_that_the_retry_reuses() {
     let topic = kafka.topic("killed", 1, &[]);
     let sent = [Part::new(
         &topic,
-        batch([Record::of_random(300_000, 1)]).build(),
+        batch([Record::random(300_000, 1)]).build(),
     )];
     let mut sizegate = Sizegate::start(kafka, &yaml(&s3.yaml(), ""));
-    s3.script("PUT", [Fault::DoneAndSilence]);
+    s3.script("PUT", [Fault::HangAfterProcessing]);
     let mut connection = Connection::open(sizegate.bootstrap());
     connection.send_produce(9, -1, &sent);
-    eventually(PATIENCE, "the object is stored", || {
+    eventually(HANG_TIMEOUT, "the object is stored", || {
         (s3.objects() == 1).then_some(())
     });
     sizegate.process().signal("KILL");
-    sizegate.process().wait(PATIENCE);
+    sizegate.process().wait(HANG_TIMEOUT);
     assert_eq!(stored(kafka, &topic).len(), 0);
 
     let sizegate = Sizegate::start(kafka, &yaml(&s3.yaml(), ""));

@@ -10,7 +10,7 @@ use sizegate_test_support::{Connection, Kafka, Part, Record, Sizegate, Topic, ba
 
 use crate::external::claim::deployment::Deployment;
 
-pub const PATIENCE: Duration = Duration::from_secs(180);
+pub const HANG_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Returns a deployment with a store for each lifetime, and no rules.
 pub fn deploy(kafka: &'static Kafka) -> Deployment {
@@ -41,7 +41,7 @@ pub fn produce(sizegate: &Sizegate, topic: &Topic, key: &str, value: &[u8]) {
     let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as i64;
     let records = batch([Record::value(value).key(key)]).base_timestamp(now);
     let part = [Part::new(topic, records.build())];
-    let response = eventually(PATIENCE, "the value is stored", || {
+    let response = eventually(HANG_TIMEOUT, "the value is stored", || {
         let response = Connection::open(sizegate.bootstrap()).produce(9, -1, &part);
         response
             .into_iter()

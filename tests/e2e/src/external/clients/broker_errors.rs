@@ -30,7 +30,7 @@ fn batches_that_the_broker_refuses_are_attributed_to_it_and_excluded_from_size_m
     send(batch_of_bytes(1_000).build(), 0);
     send(batch_of_bytes(50_000).build(), 10);
     // The header declares two records but the batch has one, so the broker returns INVALID_RECORD (87).
-    let lie = batch([Record::of_a(700)]).codec(Codec::Gzip).count(2);
+    let lie = batch([Record::filled(700)]).codec(Codec::Gzip).count(2);
     send(lie.build(), 87);
     send(batch_of_bytes(1_200).build(), 0);
 
@@ -125,7 +125,7 @@ fn clients_without_a_software_name_are_listed_by_client_id() {
     // Like segmentio's kafka-go and old clients, this connection reports no software name. It sends no ApiVersions request.
     let mut connection = Connection::open(sizegate.bootstrap());
     connection.client_id = Some("tinyclient".into());
-    let part = Part::new(&topic, batch([Record::of_a(10)]).build());
+    let part = Part::new(&topic, batch([Record::filled(10)]).build());
     assert_eq!(connection.produce(9, -1, &[part])[0].code, 0);
 
     let view = sizegate.json("/api/v1/clients");

@@ -6,7 +6,7 @@ use std::time::Duration;
 use sizegate_test_support::programs::Output;
 use sizegate_test_support::{Kafka, KafkaOptions, LATEST_KAFKA, Program, Sizegate, eventually};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 const EVENTS: &str = "library.events";
 /// The example's agreed maximum size of a serialised event.
 const AGREED: usize = 64 << 10;
@@ -51,10 +51,10 @@ fn the_worked_example_enforces_its_limits_on_a_java_producer() {
     for topic in [EVENTS, "library.events-retry-1", "library.events-dlt"] {
         kafka.create_topic(topic, 1, 1, &[]);
     }
-    let sizegate = Sizegate::before(&kafka.bootstrap())
+    let sizegate = Sizegate::builder(&kafka.bootstrap())
         .file("config/libraryd.yaml")
         .start();
-    eventually(PATIENCE, "the family is known", || {
+    eventually(HANG_TIMEOUT, "the family is known", || {
         let families = sizegate.json("/api/v1/families");
         let member = &families["families"][0]["members"][0];
         (member["aligned"] == true).then_some(())

@@ -64,7 +64,7 @@ fn consume(bootstrap: &str, topic: &Topic, count: usize) -> Vec<Value> {
         .arg("records", count)
         .run();
     output
-        .where_is("partition", 0)
+        .lines_where("partition", 0)
         .into_iter()
         .cloned()
         .collect()
@@ -127,7 +127,7 @@ fn the_ratio_gate_refuses_a_large_batch_that_compresses_too_well() {
 #[test]
 fn the_frame_gate_refuses_a_request_that_the_topic_would_accept() {
     let topic = kafka().topic("java", 1, &[("max.message.bytes", "4000000")]);
-    let proxy = Sizegate::before(&kafka().bootstrap())
+    let proxy = Sizegate::builder(&kafka().bootstrap())
         .listener("frame_bytes: 2MiB")
         .start();
     let producer =
@@ -189,7 +189,7 @@ fn diverting_moves_the_oversized_record_of_a_batch_to_the_side_topic() {
         .arg("together", true)
         .arg("p.enable.idempotence", false)
         .run();
-    assert_eq!(output.where_is("ok", true).len(), 3, "{output:?}");
+    assert_eq!(output.lines_where("ok", true).len(), 3, "{output:?}");
     assert_consumed(&proxy, &topic, &[999, 1_000]);
     assert_consumed(&proxy, &side, &[1_001]);
 }
@@ -202,7 +202,7 @@ fn the_claim_check_stores_a_large_value_in_a_folder_and_returns_it_to_a_consumer
     let output = producer(&proxy, &topic, &sizes)
         .arg("p.max.request.size", 4_000_000)
         .run();
-    assert_eq!(output.where_is("ok", true).len(), 2, "{output:?}");
+    assert_eq!(output.lines_where("ok", true).len(), 2, "{output:?}");
     assert_eq!(store.keys().len(), 1);
     let ticket = &consume(&kafka().bootstrap(), &topic, 2)[1];
     assert_eq!(ticket["headers"][0], "x-claim-check");
@@ -238,7 +238,7 @@ fn limits_apply_over_tls_with_sasl_and_a_wrong_password_is_rejected() {
     let kafka = Kafka::start(LATEST_KAFKA, options);
     let (topic, certs) = (kafka.topic("java", 1, &[]), kafka.certs());
     let (user, password) = SCRAM_512_USER;
-    let proxy = Sizegate::before(&kafka.sasl_tls_bootstrap())
+    let proxy = Sizegate::builder(&kafka.sasl_tls_bootstrap())
         .cluster(&format!("tls: {{ca_file: {}}}", certs.ca().display()))
         .cluster(&format!(
             "admin: {{sasl: {{mechanism: SCRAM-SHA-512, username: {user}, password: {password}}}}}"
@@ -262,7 +262,7 @@ fn limits_apply_over_tls_with_sasl_and_a_wrong_password_is_rejected() {
             .arg("p.sasl.jaas.config", jaas)
     };
     assert_refused_after(1, login(password), "[gate=value size_bytes=1001 ");
-    let rejected = login("wrong").run_any();
+    let rejected = login("wrong").run_unchecked();
     assert!(
         rejected.stderr.contains("SaslAuthenticationException"),
         "{rejected:?}"

@@ -355,7 +355,7 @@ fn later_batches_wait_only_for_a_batch_that_will_be_split() {
         connection.ask(&hello, 3);
         for (epoch, sequence, sizes, code) in steps {
             let records =
-                batch(sizes.iter().copied().map(Record::of_a)).producer(id, epoch, sequence);
+                batch(sizes.iter().copied().map(Record::filled)).producer(id, epoch, sequence);
             let response = connection.produce(9, -1, &[Part::new(&topic, records.build())]);
             assert_eq!(response[0].code, code, "{software}, {epoch}, {sequence}");
         }

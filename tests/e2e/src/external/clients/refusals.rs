@@ -39,7 +39,7 @@ fn fates(output: &Output) -> Vec<bool> {
 }
 
 fn refusals(output: &Output) -> Vec<&str> {
-    let refused = output.where_is("ok", false);
+    let refused = output.lines_where("ok", false);
     refused
         .iter()
         .map(|line| line["text"].as_str().unwrap())
@@ -228,8 +228,7 @@ fn a_request_for_two_topics_is_refused_only_for_the_one_whose_limit_is_exceeded(
     let small = kafka.topic("small", 1, &[("max.message.bytes", "1048588")]);
     let large = kafka.topic("large", 1, &[("max.message.bytes", "10485760")]);
     let record = || {
-        sizegate_test_support::batch([sizegate_test_support::Record::of_random(2_000_000, 1)])
-            .build()
+        sizegate_test_support::batch([sizegate_test_support::Record::random(2_000_000, 1)]).build()
     };
     let parts = [
         sizegate_test_support::Part::new(&small, record()),

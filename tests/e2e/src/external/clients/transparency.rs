@@ -13,7 +13,7 @@ use sizegate_test_support::{
     admin, batch_of_bytes, eventually, lock, unique,
 };
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Returns the shared broker of a release, and a proxy without rules in front of it.
 fn pair(version: &str) -> (&'static Kafka, &'static Sizegate) {
@@ -61,7 +61,7 @@ fn members_of_a_group_share_a_topic_commit_and_resume_in_both_protocols() {
                 scope.spawn(move || {
                     let output = program.run();
                     assert_eq!(
-                        output.where_is("assigned", 1).len(),
+                        output.lines_where("assigned", 1).len(),
                         2,
                         "{protocol}: {output:?}"
                     );
@@ -97,7 +97,7 @@ fn a_transaction_with_a_record_too_large_can_be_aborted_and_the_next_one_commits
         assert!(text.starts_with(&judged), "{text}");
 
         // A commit is acknowledged before its marker is written.
-        let read = eventually(PATIENCE, "the last commit can be read", || {
+        let read = eventually(HANG_TIMEOUT, "the last commit can be read", || {
             let read = java("ReadAll", version, sizegate)
                 .arg("topic", &topic.name)
                 .arg("p.isolation.level", "read_committed")
@@ -216,7 +216,7 @@ fn connect_copies_a_file_through_a_topic_into_another_file() {
         "all lines in the sink's file",
         || {
             let arrived = std::fs::read_to_string(&sink).unwrap_or_default();
-            assert!(running.is_running(), "{}", running.last_words());
+            assert!(running.is_running(), "{}", running.output_tail());
             arrived.lines().eq(lines.iter()).then_some(())
         },
     );
@@ -233,13 +233,13 @@ fn plain_and_scram_logins_pass_through_and_the_broker_rejects_a_wrong_password()
     );
     let topic = kafka.topic("sasl", 1, &[("max.message.bytes", "5000")]);
     let (user, password) = SCRAM_512_USER;
-    let sizegate = Sizegate::before(&kafka.sasl_bootstrap())
+    let sizegate = Sizegate::builder(&kafka.sasl_bootstrap())
         .cluster(&format!(
             "admin: {{sasl: {{mechanism: SCRAM-SHA-512, username: {user}, password: {password}}}}}"
         ))
         .start();
     // On a cold broker, the control plane's login may take longer than sizegate waits for a learned limit.
-    eventually(PATIENCE, "sizegate refuses the batch", || {
+    eventually(HANG_TIMEOUT, "sizegate refuses the batch", || {
         let mut connection = Connection::open(sizegate.node(1));
         connection.sasl_plain(PLAIN_USER.0, PLAIN_USER.1);
         let part = Part::new(&topic, batch_of_bytes(6_000).build());
@@ -262,7 +262,7 @@ fn plain_and_scram_logins_pass_through_and_the_broker_rejects_a_wrong_password()
             .arg("p.security.protocol", "SASL_PLAINTEXT")
             .arg("p.sasl.mechanism", mechanism)
             .arg("p.sasl.jaas.config", jaas)
-            .run_any()
+            .run_unchecked()
     };
     for (mechanism, (user, password)) in [
         ("PLAIN", PLAIN_USER),
@@ -285,7 +285,7 @@ fn plain_and_scram_logins_pass_through_and_the_broker_rejects_a_wrong_password()
         output.stderr
     );
     // Without its own credentials, sizegate learns topic ids from the responses to clients, and its rules still apply.
-    let blind = Sizegate::before(&kafka.sasl_bootstrap())
+    let blind = Sizegate::builder(&kafka.sasl_bootstrap())
         .yaml("rules: [{name: small, topics: [sasl-*], limits: {record_bytes: 3000}}]")
         .start_unready();
     let output = send(&blind, "PLAIN", PLAIN_USER.0, PLAIN_USER.1);
@@ -446,8 +446,8 @@ fn identically_configured_proxies_advertise_the_same_hosts_and_port_offsets() {
 fn a_proxy_started_while_kafka_is_down_reports_it_and_becomes_ready_later() {
     let kafka = Kafka::start("4.3.0", KafkaOptions::default().apart([1]));
     kafka.kill(1);
-    let sizegate = Sizegate::before(&kafka.bootstrap()).start_unready();
-    let said = eventually(PATIENCE, "/readyz names the broker", || {
+    let sizegate = Sizegate::builder(&kafka.bootstrap()).start_unready();
+    let said = eventually(HANG_TIMEOUT, "/readyz names the broker", || {
         sizegate_test_support::http::get(sizegate.admin(), "/readyz")
             .ok()
             .filter(|(status, body)| *status == 503 && body.contains(&kafka.bootstrap()))

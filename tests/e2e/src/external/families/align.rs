@@ -3,7 +3,7 @@
 //! permissions.
 
 use serde_json::{Value, json};
-use sizegate_test_support::command::{Ran, kafka_tool};
+use sizegate_test_support::command::{CommandOutput, kafka_tool};
 use sizegate_test_support::kafka::SCRAM_256_USER;
 use sizegate_test_support::sizegate::program;
 use sizegate_test_support::{
@@ -17,7 +17,7 @@ use crate::check::{assert_fits_terminal, unwrapped};
 const FINE: i32 = 0;
 const FINDINGS: i32 = 1;
 
-fn align(kafka: &Kafka, families: &str, arguments: &[&str]) -> Ran {
+fn align(kafka: &Kafka, families: &str, arguments: &[&str]) -> CommandOutput {
     let yaml = format!(
         "cluster: {{bootstrap_servers: ['{}']}}\nfamilies: {families}\n",
         kafka.bootstrap()
@@ -25,7 +25,7 @@ fn align(kafka: &Kafka, families: &str, arguments: &[&str]) -> Ran {
     command::sizegate(&[&["align"], arguments].concat(), &yaml)
 }
 
-fn changes(ran: &Ran) -> Vec<(String, String, u64, u64)> {
+fn changes(ran: &CommandOutput) -> Vec<(String, String, u64, u64)> {
     let json = ran.json();
     let changes = json["changes"]
         .as_array()
@@ -98,7 +98,7 @@ fn align_plans_and_applies_changes_until_a_family_is_aligned() {
     );
 
     assert_fits_terminal(&table.out);
-    command::docs_show(table.out.split("\n\n").next().unwrap());
+    command::assert_docs_show(table.out.split("\n\n").next().unwrap());
 
     let held = align(
         &kafka,
@@ -221,7 +221,7 @@ fn align_plans_for_the_ticket_size_if_the_main_topic_offloads(kafka: &Kafka) {
     assert!(found.contains(&inline), "{found:?}");
 }
 
-fn findings(ran: &Ran) -> Vec<(String, Vec<String>)> {
+fn findings(ran: &CommandOutput) -> Vec<(String, Vec<String>)> {
     let json = ran.json();
     let findings = json["findings"]
         .as_array()
@@ -654,7 +654,7 @@ fn commands_report_missing_permissions_with_the_acls_that_grant_them() {
     );
 
     // Without permissions, the proxy still becomes ready and its control plane connects.
-    let mut proxy = Sizegate::before(&kafka.sasl_bootstrap())
+    let mut proxy = Sizegate::builder(&kafka.sasl_bootstrap())
         .cluster(&format!("admin: {{sasl: {{mechanism: SCRAM-SHA-256, username: {username}, password: {password}}}, refresh_interval: 300ms}}"))
         .yaml("rules: [{name: small, topics: [orders], limits: {value_bytes: 2000}}]")
         .start();

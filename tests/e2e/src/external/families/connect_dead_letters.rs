@@ -7,7 +7,7 @@ use kafka_protocol::messages::MetadataRequest;
 use sizegate_test_support::programs::{Running, properties, worker_properties};
 use sizegate_test_support::{Connection, Kafka, Program, Sizegate, Topic, command, eventually};
 
-const PATIENCE: Duration = Duration::from_secs(300);
+const HANG_TIMEOUT: Duration = Duration::from_secs(300);
 const VERSION: &str = "4.3.0";
 
 /// A topic that a connector reads, and its dead-letter topic.
@@ -87,7 +87,7 @@ fn an_enforced_family_keeps_connect_from_dropping_oversized_dead_letters() {
     let aligned = command::sizegate(&["align", "--apply"], &yaml);
     assert_eq!(aligned.code, 0, "{aligned:?}");
     let sizegate = Sizegate::start(kafka, &families);
-    eventually(PATIENCE, "the families are known", || {
+    eventually(HANG_TIMEOUT, "the families are known", || {
         let found = sizegate.json("/api/v1/families");
         let fits = found["families"].as_array()?.iter().map(|family| {
             let member = &family["members"][0];
@@ -107,7 +107,7 @@ fn an_enforced_family_keeps_connect_from_dropping_oversized_dead_letters() {
         ],
     );
     let arrived = |pair: &Pair| {
-        assert!(running.is_running(), "{}", running.last_words());
+        assert!(running.is_running(), "{}", running.output_tail());
         kafka.latest_offset(&pair.dead.name, 0)
     };
 
@@ -137,20 +137,24 @@ fn an_enforced_family_keeps_connect_from_dropping_oversized_dead_letters() {
     assert!(large.iter().all(|line| line["ok"] == true), "{large:?}");
 
     eventually(
-        PATIENCE,
+        HANG_TIMEOUT,
         "every accepted record reaches its dead-letter topic",
         || (arrived(&kept) == 2 && arrived(&raised) == 2).then_some(()),
     );
     // In the family that only warns, the small record arrives but the large one is lost. Enforcing a family prevents this loss.
-    eventually(PATIENCE, "the small record is dead-lettered", || {
+    eventually(HANG_TIMEOUT, "the small record is dead-lettered", || {
         (arrived(&watched) >= 1).then_some(())
     });
-    eventually(PATIENCE, "Connect logs a RecordTooLargeException", || {
-        let said = running.last_words();
-        let log = std::fs::read_to_string(running.dir().join("stderr")).unwrap_or_default();
-        (said.contains("RecordTooLargeException") || log.contains("RecordTooLargeException"))
-            .then_some(())
-    });
+    eventually(
+        HANG_TIMEOUT,
+        "Connect logs a RecordTooLargeException",
+        || {
+            let said = running.output_tail();
+            let log = std::fs::read_to_string(running.dir().join("stderr")).unwrap_or_default();
+            (said.contains("RecordTooLargeException") || log.contains("RecordTooLargeException"))
+                .then_some(())
+        },
+    );
     assert_eq!(arrived(&watched), 1);
 }
 
@@ -171,8 +175,8 @@ fn connect_creates_its_dead_letter_topic_and_no_accepted_record_is_lost() {
     let running = start_sinks(&through, &[(&main.name, &dead, &[])]);
     assert_eq!(send(&through, &main, "100")[0]["ok"], true);
     let arrived = |count| {
-        eventually(PATIENCE, "the dead letters arrive", || {
-            assert!(running.is_running(), "{}", running.last_words());
+        eventually(HANG_TIMEOUT, "the dead letters arrive", || {
+            assert!(running.is_running(), "{}", running.output_tail());
             let lookup = MetadataRequest::default().with_topics(None);
             let topics = Connection::open(kafka.bootstrap()).ask(&lookup, 12).topics;
             let exists = topics

@@ -11,7 +11,7 @@ use sizegate_test_support::{
     Connection, Kafka, LATEST_KAFKA, Part, Record, Sizegate, Topic, batch, eventually,
 };
 
-use crate::external::limit_changes::PATIENCE;
+use crate::external::limit_changes::HANG_TIMEOUT;
 use crate::trust::claim_check;
 
 /// A main topic, its dead-letter topic and a proxy.
@@ -36,7 +36,7 @@ impl Family {
         );
         let yaml = yaml.replace("MAIN", &main.name);
         let sizegate = Sizegate::start(kafka(), &yaml);
-        eventually(PATIENCE, "the family is known", || {
+        eventually(HANG_TIMEOUT, "the family is known", || {
             sizegate.json("/api/v1/families")["families"][0]["members"][0]["aligned"].as_bool()
         });
         Self {
@@ -91,13 +91,13 @@ fn an_inherited_limit_is_reported_and_the_topics_own_limit_is_enforced() {
             ..
         } = &family;
         assert_eq!(
-            family.send(main, Record::of_a(200_000), Codec::None),
+            family.send(main, Record::filled(200_000), Codec::None),
             10,
             "{settings}"
         );
         for codec in [Codec::None, Codec::Lz4] {
             assert_eq!(
-                family.send(dlt, Record::of_a(200_000), codec),
+                family.send(dlt, Record::filled(200_000), codec),
                 0,
                 "{settings}"
             );
@@ -121,7 +121,7 @@ fn an_inherited_limit_is_reported_and_the_topics_own_limit_is_enforced() {
                 .contains("no change is needed"),
             "{report}"
         );
-        assert_eq!(family.send(dlt, Record::of_a(1_100_000), Codec::None), 10);
+        assert_eq!(family.send(dlt, Record::filled(1_100_000), Codec::None), 10);
         assert_eq!(kafka().latest_offset(&dlt.name, 0), 2);
     }
 }
@@ -130,7 +130,7 @@ fn an_inherited_limit_is_reported_and_the_topics_own_limit_is_enforced() {
 fn the_ratio_gate_still_applies_to_a_member() {
     let family = Family::start("limits: {record_bytes: 128KiB, ratio: 20}");
     assert_eq!(
-        family.send(&family.dlt, Record::of_a(5_000_000), Codec::Zstd),
+        family.send(&family.dlt, Record::filled(5_000_000), Codec::Zstd),
         10
     );
 }
@@ -146,11 +146,11 @@ fn a_rule_for_one_client_applies_in_a_family() {
     for (client_id, code) in [("*", 0), ("another", 10)] {
         let family = Family::start(&rules(client_id));
         assert_eq!(
-            family.send(&family.main, Record::of_a(500_000), Codec::None),
+            family.send(&family.main, Record::filled(500_000), Codec::None),
             code
         );
         assert_eq!(
-            family.send(&family.dlt, Record::of_a(500_000), Codec::None),
+            family.send(&family.dlt, Record::filled(500_000), Codec::None),
             0
         );
     }
@@ -162,11 +162,11 @@ fn a_member_offloads_as_its_main_topic_does_and_keeps_what_offloading_cannot_fix
     let rules =
         "rules: [{name: r, topics: [MAIN], limits: {record_bytes: 16KiB}, action: offload}]";
     let family = Family::start(&format!("{}{rules}", claim_check(&store)));
-    let large_key = || Record::of_a(10).key(vec![b'k'; 200_000]);
+    let large_key = || Record::filled(10).key(vec![b'k'; 200_000]);
     assert_eq!(family.send(&family.main, large_key(), Codec::None), 10);
     assert_eq!(family.send(&family.dlt, large_key(), Codec::None), 0);
     assert_eq!(
-        family.send(&family.dlt, Record::of_a(200_000), Codec::None),
+        family.send(&family.dlt, Record::filled(200_000), Codec::None),
         0
     );
     let sizes = |bootstrap: &str| {
@@ -190,7 +190,7 @@ fn the_commands_agree_with_the_proxy() {
     let dlt = &*family.dlt.name;
     for _ in 0..100 {
         assert_eq!(
-            family.send(&family.dlt, Record::of_a(200_000), Codec::Lz4),
+            family.send(&family.dlt, Record::filled(200_000), Codec::Lz4),
             0
         );
     }

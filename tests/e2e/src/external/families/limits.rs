@@ -9,7 +9,7 @@ use sizegate_test_support::{
     batch, command, eventually, unique,
 };
 
-use crate::external::limit_changes::{PATIENCE, SOON, applies, fresh, time};
+use crate::external::limit_changes::{HANG_TIMEOUT, SOON, applies, fresh, time};
 
 const HEADROOM: usize = 65_536;
 
@@ -65,7 +65,7 @@ fn family(sizegate: &Sizegate, main: &str) -> Option<Value> {
 
 /// Waits until the proxy has read a member's limits, and returns the member's entry in the families API.
 fn known(sizegate: &Sizegate, main: &str, member: &str) -> Value {
-    eventually(PATIENCE, "the family is known", || {
+    eventually(HANG_TIMEOUT, "the family is known", || {
         let family = family(sizegate, main)?;
         let members = family["members"].as_array()?;
         let found = members.iter().find(|found| found["topic"] == member)?;
@@ -212,7 +212,7 @@ fn a_warn_only_or_detected_family_logs_its_gap_and_lowers_no_limit() {
         );
     }
     let sizegate = Sizegate::start(kafka, "families: {detect: false}");
-    eventually(PATIENCE, "topics are known", || {
+    eventually(HANG_TIMEOUT, "topics are known", || {
         let topics = sizegate.json(&format!("/api/v1/topics?topic={}", dlt.name));
         topics["topics"][0].is_object().then_some(())
     });
@@ -224,7 +224,7 @@ fn raising_a_members_limit_at_the_broker_promptly_raises_the_family_limit() {
     for kafka in KAFKA_VERSIONS.map(Kafka::shared) {
         let Pair { main, dlt } = Pair::new(kafka, "100000");
         // The long refresh interval means that the proxy can learn of the change only by reading the limit on demand.
-        let sizegate = Sizegate::before(&kafka.bootstrap())
+        let sizegate = Sizegate::builder(&kafka.bootstrap())
             .cluster("admin: {refresh_interval: 10m}")
             .yaml(&config(&main.name, ", writer_max_request_size: none"))
             .start();
@@ -235,7 +235,7 @@ fn raising_a_members_limit_at_the_broker_promptly_raises_the_family_limit() {
         kafka.alter_topic_config(&dlt.name, &[("max.message.bytes", Some("150000"))]);
         applies(kafka, &dlt, 150_000);
         let mut batches = 0;
-        eventually(PATIENCE, "the batch is accepted", || {
+        eventually(HANG_TIMEOUT, "the batch is accepted", || {
             batches += 1;
             let response = produce(&mut connection, 13, &main, bytes);
             (response.code == 0).then_some(())
@@ -265,9 +265,9 @@ fn the_dead_letter_producers_max_request_size_limits_the_main_topic() {
     let Pair { main, dlt } = Pair::new(kafka, "2000000");
     // For a record without a key or headers, the Java producer's estimate is 87 bytes more than the value.
     let most = 1_048_576 - HEADROOM - 87;
-    let record = |value_bytes| batch([Record::of_random(value_bytes, 3)]).base_timestamp(time());
+    let record = |value_bytes| batch([Record::random(value_bytes, 3)]).base_timestamp(time());
     let zeros = |value_bytes| {
-        let records = batch([Record::of_a(value_bytes)]).base_timestamp(time());
+        let records = batch([Record::filled(value_bytes)]).base_timestamp(time());
         records.codec(Codec::Zstd).build()
     };
     let sizegate = Sizegate::start(kafka, &config(&main.name, ""));
@@ -356,7 +356,7 @@ fn a_refusal_at_the_main_topic_names_the_member_rule_that_caused_it() {
             && !said.contains("align"),
         "{said}"
     );
-    let many = batch((0..100).map(|n| Record::of_random(3_000, n))).base_timestamp(time());
+    let many = batch((0..100).map(|n| Record::random(3_000, n))).base_timestamp(time());
     assert_eq!(send(&mut connection, 13, &main, many.build()).code, 0);
     let refused = produce(&mut connection, 13, &main, 250_000);
     let said = text(&refused);
@@ -394,7 +394,7 @@ fn a_refusal_at_the_main_topic_names_the_member_rule_that_caused_it() {
     let sizegate = Sizegate::start(kafka, &rule(needed));
     known(&sizegate, &main.name, &dlt.name);
     let mut connection = Connection::open(sizegate.bootstrap());
-    let record = || Record::of_random(50_000, 5);
+    let record = || Record::random(50_000, 5);
     let sent = |record: Record| batch([record]).base_timestamp(time()).build();
     let response = send(&mut connection, 13, &main, sent(record()));
     assert_eq!(response.code, 0, "{response:?}");
@@ -413,7 +413,7 @@ fn a_refusal_at_the_main_topic_names_the_member_rule_that_caused_it() {
 fn the_family_limit_is_updated_when_members_are_created_and_deleted() {
     let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
     let main = kafka.topic("family", 1, &[]);
-    let sizegate = Sizegate::before(&kafka.bootstrap())
+    let sizegate = Sizegate::builder(&kafka.bootstrap())
         .cluster("admin: {refresh_interval: 2s}")
         .yaml(&config(&main.name, ""))
         .start();
@@ -422,7 +422,7 @@ fn the_family_limit_is_updated_when_members_are_created_and_deleted() {
     let name = format!("{}-retry-0", main.name);
     for limit in [70_000, 90_000] {
         kafka.create_topic(&name, 1, 1, &[("max.message.bytes", &limit.to_string())]);
-        eventually(PATIENCE, "the new member's limit applies", || {
+        eventually(HANG_TIMEOUT, "the new member's limit applies", || {
             let response = produce(&mut connection, 13, &main, 100_000);
             (response.code == 10).then(|| {
                 let left = format!(
@@ -434,7 +434,7 @@ fn the_family_limit_is_updated_when_members_are_created_and_deleted() {
         });
         kafka.delete_topic(&name);
         eventually(
-            PATIENCE,
+            HANG_TIMEOUT,
             "the deleted member's limit no longer applies",
             || (produce(&mut connection, 13, &main, 100_000).code == 0).then_some(()),
         );
@@ -456,7 +456,7 @@ fn members_without_a_rule_inherit_the_main_topics_limits_plus_headroom() {
     known(&sizegate, &main.name, &dlt.name);
     let mut connection = Connection::open(sizegate.bootstrap());
     let mut send = |topic, key: &str, value_bytes, headers_bytes| {
-        let record = Record::of_random(value_bytes, 7)
+        let record = Record::random(value_bytes, 7)
             .key(key)
             .header("trace", vec![b'x'; headers_bytes]);
         let batch = batch([record]).base_timestamp(time()).build();
@@ -493,7 +493,7 @@ fn the_refusal_of_an_uncompressed_dead_letter_names_the_main_topics_codec() {
     let sizegate = Sizegate::start(kafka, &config(&main.name, ", alignment: warn"));
     known(&sizegate, &main.name, &dlt.name);
     let mut connection = Connection::open(sizegate.bootstrap());
-    let note = || batch([Record::of_a(1_880_000)]).base_timestamp(time());
+    let note = || batch([Record::filled(1_880_000)]).base_timestamp(time());
     let sent = send(
         &mut connection,
         13,
@@ -531,7 +531,7 @@ fn a_dead_letter_is_refused_once_its_stack_trace_headers_exceed_the_limit() {
     let sizegate = Sizegate::start(kafka, &config(&main.name, ", alignment: warn"));
     let mut connection = Connection::open(sizegate.bootstrap());
     for traces in 0..=5 {
-        let mut record = Record::of_random(1_000_000, 13).key("k-0123456789");
+        let mut record = Record::random(1_000_000, 13).key("k-0123456789");
         for _ in 0..traces {
             record = record.header(&"h".repeat(31), vec![b'x'; 9_800]);
         }
@@ -572,7 +572,7 @@ fn a_value_that_grows_at_each_hop_is_refused_where_it_no_longer_fits() {
         (first, 933_336, 0),
         (second, 1_244_448, 10),
     ] {
-        let record = Record::of_random(value_bytes, 17);
+        let record = Record::random(value_bytes, 17);
         let response = send(
             &mut connection,
             13,
@@ -650,7 +650,7 @@ fn a_reload_applies_changes_to_families() {
     let file = dir.path().join("sizegate.yaml");
     let minimal = "cluster: {bootstrap_servers: ['b:1']}\n";
     std::fs::write(&file, minimal).unwrap();
-    let mut sizegate = Sizegate::before(&kafka.bootstrap())
+    let mut sizegate = Sizegate::builder(&kafka.bootstrap())
         .file(file.to_str().unwrap())
         .start();
     known(&sizegate, &main.name, &dlt.name);
@@ -662,17 +662,21 @@ fn a_reload_applies_changes_to_families() {
     ] {
         std::fs::write(&file, format!("{minimal}{yaml}")).unwrap();
         sizegate.process().signal("HUP");
-        eventually(PATIENCE, "the reloaded family takes effect", || {
+        eventually(HANG_TIMEOUT, "the reloaded family takes effect", || {
             let response = produce(&mut connection, 13, &main, 150_000);
             (response.code == code).then_some(())
         });
     }
     std::fs::write(&file, minimal).unwrap();
     sizegate.process().signal("HUP");
-    eventually(PATIENCE, "the family is listed as detected again", || {
-        let family = family(&sizegate, &main.name)?;
-        (family["members"][0]["membership"] == "detected").then_some(())
-    });
+    eventually(
+        HANG_TIMEOUT,
+        "the family is listed as detected again",
+        || {
+            let family = family(&sizegate, &main.name)?;
+            (family["members"][0]["membership"] == "detected").then_some(())
+        },
+    );
 }
 
 #[test]
@@ -687,7 +691,7 @@ fn a_member_that_does_not_exist_is_listed_as_absent_and_imposes_no_limit() {
             main.name
         ),
     );
-    let family = eventually(PATIENCE, "the family is known", || {
+    let family = eventually(HANG_TIMEOUT, "the family is known", || {
         family(&sizegate, &main.name)
     });
     assert_eq!(

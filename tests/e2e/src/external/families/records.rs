@@ -31,17 +31,15 @@ fn send(sizegate: &Sizegate, topic: &Topic, batch: Bytes) -> Response {
 
 /// Returns 700 KB of small records, with `large` inserted as the third record.
 fn among_small(large: Option<Record>) -> Vec<Record> {
-    let mut records: Vec<Record> = (0..700)
-        .map(|seed| Record::of_random(1_000, seed))
-        .collect();
+    let mut records: Vec<Record> = (0..700).map(|seed| Record::random(1_000, seed)).collect();
     records.splice(2..2, large);
     records
 }
 
 /// Returns a record whose uncompressed one-record batch has this size.
 fn record_alone(batch_bytes: usize) -> Record {
-    let overhead = batch([Record::of_a(LIMIT)]).build().len() - LIMIT;
-    Record::of_a(batch_bytes - overhead)
+    let overhead = batch([Record::filled(LIMIT)]).build().len() - LIMIT;
+    Record::filled(batch_bytes - overhead)
 }
 
 #[test]
@@ -96,14 +94,10 @@ fn a_record_is_measured_in_the_codec_of_its_batch() {
             .code
         };
         assert_eq!(code(None), 0, "{codec}");
-        assert_eq!(
-            code(Some(Record::of_random(LIMIT - 1_000, 1))),
-            0,
-            "{codec}"
-        );
-        assert_eq!(code(Some(Record::of_random(LIMIT, 1))), 10, "{codec}");
+        assert_eq!(code(Some(Record::random(LIMIT - 1_000, 1))), 0, "{codec}");
+        assert_eq!(code(Some(Record::random(LIMIT, 1))), 10, "{codec}");
         let compressible = if codec == Codec::None { 10 } else { 0 };
-        assert_eq!(code(Some(Record::of_a(300_000))), compressible, "{codec}");
+        assert_eq!(code(Some(Record::filled(300_000))), compressible, "{codec}");
     }
 }
 
@@ -125,7 +119,7 @@ fn a_member_inherits_its_main_topics_batch_limit_for_each_record() {
         send(&sizegate, &member, batch(among_small(None)).build()).code,
         0
     );
-    let large = among_small(Some(Record::of_a(200_000)));
+    let large = among_small(Some(Record::filled(200_000)));
     assert_eq!(send(&sizegate, &member, batch(large).build()).code, 0);
     let observed = [
         ("topic", &*member.name),

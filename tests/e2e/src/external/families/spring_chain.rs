@@ -12,7 +12,7 @@ use sizegate_test_support::{
     eventually, unique,
 };
 
-const PATIENCE: Duration = Duration::from_secs(300);
+const HANG_TIMEOUT: Duration = Duration::from_secs(300);
 /// The keys of the large record and of the small record that follows it.
 const LARGE: &str = "k-0123456789";
 const SMALL: &str = "k-small";
@@ -93,7 +93,7 @@ impl<'a> Chain<'a> {
         let program = Program::java_with("SpringChain", "4.3.0", "spring")
             .arg("bootstrap", sizegate.bootstrap())
             .arg("topic", &self.main)
-            .limit(PATIENCE);
+            .limit(HANG_TIMEOUT);
         let with_args = args
             .iter()
             .fold(program, |program, (key, value)| program.arg(key, value));
@@ -136,7 +136,7 @@ fn is_stuck_at(application: &Running, chain: &Chain<'_>, topic: &str) {
     };
     let before = failures(LARGE);
     eventually(
-        PATIENCE,
+        HANG_TIMEOUT,
         "the large record is redelivered five times",
         || (failures(LARGE) >= before + 5).then_some(()),
     );
@@ -195,7 +195,7 @@ fn a_dead_letter_that_outgrows_its_topic_blocks_the_partition_until_it_is_aligne
     let arrived = both_arrive(&application, &chain);
     assert_eq!(arrived["value_bytes"], 1_000_000);
     // Only the producer's gap remains. The recoverer allows 10,000,000 bytes, but the proxy's configuration does not say so.
-    eventually(PATIENCE, "only the producer's gap remains", || {
+    eventually(HANG_TIMEOUT, "only the producer's gap remains", || {
         let families = sizegate.json("/api/v1/families");
         let families = families["families"].as_array()?;
         let family = families
@@ -217,7 +217,7 @@ fn a_dead_letter_that_outgrows_its_topic_blocks_the_partition_until_it_is_aligne
 fn a_record_from_before_the_limit_reaches_its_dead_letter_topic() {
     let chain = Chain::new();
     let old = [(LARGE, 200_000), (SMALL, 10)]
-        .map(|(key, bytes)| Record::of_a(bytes).key(key.as_bytes().to_vec()));
+        .map(|(key, bytes)| Record::filled(bytes).key(key.as_bytes().to_vec()));
     let main = sizegate_test_support::Topic {
         name: chain.main.clone(),
         id: Default::default(),
@@ -385,7 +385,7 @@ fn an_uncompressed_retry_blocks_the_partition_unless_limits_account_for_its_size
 
 /// Waits until the proxy has read the limits of all five members.
 fn known(sizegate: &Sizegate, chain: &Chain<'_>) {
-    eventually(PATIENCE, "the family is known", || {
+    eventually(HANG_TIMEOUT, "the family is known", || {
         let families = sizegate.json("/api/v1/families");
         let families = families["families"].as_array()?;
         let family = families

@@ -28,7 +28,7 @@ fn produce(sizegate: &Sizegate, topic: &Topic, bytes: usize) -> i16 {
     Connection::open(sizegate.node(1)).produce(9, -1, &parts)[0].code
 }
 
-fn run(arguments: &[&str], yaml: &str) -> command::Ran {
+fn run(arguments: &[&str], yaml: &str) -> command::CommandOutput {
     let cluster = format!(
         "cluster: {{bootstrap_servers: ['{}']}}\n",
         Kafka::shared(VERSION).bootstrap()

@@ -18,7 +18,7 @@ use sizegate_test_support::{
 };
 
 /// The timeout that keeps a test from hanging.
-const PATIENCE: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 const LIMIT: usize = 3_000;
 const VERSIONS: std::ops::RangeInclusive<i16> = 3..=13;
 
@@ -71,7 +71,7 @@ fn a_batch_one_byte_over_is_refused_and_its_neighbours_are_stored_byte_for_byte(
     for version in VERSIONS {
         for acks in [-1, 1, 0] {
             let compressed =
-                batch((0..20).map(|n| Record::of_random(100, n).key("k").header("h", "v")))
+                batch((0..20).map(|n| Record::random(100, n).key("k").header("h", "v")))
                     .codec(Codec::Lz4);
             let sent = [
                 Part::at(&gated, 0, batch_of_bytes(LIMIT - 1).build()),
@@ -126,7 +126,7 @@ fn a_batch_one_byte_over_is_refused_and_its_neighbours_are_stored_byte_for_byte(
     for (stored, (topic, partition)) in expected.iter().zip([(&gated, 0), (&gated, 2), (&free, 1)])
     {
         // The last request had acks=0, so the broker may not have appended its batches yet.
-        let found = eventually(PATIENCE, "the last neighbours are stored", || {
+        let found = eventually(HANG_TIMEOUT, "the last neighbours are stored", || {
             Some(stored_batches(kafka, topic, partition))
                 .filter(|found| found.len() >= stored.len())
         });
@@ -425,7 +425,7 @@ fn the_third_refusal_of_the_same_batch_is_a_loop_but_distinct_batches_are_not() 
     let (id, epoch) = init_producer_id(&kafka.bootstrap());
     for producer in [(id, epoch, 0), (-1, -1, -1)] {
         let of = |seed: u64| {
-            batch([Record::of_random(4_000, seed)])
+            batch([Record::random(4_000, seed)])
                 .producer(producer.0, producer.1, producer.2)
                 .build()
         };
@@ -455,7 +455,7 @@ fn a_transaction_with_a_refusal_is_aborted_and_the_next_one_commits() {
             assert_eq!(transactions.produce(LIMIT).code, 0, "v{version}");
             assert_eq!(transactions.end(true), 0, "v{version}: commit");
             // The log holds the two accepted batches and one marker for each transaction.
-            let latest = eventually(PATIENCE, "both transaction markers are written", || {
+            let latest = eventually(HANG_TIMEOUT, "both transaction markers are written", || {
                 Some(kafka.latest_offset(&transactions.topic.name, 0)).filter(|offset| *offset >= 4)
             });
             assert_eq!(latest, 4, "v{version}");
@@ -481,20 +481,25 @@ impl Transactions {
     fn begin(sizegate: &Sizegate, version: i16, topic: Topic) -> Self {
         let mut connection = Connection::open(sizegate.bootstrap());
         let id = unique("tx");
-        let producer = eventually(PATIENCE, "the coordinator assigns a producer id", || {
-            // FindCoordinator makes the broker create the `__transaction_state` topic.
-            connection.ask(
-                &FindCoordinatorRequest::default()
-                    .with_key_type(1)
-                    .with_coordinator_keys(vec![text(&id)]),
-                4,
-            );
-            let request = InitProducerIdRequest::default()
-                .with_transactional_id(Some(TransactionalId(text(&id))))
-                .with_transaction_timeout_ms(60_000);
-            let response = connection.ask(&request, if version >= 12 { 5 } else { 4 });
-            (response.error_code == 0).then_some((response.producer_id.0, response.producer_epoch))
-        });
+        let producer = eventually(
+            HANG_TIMEOUT,
+            "the coordinator assigns a producer id",
+            || {
+                // FindCoordinator makes the broker create the `__transaction_state` topic.
+                connection.ask(
+                    &FindCoordinatorRequest::default()
+                        .with_key_type(1)
+                        .with_coordinator_keys(vec![text(&id)]),
+                    4,
+                );
+                let request = InitProducerIdRequest::default()
+                    .with_transactional_id(Some(TransactionalId(text(&id))))
+                    .with_transaction_timeout_ms(60_000);
+                let response = connection.ask(&request, if version >= 12 { 5 } else { 4 });
+                (response.error_code == 0)
+                    .then_some((response.producer_id.0, response.producer_epoch))
+            },
+        );
         Self {
             connection,
             id,
@@ -518,7 +523,7 @@ impl Transactions {
                 .with_v3_and_below_producer_epoch(self.producer.1)
                 .with_v3_and_below_topics(vec![entry]);
             eventually(
-                PATIENCE,
+                HANG_TIMEOUT,
                 "the partition is added to the transaction",
                 || {
                     let response = self.connection.ask(&request, 3);
@@ -536,7 +541,7 @@ impl Transactions {
             .build();
         let request = produce_request(Some(&self.id), -1, &[Part::new(&self.topic, records)]);
         let response = eventually(
-            PATIENCE,
+            HANG_TIMEOUT,
             "the previous transaction's markers are written",
             || {
                 let response: ProduceResponse = self.connection.ask(&request, self.version);
@@ -558,7 +563,7 @@ impl Transactions {
             .with_committed(is_commit);
         let version = if self.version >= 12 { 5 } else { 4 };
         let response = eventually(
-            PATIENCE,
+            HANG_TIMEOUT,
             "the previous transaction's markers are written",
             || {
                 let response = self.connection.ask(&request, version);

@@ -11,7 +11,7 @@ use sizegate_test_support::{
 };
 
 const ABOVE: usize = 10_000;
-const PATIENCE: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn rule(more: &str) -> String {
     format!(
@@ -108,7 +108,7 @@ fn the_neighbours_of_a_refused_batch_are_stored_with_and_without_acks() {
     connection.send_produce(13, 0, &parts);
     connection.api_versions("still-open", "1");
     let stored = |topic: &Topic, partition| kafka.latest_offset(&topic.name, partition);
-    sizegate_test_support::eventually(PATIENCE, "the allowed batches are stored", || {
+    sizegate_test_support::eventually(HANG_TIMEOUT, "the allowed batches are stored", || {
         let all = [stored(&governed, 0), stored(&governed, 2), stored(&free, 0)];
         (all == [2, 2, 2]).then_some(())
     });
@@ -156,7 +156,7 @@ fn malformed_batches_and_requests_with_many_batches_do_not_bypass_the_codec_gate
     let topic = kafka.topic("codec", 1, &[]);
     let mut connection = Connection::open(sizegate.bootstrap());
     // A batch that cannot be decoded is refused with `INVALID_RECORD (87)`.
-    let broken = batch([Record::of_a(100)])
+    let broken = batch([Record::filled(100)])
         .codec(Codec::Gzip)
         .payload(random(200, 3));
     let response = produce(&mut connection, 13, &topic, broken);
@@ -166,7 +166,7 @@ fn malformed_batches_and_requests_with_many_batches_do_not_bypass_the_codec_gate
         "{response:?}"
     );
     // A batch with a wrong checksum gets the broker's error, `CORRUPT_MESSAGE (2)`.
-    let wrong = of_bytes(2 * ABOVE, Codec::None).crc_wrong();
+    let wrong = of_bytes(2 * ABOVE, Codec::None).invalid_crc();
     assert_eq!(produce(&mut connection, 13, &topic, wrong).code, 2);
     // A batch for a partition that does not exist gets `UNKNOWN_TOPIC_OR_PARTITION (3)`.
     let parts = [Part::at(
@@ -272,7 +272,7 @@ fn a_codec_refusal_names_the_compression_setting_of_each_client() {
             .arg("topic", &topic.name)
             .arg("values", "100,20000")
             .run();
-        let refused = output.where_is("ok", false);
+        let refused = output.lines_where("ok", false);
         let api = sizegate.json(&format!("/api/v1/refusals?topic={}", topic.name));
         let listed = api["refusals"].as_array().unwrap();
         assert!(
@@ -300,5 +300,5 @@ fn a_codec_refusal_names_the_compression_setting_of_each_client() {
         .arg("p.compression.type", "zstd")
         .arg("values", "100,20000")
         .run();
-    assert!(helped.where_is("ok", false).is_empty(), "{helped:?}");
+    assert!(helped.lines_where("ok", false).is_empty(), "{helped:?}");
 }

@@ -37,7 +37,7 @@ fn send(sizegate: &Sizegate, topic: &Topic, batch: bytes::Bytes) -> Response {
 fn mixed() -> sizegate_test_support::batch::Batch {
     batch([
         Record::value("first"),
-        Record::of_random(40_000, 1),
+        Record::random(40_000, 1),
         Record::value("last"),
     ])
 }
@@ -83,7 +83,7 @@ fn copies_and_the_other_records_keep_their_content_order_and_codec() {
         let (main, side) = topics(kafka);
         let records = (0..200).map(|index| Record {
             timestamp_delta: 1_000 - index,
-            ..Record::of_a(if index % 100 == 7 {
+            ..Record::filled(if index % 100 == 7 {
                 LIMIT + index as usize
             } else {
                 10
@@ -182,8 +182,8 @@ fn copies_and_the_other_records_keep_their_content_order_and_codec() {
 fn a_record_is_diverted_only_above_the_limit() {
     let kafka = Kafka::shared(VERSION);
     let ((main, side), sizegate) = (topics(kafka), Sizegate::start(kafka, RULE));
-    let overhead = Record::of_a(LIMIT).encode(0).len() - LIMIT;
-    let records = [LIMIT - 1, LIMIT, LIMIT + 1].map(|bytes| Record::of_a(bytes - overhead));
+    let overhead = Record::filled(LIMIT).encode(0).len() - LIMIT;
+    let records = [LIMIT - 1, LIMIT, LIMIT + 1].map(|bytes| Record::filled(bytes - overhead));
     assert_eq!(send(&sizegate, &main, batch(records).build()).code, 0);
     assert_eq!(counts(kafka, &main, &side), (2, 1));
 }
@@ -193,7 +193,7 @@ fn sizegate_acknowledges_a_batch_whose_records_are_all_diverted() {
     let kafka = Kafka::shared(VERSION);
     let ((main, side), other) = (topics(kafka), kafka.topic("other", 1, &[]));
     let sizegate = Sizegate::start(kafka, RULE);
-    let large = batch((0..25).map(|seed| Record::of_random(40_000, seed))).build();
+    let large = batch((0..25).map(|seed| Record::random(40_000, seed))).build();
     let parts = [Part::new(&main, large), Part::new(&other, mixed().build())];
     let mut connection = Connection::open(sizegate.node(1));
     let mut responses = connection.produce(9, 1, &parts);
@@ -228,7 +228,7 @@ fn a_record_above_the_topics_own_limit_is_diverted_to_a_larger_side_topic() {
     );
     let sizegate = Sizegate::start(kafka, &rule);
     let with = |bytes| {
-        batch([Record::value("small"), Record::of_random(bytes, 1)])
+        batch([Record::value("small"), Record::random(bytes, 1)])
             .codec(Codec::Lz4)
             .build()
     };

@@ -11,7 +11,7 @@ use sizegate_test_support::{
     Sizegate, Topic, admin, batch, eventually, unique,
 };
 
-use crate::external::limit_changes::{PATIENCE, SOON, applies, applies_at, fresh};
+use crate::external::limit_changes::{HANG_TIMEOUT, SOON, applies, applies_at, fresh};
 
 fn produce(connection: &mut Connection, version: i16, topic: &Topic, bytes: usize) -> Response {
     connection
@@ -65,7 +65,7 @@ fn is_judged_by(limit: usize, response: &Response) -> bool {
 fn a_limit_changed_under_load_takes_effect_within_a_bounded_number_of_batches() {
     for kafka in KAFKA_VERSIONS.map(Kafka::shared) {
         // The long refresh interval means that the proxy can learn of a change only by reading the limit on demand.
-        let sizegate = Sizegate::before(&kafka.bootstrap())
+        let sizegate = Sizegate::builder(&kafka.bootstrap())
             .cluster("admin: {refresh_interval: 10m}")
             .start();
         let topic = kafka.topic("live", 1, &[("max.message.bytes", "2000")]);
@@ -86,7 +86,7 @@ fn a_limit_changed_under_load_takes_effect_within_a_bounded_number_of_batches() 
                 let applied = Instant::now();
                 for (version, seen) in &producers {
                     eventually(
-                        PATIENCE,
+                        HANG_TIMEOUT,
                         &format!("the limit of {limit} applies to v{version}"),
                         || {
                             let seen = seen.lock().unwrap();
@@ -197,7 +197,7 @@ fn a_change_of_the_brokers_default_limit_applies_without_a_restart() {
             applies(&kafka, &inherits, limit);
             let mut batches = 0;
             let words = format!("limit_bytes={limit} source=broker");
-            eventually(PATIENCE, "the new default is in force", || {
+            eventually(HANG_TIMEOUT, "the new default is in force", || {
                 batches += 1;
                 let response = produce(&mut connection, 13, &inherits, limit + 1);
                 assert_eq!(
@@ -220,7 +220,7 @@ fn a_change_of_the_brokers_default_limit_applies_without_a_restart() {
         // After both overrides are deleted, Kafka's built-in default applies again.
         kafka.alter_broker_config("1", &[("message.max.bytes", None)]);
         kafka.alter_broker_config("", &[("message.max.bytes", None)]);
-        eventually(PATIENCE, "the built-in default is in force", || {
+        eventually(HANG_TIMEOUT, "the built-in default is in force", || {
             (produce(&mut connection, 8, &inherits, 1_000_000).code == 0).then_some(())
         });
     }
@@ -330,7 +330,7 @@ fn a_recreated_topic_gets_its_new_limit() {
             );
         }
         kafka.delete_topic(&first.name);
-        let second = eventually(PATIENCE, "the topic is created again", || {
+        let second = eventually(HANG_TIMEOUT, "the topic is created again", || {
             std::panic::catch_unwind(|| {
                 kafka.create_topic(&first.name, 1, 1, &[("max.message.bytes", "5000")])
             })
@@ -343,7 +343,7 @@ fn a_recreated_topic_gets_its_new_limit() {
             let response = produce(&mut connection, version, topic, 4_000);
             assert_eq!(response.code, 0, "v{version}: {response:?}");
         }
-        eventually(PATIENCE, "the new limit is in force", || {
+        eventually(HANG_TIMEOUT, "the new limit is in force", || {
             let responses =
                 [8, 13].map(|version| produce(&mut connection, version, &second, 5_001));
             assert!(
@@ -370,7 +370,9 @@ fn a_brokers_refusal_of_a_batch_that_grew_when_rewritten_is_explained() {
     for kafka in KAFKA_VERSIONS.map(Kafka::shared) {
         let sizegate = Sizegate::start(kafka, "");
         let topic = kafka.topic("stored", 1, &[("compression.type", "uncompressed")]);
-        let records = batch([Record::of_a(1_880_000)]).codec(Codec::Gzip).build();
+        let records = batch([Record::filled(1_880_000)])
+            .codec(Codec::Gzip)
+            .build();
         let mut connection = Connection::open(sizegate.bootstrap());
         for version in [3, 8, 12, 13] {
             let response = connection
@@ -384,7 +386,7 @@ fn a_brokers_refusal_of_a_batch_that_grew_when_rewritten_is_explained() {
             }
         }
         // Once the proxy has read the topic's configs, the message also gives the reason.
-        let text = eventually(PATIENCE, "the message gives the reason", || {
+        let text = eventually(HANG_TIMEOUT, "the message gives the reason", || {
             let response = connection
                 .produce(8, -1, &[Part::new(&topic, records.clone())])
                 .remove(0);
@@ -417,7 +419,7 @@ fn a_brokers_refusal_of_a_record_too_large_after_decompression_is_explained() {
     );
     let mut connection = Connection::open(sizegate.bootstrap());
     for codec in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
-        let records = batch([Record::of_a(20_000)]).codec(codec).build();
+        let records = batch([Record::filled(20_000)]).codec(codec).build();
         let direct = Connection::open(kafka.bootstrap())
             .produce(8, -1, &[Part::new(&topic, records.clone())])
             .remove(0);
@@ -450,7 +452,7 @@ fn a_brokers_refusal_of_a_null_key_on_a_compacted_topic_is_forwarded_unchanged()
     let topic = kafka.topic("compacted", 1, &[("cleanup.policy", "compact")]);
     let sent = [Part::new(
         &topic,
-        batch([Record::of_a(100)]).codec(Codec::Gzip).build(),
+        batch([Record::filled(100)]).codec(Codec::Gzip).build(),
     )];
     let direct = Connection::open(kafka.bootstrap()).produce(8, -1, &sent);
     let proxied = Connection::open(sizegate.bootstrap()).produce(8, -1, &sent);
@@ -470,7 +472,7 @@ fn the_pending_summary_of_repeated_refusals_is_logged_on_sigterm() {
     }
     drop(connection);
     sizegate.process().signal("TERM");
-    assert_eq!(sizegate.process().wait(PATIENCE), Some(0));
+    assert_eq!(sizegate.process().wait(HANG_TIMEOUT), Some(0));
     sizegate.log_line(&["refus", "count=4", &topic.name]);
 }
 

@@ -83,7 +83,7 @@ const LIMIT: usize = 3_000;
 /// Returns the size of the magic 2 batch in which a broker stores one message of this size with a null key.
 fn stored_bytes(magic: u8, bytes: usize) -> usize {
     let value = bytes - [26, 34][usize::from(magic)];
-    batch([Record::of_a(value)]).build().len()
+    batch([Record::filled(value)]).build().len()
 }
 
 /// Returns the size of the largest message that the broker converts into a batch of at most [`LIMIT`] bytes.
@@ -219,7 +219,7 @@ fn a_rules_batch_limit_applies_to_each_message_and_to_the_converted_batch() {
 fn a_message_set_is_measured_as_the_batch_that_the_broker_stores() {
     const MESSAGES: usize = 60;
     let kafka = Kafka::shared(KAFKA);
-    let expected = batch((0..MESSAGES).map(|_| Record::of_a(200)))
+    let expected = batch((0..MESSAGES).map(|_| Record::filled(200)))
         .build()
         .len();
     let gates = ["batch", "uncompressed"].map(|gate| [(gate, expected), (gate, expected - 1)]);
@@ -311,7 +311,7 @@ fn record_and_uncompressed_limits_apply_to_plain_and_compressed_message_sets() {
                 let most = most_bytes_within(magic, 4_000);
                 check("uncompressed", &[of(most)], &[of(most + 1)]);
                 let of_two = |first: usize, second: usize| {
-                    batch([Record::of_a(first), Record::of_a(second)])
+                    batch([Record::filled(first), Record::filled(second)])
                         .build()
                         .len()
                 };
@@ -322,7 +322,7 @@ fn record_and_uncompressed_limits_apply_to_plain_and_compressed_message_sets() {
                 // The measured size is the larger of two: the inner messages plus the wrapper's overhead (offset, size,
                 // checksum and so on), and the batch into which the broker converts them.
                 let around = message(magic, Codec::None, None, &[]).len();
-                let value = |bytes: usize| Record::of_a(bytes - around);
+                let value = |bytes: usize| Record::filled(bytes - around);
                 let counted = |second: &usize| {
                     let stored = batch([value(2_000), value(*second)]).build().len();
                     stored.max(around + 2_000 + second)

@@ -28,15 +28,15 @@ fn of_size(gate: &str, bytes: usize) -> Record {
     // record's own length prefix adds 2 more bytes.
     let around_value = 1 + 1 + 1 + 1 + 2 + 1;
     match gate {
-        "record" => Record::of_a(bytes - around_value - 2),
+        "record" => Record::filled(bytes - around_value - 2),
         // Subtract the 61-byte batch header and the two other records, which take 17 bytes each.
-        "uncompressed" => Record::of_a(bytes - 61 - 2 * 17 - around_value - 2),
+        "uncompressed" => Record::filled(bytes - 61 - 2 * 17 - around_value - 2),
         // `DefaultRecordBatch.estimateBatchSizeUpperBound` adds the batch header, the maximum record overhead of 21
         // bytes, the null key, the value's length and the header count.
-        "estimate" => Record::of_a(bytes - 61 - 21 - 1 - 2 - 1),
-        "key" => Record::of_a(10).key(vec![b'k'; bytes]),
-        "value" => Record::of_a(bytes),
-        "headers" => Record::of_a(10).header("h", vec![b'h'; bytes - 1]),
+        "estimate" => Record::filled(bytes - 61 - 21 - 1 - 2 - 1),
+        "key" => Record::filled(10).key(vec![b'k'; bytes]),
+        "value" => Record::filled(bytes),
+        "headers" => Record::filled(10).header("h", vec![b'h'; bytes - 1]),
         _ => unreachable!(),
     }
 }
@@ -74,7 +74,7 @@ fn sizes_near_a_limit_are_counted_at_every_gate_inside_a_batch() {
             for &codec in Codec::ALL {
                 let topic = kafka.topic(gate, 1, &[]);
                 for bytes in SIZES {
-                    let records = [Record::of_a(10), of_size(gate, bytes), Record::of_a(10)];
+                    let records = [Record::filled(10), of_size(gate, bytes), Record::filled(10)];
                     let records = batch(records).codec(codec).build();
                     send(&mut connection, &topic, records);
                 }
@@ -101,7 +101,7 @@ fn a_large_record_is_counted_as_near_its_limit_in_every_codec() {
             ("uncompressed", "uncompressed", 4_194_304 / 100 * 98),
         ] {
             let topic = kafka.topic(stem, 1, &[("max.message.bytes", "5242880")]);
-            let records = batch([Record::of_a(value_bytes)]).codec(codec).build();
+            let records = batch([Record::filled(value_bytes)]).codec(codec).build();
             send(&mut connection, &topic, records);
             let expected = BTreeMap::from([(gate, 1.0)]);
             assert_eq!(near(&sizegate, &topic), expected, "{codec} {stem}");
@@ -117,7 +117,7 @@ fn sizes_near_a_limit_are_counted_for_batches_requests_and_ratios() {
             "near_limit: 0.5\ninspection: {{decode: {decode}}}\nrules:\n\
              - {{name: batch, topics: ['batch-*'], limits: {{batch_bytes: 20000}}}}\n"
         );
-        let sizegate = Sizegate::before(&kafka.bootstrap())
+        let sizegate = Sizegate::builder(&kafka.bootstrap())
             .listener("frame_bytes: 3MiB")
             .yaml(&yaml)
             .start();
@@ -160,7 +160,7 @@ fn the_codec_gate_never_counts_a_batch_as_near_its_limit() {
             send(
                 &mut connection,
                 &topic,
-                batch([Record::of_a(bytes)]).codec(codec).build(),
+                batch([Record::filled(bytes)]).codec(codec).build(),
             );
         }
     }

@@ -12,7 +12,7 @@ use sizegate_test_support::{
 };
 
 /// The timeout that keeps a test from hanging.
-const PATIENCE: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 /// A configuration with one limit of each kind.
 const RULES: &str = "near_limit: 0.5\nlimits: {batch_bytes: 20000}\nrules:\n\
     - {name: plain, topics: ['plain-*'], limits: {batch_bytes: 3000}}\n\
@@ -35,13 +35,13 @@ fn traffic(topics: &[Topic]) -> Vec<Vec<Part>> {
         panic!("four topics");
     };
     let deep_records = [
-        Record::of_a(100),
-        Record::of_a(1_500),
-        Record::of_a(1_501),
-        Record::of_a(2_500),
-        Record::of_a(10).key(vec![b'k'; 101]),
-        Record::of_a(10).header("trace", vec![b'h'; 300]),
-        Record::of_a(1_200).key(vec![b'k'; 90]),
+        Record::filled(100),
+        Record::filled(1_500),
+        Record::filled(1_501),
+        Record::filled(2_500),
+        Record::filled(10).key(vec![b'k'; 101]),
+        Record::filled(10).header("trace", vec![b'h'; 300]),
+        Record::filled(1_200).key(vec![b'k'; 90]),
     ];
     let mut requests = Vec::new();
     for bytes in [
@@ -55,32 +55,32 @@ fn traffic(topics: &[Topic]) -> Vec<Vec<Part>> {
     }
     for &codec in Codec::ALL {
         for record in &deep_records {
-            let records = [Record::of_a(50), record.clone(), Record::of_a(60)];
+            let records = [Record::filled(50), record.clone(), Record::filled(60)];
             requests.push(vec![
                 Part::at(deep, 0, batch(records).codec(codec).build()),
                 Part::at(own, 1, batch([record.clone()]).codec(codec).build()),
             ]);
         }
-        let many = (0..600).map(|_| Record::of_a(100));
+        let many = (0..600).map(|_| Record::filled(100));
         requests.push(vec![Part::at(deep, 2, batch(many).codec(codec).build())]);
-        let zeros = batch([Record::of_a(3_000_000)]).codec(codec).build();
+        let zeros = batch([Record::filled(3_000_000)]).codec(codec).build();
         requests.push(vec![Part::at(ratio, 0, zeros)]);
     }
     // The remaining batches are invalid for reasons other than size: a base offset, an unknown partition and a corrupt payload.
     requests.push(vec![Part::at(
         deep,
         0,
-        batch([Record::of_a(5_000)]).base_offset(7).build(),
+        batch([Record::filled(5_000)]).base_offset(7).build(),
     )]);
     requests.push(vec![Part::at(
         deep,
         99,
-        batch([Record::of_a(5_000)]).build(),
+        batch([Record::filled(5_000)]).build(),
     )]);
     requests.push(vec![Part::at(
         deep,
         0,
-        batch([Record::of_a(5_000)])
+        batch([Record::filled(5_000)])
             .codec(Codec::Lz4)
             .payload(b"junk".to_vec())
             .build(),
@@ -306,7 +306,7 @@ fn observing_globally_or_per_rule_gives_the_same_verdicts_as_enforcing() {
         )
     );
 
-    eventually(PATIENCE, "both proxies log the same refusals", || {
+    eventually(HANG_TIMEOUT, "both proxies log the same refusals", || {
         let [ours, theirs] = [log(enforcing), log(observing)];
         (!ours.is_empty() && ours == theirs).then_some(())
     });
@@ -328,30 +328,30 @@ fn observe_mode_reports_every_gate_that_would_refuse_a_batch() {
             (
                 "value and key",
                 vec![
-                    Record::of_random(2_500, 1),
-                    Record::of_random(10, 2).key(vec![b'k'; 150]),
+                    Record::random(2_500, 1),
+                    Record::random(10, 2).key(vec![b'k'; 150]),
                 ],
                 vec!["batch", "key", "value"],
             ),
             (
                 "behind the uncompressed limit",
                 vec![
-                    Record::of_random(60_000, 1),
-                    Record::of_a(10).header("h", vec![b'h'; 250]),
+                    Record::random(60_000, 1),
+                    Record::filled(10).header("h", vec![b'h'; 250]),
                 ],
                 vec!["batch", "uncompressed", "record", "value", "headers"],
             ),
             (
                 "too long for the session's turn",
                 vec![
-                    Record::of_random(900_000, 1),
-                    Record::of_a(10).key(vec![b'k'; 101]),
+                    Record::random(900_000, 1),
+                    Record::filled(10).key(vec![b'k'; 101]),
                 ],
                 vec!["batch", "uncompressed", "record", "key", "value"],
             ),
             (
                 "one alone",
-                vec![Record::of_a(10).key(vec![b'k'; 101])],
+                vec![Record::filled(10).key(vec![b'k'; 101])],
                 vec!["key"],
             ),
         ] {
@@ -409,7 +409,7 @@ fn observe_mode_reports_a_codec_violation_in_addition_to_a_size_violation() {
         for (stem, first) in [("wire", "batch"), ("value", "value")] {
             for (bytes, is_large) in [(40_000, false), (60_000, true), (900_000, true)] {
                 let topic = kafka.topic(stem, 1, &[]);
-                let records = batch([Record::of_random(bytes, 1)]).codec(codec).build();
+                let records = batch([Record::random(bytes, 1)]).codec(codec).build();
                 let responses = connection.produce(9, -1, &[Part::new(&topic, records)]);
                 assert_eq!(
                     responses[0].code, 0,
@@ -462,7 +462,7 @@ fn record_keys_values_and_headers_never_appear_in_errors_logs_metrics_or_the_api
                     .codec(codec)
                     .payload(MARKER.repeat(700))
                     .build();
-                let lying = batch(records).codec(codec).count(7).crc_wrong().build();
+                let lying = batch(records).codec(codec).count(7).invalid_crc().build();
                 for records in [sound, broken, lying] {
                     for response in connection.produce(12, -1, &[Part::new(topic, records)]) {
                         assert!(!response.text.unwrap_or_default().contains(MARKER));
@@ -477,7 +477,7 @@ fn record_keys_values_and_headers_never_appear_in_errors_logs_metrics_or_the_api
     }
     let mut junk = Connection::open(sizegate.bootstrap());
     junk.send_bytes(&[&[0, 0, 0, 80][..], MARKER.repeat(10).as_bytes()].concat());
-    assert!(junk.is_closed_within(PATIENCE));
+    assert!(junk.is_closed_within(HANG_TIMEOUT));
     sizegate.log_line(&["sizegate::refusal"]);
     let paths = [
         "/metrics",

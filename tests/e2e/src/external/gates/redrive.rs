@@ -154,7 +154,7 @@ fn now_ms() -> i64 {
 
 /// Returns a record that exceeds the [`LOW`] limit and is therefore diverted.
 fn large(key: impl ToString) -> Record {
-    Record::of_a(2_000).key(key.to_string())
+    Record::filled(2_000).key(key.to_string())
 }
 
 fn send(address: &str, topic: &Topic, partition: i32, batch: bytes::Bytes) {
@@ -166,8 +166,8 @@ fn send(address: &str, topic: &Topic, partition: i32, batch: bytes::Bytes) {
 #[test]
 fn the_reported_limits_include_the_added_headers_and_are_sufficient() {
     let topics = Topics::new(&[("max.message.bytes", "2000")]);
-    topics.divert([Record::of_a(3_000), Record::of_a(1_100)]);
-    let bytes = topics.as_redriven(Record::of_a(3_000), 0).encode(0).len();
+    topics.divert([Record::filled(3_000), Record::filled(1_100)]);
+    let bytes = topics.as_redriven(Record::filled(3_000), 0).encode(0).len();
     assert_eq!(
         topics.run("redrive", LOW, 1)["needed"],
         json!([
@@ -191,7 +191,7 @@ fn the_reported_limits_include_the_added_headers_and_are_sufficient() {
 #[test]
 fn a_flag_lets_a_record_exceed_its_rule_but_not_its_topics_limit() {
     let topics = Topics::new(&[("max.message.bytes", "2000")]);
-    topics.divert([Record::of_a(3_000), Record::of_a(1_100)]);
+    topics.divert([Record::filled(3_000), Record::filled(1_100)]);
     let advised = command::sizegate(&["divert", "redrive", &topics.main.name], &topics.yaml(LOW));
     assert!(advised.out.contains("add --exceed-rule"), "{advised:?}");
     let applied = topics.run("redrive --apply --exceed-rule", LOW, 1);
@@ -231,7 +231,7 @@ fn list_without_a_topic_covers_every_topic_that_a_rule_diverts() {
 #[test]
 fn redrive_and_the_proxy_agree_at_every_gate() {
     let topics = Topics::new(&[]);
-    let record = || Record::of_a(1_100_000).key("key");
+    let record = || Record::filled(1_100_000).key("key");
     let proxy = Sizegate::start(kafka(), &topics.rules(LOW));
     send(
         &proxy.node(1),
@@ -306,9 +306,9 @@ fn headers_from_a_client_neither_redirect_nor_suppress_a_record() {
         side: topics.side.clone(),
     };
     topics.divert([
-        with_trailer(Record::of_a(2_000), &other.main.name, "0"),
+        with_trailer(Record::filled(2_000), &other.main.name, "0"),
         topics.as_redriven(Record::value("small"), 0),
-        topics.as_redriven(Record::of_a(2_000), 7),
+        topics.as_redriven(Record::filled(2_000), 7),
     ]);
     assert_eq!(other.run("redrive --apply", HIGH, 0)["records"], json!([]));
     assert_eq!(topics.run("redrive --apply", HIGH, 0)["back"], 2);
@@ -324,7 +324,7 @@ fn headers_from_a_client_neither_redirect_nor_suppress_a_record() {
 #[test]
 fn the_senders_rule_applies_and_other_records_of_the_side_topic_are_left_alone() {
     let topics = Topics::new(&[]);
-    let copy = |partition| with_trailer(Record::of_a(2_000), &topics.main.name, partition);
+    let copy = |partition| with_trailer(Record::filled(2_000), &topics.main.name, partition);
     let records = [
         copy("0"),
         copy("2"),
@@ -360,7 +360,7 @@ fn the_senders_rule_applies_and_other_records_of_the_side_topic_are_left_alone()
 #[test]
 fn a_compacted_origin_is_skipped() {
     let topics = Topics::new(&[("cleanup.policy", "compact")]);
-    topics.divert([Record::of_a(2_000).key("k")]);
+    topics.divert([Record::filled(2_000).key("k")]);
     let ran = topics.run("redrive --apply", HIGH, 1);
     assert!(
         ran["records"][0]["why"]
@@ -374,7 +374,7 @@ fn a_compacted_origin_is_skipped() {
 #[test]
 fn a_run_after_a_kill_sends_exactly_the_remaining_records() {
     let topics = Topics::new(&[]);
-    topics.divert((0..500).map(|index| Record::of_a(1_100).key(index.to_string())));
+    topics.divert((0..500).map(|index| Record::filled(1_100).key(index.to_string())));
     let (_dir, file) = sizegate_test_support::fixtures::cli::file(&topics.yaml(HIGH));
     let mut first = Command::new(sizegate_test_support::sizegate::program())
         .args(["divert", "redrive", &topics.main.name, "--apply", "-c"])

@@ -40,7 +40,7 @@ fn send(program: Program, mode: &str) -> (usize, [f64; 2], String) {
     let refusals = sizegate.json("/api/v1/refusals");
     let first = refusals["refusals"].as_array().unwrap().last().unwrap();
     (
-        output.where_is("ok", false).len(),
+        output.lines_where("ok", false).len(),
         counts,
         first["text"].as_str().unwrap().to_owned(),
     )

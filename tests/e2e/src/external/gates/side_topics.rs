@@ -92,7 +92,7 @@ fn a_short_retention_is_reported_and_the_stated_size_can_be_diverted() {
         .unwrap();
     let proxy = Sizegate::start(kafka, &rule(&main));
     for (bytes, code) in [(bytes, 0), (bytes + 2_000, 10)] {
-        let parts = [Part::new(&main, batch([Record::of_a(bytes)]).build())];
+        let parts = [Part::new(&main, batch([Record::filled(bytes)]).build())];
         assert_eq!(
             Connection::open(proxy.node(1)).produce(9, -1, &parts)[0].code,
             code

@@ -3,7 +3,7 @@
 
 use std::process::Command;
 
-use sizegate_test_support::programs::java_line;
+use sizegate_test_support::programs::java_command_line;
 use sizegate_test_support::{Kafka, LATEST_KAFKA, Program, Sizegate, unique};
 
 const RULE: &str = "\
@@ -128,7 +128,7 @@ fn kafkas_own_tools_show_why_a_config_was_not_set() {
     let version = LATEST_KAFKA;
     let kafka = Kafka::shared(version);
     let sizegate = Sizegate::start(kafka, RULE);
-    let java = format!("exec {} \"$@\"", java_line(version, "tools"));
+    let java = format!("exec {} \"$@\"", java_command_line(version, "tools"));
     let tool = |main: &str, args: &[&str]| {
         let output = Command::new("sh")
             .args(["-c", &java, "java", main])

@@ -22,7 +22,7 @@ use crate::governed::{
     Configs, MAX, Ops, RULE, Told, change, create, create_request, families, is_refused, set,
 };
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn replace(connection: &mut Connection, version: i16, topic: &str, configs: Configs<'_>) -> Told {
     let configs = configs.iter().map(|(key, value)| {
@@ -49,7 +49,7 @@ fn value(kafka: &Kafka, topic: &str, key: &str) -> (String, bool) {
 
 /// Waits until the broker reports this value. The controller acknowledges a change before the broker has applied it.
 fn becomes(kafka: &Kafka, topic: &str, key: &str, wanted: &str) {
-    eventually(PATIENCE, &format!("{topic} has {key}={wanted}"), || {
+    eventually(HANG_TIMEOUT, &format!("{topic} has {key}={wanted}"), || {
         (value(kafka, topic, key).0 == wanted).then_some(())
     });
 }
@@ -61,7 +61,7 @@ fn exists(kafka: &Kafka, topic: &str) -> bool {
 
 /// Waits until a new topic appears in the broker's metadata.
 fn appears(kafka: &Kafka, topic: &str) {
-    eventually(PATIENCE, &format!("{topic} exists"), || {
+    eventually(HANG_TIMEOUT, &format!("{topic} exists"), || {
         exists(kafka, topic).then_some(())
     });
 }
@@ -121,7 +121,7 @@ fn create_topics_refuses_only_the_topics_that_violate_their_rule() {
             assert_eq!(codes, [44, 0, 44, 0, 0], "{version}: {told:?}");
             for (name, is_there) in names.iter().zip([false, true, false, true, true]) {
                 let settled = || (exists(kafka, name) == is_there).then_some(());
-                eventually(PATIENCE, &format!("{name} exists: {is_there}"), settled);
+                eventually(HANG_TIMEOUT, &format!("{name} exists: {is_there}"), settled);
             }
         }
         // If every topic in a request is refused, the request is not forwarded to the broker.
@@ -148,7 +148,7 @@ fn the_api_shows_the_config_bounds_and_codecs_of_a_topics_rule() {
     let name = kafka.topic("gov-shown", 1, &[]).name;
     let codecs = "    codecs: {allow: [zstd, snappy], above: 100KiB}\n";
     let sizegate = Sizegate::start(kafka, &format!("{RULE}{codecs}"));
-    let shown = eventually(PATIENCE, "the topic is known", || {
+    let shown = eventually(HANG_TIMEOUT, "the topic is known", || {
         let listed = sizegate.json(&format!("/api/v1/topics?topic={name}"));
         listed["topics"].get(0).cloned()
     });
@@ -317,12 +317,12 @@ fn inherited_values_are_checked_for_new_topics_and_deleted_overrides() {
     assert_eq!(value(kafka, &name, max), ("70000".to_owned(), true));
     // The gate uses the current cluster-wide default, not the one from startup.
     kafka.alter_broker_config("", &[("message.max.bytes", Some("80000"))]);
-    eventually(PATIENCE, "the new default is inherited", || {
+    eventually(HANG_TIMEOUT, "the new default is inherited", || {
         let told = set(c, &name, &[(1, max, None)]);
         (told.0 == 0).then_some(())
     });
     let settled = || (value(kafka, &name, max) == ("80000".to_owned(), false)).then_some(());
-    eventually(PATIENCE, "the override is deleted", settled);
+    eventually(HANG_TIMEOUT, "the override is deleted", settled);
     // The gate checks only the configs that the request changes.
     assert_eq!(set(c, &name, &[(0, "retention.ms", Some("60000"))]).0, 0);
 }
@@ -381,7 +381,7 @@ fn broker_configs_are_checked_only_if_the_rule_includes_brokers() {
     );
     assert_eq!(told[0].0, 0);
     eventually(
-        PATIENCE,
+        HANG_TIMEOUT,
         "the deletion is refused because the broker would inherit 20,000,000",
         || {
             let told = alter("1", &[(1, max, None)]);
@@ -827,7 +827,7 @@ fn hostile_requests_close_their_own_connection_and_nothing_else() {
         let mut connection = Connection::open(sizegate.bootstrap());
         connection.send_bytes(&frame);
         assert!(
-            connection.is_closed_within(PATIENCE),
+            connection.is_closed_within(HANG_TIMEOUT),
             "{:?}",
             &frame[..frame.len().min(40)]
         );
@@ -919,7 +919,7 @@ fn a_topic_does_not_keep_tickets_for_longer_than_their_objects_are_kept() {
         }
     }
     // The controller acknowledges a change before the broker has applied it.
-    eventually(PATIENCE, "the topic's retention is three days", || {
+    eventually(HANG_TIMEOUT, "the topic's retention is three days", || {
         (value(kafka, &own, "retention.ms") == (days(3), true)).then_some(())
     });
     // `explain --set` predicts the same verdicts.

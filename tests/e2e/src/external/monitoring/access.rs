@@ -9,7 +9,7 @@ use sizegate_test_support::{
     Connection, Kafka, LATEST_KAFKA, Part, Program, Sizegate, batch_of_bytes, eventually,
 };
 
-use crate::admin_access::{PATIENCE, Reply, read_reply, send_get};
+use crate::admin_access::{HANG_TIMEOUT, Reply, read_reply, send_get};
 
 const TOKEN: &str = "9mU+first/token=";
 const ROTATED: &str = "Zk3+second/token=";
@@ -46,7 +46,7 @@ fn write_token(dir: &Path, name: &str, token: &str) -> PathBuf {
 }
 
 fn with_token(kafka: &Kafka, file: &Path) -> Builder {
-    Sizegate::before(&kafka.bootstrap()).env("SIZEGATE__ADMIN__TOKEN_FILE", file.to_str().unwrap())
+    Sizegate::builder(&kafka.bootstrap()).env("SIZEGATE__ADMIN__TOKEN_FILE", file.to_str().unwrap())
 }
 
 #[test]
@@ -88,7 +88,7 @@ fn the_token_protects_everything_except_health_and_metrics_and_can_be_rotated() 
 
     write_token(dir.path(), "token", ROTATED);
     sizegate.process().signal("HUP");
-    eventually(PATIENCE, "the new token is accepted", || {
+    eventually(HANG_TIMEOUT, "the new token is accepted", || {
         (get(&sizegate, "/", Some(ROTATED)).status == 200).then_some(())
     });
     assert_eq!(get(&sizegate, "/", Some(TOKEN)).status, 401);
@@ -142,7 +142,7 @@ fn metrics_can_require_the_token_and_suggest_presents_it() {
             "{error}"
         );
     }
-    let yaml = eventually(PATIENCE, "suggest reads the metrics", || {
+    let yaml = eventually(HANG_TIMEOUT, "suggest reads the metrics", || {
         let output = suggest(Some(&file));
         output
             .status
@@ -164,7 +164,7 @@ fn peers_present_the_token_and_a_browser_can_log_in_with_it() {
         let body = get(&sizegate, "/api/v1/status?peers=1", Some(TOKEN)).body;
         serde_json::from_str::<Value>(&body).unwrap()["replicas"][1].clone()
     };
-    eventually(PATIENCE, "the peer answers", || {
+    eventually(HANG_TIMEOUT, "the peer answers", || {
         (peer_status()["mode"] == "enforce").then_some(())
     });
 
@@ -180,7 +180,7 @@ fn peers_present_the_token_and_a_browser_can_log_in_with_it() {
 
     write_token(dir.path(), "peer", ROTATED);
     peer.process().signal("HUP");
-    eventually(PATIENCE, "the peer with another token is named", || {
+    eventually(HANG_TIMEOUT, "the peer with another token is named", || {
         let status = peer_status();
         status["error"]
             .as_str()?
@@ -200,7 +200,7 @@ fn every_size_histogram_has_buckets_by_default() {
         Connection::open(sizegate.bootstrap()).produce(12, -1, &[Part::new(&topic, records)]);
     assert_eq!(stored[0].code, 0);
     sizegate_test_support::admin::fetch_stored(&sizegate.bootstrap(), &topic.name, 0, 1 << 20);
-    let metrics = eventually(PATIENCE, "the fetch is counted", || {
+    let metrics = eventually(HANG_TIMEOUT, "the fetch is counted", || {
         let metrics = sizegate_test_support::sizegate::Metrics::parse(&sizegate.get("/metrics").1);
         metrics.has("fetch_batch_bytes_count").then_some(metrics)
     });

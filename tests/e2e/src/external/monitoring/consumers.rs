@@ -9,7 +9,7 @@ use kafka_protocol::messages::fetch_response::FetchResponse;
 use serde_json::Value;
 use sizegate_protocol::wire::fetch::VERSIONS;
 use sizegate_test_support::admin::metadata;
-use sizegate_test_support::fixtures::fetch::{ask, asks};
+use sizegate_test_support::fixtures::fetch::{fetch_request, partition_request};
 use sizegate_test_support::programs::{properties, worker_properties};
 use sizegate_test_support::{
     Connection, KAFKA_VERSIONS, Kafka, LATEST_KAFKA, Part, Program, Record, Sizegate, Topic, batch,
@@ -25,8 +25,11 @@ fn fetch(
     limits: (i32, i32),
 ) -> usize {
     let (partition_max_bytes, max_bytes) = limits;
-    let topics = [(topic.clone(), vec![ask(0, offset, partition_max_bytes)])];
-    let response = connection.ask(&asks(&topics, max_bytes), version);
+    let topics = [(
+        topic.clone(),
+        vec![partition_request(0, offset, partition_max_bytes)],
+    )];
+    let response = connection.ask(&fetch_request(&topics, max_bytes), version);
     served(&response)
 }
 
@@ -101,8 +104,8 @@ fn fetched_batches_are_measured_and_forwarded_unchanged_in_every_version() {
         let mut times = 0.0;
         for version in VERSIONS {
             for (topic, bytes) in [(&topic, 21_070), (&large, 1_070 + LARGE)] {
-                let topics = [(topic.clone(), vec![ask(0, 0, ENOUGH.0)])];
-                let request = asks(&topics, ENOUGH.1);
+                let topics = [(topic.clone(), vec![partition_request(0, 0, ENOUGH.0)])];
+                let request = fetch_request(&topics, ENOUGH.1);
                 let (ours, theirs) = (
                     connection.ask(&request, version),
                     direct.ask(&request, version),
@@ -266,13 +269,16 @@ fn partitions_omitted_from_an_incremental_fetch_are_still_tracked() {
     for version in [7, 12, 13, 17] {
         let topic = filled(kafka, &sizegate, "session", &[LARGE]);
         let mut connection = Connection::open(sizegate.bootstrap());
-        let topics = [(topic.clone(), vec![ask(0, 0, 1_024)])];
-        let first = connection.ask(&asks(&topics, 50 << 20).with_session_epoch(0), version);
+        let topics = [(topic.clone(), vec![partition_request(0, 0, 1_024)])];
+        let first = connection.ask(
+            &fetch_request(&topics, 50 << 20).with_session_epoch(0),
+            version,
+        );
         assert_eq!(served(&first), LARGE);
         assert_ne!(first.session_id, 0);
         for epoch in 1..4 {
             // The request lists no partition, so the broker serves the same offset again.
-            let next = asks(&[], 50 << 20)
+            let next = fetch_request(&[], 50 << 20)
                 .with_session_id(first.session_id)
                 .with_session_epoch(epoch);
             assert_eq!(served(&connection.ask(&next, version)), LARGE);
@@ -284,8 +290,8 @@ fn partitions_omitted_from_an_incremental_fetch_are_still_tracked() {
         );
         assert_eq!(of(&sizegate, "stuck", &topic)[0]["served"], 4, "v{version}");
         // The session advances past the batch. A fetch of that batch on another connection counts as a different consumer.
-        let topics = [(topic.clone(), vec![ask(0, 1, 1_024)])];
-        let past = asks(&topics, 50 << 20)
+        let topics = [(topic.clone(), vec![partition_request(0, 1, 1_024)])];
+        let past = fetch_request(&topics, 50 << 20)
             .with_session_id(first.session_id)
             .with_session_epoch(4);
         assert_eq!(served(&connection.ask(&past, version)), 0);
@@ -305,8 +311,8 @@ fn pipelined_fetches_are_counted_and_never_checked_against_another_requests_limi
     let topic = filled(kafka, &sizegate, "pipelined", &[LARGE, LARGE]);
     let mut connection = Connection::open(sizegate.bootstrap());
     let at = |offset, max_bytes| {
-        asks(
-            &[(topic.clone(), vec![ask(0, offset, max_bytes)])],
+        fetch_request(
+            &[(topic.clone(), vec![partition_request(0, offset, max_bytes)])],
             50 << 20,
         )
     };
@@ -333,7 +339,7 @@ fn a_java_consumer_that_restarts_on_a_deserialisation_error_is_reported_as_stuck
     let topic = kafka.topic("failing", 1, LARGE_TOPIC);
     let mut connection = Connection::open(kafka.bootstrap().as_str());
     for value_bytes in [100, 2_000_000] {
-        let records = batch([Record::of_a(value_bytes)]).build();
+        let records = batch([Record::filled(value_bytes)]).build();
         assert_eq!(
             connection.produce(9, -1, &[Part::new(&topic, records)])[0].code,
             0
@@ -375,7 +381,7 @@ fn with_a_large_record(kafka: &Kafka, stem: &str) -> Topic {
     let topic = kafka.topic(stem, 1, LARGE_TOPIC);
     let mut connection = Connection::open(kafka.bootstrap().as_str());
     for value_bytes in [100, LARGE, 100] {
-        let records = batch([Record::of_a(value_bytes)]).build();
+        let records = batch([Record::filled(value_bytes)]).build();
         assert_eq!(
             connection.produce(9, -1, &[Part::new(&topic, records)])[0].code,
             0
@@ -414,7 +420,7 @@ fn a_java_consumer_that_keeps_crashing_on_a_large_record_is_reported_as_stuck() 
     let sizegate = Sizegate::start(kafka, "");
     let topic = kafka.topic("halting", 1, LARGE_TOPIC);
     for value_bytes in [100, 1_900_000, 100] {
-        let part = Part::new(&topic, batch([Record::of_a(value_bytes)]).build());
+        let part = Part::new(&topic, batch([Record::filled(value_bytes)]).build());
         assert_eq!(
             Connection::open(kafka.bootstrap()).produce(9, -1, &[part])[0].code,
             0
@@ -538,7 +544,7 @@ fn a_console_consumer_run_thrice_from_the_beginning_is_not_stuck() {
         ] {
             console = console.raw_arg(arg);
         }
-        assert_eq!(console.spawn().end(), 0);
+        assert_eq!(console.spawn().wait(), 0);
     }
     assert_eq!(metric(&sizegate, "fetch_batch_bytes_count", &topic), 9.0);
     assert_eq!(found(&sizegate, &topic), []);
@@ -611,7 +617,7 @@ fn a_connect_sink_task_that_keeps_restarting_or_rewinding_is_reported_as_stuck()
     let running = sinks.fold(worker.raw_arg(config), Program::raw_arg).spawn();
     let patience = Duration::from_secs(300);
     eventually(patience, "the rewinding task is reported", || {
-        assert!(running.is_running(), "{}", running.last_words());
+        assert!(running.is_running(), "{}", running.output_tail());
         (!found(&sizegate, &topics[1]).is_empty()).then_some(())
     });
     // The failing task has not been restarted yet, so it has fetched the batch only once.

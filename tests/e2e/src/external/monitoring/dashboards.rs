@@ -20,7 +20,7 @@ use trouble::Trouble;
 use crate::dashboards::{DASHBOARDS, deploy};
 
 /// A timeout that keeps a failing test from hanging.
-const PATIENCE: Duration = Duration::from_secs(300);
+const HANG_TIMEOUT: Duration = Duration::from_secs(300);
 /// The values of Grafana's `$__rate_interval`, which spans several scrapes, and `$__range`, which spans the whole run.
 const RATE_INTERVAL: &str = "10s";
 const RANGE: &str = "60s";
@@ -91,11 +91,11 @@ impl Prometheus {
             .arg(format!("--web.listen-address={address}"));
         let process = Supervised::spawn(&command, &dir);
         let prometheus = Self { process, address };
-        eventually(PATIENCE, "Prometheus is ready", || {
+        eventually(HANG_TIMEOUT, "Prometheus is ready", || {
             assert!(
                 prometheus.process.is_running(),
                 "{}",
-                prometheus.process.last_words()
+                prometheus.process.output_tail()
             );
             matches!(http::get(address, "/-/ready"), Ok((200, _))).then_some(())
         });
@@ -232,10 +232,10 @@ fn every_query_of_every_dashboard_returns_data_from_a_real_run() {
             break;
         }
         assert!(
-            begun.elapsed() < PATIENCE,
+            begun.elapsed() < HANG_TIMEOUT,
             "without data:\n{}\n{}",
             lacking.join("\n"),
-            prometheus.process.last_words()
+            prometheus.process.output_tail()
         );
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde_json::Value;
 use sizegate_test_support::programs::Output;
 use sizegate_test_support::{
-    Kafka, LATEST_KAFKA, Program, Sizegate, Topic, at_last, eventually, lock,
+    Kafka, LATEST_KAFKA, Program, Sizegate, Topic, eventually, lock, retry_if_timing_fails,
 };
 
 const VERSION: &str = LATEST_KAFKA;
@@ -60,7 +60,7 @@ fn holds(is_so: bool, what: &str, seen: impl std::fmt::Debug) -> Result<(), Stri
 }
 
 /// The maximum time to wait until a producer is reported. The producer keeps sending until then.
-const PATIENCE: Duration = Duration::from_secs(240);
+const HANG_TIMEOUT: Duration = Duration::from_secs(240);
 
 /// Returns each large record's latency from creation to acknowledgement, as measured by the producer.
 fn took_ms(lines: &[Value]) -> Vec<f64> {
@@ -86,8 +86,8 @@ fn a_record_above_batch_size_is_reported_as_lingering_regardless_of_clock_skew()
             .spawn();
         // A busy machine adds its own delays, which either hide the lingering or lengthen the reported time. The producer
         // therefore keeps sending until a record is reported that only `linger.ms` delayed.
-        let seen = eventually(PATIENCE, "a record that lingers for a second", || {
-            assert!(producer.is_running(), "{}", producer.last_words());
+        let seen = eventually(HANG_TIMEOUT, "a record that lingers for a second", || {
+            assert!(producer.is_running(), "{}", producer.output_tail());
             let seen = lingering(sizegate, &topic);
             let is_a_second =
                 |seen: &Value| (0.9..=1.1).contains(&seen["linger_seconds"].as_f64().unwrap());
@@ -107,15 +107,19 @@ fn a_record_above_batch_size_is_reported_as_lingering_regardless_of_clock_skew()
         let told = sizegate
             .metrics()
             .sum("linger_seconds_sum", &[("topic", &topic.name)]);
-        eventually(PATIENCE, "the reported records are acknowledged", || {
-            let took = took_ms(&producer.lines());
-            let most: f64 = took.iter().sum();
-            assert!(
-                took.iter().all(|ms| *ms > 990.0),
-                "the producer has the defect: {took:?}"
-            );
-            (took.len() as f64 >= suspects && most >= told * 1_000.0).then_some(())
-        });
+        eventually(
+            HANG_TIMEOUT,
+            "the reported records are acknowledged",
+            || {
+                let took = took_ms(&producer.lines());
+                let most: f64 = took.iter().sum();
+                assert!(
+                    took.iter().all(|ms| *ms > 990.0),
+                    "the producer has the defect: {took:?}"
+                );
+                (took.len() as f64 >= suspects && most >= told * 1_000.0).then_some(())
+            },
+        );
     }
 }
 
@@ -163,7 +167,7 @@ fn ten_thousand_mixed_batches_of_three_producers_raise_no_alarm_under_any_skew()
     let batches = Cell::new(0.0);
     for shift_ms in [0, 300_000, -300_000] {
         // Retry, because a busy machine can delay records enough to cause a false report.
-        at_last(|| {
+        retry_if_timing_fails(|| {
             let (sent, suspects) = mixed(shift_ms);
             holds(suspects.is_empty(), "suspects", (shift_ms, &suspects))?;
             batches.set(batches.get() + sent);

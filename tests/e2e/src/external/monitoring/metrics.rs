@@ -37,7 +37,7 @@ fn topics_in(series: &HashSet<String>) -> HashSet<String> {
 #[test]
 fn metric_cardinality_is_bounded_and_the_series_of_deleted_topics_are_removed() {
     let kafka = Kafka::shared(LATEST_KAFKA);
-    let sizegate = Sizegate::before(&kafka.bootstrap())
+    let sizegate = Sizegate::builder(&kafka.bootstrap())
         .cluster("admin: {refresh_interval: 1s}")
         .yaml(&format!("telemetry: {{topics: {LABELS}}}"))
         .start();

@@ -10,7 +10,7 @@ use sizegate_test_support::{
     Connection, Kafka, LATEST_KAFKA, Part, Sizegate, Topic, admin, batch, eventually, unique,
 };
 
-const PATIENCE: Duration = Duration::from_secs(90);
+const HANG_TIMEOUT: Duration = Duration::from_secs(90);
 const KAFKA: &str = LATEST_KAFKA;
 
 /// Returns the key and JSON value of each record in a topic.
@@ -29,7 +29,7 @@ fn records(kafka: &Kafka, topic: &str) -> Vec<(String, Value)> {
 }
 
 fn wait_for(kafka: &Kafka, topic: &str, count: usize) -> Vec<(String, Value)> {
-    eventually(PATIENCE, &format!("{count} records in {topic}"), || {
+    eventually(HANG_TIMEOUT, &format!("{count} records in {topic}"), || {
         let records = records(kafka, topic);
         (records.len() >= count).then_some(records)
     })
@@ -57,7 +57,7 @@ fn send(
 
 /// Sends an oversized batch and asserts that it is refused. `n` makes it unique, because a repeated batch counts as a loop.
 fn refused_once(connection: &mut Connection, topic: &Topic, n: usize) {
-    let record = Record::of_a(1_500 + n);
+    let record = Record::filled(1_500 + n);
     assert_eq!(send(connection, topic, Codec::None, vec![record]).0, 10);
 }
 
@@ -84,9 +84,9 @@ fn each_refusal_is_written_with_the_apis_fields_and_the_configured_key_format() 
             Codec::Snappy,
         ] {
             let records = vec![
-                Record::of_a(10).key("first"),
-                Record::of_random(1_500, 7).key("customer-4711"),
-                Record::of_a(20).key("last"),
+                Record::filled(10).key("first"),
+                Record::random(1_500, 7).key("customer-4711"),
+                Record::filled(20).key("last"),
             ];
             let (code, text) = send(&mut connection, &refused, codec, records.clone());
             assert_eq!(code, 10);
@@ -217,7 +217,7 @@ fn refusal_records_that_cannot_be_written_are_counted_and_do_not_delay_clients()
     };
     // The client got every response while all refusal records were still waiting for their topic.
     assert_eq!((count("written"), count("expired")), (0.0, 0.0));
-    eventually(PATIENCE, "all refusal records expire", || {
+    eventually(HANG_TIMEOUT, "all refusal records expire", || {
         (count("expired") == 20.0).then_some(())
     });
     sizegate.log_line(&[

@@ -8,14 +8,14 @@ use sizegate_test_support::{
     Connection, Kafka, LATEST_KAFKA, Part, Program, Record, Sizegate, Topic, batch, eventually,
 };
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const HANG_TIMEOUT: Duration = Duration::from_secs(120);
 
 fn refused(sizegate: &Sizegate, client_id: &str, topic: &Topic, times: usize) {
     let mut connection = Connection::open(sizegate.node(1).as_str());
     connection.client_id = Some(client_id.into());
     connection.api_versions("apache-kafka-java", "4.3.0");
     for seed in 0..times {
-        let records = batch([Record::of_random(70_000, seed as u64)]).base_timestamp(-1);
+        let records = batch([Record::random(70_000, seed as u64)]).base_timestamp(-1);
         let responses = connection.produce(9, 1, &[Part::new(topic, records.build())]);
         assert_eq!(responses[0].code, 10, "{:?}", responses[0].text);
     }
@@ -71,7 +71,7 @@ fn the_api_and_page_merge_two_replicas_and_report_one_that_is_killed() {
         here.admin().to_string(),
     ];
     name_peers(&mut here, &peers);
-    eventually(PATIENCE, "both replicas are listed", || {
+    eventually(HANG_TIMEOUT, "both replicas are listed", || {
         let status = here.json("/api/v1/status?peers=1");
         (status["replicas"].as_array()?.len() == 2).then_some(())
     });
@@ -117,7 +117,7 @@ fn the_api_and_page_merge_two_replicas_and_report_one_that_is_killed() {
 
     there.process().signal("KILL");
     let gone = there.admin().to_string();
-    let status = eventually(PATIENCE, "the killed replica is reported", || {
+    let status = eventually(HANG_TIMEOUT, "the killed replica is reported", || {
         let status = here.json("/api/v1/status?peers=1");
         status["replicas"][1]["error"].is_string().then_some(status)
     });

@@ -17,7 +17,7 @@ use sizegate_test_support::{
 
 use crate::external::security::client_identity::haproxy::Haproxy;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Scripted brokers that can join and leave instantly. Each reports itself as the controller, which shows which one answered.
 struct Fleet {
@@ -60,7 +60,7 @@ impl Fleet {
                 })
             }
         };
-        Broker::start_behind(&[], script(true), script(serves_control_plane))
+        Broker::start_with_control_script(&[], script(true), script(serves_control_plane))
     }
 
     fn add(&mut self, node_id: i32) {
@@ -76,7 +76,7 @@ impl Fleet {
     }
 
     fn replica(&self) -> Sizegate {
-        Sizegate::before(&self.bootstrap.bootstrap())
+        Sizegate::builder(&self.bootstrap.bootstrap())
             .node_ports("count: 4")
             .start()
     }
@@ -129,7 +129,7 @@ fn answering(sizegate: &Sizegate, offset: i32) -> Option<i32> {
 
 fn wait_until_port_leads_to(sizegate: &Sizegate, offset: i32, node_id: i32) {
     eventually(
-        PATIENCE,
+        HANG_TIMEOUT,
         &format!("the port leads to broker {node_id}"),
         || (answering(sizegate, offset) == Some(node_id)).then_some(()),
     );
@@ -169,7 +169,7 @@ fn a_connection_is_closed_when_its_port_is_reassigned_to_another_broker() {
     // The lower id wins the port, while the other broker keeps running.
     fleet.add(1);
     assert_eq!(advertised(&sizegate)[0], (1, Some(1)));
-    assert!(moved.is_closed_within(PATIENCE));
+    assert!(moved.is_closed_within(HANG_TIMEOUT));
     assert_eq!(answering(&sizegate, 1), Some(1));
     assert_eq!(
         kept.ask(&MetadataRequest::default(), 12).controller_id.0,
@@ -242,7 +242,7 @@ fn replicas_resolve_a_port_conflict_identically_and_report_it_while_it_lasts() {
 #[test]
 fn real_brokers_that_join_get_ports_until_none_is_left() {
     let mut kafka = Kafka::start(KAFKA_VERSIONS[1], KafkaOptions::default());
-    let start = |bootstrap: &str, keys: &str| Sizegate::before(bootstrap).node_ports(keys).start();
+    let start = |bootstrap: &str, keys: &str| Sizegate::builder(bootstrap).node_ports(keys).start();
     let sizegate = start(&kafka.bootstrap(), "count: 2");
     kafka.add_broker();
     assert_eq!(advertised(&sizegate), [(1, Some(1)), (2, Some(0))]);
@@ -287,7 +287,7 @@ fn clients_and_probe_use_advertised_ports_that_differ_from_the_bound_ones() {
     for brokers in ["count: 2", "node_ids: 0-1"] {
         let outer = ports::free_ports(2);
         let keys = format!("{brokers}, advertised_first: {outer}");
-        let sizegate = Sizegate::before(&kafka.bootstrap())
+        let sizegate = Sizegate::builder(&kafka.bootstrap())
             .node_ports(&keys)
             .listener("proxy_protocol: {trusted_networks: [127.0.0.1/32]}")
             .start();

@@ -10,7 +10,7 @@ use sizegate_test_support::process::{Supervised, new_dir};
 use sizegate_test_support::sizegate::program;
 use sizegate_test_support::{KAFKA_VERSIONS, Kafka, Program, eventually, http, ports, unique};
 
-use crate::deploy::{PATIENCE, check};
+use crate::deploy::{HANG_TIMEOUT, check};
 
 /// One of several sizegate processes that share a configuration. Each listens on its own IP address.
 struct Replica {
@@ -51,7 +51,7 @@ impl Fleet<'_> {
             admin: format!("{ip}:{}", self.first_port + 2).parse().unwrap(),
             ip,
         };
-        eventually(PATIENCE, "the replica is ready", || {
+        eventually(HANG_TIMEOUT, "the replica is ready", || {
             matches!(http::get(replica.admin, "/readyz"), Ok((200, _))).then_some(())
         });
         replica
@@ -60,8 +60,8 @@ impl Fleet<'_> {
     /// Replaces a replica as a rolling update does: sends SIGTERM, waits for the exit, and starts a new one at the same address.
     fn replace(self, replica: &mut Replica) {
         replica.process.signal("TERM");
-        let code = replica.process.wait(PATIENCE);
-        assert_eq!(code, Some(0), "{}", replica.process.last_words());
+        let code = replica.process.wait(HANG_TIMEOUT);
+        assert_eq!(code, Some(0), "{}", replica.process.output_tail());
         *replica = self.start(replica.ip);
     }
 }
@@ -118,10 +118,10 @@ fn a_rolling_restart_disrupts_neither_a_producer_nor_a_consumer_group() {
         .arg("records", RECORDS)
         .arg("per_second", 1500);
     // The producer pauses until both replicas have been replaced, so that some records are sent after the restarts.
-    let go_on = producer.dir().join("go-on");
+    let resume = producer.dir().join("go-on");
     let producer = producer
         .arg("hold_at", 10_000)
-        .arg("hold", go_on.display())
+        .arg("hold", resume.display())
         .spawn();
     for (replica, at) in replicas.iter_mut().zip([2_000, 5_000]) {
         producer.line("enough records", |line| {
@@ -129,7 +129,7 @@ fn a_rolling_restart_disrupts_neither_a_producer_nor_a_consumer_group() {
         });
         fleet.replace(replica);
     }
-    fs::write(go_on, "").unwrap();
+    fs::write(resume, "").unwrap();
 
     let produced = producer.finish();
     let end = produced.lines.last().unwrap();
@@ -163,7 +163,7 @@ fn check_ready_queries_the_running_proxy_and_reports_why_it_is_not_ready() {
     let replica = fleet.start("127.0.0.1");
     // Retry, because `check --ready` waits only two seconds for a response, which a busy machine can exceed.
     let is_ready = |env: &[(&str, String)]| {
-        eventually(PATIENCE, "ready", || {
+        eventually(HANG_TIMEOUT, "ready", || {
             let ready = check(&["--ready"], env);
             (ready.status.code() == Some(0)).then_some(ready.stdout)
         })
@@ -182,7 +182,7 @@ fn check_ready_queries_the_running_proxy_and_reports_why_it_is_not_ready() {
     let mut command = Command::new(program());
     command.arg("run").envs(env.clone());
     let _process = Supervised::spawn(&command, &new_dir("lonely"));
-    eventually(PATIENCE, "check reports unreachable brokers", || {
+    eventually(HANG_TIMEOUT, "check reports unreachable brokers", || {
         let output = check(&["--ready"], &env);
         let is_explained = output
             .stdout

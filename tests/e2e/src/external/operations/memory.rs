@@ -19,7 +19,7 @@ use sizegate_test_support::{
 
 use self::batches::MIB;
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const HANG_TIMEOUT: Duration = Duration::from_secs(120);
 
 fn fetch(topic: &Topic, partitions: i32, offset: i64) -> FetchRequest {
     let partitions = (0..partitions).map(|index| {
@@ -85,7 +85,8 @@ fn a_batch_too_large_for_the_memory_limit_names_the_setting_and_passes_once_it_i
 fn a_request_above_the_budget_is_still_streamed() {
     let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("streamed", 2, &[("max.message.bytes", "50000000")]);
-    let part = |partition, bytes| Part::at(&topic, partition, batch([Record::of_a(bytes)]).build());
+    let part =
+        |partition, bytes| Part::at(&topic, partition, batch([Record::filled(bytes)]).build());
     for rules in [
         "",
         "limits: {batch_bytes: 45MB}\ninspection: {decode: always}",
@@ -146,12 +147,12 @@ fn retries_finish_an_offload_that_takes_longer_than_the_request_timeout() {
     );
     let mut connection = Connection::open(proxy.bootstrap());
     let values = |seeds: std::ops::Range<u64>| {
-        let records = batch(seeds.map(|seed| Record::of_random(1_100, seed)));
+        let records = batch(seeds.map(|seed| Record::random(1_100, seed)));
         [Part::new(&topic, records.build())]
     };
     assert_eq!(connection.produce(9, -1, &values(0..1))[0].code, 0);
     // 128 uploads run at a time, and each takes a second.
-    store.always("PUT", Some(Fault::Late));
+    store.set_persistent_fault("PUT", Some(Fault::Delayed));
     let request = produce_request(None, -1, &values(1..401)).with_timeout_ms(1_500);
     let puts = || {
         proxy

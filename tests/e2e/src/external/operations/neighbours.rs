@@ -13,7 +13,7 @@ use sizegate_test_support::{
     unique,
 };
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const HANG_TIMEOUT: Duration = Duration::from_secs(120);
 const NEIGHBOURS: usize = 10;
 
 /// Runs a scenario three times: directly against the broker, through a sidecar without rules, and through a sidecar that
@@ -106,7 +106,7 @@ fn a_throttled_tenant_delays_nobody_else_and_is_not_disconnected() {
         let client_id = unique("tenant");
         set_quota(kafka, &client_id, 100_000.0);
         let request = request(&topic, 5, &client_id);
-        eventually(PATIENCE, "the quota is in force", || {
+        eventually(HANG_TIMEOUT, "the quota is in force", || {
             let mut connection = Connection::open(kafka.node(1));
             connection.send_bytes(&request);
             let (_, response) = connection.receive::<kafka_protocol::messages::ProduceResponse>(9);
@@ -117,7 +117,7 @@ fn a_throttled_tenant_delays_nobody_else_and_is_not_disconnected() {
         scope(|scope| {
             for tenant in &tenants {
                 let mut stream = tenant.stream().try_clone().unwrap();
-                stream.set_write_timeout(Some(PATIENCE)).unwrap();
+                stream.set_write_timeout(Some(HANG_TIMEOUT)).unwrap();
                 let (request, started) = (&request, &started);
                 scope.spawn(move || {
                     let sent = stream.write_all(request);
@@ -147,7 +147,7 @@ fn a_restart_duplicates_no_record_of_a_pipelining_producer() {
     set_quota(kafka, &client_id, 1_000_000.0);
     let file = new_dir("restart").join("sizegate.yaml");
     std::fs::write(&file, "memory: {limit: none}\n").unwrap();
-    let mut proxy = Sizegate::before(&kafka.bootstrap())
+    let mut proxy = Sizegate::builder(&kafka.bootstrap())
         .file(file.to_str().unwrap())
         .start();
     let producer = Program::python("neighbours.py")
@@ -160,7 +160,7 @@ fn a_restart_duplicates_no_record_of_a_pipelining_producer() {
     // The broker allows a burst of about ten seconds before it throttles.
     producer.line("the producer is throttled", |line| line["progress"] == 700);
     let started = Instant::now();
-    proxy.end("TERM");
+    proxy.stop_with_signal("TERM");
     let stored = kafka.latest_offset(&topic.name, 0) as u64;
     println!(
         "the drain took {:?}, and ended at record {stored}",
@@ -168,7 +168,7 @@ fn a_restart_duplicates_no_record_of_a_pipelining_producer() {
     );
     assert!(stored < RECORDS && !proxy.log().contains("the drain timeout expired"));
     set_quota(kafka, &client_id, 1e9);
-    proxy.start_again();
+    proxy.restart();
     producer.finish().only("acknowledged", RECORDS);
     assert_eq!(kafka.latest_offset(&topic.name, 0) as u64, RECORDS);
 }

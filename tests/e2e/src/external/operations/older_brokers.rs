@@ -18,7 +18,7 @@ use sizegate_test_support::{Connection, Program, Sizegate, admin, command, event
 
 use self::relay::{MAX_REQUEST_BYTES, OldBrokers, Versions};
 use crate::external::security::without_login::{
-    MESSAGE_TOO_LARGE, PATIENCE, consume, kafka, log_in, logged_in, record, sasl_address,
+    HANG_TIMEOUT, MESSAGE_TOO_LARGE, consume, kafka, log_in, logged_in, record, sasl_address,
     topic_and_leader,
 };
 use crate::trust::{claim_check, objects, offloading};
@@ -62,7 +62,7 @@ fn works_with(versions: Versions) {
         claim_check(&store),
         offloading(&topic)
     );
-    let sizegate = Sizegate::before(&relay.address(1))
+    let sizegate = Sizegate::builder(&relay.address(1))
         .cluster(&login)
         .yaml(&yaml)
         .start();
@@ -83,7 +83,7 @@ fn works_with(versions: Versions) {
     let refused =
         logged_in(&sizegate.node(small_leader)).produce(produce, -1, &record(&small, &[0; 3000]));
     assert_eq!(refused[0].code, MESSAGE_TOO_LARGE);
-    eventually(PATIENCE, "the refusal is written", || {
+    eventually(HANG_TIMEOUT, "the refusal is written", || {
         (kafka().latest_offset(&refusals.name, 0) == 1).then_some(())
     });
 
@@ -145,7 +145,9 @@ fn old_versions_also_work_without_a_control_plane_login() {
     let relay = OldBrokers::start(&[sasl_address(1), sasl_address(2)], EVENT_HUBS);
     let ((topic, leader), store) = (topic_and_leader("old-no-login", &[]), Store::folder());
     let yaml = format!("{}rules:\n{}", claim_check(&store), offloading(&topic));
-    let sizegate = Sizegate::before(&relay.address(leader)).yaml(&yaml).start();
+    let sizegate = Sizegate::builder(&relay.address(leader))
+        .yaml(&yaml)
+        .start();
     let value = random(2_000_000, 3);
     let mut connection = logged_in(&sizegate.node(leader));
     assert_eq!(
@@ -161,21 +163,25 @@ fn a_broker_that_has_moved_is_found_again_without_a_control_plane_login() {
     let relay = OldBrokers::start(&[sasl_address(1), sasl_address(2)], EVENT_HUBS);
     let (topic, leader) = topic_and_leader("moved", &[]);
     let port = relay.advertise(leader, free_ports(1));
-    let sizegate = Sizegate::before(&relay.address(3 - leader)).start();
+    let sizegate = Sizegate::builder(&relay.address(3 - leader)).start();
     logged_in(&sizegate.bootstrap()).ask(&MetadataRequest::default(), 5);
     relay.advertise(leader, port);
 
     // The client gets its metadata elsewhere, so this replica sees only connections to the broker's port.
-    eventually(PATIENCE, "the broker is reached at its new address", || {
-        let mut connection = Connection::open(sizegate.node(leader));
-        connection.send(&ApiVersionsRequest::default(), 0);
-        connection.try_receive::<ApiVersionsResponse>(0).ok()?;
-        log_in(&mut connection)?;
-        connection.send_produce(7, -1, &record(&topic, b"x"));
-        let (_, responses) = connection.receive_produce(7).ok()?;
-        assert_eq!((responses[0].code, responses[0].base_offset), (0, 0));
-        Some(())
-    });
+    eventually(
+        HANG_TIMEOUT,
+        "the broker is reached at its new address",
+        || {
+            let mut connection = Connection::open(sizegate.node(leader));
+            connection.send(&ApiVersionsRequest::default(), 0);
+            connection.try_receive::<ApiVersionsResponse>(0).ok()?;
+            log_in(&mut connection)?;
+            connection.send_produce(7, -1, &record(&topic, b"x"));
+            let (_, responses) = connection.receive_produce(7).ok()?;
+            assert_eq!((responses[0].code, responses[0].base_offset), (0, 0));
+            Some(())
+        },
+    );
 }
 
 #[test]
@@ -183,10 +189,10 @@ fn kfake_serves_producers_and_consumers_and_rules_refuse() {
     let mut command =
         Command::new(script("install/go-clients.sh", &["tests/brokers/go"]).join("kfake"));
     let kfake = Supervised::spawn(command.arg("topic=orders"), &new_dir("kfake"));
-    let started: Value = eventually(PATIENCE, "kfake listens", || {
+    let started: Value = eventually(HANG_TIMEOUT, "kfake listens", || {
         serde_json::from_str(&kfake.stdout()).ok()
     });
-    let sizegate = Sizegate::before(started["bootstrap"].as_str().unwrap())
+    let sizegate = Sizegate::builder(started["bootstrap"].as_str().unwrap())
         .env("SIZEGATE__LISTENER__NODE_PORTS__NODE_IDS", "0")
         .yaml("rules: [{name: small, topics: [orders], limits: {record_bytes: 1000}}]")
         .start();
@@ -255,7 +261,7 @@ fn commands_succeed_and_report_the_apis_that_a_service_does_not_offer() {
         let ran = command::sizegate(&["claim", name], &config);
         assert_eq!(ran.code, 0, "{ran:?}");
     }
-    let sizegate = Sizegate::before(&relay.address(1)).yaml(&yaml).start();
+    let sizegate = Sizegate::builder(&relay.address(1)).yaml(&yaml).start();
     assert_eq!(
         sizegate.json("/api/v1/status")["control_plane"]["is_up"],
         true
@@ -288,7 +294,7 @@ fn a_broker_behind_a_tunnel_is_reported_and_then_reached_through_the_advised_set
         .1
         .replace("HOST:PORT", &tunnel);
     assert_eq!(check(&setting), None);
-    let sizegate = Sizegate::before(&tunnel).cluster(&setting).start();
+    let sizegate = Sizegate::builder(&tunnel).cluster(&setting).start();
     assert_eq!(
         Connection::open(sizegate.node(leader)).produce(7, -1, &record(&topic, b"x"))[0].code,
         0
@@ -307,9 +313,9 @@ fn without_describe_configs_a_placeholder_rule_acts_as_without_that_permission()
     let topic = kafka.topic("old", 1, &[]);
     let side = kafka.create_topic(&format!("{}.oversized", topic.name), 1, 1, &[]);
     let rule = "rules: [{name: r, topics: ['old*'], limits: {record_bytes: 1000}, action: divert, divert: {placeholder: '{}'}}]";
-    let sizegate = Sizegate::before(&relay.address(1)).yaml(rule).start();
+    let sizegate = Sizegate::builder(&relay.address(1)).yaml(rule).start();
     let mixed =
-        || sizegate_test_support::batch([1, 2_000].map(sizegate_test_support::Record::of_a));
+        || sizegate_test_support::batch([1, 2_000].map(sizegate_test_support::Record::filled));
     let send = |records| {
         let parts = [sizegate_test_support::Part::new(&topic, records)];
         sizegate_test_support::Connection::open(sizegate.node(1)).produce(7, -1, &parts)[0].code

@@ -6,7 +6,7 @@ use sizegate_test_support::{
     Connection, Kafka, LATEST_KAFKA, Part, Record, Sizegate, batch, eventually, ports,
 };
 
-use crate::own_addresses::{PATIENCE, check, readiness};
+use crate::own_addresses::{HANG_TIMEOUT, check, readiness};
 
 #[test]
 fn a_broker_that_advertises_the_proxys_port_fails_readiness_and_causes_no_loop() {
@@ -14,13 +14,13 @@ fn a_broker_that_advertises_the_proxys_port_fails_readiness_and_causes_no_loop()
     let advertised = format!("PLAIN://127.0.0.1:{first}");
     let options = KafkaOptions::default().property("advertised.listeners", &advertised);
     let kafka = Kafka::start(LATEST_KAFKA, options);
-    let mut sizegate = Sizegate::before(&kafka.bootstrap())
+    let mut sizegate = Sizegate::builder(&kafka.bootstrap())
         .env("SIZEGATE__LISTENER__NODE_PORTS__FIRST", &first.to_string())
         .start_unready();
     let named = format!(
         "broker 1 advertises sizegate's own address 127.0.0.1:{first} (listener.node_ports)"
     );
-    eventually(PATIENCE, "/readyz names the broker", || {
+    eventually(HANG_TIMEOUT, "/readyz names the broker", || {
         let (status, body) = readiness(&sizegate)?;
         (status == 503 && body.contains(&named)).then_some(())
     });
@@ -34,7 +34,7 @@ fn a_broker_that_advertises_the_proxys_port_fails_readiness_and_causes_no_loop()
         let mut connection = Connection::open(format!("127.0.0.1:{first}"));
         connection.client_id = Some("checkout".into());
         connection.send_bytes(&[0, 0, 0, 12, 0, 18, 0, 0, 0, 0, 0, 1, 0, 2, b'a', b'b']);
-        assert!(connection.is_closed_within(PATIENCE));
+        assert!(connection.is_closed_within(HANG_TIMEOUT));
     }
     let metrics = sizegate.metrics();
     assert_eq!(metrics.sum("connections_total", &[]), 3.0);
@@ -55,7 +55,7 @@ fn a_broker_that_advertises_the_proxys_port_fails_readiness_and_causes_no_loop()
 #[test]
 fn a_broker_outside_node_ids_leaves_the_replica_ready_for_the_others() {
     let kafka = Kafka::start(LATEST_KAFKA, sizegate_test_support::KafkaOptions::nodes(2));
-    let sizegate = Sizegate::before(&kafka.bootstrap())
+    let sizegate = Sizegate::builder(&kafka.bootstrap())
         .env("SIZEGATE__LISTENER__NODE_PORTS__NODE_IDS", "2-7")
         .start();
     let named = "broker 1 is outside listener.node_ports.node_ids";
@@ -78,7 +78,7 @@ fn a_broker_outside_node_ids_leaves_the_replica_ready_for_the_others() {
     // Broker 2 has the first port, and leads one of the two partitions.
     let topic = kafka.topic("outside", 2, &[]);
     let mut connection = Connection::open(sizegate.node(1));
-    let parts = [0, 1].map(|index| Part::at(&topic, index, batch([Record::of_a(10)]).build()));
+    let parts = [0, 1].map(|index| Part::at(&topic, index, batch([Record::filled(10)]).build()));
     let responses = connection.produce(9, -1, &parts);
     assert!(
         responses.iter().any(|response| response.code == 0),

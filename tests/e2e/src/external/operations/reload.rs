@@ -11,7 +11,7 @@ use sizegate_test_support::{
     Connection, Kafka, LATEST_KAFKA, Part, Sizegate, Topic, batch_of_bytes, eventually,
 };
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn limited(bytes: u64) -> String {
     format!("cluster: {{bootstrap_servers: [overridden:9092]}}\nlimits: {{batch_bytes: {bytes}}}\n")
@@ -28,7 +28,7 @@ struct Running {
 impl Running {
     fn start(stem: &str, dir: tempfile::TempDir, file: &Path) -> Self {
         let kafka = Kafka::shared(LATEST_KAFKA);
-        let proxy = Sizegate::before(&kafka.bootstrap())
+        let proxy = Sizegate::builder(&kafka.bootstrap())
             .file(file.to_str().unwrap())
             .start();
         let session = Connection::open(proxy.bootstrap());
@@ -53,7 +53,7 @@ impl Running {
 
     /// Waits until the batch limit on the open connection is exactly `bytes`.
     fn holds(&mut self, bytes: usize) {
-        eventually(PATIENCE, &format!("a limit of {bytes}"), || {
+        eventually(HANG_TIMEOUT, &format!("a limit of {bytes}"), || {
             ((self.code(bytes), self.code(bytes + 1)) == (0, 10)).then_some(())
         });
     }
@@ -107,7 +107,7 @@ fn sighup_or_a_changed_file_applies_the_new_config_to_open_sessions() {
     running.holds(2_000);
     std::fs::write(&file, limited(3_000)).unwrap();
     running.holds(3_000);
-    eventually(PATIENCE, "both reloads are counted", || {
+    eventually(HANG_TIMEOUT, "both reloads are counted", || {
         (running.metric("config_reloads_total", &[("result", "success")]) >= 2.0).then_some(())
     });
     assert_eq!(running.metric("config_last_reload_success", &[]), 1.0);
@@ -154,7 +154,7 @@ fn an_invalid_config_is_logged_once_and_the_previous_one_is_kept() {
             format!("cluster: {{bootstrap_servers: [overridden:9092]}}\n{wrong}"),
         )
         .unwrap();
-        eventually(PATIENCE, "the failed reload is counted", || {
+        eventually(HANG_TIMEOUT, "the failed reload is counted", || {
             (running.metric("config_reloads_total", &[("result", "failure")]) > before)
                 .then_some(())
         });
@@ -175,7 +175,7 @@ fn an_invalid_config_is_logged_once_and_the_previous_one_is_kept() {
     // A corrected file is applied.
     std::fs::write(&file, limited(4_000)).unwrap();
     running.holds(4_000);
-    eventually(PATIENCE, "the successful reload is reported", || {
+    eventually(HANG_TIMEOUT, "the successful reload is reported", || {
         (running.metric("config_last_reload_success", &[]) == 1.0).then_some(())
     });
 }

@@ -28,7 +28,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use sizegate_test_support::programs::Running;
 use sizegate_test_support::{
-    Kafka, KafkaOptions, LATEST_KAFKA, Program, Random, Sizegate, lock, number_from,
+    Kafka, KafkaOptions, LATEST_KAFKA, Program, Random, Sizegate, env_number, lock,
 };
 
 use self::faults::Counts;
@@ -39,7 +39,7 @@ use crate::soak::oracle::{Evidence, Window, verdicts};
 use crate::soak::{DIVERTING, LEARNED, LIMITS, PLACEHOLDER, REPLACING, RULED, SIDE, TOPICS};
 
 /// The time that a cluster on a busy machine may take to recover.
-const PATIENCE: Duration = Duration::from_secs(300);
+const HANG_TIMEOUT: Duration = Duration::from_secs(300);
 const BROKERS: i32 = 3;
 const PARTITIONS: i32 = 6;
 
@@ -82,8 +82,8 @@ struct World {
 #[test]
 #[ignore = "make soak: an hour"]
 fn an_hour_of_faults_causes_no_loss_duplicate_wrong_verdict_or_resource_leak() {
-    let seconds = number_from("SIZEGATE_SOAK_SECONDS", 3_600);
-    let seed = number_from("SIZEGATE_SOAK_SEED", now_ms());
+    let seconds = env_number("SIZEGATE_SOAK_SECONDS", 3_600);
+    let seed = env_number("SIZEGATE_SOAK_SEED", now_ms());
     println!("{seconds} s, SIZEGATE_SOAK_SEED={seed}");
     let world = World::new(Duration::from_secs(seconds));
     println!("the clients' files are in {}", world.dir.display());
@@ -192,7 +192,7 @@ impl World {
         fs::write(&file, config(&kafka, LIMITS[1])).unwrap();
         let start = || {
             let file = file.to_str().unwrap();
-            Mutex::new(Sizegate::before(&kafka.tls_bootstrap()).file(file).start())
+            Mutex::new(Sizegate::builder(&kafka.tls_bootstrap()).file(file).start())
         };
         let first = || Mutex::new(vec![Window::from(now_ms(), LIMITS[1])]);
         Self {
@@ -234,7 +234,7 @@ impl World {
             .arg("bootstrap", lock(&self.proxies[n % 2]).bootstrap())
             .arg("name", name)
             .arg("out", self.path(name).display())
-            .limit(PATIENCE);
+            .limit(HANG_TIMEOUT);
         match client {
             Client::Java => program
                 .arg("p.security.protocol", "SSL")

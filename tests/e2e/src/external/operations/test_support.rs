@@ -33,7 +33,7 @@ fn a_broker_stores_batches_of_every_codec() {
         let topic = kafka.topic("codecs", 1, &[]);
         let mut connection = Connection::open(kafka.bootstrap());
         for codec in Codec::ALL {
-            let records = (0..5).map(|seed| Record::of_random(300, seed).key("k").header("h", "v"));
+            let records = (0..5).map(|seed| Record::random(300, seed).key("k").header("h", "v"));
             let response = connection.produce(
                 9,
                 1,
@@ -52,9 +52,9 @@ fn a_broker_rejects_a_wrong_crc_deduplicates_a_retry_and_applies_a_changed_limit
     let mut connection = Connection::open(kafka.bootstrap());
     let mut code = |records| connection.produce(11, -1, &[Part::new(&topic, records)])[0].code;
 
-    assert_eq!(code(batch_of_bytes(200).crc_wrong().build()), 2);
+    assert_eq!(code(batch_of_bytes(200).invalid_crc().build()), 2);
     let (id, epoch) = admin::init_producer_id(&kafka.bootstrap());
-    let first = || batch([Record::of_a(10)]).producer(id, epoch, 0).build();
+    let first = || batch([Record::filled(10)]).producer(id, epoch, 0).build();
     assert_eq!((code(first()), code(first())), (0, 0));
     assert_eq!(
         kafka.latest_offset(&topic.name, 0),
@@ -162,7 +162,7 @@ fn programs_that_share_a_jvm_have_separate_output_and_an_exception_is_a_failure(
         assert_eq!(sent.only("record", 0)["offset"], offset);
         assert_eq!(sent.only("record", 1)["local"], true);
     }
-    let failed = program().run_any();
+    let failed = program().run_unchecked();
     assert_eq!((failed.code, failed.lines.len()), (1, 0), "{failed:?}");
     assert!(
         failed.stderr.contains("missing argument: values="),

@@ -13,7 +13,7 @@ use super::backlog::{self, Fate, Sent, Traffic};
 use super::clients::{CLIENTS, Client, Endpoint};
 use super::verdict::{Harm, Ledger};
 
-const PATIENCE: Duration = Duration::from_secs(180);
+const HANG_TIMEOUT: Duration = Duration::from_secs(180);
 /// The maximum time for which records sent with `acks=0` may still arrive after their producer has exited.
 const IN_FLIGHT: Duration = Duration::from_secs(60);
 
@@ -53,13 +53,13 @@ impl Topic {
         let (topic, consumer) = (&self.traffic.topic, self.consumer.as_ref().unwrap());
         let end = admin::latest_offset(broker, topic, 0) as usize;
         eventually(
-            PATIENCE,
+            HANG_TIMEOUT,
             &format!("the consumer of {topic} reaches the end"),
             || {
                 assert!(
                     consumer.is_running(),
                     "the consumer of {topic} has stopped: {}",
-                    consumer.last_words()
+                    consumer.output_tail()
                 );
                 let text = fs::read_to_string(&self.out).unwrap_or_default();
                 let lines = text[self.read_bytes..].split_inclusive('\n');

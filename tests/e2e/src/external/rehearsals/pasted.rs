@@ -14,7 +14,7 @@ use sizegate_test_support::stores::{Bucket, Server, is_marker};
 use sizegate_test_support::{Kafka, LATEST_KAFKA, Sizegate, Topic, eventually};
 
 use super::clients::{Client, Endpoint, Security};
-use super::terminal::PATIENCE;
+use super::terminal::HANG_TIMEOUT;
 use crate::external::advice::explain::changes::merge;
 use crate::external::claim::delivery::{claim_check, read};
 use crate::external::claim::redeem::sha256;
@@ -189,7 +189,7 @@ fn without_offloading_the_answer_is_to_make_the_batches_smaller() {
         let sizegate = Sizegate::start(case.kafka, "");
         let settings = raised(client).to_owned() + change["paste"].as_str().unwrap();
         assert!(case.send(&sizegate, &settings, None), "{change}");
-        eventually(PATIENCE, "every record is stored", || {
+        eventually(HANG_TIMEOUT, "every record is stored", || {
             (case.kafka.latest_offset(&case.topic.name, 0) - first == SMALL_RECORDS as i64)
                 .then_some(())
         });

@@ -15,7 +15,7 @@ use super::applications::Applications;
 use super::backlog::{Format, OVERSIZED_RECORDS, Traffic};
 use super::clients::{Client, Endpoint, GO_CLIENTS, Security};
 use super::pages::claim_check::guide;
-use super::terminal::PATIENCE;
+use super::terminal::HANG_TIMEOUT;
 use crate::external::advice::explain::changes::merge;
 use crate::trust::claim_check;
 
@@ -167,7 +167,7 @@ fn the_rule_in_a_refusal_delivers_large_values_and_every_small_record() {
         setup.rules[0]["topics"] = json!([setup.topic]);
         let (sizegate, mut applications) = setup.start(settings);
         applications.send();
-        let refusals = eventually(PATIENCE, "a batch is refused", || {
+        let refusals = eventually(HANG_TIMEOUT, "a batch is refused", || {
             let refusals = sizegate.json("/api/v1/refusals")["refusals"].take();
             refusals.as_array().filter(|all| !all.is_empty()).cloned()
         });

@@ -18,7 +18,7 @@ use super::applications::Applications;
 use super::backlog::{Format, Traffic};
 use super::clients::{Endpoint, Security};
 use super::config_file::find_rule;
-use super::terminal::{self, PATIENCE, Terminal};
+use super::terminal::{self, HANG_TIMEOUT, Terminal};
 
 /// The topic for which the reader never chooses a limit.
 pub const UNMATCHED: &str = "unmatched";
@@ -60,7 +60,7 @@ fn start_kafka(firewall: &Firewall, has_tls: bool) -> Kafka {
         .property("log.retention.check.interval.ms", "500")
         .property("log.initial.task.delay.ms", "0");
     let kafka = Kafka::start(LATEST_KAFKA, options);
-    firewall.protect(kafka.sasl_bootstrap());
+    firewall.set_upstream(kafka.sasl_bootstrap());
     kafka
 }
 
@@ -192,7 +192,7 @@ impl Reader {
         self.terminal
             .run("sizegate check --config sizegate.yaml", 0);
         if let Some(before) = before {
-            eventually(PATIENCE, "the file is reloaded", || {
+            eventually(HANG_TIMEOUT, "the file is reloaded", || {
                 (reloads(self, "success") > before).then_some(())
             });
         }

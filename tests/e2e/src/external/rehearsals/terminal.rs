@@ -10,7 +10,7 @@ use sizegate_test_support::guide::{Step, is_abridged};
 use sizegate_test_support::process::{Supervised, new_dir};
 use sizegate_test_support::{eventually, http};
 
-pub const PATIENCE: Duration = Duration::from_secs(120);
+pub const HANG_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The prefixes of output lines to ignore. kcat prints the name of its configuration file, and sizegate prints its notice
 /// only if the cluster is slow to respond.
@@ -81,8 +81,8 @@ impl Terminal {
     pub fn start_sizegate(&self, command: &str, admin: SocketAddr) -> Supervised {
         let process =
             Supervised::spawn(&self.command(&format!("exec {command}")), &new_dir("proxy"));
-        eventually(PATIENCE, "sizegate is ready", || {
-            assert!(process.is_running(), "{}", process.last_words());
+        eventually(HANG_TIMEOUT, "sizegate is ready", || {
+            assert!(process.is_running(), "{}", process.output_tail());
             matches!(http::get(admin, "/readyz"), Ok((200, _))).then_some(())
         });
         process
@@ -92,5 +92,5 @@ impl Terminal {
 /// Stops sizegate as Ctrl-C does.
 pub fn stop(mut sizegate: Supervised) {
     sizegate.signal("INT");
-    assert_eq!(sizegate.wait(PATIENCE), Some(0));
+    assert_eq!(sizegate.wait(HANG_TIMEOUT), Some(0));
 }

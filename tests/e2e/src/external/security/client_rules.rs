@@ -7,8 +7,8 @@ use std::time::Duration;
 use serde_json::Value;
 use sizegate_test_support::kafka::{PLAIN_USER, SCRAM_256_USER, SCRAM_512_USER};
 use sizegate_test_support::{
-    Connection, KAFKA_VERSIONS, Kafka, KafkaOptions, Part, Program, Sizegate, Topic, at_last,
-    batch_of_bytes,
+    Connection, KAFKA_VERSIONS, Kafka, KafkaOptions, Part, Program, Sizegate, Topic,
+    batch_of_bytes, retry_if_timing_fails,
 };
 
 /// The user for OAUTHBEARER logins: the subject of an unsigned token, with an empty password.
@@ -19,8 +19,8 @@ const REAUTHENTICATE: Duration = Duration::from_secs(3);
 
 /// Returns a broker that requires SASL. It also accepts OAUTHBEARER with unsecured tokens.
 fn guarded() -> &'static Kafka {
-    static GUARDED: OnceLock<Kafka> = OnceLock::new();
-    GUARDED.get_or_init(|| {
+    static SECURED: OnceLock<Kafka> = OnceLock::new();
+    SECURED.get_or_init(|| {
         let options = KafkaOptions {
             sasl: true,
             ..KafkaOptions::default()
@@ -49,7 +49,7 @@ fn guarded() -> &'static Kafka {
 
 fn start(rules: &str) -> Sizegate {
     let (user, password) = SCRAM_512_USER;
-    Sizegate::before(&guarded().sasl_bootstrap())
+    Sizegate::builder(&guarded().sasl_bootstrap())
         .cluster(&format!(
             "admin: {{sasl: {{mechanism: SCRAM-SHA-512, username: {user}, password: {password}}}}}"
         ))
@@ -80,7 +80,7 @@ fn java(
         _ => format!("username=\"{user}\" password=\"{password}\""),
     };
     let program = match mechanism {
-        "OAUTHBEARER" => Program::java_beside_broker(class, KAFKA_VERSIONS[1]),
+        "OAUTHBEARER" => Program::java_with_broker_jars(class, KAFKA_VERSIONS[1]),
         _ => Program::java(class, "4.3.0"),
     };
     program
@@ -181,7 +181,7 @@ fn a_login_that_the_broker_rejects_fails_and_records_no_refusal() {
         (PLAIN_USER.0, "wrong"),
     )
     .arg("values", "100")
-    .run_any();
+    .run_unchecked();
     assert!(
         output.stderr.contains("SaslAuthenticationException"),
         "{}",
@@ -213,8 +213,8 @@ fn producers_reauthenticate_through_sizegate_without_losing_records() {
             .ok_or(format!("{mechanism}: no connection reauthenticated"))
     };
     std::thread::scope(|scope| {
-        scope.spawn(|| at_last(|| produce("SCRAM-SHA-256", SCRAM_256_USER)));
-        scope.spawn(|| at_last(|| produce("OAUTHBEARER", DORA)));
+        scope.spawn(|| retry_if_timing_fails(|| produce("SCRAM-SHA-256", SCRAM_256_USER)));
+        scope.spawn(|| retry_if_timing_fails(|| produce("OAUTHBEARER", DORA)));
     });
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use sizegate_test_support::{Kafka, KafkaOptions, LATEST_KAFKA, Sizegate, eventually};
 
-use super::without_login::{MESSAGE_TOO_LARGE, PATIENCE, logged_in, record};
+use super::without_login::{HANG_TIMEOUT, MESSAGE_TOO_LARGE, logged_in, record};
 
 /// A period longer than two health checks and two retries of the control plane, each of which would cause a failed login.
 const QUIET_PERIOD: Duration = Duration::from_secs(12);
@@ -24,10 +24,10 @@ fn a_sasl_listener_gets_a_few_requests_without_a_login_and_a_restart_pauses_no_p
             .matches("METADATA during SASL handshake")
             .count()
     };
-    let mut sizegate = Sizegate::before(&kafka.sasl_bootstrap())
+    let mut sizegate = Sizegate::builder(&kafka.sasl_bootstrap())
         .yaml("limits: {record_bytes: 1KiB}")
         .start();
-    eventually(PATIENCE, "five failed logins", || {
+    eventually(HANG_TIMEOUT, "five failed logins", || {
         (failed_logins() >= 5).then_some(())
     });
     sleep(QUIET_PERIOD);
@@ -44,22 +44,22 @@ fn a_sasl_listener_gets_a_few_requests_without_a_login_and_a_restart_pauses_no_p
     assert_eq!(refused[0].code, MESSAGE_TOO_LARGE);
 
     sizegate.process().signal("HUP");
-    eventually(PATIENCE, "a retry after the reload", || {
+    eventually(HANG_TIMEOUT, "a retry after the reload", || {
         (failed_logins() > at_start).then_some(())
     });
     sleep(QUIET_PERIOD);
     assert!(failed_logins() <= at_start + 2, "{}", failed_logins());
 
-    let plain = Sizegate::before(&kafka.bootstrap())
+    let plain = Sizegate::builder(&kafka.bootstrap())
         .cluster("admin: {refresh_interval: 1s}")
         .start();
     let is_up = || plain.json("/api/v1/status")["control_plane"]["is_up"] == true;
     kafka.shut_down(1);
-    eventually(PATIENCE, "the outage is noticed", || {
+    eventually(HANG_TIMEOUT, "the outage is noticed", || {
         (!is_up() && sizegate.get("/readyz").0 == 503).then_some(())
     });
     kafka.restart(1);
-    eventually(PATIENCE, "both replicas recover", || {
+    eventually(HANG_TIMEOUT, "both replicas recover", || {
         (is_up() && sizegate.get("/readyz").0 == 200).then_some(())
     });
 }

@@ -2,29 +2,31 @@
 
 use std::time::Duration;
 
-use sizegate_test_support::fixtures::secured::{DESCRIBE, DESCRIBE_CONFIGS, WRITE, allow, guarded};
+use sizegate_test_support::fixtures::secured::{
+    DESCRIBE, DESCRIBE_CONFIGS, WRITE, allow, secured_kafka,
+};
 use sizegate_test_support::kafka::{PLAIN_USER, SCRAM_512_USER};
 use sizegate_test_support::{Connection, Part, Record, Sizegate, batch, eventually};
 
 /// A timeout that keeps a failing test from hanging.
-const PATIENCE: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 
 const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
 
 /// Checks each place where the README and the operations guide say that this is reported. The control plane logs in as `carol`.
 #[test]
 fn without_describe_configs_rules_still_apply_and_the_missing_permission_is_reported() {
-    let kafka = guarded();
+    let kafka = secured_kafka();
     let topic = kafka.topic("denied", 1, &[("max.message.bytes", "5000")]);
     let (user, password) = SCRAM_512_USER;
-    let sizegate = Sizegate::before(&kafka.sasl_bootstrap())
+    let sizegate = Sizegate::builder(&kafka.sasl_bootstrap())
         .cluster(&format!(
             "admin: {{sasl: {{mechanism: SCRAM-SHA-512, username: {user}, password: {password}}}, refresh_interval: 300ms}}"
         ))
         .yaml("rules: [{name: small, topics: ['denied-*'], limits: {value_bytes: 2000}}]")
         .start();
     let up = |wanted: f64| {
-        eventually(PATIENCE, &format!("control_plane_up {wanted}"), || {
+        eventually(HANG_TIMEOUT, &format!("control_plane_up {wanted}"), || {
             (sizegate.metrics().sum("control_plane_up", &[]) == wanted).then_some(())
         });
     };
@@ -49,9 +51,9 @@ fn without_describe_configs_rules_still_apply_and_the_missing_permission_is_repo
     // sizegate still enforces the rule's limit. The broker enforces the topic's limit, and sizegate adds its error message.
     allow(kafka, "User:alice", &topic.name, WRITE);
     let send = |values: &[usize]| {
-        let records = batch(values.iter().map(|bytes| Record::of_a(*bytes))).build();
+        let records = batch(values.iter().map(|bytes| Record::filled(*bytes))).build();
         // Retry, because the broker may not apply an ACL immediately after CreateAcls.
-        eventually(PATIENCE, "alice may write", || {
+        eventually(HANG_TIMEOUT, "alice may write", || {
             // Use a new connection for each attempt, because the broker closes one whose SASL session has expired.
             let mut connection = Connection::open(sizegate.bootstrap());
             connection.sasl_plain(PLAIN_USER.0, PLAIN_USER.1);
@@ -87,7 +89,7 @@ fn without_describe_configs_rules_still_apply_and_the_missing_permission_is_repo
         "the warning is logged once"
     );
     // Retry, because sizegate leaves the check to the broker if it cannot confirm the limit within 5 s.
-    let text = eventually(PATIENCE, "the limit is confirmed", || {
+    let text = eventually(HANG_TIMEOUT, "the limit is confirmed", || {
         let text = send(&[1_900; 3]).text.unwrap_or_default();
         (!text.starts_with("sizegate forwarded a batch ")).then_some(text)
     });

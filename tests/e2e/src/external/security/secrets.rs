@@ -6,18 +6,18 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
-use sizegate_test_support::fixtures::secured::guarded;
+use sizegate_test_support::fixtures::secured::secured_kafka;
 use sizegate_test_support::{Kafka, Sizegate, eventually};
 
 use crate::inputs::unused_address;
 use crate::secrets::{KEYS, Secrets};
 
-const PATIENCE: Duration = Duration::from_secs(90);
+const HANG_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Returns the whole response to a GET with a bearer token.
 fn get(address: SocketAddr, path: &str, token: &str) -> String {
     let mut stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(HANG_TIMEOUT)).unwrap();
     let request =
         format!("GET {path} HTTP/1.0\r\nHost: {address}\r\nAuthorization: Bearer {token}\r\n\r\n");
     stream.write_all(request.as_bytes()).unwrap();
@@ -39,7 +39,7 @@ fn logs_and_admin_responses_show_no_secret_after_any_reload() {
     let (cert_file, key_file) = (folder.path("server.crt"), folder.path("server.key"));
     let endpoint = unused_address();
     // The broker refuses this password, so the control plane keeps reporting errors about it.
-    let mut proxy = Sizegate::before(&guarded().sasl_bootstrap())
+    let mut proxy = Sizegate::builder(&secured_kafka().sasl_bootstrap())
         .cluster(&format!("admin: {{sasl: {{mechanism: PLAIN, username: nobody, password_file: {password_file}}}}}"))
         .listener(&format!("tls: {{cert_file: {cert_file}, key_file: {key_file}}}"))
         .yaml(&format!(
@@ -68,7 +68,7 @@ fn logs_and_admin_responses_show_no_secret_after_any_reload() {
             let before = last_reload(&proxy);
             folder.write(name, damaged);
             proxy.process().signal("HUP");
-            eventually(PATIENCE, "a reload", || {
+            eventually(HANG_TIMEOUT, "a reload", || {
                 (last_reload(&proxy) > before).then_some(())
             });
             // If the damaged token file still holds a valid token, that token has replaced the previous one.
@@ -81,7 +81,7 @@ fn logs_and_admin_responses_show_no_secret_after_any_reload() {
             let is_accepted = |token: &&String| {
                 !token.contains(char::is_control) && status(token).contains(" 200 OK")
             };
-            token = eventually(PATIENCE, "a token is accepted", || {
+            token = eventually(HANG_TIMEOUT, "a token is accepted", || {
                 [&written, &token].into_iter().find(is_accepted).cloned()
             });
             for path in [

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
-use sizegate_test_support::fixtures::secured::guarded;
+use sizegate_test_support::fixtures::secured::secured_kafka;
 use sizegate_test_support::{Connection, Sizegate, tcp};
 
 /// The handshake's delay. It exceeds the TCP connect timeout, but is well within the 30 s that librdkafka allows for a handshake.
@@ -19,7 +19,7 @@ fn copy(mut from: &TcpStream, mut to: &TcpStream) -> io::Result<()> {
 #[test]
 fn clients_are_served_after_a_slow_tls_handshake_with_the_broker() {
     static IS_SLOW: AtomicBool = AtomicBool::new(false);
-    let kafka = guarded();
+    let kafka = secured_kafka();
     let relay = tcp::listen(move |client| {
         if IS_SLOW.load(Relaxed) {
             thread::sleep(DELAY);
@@ -27,7 +27,7 @@ fn clients_are_served_after_a_slow_tls_handshake_with_the_broker() {
         tcp::forward(client, kafka.tls_bootstrap(), copy, copy)
     });
     let broker = kafka.tls_bootstrap();
-    let proxy = Sizegate::before(&broker)
+    let proxy = Sizegate::builder(&broker)
         .cluster(&format!(
             "tls: {{ca_file: {}}}",
             kafka.certs().ca().display()

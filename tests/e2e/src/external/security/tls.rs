@@ -27,12 +27,12 @@ use sizegate_test_support::{
     batch_of_bytes, eventually, http,
 };
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Returns two brokers whose TLS listeners require a client certificate.
 fn guarded() -> &'static Kafka {
-    static GUARDED: OnceLock<Kafka> = OnceLock::new();
-    GUARDED.get_or_init(|| {
+    static SECURED: OnceLock<Kafka> = OnceLock::new();
+    SECURED.get_or_init(|| {
         let options = KafkaOptions {
             tls: true,
             ..KafkaOptions::nodes(2)
@@ -48,7 +48,7 @@ fn certs() -> &'static Certs {
 
 /// Returns a builder for a proxy that connects to the brokers over TLS with a client certificate.
 fn behind_tls() -> Builder {
-    Sizegate::before(&guarded().tls_bootstrap()).cluster(&format!(
+    Sizegate::builder(&guarded().tls_bootstrap()).cluster(&format!(
         "tls: {{ca_file: {}, cert_file: {}, key_file: {}}}",
         certs().ca().display(),
         certs().cert("client").display(),
@@ -154,7 +154,7 @@ fn wait_until_limits_are_confirmed(sizegate: &Sizegate) {
     let leader = sizegate.node(known.topics[0].partitions[0].leader_id.0);
     let part = Part::new(topic, batch_of_bytes(6_000).build());
     let request = frame(&produce_request(None, -1, &[part]), 9, 1, None);
-    eventually(PATIENCE, "sizegate refuses the batch", || {
+    eventually(HANG_TIMEOUT, "sizegate refuses the batch", || {
         let mut tls = Tls::open(&leader, "localhost", Some("client"));
         let response = ask(&mut tls.stream, &request, || ());
         let said = String::from_utf8_lossy(&response);
@@ -260,7 +260,7 @@ fn changed_certificates_are_reloaded_and_open_connections_survive() {
     meanwhile.api_versions();
     assert_eq!(meanwhile.certificate(), before.certificate());
 
-    let renewed = Certs::make(&dir.join("renewed"));
+    let renewed = Certs::generate(&dir.join("renewed"));
     put("tls.crt", &renewed.cert("server"));
     put("tls.key", &renewed.key("server"));
     sizegate.log_line(&["certificates reloaded"]);
@@ -280,7 +280,7 @@ fn a_plaintext_client_on_a_tls_port_is_logged_with_its_protocol() {
     let sizegate = both_sides();
     let mut kafka = Connection::open(sizegate.bootstrap());
     kafka.send_bytes(&[0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 1, 0xff, 0xff]);
-    assert!(kafka.is_closed_within(PATIENCE));
+    assert!(kafka.is_closed_within(HANG_TIMEOUT));
     sizegate.log_line(&[
         "does not use TLS",
         "protocol=kafka",
@@ -288,7 +288,7 @@ fn a_plaintext_client_on_a_tls_port_is_logged_with_its_protocol() {
     ]);
     let mut http = Connection::open(sizegate.bootstrap());
     http.send_bytes(b"GET / HTTP/1.1\r\n\r\n");
-    assert!(http.is_closed_within(PATIENCE));
+    assert!(http.is_closed_within(HANG_TIMEOUT));
     sizegate.log_line(&["does not use TLS", "protocol=http"]);
 }
 
@@ -303,7 +303,7 @@ fn missing_expired_and_untrusted_client_certificates_are_distinguished_in_the_lo
     Tls::open(&address, "localhost", Some("expired")).fails();
     sizegate.log_line(&["the client's certificate expired", "days ago"]);
     let dir = new_dir("stranger");
-    let stranger = Certs::make(&dir);
+    let stranger = Certs::generate(&dir);
     Tls::open_as(
         &stranger,
         &certs().ca(),
@@ -323,7 +323,7 @@ fn a_client_that_does_not_accept_our_certificate_is_named_in_the_log() {
     let sizegate = behind_tls().listener(&listener_tls("expired", "")).start();
     let output = java(&sizegate.bootstrap(), None)
         .arg("p.max.block.ms", "60000")
-        .run_any();
+        .run_unchecked();
     assert_ne!(output.code, 0, "{output:?}");
     sizegate.log_line(&["sizegate's certificate", "listener.tls.cert_file"]);
 }
@@ -333,7 +333,7 @@ fn a_tls_mismatch_with_the_broker_fails_readiness_with_an_explanation() {
     let why_not = |sizegate: &Sizegate, words: &[&str]| {
         let (began, mut said) = (Instant::now(), String::new());
         while !words.iter().all(|word| said.contains(word)) {
-            assert!(began.elapsed() < PATIENCE, "no {words:?} in {said}");
+            assert!(began.elapsed() < HANG_TIMEOUT, "no {words:?} in {said}");
             std::thread::sleep(Duration::from_millis(20));
             if let Ok((503, body)) = http::get(sizegate.admin(), "/readyz") {
                 said = body;
@@ -342,16 +342,16 @@ fn a_tls_mismatch_with_the_broker_fails_readiness_with_an_explanation() {
     };
     let ca = certs().ca();
     let tls = |more: &str| format!("tls: {{ca_file: {}{more}}}", ca.display());
-    let plaintext_port = Sizegate::before(&guarded().bootstrap())
+    let plaintext_port = Sizegate::builder(&guarded().bootstrap())
         .cluster(&tls(""))
         .start_unready();
     why_not(
         &plaintext_port,
         &["TLS 127.0.0.1", "is it the plaintext port?"],
     );
-    let tls_port = Sizegate::before(&guarded().tls_bootstrap()).start_unready();
+    let tls_port = Sizegate::builder(&guarded().tls_bootstrap()).start_unready();
     why_not(&tls_port, &["is cluster.tls missing?"]);
-    let without_certificate = Sizegate::before(&guarded().tls_bootstrap())
+    let without_certificate = Sizegate::builder(&guarded().tls_bootstrap())
         .cluster(&tls(""))
         .start_unready();
     why_not(
@@ -361,7 +361,7 @@ fn a_tls_mismatch_with_the_broker_fails_readiness_with_an_explanation() {
             "cluster.tls.cert_file",
         ],
     );
-    let other_name = Sizegate::before(&guarded().tls_bootstrap())
+    let other_name = Sizegate::builder(&guarded().tls_bootstrap())
         .cluster(&tls(", server_name: elsewhere.test"))
         .start_unready();
     why_not(
@@ -418,7 +418,7 @@ fn assert_carries_large_batches(stream: &mut (impl Read + Write), topic: &Topic)
 #[test]
 fn large_batches_pass_in_both_directions_with_tls_on_either_side_and_on_both() {
     let topic = guarded().topic("large", 1, &[("max.message.bytes", "4194304")]);
-    let plain_to_brokers = Sizegate::before(&guarded().bootstrap())
+    let plain_to_brokers = Sizegate::builder(&guarded().bootstrap())
         .listener(&listener_tls("server", ""))
         .start();
     let plain_from_clients = behind_tls().start();
@@ -430,19 +430,19 @@ fn large_batches_pass_in_both_directions_with_tls_on_either_side_and_on_both() {
         assert_carries_large_batches(&mut tls.stream, &topic);
     }
     let mut plain = TcpStream::connect(plain_from_clients.node(leader)).unwrap();
-    plain.set_read_timeout(Some(PATIENCE)).unwrap();
+    plain.set_read_timeout(Some(HANG_TIMEOUT)).unwrap();
     assert_carries_large_batches(&mut plain, &topic);
 }
 
 #[test]
 fn a_large_request_over_tls_is_streamed_to_the_broker_before_it_is_complete() {
-    let broker = Broker::sound(&[("orders", 1, 4 << 20)]);
-    let sizegate = Sizegate::before(&broker.bootstrap())
+    let broker = Broker::healthy(&[("orders", 1, 4 << 20)]);
+    let sizegate = Sizegate::builder(&broker.bootstrap())
         .listener(&listener_tls("server", ""))
         .start();
     let topic = broker.topic("orders");
     let path = "/api/v1/topics?topic=orders";
-    eventually(PATIENCE, "the topic is known", || {
+    eventually(HANG_TIMEOUT, "the topic is known", || {
         let topics = sizegate.json(path);
         (!topics["topics"].as_array()?.is_empty()).then_some(())
     });
@@ -451,11 +451,11 @@ fn a_large_request_over_tls_is_streamed_to_the_broker_before_it_is_complete() {
     let request = frame(&request, 9, 1, None);
     let mut tls = Tls::open(&sizegate.bootstrap(), "localhost", None);
     ask(&mut tls.stream, &request, || {
-        eventually(PATIENCE, "the broker receives the first half", || {
-            (broker.arriving() >= request.len() / 2 - 4).then_some(())
+        eventually(HANG_TIMEOUT, "the broker receives the first half", || {
+            (broker.partial_request_bytes() >= request.len() / 2 - 4).then_some(())
         });
     });
-    assert!(broker.received_of(ApiKey::Produce)[0].body == request[4..]);
+    assert!(broker.received_with_key(ApiKey::Produce)[0].body == request[4..]);
 }
 
 /// A minimal TLS client. Unlike real clients, it exposes the server's certificate, sends any SNI name and stays connected.
@@ -503,7 +503,7 @@ impl Tls {
         let tls = ClientConnection::new(Arc::new(config), name).unwrap();
         let address: SocketAddr = address.parse().unwrap();
         let tcp = TcpStream::connect(address).unwrap();
-        tcp.set_read_timeout(Some(PATIENCE)).unwrap();
+        tcp.set_read_timeout(Some(HANG_TIMEOUT)).unwrap();
         Self {
             stream: StreamOwned::new(tls, tcp),
             address,

@@ -12,15 +12,15 @@ use std::time::Duration;
 use sizegate_test_support::oauth::{self, Client};
 use sizegate_test_support::process::new_dir;
 use sizegate_test_support::sizegate::Builder;
-use sizegate_test_support::{Sizegate, at_last, eventually};
+use sizegate_test_support::{Sizegate, eventually, retry_if_timing_fails};
 
 use self::tap::Tap;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Returns a proxy for `bootstrap` whose control plane logs in with the YAML value `sasl`.
 fn proxy(bootstrap: &str, sasl: &str) -> Builder {
-    Sizegate::before(bootstrap).cluster(&format!("admin: {{sasl: {sasl}, refresh_interval: 1s}}"))
+    Sizegate::builder(bootstrap).cluster(&format!("admin: {{sasl: {sasl}, refresh_interval: 1s}}"))
 }
 
 /// Returns the `sasl` YAML value for `client`, with the secret read from `file`.
@@ -63,7 +63,7 @@ fn one_token_serves_the_control_plane_while_a_real_client_is_refused_and_offload
     };
     assert_eq!(produce(&offloaded.name), true);
     // The broker would also refuse this record. A refusal by sizegate proves that the control plane has learned the limit.
-    eventually(PATIENCE, "a refusal by the learned limit", || {
+    eventually(HANG_TIMEOUT, "a refusal by the learned limit", || {
         assert_eq!(produce(&limited.name), false);
         let refusal = format!("sizegate refused {}", limited.name);
         sizegate.log().contains(&refusal).then_some(())
@@ -74,14 +74,14 @@ fn one_token_serves_the_control_plane_while_a_real_client_is_refused_and_offload
 #[test]
 fn a_connection_logs_in_again_with_each_renewed_token_and_its_extensions() {
     let kafka = oauth::kafka();
-    at_last(|| {
+    retry_if_timing_fails(|| {
         let client = Client::unique("gate");
         client.set_lifetime_seconds(6);
         let tap = Tap::before(kafka.sasl_bootstrap());
         let extensions = "{extensions: {logicalCluster: lkc-1, identityPoolId: pool-2}, ";
         let sasl = client.sasl_yaml().replacen('{', extensions, 1);
         let sizegate = proxy(&tap.address, &sasl).start();
-        let issued = eventually(PATIENCE, "four tokens", || {
+        let issued = eventually(HANG_TIMEOUT, "four tokens", || {
             Some(client.issued_tokens()).filter(|tokens| tokens.len() >= 4)
         });
         let sent: HashSet<String> = tap.longest_exchange().into_iter().collect();

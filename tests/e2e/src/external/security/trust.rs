@@ -21,7 +21,7 @@ use sizegate_test_support::{
 
 use crate::trust::claim_check;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Every user's password.
 const PASSWORD: &str = "pw";
@@ -56,7 +56,7 @@ fn secured() -> &'static Kafka {
 
 /// Starts a proxy with its own credentials, a claim check in `store`, and the additional configuration in `yaml`.
 fn secured_proxy(store: &Store, yaml: &str) -> Sizegate {
-    Sizegate::before(&secured().sasl_bootstrap())
+    Sizegate::builder(&secured().sasl_bootstrap())
         .cluster(&format!(
             "admin: {{sasl: {{mechanism: PLAIN, username: {PROXY}, password: {PASSWORD}}}}}"
         ))
@@ -89,7 +89,7 @@ fn set_write_access(topic: &Topic, is_granted: bool) {
     }
     let mut direct = logged_in(&kafka.sasl_bootstrap(), UNAUTHORIZED);
     let small = [Part::new(topic, batch([Record::value("x")]).build())];
-    eventually(PATIENCE, "the broker applies the ACL", || {
+    eventually(HANG_TIMEOUT, "the broker applies the ACL", || {
         ((direct.produce(9, 1, &small)[0].code == 0) == is_granted).then_some(())
     });
 }
@@ -125,7 +125,7 @@ fn check_warns_about_an_acl_for_one_host() {
         Connection::open(kafka.bootstrap()).ask(&request, 3).results[0].error_code,
         0
     );
-    let finding = eventually(PATIENCE, "the ACL is found", finding);
+    let finding = eventually(HANG_TIMEOUT, "the ACL is found", finding);
     assert_eq!(finding["severity"], "warning");
     let listed = serde_json::json!([
         {"of": "User:guest", "key": "host", "value": "127.0.0.2", "source": format!("deny on {}", topic.name)}

@@ -13,7 +13,7 @@ use kafka_protocol::messages::{
 use serde_json::Value;
 use sizegate_test_support::batch::random;
 use sizegate_test_support::client::text;
-use sizegate_test_support::fixtures::fetch::{ask, asks};
+use sizegate_test_support::fixtures::fetch::{fetch_request, partition_request};
 use sizegate_test_support::fixtures::tickets::values;
 use sizegate_test_support::kafka::PLAIN_USER;
 use sizegate_test_support::process::new_dir;
@@ -25,7 +25,7 @@ use sizegate_test_support::{
 
 use crate::trust::{claim_check, objects, offloading};
 
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) const MESSAGE_TOO_LARGE: i16 = 10;
 const POLICY_VIOLATION: i16 = 44;
 const UNKNOWN_TOPIC_ID: i16 = 100;
@@ -78,8 +78,11 @@ pub(crate) fn log_in(connection: &mut Connection) -> Option<()> {
 
 /// Fetches a partition from its start until the response has records, and returns their values.
 pub(crate) fn consume(connection: &mut Connection, topic: &Topic, version: i16) -> Vec<Vec<u8>> {
-    let request = asks(&[(topic.clone(), vec![ask(0, 0, 16 << 20)])], 16 << 20);
-    eventually(PATIENCE, "a response with records", || {
+    let request = fetch_request(
+        &[(topic.clone(), vec![partition_request(0, 0, 16 << 20)])],
+        16 << 20,
+    );
+    eventually(HANG_TIMEOUT, "a response with records", || {
         let response = connection.ask(&request, version);
         let records = response.responses[0].partitions[0].records.clone()?;
         let values: Vec<Vec<u8>> = values(&records)
@@ -123,7 +126,7 @@ fn limited(topic: &Topic) -> String {
 fn a_client_with_cached_metadata_is_served_by_topic_id_on_fresh_replicas() {
     let ((topic, leader), store) = (topic_and_leader("cached", &[]), Store::folder());
     let yaml = format!("{}rules:\n{}", claim_check(&store), offloading(&topic));
-    let start = || Sizegate::before(&sasl_address(leader)).yaml(&yaml).start();
+    let start = || Sizegate::builder(&sasl_address(leader)).yaml(&yaml).start();
     let value = random(2_000_000, 1);
 
     let writer = start();
@@ -163,7 +166,7 @@ fn librdkafka_offloads_and_redeems_on_a_listener_that_accepts_only_tokens() {
     let (topic, store) = (kafka.topic("tokens", 1, &[]), Store::folder());
     let yaml = format!("{}rules:\n{}", claim_check(&store), offloading(&topic));
     let run = |file, key, value| {
-        let sizegate = Sizegate::before(&kafka.sasl_bootstrap())
+        let sizegate = Sizegate::builder(&kafka.sasl_bootstrap())
             .yaml(&yaml)
             .start();
         let program = client
@@ -181,7 +184,7 @@ fn the_config_gate_accepts_only_explicit_values() {
     let yaml = format!(
         "rules: [{{name: capped, topics: ['{stem}*'], topic_config: {{max_message_bytes: {{max: 2MiB}}}}}}]"
     );
-    let sizegate = Sizegate::before(&sasl_address(1)).yaml(&yaml).start();
+    let sizegate = Sizegate::builder(&sasl_address(1)).yaml(&yaml).start();
     let mut connection = logged_in(&sizegate.bootstrap());
     for (value, code) in [
         (None, POLICY_VIOLATION),
@@ -265,7 +268,7 @@ fn real_clients_retry_a_withheld_login_and_lose_no_record_with_acks_0() {
         let (topic, leader) = topic_and_leader("burst", &[]);
         // The client bootstraps from the replica `known`, which advertises the ports of `fresh`. That replica
         // knows no broker yet.
-        let fresh = Sizegate::before(&sasl_address(3 - leader)).start();
+        let fresh = Sizegate::builder(&sasl_address(3 - leader)).start();
         let first_port = fresh
             .node(1)
             .rsplit(':')
@@ -273,7 +276,7 @@ fn real_clients_retry_a_withheld_login_and_lose_no_record_with_acks_0() {
             .unwrap()
             .parse::<u16>()
             .unwrap();
-        let known = Sizegate::before(&sasl_address(leader))
+        let known = Sizegate::builder(&sasl_address(leader))
             .node_ports(&format!("node_ids: 1-5, advertised_first: {first_port}"))
             .start();
         let sent = program
@@ -281,8 +284,8 @@ fn real_clients_retry_a_withheld_login_and_lose_no_record_with_acks_0() {
             .arg("topic", &topic.name)
             .arg("values", ["100"; 50].join(","))
             .run();
-        assert_eq!(sent.where_is("ok", true).len(), 50, "{sent:?}");
-        eventually(PATIENCE, "all records are stored", || {
+        assert_eq!(sent.lines_where("ok", true).len(), 50, "{sent:?}");
+        eventually(HANG_TIMEOUT, "all records are stored", || {
             (kafka().latest_offset(&topic.name, 0) == 50).then_some(())
         });
         assert!(closes(&fresh, "address_learned") <= 2.0);
@@ -292,7 +295,7 @@ fn real_clients_retry_a_withheld_login_and_lose_no_record_with_acks_0() {
 #[test]
 fn a_client_that_reached_another_broker_is_served_after_one_reconnect() {
     let (topic, leader) = topic_and_leader("reconnect", &[]);
-    let sizegate = Sizegate::before(&sasl_address(3 - leader))
+    let sizegate = Sizegate::builder(&sasl_address(3 - leader))
         .yaml(&limited(&topic))
         .start();
     assert_closed_before_the_login_completes(&sizegate.node(leader));
@@ -306,7 +309,7 @@ fn a_client_that_reached_another_broker_is_served_after_one_reconnect() {
         let part = Part::new(&topic, batch_of_bytes(bytes).build());
         assert_eq!(second.produce(9, -1, &[part])[0].code, code);
     }
-    eventually(PATIENCE, "one close is counted", || {
+    eventually(HANG_TIMEOUT, "one close is counted", || {
         (closes(&sizegate, "address_learned") == 1.0).then_some(())
     });
     // sizegate looked the topic up over the client's connection, so the topic has its own metric label.
@@ -328,7 +331,7 @@ fn nothing_is_learned_or_stored_for_a_client_that_has_not_logged_in() {
     // The control plane's listener accepts anonymous connections, which must not imply that the clients' listener does.
     let own_listener = format!("admin: {{bootstrap_servers: ['{}']}}", kafka().node(leader));
     for admin in ["", &own_listener] {
-        let sizegate = Sizegate::before(&sasl_address(leader))
+        let sizegate = Sizegate::builder(&sasl_address(leader))
             .cluster(admin)
             .yaml(&yaml)
             .start();
@@ -347,7 +350,7 @@ fn nothing_is_learned_or_stored_for_a_client_that_has_not_logged_in() {
 
 #[test]
 fn every_metadata_version_reveals_the_brokers_and_topics() {
-    let sizegate = Sizegate::before(&sasl_address(1)).start();
+    let sizegate = Sizegate::builder(&sasl_address(1)).start();
     let mut connection = logged_in(&sizegate.bootstrap());
     for version in 0..=13 {
         let topics = [(); 2].map(|()| kafka().topic("passing", 1, &[]));
@@ -369,7 +372,7 @@ fn every_metadata_version_reveals_the_brokers_and_topics() {
 
 #[test]
 fn a_coordinator_is_reachable_without_a_metadata_request() {
-    let sizegate = Sizegate::before(&sasl_address(1)).start();
+    let sizegate = Sizegate::builder(&sasl_address(1)).start();
     let request = FindCoordinatorRequest::default().with_key(text("group"));
     logged_in(&sizegate.bootstrap()).ask(&request, 2);
     assert_eq!(
@@ -384,7 +387,7 @@ fn a_coordinator_is_reachable_without_a_metadata_request() {
 fn the_features_that_are_off_are_listed_in_the_log_the_status_and_the_page() {
     let store = Store::folder();
     let yaml = format!("{}refusals: {{topic: refusals}}", claim_check(&store));
-    let sizegate = Sizegate::before(&sasl_address(1)).yaml(&yaml).start();
+    let sizegate = Sizegate::builder(&sasl_address(1)).yaml(&yaml).start();
     let expected = [
         "learned_limits",
         "families",
@@ -418,7 +421,7 @@ fn correcting_a_rejected_password_turns_the_features_on() {
         PLAIN_USER.0,
         password.display()
     );
-    let mut sizegate = Sizegate::before(&sasl_address(leader))
+    let mut sizegate = Sizegate::builder(&sasl_address(leader))
         .cluster(&login)
         .start();
     assert_eq!(degraded(&sizegate)["cause"], "login_failed");
@@ -436,7 +439,7 @@ fn correcting_a_rejected_password_turns_the_features_on() {
 
     fs::write(&password, PLAIN_USER.1).unwrap();
     sizegate.process().signal("HUP");
-    eventually(PATIENCE, "the control plane logs in", || {
+    eventually(HANG_TIMEOUT, "the control plane logs in", || {
         degraded(&sizegate).is_null().then_some(())
     });
     let refused = connection
@@ -454,7 +457,7 @@ fn clients_and_the_control_plane_each_keep_to_their_own_listener() {
         "admin: {{bootstrap_servers: ['{}'], refresh_interval: 1s}}",
         kafka().node(1)
     );
-    let sizegate = Sizegate::before(&sasl_address(3 - leader))
+    let sizegate = Sizegate::builder(&sasl_address(3 - leader))
         .cluster(&admin)
         .start();
     // The login must reach the SASL listener, because the control plane's plaintext listener would reject it.
@@ -473,10 +476,10 @@ fn only_the_clients_listener_decides_readiness() {
     let closed = format!("127.0.0.1:{}", sizegate_test_support::ports::free_ports(1));
     let admin = |address: &str| format!("admin: {{bootstrap_servers: ['{address}']}}");
     let (topic, leader) = topic_and_leader("readiness", &[]);
-    let sizegate = Sizegate::before(&sasl_address(leader))
+    let sizegate = Sizegate::builder(&sasl_address(leader))
         .cluster(&admin(&closed))
         .start();
-    eventually(PATIENCE, "the cause is known", || {
+    eventually(HANG_TIMEOUT, "the cause is known", || {
         (degraded(&sizegate)["cause"] == "admin_unreachable").then_some(())
     });
     assert_eq!(
@@ -484,11 +487,11 @@ fn only_the_clients_listener_decides_readiness() {
         0
     );
 
-    let sizegate = Sizegate::before(&closed)
+    let sizegate = Sizegate::builder(&closed)
         .cluster(&admin(&kafka().node(1)))
         .start_unready();
     sizegate.log_line(&["control plane is up"]);
-    eventually(PATIENCE, "the replica is not ready", || {
+    eventually(HANG_TIMEOUT, "the replica is not ready", || {
         let (status, body) = sizegate.get("/readyz");
         (status == 503 && body.contains(&closed)).then_some(())
     });
@@ -511,7 +514,7 @@ fn check_examines_both_listeners() {
     assert_eq!(rules(&sasl_address(1)), Vec::<String>::new());
     let closed = format!("127.0.0.1:{}", sizegate_test_support::ports::free_ports(1));
     assert_eq!(rules(&closed), ["clients_cannot_connect"]);
-    let other_cluster = sizegate_test_support::scripted::Broker::sound(&[]);
+    let other_cluster = sizegate_test_support::scripted::Broker::healthy(&[]);
     assert_eq!(
         rules(&other_cluster.bootstrap()),
         ["bootstrap_clusters_differ"]

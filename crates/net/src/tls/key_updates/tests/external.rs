@@ -116,7 +116,7 @@ fn java_librdkafka_and_franz_go_keep_their_connections_beyond_javas_limit() {
     for producer in [librdkafka("produce.py"), java("SendSizes")] {
         let output = producer.arg("values", &values).run();
         assert_eq!(*errors.lock().unwrap(), no_errors, "producing");
-        assert_eq!(output.where_is("ok", true).len(), RECORDS, "{output:?}");
+        assert_eq!(output.lines_where("ok", true).len(), RECORDS, "{output:?}");
     }
     assert_eq!(kafka.latest_offset(&topic.name, 0), 2 * RECORDS as i64);
 
@@ -125,6 +125,6 @@ fn java_librdkafka_and_franz_go_keep_their_connections_beyond_javas_limit() {
     for consumer in [java_consumer, librdkafka("originals.py"), franz] {
         let output = consumer.arg("records", 2 * RECORDS).run();
         assert_eq!(*errors.lock().unwrap(), no_errors, "consuming");
-        assert_eq!(output.where_is("bytes", VALUE_BYTES).len(), 2 * RECORDS);
+        assert_eq!(output.lines_where("bytes", VALUE_BYTES).len(), 2 * RECORDS);
     }
 }

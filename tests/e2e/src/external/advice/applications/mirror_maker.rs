@@ -11,7 +11,7 @@ use sizegate_test_support::{
 
 use crate::external::claim::mirror_maker::MirrorMaker;
 
-const PATIENCE: Duration = Duration::from_secs(240);
+const HANG_TIMEOUT: Duration = Duration::from_secs(240);
 
 #[test]
 fn mirror_maker_copies_the_record_after_either_advice() {
@@ -19,7 +19,9 @@ fn mirror_maker_copies_the_record_after_either_advice() {
     let proxy = Sizegate::start(target, "");
     let stem = unique("mirrored");
     let topic = source.create_topic(&stem, 1, 1, &[]);
-    let records = batch([Record::of_a(1_770_000)]).codec(Codec::Zstd).build();
+    let records = batch([Record::filled(1_770_000)])
+        .codec(Codec::Zstd)
+        .build();
     assert_eq!(
         Connection::open(source.bootstrap()).produce(9, -1, &[Part::new(&topic, records)])[0].code,
         0
@@ -41,11 +43,11 @@ fn mirror_maker_copies_the_record_after_either_advice() {
     let aliases = [unique("east"), unique("west")];
     let failing = start(&aliases, &[]);
     let copy = format!("{}.{stem}", failing.east);
-    let refusal = eventually(PATIENCE, "a refusal", || {
+    let refusal = eventually(HANG_TIMEOUT, "a refusal", || {
         assert!(
             failing.running.is_running(),
             "{}",
-            failing.running.last_words()
+            failing.running.output_tail()
         );
         proxy.json(&format!("/api/v1/refusals?topic={copy}"))["refusals"][0]["text"]
             .as_str()

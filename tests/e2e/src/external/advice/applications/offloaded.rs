@@ -45,11 +45,11 @@ fn a_value_above_the_brokers_socket_limit_is_delivered_as_explain_advises() {
     assert_eq!(explained["passes"], true, "{explained:#}");
     assert_eq!(findings(&config, "frame_above_socket"), [] as [Value; 0]);
 
-    let proxy = Sizegate::before(&kafka.bootstrap())
+    let proxy = Sizegate::builder(&kafka.bootstrap())
         .listener(FRAME)
         .yaml(&claims)
         .start();
-    let sent = batch([Record::of_a(105_000_000)]).build();
+    let sent = batch([Record::filled(105_000_000)]).build();
     let responses = Connection::open(proxy.bootstrap()).produce(9, -1, &[Part::new(&topic, sent)]);
     assert_eq!(responses[0].code, 0, "{:?}", responses[0].text);
     let read = |settings: &[(String, String)]| {

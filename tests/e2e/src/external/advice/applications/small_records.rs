@@ -10,7 +10,7 @@ use sizegate_test_support::{Kafka, LATEST_KAFKA, Program, Sizegate, Topic, event
 
 type Start = fn() -> Program;
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const HANG_TIMEOUT: Duration = Duration::from_secs(120);
 
 fn rule(topic: &Topic, more: &str) -> String {
     format!(
@@ -21,7 +21,7 @@ fn rule(topic: &Topic, more: &str) -> String {
 
 /// Waits for a refusal and returns the setting and value that its text advises.
 fn advised(proxy: &Sizegate) -> (String, String) {
-    let text = eventually(PATIENCE, "a refusal", || {
+    let text = eventually(HANG_TIMEOUT, "a refusal", || {
         let refusals = proxy.json("/api/v1/refusals?limit=1");
         refusals["refusals"][0]["text"].as_str().map(str::to_owned)
     });
@@ -78,8 +78,8 @@ pub fn rsyslog_with_lines(
 }
 
 fn wait_for(kafka: &Kafka, topic: &Topic, records: i64, process: &Supervised) {
-    eventually(PATIENCE, "rsyslog's records are stored", || {
-        assert!(process.is_running(), "{}", process.last_words());
+    eventually(HANG_TIMEOUT, "rsyslog's records are stored", || {
+        assert!(process.is_running(), "{}", process.output_tail());
         (kafka.latest_offset(&topic.name, 0) == records).then_some(())
     });
 }
@@ -151,7 +151,7 @@ fn refusals_name_the_right_setting_for_other_clients_that_never_split_a_batch() 
                 .arg("values", "100,100,40000")
                 .arg("together", true)
                 .arg("max", max);
-            program.run().where_is("ok", true).len()
+            program.run().lines_where("ok", true).len()
         };
         assert!(send("1000000") < 2, "{expected}");
         let (setting, value) = advised(&proxy);

@@ -8,7 +8,7 @@ use sizegate_test_support::{Kafka, LATEST_KAFKA, Sizegate, Topic, command, event
 
 use super::{config, findings};
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const HANG_TIMEOUT: Duration = Duration::from_secs(120);
 const LINES_BEFORE: i64 = 20;
 const LINES_AFTER: i64 = 3_000;
 
@@ -62,8 +62,8 @@ fn syslog_ng(proxy: &Sizegate, topic: &Topic, setting: Option<(&str, &str)>) -> 
 fn advice(kafka: &Kafka, topic: &Topic) -> String {
     let proxy = Sizegate::start(kafka, &rule(topic, "reject"));
     let process = syslog_ng(&proxy, topic, None);
-    let text = eventually(PATIENCE, "a refusal", || {
-        assert!(process.is_running(), "{}", process.last_words());
+    let text = eventually(HANG_TIMEOUT, "a refusal", || {
+        assert!(process.is_running(), "{}", process.output_tail());
         proxy.json("/api/v1/refusals")["refusals"][0]["text"]
             .as_str()
             .map(str::to_owned)
@@ -92,8 +92,8 @@ fn syslog_ng_delivers_every_line_after_the_first_advice() {
     command::kafka_tool(found[0]["fix"].as_str().unwrap());
     let proxy = Sizegate::start(kafka, &rule(&topic, action));
     let process = syslog_ng(&proxy, &topic, None);
-    eventually(PATIENCE, "every short line is stored", || {
-        assert!(process.is_running(), "{}", process.last_words());
+    eventually(HANG_TIMEOUT, "every short line is stored", || {
+        assert!(process.is_running(), "{}", process.output_tail());
         (kafka.latest_offset(&topic.name, 0) == LINES_BEFORE + LINES_AFTER).then_some(())
     });
     assert_eq!(
@@ -120,8 +120,8 @@ fn syslog_ng_stops_after_the_second_advice_as_its_condition_warns() {
     let topic = kafka.topic("syslog-ng", 1, &[]);
     let proxy = Sizegate::start(kafka, &rule(&topic, "reject"));
     let process = syslog_ng(&proxy, &topic, setting.split_once('='));
-    eventually(PATIENCE, "syslog-ng retries the long line", || {
-        assert!(process.is_running(), "{}", process.last_words());
+    eventually(HANG_TIMEOUT, "syslog-ng retries the long line", || {
+        assert!(process.is_running(), "{}", process.output_tail());
         let attempts = process.stderr().matches("Message size too large").count();
         (attempts > 4 && kafka.latest_offset(&topic.name, 0) > 0).then_some(())
     });

@@ -24,7 +24,7 @@ fn an_advertised_address_that_accepts_and_closes_is_named_by_check_and_probe() {
         "{checked:?}"
     );
 
-    let proxy = Sizegate::before(&bootstrap)
+    let proxy = Sizegate::builder(&bootstrap)
         .cluster(&mapping)
         .start_unready();
     eventually(Duration::from_secs(60), "the proxy listens", || {

@@ -69,7 +69,7 @@ fn case(kafka: &Kafka, random: &mut Random, index: usize) -> Case {
             config["rules"].as_array_mut().unwrap().push(rule);
         }
     }
-    config["listener"] = json!({"frame_bytes": random.of(&[2_100_000, 100_000_000])});
+    config["listener"] = json!({"frame_bytes": random.choose(&[2_100_000, 100_000_000])});
     if config["listener"]["frame_bytes"] == 2_100_000 {
         config["memory"] = json!({"budget": "4MiB"});
     }
@@ -183,7 +183,7 @@ fn start(kafka: &Kafka, case: &Case) -> Sizegate {
         .iter()
         .map(|(key, value)| format!("{key}: {value}\n"))
         .collect();
-    Sizegate::before(&kafka.bootstrap())
+    Sizegate::builder(&kafka.bootstrap())
         .listener(&format!("frame_bytes: {frame_bytes}"))
         .yaml(&yaml)
         .start()
@@ -220,10 +220,10 @@ fn is_delivered(kafka: &Kafka, case: &Case) -> bool {
             case.config
         );
     }
-    !sent.where_is("ok", true).is_empty() && kafka.latest_offset(&case.topic.name, 0) == 1
+    !sent.lines_where("ok", true).is_empty() && kafka.latest_offset(&case.topic.name, 0) == 1
 }
 
-fn run(kafka: &Kafka, case: &Case, arguments: &[&str]) -> command::Ran {
+fn run(kafka: &Kafka, case: &Case, arguments: &[&str]) -> command::CommandOutput {
     let mut config = case.config.clone();
     config["cluster"] = json!({"bootstrap_servers": [kafka.bootstrap()]});
     command::sizegate(arguments, &config.to_string())

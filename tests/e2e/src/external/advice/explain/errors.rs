@@ -49,7 +49,7 @@ fn explain_derives_every_required_change_from_a_refusal_that_names_every_limit()
         topic.name
     );
     let sizegate = Sizegate::start(kafka, &rules);
-    let part = Part::new(&topic, batch([Record::of_random(5_000_000, 1)]).build());
+    let part = Part::new(&topic, batch([Record::random(5_000_000, 1)]).build());
     let refusal = Connection::open(sizegate.node(1))
         .produce(9, -1, &[part])
         .remove(0)

@@ -20,11 +20,11 @@ use sizegate_test_support::random::Random;
 use sizegate_test_support::store_link::{Condition, StoreLink};
 use sizegate_test_support::stores::{Bucket, Server};
 use sizegate_test_support::{
-    Connection, Kafka, LATEST_KAFKA, Part, Record, Topic, batch, command, eventually, number_from,
+    Connection, Kafka, LATEST_KAFKA, Part, Record, Topic, batch, command, env_number, eventually,
     unique,
 };
 
-use super::{PATIENCE, Received, Replica, SECRET, fetch};
+use super::{HANG_TIMEOUT, Received, Replica, SECRET, fetch};
 use crate::external::claim::redeem::{Folder, sha256};
 
 /// The index of the compacted topic.
@@ -253,7 +253,7 @@ impl Model {
     }
 
     fn apply(&mut self, operation: Operation) {
-        let replica = self.random.place(2);
+        let replica = self.random.index(2);
         println!(
             "{operation:?} at replica {replica}: {:?}",
             self.replicas[replica].1
@@ -262,8 +262,8 @@ impl Model {
             Operation::Produce => self.produce(replica),
             Operation::Consume => self.check(1 - replica),
             Operation::Reload => {
-                let rule = self.random.of(&RULES);
-                let layout = self.random.of(&["day", "content", "event"]);
+                let rule = self.random.choose(&RULES);
+                let layout = self.random.choose(&["day", "content", "event"]);
                 self.reload(replica, |settings| {
                     (settings.rule, settings.layout) = (rule, layout)
                 });
@@ -271,7 +271,7 @@ impl Model {
             Operation::RotateKey => {
                 // One replica signs with the new key before the other has it.
                 self.reload(replica, |settings| settings.newest_key += 1);
-                let topic = self.random.place(3);
+                let topic = self.random.index(3);
                 self.offload(replica, topic);
                 self.check(1 - replica);
                 self.reload(1 - replica, |settings| settings.newest_key += 1);
@@ -361,18 +361,18 @@ impl Model {
         let records: Vec<(&str, usize)> = (0..count)
             .map(|_| {
                 (
-                    self.random.of(&ROWS),
-                    self.random.of(&[160, 80_000, 160_000]),
+                    self.random.choose(&ROWS),
+                    self.random.choose(&[160, 80_000, 160_000]),
                 )
             })
             .collect();
-        let (topic, codec) = (self.random.place(3), self.random.of(Codec::ALL));
+        let (topic, codec) = (self.random.index(3), self.random.choose(Codec::ALL));
         self.send(replica, topic, &records, codec);
     }
 
     /// Offloads one value, whatever the replica's rule is, and returns the offset and id of its record.
     fn offload(&mut self, replica: usize, topic: usize) -> (i64, String) {
-        let key = self.random.of(&ROWS);
+        let key = self.random.choose(&ROWS);
         self.offload_keys(replica, topic, &[key]).remove(0)
     }
 
@@ -391,7 +391,7 @@ impl Model {
 
     /// Deletes the object of a new record. The compacted topic is excluded, because a lost value would block it.
     fn lose_object(&mut self, replica: usize) {
-        let topic = self.random.place(2);
+        let topic = self.random.index(2);
         let (_, id) = self.offload(replica, topic);
         let value = self.values[&id].clone();
         let digest = sha256(value.as_bytes());
@@ -408,7 +408,7 @@ impl Model {
         let [first, second, _] = ROWS;
         let (overwritten, _) = self.offload_keys(replica, TABLE, &[first, second, second])[1];
         eventually(
-            PATIENCE,
+            HANG_TIMEOUT,
             "the log cleaner removes the overwritten record",
             || {
                 // The log cleaner skips the active segment, and the broker rolls a segment only on a write.
@@ -421,7 +421,7 @@ impl Model {
     /// Moves the objects of both stores, so that nothing remains at the old addresses.
     fn move_stores(&mut self) {
         for (replica, _) in &mut self.replicas {
-            replica.end("KILL");
+            replica.stop_with_signal("KILL");
         }
         let (from, to) = (folder(self.moves), folder(self.moves + 1));
         self.bucket.move_folder(&from, &to);
@@ -430,13 +430,13 @@ impl Model {
         for replica in 0..2 {
             let yaml = self.yaml(self.replicas[replica].1, &self.linked_store);
             self.replicas[replica].0.write(&yaml);
-            self.replicas[replica].0.start_again();
+            self.replicas[replica].0.restart();
         }
     }
 
     /// Erases a new value in each store. No replica has read them, so none has them in its cache.
     fn erase(&mut self, replica: usize) {
-        for topic in [self.random.place(2), TABLE] {
+        for topic in [self.random.index(2), TABLE] {
             let (offset, id) = self.offload(replica, topic);
             let (name, offset) = (&self.topics[topic].name, offset.to_string());
             assert_eq!(
@@ -453,10 +453,10 @@ impl Model {
 
     /// Makes the store unavailable while a replica restarts and clients continue to produce and consume.
     fn outage(&mut self, replica: usize) {
-        self.link.set(self.random.of(&[
+        self.link.set(self.random.choose(&[
             Condition::Down,
-            Condition::Answers("404 Not Found", "404 page not found"),
-            Condition::Answers("503 Service Unavailable", ""),
+            Condition::Responds("404 Not Found", "404 page not found"),
+            Condition::Responds("503 Service Unavailable", ""),
         ]));
         self.is_store_up = false;
         self.restart(replica);
@@ -475,7 +475,7 @@ impl Model {
         for (index, topic) in self.topics.iter().enumerate() {
             let end = self.kafka.latest_offset(&topic.name, 0);
             let (mut next, mut delivered) = (0, BTreeMap::new());
-            eventually(PATIENCE, "the end of the topic", || {
+            eventually(HANG_TIMEOUT, "the end of the topic", || {
                 if next == end {
                     return Some(());
                 }
@@ -504,7 +504,7 @@ impl Model {
                 }
             }
             eventually(
-                PATIENCE,
+                HANG_TIMEOUT,
                 "the erased records are in the fallback topic",
                 || {
                     skipped
@@ -565,16 +565,16 @@ impl Model {
 
 #[test]
 fn no_sequence_of_operations_loses_a_record_or_leaks_a_ticket() {
-    let seed = number_from("SIZEGATE_MODEL_SEED", 1);
+    let seed = env_number("SIZEGATE_MODEL_SEED", 1);
     println!("SIZEGATE_MODEL_SEED={seed}");
     let mut model = Model::start(seed);
     for topic in [0, TABLE] {
         model.offload(0, topic);
     }
-    for _ in 0..number_from("SIZEGATE_MODEL_ROUNDS", 2) {
+    for _ in 0..env_number("SIZEGATE_MODEL_ROUNDS", 2) {
         let mut operations = ROUND.to_vec();
         while !operations.is_empty() {
-            let next = model.random.place(operations.len());
+            let next = model.random.index(operations.len());
             model.apply(operations.swap_remove(next));
         }
     }

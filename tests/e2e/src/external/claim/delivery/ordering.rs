@@ -129,7 +129,7 @@ impl<'a> Producer<'a> {
 
     /// Sends one record and returns the error code.
     fn send(&mut self, partition: i32, sequence: i32, bytes: usize) -> i16 {
-        let records = batch([Record::of_a(bytes)]).producer(self.id, self.epoch, sequence);
+        let records = batch([Record::filled(bytes)]).producer(self.id, self.epoch, sequence);
         let part = Part::at(self.topic, partition, records.build());
         self.connection.produce(9, -1, &[part])[0].code
     }
@@ -158,7 +158,7 @@ fn later_sequences_fail_until_the_batch_is_resent_or_the_epoch_changes() {
     assert_eq!(producer.send(0, 2, 10), 19);
     assert_eq!(producer.send(0, 0, 100_000), 0);
     assert_eq!(producer.send(0, 1, 10), 0);
-    let expected = [100_000, 10].map(|bytes| sha256(&Record::of_a(bytes).value.unwrap()));
+    let expected = [100_000, 10].map(|bytes| sha256(&Record::filled(bytes).value.unwrap()));
     assert!(read(&proxy, &topic, 2).into_values().eq(expected));
 
     assert_eq!(producer.send(1, 2, 10), 19);

@@ -10,7 +10,7 @@ use sizegate_test_support::{
 };
 
 use super::{
-    PATIENCE, Replica, claim_check, decode, offloading, produce, read, records_of, rule, values,
+    HANG_TIMEOUT, Replica, claim_check, decode, offloading, produce, read, records_of, rule, values,
 };
 use crate::external::claim::redeem::{Ask, sha256};
 
@@ -40,7 +40,7 @@ fn fetch_min_bytes_does_not_delay_a_consumer_that_has_data_waiting() {
     let mut connection = Connection::open(proxy.bootstrap());
     let mut produce_small = || {
         for _ in 0..40 {
-            let part = Part::new(&topic, batch(vec![Record::of_a(1_000); 50]).build());
+            let part = Part::new(&topic, batch(vec![Record::filled(1_000); 50]).build());
             assert_eq!(connection.produce(9, -1, &[part])[0].code, 0);
         }
     };
@@ -102,12 +102,12 @@ fn a_held_partition_does_not_starve_the_others() {
     produce(&proxy, &topic, 2, &values(1, 1_300_000));
     produce(&proxy, &topic, 2, &values(2, 200_000));
     let mut connection = Connection::open(proxy.bootstrap());
-    eventually(PATIENCE, "the first partition is held", || {
+    eventually(HANG_TIMEOUT, "the first partition is held", || {
         connection.ask(&request(&topic, &[0]), 12);
         (proxy.count("claim_held_partitions", &topic) == 1.0).then_some(())
     });
     let mut offsets = [0; 3];
-    eventually(PATIENCE, "the other partitions are read", || {
+    eventually(HANG_TIMEOUT, "the other partitions are read", || {
         let response = connection.ask(&request(&topic, &offsets), 12);
         for (records, offset) in records_of(&response).into_iter().zip(&mut offsets) {
             (_, *offset) = decode(records, *offset);
@@ -157,7 +157,7 @@ fn a_topic_whose_id_was_unknown_keeps_its_fetch_size() {
     let topic = kafka.topic("plain", 1, &[]);
     let mut direct = Connection::open(kafka.bootstrap());
     for _ in 0..20 {
-        let part = Part::new(&topic, batch([Record::of_a(20_000)]).build());
+        let part = Part::new(&topic, batch([Record::filled(20_000)]).build());
         assert_eq!(direct.produce(9, -1, &[part])[0].code, 0);
     }
     let mut connection = Connection::open(proxy.bootstrap());
@@ -185,7 +185,7 @@ fn consumers_are_served_while_producers_wait_for_long_decodes() {
         0
     );
 
-    let bomb = batch(vec![Record::of_a(MIB); 420])
+    let bomb = batch(vec![Record::filled(MIB); 420])
         .codec(Codec::Zstd)
         .build();
     let mut producers: Vec<Connection> = (0..PRODUCERS)
@@ -222,7 +222,7 @@ fn a_slow_link_carries_each_value_once() {
     let sent = batch(values.iter().cloned().map(Record::value)).build();
     let request = produce_request(None, -1, &[Part::new(&topic, sent)]).with_timeout_ms(3_000);
     let (mut connection, mut attempts) = (Connection::open(proxy.bootstrap()), 0);
-    eventually(PATIENCE, "the batch is stored", || {
+    eventually(HANG_TIMEOUT, "the batch is stored", || {
         attempts += 1;
         let code = connection.ask(&request, 9).responses[0].partition_responses[0].error_code;
         assert!(code == 0 || code == 19, "{code}");

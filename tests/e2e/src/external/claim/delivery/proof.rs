@@ -10,7 +10,9 @@ use sizegate_test_support::{
     Connection, Kafka, LATEST_KAFKA, Part, Record, admin, batch, eventually,
 };
 
-use super::{PATIENCE, Replica, assert_held, claim_check, offloading, produce, read, rule, values};
+use super::{
+    HANG_TIMEOUT, Replica, assert_held, claim_check, offloading, produce, read, rule, values,
+};
 use crate::external::claim::redeem::{fallen, with_fallback};
 
 #[test]
@@ -25,7 +27,7 @@ fn a_web_server_in_the_stores_place_holds_the_partition() {
         ("404 Not Found", "404 page not found\n"),
         ("200 OK", "<html><body>Welcome to nginx!</body></html>"),
     ] {
-        link.set(Condition::Answers(status, body));
+        link.set(Condition::Responds(status, body));
         proxy.replace(&offloading(&store));
         assert_held(&proxy, &topic, &["wait"]);
         link.set(Condition::Up);
@@ -45,9 +47,9 @@ fn an_unmounted_volume_holds_the_partition_even_after_new_values_are_written() {
     let yaml = offloading(&store.yaml());
     let mut proxy = Replica::start(kafka, &yaml);
     let sent = produce(&proxy, &topic, 0, &values(1, 100_000));
-    proxy.end("KILL");
+    proxy.stop_with_signal("KILL");
     fs::rename(folder, volume).unwrap();
-    proxy.start_again();
+    proxy.restart();
     assert_held(&proxy, &topic, &["NoTraceInStore"]);
     produce(&proxy, &topic, 0, &values(1, 200_000));
     proxy.replace(&yaml);
@@ -71,9 +73,9 @@ fn an_empty_store_holds_the_tickets_of_topics_that_have_no_rule() {
     let sent = topics
         .each_ref()
         .map(|topic| produce(&proxy, topic, 0, &values(1, 100_000)));
-    proxy.end("KILL");
+    proxy.stop_with_signal("KILL");
     fs::rename(folder, volume).unwrap();
-    proxy.start_again();
+    proxy.restart();
     let without_rules = claim_check(&right.yaml());
     for topic in &topics {
         proxy.replace(&without_rules);
@@ -150,7 +152,7 @@ fn only_a_ticket_younger_than_grace_waits_for_its_object() {
     let part = Part::new(&topic, batch(vec![old; 3]).build());
     assert_eq!(connection.produce(9, -1, &[part])[0].code, 0);
     let mut next = 1;
-    eventually(PATIENCE, "the old tickets are skipped", || {
+    eventually(HANG_TIMEOUT, "the old tickets are skipped", || {
         (_, next) = super::fetch(&mut connection, &topic, next);
         (next == 4).then_some(())
     });

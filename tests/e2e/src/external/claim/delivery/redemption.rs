@@ -12,8 +12,8 @@ use sizegate_test_support::{
 };
 
 use super::{
-    PATIENCE, Replica, SECRET, assert_held, claim_check, decode, fetch, offloading, produce, read,
-    records_of, rule, values,
+    HANG_TIMEOUT, Replica, SECRET, assert_held, claim_check, decode, fetch, offloading, produce,
+    read, records_of, rule, values,
 };
 use crate::external::claim::deployment::{assert_mentions, claim, claim_text, cluster};
 use crate::external::claim::redeem::{Ask, seen, sha256};
@@ -56,7 +56,7 @@ fn action_redeem_stops_offloading_and_keeps_the_redeem_setting() {
     let redeeming = claim_check(&store.yaml()) + &rule("claims*", "redeem");
     proxy.reload(&redeeming);
     let mut connection = Connection::open(proxy.bootstrap());
-    let large = Part::new(&topic, batch([Record::of_a(100_000)]).build());
+    let large = Part::new(&topic, batch([Record::filled(100_000)]).build());
     assert_eq!(connection.produce(9, -1, &[large])[0].code, 10);
     assert_eq!(store.keys().len(), 1);
     assert_eq!(read(&proxy, &topic, 1), sent);
@@ -113,12 +113,14 @@ fn a_topic_whose_marker_has_expired_is_still_redeemed_and_gets_a_new_one() {
     };
     let object = folder.join(&store.keys()[0]);
     let marker = object.ancestors().nth(2).unwrap().join("=topic");
-    proxy.end("KILL");
+    proxy.stop_with_signal("KILL");
     fs::remove_file(&marker).unwrap();
     proxy.write(&claim_check(&store.yaml()));
-    proxy.start_again();
+    proxy.restart();
     assert_eq!(read(&proxy, &topic, 1), sent);
-    eventually(PATIENCE, "a new marker", || marker.exists().then_some(()));
+    eventually(HANG_TIMEOUT, "a new marker", || {
+        marker.exists().then_some(())
+    });
 }
 
 #[test]
@@ -143,7 +145,7 @@ fn a_replica_that_cannot_list_the_store_holds_tickets_and_serves_other_topics() 
     let mut both = Ask::at(12, 0).request(&topic);
     both.topics.extend(Ask::at(12, 0).request(&ordinary).topics);
     let mut connection = Connection::open(reader.bootstrap());
-    let records = eventually(PATIENCE, "the ordinary record", || {
+    let records = eventually(HANG_TIMEOUT, "the ordinary record", || {
         let records = records_of(&connection.ask(&both, 12));
         assert_eq!(records[0], "");
         (!records[1].is_empty()).then_some(records)
@@ -280,7 +282,7 @@ fn a_made_up_ticket_header_is_refused_on_every_redeemed_topic() {
         };
         // The zstd batch is too large to be searched for ticket headers on the session's own thread.
         for (codec, padding) in [(Codec::None, 1), (Codec::Zstd, 10), (Codec::Lz4, 1)] {
-            let mut records = vec![Record::of_a(60_000); padding];
+            let mut records = vec![Record::filled(60_000); padding];
             records.push(Record::value(
                 "the words x-claim-check are allowed in a value",
             ));
@@ -327,7 +329,7 @@ fn a_ticket_planted_before_the_rule_does_not_block_the_partition() {
 
     proxy.reload(&(claim_check(&store.yaml()) + &rule("later*", "offload")));
     let mut connection = Connection::open(proxy.bootstrap());
-    let received = eventually(PATIENCE, "both records", || {
+    let received = eventually(HANG_TIMEOUT, "both records", || {
         Some(fetch(&mut connection, &topic, 0).0).filter(|received| received.len() == 2)
     });
     for record in received {
@@ -361,7 +363,7 @@ fn a_missing_fallback_topic_is_reported_until_it_is_created() {
     );
 
     kafka.create_topic(&fallback, 1, 1, &[]);
-    eventually(PATIENCE, "the warning is gone", || {
+    eventually(HANG_TIMEOUT, "the warning is gone", || {
         let missing = proxy.json("/api/v1/claims")["missing_fallback_topics"].take();
         (missing == serde_json::json!([])).then_some(())
     });

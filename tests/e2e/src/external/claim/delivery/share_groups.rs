@@ -12,12 +12,12 @@ use sizegate_test_support::programs::Running;
 use sizegate_test_support::store_link::Condition;
 use sizegate_test_support::stores::{Bucket, Server, Store};
 use sizegate_test_support::{
-    Connection, Kafka, KafkaOptions, LATEST_KAFKA, Lent, Part, Program, Record, Topic, batch,
-    eventually, unique,
+    Connection, Kafka, KafkaOptions, LATEST_KAFKA, Part, Program, Record, SharedResource, Topic,
+    batch, eventually, unique,
 };
 use sizegate_ticket::Namespace;
 
-use super::{Digests, PATIENCE, Replica, claim_check, offloading, produce, rule, values};
+use super::{Digests, HANG_TIMEOUT, Replica, claim_check, offloading, produce, rule, values};
 use crate::external::claim::redeem::{fallen, sha256, with_fallback};
 
 /// The duration of an acquisition lock on [`broker_with_short_locks`].
@@ -26,7 +26,7 @@ const LOCK: Duration = Duration::from_secs(3);
 const LOCKS_UNTIL_ARCHIVED: u32 = 6;
 
 fn broker_with_short_locks() -> Arc<Kafka> {
-    static KAFKA: Lent<Kafka> = Lent::to_tests(6);
+    static KAFKA: SharedResource<Kafka> = SharedResource::for_tests(6);
     let millis = LOCK.as_millis().to_string();
     let options = KafkaOptions::nodes(1)
         .property("group.share.min.record.lock.duration.ms", &millis)
@@ -42,7 +42,7 @@ fn keep_fetching_for_locks(proxy: &Replica, count: u32) {
     for _ in 0..count {
         let before = fetches();
         std::thread::sleep(LOCK);
-        eventually(PATIENCE, "another ShareFetch response", || {
+        eventually(HANG_TIMEOUT, "another ShareFetch response", || {
             (fetches() > before).then_some(())
         });
     }
@@ -90,9 +90,9 @@ fn received(consumers: &[&Running], topic: &Topic) -> Digests {
 
 /// Waits until the consumers together have received exactly the `expected` records.
 fn wait_for_all(consumers: &[&Running], topic: &Topic, expected: &Digests) {
-    let all = eventually(PATIENCE, "all records", || {
+    let all = eventually(HANG_TIMEOUT, "all records", || {
         for consumer in consumers {
-            assert!(consumer.is_running(), "{}", consumer.last_words());
+            assert!(consumer.is_running(), "{}", consumer.output_tail());
         }
         Some(received(consumers, topic)).filter(|all| all.len() >= expected.len())
     });
@@ -112,7 +112,7 @@ fn produce_batch(proxy: &Replica, topic: &Topic, codec: Codec, values: &[Vec<u8>
         .map(|value| Record::value(value.clone()).key("k"));
     let part = [Part::new(topic, batch(records).codec(codec).build())];
     let mut connection = Connection::open(proxy.bootstrap());
-    let first = eventually(PATIENCE, "the batch is stored", || {
+    let first = eventually(HANG_TIMEOUT, "the batch is stored", || {
         let response = connection.produce(9, -1, &part);
         (response[0].code == 0).then_some(response[0].base_offset)
     });
@@ -198,7 +198,7 @@ fn values_arrive_on_their_first_delivery_and_missing_or_erased_ones_go_to_the_fa
         );
     }
     let lost = BTreeSet::from([(10, "missing".to_owned()), (38, "erased".to_owned())]);
-    eventually(PATIENCE, "the fallback record", || {
+    eventually(HANG_TIMEOUT, "the fallback record", || {
         (fallback_records(kafka, &topic) == lost).then_some(())
     });
 }
@@ -269,7 +269,7 @@ fn a_missing_value_without_a_fallback_topic_is_not_archived_and_its_neighbours_a
     let start = |topics: &[&Topic]| share_consumer(&proxy, topics).arg("group", &group).spawn();
     let first = start(&[&topic]);
     wait_for_record(&first, &topic, "after");
-    eventually(PATIENCE, "a failed write to the fallback topic", || {
+    eventually(HANG_TIMEOUT, "a failed write to the fallback topic", || {
         (proxy.count("claim_fallback_failures_total", &topic) > 0.0).then_some(())
     });
     // The partition stays paused after the first consumer disconnects, also for the group's other consumers. The second
@@ -286,7 +286,7 @@ fn a_missing_value_without_a_fallback_topic_is_not_archived_and_its_neighbours_a
     assert_eq!(proxy.count("claim_held_partitions", &topic), 1.0);
 
     kafka.create_topic(&format!("{}.claim.missing", topic.name), 1, 1, &[]);
-    eventually(PATIENCE, "the other records", || {
+    eventually(HANG_TIMEOUT, "the other records", || {
         delivered.extend(received(&[&second], &topic));
         (delivered == expected).then_some(())
     });
@@ -308,7 +308,7 @@ fn an_erased_record_pauses_its_partition_until_it_is_in_the_fallback_topic() {
     expected.extend(produce(&proxy, &topic, 0, &["later".into()]));
     keep_fetching_for_locks(&proxy, LOCKS_UNTIL_ARCHIVED);
     assert!(!received(&[&consumer], &topic).contains_key(&2));
-    eventually(PATIENCE, "the partition counts as held", || {
+    eventually(HANG_TIMEOUT, "the partition counts as held", || {
         (proxy.count("claim_held_partitions", &topic) == 1.0).then_some(())
     });
 
@@ -455,7 +455,7 @@ fn a_replica_that_cannot_list_the_store_withholds_tickets_until_it_can_redeem_th
     let proxy = Replica::start(&kafka, &claim_check(&store));
     let consumer = share_consumer(&proxy, &[&topic, &ordinary]).spawn();
     wait_for_record(&consumer, &ordinary, "first");
-    eventually(PATIENCE, "the ticket is held", || {
+    eventually(HANG_TIMEOUT, "the ticket is held", || {
         (proxy.count("claim_held_partitions", &topic) == 1.0).then_some(())
     });
     link.set(Condition::Up);

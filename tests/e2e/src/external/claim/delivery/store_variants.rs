@@ -6,7 +6,7 @@ use sizegate_test_support::scripted_s3::{Fault, S3};
 use sizegate_test_support::stores::{Bucket, SECRET, Server};
 use sizegate_test_support::{Connection, Kafka, LATEST_KAFKA, Part, Record, batch, eventually};
 
-use super::{PATIENCE, Replica, offloading, produce, read, values};
+use super::{HANG_TIMEOUT, Replica, offloading, produce, read, values};
 
 /// Adds `option` to the `store_options` in a store's YAML.
 fn with_option(store: &str, option: &str) -> String {
@@ -20,7 +20,7 @@ fn assert_stores_and_resends(store: &str, between: impl FnOnce()) {
     let topic = kafka.topic("claims", 1, &[]);
     let proxy = Replica::start(kafka, &offloading(store));
     let mut connection = Connection::open(proxy.bootstrap());
-    let record = Record::of_random(70_000, 1);
+    let record = Record::random(70_000, 1);
     let mut send = || {
         let response =
             connection.produce(9, -1, &[Part::new(&topic, batch([record.clone()]).build())]);
@@ -59,7 +59,9 @@ fn a_store_that_does_not_implement_conditional_writes_works() {
 #[test]
 fn a_resend_succeeds_when_the_store_closes_the_connection_for_an_existing_object() {
     let s3 = S3::start();
-    assert_stores_and_resends(&s3.yaml(), || s3.always("PUT", Some(Fault::Reset)));
+    assert_stores_and_resends(&s3.yaml(), || {
+        s3.set_persistent_fault("PUT", Some(Fault::Reset))
+    });
 }
 
 #[test]
@@ -88,7 +90,7 @@ fn a_rotated_secret_file_of_the_store_is_used_without_a_restart() {
         .yaml()
         .replace(&format!("secret_access_key: {SECRET}"), &option);
     let proxy = Replica::start(kafka, &offloading(&store));
-    let part = Part::new(&topic, batch([Record::of_a(100_000)]).build());
+    let part = Part::new(&topic, batch([Record::filled(100_000)]).build());
     assert_eq!(
         Connection::open(proxy.bootstrap()).produce(9, -1, &[part])[0].code,
         19
@@ -98,7 +100,7 @@ fn a_rotated_secret_file_of_the_store_is_used_without_a_restart() {
     // The value is large enough to be uploaded by the HTTP client that tracks progress.
     let sent = produce(&proxy, &topic, 0, &values(1, 500_000));
     assert_eq!(read(&proxy, &topic, 1), sent);
-    eventually(PATIENCE, "the reload is logged", || {
+    eventually(HANG_TIMEOUT, "the reload is logged", || {
         proxy
             .log()
             .contains("store_options.secret_access_key")

@@ -4,7 +4,7 @@ use serde_json::json;
 use sizegate_test_support::stores::Store;
 use sizegate_test_support::{Record, admin, eventually};
 
-use super::{PATIENCE, assert_holds, consume, deploy, digest, read, send};
+use super::{HANG_TIMEOUT, assert_holds, consume, deploy, digest, read, send};
 use crate::external::claim::deployment::{address, assert_mentions, claim, claim_text, diagnosed};
 
 #[test]
@@ -35,7 +35,7 @@ fn overwritten_and_tombstoned_values_are_collected_after_the_log_cleaner_removes
     let lag = [("min.compaction.lag.ms", Some("0"))];
     deployment.kafka.alter_topic_config(&table.name, &lag);
     eventually(
-        PATIENCE,
+        HANG_TIMEOUT,
         "the log cleaner removes the overwritten records",
         || {
             // The log cleaner skips the active segment, and the broker rolls a segment only on a write.

@@ -9,7 +9,7 @@ use sizegate_test_support::stores::{Bucket, Server, Store, all_files_below};
 use sizegate_test_support::{Kafka, LATEST_KAFKA, Record, Sizegate, eventually, unique};
 
 use super::{
-    PATIENCE, assert_holds, consume, deploy, digest, in_trash, object_of, read, rules, send,
+    HANG_TIMEOUT, assert_holds, consume, deploy, digest, in_trash, object_of, read, rules, send,
     stored, value,
 };
 use crate::external::claim::deployment::{
@@ -64,13 +64,13 @@ fn a_consumer_of_a_compacted_topic_moves_past_an_erased_value() {
     let again = claim(&yaml, &["erase", name, "0", "1", "--apply"], 0);
     assert_eq!(flags.map(|flag| &again[flag]), [true, false, false, true]);
 
-    eventually(PATIENCE, "the cached value expires", || {
+    eventually(HANG_TIMEOUT, "the cached value expires", || {
         std::thread::sleep(Duration::from_secs(1));
         (read(&proxy.bootstrap(), &topic, 0).len() == 2).then_some(())
     });
     assert_eq!(consume(proxy, &topic, 2), [(0, digest(1)), (3, digest(3))]);
 
-    let records = eventually(PATIENCE, "the fallback records", || {
+    let records = eventually(HANG_TIMEOUT, "the fallback records", || {
         let listed = claim(&yaml, &["fallback", name], 0);
         let records = listed["topics"][0]["records"].as_array().unwrap().clone();
         (records.len() == 2).then_some(records)

@@ -8,7 +8,7 @@ use sizegate_test_support::command::sizegate;
 use sizegate_test_support::stores::all_files_below;
 use sizegate_test_support::{Connection, Part, Record, Sizegate, Topic, admin, batch, eventually};
 
-use super::{PATIENCE, assert_holds, deploy, object_of, read, send, stored, value};
+use super::{HANG_TIMEOUT, assert_holds, deploy, object_of, read, send, stored, value};
 use crate::external::claim::delivery::Replica;
 use crate::external::claim::deployment::{
     KEYS, assert_mentions, claim, claim_text, cluster, folder_of,
@@ -130,7 +130,7 @@ fn a_redriven_record_shows_as_resolved_and_is_not_redriven_into_a_compacted_topi
     send(&kafka.bootstrap(), &fallback, record);
     for (policy, fate) in [("compact", "not"), ("delete", "ready")] {
         kafka.alter_topic_config(&topic.name, &[("cleanup.policy", Some(policy))]);
-        eventually(PATIENCE, fate, || {
+        eventually(HANG_TIMEOUT, fate, || {
             (claim(&yaml, &["redrive", &topic.name], 1)[fate] == 1).then_some(())
         });
     }
@@ -229,7 +229,7 @@ fn a_compacted_topic_gets_no_expiring_ticket_and_its_old_ones_are_reported() {
     );
     let proxy = Sizegate::start(deployment.kafka, &by_reference);
     proxy.log_line(&["values that expire by age can be lost", &changed.name]);
-    eventually(PATIENCE, "the page lists the topic", || {
+    eventually(HANG_TIMEOUT, "the page lists the topic", || {
         (proxy.json("/api/v1/claims")["short_retention_topics"] == json!([changed.name]))
             .then_some(())
     });
@@ -251,14 +251,14 @@ fn a_copy_that_loses_its_trust_stays_inspected_after_a_restart() {
     );
     let mut replica = Replica::start(kafka, &(deployment.policy() + &trust));
     assert!(read(&replica.bootstrap(), &copy, 0)[0].1.value == Some(value(1)));
-    eventually(PATIENCE, "the copy's marker", || {
+    eventually(HANG_TIMEOUT, "the copy's marker", || {
         all_files_below(folder_of(&deployment.store))
             .iter()
             .any(|file| file.contains(&copy.name))
             .then_some(())
     });
     replica.replace(&deployment.policy());
-    eventually(PATIENCE, "the ticket is marked", || {
+    eventually(HANG_TIMEOUT, "the ticket is marked", || {
         let headers = read(&replica.bootstrap(), &copy, 0).remove(0).1.headers;
         headers
             .iter()
@@ -320,12 +320,12 @@ fn a_refusal_under_an_offloading_rule_names_the_real_cause() {
             .remove(0)
     };
     assert_mentions(
-        &send(Record::of_a(8_000_000), Codec::Zstd).text.unwrap(),
+        &send(Record::filled(8_000_000), Codec::Zstd).text.unwrap(),
         "Send it uncompressed",
     );
-    assert_eq!(send(Record::of_a(8_000_000), Codec::None).code, 0);
+    assert_eq!(send(Record::filled(8_000_000), Codec::None).code, 0);
     assert_mentions(
-        &send(Record::of_a(10).key(value(1)), Codec::None)
+        &send(Record::filled(10).key(value(1)), Codec::None)
             .text
             .unwrap(),
         "because of its key",

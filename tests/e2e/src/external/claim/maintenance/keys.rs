@@ -8,7 +8,7 @@ use sizegate_test_support::admin::delete_records;
 use sizegate_test_support::stores::{Server, Store, all_files_below};
 use sizegate_test_support::{Record, eventually};
 
-use super::{PATIENCE, claim_findings, deploy, gateway, rule, send};
+use super::{HANG_TIMEOUT, claim_findings, deploy, gateway, rule, send};
 use crate::external::claim::deployment::{
     Deployment, KEYS, assert_mentions, diagnosed, folder_of, set_modified,
 };
@@ -38,7 +38,7 @@ fn a_removed_key_is_found_by_the_oldest_ticket_with_or_without_a_rule() {
     deployment.offload(1);
     let rotated = deployment.with_keys(&KEYS.replace('[', &format!("[{NEW_KEY}, ")));
     let proxy = rotated.start();
-    send(&proxy.bootstrap(), topic, Record::of_random(100_000, 2));
+    send(&proxy.bootstrap(), topic, Record::random(100_000, 2));
 
     let removed = deployment.with_keys(&format!("[{NEW_KEY}]"));
     for variant in [&removed, &removed.with_rules("")] {
@@ -87,7 +87,7 @@ fn a_keys_marker_warns_until_its_tickets_must_have_expired() {
     let mut deployment = with_fallback();
     let topic = deployment.main_topic();
     deployment.offload(1);
-    let marker = eventually(PATIENCE, "the key has a marker", || {
+    let marker = eventually(HANG_TIMEOUT, "the key has a marker", || {
         all_files_below(folder_of(&deployment.store))
             .into_iter()
             .find(|file| file.contains("/=keys/k1."))

@@ -28,7 +28,7 @@ fn an_untrusted_certificate_is_named_and_the_remedy_makes_the_store_work() {
     let write_check = || diagnosed(&deployment.yaml(), "write").remove(0);
     assert_mentions(&write_check()["said"], "Connection refused");
 
-    let certs = Certs::make(&new_dir("certs"));
+    let certs = Certs::generate(&new_dir("certs"));
     let tls = format!("ssl crt {}", certs.store("server").display());
     let _haproxy = Haproxy::start_with(&[(port, server)], &tls);
     let untrusted = write_check();
@@ -41,9 +41,9 @@ fn an_untrusted_certificate_is_named_and_the_remedy_makes_the_store_work() {
     let trusted = new_dir("trusted");
     fs::copy(certs.ca(), trusted.join("store-ca.crt")).unwrap();
     let yaml = deployment.yaml().replace(&deployment.cluster, "");
-    let proxy = || Sizegate::before(&deployment.kafka.bootstrap()).yaml(&yaml);
+    let proxy = || Sizegate::builder(&deployment.kafka.bootstrap()).yaml(&yaml);
     let offload = |proxy: &Sizegate| {
-        let records = batch([Record::of_random(500_000, 1)]).build();
+        let records = batch([Record::random(500_000, 1)]).build();
         let parts = [Part::new(deployment.main_topic(), records)];
         Connection::open(proxy.bootstrap()).produce(9, -1, &parts)[0].code
     };

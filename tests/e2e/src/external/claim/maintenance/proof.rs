@@ -5,13 +5,13 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
 use sizegate_test_support::admin::{TopicAcl, delete_records};
-use sizegate_test_support::command::Ran;
-use sizegate_test_support::fixtures::secured::guarded;
-use sizegate_test_support::kafka::GRANTED_USER;
+use sizegate_test_support::command::CommandOutput;
+use sizegate_test_support::fixtures::secured::secured_kafka;
+use sizegate_test_support::kafka::ACL_TEST_USER;
 use sizegate_test_support::stores::{Server, Store};
 use sizegate_test_support::{Record, Topic, eventually};
 
-use super::{PATIENCE, deploy, deploy_on, gateway, rule, send};
+use super::{HANG_TIMEOUT, deploy, deploy_on, gateway, rule, send};
 use crate::external::claim::deployment::{Deployment, WEEK, cluster_at, folder_of};
 
 /// `AclOperation.READ`, which implies DESCRIBE.
@@ -20,7 +20,7 @@ const READ: i8 = 3;
 const DESCRIBE: i8 = 8;
 
 #[track_caller]
-fn assert_stops(ran: &Ran, cause: &str) {
+fn assert_stops(ran: &CommandOutput, cause: &str) {
     assert_eq!(ran.code, 2, "{ran:?}");
     assert!(ran.err.contains(cause), "no `{cause}` in {ran:?}");
 }
@@ -164,7 +164,7 @@ fn side_topics_protect_objects_after_the_rule_or_the_topic_is_gone() {
     renamed.options += "  fallback: {topic: lost-claims}\n";
     collects(&renamed, &[name]);
     deployment.kafka.delete_topic(name);
-    eventually(PATIENCE, "the topic is gone", || {
+    eventually(HANG_TIMEOUT, "the topic is gone", || {
         let ran = without_rule.claim(&["gc", name]);
         ran.err.contains("add --gone-topics").then_some(())
     });
@@ -173,13 +173,13 @@ fn side_topics_protect_objects_after_the_rule_or_the_topic_is_gone() {
 
 #[test]
 fn gc_does_not_treat_a_topic_hidden_by_acls_as_deleted() {
-    let kafka = guarded();
+    let kafka = secured_kafka();
     let deployment = deploy_on(kafka, Store::folder(), 1, &WEEK);
     let (name, dead_letters) = (&deployment.main_topic().name, deployment.sibling("-dlt"));
     deployment.offload(100);
     move_ticket(&deployment, &dead_letters, |ticket| ticket);
     let other = kafka.topic("tools-other", 1, &WEEK);
-    let (user, password) = GRANTED_USER;
+    let (user, password) = ACL_TEST_USER;
     let principal = format!("User:{user}");
     let acl = |topic: &str, operation: i8, allows: bool| {
         TopicAcl {
@@ -202,7 +202,7 @@ fn gc_does_not_treat_a_topic_hidden_by_acls_as_deleted() {
     // ACLs take effect asynchronously, so retry until `gc` reports the hidden topic.
     let stops_for = |variant: &Deployment, hidden: &str| {
         let cause = format!("sizegate: topic {hidden} may hold tickets");
-        let ran = eventually(PATIENCE, "gc names the hidden topic", || {
+        let ran = eventually(HANG_TIMEOUT, "gc names the hidden topic", || {
             let ran = variant.claim(&["gc", "--gone-topics", "--apply"]);
             assert_eq!(deployment.objects(), 2, "{ran:?}");
             ran.err.starts_with(&cause).then_some(ran)
@@ -220,7 +220,7 @@ fn gc_does_not_treat_a_topic_hidden_by_acls_as_deleted() {
     acl(name, READ, true);
     acl(&format!("{name}.claim.missing"), DESCRIBE, true);
     let copies = restricted.with_rules(&rule(name, "action: offload, offload: {redeem: false}"));
-    eventually(PATIENCE, "the topic is visible", || {
+    eventually(HANG_TIMEOUT, "the topic is visible", || {
         (copies.claim(&["verify", name]).code == 0).then_some(())
     });
     let declared = format!(
@@ -236,7 +236,7 @@ fn gc_does_not_treat_a_topic_hidden_by_acls_as_deleted() {
     stops_for(&exact, &dead_letters.name);
 
     acl(&dead_letters.name, READ, true);
-    let ran = eventually(PATIENCE, "everything can be read", || {
+    let ran = eventually(HANG_TIMEOUT, "everything can be read", || {
         Some(exact.claim(&["gc", "--apply", "--output", "json"])).filter(|ran| ran.code == 0)
     });
     // `gc` collects the first object, because the record with its ticket was deleted.
@@ -281,11 +281,7 @@ fn a_topic_with_objects_and_large_values_but_no_ticket_deletes_nothing() {
     let deployment = deploy(Store::folder());
     deployment.offload(1);
     let broker = deployment.kafka.bootstrap();
-    send(
-        &broker,
-        deployment.main_topic(),
-        Record::of_random(200_000, 1),
-    );
+    send(&broker, deployment.main_topic(), Record::random(200_000, 1));
     delete_records(&broker, &deployment.main_topic().name, 1);
     deployment.age_by_days(3);
     let ran = deployment.claim(&["gc", "--apply"]);

@@ -4,7 +4,7 @@ use sizegate_test_support::admin::fetch_stored;
 use sizegate_test_support::stores::Store;
 use sizegate_test_support::{Kafka, LATEST_KAFKA, Program, admin, eventually};
 
-use super::{PATIENCE, deploy_on};
+use super::{HANG_TIMEOUT, deploy_on};
 use crate::external::claim::deployment::WEEK;
 
 const PARTITIONS: i32 = 4;
@@ -28,7 +28,7 @@ fn records_that_librdkafka_partitioned_return_to_their_partitions() {
         .arg("keyed", true)
         .arg("values", ["100000"; 6].join(","))
         .run();
-    assert_eq!(sent.where_is("ok", true).len(), 6);
+    assert_eq!(sent.lines_where("ok", true).len(), 6);
     let ends = || {
         (0..PARTITIONS)
             .map(|partition| kafka.latest_offset(name, partition))
@@ -45,7 +45,7 @@ fn records_that_librdkafka_partitioned_return_to_their_partitions() {
     keys.iter()
         .for_each(|key| deployment.store.rename(key, &format!("{key}.lost")));
     eventually(
-        PATIENCE,
+        HANG_TIMEOUT,
         "all six records are in the fallback topic",
         || {
             for partition in (0..PARTITIONS).filter(|partition| before[*partition as usize] > 0) {

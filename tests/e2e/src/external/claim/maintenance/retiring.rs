@@ -13,7 +13,7 @@ use sizegate_test_support::{
     Connection, Kafka, LATEST_KAFKA, Part, Record, Sizegate, batch, eventually,
 };
 
-use super::{PATIENCE, claim_findings, deploy, deploy_on, rule};
+use super::{HANG_TIMEOUT, claim_findings, deploy, deploy_on, rule};
 use crate::external::claim::deployment::assert_mentions;
 
 /// `ConfigResource.Type.TOPIC`
@@ -69,7 +69,7 @@ fn a_refused_change_of_retention_is_allowed_after_following_its_advice() {
             .responses
             .remove(0)
     };
-    let refusal = eventually(PATIENCE, "the change is refused", || {
+    let refusal = eventually(HANG_TIMEOUT, "the change is refused", || {
         Some(keep_forever(deployment.proxy(), true)).filter(|response| response.error_code != 0)
     });
     assert!(

@@ -8,7 +8,7 @@ use sizegate_ticket::Namespace;
 
 use super::{BY_REFERENCE, as_reference, first_from, folder_of};
 use crate::external::claim::delivery::{
-    PATIENCE, Replica, assert_held, decode, fetch, offloading, produce, read, values,
+    HANG_TIMEOUT, Replica, assert_held, decode, fetch, offloading, produce, read, values,
 };
 use crate::external::claim::redeem::sha256;
 
@@ -34,7 +34,7 @@ fn create_fallback_topic(kafka: &Kafka, topic: &Topic) -> Topic {
 
 /// Waits for a fallback topic's records, and returns the original offset and the error of each.
 fn fallback_records(kafka: &Kafka, fallback: &Topic) -> Vec<[String; 2]> {
-    let records = eventually(PATIENCE, "the fallback record", || {
+    let records = eventually(HANG_TIMEOUT, "the fallback record", || {
         let stored = admin::fetch_stored(&kafka.bootstrap(), &fallback.name, 0, 1 << 20);
         Some(decode(stored, 0).0).filter(|records| !records.is_empty())
     });
@@ -61,7 +61,7 @@ fn a_cached_value_is_skipped_after_its_erasure_whatever_on_missing_says() {
     erase(&store, &key_of(&store, &values[0]));
     sent.remove(&0);
     // Reading a cached value does not extend its time in the cache.
-    eventually(PATIENCE, "the cached value expires", || {
+    eventually(HANG_TIMEOUT, "the cached value expires", || {
         std::thread::sleep(Duration::from_secs(1));
         (read(&proxy, &topic, 2) == sent).then_some(())
     });
@@ -123,10 +123,14 @@ fn a_compacted_topic_skips_an_erased_value_but_not_a_later_loss_of_the_same_valu
     proxy.replace(&config);
     assert_eq!(first_from(&proxy, &topic, 0).offset, 1);
     let mut connection = Connection::open(proxy.bootstrap());
-    eventually(PATIENCE, "the partition is held at the lost value", || {
-        let is_held = proxy.log().contains("the topic is compacted");
-        assert_eq!(fetch(&mut connection, &topic, 2).1, 2);
-        is_held.then_some(())
-    });
+    eventually(
+        HANG_TIMEOUT,
+        "the partition is held at the lost value",
+        || {
+            let is_held = proxy.log().contains("the topic is compacted");
+            assert_eq!(fetch(&mut connection, &topic, 2).1, 2);
+            is_held.then_some(())
+        },
+    );
     assert_eq!(fallback_records(kafka, &fallback).len(), 1);
 }

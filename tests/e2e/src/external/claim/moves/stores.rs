@@ -73,10 +73,10 @@ fn a_by_reference_topic_outlives_everything_in_the_expiring_store() {
     proxy.log_line(&["offload.lifetime", "restart sizegate"]);
 
     // Simulate a bucket lifecycle rule that expires every marker while no replica is running.
-    proxy.end("KILL");
+    proxy.stop_with_signal("KILL");
     fs::remove_dir_all(folder_of(&age)).unwrap();
     proxy.write(&(claim_check(&lines) + &other_rule));
-    proxy.start_again();
+    proxy.restart();
     wait_for_listings(&proxy);
     assert_eq!(read(&proxy, &topic, 1), sent);
 

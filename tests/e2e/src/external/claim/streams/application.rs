@@ -70,7 +70,7 @@ impl Application {
             .arg("outputs", self.outputs.len())
             .arg("p.group.protocol", self.protocol)
             .arg("p.producer.max.request.size", 4 << 20)
-            .run_any();
+            .run_unchecked();
         let result = done.lines.into_iter().next();
         result.unwrap_or_else(|| panic!("the application printed nothing: {}", done.stderr))
     }

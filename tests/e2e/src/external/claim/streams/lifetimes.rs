@@ -5,7 +5,7 @@ use serde_json::Value;
 use sizegate_test_support::admin::delete_records;
 use sizegate_test_support::{Connection, Kafka, LATEST_KAFKA, eventually, unique};
 
-use super::{PATIENCE, deploy, produce, rule};
+use super::{HANG_TIMEOUT, deploy, produce, rule};
 use crate::external::claim::deployment::{Deployment, WEEK};
 use crate::external::claim::redeem::value;
 use crate::governed::{create, is_refused, set};
@@ -148,7 +148,7 @@ fn the_checks_accept_any_retention_after_their_advice_is_followed() {
         let metrics = sizegate.metrics();
         metrics.sum("claim_retention_margin_seconds", &[("topic", topic)])
     };
-    eventually(PATIENCE, "the margins are published", || {
+    eventually(HANG_TIMEOUT, "the margins are published", || {
         (margin(&aged) == 86_400.0).then_some(())
     });
     for topic in [&compacted, &long, &unlimited] {

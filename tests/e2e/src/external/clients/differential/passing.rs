@@ -19,7 +19,7 @@ const LIMIT: usize = 100_000;
 
 /// Returns random records for a partition: valid, or with a defect that the batch header may or may not reveal.
 fn records(random: &mut Random) -> Bytes {
-    let bytes = random.of(&[
+    let bytes = random.choose(&[
         200,
         3_000,
         65_400,
@@ -46,7 +46,7 @@ fn records(random: &mut Random) -> Bytes {
         10 => of().magic(1).build(),
         11 => of().length(bytes as i32 - 13).build(),
         12 => of().length(bytes as i32).build(),
-        13 | 14 => batch([Record::of_random(bytes, 3), Record::of_a(5_000)])
+        13 | 14 => batch([Record::random(bytes, 3), Record::filled(5_000)])
             .codec(Codec::Gzip)
             .build(),
         _ => of().build(),
@@ -55,14 +55,14 @@ fn records(random: &mut Random) -> Bytes {
 
 /// Returns a random request in two copies: one for the direct path and one for sizegate.
 fn request(topics: &[Vec<Topic>; 2], random: &mut Random) -> [RawProduce; 2] {
-    let version = random.of(&[3, 5, 7, 8, 9, 11, 12, 13]);
-    let acks = random.of(&[-1, -1, -1, 1, 0, 2]);
+    let version = random.choose(&[3, 5, 7, 8, 9, 11, 12, 13]);
+    let acks = random.choose(&[-1, -1, -1, 1, 0, 2]);
     let mut entries: Vec<(usize, Vec<(i32, Bytes)>)> = Vec::new();
-    for _ in 0..random.of(&[1, 1, 2, 3]) {
-        let partitions = (0..random.of(&[1, 1, 2, 3]))
-            .map(|_| (random.of(&[0, 0, 1, 2, 2, 9]), records(random)))
+    for _ in 0..random.choose(&[1, 1, 2, 3]) {
+        let partitions = (0..random.choose(&[1, 1, 2, 3]))
+            .map(|_| (random.choose(&[0, 0, 1, 2, 2, 9]), records(random)))
             .collect();
-        entries.push((random.place(topics[0].len()), partitions));
+        entries.push((random.index(topics[0].len()), partitions));
     }
     topics.each_ref().map(|topics| {
         let entries: Vec<(&Topic, &[(i32, Bytes)])> = entries
@@ -90,20 +90,20 @@ fn batches(request: &RawProduce, frame: &[u8]) -> Vec<Range<usize>> {
 
 /// Picks a position to corrupt: near the start of the frame, in or just before a batch header, or at the end of the frame.
 fn place(random: &mut Random, batches: &[Range<usize>], frame_bytes: usize) -> usize {
-    let batch = batches[random.place(batches.len())].clone();
-    match random.place(6) {
-        0 | 1 => 12 + random.place(batches[0].start + 61 - 12),
-        2 | 3 => batch.start + random.place(61),
-        4 => batch.start - 1 - random.place(8),
-        _ => frame_bytes - 1 - random.place(6),
+    let batch = batches[random.index(batches.len())].clone();
+    match random.index(6) {
+        0 | 1 => 12 + random.index(batches[0].start + 61 - 12),
+        2 | 3 => batch.start + random.index(61),
+        4 => batch.start - 1 - random.index(8),
+        _ => frame_bytes - 1 - random.index(6),
     }
 }
 
 /// Corrupts both frames identically. Returns `false` if the frames differ at a chosen position, so the case must be skipped.
 fn mutate(frames: &mut [Vec<u8>; 2], batches: &[Range<usize>], random: &mut Random) -> bool {
-    for _ in 0..random.of(&[0, 1, 1, 1, 2]) {
+    for _ in 0..random.choose(&[0, 1, 1, 1, 2]) {
         let at = place(random, batches, frames[0].len());
-        let mask = random.of(&[1, 2, 0x10, 0x20, 0x80, 0xff]);
+        let mask = random.choose(&[1, 2, 0x10, 0x20, 0x80, 0xff]);
         if frames[0][at] != frames[1][at] {
             return false;
         }
@@ -118,7 +118,7 @@ fn mutate(frames: &mut [Vec<u8>; 2], batches: &[Range<usize>], random: &mut Rand
         }
     }
     if random.one_in(8) {
-        let bytes = 1 + random.place(5);
+        let bytes = 1 + random.index(5);
         let is_longer = random.one_in(2);
         for frame in frames {
             let length = if is_longer {
@@ -152,14 +152,14 @@ fn is_without_acks(frame: &[u8]) -> bool {
 
 fn pieces(frame_bytes: usize, batches: &[Range<usize>], random: &mut Random) -> Vec<Range<usize>> {
     let mut cuts = vec![0, frame_bytes];
-    for _ in 0..random.place(8) {
-        let heads = batches[random.place(batches.len())].start + 70;
+    for _ in 0..random.index(8) {
+        let heads = batches[random.index(batches.len())].start + 70;
         let near_end = frame_bytes - frame_bytes.min(70_000);
-        cuts.push(match random.place(4) {
-            0 => random.place(heads),
-            1 => random.place(200),
-            2 => near_end + random.place(frame_bytes - near_end),
-            _ => random.place(frame_bytes),
+        cuts.push(match random.index(4) {
+            0 => random.index(heads),
+            1 => random.index(200),
+            2 => near_end + random.index(frame_bytes - near_end),
+            _ => random.index(frame_bytes),
         });
     }
     cuts.retain(|cut| *cut <= frame_bytes);

@@ -85,7 +85,7 @@ pub fn invalid_batches_that_the_broker_rejects_before_or_after_its_size_check(ve
     for bytes in [500, LIMIT, LIMIT + 1, 3 * LIMIT] {
         let mut flaw =
             |name: &str, records: Bytes| flaws.push((format!("{name}, {bytes} bytes"), records));
-        flaw("wrong CRC", of(bytes).crc_wrong().build());
+        flaw("wrong CRC", of(bytes).invalid_crc().build());
         flaw("two batches", joined(of(bytes), of(bytes)));
         flaw(
             "two batches, the second one large",

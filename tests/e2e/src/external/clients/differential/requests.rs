@@ -8,21 +8,21 @@ use sizegate_test_support::{Topic, batch_of_bytes};
 use super::raw::{RawProduce, any_frame, finish, head, put_string, put_tags};
 use super::ways::{End, Heard, Intended, assert_same, talk, ways};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const HANG_TIMEOUT: Duration = Duration::from_secs(30);
 
 fn both(ways: &super::ways::Ways, frames: &[Vec<u8>]) -> [Heard; 2] {
     [
-        talk(&ways.kafka.bootstrap(), frames, PATIENCE),
-        talk(&ways.sizegate.bootstrap(), frames, PATIENCE),
+        talk(&ways.kafka.bootstrap(), frames, HANG_TIMEOUT),
+        talk(&ways.sizegate.bootstrap(), frames, HANG_TIMEOUT),
     ]
 }
 
 /// Repeats [`both`] until the broker's response is the same before and after the proxied request. This is necessary because
 /// the epoch in an ApiVersions response increases with every topic that other tests create.
 fn both_at_rest(ways: &super::ways::Ways, frames: &[Vec<u8>]) -> [Heard; 2] {
-    sizegate_test_support::eventually(PATIENCE, "the broker's response is stable", || {
+    sizegate_test_support::eventually(HANG_TIMEOUT, "the broker's response is stable", || {
         let [before, proxied] = both(ways, frames);
-        let after = talk(&ways.kafka.bootstrap(), frames, PATIENCE);
+        let after = talk(&ways.kafka.bootstrap(), frames, HANG_TIMEOUT);
         (before == after).then_some([before, proxied])
     })
 }
@@ -319,13 +319,13 @@ pub fn pipelined_requests_are_answered_in_order(version: &str) {
             // Request 198 is oversized and has acks=0. Both paths answer all earlier requests, and then only the broker
             // closes the connection.
             let frames: Vec<_> = (0..200).map(frame).collect();
-            let mut heard = talk(&address, &frames, PATIENCE);
+            let mut heard = talk(&address, &frames, HANG_TIMEOUT);
             // The broker closes with the last request unread, so the TCP reset may discard its last responses.
             // Retry in that case.
             let is_broker = address == ways.kafka.bootstrap();
             for _ in 0..20 {
                 if is_broker && heard.frames.len() < 198 {
-                    heard = talk(&address, &frames, PATIENCE);
+                    heard = talk(&address, &frames, HANG_TIMEOUT);
                 }
             }
             heard

@@ -13,7 +13,7 @@ use sizegate_test_support::{Connection, batch_of_bytes};
 use super::raw::any_frame;
 use super::ways::{End, Heard, SILENCE, Ways, talk, ways};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const HANG_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum number of attempts at a comparison. Other tests change the cluster between requests, but not this often in a row.
 const ATTEMPTS: usize = 40;
 
@@ -315,7 +315,7 @@ fn compare(ways: &Ways, case: &str, api_key: i16, frame: &[u8]) -> bool {
     let patience = if is_never_answered(frame) {
         SILENCE
     } else {
-        PATIENCE
+        HANG_TIMEOUT
     };
     let direct = || {
         let heard = talk(&ways.kafka.bootstrap(), &[frame.to_vec()], patience);

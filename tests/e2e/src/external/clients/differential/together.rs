@@ -28,7 +28,7 @@ fn flaws() -> Vec<(&'static str, Bytes)> {
         ("an unknown codec", of().attributes(5).build()),
         ("not zstd", of().attributes(4).build()),
         ("base offset 1", of().base_offset(1).build()),
-        ("a wrong checksum", of().crc_wrong().build()),
+        ("a wrong checksum", of().invalid_crc().build()),
         ("17 bytes of nothing behind it", behind(small(), &[0; 17])),
         ("a cut one behind it", behind(small(), &head(500, 2))),
         (

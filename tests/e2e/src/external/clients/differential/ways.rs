@@ -19,7 +19,7 @@ use super::raw::{RawProduce, any_frame};
 /// The time to wait for a response when none is expected.
 pub const SILENCE: Duration = Duration::from_millis(700);
 /// The timeout for an expected response. It only keeps a failing test from hanging.
-const PATIENCE: Duration = Duration::from_secs(30);
+const HANG_TIMEOUT: Duration = Duration::from_secs(30);
 /// The correlation id of the probe request that follows each case.
 const PROBE: i32 = 0x7072_6f62;
 
@@ -95,11 +95,11 @@ impl Ways {
     /// Waits until the broker leads a new topic's partition. Only a leader answers an empty batch with INVALID_RECORD (87).
     fn wait_for_leader(&self, topic: &Topic, partition: i32) {
         let nothing = RawProduce::one(9, -1, topic, partition, Bytes::new()).frame();
-        sizegate_test_support::eventually(PATIENCE, "the partition has a leader", || {
+        sizegate_test_support::eventually(HANG_TIMEOUT, "the partition has a leader", || {
             let heard = talk(
                 &self.kafka.bootstrap(),
                 std::slice::from_ref(&nothing),
-                PATIENCE,
+                HANG_TIMEOUT,
             );
             let responses = produce_responses(&heard, 9, std::slice::from_ref(topic), "leader");
             (responses.first()?.code == 87).then_some(())
@@ -116,7 +116,7 @@ impl Ways {
         {
             let stored = |side: &Vec<Topic>| self.kafka.latest_offset(&side[place].name, partition);
             let what = format!("equal offsets in partition {partition} of topic {place}");
-            sizegate_test_support::eventually(PATIENCE, &what, || {
+            sizegate_test_support::eventually(HANG_TIMEOUT, &what, || {
                 let [direct, proxied] = topics.each_ref().map(stored);
                 (direct == proxied).then_some(())
             });
@@ -134,10 +134,14 @@ impl Ways {
         let patience = if intended == Intended::AnsweredInsteadOfSilence {
             SILENCE
         } else {
-            PATIENCE
+            HANG_TIMEOUT
         };
         let direct = talk(&self.kafka.bootstrap(), &[frame(&topics[0])], patience);
-        let proxied = talk(&self.sizegate.bootstrap(), &[frame(&topics[1])], PATIENCE);
+        let proxied = talk(
+            &self.sizegate.bootstrap(),
+            &[frame(&topics[1])],
+            HANG_TIMEOUT,
+        );
         let version = i16::from_be_bytes(frame(&topics[0])[6..8].try_into().unwrap());
         let direct = produced(&direct, version, &topics[0], case);
         let mut proxied = produced(&proxied, version, &topics[1], case);
@@ -208,13 +212,13 @@ impl Ways {
         let version = i16::from_be_bytes(direct[6..8].try_into().unwrap());
         let mut connection = Connection::open(self.kafka.bootstrap());
         connection.send_bytes(direct);
-        let direct = hear(connection, PATIENCE);
+        let direct = hear(connection, HANG_TIMEOUT);
         let mut connection = Connection::open(self.sizegate.bootstrap());
         for piece in pieces {
             connection.send_bytes(&proxied[piece.clone()]);
             std::thread::sleep(Duration::from_micros(300));
         }
-        let (frame, proxied) = (proxied, hear(connection, PATIENCE));
+        let (frame, proxied) = (proxied, hear(connection, HANG_TIMEOUT));
         let mut direct = produced(&direct, version, &topics[0], case);
         let mut proxied = produced(&proxied, version, &topics[1], case);
         self.close_after_dropping(frame, &topics[1], &direct, &mut proxied);
@@ -272,7 +276,7 @@ fn hear(mut connection: Connection, patience: Duration) -> Heard {
             Ok(frame) if frame[..4] == PROBE.to_be_bytes() => return heard,
             Ok(frame) => heard.frames.push(frame),
             Err(ErrorKind::Closed) => heard.end = End::Closed,
-            Err(ErrorKind::Silent) => heard.end = End::Silent,
+            Err(ErrorKind::TimedOut) => heard.end = End::Silent,
         }
         if heard.end != End::Alive {
             return heard;

@@ -7,7 +7,7 @@ use sizegate_test_support::{Kafka, Program, Sizegate, eventually};
 use super::{RULE, VERSION, counts, stored, topics};
 use crate::external::advice::applications::small_records::rsyslog_with_lines;
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const HANG_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[test]
 fn rsyslog_loses_no_line() {
@@ -18,7 +18,7 @@ fn rsyslog_loses_no_line() {
     let mut lines = small.clone();
     lines.insert(20, "x".repeat(300_000));
     let _rsyslog = rsyslog_with_lines(&sizegate, &main, &[], &lines);
-    eventually(PATIENCE, "all lines are stored", || {
+    eventually(HANG_TIMEOUT, "all lines are stored", || {
         (counts(kafka, &main, &side) == (40, 1)).then_some(())
     });
     let payloads = |topic| {
@@ -53,11 +53,11 @@ fn clients_without_idempotence_report_every_record_as_delivered() {
                 .arg("topic", &main.name);
             let output = program.arg("values", values).arg("together", true).run();
             assert_eq!(
-                output.where_is("ok", true).len() as i64,
+                output.lines_where("ok", true).len() as i64,
                 expected.0 + expected.1,
                 "{name}: {output:?}"
             );
-            eventually(PATIENCE, name, || {
+            eventually(HANG_TIMEOUT, name, || {
                 (counts(kafka, &main, &side) == expected).then_some(())
             });
         }

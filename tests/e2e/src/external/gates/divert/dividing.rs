@@ -10,7 +10,7 @@ use sizegate_test_support::{
 
 use super::{RULE, VERSION, counts, mixed, send, stored, topics};
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const HANG_TIMEOUT: Duration = Duration::from_secs(120);
 
 fn keys(kafka: &Kafka, topic: &Topic) -> Vec<u64> {
     stored(kafka, topic)
@@ -23,9 +23,9 @@ fn keys(kafka: &Kafka, topic: &Topic) -> Vec<u64> {
 /// estimate from the average compression ratio is wrong.
 fn line(key: u64) -> Record {
     let record = if key % 1_000 < 500 {
-        Record::of_a(500)
+        Record::filled(500)
     } else {
-        Record::of_random(500, key)
+        Record::random(500, key)
     };
     record.key(key.to_string())
 }
@@ -72,7 +72,7 @@ fn the_records_that_remain_after_diverting_are_divided_unless_they_have_sequence
     );
     let records = (0..600)
         .map(line)
-        .chain([Record::of_a(40_000)])
+        .chain([Record::filled(40_000)])
         .chain((600..1_000).map(line));
     assert_eq!(
         send(&sizegate, &main, batch(records).codec(Codec::Zstd).build()).code,
@@ -106,7 +106,7 @@ fn sarama_with_its_defaults_delivers_every_line_to_a_topic_with_a_small_limit() 
         .arg("records", 5_000)
         .arg("bytes", 500)
         .run();
-    assert_eq!(output.where_is("failed", 0).len(), 1, "{output:?}");
+    assert_eq!(output.lines_where("failed", 0).len(), 1, "{output:?}");
     assert_eq!(
         kafka.latest_offset(&topic.name, 0) + kafka.latest_offset(&topic.name, 1),
         5_000
@@ -119,7 +119,7 @@ fn the_copies_of_pipelined_requests_keep_their_order() {
     let kafka = Kafka::shared(VERSION);
     let ((main, side), sizegate) = (topics(kafka), Sizegate::start(kafka, RULE));
     let batches = (0..10).map(|key| {
-        batch([Record::of_a([900_000, 40_000][key % 2]).key(key.to_string())])
+        batch([Record::filled([900_000, 40_000][key % 2]).key(key.to_string())])
             .codec(Codec::Gzip)
             .build()
     });
@@ -136,7 +136,7 @@ fn the_brokers_record_errors_refer_to_the_clients_batch() {
     let kafka = Kafka::shared(VERSION);
     let main = kafka.topic("logs", 1, &[("cleanup.policy", "compact")]);
     kafka.create_topic(&format!("{}.oversized", main.name), 1, 1, &[]);
-    let large = || Record::of_a(40_000).key("large");
+    let large = || Record::filled(40_000).key("large");
     let records = [large(), line(1), large(), Record::value("no key"), large()];
     let result = send(&Sizegate::start(kafka, RULE), &main, batch(records).build());
     assert_eq!(
@@ -163,7 +163,9 @@ fn a_failing_side_topic_gives_retriable_errors_and_does_not_affect_another() {
     }
     let sizegate = Sizegate::start(&kafka, &format!("memory: {{limit: 64MiB}}\n{RULE}"));
     kafka.kill(3);
-    let records = batch([Record::of_a(3_000_000)]).codec(Codec::Zstd).build();
+    let records = batch([Record::filled(3_000_000)])
+        .codec(Codec::Zstd)
+        .build();
     std::thread::scope(|scope| {
         for (topic, code) in [(&failing, 19); 16].into_iter().chain([(&healthy, 0)]) {
             let (address, parts) = (sizegate.node(1), [Part::new(topic, records.clone())]);
@@ -179,7 +181,7 @@ fn a_failing_side_topic_gives_retriable_errors_and_does_not_affect_another() {
         }
     });
     kafka.restart(3);
-    eventually(PATIENCE, "diverting recovers", || {
+    eventually(HANG_TIMEOUT, "diverting recovers", || {
         (send(&sizegate, &failing, mixed().build()).code == 0).then_some(())
     });
 }

@@ -9,7 +9,7 @@ use sizegate_test_support::{
 
 use super::{RULE, VERSION, counts, mixed, send, topics};
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const HANG_TIMEOUT: Duration = Duration::from_secs(120);
 
 fn findings(kafka: &Kafka, topic: &str) -> Vec<Value> {
     let rule = RULE.replace("logs*", &format!("{topic}*"));
@@ -62,7 +62,7 @@ fn the_fix_for_a_missing_or_small_side_topic_lets_the_batch_pass() {
             command::kafka_tool(found[0]["fix"].as_str().unwrap()).code,
             0
         );
-        eventually(PATIENCE, "the batch passes", || {
+        eventually(HANG_TIMEOUT, "the batch passes", || {
             (send(&sizegate, &main, mixed().build()).code == 0).then_some(())
         });
         assert_eq!(findings(kafka, &main.name), [Value::Null; 0]);
@@ -146,20 +146,20 @@ fn the_other_records_wait_for_the_copies_and_a_failure_is_retriable() {
 
 #[test]
 fn a_kill_between_the_two_writes_duplicates_the_copy_and_loses_nothing() {
-    use sizegate_test_support::relay::{Moment, Relay, Sender};
+    use sizegate_test_support::relay::{Phase, Relay, Sender};
 
     let kafka = Kafka::shared(VERSION);
     let (main, side) = topics(kafka);
-    let relay = Relay::before(&kafka.bootstrap());
+    let relay = Relay::start(&kafka.bootstrap());
     let file = sizegate_test_support::process::new_dir("config").join("sizegate.yaml");
     std::fs::write(&file, RULE).unwrap();
-    let mut sizegate = Sizegate::before(&relay.bootstrap())
+    let mut sizegate = Sizegate::builder(&relay.bootstrap())
         .file(file.to_str().unwrap())
         .start();
     relay.arm((
         Sender::Session,
         kafka_protocol::messages::ApiKey::Produce,
-        Moment::Request,
+        Phase::Request,
     ));
     let producer = Program::python("produce.py")
         .arg("client", "confluent")
@@ -168,11 +168,11 @@ fn a_kill_between_the_two_writes_duplicates_the_copy_and_loses_nothing() {
         .arg("values", "100,40000,100")
         .arg("together", true)
         .spawn();
-    relay.wait(PATIENCE);
+    relay.wait(HANG_TIMEOUT);
     assert_eq!(counts(kafka, &main, &side), (0, 1));
-    sizegate.end("KILL");
-    sizegate.start_again();
-    assert_eq!(producer.finish().where_is("ok", true).len(), 3);
+    sizegate.stop_with_signal("KILL");
+    sizegate.restart();
+    assert_eq!(producer.finish().lines_where("ok", true).len(), 3);
     assert_eq!(counts(kafka, &main, &side), (2, 2));
 }
 
@@ -184,12 +184,12 @@ fn an_unreachable_control_plane_listener_causes_a_retriable_error() {
     let admin = format!("admin: {{bootstrap_servers: ['127.0.0.1:{closed}']}}");
     let file = sizegate_test_support::process::new_dir("config").join("sizegate.yaml");
     std::fs::write(&file, format!("cluster: {{{admin}}}")).unwrap();
-    let sizegate = Sizegate::before(&kafka.bootstrap())
+    let sizegate = Sizegate::builder(&kafka.bootstrap())
         .file(file.to_str().unwrap())
         .start();
     // After a reload adds the rule, `/readyz` lists diverting as unavailable, because the control plane cannot connect.
     std::fs::write(&file, format!("cluster: {{{admin}}}\n{RULE}")).unwrap();
-    eventually(PATIENCE, "diverting is listed as off", || {
+    eventually(HANG_TIMEOUT, "diverting is listed as off", || {
         sizegate
             .get("/readyz")
             .1

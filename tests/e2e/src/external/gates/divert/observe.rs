@@ -17,7 +17,7 @@ fn observe_mode_predicts_whether_a_diversion_fails() {
         Some(("cleanup.policy", "delete")),
         Some(("cleanup.policy", "compact")),
     );
-    let second_too_large = batch([Record::of_a(40_000), Record::of_a(90_000)]);
+    let second_too_large = batch([Record::filled(40_000), Record::filled(90_000)]);
     for (side_config, batch, obstacle) in [
         (default, mixed(), None),
         (None, mixed(), Some("does not exist")),
@@ -27,7 +27,7 @@ fn observe_mode_predicts_whether_a_diversion_fails() {
             Some("is too small"),
         ),
         (compacted, mixed(), Some("has no key")),
-        (compacted, batch([Record::of_a(40_000).key("k")]), None),
+        (compacted, batch([Record::filled(40_000).key("k")]), None),
         (default, mixed().producer(7, 0, 0), Some("is idempotent")),
     ] {
         let (main, batch) = (kafka.topic("logs", 1, &[]), batch.build());

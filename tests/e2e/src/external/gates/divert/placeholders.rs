@@ -7,7 +7,7 @@ use serde_json::json;
 use sizegate_test_support::acl::Acl;
 use sizegate_test_support::admin::{TopicAcl, fetch_stored, init_producer_id};
 use sizegate_test_support::batch::{Batch, Codec};
-use sizegate_test_support::command::{self, Ran};
+use sizegate_test_support::command::{self, CommandOutput};
 use sizegate_test_support::kafka::{PLAIN_USER, SCRAM_512_USER};
 use sizegate_test_support::{
     Kafka, KafkaOptions, LATEST_KAFKA, Part, Record, Sizegate, batch, eventually,
@@ -17,7 +17,7 @@ use super::{LIMIT, RULE, VERSION, counts, mixed, send, stored, topics};
 use crate::external::gates::invariants::live::{self, DESCRIBE_CONFIGS, WRITE};
 
 const TIME: i64 = 1_790_000_000_000;
-const PATIENCE: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn kafka() -> &'static Kafka {
     Kafka::shared(VERSION)
@@ -36,7 +36,7 @@ fn idempotent(batch: Batch) -> Batch {
     batch.producer(id, epoch, 0)
 }
 
-fn run(line: &str, rules: &str) -> Ran {
+fn run(line: &str, rules: &str) -> CommandOutput {
     let yaml = format!(
         "cluster: {{bootstrap_servers: ['{}']}}\n{rules}",
         kafka().bootstrap()
@@ -57,7 +57,7 @@ fn a_placeholder_keeps_its_records_position_timestamp_key_and_headers() {
                 .zip(0..)
                 .map(|(bytes, index)| Record {
                     timestamp_delta: index,
-                    ..Record::of_a(bytes)
+                    ..Record::filled(bytes)
                         .key(index.to_string())
                         .header("type", "Order")
                 });
@@ -96,8 +96,8 @@ fn a_placeholder_that_exceeds_a_limit_loses_its_headers_and_then_its_key() {
     let ((main, side), sizegate) = (topics(kafka()), Sizegate::start(kafka(), &rule("{}")));
     let large = || vec![b'x'; LIMIT];
     let records = [
-        Record::of_a(1).key("k").header("h", large()),
-        Record::of_a(1).key(large()).header("h", "v"),
+        Record::filled(1).key("k").header("h", large()),
+        Record::filled(1).key(large()).header("h", "v"),
     ];
     assert_eq!(
         send(&sizegate, &main, idempotent(batch(records)).build()).code,
@@ -144,7 +144,7 @@ fn a_retried_batch_is_stored_once_and_its_record_is_redriven_once() {
 fn a_batch_that_placeholders_cannot_fix_is_refused_before_anything_is_written() {
     let rules = rule("{}").replace("32KiB", "32KiB, batch_bytes: 50KiB");
     let sizegate = Sizegate::start(kafka(), &rules);
-    let large = || batch([30_000, 40_000, 30_000].map(Record::of_a));
+    let large = || batch([30_000, 40_000, 30_000].map(Record::filled));
     let (main, side) = topics(kafka());
     let text = send(&sizegate, &main, idempotent(large()).build())
         .text
@@ -174,11 +174,11 @@ fn a_batch_that_placeholders_cannot_fix_is_refused_before_anything_is_written() 
 fn a_compacted_topic_gets_no_placeholder() {
     let ((main, side), rules) = (topics(kafka()), rule("{}"));
     let sizegate = Sizegate::start(kafka(), &rules);
-    let keyed = || batch([Record::of_a(1).key("a"), Record::of_a(LIMIT).key("b")]);
+    let keyed = || batch([Record::filled(1).key("a"), Record::filled(LIMIT).key("b")]);
     assert_eq!(send(&sizegate, &main, idempotent(keyed()).build()).code, 0);
     kafka().alter_topic_config(&main.name, &[("cleanup.policy", Some("compact"))]);
     let text = eventually(
-        PATIENCE,
+        HANG_TIMEOUT,
         "the proxy learns that the topic is compacted",
         || send(&sizegate, &main, idempotent(keyed()).build()).text,
     );
@@ -230,7 +230,7 @@ fn a_topic_whose_configuration_is_hidden_gets_no_placeholder_until_that_is_grant
         kafka.sasl_bootstrap(),
         rule("{}")
     );
-    eventually(PATIENCE, "check reports the missing permission", || {
+    eventually(HANG_TIMEOUT, "check reports the missing permission", || {
         let advice =
             command::sizegate(&["check", "--cluster", "--output=json"], &yaml).json()["advice"]
                 .to_string();
@@ -252,7 +252,7 @@ fn a_topic_whose_configuration_is_hidden_gets_no_placeholder_until_that_is_grant
         "{text}"
     );
     denial.delete(&kafka.node(1));
-    eventually(PATIENCE, "the batch passes", || {
+    eventually(HANG_TIMEOUT, "the batch passes", || {
         (send().code == 0).then_some(())
     });
 }
@@ -375,7 +375,7 @@ fn check_rejects_exactly_the_placeholders_that_cannot_fit() {
             "{gate}"
         );
         let sizegate = Sizegate::start(kafka(), &rules(needed));
-        let record = Record::of_a(1_000).header("h", vec![b'x'; 1_000]);
+        let record = Record::filled(1_000).header("h", vec![b'x'; 1_000]);
         assert_eq!(
             send(&sizegate, &main, batch([record]).build()).code,
             0,

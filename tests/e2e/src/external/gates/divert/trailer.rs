@@ -42,7 +42,7 @@ fn diverting_a_copy_again_replaces_its_trailer_and_keeps_the_clients_headers() {
     let records = cases.iter().map(|(sent, _)| {
         sent.concat()
             .iter()
-            .fold(Record::of_a(40_000), |record, name| {
+            .fold(Record::filled(40_000), |record, name| {
                 record.header(name, "sent")
             })
     });

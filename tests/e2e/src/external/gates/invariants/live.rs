@@ -18,7 +18,7 @@ use sizegate_test_support::{
 
 use crate::rules_hold::behind::value;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Kafka's `AclOperation` codes.
 pub const READ: i8 = 3;
@@ -57,7 +57,7 @@ pub fn guarded(nodes: i32) -> Kafka {
     // The controller acknowledges an ACL before the nodes enforce it. There are five ACLs, because carol's Describe is
     // listed twice above.
     for id in kafka.node_ids() {
-        eventually(PATIENCE, &format!("node {id} has all ACLs"), || {
+        eventually(HANG_TIMEOUT, &format!("node {id} has all ACLs"), || {
             (acls_at(&kafka.node(id)) == 5).then_some(())
         });
     }
@@ -82,7 +82,7 @@ fn acls_at(address: &str) -> usize {
 /// Starts a proxy with these rules for a [`guarded`] cluster. Its control plane logs in as carol.
 pub fn proxy(kafka: &Kafka, refresh: &str, rules: &str) -> Sizegate {
     let (user, password) = SCRAM_512_USER;
-    Sizegate::before(&kafka.sasl_bootstrap())
+    Sizegate::builder(&kafka.sasl_bootstrap())
         .cluster(&format!(
             "admin: {{sasl: {{mechanism: SCRAM-SHA-512, username: {user}, password: {password}}}, refresh_interval: {refresh}}}"
         ))
@@ -133,23 +133,27 @@ fn holds(connection: &mut Connection, version: i16, topic: &Topic, partition: i3
 #[test]
 fn a_rule_applies_to_added_partitions_from_their_first_batch() {
     for kafka in KAFKA_VERSIONS.map(Kafka::shared) {
-        let sizegate = Sizegate::before(&kafka.bootstrap())
+        let sizegate = Sizegate::builder(&kafka.bootstrap())
             .cluster("admin: {refresh_interval: 10m}")
             .yaml("rules: [{name: small, topics: ['added-*'], limits: {record_bytes: 1000}}]")
             .start();
         let topic = kafka.topic("added", 1, &[]);
         let mut sessions = [9, 13].map(|version| (version, Connection::open(sizegate.node(1))));
         for (version, connection) in &mut sessions {
-            eventually(PATIENCE, "the rule applies to the first partition", || {
-                holds(connection, *version, &topic, 0).then_some(())
-            });
+            eventually(
+                HANG_TIMEOUT,
+                "the rule applies to the first partition",
+                || holds(connection, *version, &topic, 0).then_some(()),
+            );
         }
         for count in 2..=4 {
             admin::create_partitions(&kafka.bootstrap(), &topic.name, count);
             for (version, connection) in &mut sessions {
-                eventually(PATIENCE, "the rule applies to the new partition", || {
-                    holds(connection, *version, &topic, count - 1).then_some(())
-                });
+                eventually(
+                    HANG_TIMEOUT,
+                    "the rule applies to the new partition",
+                    || holds(connection, *version, &topic, count - 1).then_some(()),
+                );
             }
         }
         for partition in 0..4 {
@@ -189,7 +193,7 @@ fn a_rule_applies_to_open_connections_while_describe_is_revoked_and_restored() {
     let mut settle = |partition: i32| {
         for (version, connection) in &mut sessions {
             eventually(
-                PATIENCE,
+                HANG_TIMEOUT,
                 "the large batch is refused and the small one is stored",
                 || holds(connection, *version, &topic, partition).then_some(()),
             );
@@ -198,7 +202,7 @@ fn a_rule_applies_to_open_connections_while_describe_is_revoked_and_restored() {
     settle(0);
     let sees = |is_seen: bool| {
         eventually(
-            PATIENCE,
+            HANG_TIMEOUT,
             &format!("the control plane can read the topics: {is_seen}"),
             || {
                 let (_, body) = sizegate.get("/readyz");
@@ -231,12 +235,12 @@ fn odd(codec: Codec, records: usize) -> Bytes {
     for at in 0..records {
         let record = Record {
             timestamp_delta: if at == 0 { -(1 << 40) } else { 0 },
-            ..Record::of_a(0)
+            ..Record::filled(0)
         };
         plain.extend(record.encode(0));
     }
     let count = i32::try_from(records).unwrap();
-    batch((0..records).map(|_| Record::of_a(0)))
+    batch((0..records).map(|_| Record::filled(0)))
         .codec(codec)
         .count(count)
         .payload(compress(codec, &plain))
@@ -353,7 +357,7 @@ fn a_batch_of_an_unknown_transaction_gets_the_brokers_error_unless_a_rule_refuse
             .map(|(stem, bytes)| (kafka.topic(stem, 1, &limits), bytes));
         for version in 9..=13 {
             let send = |address: String, topic: &Topic, bytes: usize| {
-                let records = batch([Record::of_a(bytes)])
+                let records = batch([Record::filled(bytes)])
                     .producer(1 << 40, 0, 0)
                     .transactional()
                     .build();

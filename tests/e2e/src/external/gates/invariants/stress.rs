@@ -17,7 +17,7 @@ use kafka_protocol::messages::{CreateTopicsRequest, TopicName};
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::client::text;
 use sizegate_test_support::{
-    Connection, Kafka, Part, Random, Record, Sizegate, Topic, admin, batch, lock, number_from,
+    Connection, Kafka, Part, Random, Record, Sizegate, Topic, admin, batch, env_number, lock,
     unique,
 };
 
@@ -25,10 +25,10 @@ use super::live;
 use super::live::OverWhenDropped;
 
 /// The maximum time until a valid record is accepted. It allows for paused brokers, leader elections and a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 const BROKERS: i32 = 3;
 const TOPICS: usize = 4;
-const MOST_PARTITIONS: i32 = 6;
+const MAX_PARTITIONS: i32 = 6;
 const WRITERS: u64 = 6;
 /// The rule's `record_bytes`.
 const LIMIT: usize = 1_000;
@@ -91,7 +91,7 @@ fn add(counter: &AtomicU64) {
 
 #[test]
 fn a_rule_is_enforced_while_topics_partitions_and_acls_change_and_brokers_pause() {
-    let seconds = number_from("SIZEGATE_STRESS_SECONDS", 20);
+    let seconds = env_number("SIZEGATE_STRESS_SECONDS", 20);
     let kafka = live::guarded(BROKERS);
     let stem = unique("stress");
     let rule = format!(
@@ -126,7 +126,7 @@ fn a_rule_is_enforced_while_topics_partitions_and_acls_change_and_brokers_pause(
             if world.counts.has_all() {
                 Duration::from_secs(seconds)
             } else {
-                Duration::from_secs(seconds) + PATIENCE
+                Duration::from_secs(seconds) + HANG_TIMEOUT
             }
         };
         // A failed assertion in any thread stops the whole test.
@@ -175,7 +175,7 @@ impl World {
     /// Creates, deletes and immediately recreates topics at random, and adds partitions to them, until the test ends.
     fn change_topics(&self, random: &mut Random) {
         while !self.is_over() {
-            let name = random.pick(&self.names()).unwrap();
+            let name = random.try_choose(&self.names()).unwrap();
             let life = lock(&self.lives).get(&name).cloned();
             match life {
                 None => self.create(&name, 1 + random.below(2) as i32),
@@ -185,7 +185,7 @@ impl World {
                         self.create(&name, 1 + random.below(3) as i32);
                     }
                 }
-                Some(life) if life.partitions < MOST_PARTITIONS => {
+                Some(life) if life.partitions < MAX_PARTITIONS => {
                     admin::create_partitions(&self.kafka.node(1), &name, life.partitions + 1);
                     add(&self.counts.grown);
                     if let Some(life) = lock(&self.lives).get_mut(&name) {
@@ -320,7 +320,7 @@ impl<'a> Writer<'a> {
             let mut lives: Vec<Life> = lock(&self.world.lives).values().cloned().collect();
             if self.random.one_in(2) {
                 self.violate(&mut lives);
-            } else if let Some(life) = self.random.pick(&lives) {
+            } else if let Some(life) = self.random.try_choose(&lives) {
                 self.comply(&life);
             } else {
                 self.world.pause(20);
@@ -332,7 +332,7 @@ impl<'a> Writer<'a> {
     /// deleted, and the partition may not exist.
     fn violate(&mut self, lives: &mut Vec<Life>) {
         lives.extend(lock(&self.world.gone).iter().cloned());
-        let Some(life) = self.random.pick(lives) else {
+        let Some(life) = self.random.try_choose(lives) else {
             return self.world.pause(20);
         };
         let partition = self.random.below(life.partitions as u64 + 2) as i32;
@@ -386,7 +386,7 @@ impl<'a> Writer<'a> {
                 return add(&self.world.counts.given_up);
             }
             assert!(
-                took < PATIENCE,
+                took < HANG_TIMEOUT,
                 "v{version} {life:?}-{partition}: {code} {text:?}"
             );
             self.world.pause(50);
@@ -424,7 +424,7 @@ impl<'a> Writer<'a> {
     fn records(&mut self, bytes: usize) -> Bytes {
         self.sent += 1;
         let codec = [Codec::None, Codec::Gzip][self.random.below(2) as usize];
-        batch([Record::of_a(bytes)])
+        batch([Record::filled(bytes)])
             .base_timestamp(self.sent)
             .codec(codec)
             .build()

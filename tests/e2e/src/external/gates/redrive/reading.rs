@@ -13,7 +13,7 @@ fn records_before_the_copy_and_other_partitions_are_not_read() {
     let (direct, time) = (kafka().bootstrap(), now_ms());
     // The broker accepts this batch, but the commands refuse to decompress its 300 MB. They fail if they try to read it.
     let unreadable = |timestamp_ms| {
-        let records = batch(vec![Record::of_a(1_000_000); 300]);
+        let records = batch(vec![Record::filled(1_000_000); 300]);
         records
             .codec(super::Codec::Zstd)
             .base_timestamp(timestamp_ms)
@@ -59,9 +59,9 @@ fn a_redrive_is_found_although_the_producers_clock_is_ahead() {
 fn max_rate_paces_the_side_topic_and_the_origin() {
     let topics = Topics::new(&[]);
     let time = now_ms();
-    topics.send_at(&topics.proxy().node(1), time, [Record::of_a(200_000)]);
+    topics.send_at(&topics.proxy().node(1), time, [Record::filled(200_000)]);
     topics.send_at(&kafka().bootstrap(), time - 1, [Record::value("first")]);
-    topics.send_at(&kafka().bootstrap(), time, [Record::of_a(200_000)]);
+    topics.send_at(&kafka().bootstrap(), time, [Record::filled(200_000)]);
     for name in ["list", "redrive"] {
         let started = Instant::now();
         topics.run(&format!("{name} --max-rate 100000"), HIGH, 1);

@@ -29,7 +29,7 @@ fn a_record_that_librdkafka_retried_during_an_outage_returns_once() {
             main.name, side.name
         )
     };
-    let proxy = Sizegate::before(&kafka.node(1))
+    let proxy = Sizegate::builder(&kafka.node(1))
         .yaml(&rules("256KiB"))
         .start();
     kafka.kill(follower);
@@ -60,7 +60,7 @@ fn a_record_that_librdkafka_retried_during_an_outage_returns_once() {
         &main.name,
         &[("min.insync.replicas", Some("1"))],
     );
-    assert_eq!(producer.finish().where_is("ok", true).len(), 3);
+    assert_eq!(producer.finish().lines_where("ok", true).len(), 3);
 
     let (copies, before) = (end(&side.name), end(&main.name));
     let yaml = format!(
@@ -119,14 +119,14 @@ fn equal_records_of_one_batch_all_return_and_their_repeats_only_on_request() {
 fn copies_that_differ_in_one_field_or_have_no_timestamp_are_not_repeats() {
     let topics = Topics::new(&[]);
     let proxy = topics.proxy();
-    let record = || Record::of_a(2_000);
+    let record = || Record::filled(2_000);
     let cases = [
         ("app", 0, TIME, record()),
         ("other", 0, TIME, record()),
         ("app", 1, TIME, record()),
         ("app", 0, TIME + 120_001, record()),
         ("app", 0, TIME, record().key("")),
-        ("app", 0, TIME, Record::of_a(2_001)),
+        ("app", 0, TIME, Record::filled(2_001)),
         ("app", 0, TIME, record().header("trace", "1")),
         ("app", 0, TIME, record().header("trace", "2")),
         ("app", 0, -1, record()),

@@ -61,7 +61,7 @@ fn a_deleted_record_with_a_future_timestamp_hides_no_redrive() {
     );
     // The second of these two records starts a new segment.
     for _ in 0..2 {
-        topics.send_at(&broker, now_ms - 600_000, [Record::of_a(600_000)]);
+        topics.send_at(&broker, now_ms - 600_000, [Record::filled(600_000)]);
     }
     delete_below(&topics, 1);
     topics.send_at(&topics.proxy().node(1), now_ms, [large(0)]);

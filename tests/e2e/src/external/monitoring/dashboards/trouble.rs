@@ -64,7 +64,7 @@ impl Trouble {
                     action: observe";
         let family =
             "families: {members: [{main: orders, dead_letter: [orders-dlt], alignment: warn}]}";
-        let mut sizegate = Sizegate::before(&kafka.bootstrap())
+        let mut sizegate = Sizegate::builder(&kafka.bootstrap())
             .listener("frame_bytes: 4MiB")
             .yaml(&format!(
                 "{family}\n{}{yaml}\n{}",
@@ -85,7 +85,7 @@ impl Trouble {
             lingering: None,
         };
         // Consumers start at the topic's first batch, so make it a large one.
-        let halves = [0, 1].map(|seed| Record::of_random(900_000, seed));
+        let halves = [0, 1].map(|seed| Record::random(900_000, seed));
         let first = batch(halves).base_timestamp(NO_TIME).build();
         let part = Part::new(&trouble.orders, first);
         let stored = trouble
@@ -125,7 +125,7 @@ impl Trouble {
             .lingering
             .as_ref()
             .expect("the lingering producer was started");
-        assert!(lingering.is_running(), "{}", lingering.last_words());
+        assert!(lingering.is_running(), "{}", lingering.output_tail());
         // A busy machine can delay all of a producer's records equally, which hides the lingering. Retry with a new producer.
         if self.round.is_multiple_of(50)
             && self.sizegate.metrics().sum("linger_suspects_total", &[]) == 0.0
@@ -137,7 +137,7 @@ impl Trouble {
         self.resend();
         self.break_frames();
         self.raise_a_limit();
-        self.claims.make(&self.sizegate, self.round);
+        self.claims.run_round(&self.sizegate, self.round);
         for _ in 0..2 {
             // The fetch limit is below the first batch's size. The broker returns that batch anyway, and the
             // offset never advances.
@@ -174,28 +174,28 @@ impl Trouble {
             let responses = connection.produce(PRODUCE, 1, &[Part::new(topic, records)]);
             assert_eq!(responses[0].code, expected, "{:?}", responses[0].text);
         };
-        let halves = [0, 1].map(|seed| Record::of_random(900_000, seed));
+        let halves = [0, 1].map(|seed| Record::random(900_000, seed));
         send(&self.orders, batch(halves), 0);
         for power in 0..6 {
-            let records = (0..3).map(|seed| Record::of_random(200 << power, seed));
+            let records = (0..3).map(|seed| Record::random(200 << power, seed));
             send(&self.orders, batch(records), 0);
         }
         for codec in [Codec::Lz4, Codec::Zstd, Codec::Gzip] {
-            let records = (0..20).map(|_| Record::of_a(5_000));
+            let records = (0..20).map(|_| Record::filled(5_000));
             send(&self.orders, batch(records).codec(codec), 0);
         }
         send(
             &self.orders,
-            batch([Record::of_a(100), Record::of_random(1_700_000, 1)]),
+            batch([Record::filled(100), Record::random(1_700_000, 1)]),
             10,
         );
         send(&self.orders, batch_of_bytes(2_200_000), 10);
-        let uncompressed = (0..2).map(|_| Record::of_a(1_400_000));
+        let uncompressed = (0..2).map(|_| Record::filled(1_400_000));
         send(&self.orders, batch(uncompressed).codec(Codec::Gzip), 10);
-        send(&self.invoices, batch([Record::of_random(2_000, 1)]), 0);
+        send(&self.invoices, batch([Record::random(2_000, 1)]), 0);
         // Vary the volume from round to round, as in real traffic.
         for seed in 0..self.round * 7 % 11 {
-            let records = (0..4).map(|at| Record::of_random(9_000 << (seed % 5), seed * 4 + at));
+            let records = (0..4).map(|at| Record::random(9_000 << (seed % 5), seed * 4 + at));
             send(&self.shipments, batch(records), 0);
         }
     }
@@ -203,7 +203,7 @@ impl Trouble {
     /// Resends a refused batch unchanged, as the Java producer does up to version 4.1.
     fn resend(&self) {
         let mut connection = self.connect("apache-kafka-java", "3.9.1");
-        let halves = [2, 3].map(|seed| Record::of_random(1_100_000, seed));
+        let halves = [2, 3].map(|seed| Record::random(1_100_000, seed));
         let records = batch(halves).producer(7, 0, 0).build();
         for _ in 0..3 {
             connection.produce(PRODUCE, 1, &[Part::new(&self.orders, records.clone())]);
@@ -221,7 +221,7 @@ impl Trouble {
             "sizegate closes the connection"
         );
         let mut connection = self.connect("kgo", "1.22.0");
-        let records = (0..5).map(|seed| Record::of_random(1_000_000, seed));
+        let records = (0..5).map(|seed| Record::random(1_000_000, seed));
         let part = Part::new(&self.orders, batch(records).build());
         let responses = connection.produce(PRODUCE, 1, &[part]);
         assert_eq!(responses[0].code, 10, "{:?}", responses[0].text);

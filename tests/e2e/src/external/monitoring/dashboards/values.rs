@@ -2,7 +2,7 @@
 
 use sizegate_test_support::{Connection, Kafka, Part, Record, Sizegate, batch, eventually};
 
-use super::{DASHBOARDS, PATIENCE, Prometheus, Query, queries};
+use super::{DASHBOARDS, HANG_TIMEOUT, Prometheus, Query, queries};
 
 impl Prometheus {
     fn numbers(&self, query: &Query) -> Vec<f64> {
@@ -27,7 +27,7 @@ fn panels_show_the_true_values_when_nothing_is_wrong_and_after_one_refusal() {
             .iter()
             .find(|query| query.place.contains(panel))
             .unwrap();
-        eventually(PATIENCE, &format!("{panel} shows {expected}"), || {
+        eventually(HANG_TIMEOUT, &format!("{panel} shows {expected}"), || {
             let numbers = prometheus.numbers(query);
             matches!(numbers[..], [found] if (found - expected).abs() <= expected * 1e-9)
                 .then_some(())
@@ -35,7 +35,7 @@ fn panels_show_the_true_values_when_nothing_is_wrong_and_after_one_refusal() {
     };
     let mut connection = Connection::open(sizegate.bootstrap());
     let mut send = |bytes| {
-        let part = Part::new(&topic, batch([Record::of_a(bytes)]).build());
+        let part = Part::new(&topic, batch([Record::filled(bytes)]).build());
         connection.produce(9, -1, &[part])[0].code
     };
 
@@ -44,7 +44,7 @@ fn panels_show_the_true_values_when_nothing_is_wrong_and_after_one_refusal() {
         .iter()
         .find(|query| query.place.contains("\"Batch size and limit\" (\"A"))
         .unwrap();
-    eventually(PATIENCE, "the histogram has a rate", || {
+    eventually(HANG_TIMEOUT, "the histogram has a rate", || {
         assert_eq!(send(270_000), 0);
         std::thread::sleep(std::time::Duration::from_millis(200));
         prometheus.numbers(median).pop()
@@ -80,7 +80,7 @@ fn panels_show_the_true_values_when_nothing_is_wrong_and_after_one_refusal() {
     shows("Topics with the most refusals", 1.0);
     shows("Topics closest to a limit", 1.0);
 
-    eventually(PATIENCE, "the topic is quiet", || {
+    eventually(HANG_TIMEOUT, "the topic is quiet", || {
         prometheus.numbers(median).is_empty().then_some(())
     });
     for query in all {

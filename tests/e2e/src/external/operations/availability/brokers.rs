@@ -3,14 +3,14 @@
 use std::net::TcpListener;
 
 use sizegate_test_support::fixtures::bootstrap::{bootstrap, broker};
-use sizegate_test_support::fixtures::secured::guarded;
+use sizegate_test_support::fixtures::secured::secured_kafka;
 use sizegate_test_support::kafka::PLAIN_USER;
 use sizegate_test_support::scripted::{Broker, Step};
 use sizegate_test_support::{
     Connection, KAFKA_VERSIONS, Kafka, Sizegate, admin, command, eventually,
 };
 
-use crate::availability::PATIENCE;
+use crate::availability::HANG_TIMEOUT;
 use crate::availability::brokers::{becomes_unready, hanging_after_api_versions};
 
 fn finding(yaml: &str, rule: &str) -> Option<serde_json::Value> {
@@ -34,7 +34,7 @@ fn a_client_gets_metadata_however_the_first_bootstrap_servers_fail() {
         .map(|one| one.local_addr().unwrap().to_string())
         .collect();
     servers.extend([closing.bootstrap(), http.bootstrap(), kafka.bootstrap()]);
-    let sizegate = Sizegate::before(&servers.join(",")).start();
+    let sizegate = Sizegate::builder(&servers.join(",")).start();
     assert_eq!(
         bootstrap(sizegate.bootstrap()),
         bootstrap(kafka.bootstrap())
@@ -43,19 +43,19 @@ fn a_client_gets_metadata_however_the_first_bootstrap_servers_fail() {
 
 #[test]
 fn a_bootstrap_server_that_answers_only_api_versions_does_not_hide_a_broker() {
-    let (kafka, (silent, _)) = (guarded(), hanging_after_api_versions(true));
+    let (kafka, (silent, _)) = (secured_kafka(), hanging_after_api_versions(true));
     for first in [
         silent.bootstrap(),
         kafka.controllers(),
         kafka.sasl_bootstrap(),
     ] {
-        let sizegate = Sizegate::before(&format!("{first},{}", kafka.bootstrap())).start();
+        let sizegate = Sizegate::builder(&format!("{first},{}", kafka.bootstrap())).start();
         assert_eq!(
             bootstrap(sizegate.bootstrap()),
             bootstrap(kafka.bootstrap()),
             "{first}"
         );
-        eventually(PATIENCE, "the control plane is up", || {
+        eventually(HANG_TIMEOUT, "the control plane is up", || {
             (sizegate.metrics().sum("control_plane_up", &[]) == 1.0).then_some(())
         });
     }
@@ -63,7 +63,7 @@ fn a_bootstrap_server_that_answers_only_api_versions_does_not_hide_a_broker() {
 
 #[test]
 fn a_bootstrap_server_that_answers_only_api_versions_does_not_hide_a_sasl_listener() {
-    let (kafka, (silent, _)) = (guarded(), hanging_after_api_versions(true));
+    let (kafka, (silent, _)) = (secured_kafka(), hanging_after_api_versions(true));
     let (user, password) = PLAIN_USER;
     let login =
         format!("admin: {{sasl: {{mechanism: PLAIN, username: {user}, password: {password}}}}}");
@@ -74,7 +74,7 @@ fn a_bootstrap_server_that_answers_only_api_versions_does_not_hide_a_sasl_listen
     ]
     .join(",");
     let proxies = [login.as_str(), "admin: {refresh_interval: 1h}"]
-        .map(|admin| Sizegate::before(&servers).cluster(admin).start_unready());
+        .map(|admin| Sizegate::builder(&servers).cluster(admin).start_unready());
     for sizegate in proxies {
         sizegate.wait_until_ready();
         let mut connection = Connection::open(sizegate.bootstrap());
@@ -85,20 +85,20 @@ fn a_bootstrap_server_that_answers_only_api_versions_does_not_hide_a_sasl_listen
 
 #[test]
 fn a_controller_is_not_a_usable_broker() {
-    let sizegate = Sizegate::before(&guarded().controllers()).start_unready();
+    let sizegate = Sizegate::builder(&secured_kafka().controllers()).start_unready();
     becomes_unready(&sizegate, "have no version of Metadata in common");
 }
 
 #[test]
 fn without_credentials_readiness_uses_the_clients_broker_list_until_it_expires() {
-    let sizegate = Sizegate::before(&guarded().sasl_bootstrap())
+    let sizegate = Sizegate::builder(&secured_kafka().sasl_bootstrap())
         .env("SIZEGATE__LISTENER__NODE_PORTS__NODE_IDS", "5")
         .start();
     let mut connection = Connection::open(sizegate.bootstrap());
     connection.sasl_plain(PLAIN_USER.0, PLAIN_USER.1);
     admin::metadata(&mut connection, &[]);
     becomes_unready(&sizegate, "broker ids [1] are all outside");
-    eventually(2 * PATIENCE, "the broker list expires", || {
+    eventually(2 * HANG_TIMEOUT, "the broker list expires", || {
         (sizegate.get("/readyz").0 == 200).then_some(())
     });
 }
@@ -138,11 +138,11 @@ fn check_finds_bootstrap_servers_of_different_clusters() {
 #[test]
 fn failing_over_to_another_cluster_is_logged_and_the_old_topics_are_dropped() {
     let (first, kafka) = (
-        Broker::sound(&[("only-in-first", 1, 1000)]),
+        Broker::healthy(&[("only-in-first", 1, 1000)]),
         Kafka::shared(KAFKA_VERSIONS[0]),
     );
     let servers = format!("{},{}", first.bootstrap(), kafka.bootstrap());
-    let sizegate = Sizegate::before(&servers)
+    let sizegate = Sizegate::builder(&servers)
         .cluster("admin: {refresh_interval: 1h}")
         .start();
     let knows = |topic: &str| {
@@ -158,7 +158,7 @@ fn failing_over_to_another_cluster_is_logged_and_the_old_topics_are_dropped() {
         &bootstrap(kafka.bootstrap()),
     ]);
     assert!(!knows("only-in-first"));
-    eventually(PATIENCE, "the new cluster is read", || {
+    eventually(HANG_TIMEOUT, "the new cluster is read", || {
         knows(&topic.name).then_some(())
     });
 }

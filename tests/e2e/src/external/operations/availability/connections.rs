@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use sizegate_test_support::client::{frame, produce_request};
 use sizegate_test_support::{
-    Connection, KAFKA_VERSIONS, Kafka, Part, Record, Sizegate, at_last, batch, batch_of_bytes,
+    Connection, KAFKA_VERSIONS, Kafka, Part, Record, Sizegate, batch, batch_of_bytes,
+    retry_if_timing_fails,
 };
 
-use crate::availability::PATIENCE;
+use crate::availability::HANG_TIMEOUT;
 
 /// Sends an oversized record with acks=0, and then small records without reading, as kafka-go does. Returns the number of
 /// small records that were written without an error.
@@ -16,7 +17,7 @@ fn written_after_refusal(address: &str, oversized: &Part) -> usize {
     let mut connection = Connection::open(address);
     connection.api_versions("raw", "1");
     connection.send_produce(9, 0, std::slice::from_ref(oversized));
-    assert!(connection.is_closed_within(PATIENCE));
+    assert!(connection.is_closed_within(HANG_TIMEOUT));
     let small = Part::new(&oversized.topic, batch([Record::value("x")]).build());
     let request = frame(&produce_request(None, 0, &[small]), 9, 9, None);
     let written = (0..50).take_while(|_| {
@@ -34,7 +35,7 @@ fn a_producer_without_acks_loses_no_more_records_than_with_the_broker_alone() {
     let direct = written_after_refusal(&kafka.bootstrap(), &oversized);
     // In observe mode, the broker refuses the batch and closes the connection.
     let sizegate = Sizegate::start(kafka, "mode: observe");
-    at_last(
+    retry_if_timing_fails(
         || match written_after_refusal(&sizegate.node(1), &oversized) {
             lost if lost <= direct => Ok(()),
             lost => Err(format!("{lost} lost, directly {direct}")),

@@ -4,8 +4,8 @@ use std::net::TcpListener;
 use std::sync::OnceLock;
 
 use serde_json::Value;
-use sizegate_test_support::command::Ran;
-use sizegate_test_support::fixtures::secured::guarded;
+use sizegate_test_support::command::CommandOutput;
+use sizegate_test_support::fixtures::secured::secured_kafka;
 use sizegate_test_support::kafka::PLAIN_USER;
 use sizegate_test_support::{
     Connection, KAFKA_VERSIONS, Kafka, KafkaOptions, Part, Sizegate, batch_of_bytes, eventually,
@@ -13,7 +13,7 @@ use sizegate_test_support::{
 };
 
 use super::{MAKE_CERTIFICATES, MAKE_VERSION_1};
-use crate::inputs::{Folder, PATIENCE, advised_commands, assert_has};
+use crate::inputs::{Folder, HANG_TIMEOUT, advised_commands, assert_has};
 
 /// Returns a broker whose TLS listener requires client certificates and whose SASL sessions last two seconds. One test
 /// replaces the certificate of the broker's SASL_SSL listener.
@@ -53,8 +53,8 @@ fn login() -> String {
 }
 
 /// Runs `check --cluster`, and retries if a busy broker did not answer in time.
-fn check_cluster(folder: &Folder, yaml: &str) -> Ran {
-    eventually(PATIENCE, "an answer from the broker", || {
+fn check_cluster(folder: &Folder, yaml: &str) -> CommandOutput {
+    eventually(HANG_TIMEOUT, "an answer from the broker", || {
         let ran = folder.sizegate(&["check", "--cluster", "--output", "json"], yaml, &[]);
         (!ran.out.contains("timed out") && !ran.out.contains("did not answer")).then_some(ran)
     })
@@ -62,7 +62,7 @@ fn check_cluster(folder: &Folder, yaml: &str) -> Ran {
 
 pub fn wait_for_control_plane(proxy: &Sizegate, is_up: bool) {
     proxy.log_line(&["sizegate is listening"]);
-    eventually(PATIENCE, &format!("control plane up: {is_up}"), || {
+    eventually(HANG_TIMEOUT, &format!("control plane up: {is_up}"), || {
         (proxy.metrics().sum("control_plane_up", &[]) == f64::from(is_up)).then_some(())
     });
 }
@@ -82,14 +82,14 @@ fn the_control_planes_certificate_is_never_presented_for_clients() {
         format!("tls: {{{}}}", ca(kafka)),
         format!("admin: {{tls: {{{}}}}}", identity(kafka, "client")),
     );
-    let proxy = Sizegate::before(&kafka.tls_bootstrap())
+    let proxy = Sizegate::builder(&kafka.tls_bootstrap())
         .cluster(&tls)
         .cluster(&own)
         .start_unready();
     wait_for_control_plane(&proxy, true);
     assert!(produce(&proxy).is_err());
     assert_eq!(kafka.latest_offset(&topic.name, 0), 0);
-    let body = eventually(PATIENCE, "not ready", || {
+    let body = eventually(HANG_TIMEOUT, "not ready", || {
         let (status, body) = proxy.get("/readyz");
         (status == 503 && body.contains("cluster.tls.cert_file")).then_some(body)
     });
@@ -110,7 +110,7 @@ fn the_control_planes_certificate_is_never_presented_for_clients() {
 
     // By contrast, a certificate in `cluster.tls` is presented for clients, so the broker admits an anonymous client.
     let shared = format!("tls: {{{}, {}}}", ca(kafka), identity(kafka, "client"));
-    let proxy = Sizegate::before(&kafka.tls_bootstrap())
+    let proxy = Sizegate::builder(&kafka.tls_bootstrap())
         .cluster(&shared)
         .start();
     assert_eq!(produce(&proxy), Ok(0));
@@ -145,7 +145,7 @@ fn the_control_planes_certificate_is_reloaded() {
     };
     install("expired");
     let own = folder.path("own.pem");
-    let proxy = Sizegate::before(&kafka.tls_bootstrap())
+    let proxy = Sizegate::builder(&kafka.tls_bootstrap())
         // The certificate for clients is valid, but the control plane must not fall back to it.
         .cluster(&format!(
             "tls: {{{}, {}}}",
@@ -234,7 +234,8 @@ fn a_certificate_shared_with_anonymous_clients_is_a_warning_and_an_error_finding
         assert_has(&folder.accepted(&yaml)["advice"].to_string(), FINDING);
     }
 
-    let sasl = |more: &str| cluster(guarded(), guarded().sasl_tls_bootstrap(), more) + &open;
+    let sasl =
+        |more: &str| cluster(secured_kafka(), secured_kafka().sasl_tls_bootstrap(), more) + &open;
     for yaml in [
         mtls.clone() + &listener("127.0.0.1", ""),
         mtls.clone()
@@ -260,10 +261,12 @@ fn a_certificate_shared_with_anonymous_clients_is_a_warning_and_an_error_finding
     // The warning depends on whether the broker requires a login, not on whether credentials are configured. Retry, because
     // a busy broker may miss the deadline of one attempt.
     let needless_login = cluster(kafka, kafka.tls_bootstrap(), &login()) + &open;
-    eventually(PATIENCE, "a warning", || {
+    eventually(HANG_TIMEOUT, "a warning", || {
         warns(&needless_login).then_some(())
     });
-    eventually(PATIENCE, "no warning", || (!warns(&sasl(""))).then_some(()));
+    eventually(HANG_TIMEOUT, "no warning", || {
+        (!warns(&sasl(""))).then_some(())
+    });
 }
 
 #[test]
@@ -303,7 +306,7 @@ fn broker_certificates_that_other_clients_accept_work_once_reissued_as_advised()
     ] {
         folder.shell(make);
         let yaml = check(ca_file);
-        let error = eventually(PATIENCE, cause, || {
+        let error = eventually(HANG_TIMEOUT, cause, || {
             let error = check_cluster(&folder, &yaml).json()["error"]
                 .as_str()?
                 .to_owned();
@@ -312,7 +315,7 @@ fn broker_certificates_that_other_clients_accept_work_once_reissued_as_advised()
         assert!(!error.contains("server_name"), "{error}");
         folder.shell(&advised_commands(&error)[0].replace("HOST", "localhost"));
         let yaml = check(ca_file);
-        eventually(PATIENCE, "the reissued certificate is accepted", || {
+        eventually(HANG_TIMEOUT, "the reissued certificate is accepted", || {
             (check_cluster(&folder, &yaml).json()["cluster"]["brokers"][0] == 1).then_some(())
         });
     }

@@ -30,7 +30,7 @@ fn set_password(user: &str, password: &str) {
 
 fn logged_in_as(user: &str, password: &str) -> Sizegate {
     let sasl = format!("{{mechanism: SCRAM-SHA-256, username: {user}, {password}}}");
-    let proxy = Sizegate::before(&broker().sasl_bootstrap())
+    let proxy = Sizegate::builder(&broker().sasl_bootstrap())
         .cluster(&format!("admin: {{refresh_interval: 300ms, sasl: {sasl}}}"))
         .start_unready();
     wait_for_control_plane(&proxy, true);

@@ -7,7 +7,7 @@ use std::io::Write as _;
 use bytes::Bytes;
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::inspect::make::{
-    self, COMPRESSED, batch_of, encode, noise, text, value,
+    self, COMPRESSED, batch_of, encode, random_bytes, text, value,
 };
 
 pub const MIB: usize = 1 << 20;
@@ -20,7 +20,9 @@ pub fn ordinary(codec: Codec, bytes: usize) -> Bytes {
 
 /// Returns valid batches of up to 1 MiB, in every codec. Each expands to at most 16 times its size or to at most 4.5 MiB.
 pub fn valid() -> Vec<Bytes> {
-    let random: Vec<_> = (0..16).map(|seed| value(noise(seed, 60_000))).collect();
+    let random: Vec<_> = (0..16)
+        .map(|seed| value(random_bytes(seed, 60_000)))
+        .collect();
     let batches = COMPRESSED.into_iter().flat_map(|codec| {
         [
             ordinary(codec, 20_000),
@@ -58,7 +60,7 @@ pub fn zstd_window(window_log: u32, mib: usize) -> Bytes {
 /// Returns a valid batch of about `wire_bytes` that expands to 12 MB with a window of 16 MiB.
 pub fn zstd_large_window(wire_bytes: usize) -> Bytes {
     let mut records: Vec<_> = (0..wire_bytes as u64 / 60_000)
-        .map(|seed| value(noise(seed, 60_000)))
+        .map(|seed| value(random_bytes(seed, 60_000)))
         .collect();
     records.resize(200, value(vec![0; 60_000]));
     batch_of(Codec::Zstd, &zstd(24, &make::records(&records)), 200).into()

@@ -6,7 +6,7 @@ use sizegate_test_support::{
     batch_of_bytes, command, eventually,
 };
 
-use super::{PATIENCE, batches};
+use super::{HANG_TIMEOUT, batches};
 
 const LARGE: [(&str, &str); 1] = [("max.message.bytes", "16000000")];
 
@@ -25,7 +25,11 @@ fn assert_java_delivers(kafka: &Kafka, proxy: &Sizegate, partitions: usize, valu
         .arg("spread", partitions)
         .arg("together", true)
         .run();
-    assert_eq!(output.where_is("ok", true).len(), partitions, "{output:?}");
+    assert_eq!(
+        output.lines_where("ok", true).len(),
+        partitions,
+        "{output:?}"
+    );
     assert!((0..partitions).all(|index| kafka.latest_offset(&topic.name, index as i32) == 1));
 }
 
@@ -56,7 +60,7 @@ fn a_request_above_the_brokers_limit_is_delivered_except_for_a_batch_that_cannot
         Sizegate::start(&kafka, ""),
     );
     let part = |index, bytes| Part::at(&topic, index, batch_of_bytes(bytes).build());
-    let results = eventually(PATIENCE, "the broker's limit is known", || {
+    let results = eventually(HANG_TIMEOUT, "the broker's limit is known", || {
         let mut connection = Connection::open(proxy.node(1));
         connection.send_produce(
             13,
@@ -137,7 +141,7 @@ fn the_parts_of_a_request_are_judged_one_by_one_and_keep_their_place_in_the_pipe
 #[test]
 fn a_batch_above_the_memory_limit_is_refused_for_memory_only_if_its_records_must_be_read() {
     let kafka = Kafka::shared(LATEST_KAFKA);
-    let records = batch([Record::of_a(15_000_000)]).build();
+    let records = batch([Record::filled(15_000_000)]).build();
     for (rule, refusal, skipped) in [
         (
             "limits: {record_bytes: 16MiB}, codecs: {allow: [none]}",
@@ -211,7 +215,7 @@ fn check_states_the_ceiling_for_diverting_and_a_higher_limit_raises_it() {
         assert!(checked.out.contains(ceiling), "{checked:?}");
         let proxy = Sizegate::start(kafka, &yaml);
         let send = |codec, bytes| {
-            let records = batch([Record::of_a(10), Record::of_a(bytes)])
+            let records = batch([Record::filled(10), Record::filled(bytes)])
                 .codec(codec)
                 .build();
             Connection::open(proxy.node(1))

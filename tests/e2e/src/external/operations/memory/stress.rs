@@ -20,12 +20,12 @@ use sizegate_test_support::client::{frame, produce_request};
 use sizegate_test_support::scripted_s3::{Fault, S3};
 use sizegate_test_support::{
     Connection, KAFKA_VERSIONS, Kafka, KafkaOptions, Part, Random, Record, Sizegate, Topic, batch,
-    number_from,
+    env_number,
 };
 
 use super::batches::{self, MIB};
 use super::footprint::Footprint;
-use super::{PATIENCE, fetch, offloading};
+use super::{HANG_TIMEOUT, fetch, offloading};
 
 /// The default `request.timeout.ms` of Kafka's clients. `scripts/bench.sh contention` measures the latency.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -75,7 +75,7 @@ impl Load {
             stream.shutdown(Shutdown::Both).unwrap();
         }
         streams.push(stream.try_clone().unwrap());
-        Connection::over(stream)
+        Connection::from_stream(stream)
     }
 
     fn end(&self) {
@@ -132,7 +132,7 @@ impl Load {
         // As with a real client, the broker's handshake is over before the first Produce request's timeout begins.
         connection.api_versions("stress", "1");
         while self.runs() {
-            let index = random.place(batches.len());
+            let index = random.index(batches.len());
             let request = request(topic, &batches[index]);
             let _ = connection.stream().write_all(&request);
             if matches!(wait, Wait::InTurnFrom(first) if index >= first) {
@@ -229,14 +229,14 @@ fn stress(limit_mib: usize, store: Option<S3>) {
     );
     // The sidecar runs without TLS, so that it also uses pipes for splicing.
     let mut proxy = match store {
-        Some(_) => Sizegate::before(&kafka.tls_bootstrap()).cluster(&format!(
+        Some(_) => Sizegate::builder(&kafka.tls_bootstrap()).cluster(&format!(
             "tls: {{ca_file: {}}}",
             kafka.certs().ca().display()
         )),
-        None => Sizegate::before(&kafka.bootstrap()),
+        None => Sizegate::builder(&kafka.bootstrap()),
     }
     .yaml(&yaml);
-    let workers = number_from("SIZEGATE_STRESS_WORKERS", 0);
+    let workers = env_number("SIZEGATE_STRESS_WORKERS", 0);
     if workers > 0 {
         proxy = proxy.arg(&format!("--workers={workers}"));
     }
@@ -262,15 +262,15 @@ fn stress(limit_mib: usize, store: Option<S3>) {
     // In a sidecar, these requests are the largest that can be buffered.
     let budget_bytes = proxy.metrics().sum("memory_budget_bytes", &[]) as usize;
     let large_bytes = (16 * MIB).min(budget_bytes - 1_000);
-    let large = |seed| batch([Record::of_random(large_bytes, seed)]).build();
+    let large = |seed| batch([Record::random(large_bytes, seed)]).build();
     let large: Vec<Bytes> = (0..4).map(large).collect();
     if let Some(store) = &store {
         large.iter().for_each(|batch| send(&values, 0, batch));
-        store.always("PUT", Some(Fault::Late));
+        store.set_persistent_fault("PUT", Some(Fault::Delayed));
     }
     let (valid, expanding) = (batches::valid(), &batches::expanding());
     let mixed = &[Codec::None, Codec::Lz4].map(|codec| {
-        batch([Record::of_a(100), Record::of_random(700_000, 1)])
+        batch([Record::filled(100), Record::random(700_000, 1)])
             .codec(codec)
             .build()
     });
@@ -290,9 +290,9 @@ fn stress(limit_mib: usize, store: Option<S3>) {
     });
     let _idle: Vec<Connection> = idle.collect();
 
-    let seed = number_from("SIZEGATE_STRESS_SEED", 1);
+    let seed = env_number("SIZEGATE_STRESS_SEED", 1);
     let random = |index: u64| Random(seed * 1_000 + index + 1);
-    let duration = Duration::from_secs(number_from("SIZEGATE_STRESS_SECONDS", 5));
+    let duration = Duration::from_secs(env_number("SIZEGATE_STRESS_SECONDS", 5));
     let (checked, values, backlog, admin) = (&checked, &values, &backlog, proxy.admin());
     let (valid, expensive, large, plain) = (&valid, &expensive, &large, &plain);
     let mut peak = Footprint::default();
@@ -363,7 +363,7 @@ fn stress(limit_mib: usize, store: Option<S3>) {
             });
         }
         for index in 0..if store.is_some() { 200 } else { 50 } {
-            let interval = Duration::from_millis(random(300 + index).of(&[100, 300, 2_000]));
+            let interval = Duration::from_millis(random(300 + index).choose(&[100, 300, 2_000]));
             scope.spawn(move || {
                 let consumed = load.consume(backlog, &[0], interval);
                 assert!(consumed.is_ok(), "{interval:?}: {consumed:?}");
@@ -387,7 +387,7 @@ fn stress(limit_mib: usize, store: Option<S3>) {
         let (started, mut slowest) = (Instant::now(), Duration::ZERO);
         while started.elapsed() < duration || !load.unserved.lock().unwrap().is_empty() {
             assert!(
-                started.elapsed() < duration + PATIENCE,
+                started.elapsed() < duration + HANG_TIMEOUT,
                 "never served: {:?}",
                 load.unserved
             );
@@ -410,7 +410,7 @@ fn stress(limit_mib: usize, store: Option<S3>) {
     );
     assert!(slowest < REQUEST_TIMEOUT, "{slowest:?}");
     assert!(proxy.metrics().sum("memory_waits_total", &[]) > 0.0);
-    sizegate_test_support::eventually(PATIENCE, "all memory is released", || {
+    sizegate_test_support::eventually(HANG_TIMEOUT, "all memory is released", || {
         (proxy.metrics().sum("held_bytes", &[]) == 0.0).then_some(())
     });
 }

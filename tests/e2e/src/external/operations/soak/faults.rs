@@ -8,7 +8,7 @@ use sizegate_test_support::{
     Connection, Part, Random, Record, Sizegate, Topic, admin, batch, eventually, lock, unique,
 };
 
-use super::{BROKERS, PATIENCE, World, batch_bytes, config, now_ms, tls};
+use super::{BROKERS, HANG_TIMEOUT, World, batch_bytes, config, now_ms, tls};
 use crate::soak::oracle::Window;
 use crate::soak::{LEARNED, LIMITS, TOPICS};
 
@@ -87,10 +87,10 @@ impl World {
 
     /// Restarts the first proxy. The second runs for the whole test.
     fn restart_a_proxy(&self, signal: &str, pause_ms: u64, counter: &AtomicU64) {
-        lock(&self.proxies[0]).end(signal);
+        lock(&self.proxies[0]).stop_with_signal(signal);
         add(counter);
         self.pause(pause_ms);
-        lock(&self.proxies[0]).start_again();
+        lock(&self.proxies[0]).restart();
     }
 
     /// Changes the rule in the file that both proxies read.
@@ -103,7 +103,7 @@ impl World {
             let probe = self.create_topic();
             for proxy in &self.proxies {
                 let code = |bytes| self.probe(proxy, &probe, bytes);
-                eventually(PATIENCE, "the new limit applies", || {
+                eventually(HANG_TIMEOUT, "the new limit applies", || {
                     ((code(limit), code(limit + 1)) == (0, 10)).then_some(())
                 });
             }
@@ -141,7 +141,7 @@ impl World {
     fn probe(&self, proxy: &Mutex<Sizegate>, topic: &Topic, bytes: usize) -> i16 {
         static TIME: AtomicU64 = AtomicU64::new(1_700_000_000_000);
         let time = TIME.fetch_add(1, Ordering::Relaxed) as i64;
-        let records = batch([Record::of_a(bytes)]).base_timestamp(time).build();
+        let records = batch([Record::filled(bytes)]).base_timestamp(time).build();
         let leader = admin::leader(&self.kafka.bootstrap(), &topic.name, 0);
         let node = (1..=BROKERS)
             .find(|node| self.kafka.node(*node) == leader)
@@ -166,7 +166,7 @@ impl World {
     fn rotate_topics(&self, topics: &mut Vec<Topic>) {
         let topic = self.create_topic();
         for proxy in &self.proxies {
-            eventually(PATIENCE, "the rule applies to the new topic", || {
+            eventually(HANG_TIMEOUT, "the rule applies to the new topic", || {
                 let within = self.probe(proxy, &topic, LIMITS[0]);
                 let above = self.probe(proxy, &topic, LIMITS[1] + 1);
                 // Tolerate UNKNOWN_TOPIC_OR_PARTITION (3) and NOT_LEADER_OR_FOLLOWER (6) while the topic is new. The
@@ -184,7 +184,7 @@ impl World {
 
     /// Waits until a broker reports all replicas in sync, so that the cluster tolerates the next fault.
     fn wait_until_in_sync(&self, node: i32) {
-        eventually(PATIENCE, "all replicas in sync", || {
+        eventually(HANG_TIMEOUT, "all replicas in sync", || {
             let mut connection = Connection::try_open(self.kafka.node(node)).ok()?;
             let metadata = admin::metadata(&mut connection, &TOPICS);
             let mut parts = metadata.topics.iter().flat_map(|topic| &topic.partitions);

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use sizegate_test_support::programs::Running;
 
-use super::PATIENCE;
+use super::HANG_TIMEOUT;
 
 /// The progress of one client, measured by the size of its result file.
 pub(super) struct Progress<'a> {
@@ -34,12 +34,12 @@ impl<'a> Progress<'a> {
         }
         let problem = if !self.client.is_running() {
             "exited"
-        } else if self.grew_at.elapsed() > PATIENCE {
+        } else if self.grew_at.elapsed() > HANG_TIMEOUT {
             "stalled"
         } else {
             return None;
         };
-        let (file, log) = (self.file.display(), self.client.last_words());
+        let (file, log) = (self.file.display(), self.client.output_tail());
         Some(format!(
             "the client that writes {file} has {problem}\n{log}"
         ))

@@ -42,7 +42,7 @@ pub(super) struct Usage {
 impl Usage {
     /// Takes a sample, unless the process is being restarted.
     pub(super) fn sample(&mut self, process: &Supervised) {
-        let Some((rss_bytes, descriptors)) = process.takes() else {
+        let Some((rss_bytes, descriptors)) = process.resource_usage() else {
             return;
         };
         let footprint = Footprint::of(process.pid());

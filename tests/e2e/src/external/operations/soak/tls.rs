@@ -16,7 +16,7 @@ use sizegate_test_support::certs::Certs;
 use sizegate_test_support::client::{frame, produce_request, responses};
 use sizegate_test_support::{Connection, Kafka, Part, Sizegate, unique};
 
-use super::PATIENCE;
+use super::HANG_TIMEOUT;
 
 /// Sends a batch on a new connection with a new client id, and returns the error code.
 pub(super) fn produce(address: &str, certs: &Certs, part: Part) -> i16 {
@@ -33,7 +33,7 @@ pub(super) fn produce(address: &str, certs: &Certs, part: Part) -> i16 {
         .with_no_client_auth();
     let tls = ClientConnection::new(Arc::new(config), "localhost".try_into().unwrap()).unwrap();
     let mut stream = StreamOwned::new(tls, TcpStream::connect(address).unwrap());
-    stream.sock.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.sock.set_read_timeout(Some(HANG_TIMEOUT)).unwrap();
     let request = produce_request(None, -1, &[part]);
     stream
         .write_all(&frame(&request, 9, 1, Some(&unique("client"))))

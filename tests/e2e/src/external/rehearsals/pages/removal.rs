@@ -9,7 +9,7 @@ use sizegate_test_support::guide::Guide;
 use crate::external::rehearsals::backlog::Fate;
 use crate::external::rehearsals::clients::Client;
 use crate::external::rehearsals::reader::Reader;
-use crate::external::rehearsals::terminal::PATIENCE;
+use crate::external::rehearsals::terminal::HANG_TIMEOUT;
 
 /// Sends a backlog from a log shipper whose size limit was raised to 10 MB for use with sizegate. The longest lines are
 /// almost that large.
@@ -40,7 +40,7 @@ pub fn follow(reader: &mut Reader) {
             "Move the clients" => {
                 reader.move_clients_back();
                 step.expect("`sizegate_connections` is 0");
-                eventually(PATIENCE, "the clients have left", || {
+                eventually(HANG_TIMEOUT, "the clients have left", || {
                     (reader.metrics().sum("connections", &[]) == 0.0).then_some(())
                 });
                 for topic in ["orders", "logs"] {

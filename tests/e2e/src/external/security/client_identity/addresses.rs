@@ -10,12 +10,12 @@ use sizegate_test_support::{
 use super::haproxy::Haproxy;
 use super::{LIMIT, refusal};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 const TOPICS: [(&str, i32, u64); 1] = [("orders", 1, 1_000_000)];
 const HEADER: &[u8] = b"PROXY TCP4 192.0.2.7 192.0.2.1 40000 9092\r\n";
 
 fn trusting(bootstrap: &str, network: &str, yaml: &str) -> Sizegate {
-    Sizegate::before(bootstrap)
+    Sizegate::builder(bootstrap)
         .listener(&format!(
             "proxy_protocol: {{trusted_networks: [{network}]}}"
         ))
@@ -50,7 +50,7 @@ fn both_versions_from_haproxy_give_the_clients_address_on_every_port() {
         let address = own_address(&connection);
         assert_eq!(refused["address"], address, "{server}");
         // Batches of this size are spliced in both directions.
-        let records = batch([Record::of_random(900_000, (*port).into())]).build();
+        let records = batch([Record::random(900_000, (*port).into())]).build();
         let responses = connection.produce(9, -1, &[Part::new(&large, records)]);
         assert_eq!(responses[0].code, 0, "{server}");
         let stored = admin::fetch_stored(&kafka.bootstrap(), &large.name, 0, 8 << 20);
@@ -60,13 +60,13 @@ fn both_versions_from_haproxy_give_the_clients_address_on_every_port() {
 
 #[test]
 fn haproxys_health_checks_are_not_logged() {
-    let broker = Broker::sound(&TOPICS);
+    let broker = Broker::healthy(&TOPICS);
     for (version, port) in [("send-proxy", 0), ("send-proxy-v2", 1)] {
         let sizegate = trusting(&broker.bootstrap(), "127.0.0.1/32", "");
         let target = [sizegate.bootstrap(), sizegate.node(1)];
         let server = format!("{} {version} check inter 100ms", target[port]);
         let _haproxy = Haproxy::start(&[(ports::free_ports(1), server)]);
-        eventually(PATIENCE, "several health checks", || {
+        eventually(HANG_TIMEOUT, "several health checks", || {
             (sizegate.metrics().sum("connections_closed_total", &[]) >= 4.0).then_some(())
         });
         let log = sizegate.log();
@@ -76,7 +76,7 @@ fn haproxys_health_checks_are_not_logged() {
 
 #[test]
 fn a_trusted_peer_that_sends_no_client_address_is_treated_as_the_client() {
-    let broker = Broker::sound(&TOPICS);
+    let broker = Broker::healthy(&TOPICS);
     let sizegate = trusting(&broker.bootstrap(), "127.0.0.1/32", LIMIT);
     let local = b"\r\n\r\n\0\r\nQUIT\n\x20\0\0\0";
     for header in [b"".as_slice(), b"PROXY UNKNOWN\r\n", local] {
@@ -89,7 +89,7 @@ fn a_trusted_peer_that_sends_no_client_address_is_treated_as_the_client() {
 
 #[test]
 fn an_untrusted_peer_is_served_only_without_a_header() {
-    let broker = Broker::sound(&TOPICS);
+    let broker = Broker::healthy(&TOPICS);
     let sizegate = trusting(&broker.bootstrap(), "192.0.2.0/24", LIMIT);
     let mut connection = Connection::open(sizegate.bootstrap());
     let refused = refusal(&sizegate, &mut connection, &broker.topic("orders"));
@@ -97,7 +97,7 @@ fn an_untrusted_peer_is_served_only_without_a_header() {
 
     let mut connection = Connection::open(sizegate.bootstrap());
     connection.send_bytes(HEADER);
-    assert!(connection.is_closed_within(PATIENCE));
+    assert!(connection.is_closed_within(HANG_TIMEOUT));
     let advice = "not in listener.proxy_protocol.trusted_networks";
     sizegate.log_line(&[advice, &own_address(&connection)]);
     assert!(!sizegate.log().contains("192.0.2.7"));
@@ -105,7 +105,7 @@ fn an_untrusted_peer_is_served_only_without_a_header() {
 
 #[test]
 fn an_invalid_or_second_header_closes_the_connection() {
-    let broker = Broker::sound(&TOPICS);
+    let broker = Broker::healthy(&TOPICS);
     let sizegate = trusting(&broker.bootstrap(), "127.0.0.1/32", "");
     let second = [HEADER, b"PROXY TCP4 192.0.2.8 192.0.2.1 1 9092\r\n"].concat();
     for (bytes, words) in [
@@ -117,7 +117,7 @@ fn an_invalid_or_second_header_closes_the_connection() {
     ] {
         let mut connection = Connection::open(sizegate.bootstrap());
         connection.send_bytes(bytes);
-        assert!(connection.is_closed_within(PATIENCE));
+        assert!(connection.is_closed_within(HANG_TIMEOUT));
         sizegate.log_line(&words);
     }
 }
@@ -125,7 +125,7 @@ fn an_invalid_or_second_header_closes_the_connection() {
 #[test]
 fn a_loop_through_a_load_balancer_that_adds_a_header_is_detected() {
     let port = ports::free_ports(1);
-    let sizegate = Sizegate::before(&format!("127.0.0.1:{port}"))
+    let sizegate = Sizegate::builder(&format!("127.0.0.1:{port}"))
         .listener("proxy_protocol: {trusted_networks: [127.0.0.1/32]}")
         .start_unready();
     let _haproxy = Haproxy::start(&[(port, format!("{} send-proxy-v2", sizegate.bootstrap()))]);
@@ -135,7 +135,7 @@ fn a_loop_through_a_load_balancer_that_adds_a_header_is_detected() {
 #[test]
 fn a_required_header_must_be_sent() {
     let kafka = sizegate_test_support::Kafka::shared(sizegate_test_support::LATEST_KAFKA);
-    let sizegate = Sizegate::before(&kafka.bootstrap())
+    let sizegate = Sizegate::builder(&kafka.bootstrap())
         .listener("proxy_protocol: {trusted_networks: [127.0.0.1/32], required: true}")
         .start();
     let request = kafka_protocol::messages::ApiVersionsRequest::default();

@@ -16,7 +16,7 @@ use sizegate_test_support::{
 };
 
 use super::refusal;
-use crate::external::security::without_login::PATIENCE;
+use crate::external::security::without_login::HANG_TIMEOUT;
 
 /// A login in progress. `version` is that of SaslAuthenticate, or `None` for the raw tokens after a handshake of version 0.
 struct Login {
@@ -165,7 +165,7 @@ fn every_accepted_login_has_the_brokers_principal_or_is_counted() {
         "{}\nrules: [{{name: named, topics: ['*'], clients: {{principals: ['*']}}}}]",
         super::LIMIT
     );
-    let sizegate = Sizegate::before(&kafka.sasl_bootstrap())
+    let sizegate = Sizegate::builder(&kafka.sasl_bootstrap())
         .yaml(&yaml)
         .start();
     let topic_of = |user: &str| {
@@ -174,7 +174,7 @@ fn every_accepted_login_has_the_brokers_principal_or_is_counted() {
         topic
     };
     let write = |connection: &mut Connection, topic: &sizegate_test_support::Topic| {
-        eventually(PATIENCE, "the broker accepts a write", || {
+        eventually(HANG_TIMEOUT, "the broker accepts a write", || {
             (connection.produce(9, -1, &[Part::new(topic, batch_of_bytes(200).build())])[0].code
                 == 0)
                 .then_some(())

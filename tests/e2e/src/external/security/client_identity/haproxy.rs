@@ -42,7 +42,7 @@ impl Haproxy {
         let process = Supervised::spawn(&command, &dir);
         for (port, _) in routes {
             eventually(Duration::from_secs(60), "HAProxy listens", || {
-                assert!(process.is_running(), "{}", process.last_words());
+                assert!(process.is_running(), "{}", process.output_tail());
                 TcpStream::connect(("127.0.0.1", *port)).ok()
             });
         }

@@ -55,7 +55,7 @@ fn a_failed_kerberos_login_is_explained_once_for_each_client() {
     .property("sasl.kerberos.service.name", "kafka")
     .property("listener.name.sasl.gssapi.sasl.jaas.config", &jaas);
     let kafka = Kafka::start(KAFKA_VERSIONS[1], options);
-    let sizegate = Sizegate::before(&kafka.sasl_bootstrap()).start();
+    let sizegate = Sizegate::builder(&kafka.sasl_bootstrap()).start();
 
     for _ in 0..3 {
         assert_eq!(handshake(&sizegate, "no-ticket", "GSSAPI").1, 0);
@@ -76,7 +76,7 @@ fn a_failed_kerberos_login_is_explained_once_for_each_client() {
 
 #[test]
 fn a_refused_iam_handshake_suggests_oauthbearer() {
-    let sizegate = Sizegate::before(&oauth::kafka().sasl_bootstrap()).start();
+    let sizegate = Sizegate::builder(&oauth::kafka().sasl_bootstrap()).start();
     assert_eq!(handshake(&sizegate, "iam", "AWS_MSK_IAM").1, 33);
     sizegate.log_line(&[
         "AWS_MSK_IAM failed",
@@ -102,7 +102,7 @@ fn only_an_exchange_that_does_not_complete_is_logged() {
         };
         Some(vec![Step::Send(response)])
     });
-    let sizegate = Sizegate::before(&broker.bootstrap()).start();
+    let sizegate = Sizegate::builder(&broker.bootstrap()).start();
     for (client_id, mechanism, messages) in [
         ("complete", "GSSAPI", &["ticket", "layer", ""][..]),
         ("complete", "AWS_MSK_IAM", &["{}"]),

@@ -17,7 +17,7 @@ use super::{LIMIT, fetch, refusal};
 
 fn before_oauth() -> Builder {
     let sasl = Client::named("sizegate").sasl_yaml();
-    Sizegate::before(&oauth::kafka().sasl_bootstrap()).cluster(&format!("admin: {{sasl: {sasl}}}"))
+    Sizegate::builder(&oauth::kafka().sasl_bootstrap()).cluster(&format!("admin: {{sasl: {sasl}}}"))
 }
 
 /// Starts sizegate with mutual TLS, behind an HAProxy that sends a PROXY header and then presents the `client` certificate.
@@ -121,7 +121,7 @@ fn a_certificates_subject_selects_rules() {
     let printed = String::from_utf8(printed.unwrap().stdout).unwrap();
     let subject = printed.strip_prefix("subject=").unwrap().trim();
     let topic = kafka.topic("certificates", 1, &[]);
-    let builder = Sizegate::before(&kafka.bootstrap()).yaml(&rules(subject));
+    let builder = Sizegate::builder(&kafka.bootstrap()).yaml(&rules(subject));
     let (sizegate, _haproxy, port) = with_certificate(builder);
     // Later connections resume the TLS session.
     for _ in 0..3 {
@@ -159,7 +159,7 @@ fn only_the_listed_subjects_receive_original_values() {
     );
     let sizegate = before_oauth().yaml(&yaml).start();
     let connect = |subject| Client::named(subject).connect(&sizegate.node(1));
-    let records = batch([Record::of_random(100_000, 1)]).build();
+    let records = batch([Record::random(100_000, 1)]).build();
     let responses = connect("shipping").produce(9, -1, &[Part::new(&topic, records)]);
     assert_eq!(responses[0].code, 0, "{responses:?}");
     assert!(fetch(&mut connect("billing"), &topic).len() > 100_000);
@@ -177,7 +177,7 @@ fn the_control_plane_reconnects_if_its_token_gets_another_subject() {
         "admin: {{refresh_interval: 100ms, sasl: {{mechanism: OAUTHBEARER, token_file: '{}'}}}}",
         file.display()
     );
-    let sizegate = Sizegate::before(&oauth::kafka().sasl_bootstrap())
+    let sizegate = Sizegate::builder(&oauth::kafka().sasl_bootstrap())
         .cluster(&admin)
         .start();
     std::fs::write(&file, Client::unique("after").token()).unwrap();

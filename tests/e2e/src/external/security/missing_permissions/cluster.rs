@@ -84,7 +84,7 @@ impl Cluster {
         let proxy = Sizegate::start(&kafka, &yaml);
         let send = |topic: &Topic, bytes| {
             let now_ms = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as i64;
-            let records = batch([Record::of_random(bytes, 1)]).base_timestamp(now_ms);
+            let records = batch([Record::random(bytes, 1)]).base_timestamp(now_ms);
             let responses = Connection::open(proxy.bootstrap()).produce(
                 9,
                 -1,
@@ -123,7 +123,7 @@ impl Cluster {
     /// Runs commands, four at a time, with a new proxy that has the login's current permissions.
     pub fn run_all(&self, commands: &[&str]) -> Vec<Output> {
         let file = self.dir.join("sizegate.yaml");
-        let proxy = Sizegate::before(&self.kafka.sasl_bootstrap());
+        let proxy = Sizegate::builder(&self.kafka.sasl_bootstrap());
         let proxy = proxy.file(file.to_str().unwrap()).start();
         let admin = format!("http://{}", proxy.admin());
         let run = |command: &str| {

@@ -10,7 +10,7 @@ use super::wait_until_logged_in;
 fn assert_commands_work(bootstrap: &str, admin: impl Fn(&Client) -> String) {
     let topic = oauth::kafka().topic("commands", 1, &[("max.message.bytes", "20000")]);
     let topic = topic.name.as_str();
-    let sizegate = Sizegate::before(bootstrap);
+    let sizegate = Sizegate::builder(bootstrap);
     let own_admin = format!("admin: {}", admin(&Client::unique("gate")));
     let sizegate = sizegate.cluster(&own_admin).start();
     wait_until_logged_in(&sizegate);

@@ -6,7 +6,7 @@ use sizegate_test_support::oauth::{self, Client};
 use sizegate_test_support::process::new_dir;
 use sizegate_test_support::{Part, Sizegate, batch_of_bytes, eventually, ports};
 
-use super::{PATIENCE, lines_with, proxy, wait_until_logged_in, with_secret_file};
+use super::{HANG_TIMEOUT, lines_with, proxy, wait_until_logged_in, with_secret_file};
 
 const RULES: &str = "rules: [{name: small, topics: ['served-*'], limits: {batch_bytes: 2000}}]";
 
@@ -25,7 +25,7 @@ fn assert_reported_once(sizegate: &Sizegate, cause: &str, secret: &str) {
         assert_eq!(connection.produce(9, 1, &[part])[0].code, code);
     }
     assert_eq!(sizegate.get("/readyz").0, 200);
-    let status = eventually(PATIENCE, "the cause in the status", || {
+    let status = eventually(HANG_TIMEOUT, "the cause in the status", || {
         Some(sizegate.get("/api/v1/status").1).filter(|status| status.contains(cause))
     });
     let log = sizegate.log();
@@ -93,12 +93,16 @@ fn a_client_stays_connected_through_an_outage_that_outlasts_the_token() {
     wait_until_logged_in(&sizegate);
     let mut connection = Client::named("app").connect(&sizegate.node(1));
     let mut produce_until = |is_up: bool| {
-        eventually(PATIENCE, "a change of the control plane's state", || {
-            let part = Part::new(&topic, batch_of_bytes(100).build());
-            assert_eq!(connection.produce(9, 1, &[part])[0].code, 0);
-            let up = sizegate.metrics().sum("control_plane_up", &[]);
-            (up == f64::from(is_up)).then_some(())
-        });
+        eventually(
+            HANG_TIMEOUT,
+            "a change of the control plane's state",
+            || {
+                let part = Part::new(&topic, batch_of_bytes(100).build());
+                assert_eq!(connection.produce(9, 1, &[part])[0].code, 0);
+                let up = sizegate.metrics().sum("control_plane_up", &[]);
+                (up == f64::from(is_up)).then_some(())
+            },
+        );
     };
     client.set_status(503);
     produce_until(false);

@@ -4,7 +4,7 @@ use sizegate_test_support::Connection;
 use sizegate_test_support::client::{frame, produce_request};
 use sizegate_test_support::stores::Store;
 
-use super::{PATIENCE, UNAUTHORIZED, logged_in, secured, secured_proxy, set_write_access};
+use super::{HANG_TIMEOUT, UNAUTHORIZED, logged_in, secured, secured_proxy, set_write_access};
 use crate::trust::{TOPIC_AUTHORIZATION_FAILED, large, objects};
 
 #[test]
@@ -41,6 +41,6 @@ fn a_client_without_a_login_cannot_keep_an_incomplete_produce_request_buffered()
     let request = frame(&produce_request(None, -1, &[large(&topic, 0)]), 9, 1, None);
     let mut connection = Connection::open(sizegate.node(1));
     connection.send_bytes(&request[..request.len() - 1]);
-    assert!(connection.is_closed_within(PATIENCE));
+    assert!(connection.is_closed_within(HANG_TIMEOUT));
     sizegate.log_line(&["reason=unauthenticated"]);
 }

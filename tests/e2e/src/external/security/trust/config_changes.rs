@@ -179,7 +179,7 @@ fn topics_that_a_streams_group_asks_for_are_governed() {
             .arg("lines", 5)
             .arg("protocol", "streams")
             .arg("p.topic.max.message.bytes", bytes)
-            .run_any();
+            .run_unchecked();
         let is_allowed = bytes <= 2 << 20;
         assert_eq!(done.code == 0, is_allowed, "{version}: {}", done.stderr);
         let shown = done

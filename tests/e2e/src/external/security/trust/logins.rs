@@ -120,7 +120,7 @@ impl Scene {
     }
 
     fn produce_cases(&self) -> Vec<Case> {
-        let of = |topic: &Topic, bytes| Part::new(topic, batch([Record::of_a(bytes)]).build());
+        let of = |topic: &Topic, bytes| Part::new(topic, batch([Record::filled(bytes)]).build());
         let unknown = Topic {
             name: unique("limited"),
             id: uuid::Uuid::new_v4(),
@@ -356,7 +356,7 @@ fn logged_in_clients_get_the_brokers_answer_or_a_documented_refusal() {
         for case in scene.cases() {
             // The broker neither answers null records nor closes the connection.
             let direct = match case.name {
-                NULL_RECORDS => Err(ErrorKind::Silent),
+                NULL_RECORDS => Err(ErrorKind::TimedOut),
                 _ => (case.send)(&mut logged_in(&secured().sasl_bootstrap(), user)),
             };
             let proxied = (case.send)(&mut logged_in(&scene.sizegate.node(1), user));
@@ -432,7 +432,7 @@ fn a_request_pipelined_behind_a_login_is_served_whatever_the_mechanism() {
 fn a_proxy_without_credentials_also_refuses_nothing_before_a_login() {
     let kafka = secured();
     let topic = kafka.topic("uncredited", 1, &[]);
-    let sizegate = Sizegate::before(&kafka.sasl_bootstrap())
+    let sizegate = Sizegate::builder(&kafka.sasl_bootstrap())
         .yaml("limits: {record_bytes: 1KiB}")
         .start();
     let oversized = produce("over a rule", 9, large(&topic, 1));
@@ -462,7 +462,7 @@ fn a_broker_without_logins_does_not_vouch_for_one_that_requires_them() {
         claim_check(&store),
         offloading(&orders)
     );
-    let sizegate = Sizegate::before(&open.bootstrap()).yaml(&yaml).start();
+    let sizegate = Sizegate::builder(&open.bootstrap()).yaml(&yaml).start();
     for topic in [&orders, &limited] {
         let request = produce("before a login", 9, large(topic, 1));
         assert_eq!(

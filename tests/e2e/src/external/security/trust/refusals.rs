@@ -9,7 +9,7 @@ use sizegate_test_support::{
 };
 
 use super::{
-    AUTHORIZED, PASSWORD, PATIENCE, UNAUTHORIZED, logged_in, secured, secured_proxy,
+    AUTHORIZED, HANG_TIMEOUT, PASSWORD, UNAUTHORIZED, logged_in, secured, secured_proxy,
     set_write_access,
 };
 use crate::trust::TOPIC_AUTHORIZATION_FAILED;
@@ -22,7 +22,7 @@ fn rule(topic: &Topic, action: &str) -> String {
 }
 
 fn send(sizegate: &Sizegate, user: &str, topic: &Topic) -> (i16, String) {
-    let parts = [Part::new(topic, batch([Record::of_a(2_000)]).build())];
+    let parts = [Part::new(topic, batch([Record::filled(2_000)]).build())];
     let response = logged_in(&sizegate.node(1), user)
         .produce(9, -1, &parts)
         .remove(0);
@@ -56,7 +56,7 @@ fn a_user_without_write_permission_gets_the_brokers_error() {
 fn diverting_needs_a_login_that_may_write_to_the_side_topic() {
     let topic = secured().topic("no-login", 1, &[]);
     let side = secured().create_topic(&format!("{}.oversized", topic.name), 1, 1, &[]);
-    let before = || Sizegate::before(&secured().sasl_bootstrap()).yaml(&rule(&topic, "divert"));
+    let before = || Sizegate::builder(&secured().sasl_bootstrap()).yaml(&rule(&topic, "divert"));
     let anonymous = before().start();
     // A replica without a login learns the broker's address from the first client's Metadata response.
     sizegate_test_support::admin::metadata(&mut logged_in(&anonymous.bootstrap(), AUTHORIZED), &[]);
@@ -90,7 +90,7 @@ fn diverting_needs_a_login_that_may_write_to_the_side_topic() {
         secured().sasl_bootstrap(),
         rule(&topic, "divert")
     );
-    eventually(PATIENCE, "check reports the missing permission", || {
+    eventually(HANG_TIMEOUT, "check reports the missing permission", || {
         let found = command::sizegate(&["check", "--cluster", "--output=json"], &yaml).out;
         found
             .contains(&format!(
@@ -105,11 +105,11 @@ fn diverting_needs_a_login_that_may_write_to_the_side_topic() {
         code == 10 && text.contains("AUTHORIZATION_FAILED"),
         "{text}"
     );
-    let observing = Sizegate::before(&secured().sasl_bootstrap())
+    let observing = Sizegate::builder(&secured().sasl_bootstrap())
         .cluster(&login)
         .yaml(&format!("mode: observe\n{}", rule(&topic, "divert")))
         .start();
-    eventually(PATIENCE, "observe mode predicts the failure", || {
+    eventually(HANG_TIMEOUT, "observe mode predicts the failure", || {
         assert_eq!(send(&observing, AUTHORIZED, &topic).0, 0);
         observing
             .get("/api/v1/refusals")
@@ -146,11 +146,11 @@ fn nothing_is_diverted_for_an_anonymous_client_without_write_permission() {
         allows: true,
     };
     acl.create(&kafka.bootstrap());
-    let parts = [Part::new(&topic, batch([Record::of_a(2_000)]).build())];
+    let parts = [Part::new(&topic, batch([Record::filled(2_000)]).build())];
     let is_denied = |connection: &mut Connection| {
         connection.produce(9, -1, &parts)[0].code == TOPIC_AUTHORIZATION_FAILED
     };
-    eventually(PATIENCE, "the broker applies the ACL", || {
+    eventually(HANG_TIMEOUT, "the broker applies the ACL", || {
         is_denied(&mut Connection::open(kafka.bootstrap())).then_some(())
     });
     let sizegate = Sizegate::start(&kafka, &rule(&topic, "divert"));
@@ -164,7 +164,7 @@ fn diverting_stops_soon_after_the_permission_is_revoked() {
     let (topic, store) = (secured().topic("revoked", 1, &[]), Store::folder());
     let side = secured().create_topic(&format!("{}.oversized", topic.name), 1, 1, &[]);
     let sizegate = secured_proxy(&store, &rule(&topic, "divert"));
-    let parts = [Part::new(&topic, batch([Record::of_a(2_000)]).build())];
+    let parts = [Part::new(&topic, batch([Record::filled(2_000)]).build())];
     set_write_access(&topic, true);
     let mut connection = logged_in(&sizegate.node(1), UNAUTHORIZED);
     assert_eq!(connection.produce(9, -1, &parts)[0].code, 0);

@@ -5,7 +5,7 @@ use sizegate_test_support::client::produce_request;
 use sizegate_test_support::stores::Store;
 use sizegate_test_support::{Part, Record, Sizegate, Topic, batch, eventually};
 
-use super::{PATIENCE, UNAUTHORIZED, logged_in, secured, secured_proxy, set_write_access};
+use super::{HANG_TIMEOUT, UNAUTHORIZED, logged_in, secured, secured_proxy, set_write_access};
 use crate::trust::uploads::{orphans, produce_large};
 use crate::trust::{TOPIC_AUTHORIZATION_FAILED, large, objects, offloading};
 
@@ -29,7 +29,7 @@ fn nothing_is_uploaded_for_a_user_without_write_permission() {
                 allows: true,
             };
             acl.create(&secured().bootstrap());
-            eventually(PATIENCE, "the topic is visible", || {
+            eventually(HANG_TIMEOUT, "the topic is visible", || {
                 let metadata =
                     sizegate_test_support::admin::metadata(&mut connection, &[&topic.name]);
                 (metadata.topics[0].error_code == 0).then_some(())
@@ -45,7 +45,7 @@ fn nothing_is_uploaded_for_a_user_without_write_permission() {
             );
         }
         connection.send_produce(9, 0, &[large(&topic, 10)]);
-        assert!(connection.is_closed_within(PATIENCE));
+        assert!(connection.is_closed_within(HANG_TIMEOUT));
     }
     assert_eq!(objects(&store, &topic), [""; 0]);
 }
@@ -69,7 +69,7 @@ fn uploads_stop_when_the_permission_is_revoked_and_resume_when_it_is_granted_aga
     }
     assert_eq!((objects(&store, &topic).len(), orphans(&sizegate)), (3, 1));
     without_acks.send_produce(9, 0, &[large(&topic, 6)]);
-    assert!(without_acks.is_closed_within(PATIENCE));
+    assert!(without_acks.is_closed_within(HANG_TIMEOUT));
     assert_eq!((objects(&store, &topic).len(), orphans(&sizegate)), (4, 2));
 
     set_write_access(&topic, true);
@@ -83,7 +83,7 @@ fn uploads_stop_after_a_transactional_id_is_denied() {
     set_write_access(&topic, true);
     let mut connection = logged_in(&sizegate.node(1), UNAUTHORIZED);
     for seed in 0..3 {
-        let records = batch([Record::of_random(100_000, seed)])
+        let records = batch([Record::random(100_000, seed)])
             .producer(1, 0, 0)
             .transactional();
         let request = produce_request(Some("foreign"), -1, &[Part::new(&topic, records.build())]);
