@@ -258,7 +258,7 @@ mod tests {
         }
     }
 
-    /// Starts the n-th server at 127.0.0.n, and returns their common port.
+    /// Starts the servers at 127.0.0.1, 127.0.0.2 and so on. Returns the port, which is the same for all of them.
     async fn name_servers(servers: &[Server]) -> u16 {
         let mut port = 0;
         for (n, server) in (1..).zip(servers) {
@@ -403,7 +403,7 @@ mod tests {
         let fifo = dir.path().join("hosts").display().to_string();
         let made = std::process::Command::new("mkfifo").arg(&fifo).status();
         assert!(made.unwrap().success());
-        // Both futures run on this thread, and the read completes only after the write, so a blocking read would deadlock.
+        // The read completes only after the write. Both run on this thread, so a blocking read would deadlock.
         let (found, written) = tokio::join!(
             biased;
             lookup_in_files("kafka", &fifo, "/dev/null"),

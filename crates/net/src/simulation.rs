@@ -80,7 +80,7 @@ pub trait Socket: AsyncRead + AsyncWrite + fmt::Debug + Send + Sync + Unpin {
     /// Reads received bytes without consuming them.
     fn poll_peek(&self, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>>;
 
-    /// Completes when the peer's close or reset has been delivered, even if bytes before it are unread.
+    /// Completes when the peer's close or reset has been delivered, even if the receive buffer still holds unread bytes.
     fn poll_read_closed(&self, cx: &mut Context<'_>) -> Poll<()>;
 
     /// Returns whether the peer's close or reset has been delivered (`POLLRDHUP`).

@@ -12,7 +12,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::{AcceptError, Acceptor, Connector, Stream, TlsConfigError};
 
-/// A CA and a leaf certificate for `localhost` and `b1.kafka.test`, which both ends use.
+/// A CA and a leaf certificate for `localhost` and `b1.kafka.test`. The client and the server use the same certificate.
 struct Certs(TempDir);
 
 impl Certs {
@@ -241,7 +241,8 @@ async fn the_name_that_is_sent_and_the_name_that_is_verified_are_independent() {
     const OTHER: &str = "other.test";
     let certs = Certs::make();
     let acceptor = certs.acceptor(false);
-    // Each case has `[server_name, sni_name, verify_name]` and the name that the server sees, or `None` if the handshake fails.
+    // Each case has the settings `[server_name, sni_name, verify_name]`, followed by the name that the server should see.
+    // An expected name of `None` means that the handshake fails.
     for (names, expected) in [
         ([None, Some(OTHER), None], Some(OTHER)),
         ([None, None, Some(VALID)], Some("localhost")),

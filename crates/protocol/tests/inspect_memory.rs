@@ -1,7 +1,8 @@
-//! Checks that inspection allocates a bounded amount regardless of declared sizes, and nothing once its buffers are warm.
+//! Checks that inspection allocates a bounded amount of memory, whatever sizes a batch declares. Once its buffers are warm,
+//! it must allocate nothing.
 //!
-//! The file has a single test, because the allocator counts the allocations of all threads. zstd's C library bypasses
-//! this allocator, and `codec/zstd.rs` documents its limits.
+//! The file has a single test, because the allocator counts the allocations of all threads. zstd's C library bypasses this
+//! allocator, so its memory is not counted here. `codec/zstd.rs` documents the limits on that memory.
 
 #![allow(
     clippy::unwrap_used,
@@ -38,8 +39,8 @@ fn peak_bytes(run: impl FnOnce()) -> usize {
     ALLOCATOR.peak_usage().saturating_sub(before)
 }
 
-/// The maximum memory that inspection may allocate: the sum of the largest lz4 block, two snappy buffers (the old and the
-/// new one during a reallocation), the output buffer and the inflate state.
+/// The maximum memory that inspection may allocate. It is the sum of the largest lz4 block, two snappy buffers, the output
+/// buffer and the inflate state. Snappy counts twice because the old and the new buffer coexist during a reallocation.
 const MAX_BYTES: usize = (4 << 20) + (4 << 20) + (128 << 10) + (256 << 10);
 
 #[test]

@@ -297,7 +297,7 @@ mod tests {
         );
         assert_eq!((group.first_at, group.last_at), (at(5), at(89 * 60 + 5)));
         assert_eq!(group.last_id, (89 * 60 + 5).to_string());
-        // Half an hour later, half of the counts remain and none is in the last ten minutes.
+        // Half an hour later, half of the refusals have expired, and none falls within the last ten minutes.
         let group = &recent.groups(at(119 * 60))[0];
         assert_eq!((group.last_ten_minutes, group.last_hour), (0, 60));
         assert!(recent.groups(at(149 * 60)).is_empty());

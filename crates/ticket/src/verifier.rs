@@ -304,7 +304,7 @@ mod tests {
             (REFERENCE_STORE, StoreKind::Reference),
             ("gs://old", StoreKind::Reference),
         ] {
-            // The last name is too long for a key segment once its dot is encoded.
+            // The last topic name becomes too long for a segment of an object key when its leading dot is escaped.
             for topic in ["a", ".hidden", &format!(".{}", "a".repeat(248))] {
                 for layout in KeyLayout::ALL {
                     let issued = issue(address, "west", topic, *layout);

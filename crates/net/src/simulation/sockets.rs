@@ -137,7 +137,7 @@ impl TcpStream {
     }
 }
 
-/// Forwards a method call to the wrapped socket, which it pins.
+/// Pins the wrapped socket and forwards a method call to it.
 macro_rules! delegate {
     ($tcp:ident.$method:ident($($argument:expr),*)) => {
         match $tcp.get_mut() {

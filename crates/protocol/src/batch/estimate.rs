@@ -33,7 +33,7 @@ mod tests {
 
     #[test]
     fn the_estimate_matches_kafkas_for_known_examples() {
-        // The records have the keys `k-65536` and `k-1048576`, values of 65,536 and 1,048,576 bytes, and no headers.
+        // Each case is a record without headers. The keys are `k-65536` (7 bytes) and `k-1048576` (9 bytes).
         for (key, value, estimate) in [(7, 65_536, 65_630), (9, 1_048_576, 1_048_673)] {
             let fields = nullable_bytes(key) + nullable_bytes(value) + varint_bytes(0);
             assert_eq!(super::estimate(fields), estimate);

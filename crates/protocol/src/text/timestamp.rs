@@ -47,7 +47,7 @@ mod tests {
 
     #[test]
     fn timestamps_match_the_output_of_the_date_command() {
-        // `date -u -d @N +%FT%T`
+        // The expected values come from `date -u -d @N +%FT%T`.
         assert_eq!(text(0), "1970-01-01T00:00:00.000Z");
         assert_eq!(text(951_782_400_000), "2000-02-29T00:00:00.000Z");
         assert_eq!(text(951_868_799_999), "2000-02-29T23:59:59.999Z");
@@ -82,7 +82,7 @@ mod tests {
 
     #[test]
     fn years_after_9999_have_more_digits() {
-        // `date -u -d @N +%Y-%m-%dT%T`
+        // The expected values come from `date -u -d @N +%Y-%m-%dT%T`.
         assert_eq!(text(253_402_300_799_999), "9999-12-31T23:59:59.999Z");
         assert_eq!(text(253_402_300_800_000), "10000-01-01T00:00:00.000Z");
         assert_eq!(text(i64::MAX as u64), "292278994-08-17T07:12:55.807Z");

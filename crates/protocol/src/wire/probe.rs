@@ -278,7 +278,7 @@ mod tests {
             let answer = read_result(&frame, PERMISSIONS_VERSION).unwrap();
             assert!(answer.is_served);
             assert_eq!(answer.topics, [(&b"orders"[..], access)]);
-            // Any truncation is an error, except in the last field (the cluster's authorized operations), which is not read.
+            // The last field (the cluster's authorized operations) is not read. A truncation anywhere before it is an error.
             for cut in 0..frame.len() - 4 {
                 assert!(read_result(&frame[..cut], PERMISSIONS_VERSION).is_err());
             }

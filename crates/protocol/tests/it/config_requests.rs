@@ -66,7 +66,8 @@ fn spliced(layout: &ConfigRequestLayout, frame: &[u8], kept: &[usize]) -> Vec<u8
     bytes.collect()
 }
 
-/// A resource's type, its name, and its governed configs with their operations as text.
+/// The changes to one resource: its type, its name, and a list of configs, each with its operation as text. The list has
+/// only the configs that sizegate governs.
 type Told = (i8, String, Vec<(ConfigKey, String)>);
 
 /// Returns the changes of each resource in a layout.
@@ -256,7 +257,7 @@ fn alter_configs_and_incremental_alter_configs_are_parsed_and_spliced_in_every_v
     }
 }
 
-/// Kafka 4.0 removed versions 0 and 1, so their bytes are written out here from the protocol guide.
+/// Kafka 4.0 removed versions 0 and 1, so this test encodes them byte by byte, following the protocol guide.
 #[test]
 fn create_topics_v0_and_v1_are_supported() {
     for version in [0i16, 1] {
@@ -428,7 +429,8 @@ proptest! {
     ) {
         for kind in [ConfigApi::Create, ConfigApi::Replace, ConfigApi::Change] {
             let mut frame = vec![0; 12];
-            // With a null client id, no tagged fields and a small entry count, parsing gets further than with random bytes.
+            // Start with a null client id, no tagged fields and a small entry count. Random bytes in these fields would
+            // usually make parsing fail early.
             frame.extend([0xff, 0xff, 0, count]);
             frame.extend(&bytes);
             if let Ok(layout) = ConfigRequestLayout::read(&frame, kind, version) {

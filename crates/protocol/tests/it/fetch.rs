@@ -1,4 +1,4 @@
-//! Tests parsing of Fetch responses and of consumers' group and offset requests, in every version.
+//! Tests the parsing of Fetch responses, and of the group and offset requests that consumers send, in every version.
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::fetch_response::{
@@ -246,7 +246,7 @@ fn group_and_offset_requests_are_parsed_in_every_version() {
     };
     position_of(committed, &["group importers"]);
     let list = |_| {
-        // The beginning, the end, a time.
+        // The three partitions ask for the earliest offset, the latest offset and the offset at a timestamp.
         let partitions = [(0, -2), (1, -1), (2, 1_790_000_000_000)].map(|(index, timestamp)| {
             ListOffsetsPartition::default()
                 .with_partition_index(index)

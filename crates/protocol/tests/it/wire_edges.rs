@@ -78,7 +78,7 @@ fn a_message_may_have_at_most_131072_partitions() {
         let fetched = FetchResponse::default().with_responses(vec![topic]);
         fetch_response::FetchResponseLayout::read(&response(&fetched, 4), 4)
     });
-    // In a ShareFetch request, the topic's own entry counts towards the limit together with its partitions.
+    // In a ShareFetch request, the topic's own entry also counts towards the limit, so one partition fewer is allowed.
     assert_most(MOST - 1, |n| {
         let topic = m::share_fetch_request::FetchTopic::default()
             .with_partitions(vec![Default::default(); n]);
@@ -160,7 +160,7 @@ impl Visitor for Nobody {
     fn text(&mut self, _: &'static str, _: Option<&[u8]>) {}
 }
 
-/// Parses `front`, the start of a Produce request that has `message_bytes` bytes after its correlation id.
+/// Parses `front` as the start of a Produce request. `message_bytes` is the size of the whole request after its correlation id.
 fn walk(front: &[u8], version: i16, message_bytes: usize) -> Result<usize, Malformed> {
     Walker::new(&PRODUCE_REQUEST, version, message_bytes as u64).advance(front, &mut Nobody)
 }

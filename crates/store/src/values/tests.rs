@@ -124,7 +124,8 @@ async fn an_erasure_covers_earlier_tickets_but_not_a_later_loss() {
     let old = written_at(fixture.stored(1024).await, unix_millis(SystemTime::now()));
     let (store, key) = (&fixture.store, &old.place);
     assert!(store.copy(key, &key.in_trash()).await.unwrap());
-    // A ticket's time is not signed, so it must not extend the erasure indefinitely.
+    // The signature does not cover a ticket's timestamp, so it can be forged. A far-future timestamp must not make the
+    // erasure apply to all future tickets.
     let outcome = store.erase(key, Some(u64::MAX)).await.unwrap();
     assert!(outcome.had_object && outcome.had_trash_copy && !outcome.is_written_again);
     assert_eq!(store.locate(key).await.unwrap(), None);

@@ -38,7 +38,7 @@ fn store_on(s3: &S3, patience: RetryPolicy) -> Store {
         .with_retry_policy(patience)
 }
 
-/// Returns a retry policy with negligible backoff and an attempt timeout that is long enough for a slow machine.
+/// Returns a retry policy with almost no backoff. The timeout of each attempt is long enough for a slow machine.
 fn quick() -> RetryPolicy {
     RetryPolicy {
         attempts: 4,
@@ -287,7 +287,8 @@ fn an_existing_object_is_reused_only_if_it_is_recent_and_has_the_right_size() {
         assert_eq!(s3.object(&at).as_deref(), Some(VALUE));
         assert_eq!(s3.request_count("HEAD"), 1);
     }
-    // The PUT reports that the object exists, but the HEAD finds nothing, as after a deletion. The object is written again.
+    // The PUT reports that the object exists, but the HEAD finds nothing, as if the object had been deleted in between. The
+    // object must then be written again.
     let s3 = S3::start();
     let at = place("orders", VALUE);
     s3.script("PUT", [Fault::Error(412, "PreconditionFailed")]);
@@ -372,7 +373,7 @@ fn a_value_that_does_not_match_its_ticket_is_reported_as_corrupt() {
         };
         s3.script("GET", [Fault::Tampered]);
         corrupt(&ticket, "a byte changed");
-        // A ticket with a wrong value size or object size does not bypass the check.
+        // A ticket that states a wrong size for the value or the object is also reported as corrupt.
         for size in [0, 1, VALUE.len() as u64 - 1, VALUE.len() as u64 + 1] {
             let mut other = ticket.clone();
             other.size = size;

@@ -241,7 +241,7 @@ mod tests {
         assert_eq!(view.topics[0].fallback_records, [("missing", 1)].into());
         assert!(view.topics[0].fallback_age_seconds.is_some());
         assert!(metrics.release_hold(&position));
-        // A missing object shows that the store is responding.
+        // A `missing` outcome means that the store responded, so it clears the failure.
         request("missing");
         let view = metrics.view(|_| None);
         assert!(view.held.is_empty() && view.store[0].failing.is_none());

@@ -227,7 +227,7 @@ mod tests {
         assert_eq!(lines.next().unwrap(), "after the gap");
     }
 
-    /// The panic hook and the subscriber are global, so the test runs itself again in a child process, which panics.
+    /// The panic hook and the subscriber are global, so the test runs itself again in a child process. Only the child panics.
     #[test]
     fn the_last_lines_and_the_message_of_a_panic_are_written_before_the_exit() {
         const IS_CHILD: &str = "PANIC_WITH_QUEUED_STDERR";

@@ -315,7 +315,7 @@ mod tests {
                 &json!("summary")
             )
         );
-        // While the burst continues, only counts are reported, until a minute passes without refusals.
+        // Further refusals are only counted in the summary. Individual records resume after a minute without refusals.
         assert_eq!((0..100).filter(|n| is_reported(*n)).count(), 0);
         assert_eq!(records.summary()[0].json["count"], 100);
         assert!(records.summary().is_empty());

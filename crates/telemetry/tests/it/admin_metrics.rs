@@ -1,4 +1,5 @@
-//! Checks that `/metrics` is valid, has bounded cardinality for any client and topic names, and has no stale series.
+//! Checks that `/metrics` is valid and has no stale series. Also checks that the number of series is bounded, whatever the
+//! names of clients and topics.
 
 use std::collections::HashSet;
 use std::sync::atomic::Ordering::Relaxed;

@@ -1,5 +1,5 @@
-//! Tests offloading and redeeming, which splice a batch instead of rebuilding it. A round trip restores an uncompressed
-//! batch byte for byte, and a compressed one record for record.
+//! Tests offloading and redeeming, which splice a batch instead of rebuilding it. A round trip must restore an uncompressed
+//! batch byte for byte. For a compressed batch, it must restore the same records.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 
@@ -304,7 +304,7 @@ fn there_and_back(kept: &Kept, layout: KeyLayout) -> bool {
         }
     }
 
-    // A ticket is never offloaded again, whether by a second proxy or by the same proxy when the client resends it.
+    // A ticket is never offloaded again. This matters if it passes through a second proxy, or if a client resends it.
     let again = plan_offload(&reopened, 100, &OffloadLimits::default(), &issuer);
     if let PlanOutcome::Offload(again) = again {
         let marked = |record| plan.claims.iter().any(|claim| claim.record == record);
@@ -343,7 +343,8 @@ fn a_value_above_the_threshold_is_offloaded_and_its_neighbours_are_not() {
 
 #[test]
 fn a_value_is_offloaded_only_if_its_ticket_makes_the_record_smaller() {
-    // Measure a record that holds a ticket and its header. The ticket's length is the same for all three-digit value sizes.
+    // Measure the size of a record after offloading, with its ticket and `x-claim-check` header. The result holds for any
+    // value of 100 to 999 bytes, because the ticket states that size with three digits.
     let opened = open(&batch([Record::filled(900)]).build());
     let issuer = issuer(KeyLayout::Day);
     let PlanOutcome::Offload(plan) = plan_offload(&opened, 0, &OffloadLimits::default(), &issuer)
@@ -444,7 +445,8 @@ fn offloading_a_compressed_batch_is_planned_by_its_recompressed_size() {
                 }
                 forged => panic!("{forged:?}"),
             };
-            // Offloading one value fewer would exceed the limit: a value takes about 20,000 bytes and a ticket less than 400.
+            // The plan offloads only as many values as necessary. A value takes about 20,000 bytes and a ticket less than
+            // 400, so the limit determines how many values can stay.
             let stay = limit as usize / 20_100;
             let largest: Vec<u32> = (stay as u32..6).collect();
             assert_eq!(claims, largest, "{codec:?} {limit}");
@@ -452,7 +454,7 @@ fn offloading_a_compressed_batch_is_planned_by_its_recompressed_size() {
     }
 }
 
-/// Placeholders have the same length as real tickets but different digits, so real tickets may compress less well.
+/// A placeholder ticket has the same length as a real ticket but different digits, so a real ticket may compress less well.
 #[test]
 fn real_tickets_stay_within_the_compression_margin_of_their_placeholders() {
     let compressing = Codec::ALL.iter().filter(|codec| **codec != Codec::None);

@@ -110,7 +110,7 @@ fn signing_reproduces_the_tickets_and_headers() {
         } else {
             "w1"
         };
-        // Signing ignores a line break after the secret, as in a secret file.
+        // A secret file often ends with a line break, which signing must ignore.
         let key = SigningKey::from_text("k1", &format!("{}\n", vectors.keys[signer])).unwrap();
         let header = Keys::new([key]).unwrap().sign(cluster, topic, &ticket);
         let is_only_verified = case.name == "secret with a line break";

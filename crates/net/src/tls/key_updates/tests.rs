@@ -18,7 +18,7 @@ const JAVA_BYTES_PER_KEY: u64 = 1 << 37;
 const MAX_RECORD_BYTES: u64 = (1 << 14) + 256;
 
 thread_local! {
-    /// An override for the limit on records per key in the TLS configurations that this thread builds.
+    /// A reduced limit on records per key. If set, it applies to every TLS configuration that this thread builds.
     pub(super) static REDUCED_RECORDS_PER_KEY: Cell<Option<u64>> = const { Cell::new(None) };
 }
 

@@ -223,7 +223,7 @@ mod tests {
         fn learn(&self, _: i32, _: &[u8], _: i32) {}
     }
 
-    /// Returns tagged fields with one broker's address and `others` unknown fields.
+    /// Encodes the tagged fields at the end of a response: one that holds a broker's address, then `others` unknown fields.
     fn tail(others: u32) -> Vec<u8> {
         let mut w = Writer::part();
         w.unsigned_varint(others + 1);
@@ -278,7 +278,8 @@ mod tests {
         };
         let broker = NodeEndpoint::default().with_host("the.broker".into());
         let whole = encoded(vec![broker.with_port(9092)]);
-        // An empty array and no tagged fields take a byte each.
+        // The tail starts at the endpoint array. In a response without endpoints it takes two bytes: one for the empty
+        // array and one for the count of tagged fields.
         let (body, tail) = whole.split_at(encoded(Vec::new()).len() - 2);
         let addresses = |tail: &[u8]| -> Vec<(String, i32)> {
             let mut bytes = bytes::Bytes::from([body, tail].concat());

@@ -147,7 +147,7 @@ mod tests {
     use crate::wire::Writer;
     use crate::wire::produce::FIRST_TOPIC_ID_VERSION;
 
-    /// Builds a request for two topics with records of these sizes and no tagged fields.
+    /// Builds a request for two topics, without tagged fields. `sizes` gives the size of the records in each topic's partitions.
     fn frame(version: i16, sizes: [&[usize]; 2]) -> Vec<u8> {
         let flexible = version >= FIRST_FLEXIBLE_VERSION;
         let mut w = Writer::frame(0);

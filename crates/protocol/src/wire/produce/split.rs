@@ -344,7 +344,8 @@ mod tests {
     use super::super::tests::request;
     use super::*;
 
-    /// Splits a frame that arrives in chunks of `piece_bytes` and is followed by the start of another frame.
+    /// Feeds `frame` to a `Splitter` in chunks of `piece_bytes`, and returns the output. The input ends with the start of
+    /// another frame, which must remain unread.
     fn split(frame: &[u8], piece_bytes: usize, limit: usize) -> Option<Vec<u8>> {
         let start = RequestStart::read(frame, &FrameHead::read(frame).ok()?)?;
         let stream = [frame, b"next"].concat();

@@ -133,7 +133,7 @@ impl Dice {
     }
 }
 
-/// Returns `bytes` as a well-formed payload in every layout that encoders produce.
+/// Encodes `bytes` in every layout that encoders produce, and returns one well-formed payload for each layout.
 fn payloads(bytes: &[u8]) -> Vec<(Codec, Vec<u8>)> {
     use lz4_flex::frame::{BlockMode, BlockSize, FrameInfo};
     let (a, b) = bytes.split_at(bytes.len() / 3);
@@ -321,8 +321,8 @@ fn corners() -> Vec<Vec<u8>> {
     ]
     .concat();
     out.push(batch_of(Codec::Lz4, &behind, 2));
-    // Insert broken headers between xerial chunks, both where Kafka's 2 KiB buffer is full and where it is not. The
-    // positions are before a varint, within a value, and after the last record.
+    // Insert invalid headers between xerial chunks: before a varint, within a value, and after the last record. Kafka's
+    // 2 KiB buffer is full at some of these positions and not at others.
     let broken = b"\x82SNAPPY\x01\0\0\0\x01\0\0\0\x01";
     let long = records(&[value(text(3, 2_030)), value(text(4, 5_000))]);
     for cut in (2_030..2_060).chain([4_095, 4_096, 4_097]) {
@@ -342,8 +342,8 @@ fn corners() -> Vec<Vec<u8>> {
         &[xerial(&bytes), broken.to_vec(), xerial_chunk(b"more")].concat(),
         2,
     ));
-    // Kafka treats a truncated zstd frame after a complete one as the end of the data, if both are in the same read of
-    // 131,075 bytes.
+    // Append a truncated zstd frame to a complete one. Kafka reads 131,075 bytes at a time. If both frames are in the same
+    // read, it treats the truncated frame as the end of the data.
     let next = sizegate_test_support::inspect::make::encode(&value(random_bytes(7, 300)), 1);
     for len in [10].into_iter().chain(131_044..131_058) {
         let first = zstd(&records(&[value(random_bytes(8, len))]));
@@ -360,15 +360,15 @@ fn corners() -> Vec<Vec<u8>> {
         let skippable = [0x50u8, 0x2a, 0x4d, 0x18, 0xff, 0, 0, 0, 1];
         out.push(batch_of(Codec::Zstd, &[&first[..], &skippable].concat(), 1));
     }
-    // These gzip members end at every position near the end of Java's 8 KiB buffer.
+    // Vary the length of the first gzip member, so that it ends at each position near the end of Java's 8 KiB buffer.
     for len in 8_050..8_200 {
         let a = records(&[value(random_bytes(1, len))]);
         let b = sizegate_test_support::inspect::make::encode(&value("second"), 1);
         out.push(batch_of(Codec::Gzip, &[gzip(&a), gzip(&b)].concat(), 2));
         out.push(batch_of(Codec::Gzip, &[gzip(&a), gzip(&b)].concat(), 1));
     }
-    // These gzip payloads end with a size that is too small or too large. The wrong size is in the member's own trailer, in
-    // trailing garbage, or in the trailer of a second member.
+    // The last four bytes of a gzip payload normally give its uncompressed size. In these payloads, that size is too small
+    // or too large. The bytes belong to the member's own trailer, to trailing garbage, or to a second member's trailer.
     let content = [value(text(5, 30_000)), value("end")];
     let sound = gzip(&records(&content));
     for claim in [0u32, 1, 30_000, u32::MAX] {
@@ -394,7 +394,7 @@ fn corners() -> Vec<Vec<u8>> {
     out
 }
 
-/// Returns batches that ten real clients wrote, in five codecs.
+/// Returns the batches that were captured from ten real clients, each with five codecs.
 fn clients() -> Vec<Vec<u8>> {
     let folder = sizegate_test_support::programs::repo().join("tests/data/batches");
     let files = fs::read_dir(folder)
@@ -501,8 +501,9 @@ fn compare(version: &str, corpus: &[Vec<u8>], lines: &[Kafka]) {
         {
             differ("a consumer reads different sizes");
         }
-        // Two cases are exempt. A batch that declares no records looks empty to a consumer regardless of its payload, and
-        // the broker refuses it. A batch whose records the broker cannot parse never reaches a consumer.
+        // sizegate must decode every batch that a consumer can read, with two exceptions. The first is a batch that
+        // declares no records: a consumer ignores its payload, and the broker refuses it. The second is a batch whose
+        // records the broker cannot parse, because it never reaches a consumer.
         let is_read = kafka
             .records
             .as_ref()
@@ -521,7 +522,8 @@ fn compare(version: &str, corpus: &[Vec<u8>], lines: &[Kafka]) {
     );
 }
 
-/// Returns an upper bound that is below the actual size, if there is one. Such a bound would let an oversized batch pass.
+/// Computes the upper bounds on the size of the batch's records, and returns the first that is wrongly below
+/// `records_bytes`. Such a bound would let an oversized batch pass.
 fn false_bound(batch: &[u8], records_bytes: u64) -> Option<u64> {
     let codec = BatchHeader::read(batch).unwrap().codec().unwrap();
     let payload = &batch[BATCH_HEADER_BYTES..];
@@ -537,7 +539,7 @@ fn false_bound(batch: &[u8], records_bytes: u64) -> Option<u64> {
     .find(|at_most| *at_most < records_bytes)
 }
 
-/// Tests each gate separately with limits of size − 1, size and size + 1, of which only the first must be exceeded.
+/// Tests each gate separately with limits of size − 1, size and size + 1. Only the first limit should cause a violation.
 /// Returns a description of the first wrong verdict.
 fn wrong_verdict(batch: &[u8], sizes: &Sizes, scratch: &mut Scratch) -> Option<String> {
     let header = BatchHeader::read(batch).unwrap();
@@ -571,8 +573,9 @@ fn wrong_verdict(batch: &[u8], sizes: &Sizes, scratch: &mut Scratch) -> Option<S
         })
 }
 
-/// Returns whether sizegate's sizes match those that a consumer reads. The size of a record with an overlong length varint
-/// may differ: Kafka assumes the shortest varint, but sizegate counts the actual bytes, so that the sizes add up to the total.
+/// Returns whether sizegate's sizes match those that a consumer reads. A record's size may differ if its length varint is
+/// longer than necessary, because Kafka assumes the shortest encoding. sizegate counts the actual bytes, so that the record
+/// sizes add up to the total.
 fn is_same_to_a_consumer(ours: &Sizes, records: &[[u64; 4]], estimates: &[u64]) -> bool {
     ours.len() == records.len()
         && ours.len() == estimates.len()

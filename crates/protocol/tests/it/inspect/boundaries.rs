@@ -187,7 +187,8 @@ fn the_ratio_gate_looks_at_batches_above_one_mebibyte_only() {
         ..ContentLimits::NONE
     };
     for codec in COMPRESSED {
-        // The batch header takes 61 bytes. The record adds 11 to its value: two three-byte lengths and five one-byte fields.
+        // The batch header takes 61 bytes. The record takes 11 bytes in addition to its value: two lengths of three bytes
+        // each, and five fields of one byte each.
         let mebibyte = batch(codec, &[value(vec![b'A'; 1024 * 1024 - 61 - 11])]);
         assert_eq!(
             measure(&mebibyte).uncompressed,

@@ -1,4 +1,4 @@
-//! Tests that inspection uses the cheapest sufficient proof and skips the more expensive ones.
+//! Tests that inspection uses the cheapest method that can prove a verdict, and skips the more expensive methods.
 
 use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::inspect::{

@@ -6,7 +6,7 @@ use sizegate_test_support::inspect::make::{batch, inspect_with, records, text, v
 
 use super::boundaries::{content, limit, sizes};
 
-/// The share of a limit above which a size counts as near it. 0.5 is exact in binary, so rounding cannot affect a result.
+/// A fraction of a limit. Sizes above it count as near the limit. 0.5 is exact in binary, so rounding cannot affect a result.
 const HALF: f64 = 0.5;
 
 fn near(batch: &[u8], limits: &ContentLimits) -> (Vec<Gate>, InspectVerdict) {
@@ -144,7 +144,8 @@ fn all_gates_near_their_limit_are_reported_together() {
     }
 }
 
-/// A decode that is needed only for the near-limit check is optional, so a verdict that the headers prove remains valid.
+/// If the headers already prove the verdict, the batch is decoded only for the near-limit check. That check is optional, so
+/// the verdict remains valid if the decode runs out of budget.
 #[test]
 fn exhausting_the_budget_in_a_near_limit_check_does_not_change_the_verdict() {
     for &codec in Codec::ALL {

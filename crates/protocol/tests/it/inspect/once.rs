@@ -33,7 +33,8 @@ fn counted(batch: &[u8], effort: InspectOptions) -> (Inspection, u64) {
     (found, scratch.decoders().produced_bytes())
 }
 
-/// Returns the content in every codec, and in the layouts of the Go clients and librdkafka.
+/// Compresses `content` with every codec. Also returns two layouts that the Go clients and librdkafka write: lz4 with 4 MiB
+/// blocks, and raw snappy.
 fn payloads(content: &[u8]) -> Vec<(Codec, Vec<u8>)> {
     let large_blocks = FrameInfo::new().block_size(BlockSize::Max4MB);
     let mut payloads = COMPRESSED
@@ -127,7 +128,8 @@ fn a_later_gzip_member_with_the_same_size_as_the_first_is_decoded() {
     let mut values = vec![value(text(1, 100)); 800];
     values.push(value(text(2, 70_000)));
     let content = records(&values);
-    // The halves are equally long, so the size in the last member's trailer also matches the first member.
+    // The first and last gzip members hold equally many bytes. The size at the end of the payload therefore matches the
+    // first member, which could be mistaken for the only one.
     let (first, rest) = content.split_at(content.len() / 2);
     let (odd, last) = rest.split_at(content.len() % 2);
     let payload = [gzip(first), gzip(odd), gzip(last)].concat();

@@ -218,7 +218,8 @@ proptest! {
 
 #[test]
 fn a_wrong_record_length_is_tolerated_only_in_a_compressed_batch() {
-    // The broker parses a compressed batch field by field, so it accepts a wrong length (`DefaultRecord.readPartiallyFrom`).
+    // The broker parses the records of a compressed batch field by field (`DefaultRecord.readPartiallyFrom`), so it accepts
+    // a record that declares a wrong length.
     let body = body(&sizegate_test_support::inspect::make::value("five!"), 0);
     for declared in [0, body.len() as i64 - 1, body.len() as i64 + 1, 1 << 30] {
         let bytes = [varint(declared), body.clone()].concat();

@@ -120,7 +120,8 @@ fn java_librdkafka_and_franz_go_keep_their_connections_beyond_javas_limit() {
     }
     assert_eq!(kafka.latest_offset(&topic.name, 0), 2 * RECORDS as i64);
 
-    // Java repeats its key update request for each TLS record in flight, so large responses cause the most requests.
+    // Java keeps requesting a key update after every TLS record until the update arrives. Large responses have the most
+    // records in flight, so they cause the most requests.
     let java_consumer = java("Originals").arg("p.max.partition.fetch.bytes", 32 << 20);
     for consumer in [java_consumer, librdkafka("originals.py"), franz] {
         let output = consumer.arg("records", 2 * RECORDS).run();
