@@ -166,7 +166,7 @@ mod tests {
             let renderer = renderer.clone();
             async move { renderer.body(|| Ok(vec![0; 11])).await.is_ok() }
         });
-        // The waiting body acquires the rest of the budget.
+        // Wait until the new body has taken the last 10 bytes of the budget and is waiting for one more.
         while renderer.budget.available_permits() > 0 {
             tokio::task::yield_now().await;
         }

@@ -78,7 +78,8 @@ mod tests {
 
     use super::*;
 
-    /// A v0 response for the topic `t`, with the override `a=1` and the default `b=2`, as in Kafka 1.0's protocol guide.
+    /// A v0 response, encoded according to Kafka 1.0's protocol guide. The topic `t` has the override `a=1` and the default
+    /// `b=2`.
     const RESPONSE: &[u8] = b"\0\0\0\0\0\0\0\x01\0\0\xff\xff\x02\0\x01t\0\0\0\x02\
         \0\x01a\0\x011\0\0\0\0\x01b\0\x012\0\x01\0";
 

@@ -96,8 +96,8 @@ mod tests {
         }
     }
 
-    /// Attempts one request per second to a listener that always closes the connection, and returns the seconds at which
-    /// a request was sent.
+    /// Tries to send one request per second to a listener that always closes the connection. Returns the seconds at which
+    /// the listener's address was not paused, so that a request was sent.
     fn requests_in(rejections: &Rejections, start: Instant, seconds: u64) -> Vec<u64> {
         let is_sent = |second: &u64| {
             let now = start + Duration::from_secs(*second);

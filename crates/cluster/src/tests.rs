@@ -26,7 +26,7 @@ use crate::link::Link;
 use crate::{Cluster, LimitsError, Lookup, Origin};
 
 const NOW: Duration = Duration::ZERO;
-/// A maximum age that is longer than any test.
+/// A maximum cache age that is longer than any test, so that a cached limit is always fresh enough.
 const ANY_AGE: Duration = Duration::from_secs(60);
 /// The timeout that keeps a failing test from hanging.
 const TEST_TIMEOUT: Duration = Duration::from_secs(60);
@@ -72,8 +72,8 @@ impl Running {
             .await;
     }
 
-    /// Waits until the control plane is up and has read every broker's settings, so that no background DescribeConfigs
-    /// follows.
+    /// Waits until the control plane is up and has read every broker's settings. After that, it sends no DescribeConfigs
+    /// requests in the background.
     async fn until_quiet(&self) {
         self.until_up().await;
         let registry = &self.cluster.0.control_plane.registry;
@@ -115,7 +115,8 @@ async fn concurrent_reads_of_a_stale_limit_share_one_request() {
     running.until_quiet().await;
     let cluster = &running.cluster;
     let topic = cluster.topic("orders").unwrap();
-    // Let the cached limit exceed the maximum age of one second. All fifty readers then ask within one second.
+    // Wait until the cached limit is older than the maximum age of one second. The fifty readers then ask at once, so one
+    // new read is fresh enough for all of them.
     tokio::time::sleep(Duration::from_millis(1_100)).await;
     let before = broker.control_requests(ApiKey::DescribeConfigs);
     put_topic(&broker, "orders", 1, Some(100));
@@ -253,7 +254,8 @@ async fn a_deleted_topic_is_retired_and_a_recreated_topic_gets_a_new_entry() {
     let broker = start_broker();
     put_topic(&broker, "orders", 1, None);
     put_topic(&broker, "gone", 2, None);
-    // A periodic refresh could read the id before the change and the limit after it, so the test triggers the refresh.
+    // The test triggers the refresh itself. A periodic refresh could overlap with the topic's recreation, and read the old
+    // topic's id together with the new topic's limit.
     let running = run(&config_for(&broker));
     running.until_quiet().await;
     let cluster = &running.cluster;
@@ -483,8 +485,8 @@ async fn an_expired_sasl_session_is_reauthenticated_on_the_same_connection() {
     }
 }
 
-/// Asserts that an expired SASL session is reauthenticated. Returns `false` if the machine was too slow to send the first
-/// requests well before the session expired.
+/// Asserts that an expired SASL session is reauthenticated. Returns `false` if the attempt was inconclusive, because the
+/// first two reads took more than half of the session's lifetime.
 async fn authenticates_again() -> bool {
     const LIFETIME: Duration = Duration::from_millis(400);
     let broker = start_broker();

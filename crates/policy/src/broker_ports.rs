@@ -191,7 +191,7 @@ mod tests {
 
     #[test]
     fn the_suggested_count_skips_counts_that_also_conflict() {
-        // 132 is a multiple of 11 and 12.
+        // 132 is a multiple of 11 and 12, so brokers 0 and 132 would share a port with either count.
         assert_eq!(ports(10, &[0, 10, 132]).separating_count(), Some(13));
     }
 

@@ -427,7 +427,8 @@ mod tests {
         assert_eq!(found.bytes, 2_097_152);
     }
 
-    /// No measured size is near the suggested limit (`near_limit: 0.8`), and no limit is too small to be useful.
+    /// A suggested limit is high enough that no measured size exceeds 80% of it, the default `near_limit`. It is also never
+    /// below 16 KiB.
     #[test]
     fn a_suggested_limit_has_headroom_and_a_minimum() {
         for (largest, expected) in [

@@ -92,7 +92,7 @@ mod tests {
             "too few records were measured"
         );
         assert_eq!(gain(&records(&[], 0.0), 0.0), None);
-        // Records above the highest bucket bound count as that bound.
+        // A record above the highest bucket bound is assumed to have the size of that bound.
         assert_eq!(
             gain(&records(&[(64 << 10, 0.0), (1 << 20, 0.0)], 200.0), 100.0)
                 .unwrap()

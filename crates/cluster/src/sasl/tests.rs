@@ -15,7 +15,8 @@ struct Server {
 }
 
 impl Server {
-    /// Starts a server whose `script` maps each request and its zero-based index to a status and a body.
+    /// Starts a server that answers with the status and body that `script` returns. The script receives each request and
+    /// its zero-based index.
     async fn start(script: impl Fn(&str, usize) -> (u16, String) + Send + 'static) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
@@ -28,7 +29,7 @@ impl Server {
                 let (status, body) = script(&request, number);
                 recorded.lock().unwrap().push(request);
                 let response = format!("HTTP/1.0 {status} X\r\nLocation: /moved\r\n\r\n{body}");
-                // The client does not read all of an oversized body.
+                // The write may fail, because the client stops reading an oversized body.
                 let _ = stream.write_all(response.as_bytes()).await;
             }
         });

@@ -1,4 +1,4 @@
-//! Tests that when a broker fails, limits keep their last value, their age grows, and the status reports it.
+//! Tests cached limits while a broker fails. They keep their last value, and the status reports their growing age.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -10,7 +10,7 @@ use sizegate_test_support::scripted::Request;
 
 use super::*;
 
-/// The reply to one API while the fault is active.
+/// A function that returns the broker's faulty reply to a request.
 type Script = fn(&Request) -> Vec<Step>;
 
 #[tokio::test]

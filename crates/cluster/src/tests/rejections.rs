@@ -52,7 +52,8 @@ async fn a_paused_check_sends_only_api_versions_and_withdraws_the_trust_in_its_b
     check_until(&running, &broker, ApiKey::ApiVersions, 3).await;
     let sent = broker.control_requests(ApiKey::Metadata);
 
-    // The pause does not apply to a separate link. Use one to make the broker trusted, as a concurrent request could.
+    // Open a separate link, which the pause does not affect. Its response makes the control plane trust the broker to serve
+    // clients without a login. A concurrent request could have the same effect.
     closes.store(false, Ordering::SeqCst);
     let deadline = sizegate_net::deadline_in(super::TEST_TIMEOUT);
     let link = crate::Link::open(&control_plane.connector, &address, None, deadline);

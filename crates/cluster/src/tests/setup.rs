@@ -1,4 +1,4 @@
-//! Sets up scripted brokers, and configurations that point the control plane at them.
+//! Provides scripted brokers and the configurations that connect the control plane to them.
 
 use kafka_protocol::messages::{ApiKey, MetadataRequest};
 use kafka_protocol::protocol::{Decodable, decode_request_header_from_buffer};
@@ -12,7 +12,7 @@ pub(super) fn start_broker() -> Broker {
     start_scripted(|_| None)
 }
 
-/// Starts a broker that follows `script`, and behaves normally when that returns `None`.
+/// Starts a broker that follows `script`. If the script returns `None` for a request, the broker answers normally.
 pub(super) fn start_scripted(
     script: impl Fn(&Request) -> Option<Vec<Step>> + Send + Sync + 'static,
 ) -> Broker {

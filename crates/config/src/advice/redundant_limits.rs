@@ -156,8 +156,8 @@ mod tests {
         path
     }
 
-    /// Tests the boundary. A record can exceed a limit of `needed` without exceeding `other`. One byte higher, at
-    /// `redundant_from`, it cannot.
+    /// Tests the size at which a limit becomes redundant. If the limit is `needed`, a record can exceed it and still satisfy the
+    /// `other` limit. If it is `redundant_from`, one byte higher, every record that exceeds it also exceeds `other`.
     #[test]
     fn a_limit_is_reported_as_redundant_only_if_it_can_never_refuse() {
         for (gate, needed, redundant_from, other) in [
@@ -194,8 +194,8 @@ mod tests {
         assert_eq!(advice_at(2_000_000).len(), 1);
     }
 
-    /// A record above 65,536 bytes has an estimate of at least 65,598, and one with an estimate above 65,613 is larger
-    /// than 65,536.
+    /// The record limit (65,536) and the estimate limit (65,600) can each be exceeded without the other. A record of 65,537
+    /// bytes may have an estimate of only 65,598, and a record of 65,536 bytes may have an estimate above 65,600.
     #[test]
     fn independently_reachable_limits_are_not_reported_as_redundant() {
         assert_eq!(

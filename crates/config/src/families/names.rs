@@ -286,7 +286,7 @@ mod tests {
             // The intermediate topics need not exist.
             ("orders-retry-7-dlt", Some("orders")),
             ("orders-dlt.DLT", Some("orders")),
-            // A topic that is named like a member but has no parent is a main topic.
+            // `a.retry` and `b-error` are named like members. They are main topics here, because `a` and `b` do not exist.
             ("a.retry.dlq", Some("a.retry")),
             ("b-error-retry-1", Some("b-error")),
             ("orders", None),
@@ -338,7 +338,8 @@ mod tests {
         ) {
             let name = parts.concat();
             let pattern = Regex::new(PATTERN)?;
-            // The pattern also matches names that leave nothing for a main topic.
+            // The pattern also matches a bare prefix or suffix, such as `-dlt`. Such a name contains no main topic, so it
+            // has no candidates.
             if parent_candidates(&name).is_some() {
                 proptest::prop_assert!(pattern.is_match(&name), "{name}");
             } else if pattern.is_match(&name) {

@@ -19,8 +19,8 @@ use tempfile::TempDir;
 
 const MINIMAL: &str = "cluster: {bootstrap_servers: [b:9092]}\n";
 
-/// Loads `text` from a file in a temporary directory. `DIR` stands for that directory in `text` and in the returned errors,
-/// and `F` stands for the file in the errors.
+/// Writes `text` to a file in a temporary directory and loads it. `DIR` in `text` is replaced with the directory's path.
+/// The returned errors show the directory as `DIR` and the file as `F`.
 fn load_with(
     text: &str,
     overrides: &Overrides,
@@ -78,8 +78,8 @@ fn assert_one_mistake(text: &str, expected: &str) {
     );
 }
 
-/// Asserts that the minimal configuration with `text` appended fails with exactly the `expected` errors. `text` starts at
-/// line 2.
+/// Appends `text` to the minimal configuration, and asserts that loading fails with exactly the `expected` errors. In the
+/// errors, `text` starts at line 2.
 fn refused(text: &str, expected: &[&str]) {
     let mistakes = load(&format!("{MINIMAL}{text}")).expect_err(text);
     assert_eq!(mistakes, expected, "\n{text}");

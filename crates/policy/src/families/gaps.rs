@@ -173,13 +173,12 @@ mod tests {
     /// The expected values use Kafka's arithmetic for a record with a null key and no headers.
     #[test]
     fn the_maximum_estimate_is_derived_from_the_record_size() {
-        // The largest value under the broker's default limit has a batch of 1,048,588 bytes and an estimate of
-        // 1,048,603.
+        // The largest value that the broker's default limit allows makes a batch of 1,048,588 bytes. Its estimate is 1,048,603.
         assert_eq!(estimate_of(1_048_588 - 61), 1_048_603);
         // A limit of 2,097,152 allows a value of 2,097,078 bytes, whose length takes four bytes.
         assert_eq!(estimate_of(2_097_152 - 61), 2_097_078 + 88);
-        // A record with a null key, a null value and no headers has seven bytes. The estimate adds 82 bytes of overhead to the
-        // three that hold the key length, the value length and the header count.
+        // A record with a null key, a null value and no headers has seven bytes. Three of them hold the key length, the
+        // value length and the header count. The estimate is those three bytes plus 82 bytes of overhead.
         assert_eq!(estimate_of(7), 82 + 3);
     }
 }

@@ -308,13 +308,13 @@ families: {{members: [{{main: orders, retry: [orders-again], dead_letter: [lost]
         "the error code should come from the main topic's rule"
     );
 
-    // A member that only observes does not constrain its main topic.
+    // A member whose rule has `action: observe` does not lower its main topic's limit.
     let main = policy(&text("observe"), names).for_topic("orders");
     assert_eq!(
         limit(&main, Gate::Record),
         Some((512 * KIB, LimitSource::Rule, Some("orders")))
     );
-    // In observe mode nothing is refused, so the member's limit is reported anyway.
+    // With `mode: observe`, the same member does lower the limit, because violations are then only reported.
     let observing = policy(&format!("mode: observe\n{}", text("observe")), names);
     let main = observing.for_topic("orders");
     assert_eq!(limit(&main, Gate::Record), family(36 * KIB, "orders-again"));
@@ -510,7 +510,8 @@ fn writer_max_request_size_minus_headroom_caps_the_main_topics_estimate() {
         None,
         "the member itself should have no estimate limit"
     );
-    // The gap is still reported: the writer's limit is smaller than what the topics accept.
+    // The gap is reported for both the detected and the configured family, because the dead-letter producer's limit is
+    // below the topics' limits.
     let large = |_: &str| Some(LearnedBatchLimit::own((10_000_000, LimitSource::Topic)));
     let missing = |policy: &Policy, main: &str, member: &str| {
         let gaps = gaps(policy, main, member, large);
@@ -529,7 +530,7 @@ fn writer_max_request_size_minus_headroom_caps_the_main_topics_estimate() {
         max_estimate + 65_536
     ));
     assert_eq!(missing(&enough, "orders", "orders-dlt"), Some(Some(0)));
-    // A smaller limit on the main topic takes precedence.
+    // There is no gap if the main topic's own record limit is small enough.
     let small = policy(
         "limits: {record_bytes: 64KiB}
 families: {members: [{main: orders, dead_letter: [orders-dlt]}]}",
@@ -652,8 +653,8 @@ fn grouping_topics_into_families_takes_less_than_quadratic_time() {
         );
         took
     };
-    // Take the best of several runs, with the same total number of topics on both sides, because a busy machine
-    // interrupts long runs more often.
+    // Take the best of five measurements. A busy machine interrupts a long measurement more often, so both cover the same
+    // number of topics: ten small runs are compared with one large run.
     let best = |times: usize, mains: usize| {
         let all = || (0..times).map(|_| took(mains)).sum::<std::time::Duration>();
         (0..5).map(|_| all()).min().expect("five runs")

@@ -109,7 +109,7 @@ fn a_top_level_batch_limit_is_reported_if_no_topic_reaches_it() {
 }
 
 /// Asserts that the finding's fix names each of `settings`, and that applying the fix removes the finding. Each setting is
-/// a pair of its key in the fix and its current value, which must occur once in `yaml`.
+/// a pair: the key as the fix names it, and the current value. That value must occur only once in `yaml`.
 #[track_caller]
 fn follow(rule: FindingRule, yaml: &str, facts: &ClusterFacts, settings: &[(&str, &str)]) {
     let fix = first(rule, yaml, facts).unwrap().fix;

@@ -140,7 +140,7 @@ mod tests {
     const AGE: &str = "action: offload";
     const REFERENCE: &str = "action: offload, offload: {lifetime: reference}";
 
-    /// Compiles a policy with both stores, and with the families among `topics`.
+    /// Compiles a policy that has both a `store` and a `reference_store`, and resolves its families among `topics`.
     fn policy(claim_check: &str, sections: &str, topics: &[&str]) -> Policy {
         let policy = crate::testing::policy(&format!(
             "claim_check:\n  store: file:///age\n  reference_store: file:///reference\n  \
@@ -150,7 +150,7 @@ mod tests {
         policy.with_families_among(&topics).unwrap_or(policy)
     }
 
-    /// Returns the name of the rule whose expiring tickets the topic may hold.
+    /// If the topic may hold tickets that expire, returns the name of the rule that issues them.
     fn expiring<'a>(policy: &'a Policy, topic: &str) -> Option<&'a str> {
         let (rule, _) = policy.expiring_tickets(topic)?;
         Some(&rule.name)

@@ -41,7 +41,7 @@ impl Connection {
         self.epoch + Duration::from_millis(ms.unsigned_abs())
     }
 
-    /// Simulates a batch that is created and arrives at the given times, and is acknowledged 5 ms later.
+    /// Simulates a batch that is created at `created_ms`, arrives at `arrived_ms` and is acknowledged 5 ms later.
     fn sends(&mut self, created_ms: i64, arrived_ms: i64, records: i32, wire_bytes: u64) {
         self.arrives(created_ms, arrived_ms, records, wire_bytes);
         self.responds(arrived_ms, arrived_ms + 5, 0);
@@ -294,7 +294,8 @@ fn a_record_overtaken_by_newer_ones_suspends_linger_detection_temporarily() {
     connection.sends(4_000, 6_000, 1, LARGE);
     connection.sends(8_000, 10_000, 1, LARGE);
     assert!(connection.found.is_empty());
-    // The distrust expires, because the record may have come from another thread.
+    // The detector later trusts the timestamps again, because the overtaken record may have come from just one of the
+    // application's threads.
     let later = WINDOW_MS * 3;
     for n in 0..3 {
         connection.sends(later + n * 10, later + n * 10, 12, 16_000);

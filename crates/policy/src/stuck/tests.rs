@@ -110,7 +110,7 @@ fn a_consumer_that_seeks_back_is_detected_at_the_third_read_regardless_of_prefet
         }
         assert_eq!(connection.found, [3, 4, 5, 6], "{ahead} ahead");
     }
-    // The consumer returns to the middle of what it has read.
+    // The consumer seeks back to an offset in the middle of the range that it has read.
     let (watch, now) = watch();
     let mut connection = Connection::open(&watch, now);
     connection.reads(0);
@@ -170,13 +170,14 @@ fn a_consumer_that_returns_to_a_small_batch_before_the_large_one_is_detected() {
         })
         .collect();
     assert_eq!(found, [vec![], vec![], vec![3]]);
-    // A batch listener seeks back to the first record of its batch.
+    // A consumer that processes several records at a time seeks back to the first of them.
     let mut connection = Connection::of(&watch, "batches", now);
     for _ in 0..3 {
         connection.reads_behind(4, 5).asks(6);
     }
     assert_eq!(connection.found, [3]);
-    // A consumer that never moves past the large batch refetches for a different reason.
+    // This consumer never requests an offset beyond the large batch, so it may not have received that batch. Its repeated
+    // fetches therefore do not count.
     let mut connection = Connection::of(&watch, "other", now);
     for _ in 0..9 {
         connection.reads_behind(4, 5);
@@ -280,7 +281,8 @@ fn rereads_after_a_rebalance_are_ignored_but_rereads_after_an_eviction_count() {
         connection.reads(5).asks(10);
     }
     assert!(connection.found.is_empty());
-    // Heartbeats with an unchanged epoch are not rebalances, even if another group has a different epoch.
+    // A heartbeat with an unchanged epoch is not a rebalance. This holds even if a member of another group has the same
+    // client id and a different epoch.
     let other = watch.member(b"a member of another group");
     for _ in 0..2 {
         watch.groups.record_epoch(connection.consumer, member, 8);

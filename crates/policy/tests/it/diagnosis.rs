@@ -52,7 +52,7 @@ fn the_real_cause_is_always_listed_and_no_other_party_is_blamed() {
                 && (setting.is_none() || cause.setting.as_deref() == setting)),
             "{client}.{cause}: {found:#?}"
         );
-        // kafka-go uses the same message for its own limit and for the broker's, so its cause is uncertain.
+        // kafka-go reports its own limit and the broker's with the same message, so the diagnosis cannot tell them apart.
         let is_certain = text.contains("sizegate ")
             || matches!(&*cause, "segment" | "consumer" | "protocol")
             || cause == "client" && !client.starts_with("kafka-go");

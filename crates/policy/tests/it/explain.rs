@@ -1,4 +1,4 @@
-//! Tests the explanations of why a record is refused or accepted, including at least twenty cases from public reports.
+//! Tests how `explain` describes why a record is refused or accepted. At least twenty of the cases come from public reports.
 
 mod full_batches;
 mod safety;

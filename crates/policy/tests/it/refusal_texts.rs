@@ -1,4 +1,4 @@
-//! Tests refusal messages on both sides of each size at which their wording changes.
+//! Tests the wording of refusal messages. Where the wording depends on a size, the tests cover both sides of the threshold.
 
 use sizegate_policy::{
     BatchFacts, Enforcement, Framework, Refusal, TopicPartition, Violation, is_diverting_advisable,
@@ -27,7 +27,7 @@ fn over(limit: Limit, bytes: u64) -> Violation {
     }
 }
 
-/// Returns a batch with a wire size of 1,010 bytes whose records were not measured.
+/// Returns a batch whose records were not measured. Its wire size is 1,010 bytes.
 const fn batch(codec: Codec, records: i32) -> BatchFacts {
     BatchFacts {
         wire_bytes: 1_010,

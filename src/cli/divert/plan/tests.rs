@@ -12,8 +12,8 @@ const EARLIER: Status = Status::Withheld(Withheld::EarlierTopic);
 const NO_ID: Status = Status::Withheld(Withheld::NoRefusalId);
 const DELETED: Status = Status::Withheld(Withheld::OriginDeleted);
 
-/// Builds one copy of the same record for each character of `diversions`. The character is the copy's refusal id, and `-`
-/// stands for a copy written by sizegate 0.3.0, which has none.
+/// Builds one copy of the same record for each character of `diversions`. The character is the copy's refusal id. A `-`
+/// stands for a copy without an id, as written by sizegate 0.3.0.
 fn equal_copies(diversions: &str) -> Vec<DivertedRecord> {
     let copy = |(offset, id): (i64, char)| DivertedRecord {
         at: Position {

@@ -11,7 +11,7 @@ fn read(name: &str) -> String {
     std::fs::read_to_string(path).expect(name)
 }
 
-/// Uncomments the optional settings, which are the lines that start with `#` and no following space.
+/// Uncomments the optional settings. Their lines start with a `#` that is not followed by a space.
 fn switched_on(text: &str) -> String {
     let on = |line: &str| match line.split_once('#') {
         Some((indent, key)) if indent.trim().is_empty() && !key.starts_with(' ') => {
@@ -24,7 +24,7 @@ fn switched_on(text: &str) -> String {
 
 /// Returns the dotted path of every key in a YAML document. A list entry is written as `[]`.
 fn keys(text: &str) -> Vec<String> {
-    // An enclosing YAML node: a list, or a section with the key whose value is being parsed.
+    // A list or section that the parser is inside. A section holds the key whose value is being parsed.
     enum Open {
         List,
         Section(Option<String>),

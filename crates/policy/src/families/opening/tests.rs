@@ -49,7 +49,8 @@ fn created(topic: &str, after: BatchSettings) -> TopicChange {
     }
 }
 
-/// Returns the settings of a topic that the request does not change. Each member has the smallest limit that is aligned.
+/// Returns the settings of a topic that the request does not change. Each member's limit is exactly the main topic's limit
+/// plus the headroom.
 fn aligned(topic: &str) -> Option<BatchSettings> {
     match topic {
         "orders" => Some(with_limit(MAIN)),
@@ -58,7 +59,8 @@ fn aligned(topic: &str) -> Option<BatchSettings> {
     }
 }
 
-/// Returns the refused steps and the steps with warnings, each with the members that would be too small.
+/// Returns two lists: the refused steps, and the steps that cause a warning. Each entry has the step's index and the
+/// members whose limits would be too small.
 fn judged(alignment: &str, steps: &[TopicChange]) -> [Vec<(usize, Vec<String>)>; 2] {
     let verdict = judge(&policy(alignment), steps, &aligned);
     [verdict.refused, verdict.warned].map(|by_step| {
@@ -153,7 +155,7 @@ fn changes_to_a_main_topic_and_its_members_in_one_request_are_evaluated_together
         up("orders-retry", NEEDED, 2 * MAIN + HEADROOM),
     ];
     assert_eq!(judged("enforce", &all), [vec![], vec![]]);
-    // If one member is left out, the main topic's step is refused, but the step that raises a member still passes.
+    // If the request omits `orders-retry`, the change to the main topic is refused. The change to `orders-dlt` still passes.
     let [refused, _] = judged("enforce", &all[..2]);
     assert_eq!(refused, [(0, names(&["orders-retry"]))]);
 }
@@ -232,7 +234,7 @@ fn the_refusal_text_states_the_limits_and_the_order_in_which_to_change_them() {
         ),
         "{text}"
     );
-    // The member leaves no room beyond the headroom, so lowering the main topic is not an option.
+    // The member's new limit equals the headroom, so no limit on the main topic would be low enough.
     let tiny = changed("orders-dlt", with_limit(NEEDED), with_limit(HEADROOM));
     let text = refusal_text(&tiny, ConfigRequestKind::Change).unwrap();
     assert!(

@@ -1,4 +1,4 @@
-//! Property tests: a limit that a member only inherits neither refuses a record nor lowers another limit.
+//! Property tests of the limits that a member inherits from its main topic. They never refuse a record or lower another limit.
 
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
@@ -20,7 +20,7 @@ const GATES: [Gate; 7] = [
 /// Two nested families, in which `pay-retry` is both a member and a main topic.
 const FAMILIES: &str = "families: {members: [{main: pay, retry: [pay-retry]}, {main: pay-retry, dead_letter: [pay-dlt]}]}";
 
-/// Patterns that all match the main topic, so a rule that uses them never counts as a member's own rule.
+/// Topic patterns for rules. Each matches the main topic, so a rule that uses one never counts as a member's own rule.
 const PATTERNS: [&str; 4] = ["pay", "'pay*'", "'/p.*/'", "pay, pay-retry, pay-dlt"];
 
 fn limits() -> impl Strategy<Value = String> {

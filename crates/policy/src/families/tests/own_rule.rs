@@ -1,4 +1,4 @@
-//! Property tests: equivalent ways of writing rules and families result in the same limits.
+//! Property tests: the limits are the same however equivalent rules and families are written.
 
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
@@ -8,7 +8,7 @@ use super::{KIB, limit, policy, reported};
 
 const TOPICS: [&str; 4] = ["pay", "pay-dlt", "pay-eu", "other"];
 
-/// A rule's patterns, and whether they match `pay` and `pay-dlt`.
+/// The topic patterns that a rule may have. The two flags say whether the patterns match `pay` and `pay-dlt`, respectively.
 const PATTERNS: [(&str, bool, bool); 7] = [
     ("pay", true, false),
     ("pay-dlt", false, true),

@@ -1,4 +1,5 @@
-//! Tests the diagnosis of error messages from the source code of clients, log shippers and brokers, with made-up sizes.
+//! Tests the diagnosis of error messages that were copied from the source code of clients, log shippers and brokers. The
+//! sizes in the messages are invented.
 
 use sizegate_policy::explain::{Question, diagnose};
 

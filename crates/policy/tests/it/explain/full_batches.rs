@@ -1,5 +1,5 @@
-//! Tests the advice for producers whose record size limit is also their batch size. Raising that limit requires raising every
-//! limit that applies to a full batch.
+//! Tests the advice for producers that use one setting as both their maximum record size and their batch size. Raising that
+//! setting makes their batches larger, so every limit on a batch must be raised too.
 
 use sizegate_policy::explain::{Answer, Question, diagnose};
 
@@ -32,7 +32,7 @@ fn kinds(answer: &Answer) -> Vec<&str> {
     answer.changes.iter().map(|change| change.kind).collect()
 }
 
-/// Returns the size that follows `key` in a change.
+/// Returns the size that follows `key` in the first advised change of this `kind`.
 fn value(answer: &Answer, kind: &str, key: &str) -> u64 {
     let change = answer.changes.iter().find(|change| change.kind == kind);
     let (_, rest) = change.unwrap().paste.split_once(key).unwrap();
@@ -175,7 +175,7 @@ fn members_rise_before_their_main_topic() {
 fn the_topics_limits_stay_where_sizegate_divides_the_batches() {
     let yaml = "rules: [{name: logs, topics: [orders], limits: {record_bytes: 256KiB, uncompressed_bytes: 1MiB}, action: divert, \
                 divert: {placeholder: '{}'}}]";
-    // Only franz-go is idempotent by default, so its batches cannot be divided.
+    // sizegate cannot divide an idempotent producer's batches. Of these clients, only franz-go is idempotent by default.
     for client in SIZING {
         let main = super::safety::with_cleanup("orders", "delete");
         let topics = vec![main, own("orders.oversized", 32 * MIB)];
