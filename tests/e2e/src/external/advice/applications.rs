@@ -1,4 +1,4 @@
-//! Follows sizegate's advice with the real client or tool that it is meant for.
+//! Tests sizegate's advice by applying it to the real client or tool that it is meant for.
 
 mod debezium;
 mod mirror_maker;

@@ -39,7 +39,7 @@ fn findings(ran: &CommandOutput) -> Vec<Value> {
         .clone()
 }
 
-/// Returns the findings of one rule that name `topic`. An empty `topic` selects the findings that name no topic.
+/// Returns the findings of the kind `rule` that name `topic`. If `topic` is empty, returns those that name no topic.
 fn of<'a>(findings: &'a [Value], rule: &str, topic: &str) -> Vec<&'a Value> {
     let about = |finding: &&Value| {
         let topics = finding["topics"].as_array().unwrap();
@@ -63,7 +63,7 @@ fn fix(finding: &Value) -> &str {
     finding["fix"].as_str().unwrap()
 }
 
-/// Returns the entry in a finding's compared values for the setting `key` of the resource `of`.
+/// Looks up the setting `key` of the resource `of` among the values that a finding lists.
 fn value<'a>(finding: &'a Value, of: &str, key: &str) -> &'a Value {
     let values = finding["values"].as_array().unwrap();
     values
@@ -112,8 +112,8 @@ fn check_finds_misconfigured_topics_and_its_commands_fix_them() {
     create("payments.DLT", &[]);
     let config = "families: {members: [{main: orders, retry: ['{main}-retry-*'], dead_letter: [orders-dlt], \
                   writer_max_request_size: none}]}";
-    // With the default `writer_max_request_size`, the dead-letter producer limits each record regardless of
-    // compression. The warning is then about that producer, not about uncompressed dead letters.
+    // With the default `writer_max_request_size`, the dead-letter producer limits each record's uncompressed size.
+    // `check` therefore warns about that producer's limit, and omits its warning about uncompressed dead letters.
     let of_writers = config.replace(", writer_max_request_size: none", "");
     let found = findings(&check(
         &kafka,
@@ -223,7 +223,7 @@ fn check_finds_misconfigured_topics_and_its_commands_fix_them() {
         value(codec, "orders-retry-0", "compression.type")["value"],
         "zstd"
     );
-    // `check` warns that a record that fits when compressed may be too large as an uncompressed dead letter.
+    // `check` warns that a compressed record may fit the main topic, but be too large as an uncompressed dead letter.
     let uncompressed = only(&sizes, "family_uncompressed", "orders-dlt");
     assert!(
         uncompressed["why"]
@@ -291,7 +291,7 @@ fn check_finds_misconfigured_topics_and_its_commands_fix_them() {
     })
     .collect();
     kafka_tool(&format!("{pasted} && {}", commands.join(" && ")));
-    // The broker acknowledges a change before it applies it. It applies changes in order, so wait for the last one.
+    // The broker acknowledges a change before applying it. Changes are applied in order, so waiting for the last one is enough.
     sizegate_test_support::eventually(
         std::time::Duration::from_secs(60),
         "the broker reports the last change",
@@ -378,7 +378,7 @@ fn applying_the_fixes_from_check_repeatedly_converges_without_reverting_any() {
         }
         let commands: Vec<&str> = found
             .iter()
-            // Skip this finding, because its command only applies if the override is unintended.
+            // Skip `override_above_broker`, because its fix is meant only for an override that was set by mistake.
             .filter(|finding| finding["rule"] != "override_above_broker")
             .filter_map(|finding| Some(&fix(finding)[fix(finding).find("kafka-configs.sh")?..]))
             .flat_map(|commands| commands.split(" && "))
@@ -451,8 +451,8 @@ fn applying_the_fixes_from_check_repeatedly_converges_without_reverting_any() {
     }
 }
 
-/// Asserts that `check` finds limits on internal topics however they are configured, and that a refused record is
-/// stored once the fix is applied.
+/// Asserts that `check` reports limits that affect internal topics, whether they come from `limits` or from a rule.
+/// Also asserts that a refused record is accepted once the suggested fix is applied.
 fn check_finds_limits_on_internal_topics_and_its_fix_lifts_them(kafka: &Kafka) {
     const KEPT: [&str; 6] = [
         "_schemas",
@@ -660,8 +660,8 @@ fn check_reports_misconfigured_inconsistent_and_unreachable_brokers() {
         "default"
     );
 
-    // `check` names an unreachable broker and exits with a failure. The killed broker stays in the metadata, because
-    // the one remaining controller of two has no quorum.
+    // `check` names an unreachable broker and exits with a failure. The killed broker stays in the metadata, because it
+    // was one of two controllers, and the other has no quorum to remove it.
     kafka.kill(2);
     let ran = check(&kafka, "", &["--fail-on", "error", "--output", "json"]);
     assert_eq!(ran.code, EXIT_FAILED, "{ran:?}");

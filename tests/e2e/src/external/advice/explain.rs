@@ -1,4 +1,5 @@
-//! Compares `sizegate explain` with a real broker and a real Java client, and with the HTTP API's explanations.
+//! Tests that `sizegate explain` predicts what a real broker and a real Java client do, and that the HTTP API gives the
+//! same answers as the command.
 
 pub(crate) mod changes;
 mod errors;
@@ -25,7 +26,8 @@ fn run(kafka: &Kafka, topic: &str, arguments: &[String]) -> CommandOutput {
     command::sizegate(&arguments, &yaml(kafka, ""))
 }
 
-/// Compares the verdict of `explain` with a real Java producer's result through sizegate, for each size.
+/// Sends records of several sizes through sizegate with a real Java producer, and compares each result with the verdict
+/// of `explain`.
 #[test]
 fn explain_predicts_which_layer_refuses_a_java_producers_record() {
     let kafka = Kafka::shared("4.3.0");
@@ -186,7 +188,7 @@ fn the_explain_api_matches_the_command_and_rejects_invalid_requests() {
     );
 }
 
-/// A dead-letter topic with the broker's default limit lowers its main topic's limit to that default minus the headroom.
+/// The dead-letter topic has the broker's default limit, so the main topic's effective limit is that default minus the headroom.
 #[test]
 fn the_explain_api_and_the_command_apply_the_same_family_limit() {
     let kafka = Kafka::shared("4.3.0");
@@ -223,8 +225,8 @@ fn the_explain_api_and_the_command_apply_the_same_family_limit() {
     );
 }
 
-/// The fixtures contain one 20 KB record, as the Java producer sent it with each codec. The tolerance allows for the
-/// difference between two encoders of one codec, but is smaller than the difference between codecs.
+/// Each fixture contains the same 20 KB record, as the Java producer sent it with one codec. The tolerance is wide
+/// enough for two implementations of the same codec to differ, but narrow enough to detect a wrong codec.
 #[test]
 fn explain_compresses_a_record_from_files_to_about_the_java_producers_size() {
     use kafka_protocol::records::RecordBatchDecoder;

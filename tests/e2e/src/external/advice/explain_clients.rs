@@ -31,7 +31,7 @@ struct Case {
     asked: Value,
     /// The layer and the limit that are expected to refuse the record, or `None` if it is accepted.
     refused: Option<(&'static str, &'static str)>,
-    /// Whether `explain` lacks the information for a definite verdict. It may then answer "may refuse" instead.
+    /// Whether `explain` has too little information for a definite verdict, and is therefore allowed to answer "may refuse".
     may: bool,
 }
 
@@ -203,7 +203,7 @@ fn ground() -> Arc<Ground> {
         let before = || Sizegate::builder(&kafka.bootstrap()).yaml(&yaml);
         let sizegate = before().listener(&format!("frame_bytes: {FRAME}")).start();
         let wide = before().start();
-        // The proxy reads the broker's settings after the topics' settings, so wait until it has them.
+        // The proxy reads the topics' settings first and the broker's settings later. Wait until it has read the broker's.
         for sizegate in [&sizegate, &wide] {
             let question = json!({"topic": format!("{stem}-plain"), "value_bytes": 1}).to_string();
             sizegate_test_support::eventually(HANG_TIMEOUT, "the broker's socket limit is known", || {
@@ -229,7 +229,8 @@ fn ask(sizegate: &Sizegate, question: &str) -> Value {
     serde_json::from_str(&body).unwrap()
 }
 
-/// Returns the layer and the limit or error code that refused a record, parsed from the client's output.
+/// Parses the client's output, and returns which layer refused the record and why. The reason is the name of a limit,
+/// or an error code if the broker refused it.
 fn refused_by(seen: &Value) -> Option<(&'static str, String)> {
     if seen["ok"] == true {
         return None;
@@ -256,7 +257,7 @@ fn refused_by(seen: &Value) -> Option<(&'static str, String)> {
     Some(("client", what.to_owned()))
 }
 
-/// Returns the first check that `explain` predicts will refuse the record, and all checks that may refuse it.
+/// Returns the predictions of `explain`: the first check that definitely refuses the record, and all checks that may refuse it.
 fn foretold(response: &Value) -> (Option<(String, String)>, Vec<String>) {
     let checks = response["checks"].as_array().unwrap();
     let outcome = |check: &&Value, wanted: &str| check["outcome"] == wanted;
@@ -295,7 +296,7 @@ fn cases(ground: &Ground) -> Vec<Case> {
         small(case(&topic("plain"), 4_915, client("max.request.size"))),
         buffer(case(&topic("wide"), 1_999_912, None)),
         buffer(case(&topic("wide"), 1_999_913, client("buffer.memory"))),
-        // The batch gate, with limits from the broker's default, the topic, its segment size, its family and a rule.
+        // The batch gate. Its limit comes from the broker's default, a topic override, the segment size, a family or a rule.
         case(&topic("plain"), 1_048_515, None),
         case(&topic("plain"), 1_048_516, None),
         case(&topic("plain"), 1_048_517, gate("gate batch")),
@@ -319,7 +320,8 @@ fn cases(ground: &Ground) -> Vec<Case> {
         case(&topic("raised"), 982_979, None),
         case(&topic("raised"), 982_980, None),
         case(&topic("raised"), 982_981, gate("gate batch")),
-        // The dead-letter producer limits the size estimate to 1,048,576 − 65,536 bytes, of which 87 are overhead.
+        // The main topic limits the size estimate to the dead-letter producer's limit (1,048,576) minus the headroom
+        // (65,536). The estimate is the value's size plus 87 bytes.
         case(&topic("main"), 982_952, None),
         case(&topic("main"), 982_953, None),
         case(&topic("main"), 982_954, gate("gate estimate")),
@@ -378,8 +380,8 @@ fn cases(ground: &Ground) -> Vec<Case> {
     ]
 }
 
-/// Returns the broker's error code for a limit that `explain` names: `RECORD_LIST_TOO_LARGE (18)`,
-/// `INVALID_RECORD (87)` or `MESSAGE_TOO_LARGE (10)`.
+/// Returns the error code with which the broker refuses a batch that exceeds the limit `what`:
+/// `RECORD_LIST_TOO_LARGE (18)`, `INVALID_RECORD (87)` or `MESSAGE_TOO_LARGE (10)`.
 fn code(what: &str) -> &'static str {
     match what {
         "segment.bytes" => "18",
@@ -567,8 +569,8 @@ fn explain_predicts_the_results_of_other_clients_from_their_own_size_formulas() 
     }
 }
 
-/// Without sizegate, the broker closes the connection when a request exceeds its socket limit, and no client's error
-/// mentions the size.
+/// The clients connect directly to the broker, which closes the connection when a request exceeds its socket limit.
+/// None of the clients' error messages mentions the request's size.
 #[test]
 fn explain_quotes_the_error_that_each_client_shows_when_the_broker_disconnects() {
     let ground = ground();
@@ -577,8 +579,8 @@ fn explain_quotes_the_error_that_each_client_shows_when_the_broker_disconnects()
         "cluster: {{bootstrap_servers: ['{}']}}\nmode: observe\n",
         ground.kafka.bootstrap()
     );
-    // The smaller request may fit into the socket buffers. With the larger one, the client is still writing when the
-    // broker disconnects.
+    // Use two sizes, because the client's error can depend on the size. The smaller request may fit into the socket
+    // buffers. With the larger one, the client is still writing when the broker disconnects.
     let (size, long) = (SOCKET + 100_000, 20 * MIB);
     let java = Program::java("SendSizes", LATEST_KAFKA)
         .arg("values", size)

@@ -1,4 +1,5 @@
-//! Follows the advice of `suggest` and `probe` with real clients, and checks that it does no harm.
+//! Tests `suggest` and `probe` with real clients. The suggested limits must accept the existing traffic, and
+//! `probe --like` must not write to the real topic.
 
 use std::io::Write as _;
 use std::process::{Command, Stdio};
@@ -84,8 +85,8 @@ fn largest(sizegate: &Sizegate, topic: &Topic, gate: &str) -> f64 {
         .sum("largest_bytes", &[("topic", &topic.name), ("gate", gate)])
 }
 
-/// Asserts that the metrics report the size of the record with the 700,000-byte value. Its length prefixes and fixed
-/// fields add 11 bytes, and its timestamp and offset deltas add up to 3 more.
+/// Asserts that the metrics report the size of the largest record, whose value has 700,000 bytes. The record's length
+/// prefixes and fixed fields add 11 bytes, and its timestamp and offset deltas add up to 3 more.
 fn assert_largest_record_is_known(sizegate: &Sizegate, topic: &Topic) {
     let record = largest(sizegate, topic, "record");
     assert!((700_011.0..=700_014.0).contains(&record), "{record}");
@@ -127,8 +128,8 @@ fn a_large_record_among_small_ones_in_its_batch_is_noticed() {
 fn no_limit_is_suggested_for_unopened_compressed_batches_until_all_are_measured() {
     let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("compressed-large", 1, &[]);
-    // Java compresses each value to at most a few hundred bytes. The last value exceeds the maximum size that sizegate
-    // decompresses when it samples a batch.
+    // The Java producer compresses each value to at most a few hundred bytes. When sizegate samples a batch, it
+    // decompresses only a limited amount, and the last value exceeds that amount.
     let send = |sizegate: &Sizegate| {
         let values = format!("{}700000", "300,".repeat(100));
         let output = Program::java("SendSizes", LATEST_KAFKA)

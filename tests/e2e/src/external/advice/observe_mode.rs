@@ -1,5 +1,5 @@
-//! Tests the warning that appears when the rollout guide's `mode: observe` is added to a configuration whose rules
-//! offload or divert.
+//! Tests that sizegate warns when `mode: observe` stops a rule from offloading or diverting. The test takes that
+//! setting from the rollout guide.
 
 use sizegate_test_support::guide::Guide;
 use sizegate_test_support::stores::Store;

@@ -44,7 +44,8 @@ fn assert_rungs(json: &Value, broker_limit: u64) {
             rung["gate"].as_str().unwrap(),
             rung["codec"].as_str().unwrap(),
         );
-        // The records that probe the batch and record limits always exceed the rule's lower value limit.
+        // The rule's value limit is lower than its batch and record limits, so sizegate refuses every record that
+        // probes those two.
         let is_refused_here = match gate {
             "batch" | "record" => true,
             _ => is_over,
@@ -87,7 +88,7 @@ fn probe_reports_which_layer_refuses_each_size_and_deletes_its_temporary_topic()
             (!topics(kafka).contains(&name)).then_some(())
         });
     }
-    // A topic that the user names is not deleted, and keeps the probe's records. The table output shows the same verdicts.
+    // If the user names a topic, `probe` does not delete it, and the probe's records stay in it.
     let kafka = Kafka::shared(LATEST_KAFKA);
     let sizegate = Sizegate::start(kafka, RULES);
     let topic = kafka
@@ -166,7 +167,8 @@ fn probe_asks_for_an_existing_topic_if_it_lacks_permission_to_create_one() {
             .iter()
             .any(|name| name.starts_with("sizegate-probe-"))
     );
-    // With only Write permission on an existing topic, `probe` cannot read the topic's limit, so it tests only the rule's limits.
+    // The user gets only Write permission on an existing topic. `probe` therefore cannot read the topic's own limit,
+    // and tests only the rule's limits.
     let topic = kafka.topic("guarded-probe", 1, &[]).name;
     allow(kafka, &format!("User:{user}"), &topic, WRITE);
     let ran = eventually(HANG_TIMEOUT, "the Write permission takes effect", || {

@@ -47,8 +47,9 @@ fn field(text: &str, name: &str) -> Option<u64> {
     rest.split([' ', ']']).next()?.parse().ok()
 }
 
-/// librdkafka applications read the error string of each failed record. Up to version 2.16.0, that string points into a
-/// freed response, so any error message would be read as garbage. The broker sends no message either.
+/// librdkafka applications read the error string of each failed record. Up to version 2.16.0, that string points into
+/// freed memory, so the application would read garbage. sizegate therefore sends no error message to librdkafka. The
+/// broker does not send one for an oversized batch either.
 #[test]
 fn librdkafka_receives_the_error_code_of_a_refusal_without_a_message() {
     let (kafka, sizegate) = pair();
@@ -288,7 +289,7 @@ fn a_refusal_names_the_oversized_record_and_says_if_not_all_records_were_measure
             "{text}"
         );
         assert!(text.contains("Lower the producer's batch size"), "{text}");
-        // This batch is far larger than the amount that sizegate decompresses to build a refusal message.
+        // sizegate decompresses only a limited amount to build a refusal message, and this batch is far larger than that.
         if codec != Codec::None {
             let text = produce(
                 sizegate,
@@ -367,7 +368,7 @@ fn a_remedy_uses_the_setting_names_of_the_clients_library() {
     }
 }
 
-/// The broker's error for a batch with a wrong record count is forwarded unchanged, because size is not the cause.
+/// The broker refuses a batch with a wrong record count. Size is not the cause, so sizegate forwards that error unchanged.
 #[test]
 fn a_brokers_refusal_of_a_malformed_batch_is_not_reported_as_a_size_error() {
     let (kafka, sizegate) = pair();
@@ -640,8 +641,8 @@ fn applying_the_settings_that_explain_advises_gets_the_record_accepted() {
     for (((key, ..), topic), needed) in keys.iter().zip(&topics).zip(&needed) {
         kafka.alter_topic_config(&topic.name, &[(key, Some(&needed.to_string()))]);
     }
-    // A broker reports a new setting before its log applies it. It processes changes in order, so once another topic
-    // has been created, the settings are in effect.
+    // A broker reports a new setting before it enforces it. It processes metadata changes in order, so create another
+    // topic: once that topic exists, the earlier changes are in effect.
     kafka.topic("next", 1, &[]);
     assert_eq!(fates(), [true; 3], "{needed:?}");
     // For a batch of many small records, `explain` advises a smaller `batch.size` in the producer.

@@ -1,4 +1,4 @@
-//! Tests that `sizegate scan` gives stored batches the same verdicts that they get when they are produced through sizegate.
+//! Tests that `sizegate scan` gives a stored batch the same verdict that the proxy gives when the batch is produced.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,8 @@ const RULES: &str = "rules:\n\
      - {name: wire, topics: ['scan-wire-*'], limits: {batch_bytes: 20000}}\n\
      - {name: looked-at, topics: ['scan-looked-*'], limits: {batch_bytes: 20000, record_bytes: 5000}, action: observe}";
 
-/// Returns batches recorded from real clients, and generated batches at the boundaries of the rules' limits.
+/// Returns the test batches. Some were recorded from real clients, and the others are generated at the boundaries of
+/// the rules' limits.
 fn batches() -> Vec<Bytes> {
     let folder = programs::repo().join("tests/data/batches");
     let mut files: Vec<_> = std::fs::read_dir(folder)
@@ -214,7 +215,8 @@ fn counts(scan: &Value, verdict: &str) -> BTreeMap<String, i64> {
     counts
 }
 
-/// Returns the number of observed violations at each gate from the proxy's metrics, as a map from the count to `[(gate, null)]`.
+/// Reads the number of observed violations at each gate from the proxy's metrics. To fit the [`Over`] type, the result
+/// uses each count as a key, with `[(gate, null)]` as its value.
 fn observed(sizegate: &Sizegate, live: &str, _stored: &str, _kafka: &Kafka) -> Over {
     let metrics = sizegate.metrics();
     let mut over = Over::new();

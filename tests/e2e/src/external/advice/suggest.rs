@@ -47,7 +47,7 @@ fn limits_suggested_from_a_running_proxy_accept_the_traffic_that_it_measured() {
     let mut send = |records| connection.produce(12, -1, &[Part::new(&topic, records)])[0].code;
     assert_eq!(send(batch_of_bytes(40_000).build()), 0);
     assert_eq!(send(batch([Record::filled(65_530)]).build()), 0);
-    // The accepted batches do not count as near the suggested limits.
+    // The accepted batches are far enough below the suggested limits that `near_limit_total` does not count them.
     let near = [("topic", &*topic.name)];
     assert_eq!(enforced.metrics().sum("near_limit_total", &near), 0.0);
     assert_eq!(send(batch([Record::filled(131_066)]).build()), 10);

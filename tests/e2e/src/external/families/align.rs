@@ -1,6 +1,6 @@
-//! Tests `sizegate align` against real brokers: it plans changes, raises limits up to `--ceiling`, never lowers them,
-//! verifies the result and reports missing permissions. Also tests how `check`, `explain` and the proxy behave without
-//! permissions.
+//! Tests `sizegate align` against real brokers. The command must plan its changes, raise limits only up to `--ceiling`,
+//! never lower a limit, and verify the result. Also tests how `align`, `check`, `explain` and the proxy behave when
+//! permissions are missing.
 
 use serde_json::{Value, json};
 use sizegate_test_support::command::{CommandOutput, kafka_tool};
@@ -167,8 +167,9 @@ fn align_plans_and_applies_changes_until_a_family_is_aligned() {
     assert_eq!(response[0].code, 0, "{response:?}");
 }
 
-/// Asserts that `align` sizes a member for tickets if its main topic offloads. A ticket is small regardless of the main
-/// topic's limit, but a redeemed original can have any size.
+/// Asserts how `align` sizes a member whose main topic offloads. If the member stores tickets, it needs only a small
+/// limit, regardless of the main topic's limit. If it stores redeemed originals, `align` plans no change, because they
+/// can have any size.
 fn align_plans_for_the_ticket_size_if_the_main_topic_offloads(kafka: &Kafka) {
     kafka.create_topic("loans", 1, 1, &[("max.message.bytes", "20000000")]);
     kafka.create_topic("loans-dlt", 1, 1, &[("max.message.bytes", "100000")]);
@@ -181,8 +182,8 @@ fn align_plans_for_the_ticket_size_if_the_main_topic_offloads(kafka: &Kafka) {
         )
     };
     let align = |yaml: &str| command::sizegate(&["align", "--output", "json"], yaml);
-    // The sum is: the largest value that is not offloaded, 64 KiB allowed for the key and headers, the record's
-    // overhead, the batch header, and the headroom.
+    // The member must fit the largest value that is not offloaded (64 KiB), an allowance for the key and headers (64
+    // KiB), the record's overhead, the batch header and the headroom.
     let ticket = 65_536 + 65_536 + 36 + 61 + 65_536;
     let expected = [(
         "loans-dlt".to_owned(),
@@ -285,7 +286,7 @@ fn check_accepts_aligned_topics_and_remaining_findings_can_be_ignored(kafka: &Ka
         assert!(of(gone).is_empty(), "{gone}: {left:?}");
     }
     // orders-dlt and orders-retry-1 have exactly the limit that their family needs, so they are not flagged.
-    // orders-retry-0 has about twice that limit.
+    // orders-retry-0 is flagged, because it has about twice that limit.
     assert_eq!(
         of("override_above_broker"),
         ["orders", "orders-retry-0", "payments", "payments-dlt"]
@@ -354,7 +355,8 @@ fn check_accepts_aligned_topics_and_remaining_findings_can_be_ignored(kafka: &Ka
     assert!(wrong.err.contains("`override_above_broker`"), "{wrong:?}");
 }
 
-/// Asserts that one run aligns a chain of families, in which raising a member requires raising that member's own members.
+/// Asserts that one run of `align` aligns a chain of families. `chain-b` is a member of one family and the main topic
+/// of another, so raising its limit also requires raising the limit of `chain-c`.
 fn a_chain_of_families_is_aligned_in_one_go(kafka: &Kafka) {
     kafka.create_topic("chain-a", 1, 1, &[("max.message.bytes", "3000000")]);
     kafka.create_topic("chain-b", 1, 1, &[]);
@@ -418,7 +420,7 @@ fn a_cycle_of_families_is_an_error(kafka: &Kafka) {
     }
 }
 
-/// Asserts that the command that `explain` prints aligns the family when it is pasted into a shell.
+/// Asserts that `explain` prints a command that can be pasted into a shell to align the family.
 fn the_command_that_explain_prints_aligns(kafka: &Kafka) {
     kafka.create_topic("bills", 1, 1, &[("max.message.bytes", "4000000")]);
     kafka.create_topic("bills_dead_letter_queue", 1, 1, &[]);
@@ -484,7 +486,8 @@ fn the_command_that_explain_prints_aligns(kafka: &Kafka) {
             "only the advice about the dead-letter producer may remain: {advice:#}"
         );
     }
-    // In an enforced family, the member's limit refuses the record, so `explain` advises raising that topic's limit directly.
+    // In an enforced family, the member's limit makes the main topic refuse the record. `explain` then advises raising
+    // the member's limit directly, instead of running `align`.
     let family = "families: {members: [{main: bills, dead_letter: [bills_dead_letter_queue], writer_max_request_size: none}]}\n";
     std::fs::write(&file, format!("{minimal}{family}")).unwrap();
     taken("1048588");
@@ -669,7 +672,7 @@ fn commands_report_missing_permissions_with_the_acls_that_grant_them() {
         || (proxy.metrics().sum("control_plane_up", &[]) == 1.0).then_some(()),
     );
 
-    // The suggested ACLs are sufficient: first those for reading, then the one that `align --apply` needs.
+    // The suggested ACLs are sufficient. Grant the read permissions first, and later the one that `align --apply` needs.
     grants(&check.out)
         .iter()
         .for_each(|line| grant(&kafka, line));

@@ -1,5 +1,5 @@
-//! Tests Kafka Connect with default settings and a dead-letter topic. A record that Connect's dead-letter producer
-//! would reject is refused at the topic that the connector reads.
+//! Tests Kafka Connect with default settings and a dead-letter topic. If a record would be too large for Connect's
+//! dead-letter producer, sizegate must refuse it when it is first sent to the connector's input topic.
 
 use std::time::Duration;
 
@@ -31,7 +31,8 @@ impl Pair {
     }
 }
 
-/// Sends random values of these sizes in order, and returns the result of each. The JSON converter fails on all of them.
+/// Sends random values of these sizes in order, and returns the result of each. The values are not valid JSON, so
+/// Connect treats all of them as dead letters.
 fn send(bootstrap: &str, topic: &Topic, values: &str) -> Vec<serde_json::Value> {
     let output = Program::java("SendSizes", VERSION)
         .arg("bootstrap", bootstrap)
@@ -68,8 +69,9 @@ fn start_sinks(bootstrap: &str, sinks: &[(&str, &str, &[&str])]) -> Running {
     worker.spawn()
 }
 
-/// Runs three connectors in one worker, on topics that `align` has aligned. The first connector's family only warns,
-/// and the second's is enforced. The third's producer has the `max.request.size` that `check` advises.
+/// Runs three connectors in one worker, after `align` has aligned their topics. The family `watched` only warns, and
+/// the family `kept` is enforced. The family `raised` is also enforced, but its dead-letter producer has the
+/// `max.request.size` that `check` advises.
 #[test]
 fn an_enforced_family_keeps_connect_from_dropping_oversized_dead_letters() {
     let kafka = Kafka::shared(VERSION);
@@ -115,7 +117,8 @@ fn an_enforced_family_keeps_connect_from_dropping_oversized_dead_letters() {
     let through = sizegate.bootstrap();
     let large = send(&through, &watched.main, "1048300,100");
     assert!(large.iter().all(|line| line["ok"] == true), "{large:?}");
-    // The largest accepted value is the producer's default limit, minus the headroom and 87 bytes of estimated overhead.
+    // The largest accepted value is the dead-letter producer's default limit, minus the headroom, minus the 87 bytes
+    // that the producer's size estimate adds.
     let most = 1_048_576 - 65_536 - 87;
     let sent = send(
         &through,

@@ -1,4 +1,5 @@
-//! Tests that a member accepts any record that its main topic holds: the limits that it inherits are reported, but not enforced.
+//! Tests that a family member accepts any record that its main topic holds. If a record exceeds a limit that the member
+//! inherits, sizegate reports the violation but does not refuse the record.
 
 use std::process::Output;
 

@@ -169,7 +169,7 @@ fn a_batch_too_large_for_the_dead_letter_topic_is_refused_at_the_main_topic() {
     }
 }
 
-/// Without this guarantee, the first records after startup could bypass their family's limit.
+/// If the proxy became ready before it enforced family limits, the first records after startup could bypass them.
 #[test]
 fn family_limits_are_enforced_as_soon_as_the_proxy_is_ready() {
     let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
@@ -184,7 +184,8 @@ fn family_limits_are_enforced_as_soon_as_the_proxy_is_ready() {
 
 #[test]
 fn a_warn_only_or_detected_family_logs_its_gap_and_lowers_no_limit() {
-    // Use a dedicated broker, because the proxy logs at most 20 members at a time, and other tests create more.
+    // Use a dedicated broker. The proxy logs at most 20 family members at a time, so other tests' topics could keep
+    // this test's member out of the log.
     let kafka = &Kafka::start(KAFKA_VERSIONS[1], KafkaOptions::default());
     let Pair { main, dlt } = Pair::new(kafka, "200000");
     for (yaml, membership) in [
@@ -223,7 +224,8 @@ fn a_warn_only_or_detected_family_logs_its_gap_and_lowers_no_limit() {
 fn raising_a_members_limit_at_the_broker_promptly_raises_the_family_limit() {
     for kafka in KAFKA_VERSIONS.map(Kafka::shared) {
         let Pair { main, dlt } = Pair::new(kafka, "100000");
-        // The long refresh interval means that the proxy can learn of the change only by reading the limit on demand.
+        // The refresh interval is too long to elapse during the test, so the proxy can learn of the change only by
+        // reading the limit on demand.
         let sizegate = Sizegate::builder(&kafka.bootstrap())
             .cluster("admin: {refresh_interval: 10m}")
             .yaml(&config(&main.name, ", writer_max_request_size: none"))
@@ -312,7 +314,8 @@ fn the_dead_letter_producers_max_request_size_limits_the_main_topic() {
                 );
             }
         }
-        // The producer's limit is not enforced at the member, because any record that arrives there has already passed it.
+        // sizegate does not enforce the dead-letter producer's limit on the dead-letter topic itself, because that
+        // producer has already checked every record that it sends.
         let response = send(&mut connection, version, &dlt, record(1_500_000).build());
         assert_eq!(response.code, 0, "{response:?}");
     }
@@ -398,7 +401,7 @@ fn a_refusal_at_the_main_topic_names_the_member_rule_that_caused_it() {
     let sent = |record: Record| batch([record]).base_timestamp(time()).build();
     let response = send(&mut connection, 13, &main, sent(record()));
     assert_eq!(response.code, 0, "{response:?}");
-    // This dead letter uses the full headroom, which also has to cover the header's name and length prefixes.
+    // This header uses up the whole headroom: its name and length prefixes take the remaining 5 bytes.
     let header = vec![b'x'; HEADROOM - 5];
     let response = send(
         &mut connection,
@@ -702,11 +705,11 @@ fn a_member_that_does_not_exist_is_listed_as_absent_and_imposes_no_limit() {
     assert_eq!(produce(&mut connection, 13, &main, 1_048_588).code, 0);
 }
 
-/// The log reports a limited number of detected families, but never omits a configured one.
+/// The proxy logs the gaps of only a limited number of detected families, but always logs those of configured families.
 #[test]
 fn a_configured_familys_gap_is_logged_even_if_detected_families_exceed_the_log_limit() {
     let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
-    // Create more detected families than the proxy logs at a time, with names that sort before the configured family.
+    // Create more detected families than the proxy logs at a time. Their names sort before the configured family's name.
     for n in 0..25 {
         let main = unique(&format!("a{n}"));
         kafka.create_topic(&main, 1, 1, &[]);

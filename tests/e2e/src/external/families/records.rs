@@ -10,7 +10,8 @@ use sizegate_test_support::{
 /// The dead-letter topic's limit minus the headroom.
 const LIMIT: usize = 200_000 - 65_536;
 
-/// Starts a proxy for a main topic with default settings and a small dead-letter topic.
+/// Creates a main topic with default settings and a dead-letter topic with `member_configs`. Then starts a proxy that
+/// treats them as a family.
 fn family(member_configs: &[(&str, &str)], rules: &str) -> (Topic, Sizegate) {
     let kafka = Kafka::shared(LATEST_KAFKA);
     let main = kafka.topic("records", 1, &[]);
@@ -36,7 +37,7 @@ fn among_small(large: Option<Record>) -> Vec<Record> {
     records
 }
 
-/// Returns a record whose uncompressed one-record batch has this size.
+/// Returns a record that, alone in an uncompressed batch, makes that batch `batch_bytes` bytes long.
 fn record_alone(batch_bytes: usize) -> Record {
     let overhead = batch([Record::filled(LIMIT)]).build().len() - LIMIT;
     Record::filled(batch_bytes - overhead)

@@ -1,5 +1,6 @@
-//! Tests a real Spring Kafka application through the proxy. Its listener always fails, so each record passes through
-//! four retry topics to a dead-letter topic. Each failure adds a stack trace to the record's headers.
+//! Tests a real Spring Kafka application through the proxy. The application's listener always fails, so each record
+//! passes through four retry topics to a dead-letter topic. After each failure, Spring's recoverer adds a stack trace
+//! to the record's headers and sends the record to the next topic.
 
 use std::process::Command;
 use std::time::Duration;
@@ -105,7 +106,7 @@ fn is(line: &Value, event: &str, key: &str) -> bool {
     line["event"] == event && line["key"] == key
 }
 
-/// Waits until the application reports this event for the record with this key on this topic, and returns the report.
+/// Waits until the application reports `event` for the record with `key` on `topic`, and returns the report.
 fn said(application: &Running, event: &str, key: &str, topic: &str) -> Value {
     application.line(&format!("{event} {key} at {topic}"), |line| {
         is(line, event, key) && line["topic"] == topic
@@ -146,7 +147,8 @@ fn is_stuck_at(application: &Running, chain: &Chain<'_>, topic: &str) {
 
 #[test]
 fn a_dead_letter_that_outgrows_its_topic_blocks_the_partition_until_it_is_aligned() {
-    // Use a dedicated broker, because the proxy logs only the first 20 members, and other tests leave many on a shared broker.
+    // Use a dedicated broker. The proxy logs only the first 20 family members, so other tests' topics could keep this
+    // test's members out of the log.
     let kafka = Kafka::start(KAFKA_VERSIONS[1], KafkaOptions::default());
     let chain = Chain::on(&kafka);
     let sizegate = Sizegate::start(chain.kafka, "");
@@ -155,7 +157,8 @@ fn a_dead_letter_that_outgrows_its_topic_blocks_the_partition_until_it_is_aligne
     for member in chain.members() {
         let pair = [("main", &*chain.main), ("member", &*member)];
         let metrics = sizegate.metrics();
-        // The proxy assumes the default `max.request.size` for the recoverer. That gap is 27 bytes larger than the topics' gap.
+        // The metric reports the larger of two gaps. The topics' limits are 65,536 bytes short. The recoverer's
+        // `max.request.size`, which the proxy assumes to be the default, is 65,563 bytes short.
         assert_eq!(metrics.sum("family_gap_bytes", &pair), 65_563.0, "{member}");
         assert_eq!(metrics.sum("family_aligned", &pair), 0.0);
     }
@@ -194,7 +197,8 @@ fn a_dead_letter_that_outgrows_its_topic_blocks_the_partition_until_it_is_aligne
     chain.align();
     let arrived = both_arrive(&application, &chain);
     assert_eq!(arrived["value_bytes"], 1_000_000);
-    // Only the producer's gap remains. The recoverer allows 10,000,000 bytes, but the proxy's configuration does not say so.
+    // The proxy still reports a gap for the recoverer's producer. That producer allows 10,000,000 bytes, but the proxy
+    // assumes the default, because its configuration has no `writer_max_request_size`.
     eventually(HANG_TIMEOUT, "only the producer's gap remains", || {
         let families = sizegate.json("/api/v1/families");
         let families = families["families"].as_array()?;
@@ -299,8 +303,8 @@ fn a_record_too_large_for_a_default_recoverer_is_refused_at_the_main_topic() {
         assert_eq!(chain.kafka.latest_offset(topic, 0), 0, "{topic}");
     }
     drop(application);
-    // This is the largest accepted value: the limit minus 99 bytes of estimated overhead. The record still fits with
-    // all of its stack traces.
+    // This is the largest accepted value: the limit of 983,040, minus the 99 bytes that the producer's size estimate
+    // adds. The record still fits after all of its stack traces are added.
     let application = chain.application(&sizegate, &[("bytes", "982941"), DEFAULT_WRITER]);
     let arrived = both_arrive(&application, &chain);
     assert_eq!(arrived["value_bytes"], 982_941);
@@ -336,7 +340,8 @@ fn an_uncompressed_retry_blocks_the_partition_unless_limits_account_for_its_size
         ("content", "json"),
         ("compression", "gzip"),
     ];
-    // The family only warns. The record is accepted when compressed with gzip, but its uncompressed first retry is refused.
+    // The family only warns, so the main topic accepts the gzip-compressed record. The first retry is sent
+    // uncompressed, and is refused.
     let chain = Chain::new();
     let sizegate = Sizegate::start(
         chain.kafka,

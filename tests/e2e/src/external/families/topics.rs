@@ -1,4 +1,5 @@
-//! Tests that applications can create their families' topics, and that findings about families describe real risks.
+//! Tests that applications can create their own retry and dead-letter topics, and that `check` reports a family only if
+//! records are really at risk.
 
 use std::time::Duration;
 

@@ -348,8 +348,9 @@ fn a_refusal_affects_idempotent_sequence_numbers_like_a_brokers_refusal() {
                         batch_of_bytes(bytes).producer(id, epoch, sequence).build(),
                     )]
                 };
-                // When requests are sent one at a time, the next batch reuses a refused batch's sequence number. When
-                // they are pipelined, the next batch leaves a gap and fails with `OUT_OF_ORDER_SEQUENCE_NUMBER (45)`.
+                // If the producer waits for each response, its next batch reuses the refused batch's sequence number.
+                // If it pipelines requests, the next batch already has a higher number, so it fails with
+                // `OUT_OF_ORDER_SEQUENCE_NUMBER (45)`.
                 let mut seen: Vec<i16> = [
                     (0, 500),
                     (1, LIMIT + 1),
@@ -404,7 +405,8 @@ fn trailing_bytes_after_a_batch_do_not_bypass_the_batch_limit() {
                 "{behind}"
             );
         }
-        // A complete second batch is forwarded, and the broker rejects it with `INVALID_RECORD (87)`.
+        // If the trailing bytes are a complete second batch, sizegate forwards the request, and the broker rejects it
+        // with `INVALID_RECORD (87)`.
         let two = Bytes::from([batch_of_bytes(LIMIT + 1).build(), another].concat());
         assert_eq!(
             Connection::open(sizegate.bootstrap()).produce(9, -1, &[Part::new(&topic, two)])[0]
@@ -432,7 +434,8 @@ fn the_third_refusal_of_the_same_batch_is_a_loop_but_distinct_batches_are_not() 
         let mut connection = Connection::open(sizegate.bootstrap());
         let mut refuse =
             |seed: u64| connection.produce(9, -1, &[Part::new(&topic, of(seed))])[0].code;
-        // Different batches can have the same sequence number, because a producer reuses the number of a refused batch.
+        // A producer reuses a refused batch's sequence number, so different batches with the same number must not count
+        // as a resend loop.
         assert_eq!([1, 2, 3, 4, 5].map(&mut refuse), [10; 5], "{producer:?}");
         assert_eq!([5, 5].map(&mut refuse), [10, 87], "{producer:?}");
     }

@@ -226,7 +226,8 @@ fn the_codec_gate_honours_observe_mode_and_a_rules_error_code_and_remedy() {
     }
 }
 
-/// The remedy uses the library's own setting name, whether or not the library shows the message.
+/// The remedy names the compression setting of the client's library, even if that library never shows the message to
+/// its application.
 #[test]
 fn a_codec_refusal_names_the_compression_setting_of_each_client() {
     let version = LATEST_KAFKA;

@@ -1,5 +1,5 @@
-//! Tests that a limit that changes at the broker while producers run takes effect within a second, and that a stale
-//! limit never causes a refusal.
+//! Tests changing a limit at the broker while producers are running. The proxy must apply the new limit within a
+//! second, and must never refuse a batch because of a stale limit.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -64,7 +64,8 @@ fn is_judged_by(limit: usize, response: &Response) -> bool {
 #[test]
 fn a_limit_changed_under_load_takes_effect_within_a_bounded_number_of_batches() {
     for kafka in KAFKA_VERSIONS.map(Kafka::shared) {
-        // The long refresh interval means that the proxy can learn of a change only by reading the limit on demand.
+        // The refresh interval is too long to elapse during the test, so the proxy can learn of a change only by
+        // reading the limit on demand.
         let sizegate = Sizegate::builder(&kafka.bootstrap())
             .cluster("admin: {refresh_interval: 10m}")
             .start();
@@ -226,7 +227,8 @@ fn a_change_of_the_brokers_default_limit_applies_without_a_restart() {
     }
 }
 
-/// `message.max.bytes` can be set per broker. Another broker's smaller value must not cause a refusal.
+/// `message.max.bytes` can be set per broker. Only the partition leader's value may cause a refusal, even if another
+/// broker's value is smaller.
 #[test]
 fn the_leaders_default_limit_applies_when_brokers_have_different_defaults() {
     let kafka = Kafka::start(LATEST_KAFKA, KafkaOptions::nodes(2));
@@ -394,7 +396,7 @@ fn a_brokers_refusal_of_a_batch_that_grew_when_rewritten_is_explained() {
                 .text
                 .filter(|text| text.contains("compression.type="))
         });
-        // As in sizegate's own refusals, the message uses the singular for one record, and thousands separators in its prose.
+        // The message is formatted like sizegate's own refusals: it says "1 record", and its sentences use thousands separators.
         for words in [
             "the broker refused it: the batch of 1 record is ",
             " bytes on the wire (codec=gzip",

@@ -1,5 +1,6 @@
-//! Tests Produce versions 0 to 2, mostly against the last broker release that supports them: how message sets are
-//! measured, which are refused, and that the broker stores the rest.
+//! Tests Produce versions 0 to 2, which carry message sets instead of batches. sizegate must measure each message set,
+//! refuse the oversized ones and forward the others. Most tests use the last broker release that supports these
+//! versions.
 
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::batch::compress;
@@ -80,7 +81,7 @@ fn codes(response: &[u8], version: i16, topic: &str, partitions: usize) -> Vec<i
 
 const LIMIT: usize = 3_000;
 
-/// Returns the size of the magic 2 batch in which a broker stores one message of this size with a null key.
+/// Returns the stored size of a message of `bytes` bytes with a null key, after the broker converts it into a magic 2 batch.
 fn stored_bytes(magic: u8, bytes: usize) -> usize {
     let value = bytes - [26, 34][usize::from(magic)];
     batch([Record::filled(value)]).build().len()
@@ -193,7 +194,8 @@ fn a_rules_batch_limit_applies_to_each_message_and_to_the_converted_batch() {
             let mut connection = Connection::open(sizegate.bootstrap());
             let codes = produce(&mut connection, version, &topic.name, &sets);
             assert_eq!(codes, [0, 10, 0, 10, 10, 10, 0], "v{version} magic {magic}");
-            // The connection stays open, and a request whose only message set is too large also gets a response.
+            // The connection stays open after a refusal. The client also gets a response if sizegate refuses everything
+            // in a request.
             assert_eq!(
                 produce(&mut connection, version, &topic.name, &sets[..1]),
                 [0]
@@ -214,7 +216,7 @@ fn a_rules_batch_limit_applies_to_each_message_and_to_the_converted_batch() {
     ]);
 }
 
-/// Sends sixty messages that are each far below every limit.
+/// Sends sets of sixty messages. Each message is far below the limits, so only their total size can cause a refusal.
 #[test]
 fn a_message_set_is_measured_as_the_batch_that_the_broker_stores() {
     const MESSAGES: usize = 60;
@@ -319,8 +321,9 @@ fn record_and_uncompressed_limits_apply_to_plain_and_compressed_message_sets() {
                 let two = |second| [with_value(1_500), with_value(second)];
                 check("uncompressed", &two(second), &two(second + 1));
             } else {
-                // The measured size is the larger of two: the inner messages plus the wrapper's overhead (offset, size,
-                // checksum and so on), and the batch into which the broker converts them.
+                // sizegate computes two sizes and uses the larger. The first is the size of the inner messages plus the
+                // wrapper's overhead (offset, size, checksum and so on). The second is the size of the batch into which
+                // the broker converts them.
                 let around = message(magic, Codec::None, None, &[]).len();
                 let value = |bytes: usize| Record::filled(bytes - around);
                 let counted = |second: &usize| {
@@ -357,7 +360,7 @@ fn a_record_limit_refuses_undecodable_messages_but_leaves_bad_checksums_to_the_b
     );
     let mut wrong = wrapper(1, Codec::Gzip, &[message_of_bytes(1, 5_000)]);
     wrong[12] ^= 1;
-    // Old clients wrote an incorrect checksum in the LZ4 frame header, which brokers accept for magic 0.
+    // Old clients wrote an incorrect checksum in the LZ4 frame header. Brokers tolerate that checksum in magic 0 messages.
     let mut lz4 = message_of_bytes(0, 1_001)[8..].to_vec();
     lz4.splice(0..0, [0; 8]);
     let mut payload = compress(Codec::Lz4, &lz4);
@@ -391,7 +394,8 @@ fn with_kafka_4_an_old_produce_is_refused_by_a_rule_or_else_closes_the_connectio
                     let codes = produce(&mut connection, version, &topic.name, &sent);
                     assert_eq!(codes, [10, 10], "{case}");
                 }
-                // If any message set is allowed, it is forwarded, and the broker closes the connection.
+                // If the rule allows any message set in a request, sizegate forwards that set. The broker then closes
+                // the connection, because it does not support this version.
                 let fits = message_of_bytes(magic, most_bytes(magic));
                 for sent in [vec![fits.clone()], vec![over.clone(), fits.clone()]] {
                     for address in [kafka.bootstrap(), sizegate.bootstrap()] {

@@ -1,5 +1,5 @@
 //! Tests `near_limit_total` at every gate, for every codec and decode mode. The tested sizes are half the limit, one
-//! byte more than half, and the limit itself. They are computed from Kafka's formats.
+//! byte more than half, and the limit itself. The tests derive the sizes from Kafka's record format.
 
 use std::collections::BTreeMap;
 
@@ -21,8 +21,8 @@ const GATES: [&str; 6] = [
     "value",
     "headers",
 ];
-/// Returns a record for which this gate measures `bytes` bytes when it is the second of three records in a batch.
-/// `bytes` must be between 500 and 1,000.
+/// Returns a record that `gate` measures as `bytes` bytes, which must be between 500 and 1,000. The calculation assumes
+/// that the record is the second of three in its batch.
 fn of_size(gate: &str, bytes: usize) -> Record {
     // The overhead is the attributes, two deltas, the null key, the value's length (2 bytes) and the header count. The
     // record's own length prefix adds 2 more bytes.
@@ -136,7 +136,8 @@ fn sizes_near_a_limit_are_counted_for_batches_requests_and_ratios() {
         let expected = BTreeMap::from([("frame", NEAR)]);
         assert_eq!(near(&sizegate, &topic), expected, "{decode}");
     }
-    // The ratio gate allows any batch of up to 1 MiB, so 1 MiB is the effective limit for these batches, whose ratio is 1.
+    // The ratio gate allows any batch of up to 1 MiB, regardless of its ratio. These batches are small and
+    // uncompressed, so their effective limit is 1 MiB.
     let yaml =
         "near_limit: 0.5\nrules:\n- {name: ratio, topics: ['ratio-*'], limits: {ratio: 1.5}}\n";
     let sizegate = Sizegate::start(kafka, yaml);

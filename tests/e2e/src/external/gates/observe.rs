@@ -66,7 +66,8 @@ fn traffic(topics: &[Topic]) -> Vec<Vec<Part>> {
         let zeros = batch([Record::filled(3_000_000)]).codec(codec).build();
         requests.push(vec![Part::at(ratio, 0, zeros)]);
     }
-    // The remaining batches are invalid for reasons other than size: a base offset, an unknown partition and a corrupt payload.
+    // The remaining batches are invalid for reasons other than size: the first has a non-zero base offset, the second
+    // is for an unknown partition, and the third has a corrupt payload.
     requests.push(vec![Part::at(
         deep,
         0,
@@ -88,7 +89,7 @@ fn traffic(topics: &[Topic]) -> Vec<Vec<Part>> {
     requests
 }
 
-/// Returns a refusal without the fields that must differ: its id, time, sender and action.
+/// Removes the fields of a refusal that differ between proxies: its id, time, sender and action.
 fn verdict(refusal: &Value) -> BTreeMap<String, Value> {
     let mut fields: BTreeMap<String, Value> = serde_json::from_value(refusal.clone()).unwrap();
     for different in [
@@ -119,8 +120,8 @@ fn verdict(refusal: &Value) -> BTreeMap<String, Value> {
     fields
 }
 
-/// Returns whether a report is for the first gate that its batch violates. Enforcing stops at that gate, but observe
-/// mode also reports the later ones.
+/// Returns whether a report is about the first gate that a batch violates. An enforcing proxy reports only that gate,
+/// but observe mode also reports the later ones.
 fn is_first(refusal: &Value) -> bool {
     let said = refusal.get("text").or_else(|| refusal.get("message"));
     !said.is_some_and(|said| said.as_str().unwrap().contains("would also refuse"))
@@ -147,8 +148,8 @@ fn also(sizegate: &Sizegate) -> BTreeMap<String, f64> {
     also
 }
 
-/// Returns the first refusal log line for each topic and gate. Later lines depend on timing, because repeats are
-/// summarised once a minute. Lines about the broker's refusals are skipped.
+/// Returns the first refusal log line for each topic and gate, ignoring the broker's refusals. Later lines are skipped
+/// because they depend on timing: the proxy summarises repeated refusals once a minute.
 fn log(sizegate: &mut Sizegate) -> Vec<BTreeMap<String, Value>> {
     let text = sizegate.log();
     let whole = text.rfind('\n').map_or("", |end| &text[..end]);
@@ -214,7 +215,7 @@ fn counts(
 #[test]
 fn observing_globally_or_per_rule_gives_the_same_verdicts_as_enforcing() {
     let kafka = Kafka::shared(LATEST_KAFKA);
-    // Decode every batch, because the proxies would otherwise sample different batches.
+    // Make the proxies decode every batch, because they would otherwise sample different batches.
     let json = "telemetry: {log: json}\ninspection: {decode: always}\n";
     let observed_rules = RULES.replace(
         "limits: {batch_bytes: 3000}}",
@@ -248,7 +249,8 @@ fn observing_globally_or_per_rule_gives_the_same_verdicts_as_enforcing() {
             }
         }
     }
-    // The third proxy observes only the topics that have a rule, and still enforces the default limits on the last topic.
+    // In the third proxy, only the rules observe. The last topic has no rule, so its limits are still enforced, and the
+    // comparison excludes it.
     let by_rule = &topics[..3];
     let of_rules = |verdicts: Vec<BTreeMap<String, Value>>| -> Vec<_> {
         let has_rule = |verdict: &BTreeMap<String, Value>| {
@@ -282,8 +284,9 @@ fn observing_globally_or_per_rule_gives_the_same_verdicts_as_enforcing() {
     ] {
         assert!(gates.contains(&gate), "no batch violates {gate}: {gates:?}");
     }
-    // Adjust the enforcing proxy's counts for two expected differences. Observe mode also reports the gates after the
-    // first. It also forwards the oversized batch for the unknown partition, which an enforcing proxy answers itself.
+    // Adjust the enforcing proxy's counts for two expected differences. Observe mode reports every violated gate, not
+    // only the first. It also forwards the oversized batch for the unknown partition, whereas an enforcing proxy
+    // responds to that batch without forwarding it.
     let with = |mut counts: BTreeMap<String, f64>, also: BTreeMap<String, f64>| {
         let unplaced = format!("{} forwarded", topics[1].name);
         *counts.get_mut(&unplaced).unwrap() += 1.0;
@@ -436,7 +439,7 @@ fn observe_mode_reports_a_codec_violation_in_addition_to_a_size_violation() {
     }
 }
 
-/// A string that the test puts into keys, values and headers, and that must not appear in any of sizegate's output.
+/// A string that the test puts into keys, values and headers. It must not appear in any of sizegate's output.
 const MARKER: &str = "xyzzy7marker";
 
 #[test]

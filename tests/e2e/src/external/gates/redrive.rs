@@ -28,7 +28,7 @@ fn kafka() -> &'static Kafka {
     Kafka::shared(LATEST_KAFKA)
 }
 
-/// An origin topic, whose oversized records are diverted, and its side topic.
+/// A topic whose oversized records are diverted (the origin topic), and the side topic that receives them.
 struct Topics {
     main: Topic,
     side: Topic,
@@ -259,7 +259,7 @@ fn redrive_and_the_proxy_agree_at_every_gate() {
         1
     );
 
-    // `scan` runs the proxy's evaluator on the stored batch.
+    // `scan` applies the same checks as the proxy, so it shows whether the proxy would accept the redriven batch.
     let scan = |settings: &str| {
         let yaml = format!(
             "cluster: {{bootstrap_servers: ['{}']}}\n{settings}",
@@ -277,7 +277,7 @@ fn redrive_and_the_proxy_agree_at_every_gate() {
     }
 }
 
-/// Adds the nine headers that mark a record as a diverted copy, with `alice` as its sender.
+/// Adds the nine headers that mark a record as a diverted copy. They name `alice` as the sender.
 fn with_trailer(record: Record, topic: &str, partition: &str) -> Record {
     let names =
         "topic partition client_id gate size_bytes limit_bytes principal address refusal_id";

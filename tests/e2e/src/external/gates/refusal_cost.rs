@@ -1,4 +1,5 @@
-//! Tests that a refusal reports and counts the valid records that fail with the batch, including in observe mode.
+//! Tests that sizegate reports and counts collateral records: the valid records that fail because their batch is
+//! refused. Observe mode must predict the same counts.
 
 use sizegate_test_support::{Kafka, LATEST_KAFKA, Program, Sizegate};
 

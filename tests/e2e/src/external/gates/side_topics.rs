@@ -1,4 +1,5 @@
-//! Tests that the side topics that `check --cluster` advises accept large records and retain them long enough.
+//! Tests the advice of `check --cluster` about side topics. A side topic that follows the advice must accept large
+//! records and retain them long enough.
 
 use std::time::Duration;
 
@@ -29,8 +30,8 @@ fn check(kafka: &Kafka, main: &Topic) -> Value {
     command::sizegate(&["check", "--cluster", "--output=json"], &yaml).json()
 }
 
-/// Runs the fix of the only finding about a topic or its side topic, and waits until no finding remains. Returns the
-/// original finding.
+/// Expects exactly one finding about `main` or its side topic, runs the suggested fix, and waits until the finding is
+/// gone. Returns that finding.
 fn follow_advice(kafka: &Kafka, main: &Topic) -> Value {
     let findings = || {
         let mut all = check(kafka, main)["findings"].as_array().unwrap().clone();

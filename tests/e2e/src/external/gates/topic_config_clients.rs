@@ -1,5 +1,5 @@
-//! Tests the `config` gate with real admin clients. Each client shows the refusal message for every config request that
-//! it supports.
+//! Tests the `config` gate with real admin clients. Each client must show the refusal message, for every type of config
+//! request that the client supports.
 
 use std::process::Command;
 

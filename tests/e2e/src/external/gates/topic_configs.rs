@@ -238,8 +238,9 @@ fn no_alter_configs_operation_can_set_a_value_that_the_rule_forbids() {
         assert_eq!((told[0].0, told[1].0, told[2].0), (0, 44, 3), "{told:?}");
         becomes(kafka, &other, max, "20000000");
         assert_ne!(value(kafka, &topic, "retention.ms").0, "1");
-        // If a resource is named twice and one entry violates the rule, both are refused. Otherwise the broker would
-        // apply the remaining entry instead of rejecting the duplicate.
+        // If a request names a resource twice and one entry violates the rule, sizegate refuses both entries.
+        // Forwarding only the valid entry would make the broker apply it, although the broker normally rejects
+        // duplicates.
         let request = IncrementalAlterConfigsRequest::default().with_resources(
             [Some("3000001"), Some("20000000")]
                 .map(|bytes| {
@@ -268,7 +269,7 @@ fn an_override_outside_the_bounds_may_be_repeated_but_not_changed() {
     let (max, retention) = ("max.message.bytes", "retention.ms");
     let topic = kafka.topic("gov", 1, &[(max, "20000000")]).name;
     let mut connection = Connection::open(sizegate.bootstrap());
-    // Terraform's provider replaces all overrides in this way.
+    // Like Terraform's Kafka provider, send all overrides in each request, including the unchanged ones.
     for (bytes, retention_ms, code) in [
         ("20000000", "60000", 0),
         ("20000001", "70000", 44),
@@ -452,7 +453,8 @@ fn pipelined_create_topics_requests_are_answered_in_order_despite_refusals() {
     }
 }
 
-/// A main topic with a limit of 1,000,000 bytes, and its dead-letter topic, whose limit is larger by exactly the headroom.
+/// A main topic and its dead-letter topic. The main topic's limit is 1,000,000 bytes, and the dead-letter topic's limit
+/// is larger by exactly the headroom.
 struct Pair {
     main: String,
     dlt: String,
@@ -488,7 +490,7 @@ fn a_change_that_would_open_a_gap_in_a_family_says_what_to_change_first() {
             ),
         ],
     );
-    // Lowering the member's limit to one byte less than it needs is refused, and so is a segment size that is too small.
+    // Setting the member's limit one byte too low is refused. A segment size that is too small is also refused.
     let told = set(c, &dlt, &[(0, MAX, Some("1065535"))]);
     is_refused(
         &told,
@@ -522,7 +524,8 @@ fn a_change_that_would_open_a_gap_in_a_family_says_what_to_change_first() {
             "value=gzip source=family",
         ],
     );
-    // The changes succeed in the advised order: raise the member before the main topic, and lower the main topic first.
+    // The changes succeed in the advised order. To raise the limits, start with the member. To lower them, start with
+    // the main topic.
     for (topic, bytes) in [
         (&dlt, "2065536"),
         (&main, "2000000"),
@@ -665,7 +668,8 @@ fn sizegate(args: &[&str], file: &std::path::Path) -> (Option<i32>, String) {
     )
 }
 
-/// Parses the JSON at the start of a command's output. A notice from standard error may follow it if the cluster was slow.
+/// Parses the JSON at the start of a command's output, and ignores the rest. If the cluster was slow, the rest is a
+/// notice from standard error.
 fn json_in(said: &str) -> serde_json::Value {
     let mut values = serde_json::Deserializer::from_str(said).into_iter();
     let first = values.next().and_then(Result::ok);
@@ -832,7 +836,8 @@ fn hostile_requests_close_their_own_connection_and_nothing_else() {
             &frame[..frame.len().min(40)]
         );
     }
-    // A valid request with 5,000 topics that all violate the rule gets one response of bounded size, and does not flood the log.
+    // This request is well formed, but all of its 5,000 topics violate the rule. The response must have a bounded size,
+    // and the refusals must not flood the log.
     let names: Vec<String> = (0..5_000).map(|at| format!("gov-{at}")).collect();
     let configs: Configs<'_> = &[(MAX, Some("1"))];
     let topics: Vec<(&str, Configs<'_>)> =
@@ -878,7 +883,8 @@ fn config_requests_are_forwarded_unchecked_if_no_rule_restricts_configs() {
     assert!(!sizegate.metrics().has("config_requests_total"));
 }
 
-/// Objects are kept for 16 days by default. That must cover `retention.ms`, `segment.ms` and a one-day allowance.
+/// Offloaded objects are kept for 16 days by default. A topic's `retention.ms` plus its `segment.ms` plus a one-day
+/// margin must not exceed that.
 #[test]
 fn a_topic_does_not_keep_tickets_for_longer_than_their_objects_are_kept() {
     let kafka = Kafka::shared(LATEST_KAFKA);

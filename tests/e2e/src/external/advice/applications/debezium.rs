@@ -5,7 +5,7 @@ use sizegate_test_support::{Kafka, LATEST_KAFKA, Program, Sizegate, Topic};
 
 use super::{advised_settings, config, explain, findings};
 
-/// Records a schema change of this size with Debezium's own history class.
+/// Writes a schema change of `bytes` bytes to the topic, using Debezium's own schema history class.
 fn record(bootstrap: &str, topic: &Topic, bytes: u32, settings: &[(String, String)]) -> Value {
     let mut program = Program::java_with("SchemaChange", "4.3.0", "debezium")
         .arg("bootstrap", bootstrap)

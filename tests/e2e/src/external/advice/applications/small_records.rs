@@ -1,4 +1,5 @@
-//! Tests the advice for clients that never split a batch, in which one large record fails the small records of its batch.
+//! Tests the advice for clients that never split a refused batch. With these clients, one oversized record also fails
+//! the small records in the same batch.
 
 use std::process::Command;
 use std::time::Duration;
@@ -19,7 +20,7 @@ fn rule(topic: &Topic, more: &str) -> String {
     )
 }
 
-/// Waits for a refusal and returns the setting and value that its text advises.
+/// Waits for a refusal, and returns the producer setting and the value that the refusal message advises.
 fn advised(proxy: &Sizegate) -> (String, String) {
     let text = eventually(HANG_TIMEOUT, "a refusal", || {
         let refusals = proxy.json("/api/v1/refusals?limit=1");
@@ -51,7 +52,8 @@ pub fn rsyslog_with_lines(
     let dir = new_dir("rsyslog");
     let folder = dir.display();
     std::fs::write(dir.join("input.log"), lines.join("\n") + "\n").unwrap();
-    // The last record fills the batch, so the batch's contents do not depend on timing.
+    // `batch.num.messages` makes librdkafka send the batch as soon as it has every line, so the batch's contents do not
+    // depend on timing.
     let mut settings = settings.to_vec();
     settings.extend([
         "linger.ms=3000".to_owned(),
@@ -133,7 +135,7 @@ fn rsyslog_delivers_every_line_when_the_rule_offloads() {
 #[test]
 fn refusals_name_the_right_setting_for_other_clients_that_never_split_a_batch() {
     let kafka = Kafka::shared(LATEST_KAFKA);
-    // Each program passes its `max` argument to the client setting that is named here.
+    // Each entry names the client setting that the program's `max` argument controls. The refusal must advise that setting.
     let clients: [(&str, Start); 3] = [
         ("ProducerBatchMaxBytes", || Program::go("franz")),
         ("Producer.MaxMessageBytes", || Program::go("sarama")),

@@ -1,4 +1,5 @@
-//! Tests the advice for syslog-ng, which drops a refused batch and endlessly retries a line that librdkafka rejects.
+//! Tests the advice for syslog-ng. If sizegate refuses a batch, syslog-ng drops it. If librdkafka rejects a line before
+//! sending it, syslog-ng retries that line forever.
 
 use std::process::Command;
 use std::time::Duration;

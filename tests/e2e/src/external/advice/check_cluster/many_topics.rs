@@ -1,4 +1,5 @@
-//! Tests that a cause that affects many topics produces one finding, whose printed fix corrects all of them.
+//! Tests that `check` reports a single finding when many topics have the same problem, and that the printed fix
+//! corrects all of them.
 
 use std::time::Duration;
 
@@ -7,7 +8,7 @@ use sizegate_test_support::{Kafka, LATEST_KAFKA, eventually, unique};
 
 use super::{check, findings, of};
 
-/// The number of families: one more than the maximum for which a fix prints a separate command per topic.
+/// The number of families. This is the smallest number for which the fix is a loop instead of one command per topic.
 const FAMILIES: usize = 6;
 
 #[test]
@@ -29,7 +30,7 @@ fn many_small_dead_letter_topics_are_one_finding_whose_printed_loop_raises_them(
     let (_, fix) = finding.split_once("\n  fix ").unwrap();
     kafka_tool(fix.split_once("\n  also ").unwrap().0);
 
-    // Only the dead-letter producer's limit is still too small, which is also reported as a single finding.
+    // After the fix, only the dead-letter producer's limit is too small. `check` also reports that as a single finding.
     let found = eventually(Duration::from_secs(60), "no member is too small", || {
         let found = findings(&check(kafka, &config, &["--output=json"]));
         let is_fixed = found

@@ -1,6 +1,6 @@
-//! Tests that the changes that `explain` advises can be applied through the proxy one at a time, in order, and are
-//! sufficient. After exactly those changes, a real client delivers the record and its dead letter, and an aligned
-//! family is still aligned. The proxy crate's `predictions` test covers many more cases without real clients.
+//! Tests the list of changes that `explain` advises. The proxy must allow the changes when they are applied one at a
+//! time, in order. Afterwards, a real client must be able to deliver the record and its dead letter, and an aligned
+//! family must still be aligned. The proxy crate's `predictions` test covers many more cases without real clients.
 
 use serde_json::{Value, json};
 use sizegate_test_support::random::Random;
@@ -8,7 +8,8 @@ use sizegate_test_support::{Kafka, LATEST_KAFKA, Program, Sizegate, Topic, admin
 
 const CASES: usize = 10;
 
-/// The clients under test: the name, the default size limit, and the prefix of the advised line that raises the limit.
+/// The clients under test. Each entry has the client's name, its default size limit, and the text that precedes the new
+/// limit in the advice from `explain`.
 const CLIENTS: [(&str, u64, &str); 5] = [
     ("java", 1_048_576, "max.request.size="),
     ("librdkafka", 1_000_000, "message.max.bytes="),
@@ -82,8 +83,8 @@ fn case(kafka: &Kafka, random: &mut Random, index: usize) -> Case {
     }
 }
 
-/// Returns a case with an aligned family and a rule that bounds both topics' configs. The proxy refuses the advised
-/// changes in most orders other than the advised one.
+/// Returns a case with an aligned family and a rule that restricts `max.message.bytes` on both topics. Order matters in
+/// this case: the proxy would refuse the advised changes in most other orders.
 fn aligned_family(kafka: &Kafka, limits: &Value, writer_bytes: u64) -> Case {
     let main = kafka.topic("advised", 1, &[]);
     let member = kafka

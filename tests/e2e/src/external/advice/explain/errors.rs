@@ -1,4 +1,4 @@
-//! Tests `explain --error`, `explain --proxy`, and verdicts that say which information is missing.
+//! Tests `explain --error` and `explain --proxy`. Also tests that `explain` says which information it lacks.
 
 use std::io::Write as _;
 use std::process::{Command, Stdio};

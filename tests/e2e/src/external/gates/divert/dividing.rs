@@ -19,8 +19,8 @@ fn keys(kafka: &Kafka, topic: &Topic) -> Vec<u64> {
         .collect()
 }
 
-/// Returns a record with a 500-byte value. Only the first half of every 1,000 keys get a compressible value, so an
-/// estimate from the average compression ratio is wrong.
+/// Returns a record with a 500-byte value. The values alternate between 500 compressible and 500 random ones, so the
+/// average compression ratio does not predict the compressed size of a part of a batch.
 fn line(key: u64) -> Record {
     let record = if key % 1_000 < 500 {
         Record::filled(500)

@@ -1,4 +1,5 @@
-//! Tests that a batch is refused with the reason if its record cannot be diverted, and that no acknowledged record is lost.
+//! Tests failures of diverting. If an oversized record cannot be diverted, its batch must be refused with a message
+//! that says why. No acknowledged record may be lost.
 
 use std::time::Duration;
 

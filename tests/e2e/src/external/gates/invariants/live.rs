@@ -1,5 +1,5 @@
-//! Tests against real brokers that rules stay enforced while partitions and ACLs change, for batches that the broker
-//! rewrites, and in transactions.
+//! Tests against real brokers that rules stay enforced in three situations: while partitions and ACLs change, when the
+//! broker rewrites a batch, and in transactions.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -54,8 +54,8 @@ pub fn guarded(nodes: i32) -> Kafka {
             acl.create(&kafka.node(1));
         }
     }
-    // The controller acknowledges an ACL before the nodes enforce it. There are five ACLs, because carol's Describe is
-    // listed twice above.
+    // The controller acknowledges an ACL before the nodes enforce it, so wait for each node. The six entries above
+    // create five ACLs, because carol's Describe is listed twice.
     for id in kafka.node_ids() {
         eventually(HANG_TIMEOUT, &format!("node {id} has all ACLs"), || {
             (acls_at(&kafka.node(id)) == 5).then_some(())
@@ -79,7 +79,7 @@ fn acls_at(address: &str) -> usize {
     resources.iter().map(|resource| resource.acls.len()).sum()
 }
 
-/// Starts a proxy with these rules for a [`guarded`] cluster. Its control plane logs in as carol.
+/// Starts a proxy with these rules in front of a [`guarded`] cluster. The proxy's control plane logs in as carol.
 pub fn proxy(kafka: &Kafka, refresh: &str, rules: &str) -> Sizegate {
     let (user, password) = SCRAM_512_USER;
     Sizegate::builder(&kafka.sasl_bootstrap())
@@ -97,7 +97,7 @@ pub fn session(address: String) -> Connection {
     connection
 }
 
-/// Denies the control plane Describe on all topics, or removes that denial.
+/// Creates or deletes an ACL that denies Describe on all topics to the control plane's user.
 pub fn deny_describe(kafka: &Kafka, is_denied: bool) {
     let acl = TopicAcl {
         principal: "User:carol",
@@ -211,7 +211,8 @@ fn a_rule_applies_to_open_connections_while_describe_is_revoked_and_restored() {
         );
     };
     deny_describe(&kafka, true);
-    // Denying Describe does not deny DescribeConfigs, so `/readyz` may not report the change. Check the verdicts instead.
+    // The control plane keeps its DescribeConfigs permission, so `/readyz` may not report the denial. Check the
+    // responses to Produce requests instead.
     settle(0);
     admin::create_partitions(&kafka.node(1), &topic.name, 2);
     settle(1);
@@ -276,8 +277,8 @@ fn a_batch_that_the_broker_rewrites_is_measured_at_its_rewritten_size() {
     let stored = bytes_stored(0);
     let came = odd(Codec::None, RECORDS).len();
     assert!(stored > came + 4_000, "stored {stored} bytes, sent {came}");
-    // The largest rewritten record has 1 byte of attributes, a 6-byte timestamp delta, a 2-byte offset delta, and 1
-    // byte each for the key length, value length, header count and record length.
+    // The largest rewritten record has 1 byte of attributes, a 6-byte timestamp delta and a 2-byte offset delta. Its
+    // key length, value length, header count and record length take 1 byte each.
     let record = 13;
     let topics = [
         (
@@ -344,7 +345,8 @@ fn a_batch_that_the_broker_rewrites_is_measured_at_its_rewritten_size() {
     }
 }
 
-/// Brokers validate the transaction before the size.
+/// Brokers validate the transaction before the size, so an oversized batch of an unknown transaction gets a transaction
+/// error. sizegate must return the same error, unless the batch violates a rule.
 #[test]
 fn a_batch_of_an_unknown_transaction_gets_the_brokers_error_unless_a_rule_refuses_it() {
     for kafka in KAFKA_VERSIONS.map(Kafka::shared) {

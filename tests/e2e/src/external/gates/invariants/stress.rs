@@ -1,7 +1,7 @@
 //! A randomised stress test on three brokers. Topics are created, deleted and recreated, partitions are added, the
-//! control plane's permissions are revoked and restored, and brokers pause and then lag. Producers address topics by
-//! name and by id, on old and new connections. A record above the rule's limit never reaches a broker, and one within
-//! it is accepted when the client retries.
+//! control plane's permissions are revoked and restored, and brokers are paused so that they lag. Producers address
+//! topics by name and by id, on old and new connections. A record above the rule's limit must never reach a broker. A
+//! record within the limit must be accepted eventually if the client retries.
 //!
 //! `SIZEGATE_STRESS_SECONDS` sets the duration, which is 20 seconds by default. `make stress` runs the test for two minutes.
 
@@ -33,7 +33,7 @@ const WRITERS: u64 = 6;
 /// The rule's `record_bytes`.
 const LIMIT: usize = 1_000;
 
-/// A topic between its creation and its deletion. A recreated topic is a new `Life` with a new topic id.
+/// One incarnation of a topic, from its creation to its deletion. A recreated topic is a new `Life` with a new topic id.
 #[derive(Debug, Clone)]
 struct Life {
     topic: Topic,
@@ -172,7 +172,8 @@ impl World {
         (0..TOPICS).map(|n| format!("{}-{n}", self.stem)).collect()
     }
 
-    /// Creates, deletes and immediately recreates topics at random, and adds partitions to them, until the test ends.
+    /// Changes random topics until the test ends. Each step creates a topic, adds a partition to one, or deletes one.
+    /// Some deleted topics are recreated immediately.
     fn change_topics(&self, random: &mut Random) {
         while !self.is_over() {
             let name = random.try_choose(&self.names()).unwrap();
@@ -234,7 +235,8 @@ impl World {
         add(&self.counts.deleted);
     }
 
-    /// Repeatedly hides all topics from the control plane, sometimes for longer than its refresh interval and sometimes not.
+    /// Repeatedly hides all topics from the control plane. The duration is random, and can be shorter or longer than
+    /// the control plane's refresh interval.
     fn change_rights(&self) {
         let mut random = Random(3);
         while !self.is_over() {
@@ -414,7 +416,8 @@ impl<'a> Writer<'a> {
         (response.code, response.text)
     }
 
-    /// Returns the existing connection to a node. Opens a new one if there is none, and otherwise one time in ten.
+    /// Returns a connection to a node. Nine times out of ten, it reuses the existing connection if there is one.
+    /// Otherwise it opens a new one.
     fn take(&mut self, node: i32) -> Connection {
         let kept = self.kept.remove(&node).filter(|_| !self.random.one_in(10));
         kept.unwrap_or_else(|| live::session(self.world.sizegate.node(node)))

@@ -11,7 +11,8 @@ use super::{HIGH, Topics, kafka, large, now_ms, send};
 fn records_before_the_copy_and_other_partitions_are_not_read() {
     let topics = Topics::new(&[]);
     let (direct, time) = (kafka().bootstrap(), now_ms());
-    // The broker accepts this batch, but the commands refuse to decompress its 300 MB. They fail if they try to read it.
+    // This batch decompresses to 300 MB, which the broker accepts but the commands refuse. A command therefore fails if
+    // it reads this batch, which shows the test what was read.
     let unreadable = |timestamp_ms| {
         let records = batch(vec![Record::filled(1_000_000); 300]);
         records

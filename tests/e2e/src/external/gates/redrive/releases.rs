@@ -1,4 +1,4 @@
-//! Tests that diverted copies and redriven records that earlier releases wrote can still be read.
+//! Tests that the `divert` commands can read the diverted copies and redriven records written by earlier releases.
 
 use std::time::UNIX_EPOCH;
 
@@ -18,7 +18,7 @@ fn batches(mut log: &[u8]) -> Vec<Vec<u8>> {
     all
 }
 
-/// Appends the batches of a stored log segment to a partition.
+/// Reads a log segment from a fixture file, and produces its batches to a partition.
 fn load(file: &str, topic: &Topic, partition: i32) {
     let fixture = std::fs::read(programs::repo().join("tests/data/diverted").join(file)).unwrap();
     for mut stored in batches(&fixture) {

@@ -102,7 +102,7 @@ fn equal_records_of_one_batch_all_return_and_their_repeats_only_on_request() {
         assert_eq!(topics.run("redrive --apply", HIGH, 0)["back"], 2);
         topics.assert_withheld(4, "repeat", 0);
 
-        // Simulate retention deleting the redriven copies while their repeats remain.
+        // Simulate retention: delete the three copies that were redriven, and keep their repeats.
         admin::delete_records(&kafka().bootstrap(), &topics.side.name, 3);
         let flag = topics.assert_withheld(4, "repeat", 0);
         assert_eq!(topics.stored().len(), 3);

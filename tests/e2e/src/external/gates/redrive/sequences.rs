@@ -1,5 +1,5 @@
-//! Tests that all identical records of an idempotent producer are redriven, and that a copy with an old event time is
-//! retained and redriven.
+//! Tests two cases of redriving. Identical records from an idempotent producer must all be redriven if their sequence
+//! numbers differ. A copy with an old event time must be retained and redriven.
 
 use std::time::Duration;
 
@@ -10,8 +10,8 @@ use super::{HIGH, LOW, Topics, kafka, large, now_ms, send};
 
 const WEEK_MS: i64 = 7 * 24 * 3_600_000;
 
-/// Creates topics with a retention of seven days. The side topic uses `LogAppendTime`, as the guide recommends, and
-/// also gets the settings in `side`.
+/// Creates an origin topic and a side topic, both with a retention of seven days. The side topic uses `LogAppendTime`,
+/// as the guide recommends, and also gets the settings in `side`.
 fn with_append_time(side: &[(&str, &str)]) -> Topics {
     let week = ("retention.ms", "604800000");
     let append_time = ("message.timestamp.type", "LogAppendTime");
@@ -51,7 +51,7 @@ fn equal_records_with_different_sequence_numbers_all_return_and_their_retries_do
 
 #[test]
 fn a_record_with_an_old_event_time_returns_without_flags_after_its_origin_has_deleted_a_segment() {
-    // A broker that recompresses the copy rebuilds its batch. The producer's timestamp must be preserved in that case too.
+    // With `zstd`, the broker recompresses the copy and rebuilds its batch. The producer's timestamp must be preserved even then.
     for compression in ["producer", "zstd"] {
         let topics = with_append_time(&[("compression.type", compression)]);
         let (broker, old_ms) = (kafka().bootstrap(), now_ms() - WEEK_MS - 86_400_000);

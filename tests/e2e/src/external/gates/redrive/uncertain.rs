@@ -1,5 +1,5 @@
-//! Tests that a copy is redriven only on request if an earlier redrive of it may have been deleted, either by retention
-//! or with the whole topic.
+//! Tests copies that may already have been redriven. If retention or topic deletion may have removed the redriven
+//! record, `redrive` cannot rule out a duplicate, so it sends the copy only on request.
 
 use std::time::Duration;
 
