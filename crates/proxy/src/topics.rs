@@ -582,7 +582,7 @@ mod tests {
         let handle = resolve(&mut cache, &shared, "t1");
         cache.insert_by_name(b"t1", &handle);
         assert_eq!((cache.bytes, cache.unknown), (sum(&cache), MAX_TOPICS));
-        // The estimate is realistic: a handle has a name, a rule's limits, and entries in two trees.
+        // The estimated size per topic must be plausible for a name, a rule's limits and entries in two trees.
         assert!(cache.bytes / MAX_TOPICS > 400 && cache.bytes / MAX_TOPICS < 1200);
         cache.release();
         assert_eq!((cache.bytes, cache.unknown, cache.by_name.len()), (0, 0, 0));

@@ -394,7 +394,7 @@ mod tests {
     #[test]
     fn exactly_the_apis_on_which_a_verdict_or_an_address_depends_are_capped() {
         for key in i16::MIN..=i16::MAX {
-            // A consumer's position is used only for metrics, so its APIs need no version cap.
+            // The proxy reads a consumer's position only for metrics, so the APIs that carry the position need no version cap.
             let may_be_unread =
                 matches!(Handler::of(key), Handler::Position | Handler::Passthrough);
             assert_eq!(api::highest_version(key).is_none(), may_be_unread, "{key}");

@@ -94,7 +94,7 @@ mod tests {
             let resources = resources("768MiB", cores);
             resources.inline_decoders * INLINE_MEMORY_BYTES + resources.decoder_bytes
         };
-        // The decoders may use half of the working memory, which is 40 MiB + (7/40 of the limit) - 32 MiB.
+        // The working memory is 40 MiB + (7/40 of the limit) - 32 MiB. The decoders may use half of it.
         for cores in [1, 4, 64] {
             assert!(
                 total_bytes(cores) <= (8 * MIB + 768 * MIB * 7 / 40) / 2,

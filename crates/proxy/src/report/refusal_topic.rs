@@ -123,7 +123,7 @@ mod tests {
     fn a_record_key_is_omitted_hashed_shortened_or_shown_as_configured() {
         let key = b"customer-4711";
         assert_eq!(format_key(RecordKey::None, key), None);
-        // printf %s customer-4711 | sha256sum
+        // The expected hash is the start of the output of `printf %s customer-4711 | sha256sum`.
         assert_eq!(
             format_key(RecordKey::Hash, key).unwrap(),
             "sha256:85d0c1e318151f3b"

@@ -13,7 +13,7 @@ const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 async fn start() -> RunningServer {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("sizegate.yaml");
-    // Another process may take a port between the probe and the bind.
+    // Retry, because another process may take a free port before the server binds it.
     for _ in 0..10 {
         let probes = [(); 2].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
         let [bootstrap, node] = probes.map(|probe| probe.local_addr().unwrap().port());
@@ -35,7 +35,7 @@ async fn start() -> RunningServer {
     panic!("no free ports");
 }
 
-/// Spawns a task that never ends on each worker. Returns a tracker that is empty once the workers have dropped these tasks.
+/// Spawns one endless task on each worker. Returns a tracker that becomes empty once the workers have dropped these tasks.
 fn occupy_workers(server: &RunningServer) -> TaskTracker {
     let tasks = TaskTracker::new();
     for worker in server.workers() {

@@ -1,7 +1,7 @@
 //! Simulates the brokers' connections and the faults that a scenario injects.
 //!
-//! Like Kafka, a broker handles one request of a connection at a time, and reads no further request until it has sent the
-//! response and any throttle time has passed.
+//! Like Kafka, a broker handles one request at a time on each connection. It reads the next request only after it has sent
+//! the response and any throttle time has passed.
 
 mod data;
 mod metadata;
@@ -58,7 +58,7 @@ struct Received {
 }
 
 impl Received {
-    /// Returns the client's attempt that the request belongs to.
+    /// Returns the index of the client attempt that this request belongs to, or `None` if the history does not track the request.
     fn attempt(&self) -> Option<usize> {
         let api = ApiKey::try_from(self.header.request_api_key).unwrap();
         let is_attempt = matches!(api, ApiKey::Produce | ApiKey::Fetch | ApiKey::JoinGroup);

@@ -1,7 +1,7 @@
 //! Checks the recorded history of a run. To add a property, write a function like those in [`CHECKS`] and list it there.
 //!
-//! Only the scenario and the peers' observations can justify a delay or a loss. The proxy's own reports are verified, never
-//! trusted.
+//! A check accepts a delay or a loss only if the scenario or the peers' observations explain it. The proxy's own reports
+//! are verified, never trusted.
 
 mod accounting;
 mod bounds;
@@ -105,7 +105,8 @@ impl Finding {
     }
 }
 
-/// Returns a report with the first violation of each property and the events that led to it, or `None` if all hold.
+/// Returns `None` if all properties hold. Otherwise, returns a report that shows the first violation of each property and
+/// the events that led to it.
 pub(super) fn check(scenario: &Scenario, history: &History) -> Option<String> {
     let run = Run {
         scenario,
@@ -133,7 +134,7 @@ pub(super) fn check(scenario: &Scenario, history: &History) -> Option<String> {
     (!report.is_empty()).then(|| format!("{report}{scenario}"))
 }
 
-/// Lists the faults and operations before a finding, and the latest events of its client.
+/// Lists the events before a finding: all faults and operations, and the latest events of the affected client.
 fn timeline(history: &History, finding: &Finding) -> String {
     let earlier = history
         .timeline
@@ -172,7 +173,7 @@ impl Run<'_> {
         period: RangeInclusive<Time>,
     ) -> impl Iterator<Item = FaultKind> {
         let faults = self.scenario.faults.iter().filter(move |fault| {
-            // A request that a slow broker reads just before the fault ends is still delayed in full.
+            // Extend a `Slow` fault by its delay, because a request that is read just before the fault ends is delayed in full.
             let end = match fault.kind {
                 FaultKind::Slow { delay_ms } => fault.period.end() + delay_ms,
                 _ => *fault.period.end(),
@@ -230,7 +231,7 @@ impl Run<'_> {
         batches.all(|batch| self.scenario.is_within_limits(batch))
     }
 
-    /// Returns whether a broker closed a session's connection because of one of its client's requests.
+    /// Returns whether a broker closed the session's connection because of a request that the client sent.
     fn was_rejected_by_broker(&self, session: &Session) -> bool {
         let mut closes = self.history.clients[session.client]
             .closed_by_broker_at

@@ -73,13 +73,13 @@ enum End {
 /// The requests on one connection.
 #[derive(Default)]
 struct Pipeline {
-    /// The index at which the search for the next request to send starts. A retry resets it to 0.
+    /// The index from which to search for the next unfinished request. A retry resets it to 0.
     next: usize,
     /// The request that is being written, and its remaining bytes.
     outgoing: Option<(Sent, Bytes)>,
     in_flight: VecDeque<Sent>,
     input: BytesMut,
-    /// The pending retry. After an error, no request starts until those in flight are answered.
+    /// The pending retry. After an error, the client starts no new request until all requests in flight are answered.
     retry: Retry,
     /// The end of the backoff after an error.
     resumes_at: Time,
@@ -150,7 +150,8 @@ impl Client<'_> {
         }
     }
 
-    /// Returns the reason for leaving the connection, if the client must leave it now. Otherwise, schedules any pending retry.
+    /// Returns the reason to leave the connection, or `None` if the client stays. Also schedules a pending retry once no
+    /// request is in flight.
     fn end(&mut self, pipeline: &mut Pipeline, link: &Link) -> Option<End> {
         let now = self.world.now();
         if let Habit::Vanish { at, exit } = self.plan.habit

@@ -22,7 +22,8 @@ const PLACEHOLDER_SEEDS: Range<u64> = 0..60;
 /// The maximum number of concurrent runs. Each run can use a few hundred megabytes.
 const MAX_THREADS: usize = 4;
 
-/// Returns `SIZEGATE_SIMULATION_RUNS` seeds (one by default) starting at `SIZEGATE_SIMULATION_SEED`, if that variable is set.
+/// Returns the seeds that the environment selects, or `None` if `SIZEGATE_SIMULATION_SEED` is not set. That variable is the
+/// first seed, and `SIZEGATE_SIMULATION_RUNS` is the number of seeds (one by default).
 fn chosen_seeds() -> Option<Range<u64>> {
     std::env::var_os("SIZEGATE_SIMULATION_SEED")?;
     let first = env_number("SIZEGATE_SIMULATION_SEED", 0);
@@ -71,13 +72,13 @@ fn every_property_holds_with_placeholders() {
         "in parts",
         "refused",
     ];
-    // With the extra seed, the records that remain in an idempotent batch exceed the limit once their topic recompresses them.
+    // The extra seed covers an idempotent batch whose remaining records exceed the limit only after the broker recompresses them.
     let seeds = PLACEHOLDER_SEEDS.chain([1_798_609_054]);
     check_seeds(generate_placeholders, seeds, &outcomes);
 }
 
-/// Checks the seeds that the environment selects, or else the `fixed` seeds, which must cover the `expected` outcomes. If there
-/// is only one seed, also prints its whole timeline.
+/// Checks the seeds that the environment selects. If it selects none, checks the `fixed` seeds and asserts that they cover
+/// the `expected` outcomes. If there is only one seed, also prints its whole timeline.
 fn check_seeds(generate: fn(u64) -> Scenario, fixed: impl Iterator<Item = u64>, expected: &[&str]) {
     let chosen = chosen_seeds();
     let is_chosen = chosen.is_some();

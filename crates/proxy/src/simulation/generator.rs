@@ -36,7 +36,7 @@ const LIMITS_MIB: [Option<usize>; 8] = [
 ];
 
 pub(super) fn generate(seed: u64) -> Scenario {
-    // Neighbouring seeds of a linear congruential generator start with similar numbers.
+    // Scramble the seed, because a linear congruential generator starts with similar numbers for neighbouring seeds.
     let mut random = Random(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15));
     let scenario = Scenario {
         memory_limit_mib: random.choose(&LIMITS_MIB),
@@ -187,7 +187,7 @@ impl Generator {
         self.scenario.clients.push(client);
     }
 
-    /// Adds a consumer that is waiting for its group or processing its records during an episode.
+    /// Adds a consumer that is busy during an episode: it either waits to join its group or processes fetched records.
     fn add_group_member(&mut self) {
         let Episode { at, group, .. } = self.episode();
         let mut client = self.client(group);
@@ -279,8 +279,8 @@ impl Generator {
                     Some((bytes / self.random.choose::<usize>(&[3, 12, 12])).max(10_000))
             }
             3..=5 => {
-                // Favour pauses near the end of a request. With `acks=0`, the client cannot detect that such a request has
-                // failed.
+                // Favour pauses near the end of a request. If the proxy drops such a request, a client with `acks=0` cannot
+                // detect the loss.
                 let from_bytes = self.random.choose(&[1, bytes - bytes / 10]);
                 let after_bytes = self.random.between(from_bytes, bytes);
                 client.habit = Habit::Pause {

@@ -32,9 +32,9 @@ pub(super) struct History {
     pub samples: Vec<Sample>,
     /// The size of the proxy's memory budget.
     pub budget_bytes: usize,
-    /// The number of waits for memory in the proxy's metrics.
+    /// The number of waits for memory, according to the proxy's metrics.
     pub memory_waits: u64,
-    /// The number of refused batches in the proxy's metrics.
+    /// The number of refused batches, according to the proxy's metrics.
     pub reported_refusals: u64,
     /// The messages of the tasks that panicked. A peer panics when it receives something that Kafka's protocol forbids.
     pub panics: Vec<(Time, String)>,
@@ -111,7 +111,7 @@ pub(super) struct Request {
     /// The batches of a Produce request.
     pub batches: Range<usize>,
     pub attempts: Vec<usize>,
-    /// The time at which the client stopped retrying. With `acks=0`, this is when it had written the request.
+    /// The time at which the client finished with the request. With `acks=0`, this is when the client wrote the last byte.
     pub finished_at: Time,
 }
 
@@ -209,7 +209,7 @@ pub(super) struct Sample {
     pub at: Time,
     /// The bytes that the budget counts.
     pub held_bytes: usize,
-    /// The client, if known, and the number of buffered bytes of each non-empty socket of the proxy.
+    /// One entry for each non-empty socket of the proxy: its client, if known, and the number of buffered bytes.
     pub socket_bytes: Vec<(Option<usize>, usize)>,
     /// The number of open sockets that serve clients, on either side of the proxy.
     pub open_sockets: usize,

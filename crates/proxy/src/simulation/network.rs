@@ -30,7 +30,7 @@ pub(super) struct Network {
 #[derive(Debug, Default)]
 struct State {
     listeners: BTreeMap<SocketAddr, (Host, mpsc::UnboundedSender<Endpoint>)>,
-    /// The active faults of addresses. If an address has several, the latest one applies.
+    /// The addresses that currently fail to accept connections. If an address has several entries, the latest one applies.
     blocks: Vec<(SocketAddr, Block)>,
     connections: Vec<Connection>,
     opened: u32,

@@ -106,8 +106,8 @@ impl Operator {
     async fn launch(&self, rules: &Rules) -> RunningServer {
         let config = self.config(rules);
         let server = Server::bind(&config, None).await.unwrap();
-        // Refusal ids normally start at a random number, which would make the compressed size of diverted records vary between
-        // runs.
+        // Start the refusal ids at 0. They normally start at a random number, which would make the compressed size of
+        // diverted records vary between runs.
         server.shared().refusal_ids.store(0, Relaxed);
         self.world.history.lock().budget_bytes = server.shared().memory.budget_bytes as usize;
         self.proxies.lock().push(Arc::clone(server.shared()));
@@ -126,7 +126,7 @@ impl Operator {
         });
         server.shutdown(Duration::from_millis(timeout_ms)).await;
         let sessions = world.history.lock().sessions.len();
-        // A session that is dropped with its worker reports no reason.
+        // Sessions that are dropped when their worker stops report no close reason, so record one for them.
         for session in 0..sessions {
             if world.history.lock().sessions[session].closed_at == NEVER {
                 record_close(world, session, "shutdown");

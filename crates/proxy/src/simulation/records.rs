@@ -12,7 +12,7 @@ use sizegate_ticket::OpenBatch;
 
 use super::scenario::{BatchPlan, MIB};
 
-/// The size of the prefix of every value, which holds the batch's id, the record's index in that batch and the value's length.
+/// The minimum size of a value. Every value starts with the batch's id, the record's index in that batch and the value's length.
 pub(super) const MIN_VALUE_BYTES: usize = 12;
 
 /// The size of each batch that consumers fetch.
@@ -38,8 +38,8 @@ pub(super) struct Sequence {
     pub base: i32,
 }
 
-/// A bit that is set in every value's first byte. Without it, the value would appear to have a schema registry's framing, and
-/// would get no placeholder.
+/// A bit that is set in the first byte of every value. Without this bit, the proxy would mistake the value for one with
+/// schema registry framing, and would not replace it with a placeholder.
 const UNFRAMED: usize = 1 << 30;
 
 pub(super) fn build(id: usize, plan: &BatchPlan, sequence: Option<Sequence>) -> Bytes {
@@ -61,7 +61,7 @@ pub(super) fn build(id: usize, plan: &BatchPlan, sequence: Option<Sequence>) -> 
             ..Record::value(value)
         }
     });
-    // A placeholder has no value, and is recognised by its timestamp.
+    // A placeholder's value is empty, so the timestamps also encode the batch's id and the record's index.
     let batch = batch(records).codec(plan.codec).base_timestamp(id as i64);
     match sequence {
         Some(sequence) => batch

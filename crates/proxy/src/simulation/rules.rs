@@ -1,7 +1,10 @@
 //! Defines the reloadable part of a scenario's configuration, and formats it as YAML.
 //!
-//! To add a gate, give [`Limits`] a field, print it, make [`Limits::allow`] reject every batch that might violate it, and
-//! compare it with the stored batches in `checks/enforcement.rs`.
+//! To add a gate:
+//!
+//! 1. Add a field to [`Limits`], and include it in the YAML output.
+//! 2. Make [`Limits::allow`] reject every batch that might exceed the new limit.
+//! 3. Check the stored batches against the new limit in `checks/enforcement.rs`.
 
 use std::fmt;
 

@@ -36,8 +36,8 @@ pub(super) fn run(scenario: &Scenario) -> History {
 }
 
 async fn simulate(scenario: Scenario) -> History {
-    // The control plane stores times relative to a process-wide instant, which a concurrent test may set from the real clock.
-    // Advance the paused clock so that it is always later than that instant.
+    // The control plane stores times relative to a process-wide start time, which a concurrent test may initialise from the
+    // real clock. Advance the paused clock by a day, so that it is always later than that start time.
     tokio::time::sleep(Duration::from_hours(24)).await;
     let world = World::new(scenario);
     world.network.install();
@@ -66,11 +66,12 @@ async fn simulate(scenario: Scenario) -> History {
             .panics
             .push((world.now(), "the proxy panicked".to_owned()));
     }
-    // Dropping the runtime drops the remaining tasks, which still write to the history.
+    // Clone the history instead of taking it, because the remaining tasks still write to it when the runtime drops them.
     history.clone()
 }
 
-/// Records a sample of the proxy's memory. Returns whether the run has settled, so that no client's request can still progress.
+/// Records a sample of the proxy's memory. Returns whether the run has settled, which means that no request can make
+/// further progress.
 fn sample(world: &World, operator: &Operator) -> bool {
     let mut sample = Sample {
         at: world.now(),

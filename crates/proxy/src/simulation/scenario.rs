@@ -53,7 +53,7 @@ pub(super) const AUDIT: Topic = Topic {
     max_message_bytes: 64 * KIB,
     codec: Some(Codec::None),
 };
-/// The topics whose brokers recompress batches, and check their size again afterwards.
+/// The topics for which the broker recompresses each batch and then checks its size again.
 pub(super) const RECOMPRESSING_TOPICS: [Topic; 2] = [EVENTS, AUDIT];
 
 /// The number of partitions of each topic. Partition `p` belongs to group `p % brokers`. The partitions of a group always have
@@ -99,9 +99,10 @@ impl Scenario {
         std::iter::once(&self.rules).chain(reloaded)
     }
 
-    /// Returns whether a batch is so small that no limit of this run can apply to it, whatever the mode and the action.
+    /// Returns whether a batch is too small to exceed any limit of this run, regardless of the mode and the action.
     pub(super) fn is_within_limits(&self, batch: &BatchPlan) -> bool {
-        /// A size below both the smallest `socket.request.max.bytes` and the ceiling of the smallest memory limit.
+        /// A size that the brokers and the proxy can handle in every scenario. It is below both `socket.request.max.bytes`
+        /// and the proxy's ceiling.
         const MAX_BYTES: usize = 4 * MIB;
         batch.max_bytes() <= batch.topic.max_message_bytes.min(MAX_BYTES)
             && self.all_rules().all(|rules| rules.allow(batch))
@@ -246,7 +247,7 @@ pub(super) enum Acks {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Service {
     Normal,
-    /// Each response is delayed by the time needed to process its request at this rate.
+    /// The broker processes requests at this rate, so a larger request gets a later response.
     Slow {
         bytes_per_second: usize,
     },

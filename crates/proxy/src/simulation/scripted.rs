@@ -34,7 +34,7 @@ fn produce(bytes: usize, partitions: usize) -> RequestPlan {
     RequestPlan::Produce(batches.collect())
 }
 
-/// Adds a record that exceeds the limit of [`with_rule`] to the request's first batch.
+/// Appends an oversized record to the request's first batch. The record exceeds the limit that [`with_rule`] sets.
 fn with_oversized(mut request: RequestPlan) -> RequestPlan {
     if let RequestPlan::Produce(batches) = &mut request {
         batches[0].values.push(100_000);
@@ -121,7 +121,7 @@ fn assert_last_client_is_not_delayed(history: &History) {
     );
 }
 
-/// Returns the reasons for closing a client's connections to its leader.
+/// Returns the close reason of each connection that a client opened to its partition leader.
 fn close_reasons(history: &History, client: usize) -> Vec<&'static str> {
     let sessions = history
         .sessions
@@ -253,8 +253,8 @@ fn no_request_is_read_behind_a_divided_batch() {
     scenario.rules.rules[0].limits.batch_bytes = Some(128 * KIB);
     let history = passes(&scenario);
     assert_eq!(stored_records(&history, 0), 15_000);
-    // Requests arrive five times as fast as they are forwarded. Reading ahead would hold 12 MB in addition to the memory for
-    // dividing.
+    // Requests arrive five times as fast as they are forwarded. If the proxy read ahead, it would hold 12 MB more than it
+    // needs to divide one batch.
     let max_bytes = history.samples.iter().map(|sample| sample.held_bytes).max();
     assert!(
         (1_000_000..8_000_000).contains(&max_bytes.unwrap()),
@@ -408,7 +408,8 @@ fn a_frozen_bootstrap_server_does_not_delay_a_diversion_between_other_brokers() 
         group: 1,
         ..client(START + 1000, 2, RequestPlan::Produce(batches))
     };
-    // The first diversion of a process also obtains a producer id, from any broker.
+    // Send the first request before the fault, because the proxy's first diversion obtains a producer id from an arbitrary
+    // broker.
     (producer.connects_at, producer.requests[0].0) = (500, 1000);
     let mut scenario = with_fault(
         FaultKind::Silence,

@@ -1,4 +1,4 @@
-//! Provides the hooks that let the production code run without threads and report why it closes connections.
+//! Provides hooks for the production code. They replace its threads with tasks, and report why it closes each connection.
 //!
 //! A simulation has one thread and one runtime, so the state here is thread-local.
 
@@ -36,7 +36,7 @@ pub(crate) fn spawn_thread(
     Handle::current()
 }
 
-/// Drops a session when its server's threads stop, as the runtime of a real worker does.
+/// Wraps a session so that it is dropped when the server's threads stop. A real worker's runtime does the same.
 pub(crate) fn until_threads_stop<F: Future>(session: F) -> impl Future<Output = Option<F::Output>> {
     STOP.with_borrow(Clone::clone)
         .run_until_cancelled_owned(session)

@@ -1,5 +1,5 @@
-//! Tests that fetches of topics without tickets stream through unchanged while other topics are redeemed, including when
-//! a fetch session changes its topics or the configuration is reloaded.
+//! Tests that fetches of topics without tickets stream through unchanged while other topics are redeemed. This must also
+//! hold when a fetch session changes its topics or the configuration is reloaded.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::AtomicUsize;
@@ -31,8 +31,8 @@ const OTHER: &str = "others";
 const OTHER_BYTES: usize = 400_000;
 /// The fetch limit, for a partition and for the whole response.
 const MAX_BYTES: i32 = 50 << 20;
-/// The lowered fetch limits for topics with tickets: `MIN_PARTITION_BYTES` and `MAX_REQUESTED_BYTES` in
-/// `fetch::redeem::request`.
+/// The limits to which the proxy lowers a fetch of topics with tickets, per partition and in total. They equal
+/// `MIN_PARTITION_BYTES` and `MAX_REQUESTED_BYTES` in `fetch::redeem::request`.
 const LOWERED: (i32, i32) = (64 << 10, 8 << 20);
 
 /// Returns a configuration with a `claim_check` section and no rules.
@@ -104,8 +104,8 @@ impl Halves {
     /// Sends a request and returns its response. If `streams` is true, the request must reach the broker unchanged, and the
     /// first half of the response must arrive before the broker sends the second. Otherwise, no byte may arrive early.
     ///
-    /// The proxy inspects every topic while its listing of the store is stale, as happens at startup and on a busy machine. A
-    /// request that should stream is therefore retried until it does.
+    /// While the proxy's listing of the object store is stale, it inspects all topics instead of streaming them. This
+    /// happens at startup and on a busy machine, so a request that should stream is retried until it does.
     fn ask(
         &self,
         connection: &mut Connection,
@@ -319,7 +319,7 @@ fn a_fetch_session_continues_across_reloads_and_follows_the_redeem_setting() {
     );
     let proxy = Inside::start(&halves.broker, &[], &excluded);
     let claims = halves.topic(TOPIC);
-    // The topic is redeemed if a rule matches it, if there are no rules, and if the only rule is for another topic.
+    // The topic is redeemed in all three configurations: with a matching rule, with no rules, and with a rule for another topic.
     for redeeming in [by_rule, store(&issued), redeems(&issued, "nothing")] {
         for version in [12, 16] {
             let connection = &mut proxy.connect();

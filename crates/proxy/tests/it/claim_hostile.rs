@@ -26,7 +26,7 @@ fn batches_without_tickets_are_unchanged_between_redeemed_batches() {
     let proxy = Inside::start(&broker, &[], &redeems(&issued, TOPIC));
     let ticket = || issued.record(&issued.ticket());
     let plain = || Record::value("small");
-    // Compaction retains a producer's last batch with its offsets but without records.
+    // Compaction can leave an empty batch: a producer's last batch keeps its offsets even if all its records are removed.
     let empty = batch((0..5).map(|_| plain())).payload([]).count(0);
     let commit = batch([Record::value([0; 6]).key([0, 0, 0, 1])])
         .producer(7, 0, -1)

@@ -189,8 +189,8 @@ impl Setting {
         self.part(batch((0..records).map(|_| Record::filled(bytes / records))).build())
     }
 
-    /// Returns a batch that is refused for its oversized key, which offloading cannot fix. The key depends on `n`, because the
-    /// proxy would treat identical batches as a retry loop.
+    /// Returns a batch that the proxy refuses because its key is too large, which offloading cannot fix. `n` makes the key
+    /// unique, because the proxy would treat identical batches as a retry loop.
     fn refused(&self, n: u8) -> Part {
         self.part(batch([Record::value("v").key(vec![n; 2_000])]).build())
     }
@@ -203,8 +203,8 @@ impl Setting {
             .collect()
     }
 
-    /// Returns the correlation id of each Produce request that the broker has received from `client_id`, and whether the
-    /// request still contained a large value.
+    /// Lists the Produce requests that the broker has received from `client_id`. Each entry is a correlation id and whether
+    /// the request still contained a large value.
     fn forwarded(&self, client_id: &str) -> Vec<(i32, bool)> {
         let received = self.broker.received_with_key(ApiKey::Produce);
         received
@@ -525,12 +525,12 @@ fn a_queued_request_is_not_refused_by_a_stale_broker_limit() {
     let sent = setting.send(&mut connection, [setting.large(1), many.clone(), many]);
     setting.store.wait_until_held([1]);
     setting.assert_others_work();
-    // This later request is refused only after the earlier lookups have finished, so no response with the old limit is still in
-    // flight afterwards.
+    // Wait for the pending lookups of the limit by sending another oversized request, which is refused only after they have
+    // finished. No lookup can then return the old limit after it is raised below.
     let more = setting.part(batch((0..31).map(|_| Record::filled(100))).build());
     assert_eq!(setting.connect("after").produce(9, -1, &[more])[0].code, 10);
     setting.assert_others_work();
-    // The proxy trusts a limit for 5 ms without reading it again.
+    // The proxy caches a limit for 5 ms before it reads the limit again.
     eventually(HANG_TIMEOUT, "the cached limit is older than 5 ms", || {
         let age = setting.proxy.shared.cluster.topic("wide")?.limits_age()?;
         (age > Duration::from_millis(5)).then_some(())

@@ -121,7 +121,7 @@ fn every_content_gate_passes_at_its_limit_and_refuses_one_byte_more_with_the_siz
 
 /// Returns a batch with one record of zeros, whose uncompressed size is exactly `uncompressed` bytes.
 fn zeros(codec: Codec, uncompressed: usize) -> Vec<u8> {
-    // Measure the overhead with a value of almost the final size, because the size of the length varints depends on it.
+    // The length varints grow with the value, so measure the overhead with a value of almost the final size.
     let near = uncompressed - 80;
     let around = 61 + records(&[value(vec![0; near])]).len() - near;
     let content = [value(vec![0; uncompressed - around])];
@@ -248,8 +248,8 @@ fn concurrent_decompression_bombs_are_refused_while_another_client_is_served() {
         let (explode, bombs) = (&explode, &bombs);
         thread::scope(|scope| {
             for n in 0..64 {
-                // Most bombs use zstd, which makes them smallest. With the other codecs, each has a megabyte or more on the
-                // wire.
+                // Most bombs use zstd, because it gives the smallest requests. With the other codecs, a bomb is a megabyte
+                // or more on the wire.
                 let (codec, batch) = &bombs[if n % 8 == 0 { n / 8 % 3 } else { 1 }];
                 scope.spawn(move || explode(*codec, batch));
             }
@@ -275,8 +275,8 @@ fn undecodable_batches_are_refused_under_a_content_limit_unless_the_crc_is_wrong
         let cut = batch_of(codec, &payload, 1);
         let response = send(&mut connection, &broker, "deep", cut.clone());
         let text = response.text.clone().unwrap_or_default();
-        // The error is `INVALID_RECORD (87)`, unless enough of the truncated batch is decodable to show that the record is too
-        // large.
+        // The proxy may decode enough of the truncated batch to refuse its record as too large. Otherwise, the error is
+        // `INVALID_RECORD (87)`.
         if response.code == 87 {
             assert!(
                 text.contains("cannot be decoded (codec="),

@@ -1,4 +1,5 @@
-//! Tests which batches are diverted or get placeholders, and that a family member only observes the limits that it inherits.
+//! Tests which batches are diverted and which get placeholders. Also tests that a limit that a family member inherits is
+//! observed, but not enforced.
 
 use std::sync::Arc;
 
@@ -47,7 +48,7 @@ fn send(proxy: &Inside, broker: &Broker, batch: Batch) -> Response {
     proxy.connect().produce(9, -1, &parts).remove(0)
 }
 
-/// Returns the sizes of the values that the clients' connections have delivered to the broker.
+/// Returns the sizes of the values that the proxy has forwarded to the broker. Copies for the side topic are not included.
 fn forwarded(broker: &Broker) -> Vec<usize> {
     let requests = broker.received_with_key(ApiKey::Produce).into_iter();
     let topics = requests.flat_map(|request| request.decode::<ProduceRequest>().topic_data);

@@ -65,8 +65,8 @@ fn assert_others_work(proxy: &Inside, broker: &Broker) {
     });
 }
 
-/// Waits until the learned limit of `orders` is so old that the proxy must confirm it before refusing a batch. The proxy trusts
-/// a limit for 5 ms.
+/// Waits until the proxy's cached limit for `orders` has expired, which takes 5 ms. The proxy must then confirm the limit
+/// before it refuses a batch.
 fn wait_until_limit_needs_confirming(proxy: &Inside) {
     sizegate_test_support::eventually(HANG_TIMEOUT, "the cached limit is older than 10 ms", || {
         let age = proxy.shared.cluster.topic("orders")?.limits_age()?;
@@ -374,8 +374,8 @@ fn a_half_closed_client_gets_all_fifty_responses() {
     assert_closed(&mut connection);
 }
 
-/// Covers a half-close while the client's request is being evaluated, and one while the proxy's own responses are queued behind
-/// a response from the broker.
+/// Covers two cases. One client half-closes while its request is being evaluated. The other half-closes while its refusals
+/// are queued behind a response from the broker.
 #[test]
 fn a_half_closed_client_gets_responses_that_wait_for_the_control_plane_or_the_broker() {
     let (resume, until) = pair();
@@ -394,7 +394,7 @@ fn a_half_closed_client_gets_responses_that_wait_for_the_control_plane_or_the_br
     let judged_id = judged.send_produce(9, -1, &[part(&broker, "orders", 0, 2000)]);
     judged.half_close();
     sizegate_test_support::eventually(HANG_TIMEOUT, "the request is being evaluated", || {
-        // On a stalled machine, the proxy's wait for the control plane may already have timed out.
+        // On a stalled machine, the wait for the control plane may have timed out, so the batch may already be refused.
         let is_refused = proxy.metric("produce_batches_total", &[("verdict", "refused")]) > 0.0;
         (proxy.shared.budget.held_bytes() > 0 || is_refused).then_some(())
     });
@@ -513,7 +513,7 @@ fn the_idle_timeout_does_not_apply_while_a_client_waits_for_the_proxy() {
     for_memory.send_bytes(&request[..70_000]);
     proxy.wait_for_metric("memory_waits_total", &[], 1.0);
     std::thread::scope(|scope| {
-        // Start sending the rest before memory is released, because the idle timeout applies again from then on.
+        // Start sending the rest of the request now, because the idle timeout applies again as soon as memory is available.
         scope.spawn(|| for_memory.send_bytes(&request[70_000..]));
         // Wait for twice the idle timeout, which is well within the proxy's five-second timeout for the control plane.
         std::thread::sleep(Duration::from_secs(2));
@@ -847,7 +847,7 @@ fn broker_refusals_do_not_spawn_a_task_each() {
             (0..EACH).map(move |partition| Part::at(&topic, partition as i32, batch.clone()))
         })
         .collect();
-    // Block the control plane, so that any task that looks up a limit is still alive when the tasks are counted.
+    // Block the control plane. If the proxy spawned tasks to look up limits, they would then still be alive when counted below.
     let held = broker.hold_control_plane();
     let mut connection = proxy.connect();
     let responses = connection.produce(3, -1, &parts);

@@ -179,7 +179,7 @@ fn a_reset_ends_the_work_on_queued_requests_unless_they_have_acks_0() {
         let threads = occupy_decode_threads(&proxy);
         connection.send_bytes(&request(&broker, acks, Codec::Zstd, 60).repeat(3));
         if acks != 0 {
-            // The proxy stops reading at the end of the stream, so no read reports the reset.
+            // After a half-close, the proxy reads no more from the socket, so it must detect the reset without a read.
             connection.half_close();
         }
         eventually(HANG_TIMEOUT, "the requests are queued", || {

@@ -45,8 +45,8 @@ fn assert_closed(connection: &mut Connection) {
     );
 }
 
-/// Asserts that sending `bytes` closes only that connection, whether they arrive at once, byte by byte or after a valid
-/// request. In the first two cases, the log line must contain `words`.
+/// Asserts that sending `bytes` closes the sender's connection and no other. The bytes are sent in three ways: all at once,
+/// byte by byte, and after a valid request. In the first two cases, the log line must contain `words`.
 fn assert_closes(bytes: &[u8], words: &[&str]) {
     // Run the cases in parallel, because in each one the proxy waits two seconds for the client to close its end.
     std::thread::scope(|scope| {
@@ -63,7 +63,7 @@ fn assert_closes(bytes: &[u8], words: &[&str]) {
                 }
             });
         });
-        // After a valid Kafka request, the proxy reports TLS or HTTP bytes only as an invalid length.
+        // Do not expect `words` here, because after a valid request the proxy reports TLS or HTTP only as an invalid length.
         let words = ["connection closed"];
         assert_closes_one(&broker_and_proxy(), &words, |connection, broker| {
             assert_works(connection, broker);
@@ -72,7 +72,8 @@ fn assert_closes(bytes: &[u8], words: &[&str]) {
     });
 }
 
-/// Starts a broker and a proxy. Each case needs its own proxy, which logs only one line per minute for each client and reason.
+/// Starts a broker and a proxy. Each case needs its own proxy, because a proxy logs only one line per minute for each
+/// client and reason.
 fn broker_and_proxy() -> (Broker, Inside) {
     let broker = Broker::healthy(&topics());
     let proxy = Inside::start(&broker, &[], "");
@@ -92,7 +93,7 @@ fn assert_closes_one(
     assert_closed(&mut connection);
     proxy.log_line(&connection, words);
     assert_works(&mut neighbour, broker);
-    // Every valid Produce request here has more than 500 bytes.
+    // Every valid Produce request here has more than 500 bytes, so a smaller request would come from the invalid bytes.
     let forwarded = broker.received();
     assert!(
         forwarded.iter().all(|request| request.body.len() > 500),
@@ -131,8 +132,8 @@ fn a_length_above_the_limit_closes_the_connection_before_the_header_is_complete(
 fn an_incomplete_request_header_times_out() {
     let (broker, proxy) = broker_and_proxy();
     let sound = frame(&MetadataRequest::default(), 9, 7, None);
-    // The cases are an oversized length alone or with the start of a header, a valid length alone, part of a length, and a
-    // frame head without its last byte.
+    // The cases are an oversized length (alone, and twice with part of a header), a valid length alone, an incomplete
+    // length, and a frame head that lacks its last byte.
     let heads: [&[u8]; 6] = [
         &[0x7f, 0xff, 0xff, 0xff],
         &[0x7f, 0xff, 0xff, 0xff, 0x00],
@@ -353,8 +354,9 @@ fn a_partition_with_null_records_is_refused_and_the_others_are_forwarded() {
     }
 }
 
-/// Covers invalid batches whose errors the proxy leaves to the broker. For example, a broker refuses the whole request if it
-/// has a complete transactional batch but no transactional id. The proxy must still refuse the batches that violate a rule.
+/// Covers invalid batches that the proxy forwards for the broker to reject, such as a transactional batch without a
+/// transactional id. A broker would refuse the whole request in that case. The proxy must still refuse the other batches of
+/// the request if they violate a rule.
 #[test]
 fn an_invalid_batch_does_not_let_other_batches_in_its_request_bypass_the_limits() {
     let broker = Broker::healthy(&topics());
@@ -786,7 +788,7 @@ fn responses_before_a_malformed_request_still_arrive() {
         let id = connection.send_produce(9, -1, &[part(&broker, "orders", 0, 300)]);
         // Send an invalid length, followed by many bytes that the proxy will never parse.
         connection.send_bytes(&[&[0xff; 8][..], &[1; 100_000]].concat());
-        // Read only after the proxy has ended the session, so that a reset could overtake the response.
+        // Read only after the proxy has ended the session. If it wrongly reset the connection, the response could then be lost.
         wait_for_first_byte(&connection);
         proxy.wait_for_workers();
         assert_eq!(connection.receive_produce(9).map(|(id, _)| id), Ok(id));

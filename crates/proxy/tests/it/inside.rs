@@ -27,16 +27,16 @@ pub struct Inside {
     /// The `cluster` and `listener` sections of the configuration, to which each test appends its own YAML.
     addresses: String,
     address: SocketAddr,
-    /// The index in [`LOG`] at which this proxy started. Earlier lines come from other proxies, whose clients may have used the
-    /// same ports.
+    /// The length of [`LOG`] when this proxy started. Earlier lines are ignored, because they come from other proxies whose
+    /// clients may have used the same ports.
     first_log_line: usize,
-    /// A guard that stops the runtime that accepts clients.
+    /// A guard that stops the listener's runtime when it is dropped.
     _stop: DropGuard,
 }
 
 impl Inside {
-    /// Starts a proxy, and waits until it knows the broker's topics and their limits. The `listener` lines are added to that
-    /// section of the configuration, and `yaml` is appended at the top level.
+    /// Starts a proxy, and waits until it knows the broker's topics and their limits. The lines in `listener` are added to
+    /// the configuration's `listener` section, and `yaml` is appended at the top level.
     pub fn start(broker: &Broker, listener: &[&str], yaml: &str) -> Self {
         Self::start_with(
             &format!("\"{}\"", broker.bootstrap()),
@@ -182,7 +182,7 @@ fn config(addresses: &str, yaml: &str) -> Config {
     config
 }
 
-/// Starts a server with two workers on a runtime of its own, which runs until `stop` is cancelled.
+/// Starts a server with two workers. The server gets its own runtime, which runs until `stop` is cancelled.
 fn serve(config: Config, stop: CancellationToken) -> RunningServer {
     let (sender, started) = mpsc::channel();
     std::thread::spawn(move || {

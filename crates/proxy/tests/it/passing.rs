@@ -1,5 +1,6 @@
-//! Tests streaming of Fetch responses and of Produce requests whose headers decide the verdict. Every byte must arrive
-//! without being buffered, and no part of a request that a rule forbids may be forwarded.
+//! Tests the streaming of Fetch responses and Produce requests. A Produce request is streamed if its headers alone show
+//! that it passes. Streamed bytes must all arrive without being buffered. If a rule forbids a request, none of it may be
+//! forwarded.
 
 mod hostile;
 
@@ -25,7 +26,8 @@ const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 /// A delay that gives a faulty proxy time to misbehave. A correct proxy passes regardless of timing.
 const SETTLE_TIME: Duration = Duration::from_millis(200);
 const MIB: usize = 1 << 20;
-/// The maximum memory that the proxy may hold for a streamed request, which covers the bytes that it read with the headers.
+/// The maximum memory that the proxy may hold for a streamed request. It allows for the bytes that are read along with the
+/// headers.
 const LITTLE: usize = MIB;
 
 fn topics() -> [(&'static str, i32, u64); 2] {
@@ -136,7 +138,8 @@ fn a_multi_partition_produce_streams_once_its_last_batch_header_arrives() {
     proxy.wait_until_nothing_is_held();
 }
 
-/// Returns the requests that must not be forwarded before they are complete, each as its name, its rules and its frame.
+/// Returns the requests that the proxy must buffer completely before forwarding. Each entry has a name, a configuration and
+/// a frame.
 fn held(broker: &Broker) -> Vec<(&'static str, &'static str, Vec<u8>)> {
     let (orders, other) = (broker.topic("orders"), broker.topic("other"));
     let nobody = Topic {
@@ -297,7 +300,8 @@ fn a_client_disconnect_mid_request_closes_the_broker_connection_and_counts_no_ba
     proxy.wait_until_nothing_is_held();
 }
 
-/// Starts a broker that delays its response to a connection's first request, if that is a Produce, until `resume` is cancelled.
+/// Starts a broker that withholds its first response on each connection until `resume` is cancelled. Only Produce responses
+/// are withheld.
 fn slow_at_first(resume: &CancellationToken) -> Broker {
     let resume = resume.clone();
     Broker::start(&topics(), move |request, cluster| {
@@ -322,7 +326,8 @@ fn a_client_that_half_closes_mid_request_gets_its_earlier_responses() {
         || (broker.received_with_key(ApiKey::Produce).len() == 1).then_some(()),
     );
     connection.half_close();
-    // The broker is slow to answer. The half-close follows unread bytes, so no event marks its arrival.
+    // Sleep to let the half-close arrive. The test cannot wait for an event, because the half-close is queued behind unread
+    // bytes.
     std::thread::sleep(SETTLE_TIME);
     proxy.wait_for_workers();
     resume.cancel();
@@ -414,8 +419,8 @@ fn requests_cut_at_every_boundary_arrive_byte_for_byte() {
     let proxy = Inside::start(&broker, &[], "");
     for version in [7, 9, 13] {
         let (stream, frames) = stream(&broker, version);
-        // Cut each frame near its length prefix, its request header, its batch header, the end of the 512 bytes that the proxy
-        // peeks at, and its last byte.
+        // Cut each frame near these positions: the length prefix, the request header, the batch header, byte 512 (the proxy
+        // peeks at 512 bytes) and the last byte.
         let mut cuts = Vec::new();
         let mut at = 0;
         for frame in &frames {
@@ -518,7 +523,7 @@ fn fetch(broker: &Broker, version: i16, correlation: i32, client_id: &str) -> Ve
     frame(&request, version, correlation, Some(client_id))
 }
 
-/// Returns the batch sizes of each partition in a connection's nth Fetch response. Some partitions have none.
+/// Returns the batch sizes for each partition of the nth Fetch response. Some partitions have no batches.
 fn served(nth: usize) -> Vec<Vec<usize>> {
     match nth % 8 {
         0 => vec![vec![MIB]],

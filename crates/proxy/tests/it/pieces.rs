@@ -11,9 +11,15 @@ use crate::inside::Inside;
 /// A short idle timeout, for the test in which the broker pauses for longer than that.
 const IDLE: Duration = Duration::from_secs(2);
 
-/// One kind of request for each path that a response can take through the proxy. In order, the response is forwarded unchanged,
-/// observed, rewritten at its end, merged with refusals, given refusal messages, buffered up to its broker list, or (for the
-/// last two) buffered and rewritten.
+/// One kind of request for each way in which the proxy handles a response:
+///
+/// * `plain`: forwards it unchanged.
+/// * `fetch-4`: observes it.
+/// * `fetch-17`: rewrites its end.
+/// * `merged`: merges the proxy's refusals into it.
+/// * `explained`: adds messages to the broker's refusals.
+/// * `metadata`: buffers it up to the broker list.
+/// * `api-versions` and `coordinator`: buffers and rewrites it.
 const KINDS: [&str; 8] = [
     "plain",
     "fetch-4",
@@ -33,8 +39,8 @@ fn cuts(bytes: usize) -> Vec<usize> {
     cuts
 }
 
-/// Starts one client for each kind of request and each cut. Every second client pipelines two more requests behind the one
-/// whose response is cut.
+/// Starts one client for each combination of request kind and cut. Only the response to a client's first request is cut.
+/// Every second client also pipelines two more requests.
 fn clients(in_pieces: &SplittingBroker, proxy: &Inside) -> Vec<Waiting> {
     let mut clients = Vec::new();
     for kind in KINDS {
@@ -113,7 +119,7 @@ fn a_broker_that_pauses_for_longer_than_the_idle_timeout_is_waited_for() {
     let clients = clients(&in_pieces, &proxy);
     in_pieces.wait_for_first_pieces(clients.len());
     std::thread::scope(|scope| {
-        // Start reading now. A client that started late after the second piece arrived could reach the idle timeout itself.
+        // Start reading before the second piece is sent. Otherwise, a client that is slow to start could reach the idle timeout.
         scope.spawn(|| assert_all_receive_expected(clients, false));
         std::thread::sleep(IDLE * 2);
         in_pieces.resume.cancel();

@@ -1,5 +1,5 @@
-//! Tests with seeded cases that `explain` predicts the running proxy's outcome, and that following its advice gets a refused
-//! batch accepted.
+//! Tests `explain` on seeded random cases. It must predict what the running proxy does with a batch. If the batch is
+//! refused, following the advice must make it pass.
 
 mod plans;
 
@@ -144,8 +144,8 @@ impl Case {
             );
             case.config["families"] = json!({"headroom": 1_024, "members": [{"main": "orders", "dead_letter": ["orders-dlt"], "writer_max_request_size": near(random, record + 76) + 1_024}]});
             case.topic = random.choose(&["orders", "orders", "orders-dlt"]);
-            // Raise each `headers_bytes` limit by prefixing digits, because subtracting the headroom would leave nothing of a
-            // small one.
+            // Enlarge each `headers_bytes` limit by prefixing the digits 11. A small limit would leave no room once the
+            // family's headroom is subtracted.
             case.config = serde_json::from_str(
                 &case
                     .config
@@ -353,8 +353,8 @@ impl Case {
         }
     }
 
-    /// Returns the gap of each limit of the dead-letter topic and its producer: the number of bytes by which that limit is too
-    /// small for the main topic's records.
+    /// Returns the gap for each limit of the dead-letter topic and of its producer. A gap is the number of bytes by which a
+    /// limit is too small for the main topic's records.
     fn missing_bytes(&self) -> BTreeMap<String, u64> {
         if !self.topics.contains_key("orders-dlt") {
             return BTreeMap::new();
@@ -380,8 +380,8 @@ impl Case {
         all.into_iter().map(entry).collect()
     }
 
-    /// Checks the prediction and the advice. Returns the outcome, or `None` if an answer that was marked as uncertain was
-    /// wrong.
+    /// Checks the prediction and the advice, and returns the outcome. Returns `None` if the answer was wrong but was marked
+    /// as uncertain.
     fn check(mut self) -> Option<Outcome> {
         let (answer, outcome, error) = self.run();
         let found = &answer.explanation;
@@ -487,15 +487,15 @@ fn prediction(answer: &Answer) -> Outcome {
     }
 }
 
-/// Returns whether the verdict is stated as certain. A check that definitely refuses takes precedence over checks that may
-/// refuse.
+/// Returns whether `explain` presents its verdict as certain. A definite refusal is certain even if other checks are
+/// inconclusive.
 fn is_certain(answer: &Answer) -> bool {
     let found = &answer.explanation;
     !found.verdict.contains("guessed")
         && (found.refused_by.is_some() || !has_check(answer, CheckOutcome::MayRefuse))
 }
 
-/// Runs a check for the seeds of every action on several threads, and returns its results.
+/// Runs `check` on the seeded cases of every action, using several threads. Returns all results.
 fn check_seeds<T: Send>(check: fn(Case, u64) -> T) -> Vec<T> {
     let run = |thread: u64| {
         let seeds = (thread..CASES_PER_ACTION * 4).step_by(8);

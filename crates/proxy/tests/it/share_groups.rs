@@ -1,4 +1,4 @@
-//! Tests share consumers against a scripted broker: tickets whose objects cannot be read yet, and draining.
+//! Tests share consumers against a scripted broker. The tests cover draining, and tickets whose objects cannot be read yet.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 
@@ -80,7 +80,8 @@ impl Blocked {
 #[test]
 fn a_redelivered_ticket_is_copied_at_its_first_failed_read() {
     let blocked = Blocked::start(2);
-    // The limit is below 15 s, so the test fails if the proxy first waits for half of the acquisition lock's duration.
+    // The ticket must be copied at once. A first delivery would wait for half of the acquisition lock's duration, which is
+    // 15 s, so the timeout is shorter than that.
     let limit = std::time::Duration::from_secs(14);
     eventually(limit, "the ticket is copied", || {
         (blocked.proxy.metric("claim_fallback_records_total", &[]) > 0.0).then_some(())

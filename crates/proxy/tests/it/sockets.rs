@@ -1,8 +1,8 @@
 //! Tests that no transfer waits for a kernel timer, regardless of the size of the socket buffers.
 //!
 //! A relay on each side of the proxy sends small pieces from separate memory pages, as a broker's `sendfile` does. A TCP
-//! segment then reaches its maximum number of pages before it is full, and Linux delays it if the proxy has signalled that more
-//! data follows.
+//! segment can hold only a limited number of pages, so these pieces produce segments that are not full. Linux delays such a
+//! segment if the proxy has signalled that more data follows.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -22,8 +22,8 @@ use crate::inside::Inside;
 const DEADLINE: Duration = Duration::from_secs(60);
 /// The shortest pause within a response that counts as a stall: the kernel's 200 ms timer, less a margin for rounding.
 const STALL: Duration = Duration::from_millis(190);
-/// The number of stalls tolerated per setting. A busy machine causes a few, whereas small buffers with too low a limit on
-/// unsent data cause dozens.
+/// The number of stalls tolerated per setting. A busy machine causes a few. The bug that this test detects, too low a limit
+/// on unsent data in small buffers, causes dozens.
 const MAX_STALLS: usize = 20;
 const ROUNDS: usize = 12;
 const SIZES: [usize; 6] = [1_000, 70_000, 270_000, 400_000, 1_000_000, 4_000_000];
@@ -83,8 +83,8 @@ fn receive(connection: &Connection) -> (usize, usize) {
     (bytes, stalls)
 }
 
-/// Runs `transfer` for each socket buffer setting and size, with increasing offsets. Asserts that the stalls that it reports
-/// and the total time stay within their limits.
+/// Runs `transfer` for each socket buffer setting and each size, with increasing offsets. `transfer` returns its number of
+/// stalls. Asserts that the stalls and the elapsed time of each setting stay within their limits.
 fn assert_no_stalls(transfer: impl Fn(&mut Connection, &Broker, usize, i64) -> usize) {
     for setting in SETTINGS {
         let broker = Broker::start(&[("orders", 1, 10_000_000)], |request, _| {
@@ -137,7 +137,7 @@ fn requests_do_not_wait_for_a_kernel_timer() {
     assert_no_stalls(|connection, broker, bytes, _| {
         let part = Part::new(&broker.topic("orders"), batch_of_bytes(bytes).build());
         assert_eq!(connection.produce(9, -1, &[part])[0].code, 0);
-        // The client cannot see a stall towards the broker, so only the deadline applies.
+        // Report no stalls, because the client cannot observe those between the proxy and the broker. Only the deadline applies.
         0
     });
 }

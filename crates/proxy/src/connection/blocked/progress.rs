@@ -82,8 +82,8 @@ impl Sending {
 mod tests {
     use super::*;
 
-    /// Returns whether a client counts as reading in bursts if it is checked every 100 ms and has accepted bytes only at the
-    /// checks listed in `reads`.
+    /// Checks a client's progress every 100 ms, and returns whether the client counts as reading in bursts. `reads` lists
+    /// the checks at which the client has accepted more bytes.
     fn has_bursts(reads: &[u32]) -> bool {
         let (mut progress, start, mut bytes) = (Reading::default(), Instant::now(), 0);
         for check in 0..100 {

@@ -6,7 +6,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// The offsets of a partition's requests, except for its first request.
+/// A partition's history in these tests: the fetch offset of each request after the first.
 type Offsets = Vec<i64>;
 type Session = FetchSession<Offsets>;
 /// Topic names, each with its partitions.

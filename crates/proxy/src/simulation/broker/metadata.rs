@@ -29,7 +29,7 @@ pub(in crate::simulation) fn side_topic(topic: &str) -> String {
     format!("{topic}{SIDE_TOPIC_SUFFIX}")
 }
 
-/// Returns a topic's id, which is its padded name.
+/// Returns a topic's id, which is the topic name padded or truncated to 16 bytes.
 pub(in crate::simulation) fn topic_id(name: &str) -> Uuid {
     Uuid::from_slice(&format!("{name:16}").as_bytes()[..16]).unwrap()
 }
@@ -76,8 +76,8 @@ pub(super) fn api_versions() -> ApiVersionsResponse {
 }
 
 impl Cluster {
-    /// Returns a partition's leader. A side topic's partition belongs to the next partition group, so that diverting involves
-    /// two brokers.
+    /// Returns a partition's leader. The partitions of a side topic are shifted by one partition group, so that a diverted
+    /// copy goes to a different broker than the rest of its batch.
     pub(super) fn leader(&self, topic: &str, partition: i32) -> usize {
         let leaders = self.leaders.lock();
         leaders

@@ -1,15 +1,17 @@
 //! Checks the sequence numbers of idempotent producers.
 //!
-//! As in Kafka, a partition accepts any sequence number from an unknown producer. If the proxy fails a batch itself, only the
-//! proxy can therefore stop later batches from overtaking it. Unlike in Kafka, a partition remembers all batches of the current
-//! epoch, and the first batch that the broker has failed. The broker therefore never causes a reordering.
+//! As in Kafka, a partition accepts any sequence number from an unknown producer. So if the proxy fails a producer's first
+//! batch, the broker cannot stop later batches from overtaking it, and the proxy must do so.
+//!
+//! Unlike in Kafka, a partition remembers all batches of the current epoch, and also a first batch that the broker has
+//! failed. The simulated broker therefore never causes a reordering itself.
 
 use std::collections::BTreeMap;
 
 use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::error_code::{INVALID_PRODUCER_EPOCH, OUT_OF_ORDER_SEQUENCE_NUMBER};
 
-/// The start of the producer ids that brokers assign. A simulated client uses its index as its producer id instead.
+/// The base value for the producer ids that brokers assign. Simulated clients request no id, and use their own index instead.
 const FIRST_ASSIGNED_ID: i64 = 1_000_000;
 
 type Partition = (String, usize);
@@ -42,12 +44,13 @@ impl Producers {
         })
     }
 
-    /// Records a failed batch of an unknown producer, so that later batches are rejected until this one is retried.
+    /// Records that a batch has failed. If its producer was unknown, later batches are then rejected until this one is retried.
     pub(super) fn expect_retry(&mut self, partition: &Partition, batch: &BatchHeader) {
         self.state(partition, batch);
     }
 
-    /// Returns `next_offset` for a batch that must be appended, and the earlier offset for a duplicate.
+    /// Checks a batch's sequence number. Returns `next_offset` if the batch must be appended, or its original offset if it
+    /// is a duplicate.
     pub(super) fn admit(
         &mut self,
         partition: &Partition,

@@ -18,8 +18,8 @@ pub(super) fn peers_see_valid_messages(run: &Run<'_>, findings: &mut Vec<Finding
     }));
 }
 
-/// Returns the number of stored copies of each record, by batch. Copies in the record's partition and in the same partition of
-/// the side topic count, but placeholders do not.
+/// Returns how many times each record is stored, grouped by batch. The count covers the record's own partition and the same
+/// partition of the side topic. Placeholders are not counted.
 pub(super) fn count_copies(run: &Run<'_>) -> Vec<Vec<usize>> {
     let batches = &run.history.batches;
     let mut copies: Vec<Vec<usize>> = batches
@@ -42,7 +42,7 @@ pub(super) fn count_copies(run: &Run<'_>) -> Vec<Vec<usize>> {
     copies
 }
 
-/// Returns each batch that was sent and has a missing record, with its last attempt and a description.
+/// Returns the batches that were sent but not completely stored. Each comes with its last attempt and a description of the loss.
 pub(super) fn incomplete_batches<'a>(
     run: &'a Run<'_>,
 ) -> impl Iterator<Item = (&'a Batch, &'a Attempt, String)> {
@@ -90,9 +90,11 @@ pub(super) fn only_oversized_batches_are_refused(run: &Run<'_>, findings: &mut V
     }
 }
 
-/// Checks for duplicates and reordering. An idempotent batch must be stored once and in order in its topic. Any other batch or
-/// diverted copy may be stored once per attempt, and may be out of order only if it was retried. In every case, the records of
-/// one connection must reach the broker in the order in which they were sent.
+/// Checks for duplicates and reordering:
+///
+/// * An idempotent batch must be stored in its topic once and in order.
+/// * Other batches and diverted copies may be stored once per attempt. They may be out of order only after a retry.
+/// * The records of one connection must always reach the broker in the order in which they were sent.
 pub(super) fn only_retries_duplicate_or_reorder(run: &Run<'_>, findings: &mut Vec<Finding>) {
     let history = run.history;
     let is_idempotent = |batch: &Batch| run.plan(batch.client).acks == Acks::Idempotent;

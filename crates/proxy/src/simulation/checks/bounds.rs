@@ -1,4 +1,5 @@
-//! Checks that the budgeted memory plus the bytes in the proxy's sockets stay within the memory limit, and are released.
+//! Checks that the proxy's memory stays within the limit and is eventually released. The total includes both the memory
+//! budget and the bytes in the proxy's sockets.
 
 use super::{Finding, Run, megabytes};
 use crate::simulation::scenario::MIB;

@@ -5,8 +5,8 @@ use crate::simulation::history::Append;
 use crate::simulation::rules::Limits;
 use crate::simulation::scenario::BatchPlan;
 
-/// Checks that each batch satisfies at least one configuration that was in force between its sending and its append. One is
-/// enough, because a reload does not affect a request whose evaluation has started.
+/// Checks each batch against the configurations that were in force from when it was sent until it was appended. The batch
+/// needs to satisfy only one of them, because a reload does not affect a request whose evaluation has started.
 pub(super) fn stored_batches_keep_the_enforced_limits(run: &Run<'_>, findings: &mut Vec<Finding>) {
     for append in &run.history.appends {
         let Some(id) = append.attempt else {
@@ -29,8 +29,8 @@ pub(super) fn stored_batches_keep_the_enforced_limits(run: &Run<'_>, findings: &
     }
 }
 
-/// Returns the name of a limit that the batch certainly exceeds. The record size and the uncompressed size are lower bounds,
-/// because only values are counted.
+/// Returns the name of a limit that the batch certainly exceeds. This function counts only the bytes of values, so it
+/// underestimates the record size and the uncompressed size.
 fn exceeded_limit(append: &Append, plan: &BatchPlan, limits: Limits) -> Option<&'static str> {
     let values = || {
         append

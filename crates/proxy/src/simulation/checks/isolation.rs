@@ -1,5 +1,5 @@
-//! Checks that the proxy delays a request by at most one second if the client and its brokers are healthy and memory is not
-//! short.
+//! Checks that the proxy delays a request by at most one second. This applies only while the client and its brokers are
+//! healthy and enough memory is available.
 //!
 //! A request's latency is measured from its first attempt to its final response, so a retriable error cannot hide a delay. The
 //! measurement starts no earlier than the end of the client's previous request. It excludes the client's own backoffs and any
@@ -14,9 +14,10 @@ use crate::simulation::scenario::{FaultKind, MIB, RequestPlan};
 use crate::simulation::time::{NEVER, Time, overlap, seconds};
 
 const MAX_ADDED_MS: u64 = 1000;
-/// The assumed throughput without a proxy, to a healthy broker that responds immediately.
+/// The assumed throughput of a direct connection to a healthy broker that responds immediately.
 const DIRECT_BYTES_PER_MS: usize = 50_000;
-/// The time for which a fault can still affect the proxy's own connections after it has ended: a lookup timeout plus a backoff.
+/// The time after the end of a fault during which the proxy's own connections may still be affected. It covers one lookup
+/// timeout and one backoff.
 const AFTERMATH_MS: u64 = 10_000;
 
 pub(super) fn healthy_requests_are_not_delayed(run: &Run<'_>, findings: &mut Vec<Finding>) {
@@ -29,8 +30,8 @@ pub(super) fn healthy_requests_are_not_delayed(run: &Run<'_>, findings: &mut Vec
     {
         let requests = &run.history.requests[run.history.clients[client].requests.clone()];
         let mut previous_end = 0;
-        // With `acks=0`, the end of a fully diverted request cannot be observed, so its latency is attributed to the next
-        // request.
+        // With `acks=0`, a fully diverted request has no observable end. Any delay that it causes therefore appears in the
+        // latency of the next request.
         let mut follows_oversized = false;
         for (index, (request, (_, planned))) in requests.iter().zip(&plan.requests).enumerate() {
             let is_within_limits = planned
@@ -49,7 +50,8 @@ pub(super) fn healthy_requests_are_not_delayed(run: &Run<'_>, findings: &mut Vec
                 .iter()
                 .map(|id| &run.history.attempts[*id])
                 .collect();
-            // A large request is checked only if it needs no rewriting. Its own bytes count towards a memory shortage.
+            // A large request is checked only if it needs no rewriting. Unlike a small request, it may cause a memory
+            // shortage itself, which excuses its delay.
             let is_small = attempts[0].frame.len() <= MIB;
             if (!is_small && !is_within_limits) || matches!(planned, RequestPlan::JoinGroup { .. })
             {
@@ -76,8 +78,8 @@ pub(super) fn healthy_requests_are_not_delayed(run: &Run<'_>, findings: &mut Vec
     }
 }
 
-/// Describes the delay if a request of `bytes` took too long while memory was available. For a small request, the memory that
-/// its own client needs does not count towards a shortage.
+/// Returns a description of the delay if a request of `bytes` took too long while memory was available. If `is_small` is
+/// true, only the memory that other clients need counts towards a shortage.
 fn describe_delay(
     run: &Run<'_>,
     client: usize,
@@ -147,8 +149,8 @@ fn are_peers_healthy(
                 .faults(session.broker, session.opened_at..=end)
                 .any(FaultKind::loses_connections)
     });
-    // Other brokers matter too: a reconnect can bootstrap from any broker, and refusing or diverting uses the proxy's own
-    // broker connections.
+    // Faults of other brokers can matter too. A client that reconnects may bootstrap from any broker, and the proxy uses
+    // its own broker connections to refuse or divert a batch.
     let needs_others = !is_within_limits
         || sessions
             .iter()

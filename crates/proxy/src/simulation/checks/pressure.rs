@@ -1,7 +1,9 @@
-//! Computes how much memory the clients' requests needed, from their actual sizes and independently of the proxy's budget.
+//! Computes how much memory the clients' requests needed. The result is based on their actual sizes, not on the proxy's own
+//! accounting.
 //!
-//! A frame needs its own size plus that of its decompressed batches. It counts from the moment the proxy reads its first byte
-//! until a broker has read it, it is answered or its connection is closed. The bytes in the proxy's sockets count too.
+//! A frame needs its own size plus the size of its decompressed batches. It needs that memory from the moment the proxy
+//! reads its first byte. The need ends when a broker has read the frame, the client has a response or the connection is
+//! closed. The bytes in the proxy's sockets count too.
 
 use std::ops::{Range, RangeInclusive};
 
@@ -44,7 +46,7 @@ impl<'a> Pressure<'a> {
         }
     }
 
-    /// Returns the bytes that all clients other than `except` needed at each sample of a period.
+    /// Returns the memory that the clients needed at each sample in a period, excluding the client `except`.
     pub(super) fn during(
         &self,
         period: RangeInclusive<Time>,

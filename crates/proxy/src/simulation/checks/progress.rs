@@ -12,9 +12,9 @@ const IDLE_TIMEOUT_MS: u64 = 600_000;
 const REPORT_DELAY_MS: u64 = 11_000;
 /// The documented maximum time that the process needs to exit after `--drain-timeout`.
 const EXIT_MS: u64 = 5000;
-/// The documented time for which a drain waits for a consumer, plus a margin for periodic checks and network delay.
+/// The time for which a drain may wait for a consumer: the documented 2 s, plus a margin for periodic checks and network delay.
 const CONSUMER_DRAIN_MS: u64 = 2000 + 300;
-/// The time for which a broker may accept no bytes, in addition to its announced throttle time.
+/// The time after which a broker that accepts no bytes counts as stalled. An announced throttle time extends it.
 const BROKER_TIMEOUT_MS: u64 = 30_000;
 
 pub(super) fn every_client_finishes(run: &Run<'_>, findings: &mut Vec<Finding>) {
@@ -48,7 +48,7 @@ fn peak_before_close(run: &Run<'_>, session: &Session) -> usize {
     let from = session
         .opened_at
         .max(session.closed_at.saturating_sub(REPORT_DELAY_MS));
-    // Memory can fill up and cause a close between two samples.
+    // Include the first sample after the close, because memory can fill up and cause a close between two samples.
     run.pressure
         .peak(from..=session.closed_at.saturating_add(SAMPLE_INTERVAL_MS))
 }
@@ -107,12 +107,14 @@ pub(super) fn is_close_reason_true(run: &Run<'_>, session: &Session) -> bool {
             });
             (has_broker_fault(FaultKind::Silence) || is_muted) && is_memory_short()
         }
-        // The proxy closes only after errors for which a broker would close too. A size refusal does not justify a close.
+        // With `acks=0`, the proxy closes the connection only after an error that would make a broker close it too.
+        // Refusing a batch for its size does not justify a close.
         "refused_without_response" => plan.acks == Acks::None && has_any_fault(),
         "retry_overdue" => {
             plan.acks == Acks::Idempotent && attempts().any(|attempt| attempt.has_error)
         }
-        // No simulated peer is malformed, speaks another protocol, needs a login or exceeds a limit on connections.
+        // No other reason can be true, because no simulated peer sends malformed data, speaks another protocol, needs a
+        // login or exceeds a connection limit.
         _ => false,
     }
 }
@@ -142,7 +144,7 @@ pub(super) fn forwarded_requests_are_answered(run: &Run<'_>, findings: &mut Vec<
             plan.habit,
             Habit::StopReading { .. } | Habit::Prefetch { .. }
         ) && plan.path.bytes_per_second.is_none();
-        // The first parts of a split request are forwarded while the client may still stall in a later one.
+        // A split request may be only partly forwarded, because the client can stall after its first parts have been sent on.
         let is_complete =
             attempt.forwarded_bytes >= attempt.frame.len() || !run.was_client_slow(session);
         // A broker that is slow enough makes any drain time out.
@@ -165,7 +167,7 @@ pub(super) fn forwarded_requests_are_answered(run: &Run<'_>, findings: &mut Vec<
     }
 }
 
-/// Returns the longest time that a client's broker needs for all requests that the client can have in flight.
+/// Returns the maximum time that the broker needs to process a full pipeline of this client's requests.
 fn backlog_ms(run: &Run<'_>, client: usize) -> Time {
     let plan = run.plan(client);
     let Service::Slow { bytes_per_second } = plan.service else {
@@ -180,8 +182,8 @@ fn backlog_ms(run: &Run<'_>, client: usize) -> Time {
     (largest_bytes * plan.max_in_flight.min(plan.requests.len()) * 1000 / bytes_per_second) as Time
 }
 
-/// Checks that a drain ends in time, and forwards no request that starts more than one second into the drain. Producers with
-/// `acks=0` are exempt, because the proxy reads their requests ahead.
+/// Checks that a drain ends in time, and that the proxy forwards no request that starts more than one second into the
+/// drain. The second check skips producers with `acks=0`, because the proxy reads ahead on their connections.
 pub(super) fn drains_stop_between_requests(run: &Run<'_>, findings: &mut Vec<Finding>) {
     for drain in &run.history.drains {
         let (started_at, ended_at) = (*drain.period.start(), *drain.period.end());
@@ -223,7 +225,7 @@ pub(super) fn drains_do_not_wait_for_consumers(run: &Run<'_>, findings: &mut Vec
             && !requests.iter().any(|(_, request)| request.is_produce())
             && attempt.forwarded_at < *drain.period.start()
             && let waited_ms @ CONSUMER_DRAIN_MS.. = session.closed_at - drain.period.start()
-            // The proxy cannot know the API of a request whose first bytes are late.
+            // Skip clients that pause, because the proxy cannot know a request's API until its first bytes have arrived.
             && !matches!(run.plan(attempt.client).habit, Habit::Pause { .. })
         {
             let text = format!(

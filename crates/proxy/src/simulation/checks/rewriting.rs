@@ -70,7 +70,8 @@ pub(super) fn brokers_accept_the_size_of_every_part(run: &Run<'_>, findings: &mu
     }
 }
 
-/// Checks that a placeholder reaches a broker only after its record's copy in the side topic has been acknowledged.
+/// Checks that a placeholder reaches a broker only after the write of the original record to the side topic has been
+/// acknowledged.
 pub(super) fn placeholders_follow_their_copies(run: &Run<'_>, findings: &mut Vec<Finding>) {
     let mut copied = BTreeSet::new();
     for append in &run.history.appends {
@@ -116,8 +117,8 @@ pub(super) fn no_part_follows_a_failed_one(run: &Run<'_>, findings: &mut Vec<Fin
     }
 }
 
-/// Checks that the proxy returns `NOT_ENOUGH_REPLICAS (19)` only after a fault or a memory shortage. Waiting for the same
-/// client's earlier requests must not cause a timeout.
+/// Checks that the proxy returns `NOT_ENOUGH_REPLICAS (19)` only after a fault or a memory shortage. In particular, a
+/// request must not time out merely because it waited behind earlier requests of the same client.
 pub(super) fn only_faults_cause_retriable_errors(run: &Run<'_>, findings: &mut Vec<Finding>) {
     for error in run
         .history

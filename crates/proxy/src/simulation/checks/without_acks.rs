@@ -12,10 +12,11 @@ use crate::simulation::rules::Rules;
 use crate::simulation::scenario::{Exit, FaultKind, Habit, MIB, Service};
 use crate::simulation::time::NEVER;
 
-/// The maximum decompressed size of a batch that can be diverted under the smallest memory limit, 64 MiB.
+/// The largest decompressed batch size that the proxy can divert with a memory limit of 64 MiB, the smallest in any scenario.
 const MIN_CEILING_BYTES: usize = 3 * MIB;
 
-/// Returns the `acks=0` batches that were written but have missing records, unless a lost connection explains that.
+/// Returns the `acks=0` batches that a client wrote but that were not completely stored. Skips batches whose loss is
+/// explained by a lost connection.
 fn lost_batches<'a>(run: &'a Run<'_>) -> impl Iterator<Item = (&'a Batch, &'a Attempt, String)> {
     incomplete_batches(run).filter(|(_, attempt, _)| {
         !attempt.expects_response
@@ -91,7 +92,8 @@ fn has_lost_connection(run: &Run<'_>, attempt: &Attempt) -> bool {
         matches!(plan.habit, Habit::Vanish { exit, .. } if exit != Exit::Close) && read_at == NEVER;
     let is_drained = run.drain_of(session).is_some_and(|drain| {
         let started_at = *drain.period.start();
-        // Only on a slow link can the proxy's socket be empty while written bytes are still in transit.
+        // A drain may miss bytes that are still in transit while the proxy's socket is empty. This can happen only on a
+        // slow link.
         let is_late = plan.path.bytes_per_second.is_some() && read_at >= started_at + 1000;
         attempt.written_at >= started_at
             || is_late

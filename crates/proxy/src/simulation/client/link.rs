@@ -36,7 +36,8 @@ pub(super) struct Link {
 }
 
 impl Link {
-    /// Looks up the leader of the client's partitions through the bootstrap address, and connects to its advertised address.
+    /// Looks up the leader of the client's partitions through the bootstrap address. Then connects to the address that the
+    /// proxy advertises for that leader.
     pub(super) async fn to_leader(world: &Arc<World>, client: usize) -> Option<Self> {
         let topic = MetadataRequestTopic::default().with_name(Some(TopicName(text(BACKLOG_TOPIC))));
         let request = MetadataRequest::default().with_topics(Some(vec![topic]));

@@ -1,7 +1,8 @@
 //! Builds a client's requests and interprets their responses.
 //!
-//! An idempotent producer assigns a sequence number to each batch when it first sends it. If a refusal leaves its oldest
-//! unanswered batch out of sequence, the producer starts a new epoch for that partition and renumbers the remaining batches.
+//! An idempotent producer assigns a sequence number to each batch at its first attempt. A refused batch leaves a gap in the
+//! sequence, so the broker rejects the oldest unanswered batch as out of order. The producer then starts a new epoch for
+//! that partition and renumbers the remaining batches.
 
 use std::collections::BTreeMap;
 
@@ -32,7 +33,8 @@ const JOIN_GROUP_VERSION: i16 = 9;
 /// The number of attempts after which a client abandons a request that exceeds `socket.request.max.bytes`.
 const MAX_HOPELESS_ATTEMPTS: usize = 3;
 
-/// The retry that a response requires: none, on the same connection, or at the new leader. The greatest value takes precedence.
+/// The retry that a response requires: none, on the same connection, or at the new leader. If the partitions require
+/// different retries, the later variant takes precedence.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Retry {
     #[default]
@@ -83,7 +85,8 @@ impl<'a> Messages<'a> {
         (from..count).find(is_unfinished).unwrap_or(count)
     }
 
-    /// Records an attempt with the unanswered batches of a request, and returns its frame.
+    /// Starts an attempt that sends a request's unanswered batches. Records the attempt in the history, and returns it with
+    /// its frame.
     pub(super) fn start(&mut self, request: usize, link: &mut Link) -> (Sent, Bytes) {
         let world = self.world;
         let mut history = world.history.lock();
@@ -118,8 +121,8 @@ impl<'a> Messages<'a> {
                 link.encode(&request, JOIN_GROUP_VERSION, id)
             }
         };
-        // A broker closes the connection at every attempt of such a request, so a real client retries until its delivery
-        // timeout.
+        // Give up on a request that exceeds `socket.request.max.bytes`, because the broker closes the connection at every
+        // attempt. A real client would retry until its delivery timeout.
         let entry = &mut history.requests[self.first_request + request];
         if entry.attempts.len() == MAX_HOPELESS_ATTEMPTS
             && frame.len() > world.scenario.max_request_bytes
@@ -183,7 +186,7 @@ impl<'a> Messages<'a> {
         request
     }
 
-    /// Builds a batch, or reuses its previous bytes for a retry. A new epoch requires a rebuild with a new sequence number.
+    /// Builds a batch. A retry reuses the same bytes, unless the epoch has changed and the batch needs a new sequence number.
     fn part(&mut self, id: usize, plan: &BatchPlan) -> Part {
         let next = self
             .sequences
@@ -214,7 +217,7 @@ impl<'a> Messages<'a> {
         )
     }
 
-    /// Returns the offset after the records that the client's earlier Fetch requests return.
+    /// Returns the fetch offset of a request, which follows the records that the client's earlier Fetch requests return.
     fn fetch_offset(&self, request: usize) -> i64 {
         let earlier = self.plan.requests[..request].iter();
         earlier

@@ -67,7 +67,7 @@ pub(in crate::simulation) fn generate_placeholders(seed: u64) -> Scenario {
         if rule.action == "divert" {
             rule.action = WITH_PLACEHOLDER;
         }
-        // An idempotent batch cannot be divided, so a batch limit would refuse it. Use mostly record limits instead.
+        // Use mostly record limits. An idempotent batch cannot be divided, so it would be refused if it exceeded a batch limit.
         rule.limits.record_bytes = Some(32 * KIB);
         rule.limits.batch_bytes = rule.limits.batch_bytes.filter(|_| random.one_in(3));
     }
@@ -101,7 +101,8 @@ fn rules(random: &mut Random) -> Rules {
 }
 
 impl Generator {
-    /// Makes a broker fail every batch for a while. The second broker leads the side topics.
+    /// Makes one of the two brokers fail every batch for a while. The first broker receives the clients' batches, and the
+    /// second receives the diverted copies.
     fn add_errors(&mut self) {
         let from = START + self.time(0, 40);
         let fault = Fault {

@@ -27,7 +27,7 @@ pub(super) struct Workload {
 }
 
 impl Workload {
-    /// Chooses a shape for requests with this many bytes of values.
+    /// Chooses a random workload in which the values of each request total `bytes`.
     pub(super) fn new(random: &mut Random, bytes: usize, is_fetch: bool) -> Self {
         let codec = if random.one_in(2) {
             Codec::None

@@ -5,7 +5,7 @@
 //! * Closing a socket with unread bytes, or sending to a closed socket, resets the connection.
 //! * A connection that is cut delivers nothing, and fails only after the keepalive or retransmission timeout.
 //!
-//! Each direction is a task that sends one window, waits for the path's delay, and delivers it.
+//! One task per direction repeatedly takes a window of data, waits for the path's delay, and delivers the data.
 
 use std::future::poll_fn;
 use std::io::{self, ErrorKind, IoSlice};
@@ -46,7 +46,7 @@ impl Host {
         send_bytes: 200 * KIB,
     };
 
-    /// Returns the proxy's host. Without limits, the buffers have a size that Linux's autotuning commonly reaches.
+    /// Returns the proxy's host. If `limits` is `None`, the buffers have sizes that are typical of Linux's autotuning.
     pub(super) fn proxy(limits: Option<BufferLimits>) -> Self {
         Self {
             is_proxy: true,

@@ -11,8 +11,8 @@ fn first_close(history: &History, client: usize) -> (Time, &'static str) {
         .unwrap()
 }
 
-/// Returns a scenario with a 64 MiB limit in which other clients' slow uploads compete with `client` for memory for about a
-/// minute.
+/// Returns a scenario in which `client` competes for memory with other clients. The memory limit is 64 MiB, and the other
+/// clients upload slowly for about a minute.
 fn contended(client: ClientPlan) -> Scenario {
     contended_from(START + 1500, client)
 }
@@ -27,7 +27,7 @@ fn contended_from(at: Time, client: ClientPlan) -> Scenario {
 
 #[test]
 fn a_silent_broker_is_given_up_after_thirty_seconds_only_if_others_wait_for_its_memory() {
-    // The clients never close, because their host dies too.
+    // The clients' hosts die too, so the proxy never sees these clients close their connections.
     let crowd = ClientPlan {
         habit: Habit::Vanish {
             at: START + 1000,
@@ -62,7 +62,7 @@ fn a_request_whose_client_gave_up_while_it_waited_for_memory_is_not_forwarded() 
     let uploading = with_link(85_000, client(START, 1, produce(1_000_000, 4)));
     let impatient = ClientPlan {
         habit: Habit::GiveUp { timeout_ms: 1000 },
-        // The proxy sees the client's close only if the preceding request fits into the receive buffer.
+        // The request must fit into the proxy's receive buffer. Otherwise, the close that follows it would not arrive.
         ..client(START + 2000, 1, produce(280_000, 4))
     };
     let mut scenario = with_rule("reject", sidecar(30, uploading, impatient));
@@ -88,8 +88,8 @@ fn a_request_whose_client_gave_up_while_it_waited_to_be_diverted_is_not_forwarde
         habit: Habit::GiveUp { timeout_ms: 1000 },
         ..client(START + 500, 1, request.clone())
     };
-    // Five diversions wait for slow brokers. They leave enough memory for the impatient client's frame, but not for diverting
-    // it.
+    // Five diversions hold memory while they wait for slow brokers. The remaining memory is enough to buffer the impatient
+    // client's request, but not to divert it.
     let mut scenario = with_rule("divert", sidecar(5, client(START, 1, request), impatient));
     scenario.memory_limit_mib = Some(64);
     scenario.faults.extend((0..2).map(|broker| Fault {

@@ -1,5 +1,5 @@
-//! Tests streamed Produce requests under adverse input: they are charged to the budget, counted and answered in order,
-//! and abandoned bytes never reach another connection.
+//! Tests streamed Produce requests with adverse input. Requests must be charged to the budget, counted, and answered in
+//! order. The bytes of an abandoned request must never reach another connection.
 
 use std::time::Duration;
 
@@ -23,15 +23,15 @@ fn send_in_pieces(connection: &mut Connection, mut bytes: &[u8], random: &mut Ra
     }
 }
 
-/// Covers a request that has too few bytes left to be worth streaming once its headers have arrived.
+/// Covers a request that is almost complete by the time its headers have arrived, so that the rest is not worth streaming.
 #[test]
 fn a_nearly_complete_request_is_buffered_and_charged_to_the_memory_budget() {
     let broker = broker();
     let proxy = Inside::start(&broker, &[], "");
     let frame = large(&broker, 9, 1, 66_000);
     let mut connection = proxy.connect();
-    // After the first piece, more than the 64 KiB minimum for splicing remains. After the second, less remains. Each piece is
-    // small enough to arrive in one read.
+    // Splicing requires at least 64 KiB of remaining bytes. More than that remains after the first piece, and less after
+    // the second. Each piece is small enough to arrive in one read.
     for piece in [&frame[..15], &frame[15..900], &frame[900..frame.len() - 1]] {
         connection.send_bytes(piece);
         std::thread::sleep(Duration::from_millis(100));
@@ -158,7 +158,8 @@ fn requests_of_every_kind_in_turn_are_answered_in_order_and_counted_exactly() {
     }
 }
 
-/// Asserts that the broker received each request without a refusal unchanged, and only the accepted batches of the others.
+/// Asserts that fully accepted requests reached the broker unchanged. For a partly refused request, only the accepted
+/// batches may have reached the broker.
 fn assert_received(broker: &Broker, cases: &[Case]) {
     let expected: Vec<(usize, &Case)> = cases
         .iter()
@@ -252,7 +253,8 @@ fn streamed_requests_are_counted_by_proof_and_codec() {
     assert_eq!(proxy.metric("client_connections_total", &[]), 1.0);
 }
 
-/// Starts a broker that stops reading a connection after a small Produce request, and closes it when `resume` is cancelled.
+/// Starts a broker that stops reading a connection after a small Produce request. The broker closes that connection when
+/// `resume` is cancelled.
 fn closing(resume: &CancellationToken) -> Broker {
     let resume = resume.clone();
     Broker::start(&topics(), move |request: &Request, cluster| {
@@ -262,7 +264,8 @@ fn closing(resume: &CancellationToken) -> Broker {
     })
 }
 
-/// Covers a broker that stops reading, so that bytes accumulate in sockets and pipes, and then closes the connection.
+/// Covers a broker that stops reading and later closes the connection. By then, bytes have accumulated in the proxy's
+/// sockets and pipes.
 #[test]
 fn an_abandoned_produce_request_does_not_leak_into_other_connections() {
     let resume = CancellationToken::new();

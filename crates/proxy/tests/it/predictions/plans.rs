@@ -17,7 +17,7 @@ const REFUSED: Outcome = Outcome::Refused(Party::Sizegate);
 /// A second topic in each request, whose batch is always within the limits.
 const BYSTANDER: &str = "bystander";
 
-/// One batch with the records of two cases, which differ only in their records.
+/// A batch that mixes large and small records. The two cases are identical except for their records.
 struct Mixed {
     large: Case,
     small: Case,
