@@ -1,4 +1,4 @@
-//! Tests how sizegate reports batches that the broker refuses, and clients that send no software name.
+//! Tests how sizegate reports two cases: a batch that the broker refuses, and a client that sends no software name.
 
 use std::process::Command;
 
@@ -122,7 +122,7 @@ fn clients_without_a_software_name_are_listed_by_client_id() {
         .arg("values", 100)
         .run();
     sent.only("ok", true);
-    // Like segmentio's kafka-go and old clients, this connection reports no software name. It sends no ApiVersions request.
+    // This connection sends no ApiVersions request, so it reports no software name, like segmentio's kafka-go and old clients.
     let mut connection = Connection::open(sizegate.bootstrap());
     connection.client_id = Some("tinyclient".into());
     let part = Part::new(&topic, batch([Record::filled(10)]).build());

@@ -1,7 +1,7 @@
-//! Tests that the same bytes get the same responses from a real broker and through sizegate, apart from error messages.
+//! Tests that a request gets the same response directly from a real broker and through sizegate, except for error messages.
 //!
-//! Each case is sent over both paths, to identically configured topics. A probe request follows it, to distinguish a live
-//! connection from a closed or hung one. A case declares each expected difference as an [`Intended`].
+//! Each case is sent over both paths, to identically configured topics. A probe request follows each case, to show whether the
+//! connection is still alive, closed or hung. A case declares its expected difference with [`Intended`].
 
 #![expect(
     clippy::disallowed_fields,

@@ -90,8 +90,8 @@ fn the_worked_example_enforces_its_limits_on_a_java_producer() {
     );
     assert_eq!(output.lines[0]["local"], true);
     let output = send(&guarded, &over.to_string(), "random", &[large_requests]);
-    // The refusal names `batch`, the cheapest gate that fails. The batch is too large for the broker, but the limit that is
-    // derived from the dead-letter topic is lower still.
+    // The refusal names the `batch` gate, because it is the cheapest check that fails. The batch also exceeds the broker's limit,
+    // but the refusal reports the limit derived from the dead-letter topic, because that one is lower.
     assert_ours(
         refusal(&output),
         "[gate=batch size_bytes=1100074 limit_bytes=983052 source=family member=library.events-dlt headroom_bytes=65536 ",
@@ -118,7 +118,7 @@ fn the_worked_example_enforces_its_limits_on_a_java_producer() {
     );
     let output = send(&guarded, &over.to_string(), "a", &squeezed);
     let text = refusal(&output);
-    // A record stores its value's length before the value, so the refusal has the exact size.
+    // The refusal has the exact size even for compressed data, because a record stores its value's length before the value.
     assert_ours(
         text,
         "[gate=value size_bytes=1100000 limit_bytes=65536 source=rule rule=library-events ",

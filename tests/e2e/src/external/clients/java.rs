@@ -8,19 +8,19 @@ use sizegate_test_support::{Kafka, KafkaOptions, LATEST_KAFKA, Program, Sizegate
 use crate::external::claim::delivery::{Replica, offloading};
 use crate::external::claim::redeem::sha256;
 
-/// The framing of a record with a null key and a value of about 1,000 bytes: two lengths of two bytes each, and five
-/// fields of one byte.
+/// The bytes that a record adds to a value of about 1,000 bytes, if its key is null. The record length and the value length take
+/// two bytes each, and five other fields take one byte each.
 const RECORD_FRAMING_BYTES: usize = 9;
 const BATCH_HEADER_BYTES: usize = 61;
-/// The Java producer's estimate for such a record, without its value: `DefaultRecord.MAX_RECORD_OVERHEAD`, the lengths of
-/// the key and value, and the header count.
+/// The bytes that the Java producer's size estimate adds to a value of about 1,000 bytes. These are the batch header,
+/// `DefaultRecord.MAX_RECORD_OVERHEAD` (21), and 4 bytes for the key length, the value length and the header count.
 const ESTIMATE_OVERHEAD_BYTES: usize = BATCH_HEADER_BYTES + 21 + 4;
 
 fn kafka() -> &'static Kafka {
     Kafka::shared(LATEST_KAFKA)
 }
 
-/// Starts a proxy with one rule that has these settings, and creates a topic for it.
+/// Creates a topic, and starts a proxy with one rule that applies these settings to the topic.
 fn with_rule(settings: &str) -> (Sizegate, Topic) {
     let topic = kafka().topic("java", 1, &[]);
     let yaml = format!(

@@ -1,5 +1,5 @@
-//! Tests how each client library handles a refused batch of five records whose middle record is oversized. These tests
-//! verify the behaviour described in docs/reference/clients.md.
+//! Tests how each client library handles a refused batch of five records. Either the middle record or the batch as a whole is too
+//! large. These tests verify the behaviour described in docs/reference/clients.md.
 
 use std::sync::OnceLock;
 
@@ -20,7 +20,7 @@ rules:
 const ONE_GUILTY: &str = "100,100,3000,100,100";
 /// The value sizes of five records that each fit the limit of `whole*`, but exceed it together.
 const NONE_GUILTY: &str = "500,500,500,500,500";
-/// Both lists of sizes, each with the prefix of the topics whose limit it exceeds.
+/// [`ONE_GUILTY`] and [`NONE_GUILTY`], each paired with the prefix of the topics on which it is refused.
 const BOTH: [(&str, &str); 2] = [("guilty", ONE_GUILTY), ("whole", NONE_GUILTY)];
 
 fn pair() -> (&'static Kafka, &'static Sizegate) {
@@ -50,7 +50,7 @@ fn java(version: &str, topic: &Topic, values: &str) -> Output {
     run(program, topic, values)
 }
 
-/// Sends `values` with a Python producer, with one record before them and two after. The first initializes the producer's state.
+/// Sends `values` with a Python producer. One small record goes first, to initialize the producer's state, and two more follow.
 fn python(client: &str, idempotent: bool, topic: &Topic, values: &str) -> Output {
     let program = Program::python("produce.py")
         .arg("client", client)
@@ -82,7 +82,8 @@ fn records(output: &Output) -> Vec<&Value> {
     lines
 }
 
-/// Returns `+` for each delivered record and `-` for each failed one. Asserts that the broker has as many as were delivered.
+/// Returns `+` for each delivered record and `-` for each failed one. Asserts that the number of stored records
+/// equals the number of delivered ones.
 fn fates(output: &Output, topic: &Topic) -> String {
     let fates: String = records(output)
         .iter()
@@ -133,7 +134,7 @@ fn is_in_log_and_api(topic: &Topic) {
     assert!(status == 200 && body.contains(&our_text(topic)), "{body}");
 }
 
-/// Asserts that every failed record has this `exception` class, and a message with `words` but without sizegate's text.
+/// Asserts that every failed record has this `exception` class. Its message must contain `words` and must not mention sizegate.
 fn all_say_only(output: &Output, exception: &str, words: &str) {
     for (class, text) in failures(output) {
         assert_eq!(class, exception);

@@ -1,4 +1,4 @@
-//! Tests how an oversized record affects the other records of a producer with default settings and a full pipeline.
+//! Tests how an oversized record affects a producer's other records. The producer has default settings and a full pipeline.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ const POSITIONS: [usize; 3] = [10, 1_500, 2_990];
 /// The columns of the manual's table.
 const ACTIONS: [&str; 5] = ["reject", "divert", "placeholder", "offload", "observe"];
 
-/// Starts a proxy with one rule per action, for the topics that are named after the action.
+/// Starts a proxy with one rule per action. Each rule applies to the topics whose names start with its action's name.
 fn proxy(store: &Store) -> Sizegate {
     let rules = ACTIONS.map(|name| {
         let action = name.replace("placeholder", "divert, divert: {placeholder: PLACEHOLDER}");
@@ -167,7 +167,7 @@ impl Outcome {
             "Stored" => missing.is_empty(),
             "Diverted" | "Fails alone" => *missing == [large] && placeholders.is_empty(),
             "Replaced" => *missing == [large] && *placeholders == [large],
-            // No other batch is waiting in this test, because its records fit into one franz-go batch.
+            // These outcomes are the same here: all records fit into one franz-go batch, so no other batch is waiting.
             "Its batch fails" | "Its batch and those waiting fail" => {
                 lacks_its_batch() && *failed == missing.len()
             }
@@ -311,7 +311,7 @@ fn java_loses_only_the_records_that_fill_a_batch_of_their_own() {
     }
 }
 
-/// A real producer has a later batch in flight only if it is fast enough, so this test sends the requests itself.
+/// Sends the requests itself, because a real producer does not reliably have a later batch in flight when a refusal arrives.
 #[test]
 fn later_batches_wait_only_for_a_batch_that_will_be_split() {
     let (kafka, store) = (Kafka::shared(VERSION), Store::folder());

@@ -1,5 +1,5 @@
-//! Tests refusals with real clients and real brokers: at a limit, one byte either side of it, and when one
-//! record of a batch is oversized.
+//! Tests refusals with real clients and real brokers. Covers sizes at a limit and one byte either side of it, and batches in
+//! which only some records are oversized.
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
@@ -10,7 +10,7 @@ use sizegate_test_support::{KAFKA_VERSIONS, Kafka, LATEST_KAFKA, Program, Sizega
 
 /// The `max.message.bytes` of the boundary tests.
 const LIMIT: usize = 20_000;
-/// The wire size of a batch minus that of its value, for one record with a null key and a value of about [`LIMIT`] bytes.
+/// The bytes that a batch adds to a single value of about [`LIMIT`] bytes, if the key is null.
 const OVERHEAD: usize = 72;
 
 fn pair(version: &str) -> (&'static Kafka, &'static Sizegate) {

@@ -1,4 +1,4 @@
-//! Tests with real clients and real brokers that Kafka's features work through sizegate unchanged, except for addresses.
+//! Tests that Kafka's features work through sizegate, which changes only addresses. Uses real clients and real brokers.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::{Mutex, MutexGuard, OnceLock};
@@ -87,8 +87,8 @@ fn a_transaction_with_a_record_too_large_can_be_aborted_and_the_next_one_commits
         }
         let large = output.only("transaction", "large");
         assert_eq!(large["exception"], "RecordTooLargeException", "{large}");
-        // sizegate forwards a transactional batch that exceeds a learned limit, because only the broker knows the
-        // transaction's state.
+        // sizegate forwards a transactional batch even if it exceeds a learned limit, because only the broker
+        // knows the transaction's state.
         let text = large["text"].as_str().unwrap();
         let judged = format!(
             "sizegate forwarded a batch for {}-0, but the broker refused it: ",
@@ -96,7 +96,7 @@ fn a_transaction_with_a_record_too_large_can_be_aborted_and_the_next_one_commits
         );
         assert!(text.starts_with(&judged), "{text}");
 
-        // A commit is acknowledged before its marker is written.
+        // Retry, because the broker acknowledges a commit before it writes the commit marker.
         let read = eventually(HANG_TIMEOUT, "the last commit can be read", || {
             let read = java("ReadAll", version, sizegate)
                 .arg("topic", &topic.name)
@@ -238,7 +238,8 @@ fn plain_and_scram_logins_pass_through_and_the_broker_rejects_a_wrong_password()
             "admin: {{sasl: {{mechanism: SCRAM-SHA-512, username: {user}, password: {password}}}}}"
         ))
         .start();
-    // On a cold broker, the control plane's login may take longer than sizegate waits for a learned limit.
+    // Retry until sizegate enforces the topic's limit. On a newly started broker, the control plane's login may take longer than
+    // sizegate waits for that limit.
     eventually(HANG_TIMEOUT, "sizegate refuses the batch", || {
         let mut connection = Connection::open(sizegate.node(1));
         connection.sasl_plain(PLAIN_USER.0, PLAIN_USER.1);

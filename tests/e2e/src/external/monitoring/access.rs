@@ -37,7 +37,7 @@ fn get(sizegate: &Sizegate, path: &str, token: Option<&str>) -> Reply {
     read_reply(send_get(sizegate.admin(), path, token))
 }
 
-/// Writes a token file as `echo` does, and replaces an existing one atomically as the kubelet does.
+/// Writes a token file with a trailing newline, as `echo` does. Replaces an existing file atomically, as the kubelet does.
 fn write_token(dir: &Path, name: &str, token: &str) -> PathBuf {
     let (file, next) = (dir.join(name), dir.join("next"));
     std::fs::write(&next, format!("{token}\n")).unwrap();
@@ -189,7 +189,7 @@ fn peers_present_the_token_and_a_browser_can_log_in_with_it() {
     });
 }
 
-/// Checks the default buckets, because the dashboards query them without setting `histograms`.
+/// Checks that `/metrics` has these buckets even without the `histograms` parameter, because the dashboards depend on them.
 #[test]
 fn every_size_histogram_has_buckets_by_default() {
     let kafka = Kafka::shared(LATEST_KAFKA);

@@ -1,4 +1,4 @@
-//! Tests that an admin server that is bound to loopback accepts only local host names.
+//! Tests that the admin server accepts only local host names when it is bound to loopback.
 
 /// Checks the protection against DNS rebinding.
 #[test]

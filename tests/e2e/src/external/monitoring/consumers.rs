@@ -126,7 +126,7 @@ fn fetched_batches_are_measured_and_forwarded_unchanged_in_every_version() {
         assert_eq!(metric(&sizegate, "fetch_batch_bytes_count", &large), 3.0);
         assert!(of(&sizegate, "oversized", &large).is_empty());
         assert_eq!(metric(&sizegate, "fetch_oversized_total", &large), 0.0);
-        // The first batch at the fetch offset is small, so the repeated fetches do not count as being stuck at a large batch.
+        // The repeated fetches do not count as being stuck, because the batch at the fetch offset is small.
         assert!(of(&sizegate, "stuck", &large).is_empty());
     }
 }
@@ -219,7 +219,7 @@ fn a_consumer_that_repeatedly_fetches_a_large_batch_is_reported_as_stuck() {
                 .find(|seen| seen["client_id"] == client_id.as_str())
         };
         let mut connection = connect();
-        // Fetching the large batch twice is not enough to be reported, because that can happen by chance.
+        // A consumer that fetches the large batch only twice is not reported, because that can happen by chance.
         for offset in [0, 1, 2, 1, 2] {
             fetch(&mut connection, version, &topic, offset, ENOUGH);
         }
@@ -509,7 +509,8 @@ fn java_consumers_that_reread_for_legitimate_reasons_are_not_reported_as_stuck()
         Program::java("Returning", version)
             .arg("bootstrap", sizegate.bootstrap())
             .arg("topic", &topic.name)
-            // The `consumer` protocol skips `rebalances`: the broker sets its heartbeat interval, so they take half a minute.
+            // `rebalances` is skipped for the `consumer` protocol. There, the broker sets the heartbeat interval, so that mode
+            // would take half a minute.
             .arg("modes", format!("groups,mirrors,beginning,table{more}"))
             .arg("p.heartbeat.interval.ms", 200)
             .arg("p.group.protocol", protocol)

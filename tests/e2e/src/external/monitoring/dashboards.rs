@@ -21,7 +21,7 @@ use crate::dashboards::{DASHBOARDS, deploy};
 
 /// A timeout that keeps a failing test from hanging.
 const HANG_TIMEOUT: Duration = Duration::from_secs(300);
-/// The values of Grafana's `$__rate_interval`, which spans several scrapes, and `$__range`, which spans the whole run.
+/// The values for Grafana's `$__rate_interval` and `$__range`. The first spans several scrapes, and the second the whole run.
 const RATE_INTERVAL: &str = "10s";
 const RANGE: &str = "60s";
 
@@ -285,7 +285,8 @@ fn rules_that_do_not_show_it(prometheus: &Prometheus) -> Vec<String> {
     ];
     let untold = expected.iter().filter(|name| !told.contains(**name));
     lacking.extend(untold.map(|name| format!("alert {name}")));
-    // A late scrape on a busy machine can make these alerts pending, but they fire only if that lasts a minute.
+    // Check only that the outage alerts do not fire. A late scrape on a busy machine can make them pending, but
+    // they fire only after a full minute.
     let firing = of_state(&|rule| rule["state"] == "firing");
     for name in [
         "SizegateDown",

@@ -1,4 +1,4 @@
-//! Tests that records that linger in a real producer (KAFKA-21068) are detected, without false positives.
+//! Tests that sizegate detects lingering records (KAFKA-21068) of a real producer, without false positives.
 
 use std::cell::Cell;
 use std::sync::{Mutex, MutexGuard, OnceLock};
@@ -11,7 +11,7 @@ use sizegate_test_support::{
 };
 
 const VERSION: &str = LATEST_KAFKA;
-/// The number of partitions of each topic for mixed traffic.
+/// The number of partitions of each topic in the mixed-traffic test.
 const PARTITIONS: i32 = 4;
 
 fn pair() -> (&'static Kafka, &'static Sizegate) {
@@ -84,8 +84,8 @@ fn a_record_above_batch_size_is_reported_as_lingering_regardless_of_clock_skew()
             .arg("large", 2)
             .arg("rounds", 100)
             .spawn();
-        // A busy machine adds its own delays, which either hide the lingering or lengthen the reported time. The producer
-        // therefore keeps sending until a record is reported that only `linger.ms` delayed.
+        // A busy machine adds its own delays, which either hide the lingering or lengthen the reported time. So keep the producer
+        // sending until sizegate reports a delay that matches `linger.ms`.
         let seen = eventually(HANG_TIMEOUT, "a record that lingers for a second", || {
             assert!(producer.is_running(), "{}", producer.output_tail());
             let seen = lingering(sizegate, &topic);
@@ -133,7 +133,8 @@ fn a_producer_with_linger_ms_0_is_not_reported_as_lingering() {
         .arg("small", 300)
         .arg("large", 20)
         .run();
-    // A busy machine can delay a record enough to resemble lingering. The producer's own measurements show how often it did.
+    // A busy machine can delay a record enough to resemble lingering. So allow one report for each record that took at least 100
+    // ms by the producer's own measurement.
     let kept = took_ms(&output.lines);
     let kept = kept.iter().filter(|ms| **ms >= 100.0).count();
     assert!(

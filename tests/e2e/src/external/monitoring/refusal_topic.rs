@@ -181,8 +181,8 @@ fn a_burst_of_refusals_is_summarised_and_the_summary_is_written_on_shutdown() {
     );
     let last = sizegate.json("/api/v1/refusals?limit=1")["refusals"][0]["id"].clone();
     assert_eq!(group["last_id"], last);
-    // At shutdown, sizegate waits only two seconds for the broker. Wait for the refusal records first, so that the summary
-    // has all of that time. The broker may still append the summary after sizegate has exited.
+    // At shutdown, sizegate waits only two seconds for the broker. Wait until the refusal records are stored, so that those two
+    // seconds are left for the summary. The broker may still append the summary after sizegate has exited.
     wait_for(kafka, &refusals, 60);
     assert_eq!(sizegate.terminate(), 0);
     let told = wait_for(kafka, &refusals, 61);
@@ -215,7 +215,7 @@ fn refusal_records_that_cannot_be_written_are_counted_and_do_not_delay_clients()
         let metrics = sizegate.metrics();
         metrics.sum("refusal_records_total", &[("outcome", outcome)])
     };
-    // The client got every response while all refusal records were still waiting for their topic.
+    // No refusal record has been written or has expired yet, so the client's responses did not wait for them.
     assert_eq!((count("written"), count("expired")), (0.0, 0.0));
     eventually(HANG_TIMEOUT, "all refusal records expire", || {
         (count("expired") == 20.0).then_some(())

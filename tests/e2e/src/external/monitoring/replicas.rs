@@ -1,5 +1,5 @@
-//! Tests how `admin.peers` merges two replicas in front of one cluster: counts are summed, each row names its replica, and
-//! an unreachable replica is reported.
+//! Tests how `admin.peers` merges the data of two replicas that serve one cluster. Counts are summed, each row names its replica,
+//! and an unreachable replica is reported.
 
 use std::time::Duration;
 

@@ -19,7 +19,8 @@ use crate::external::security::client_identity::haproxy::Haproxy;
 
 const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Scripted brokers that can join and leave instantly. Each reports itself as the controller, which shows which one answered.
+/// Scripted brokers that can join and leave instantly. Each names itself as the controller, so that a Metadata
+/// response shows which broker sent it.
 struct Fleet {
     bootstrap: Broker,
     brokers: BTreeMap<i32, Broker>,
@@ -44,7 +45,8 @@ impl Fleet {
     }
 
     fn broker(node_id: i32, live: &Live, serves_control_plane: bool) -> Broker {
-        // sizegate's probe on a client's connection uses the control plane's client id, so distinguish the two by connection.
+        // sizegate sends its own probe over a client's connection, with the control plane's client id. The client id therefore
+        // cannot distinguish a probe from a control plane request, so track the connections instead.
         let logged_in = Arc::new(Mutex::new(BTreeSet::new()));
         let script = |logs_in: bool| {
             let (live, logged_in) = (Arc::clone(live), Arc::clone(&logged_in));
@@ -84,7 +86,7 @@ impl Fleet {
 
 fn metadata(node_id: i32, live: &Live) -> MetadataResponse {
     let live = live.lock().unwrap();
-    // Descending order shows that the order of the list does not decide a conflict.
+    // List the brokers in descending order, to show that a port conflict is decided by id and not by position in the list.
     let brokers = live.iter().rev().map(|(node_id, port)| {
         MetadataResponseBroker::default()
             .with_node_id(BrokerId(*node_id))
@@ -101,7 +103,7 @@ fn port_at(sizegate: &Sizegate, offset: i32) -> String {
     sizegate.node(offset + 1)
 }
 
-/// Lists each broker's id with the offset of its advertised port, or with `None` for port 0.
+/// Lists each broker's id with its advertised port, as an offset from the first broker port. Port 0 is listed as `None`.
 fn advertised(sizegate: &Sizegate) -> Vec<(i32, Option<i32>)> {
     let response = admin::metadata(&mut Connection::open(sizegate.bootstrap()), &[]);
     let first: i32 = port_at(sizegate, 0)
@@ -166,7 +168,7 @@ fn a_connection_is_closed_when_its_port_is_reassigned_to_another_broker() {
     for connection in [&mut moved, &mut kept] {
         connection.ask(&MetadataRequest::default(), 12);
     }
-    // The lower id wins the port, while the other broker keeps running.
+    // Broker 1 takes the port from broker 1001, because the lower id wins. Broker 1001 keeps running.
     fleet.add(1);
     assert_eq!(advertised(&sizegate)[0], (1, Some(1)));
     assert!(moved.is_closed_within(HANG_TIMEOUT));

@@ -14,8 +14,8 @@ const MAKE_CERTIFICATES: &str = "
     openssl x509 -req -in server.csr -CA ca.pem -CAkey ca.key -days 30 -extfile <(echo subjectAltName=DNS:localhost) -out server.pem
 ";
 
-/// A script that replaces `server.pem` with an X.509 version 1 certificate. OpenSSL creates that version by default up to
-/// release 3.1, and later releases need `-x509v1`.
+/// A script that replaces `server.pem` with an X.509 version 1 certificate. OpenSSL 3.1 and earlier create such certificates by
+/// default, and later releases need `-x509v1`.
 const MAKE_VERSION_1: &str = "
     openssl req -x509v1 -in server.csr -CA ca.pem -CAkey ca.key -days 30 -config /dev/null -out server.pem ||
     openssl x509 -req -in server.csr -CA ca.pem -CAkey ca.key -days 30 -out server.pem

@@ -35,7 +35,7 @@ const EVENT_HUBS: Versions = &[
     (ApiKey::SaslAuthenticate, 1),
 ];
 
-/// The oldest versions that both sizegate and Kafka 4 support, without producer ids.
+/// The oldest versions that both sizegate and Kafka 4 support. InitProducerId is not offered.
 const OLDEST: Versions = &[
     (ApiKey::Produce, 3),
     (ApiKey::Fetch, 4),
@@ -103,7 +103,7 @@ fn works_with(versions: Versions) {
         "{scan:?}"
     );
 
-    // Both objects are old enough to be collected, but only the first has lost its ticket.
+    // Make both objects old enough to be collected, and delete only the first object's ticket.
     let Store::Folder(folder) = &store else {
         unreachable!()
     };
@@ -167,7 +167,8 @@ fn a_broker_that_has_moved_is_found_again_without_a_control_plane_login() {
     logged_in(&sizegate.bootstrap()).ask(&MetadataRequest::default(), 5);
     relay.advertise(leader, port);
 
-    // The client gets its metadata elsewhere, so this replica sees only connections to the broker's port.
+    // Simulate a client that gets its metadata from another replica. This replica then sees only connections to the broker's
+    // port, and no Metadata response with the new address.
     eventually(
         HANG_TIMEOUT,
         "the broker is reached at its new address",

@@ -3,11 +3,13 @@
 //! [`faults`] disrupts the cluster, [`crate::soak::oracle`] checks the records, and [`resources`] checks the proxies.
 //! `SIZEGATE_SOAK_SECONDS` sets the duration (default 3600) and `SIZEGATE_SOAK_SEED` the random seed.
 //!
-//! A producer (`role=produce`) writes one line per record to `out`: number, value size, partition, send time and result
-//! time (ms since 1970), offset, and `ok`, `size` (refused for its size) or another error. Each value begins with the
-//! producer's name and the record's number, as `NAME NUMBER `. One in `every` records has a size from `specials` and is
-//! sent alone. With `single`, every record is sent alone, and with `mixed` (Java and librdkafka), no record is. `ca` is the
-//! file of the certificate authority. The producer exits when the file `stop` exists.
+//! A producer (`role=produce`) writes one line per record to the file `out`. The line has the record's number, value size,
+//! partition, send time, result time, offset and result. Times are in ms since 1970. The result is `ok`, `size` (refused for its
+//! size) or another error. Each value begins with the producer's name and the record's number, as `NAME NUMBER `.
+//!
+//! One record in `every` has a size from `specials`. By default, only those records are sent in a batch of their own. With
+//! `single`, all records are sent that way. With `mixed` (Java and librdkafka only), none are. `ca` is the file of the
+//! certificate authority. The producer exits when the file `stop` exists.
 //!
 //! A consumer (`role=consume`) writes each record's topic, partition, offset, name, number and size until it reaches the
 //! offsets in the file `ends`. The reader (`role=read`) writes the same fields, but uses neither a group nor a proxy.
@@ -43,7 +45,7 @@ const HANG_TIMEOUT: Duration = Duration::from_secs(300);
 const BROKERS: i32 = 3;
 const PARTITIONS: i32 = 6;
 
-/// Returns the size of an uncompressed batch with one value of this size, which a broker compares with `max.message.bytes`.
+/// Returns the size of an uncompressed batch with one value of this size. A broker compares the result with `max.message.bytes`.
 fn batch_bytes(value: usize) -> usize {
     let varint = |value: usize| match value * 2 {
         ..0x80 => 1,
@@ -69,7 +71,7 @@ struct World {
     /// The directory with the configuration and the clients' files. It is kept after a failed run.
     dir: PathBuf,
     duration: Duration,
-    /// The history of the rules' limit, and of the learned limit.
+    /// The history of each limit: first the rules' limit, then the learned limit.
     windows: [Mutex<Vec<Window>>; 2],
     /// The periods without a fault.
     healthy: Mutex<Vec<std::ops::Range<u64>>>,
@@ -118,7 +120,7 @@ fn an_hour_of_faults_causes_no_loss_duplicate_wrong_verdict_or_resource_leak() {
         }
         watch.join().expect("the proxies can be measured")
     });
-    // Print the results so far, because waiting for a stalled client panics before the final report.
+    // Print the results so far. If a client has stalled, the wait for it panics and the final report is never printed.
     println!("{}\n{:?}", wrong.join("\n"), world.counts);
     for (n, (proxy, usage)) in (1..).zip(world.proxies.iter().zip(&usage)) {
         let mut proxy = lock(proxy);
@@ -169,14 +171,14 @@ fn finish(clients: Vec<Running>) -> impl Iterator<Item = String> {
 
 impl World {
     fn new(duration: Duration) -> Self {
-        // About half of the injected pauses exceed this session timeout, so that the paused broker is fenced.
+        // About half of the injected pauses exceed the session timeout below, so the controller fences the paused broker.
         let options = KafkaOptions {
             tls: true,
             ..KafkaOptions::nodes(BROKERS)
         }
         .apart(1..=BROKERS)
         .property("broker.session.timeout.ms", "6000")
-        // A change of leader loses records with `acks=0`, so only the faults may cause one.
+        // Only the injected faults may change a leader, because a change of leader loses records that are sent with `acks=0`.
         .property("auto.leader.rebalance.enable", "false");
         let kafka = Kafka::start(LATEST_KAFKA, options);
         let limit = batch_bytes(LIMITS[1]).to_string();
@@ -246,7 +248,7 @@ impl World {
 
     fn start_writer(&self, n: usize, writer: &Writer, seed: u64) -> Running {
         let specials: Vec<String> = writer.specials.iter().map(usize::to_string).collect();
-        // Producers with `acks=0` use the first proxy, because only that one is drained, and a drain is the hard case for them.
+        // Producers with `acks=0` use the first proxy, because a drain is their hardest case and only that proxy is drained.
         let place = if writer.is_unawaited() { 0 } else { n };
         let mut program = self
             .program(place, writer.name, writer.client)
@@ -335,7 +337,7 @@ impl World {
             }
             text
         };
-        // A producer with `acks=0` exits before its last records are stored.
+        // Wait until the offsets stop changing, because a producer with `acks=0` exits before its last records are stored.
         let (mut earlier, mut text) = (String::new(), ends());
         while text != earlier {
             std::thread::sleep(Duration::from_secs(3));

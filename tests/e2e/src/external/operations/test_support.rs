@@ -62,7 +62,7 @@ fn a_broker_rejects_a_wrong_crc_deduplicates_a_retry_and_applies_a_changed_limit
         "the retried batch is stored once"
     );
 
-    // A broker acknowledges a config change before the change takes effect.
+    // Retry, because a broker acknowledges a config change before the change takes effect.
     for (limit, judged) in [(Some("100"), 10), (None, 0)] {
         kafka.alter_topic_config(&topic.name, &[("max.message.bytes", limit)]);
         eventually(Duration::from_secs(60), "the changed limit applies", || {

@@ -11,7 +11,7 @@ use sizegate_test_support::{
     batch_of_bytes, retry_if_timing_fails,
 };
 
-/// The user for OAUTHBEARER logins: the subject of an unsigned token, with an empty password.
+/// The user name and password for OAUTHBEARER logins. The name is the subject of an unsigned token, so the password is empty.
 const DORA: (&str, &str) = ("dora", "");
 
 /// The time after which the broker ends a session that has not reauthenticated (KIP-368).
@@ -218,7 +218,8 @@ fn producers_reauthenticate_through_sizegate_without_losing_records() {
     });
 }
 
-/// Rules by client. `vip-*` is only observed, bob has a higher limit than other clients, and Java 4 clients have a lower one.
+/// Rules that depend on the client. Client ids that match `vip-*` are only observed. Compared with other clients, the user bob
+/// has a higher limit and Java 4 clients have a lower one.
 const RULES: &str = r#"
 rules:
   - {name: vip, topics: ["*"], clients: {client_ids: ["vip-*"]}, limits: {record_bytes: 100KiB}, action: observe}
@@ -248,7 +249,7 @@ fn client_rules_match_on_the_current_client_id_software_and_principal() {
     // The client id is read from each request, so it can change within a connection.
     connection.client_id = Some("vip-7".into());
     assert_eq!(send(&mut connection, 2000).code, 0);
-    // A rule with two lists applies only if both match. This client matches bob's client ids, but not his principal.
+    // The rule `bob` applies only if both the client id and the principal match. Here, only the client id does.
     connection.client_id = Some("bridge".into());
     assert_eq!(limit(send(&mut connection, 2000).text), "all");
     connection.client_id = None;

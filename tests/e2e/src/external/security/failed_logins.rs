@@ -7,7 +7,8 @@ use sizegate_test_support::{Kafka, KafkaOptions, LATEST_KAFKA, Sizegate, eventua
 
 use super::without_login::{HANG_TIMEOUT, MESSAGE_TOO_LARGE, logged_in, record};
 
-/// A period longer than two health checks and two retries of the control plane, each of which would cause a failed login.
+/// The time in which no further login may fail. It spans two health checks and two retries of the control plane, each of which
+/// would cause a failed login if sizegate had not paused them.
 const QUIET_PERIOD: Duration = Duration::from_secs(12);
 
 #[test]
@@ -31,7 +32,8 @@ fn a_sasl_listener_gets_a_few_requests_without_a_login_and_a_restart_pauses_no_p
         (failed_logins() >= 5).then_some(())
     });
     sleep(QUIET_PERIOD);
-    // The health check and the control plane can each have a request in flight when sizegate pauses its attempts.
+    // A sixth failure is possible, because the health check and the control plane can both have a request in
+    // flight when sizegate pauses them.
     let at_start = failed_logins();
     assert!(at_start <= 6, "{at_start}");
     assert_eq!(sizegate.get("/readyz").0, 200);

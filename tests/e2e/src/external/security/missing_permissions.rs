@@ -1,4 +1,5 @@
-//! Denies the login each permission of `docs/reference/access.md` in turn, and runs every command that reads the cluster.
+//! Runs every command that reads the cluster while sizegate's user lacks one permission. Each permission that
+//! `docs/reference/access.md` lists is denied in turn.
 
 mod cluster;
 
@@ -12,8 +13,8 @@ use sizegate_test_support::programs;
 
 use self::cluster::{Cluster, Output, USER};
 
-/// The commands that change nothing. Each entry has the name used in [`CASES`], the arguments, and the exit
-/// code with all permissions.
+/// The commands that change nothing. Each entry has the name used in [`CASES`], the arguments, and the exit code that is expected
+/// when no permission is denied.
 const COMMANDS: [(&str, &str, i32); 22] = [
     ("check", "check --cluster", 0),
     ("align", "align", 0),
@@ -58,8 +59,8 @@ const WRITING_COMMANDS: [(&str, &str); 3] = [
     ("apply-scans", "claim redrive scans --apply"),
 ];
 
-/// The permissions to deny, grouped by their row in the reference's table. Each lists the commands that must report the
-/// missing permission, with their exit codes. Every other command must print the same output as with all permissions.
+/// The permissions to deny, grouped by their row in the table of `docs/reference/access.md`. Each permission lists the commands
+/// that must report it as missing, as `name=exit code`. Every other command must print the same output as with all permissions.
 const CASES: [(&str, &[(&str, &str)]); 10] = [
     (
         "Describe and DescribeConfigs on topics",
@@ -239,7 +240,8 @@ fn deny_describe(topic: &str) -> Acl {
 fn scheduled_commands_fail_if_the_login_sees_nothing_but_not_for_a_hidden_topic_without_values() {
     let cluster = Cluster::start();
     let list = || cluster.run_all(&["divert list"]).remove(0);
-    // A deleted topic and its side topic appear to be hidden. That is not a failure as long as another topic is listed.
+    // To this user, a deleted topic and its side topic look the same as hidden ones. So hidden topics are not a failure as long
+    // as the command can list another topic.
     for topic in ["logs", "logs.oversized"] {
         deny_describe(topic).create(&cluster.kafka);
     }

@@ -1,4 +1,4 @@
-//! Tests the proxy in front of a secured Kafka that denies it permission to read limits.
+//! Tests how sizegate behaves when Kafka's ACLs do not allow it to read the topics' limits.
 
 use std::time::Duration;
 
@@ -13,7 +13,8 @@ const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 
 const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
 
-/// Checks each place where the README and the operations guide say that this is reported. The control plane logs in as `carol`.
+/// Checks that the missing permission is reported everywhere that the README and the operations guide promise.
+/// The control plane logs in as `carol`.
 #[test]
 fn without_describe_configs_rules_still_apply_and_the_missing_permission_is_reported() {
     let kafka = secured_kafka();

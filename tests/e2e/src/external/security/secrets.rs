@@ -126,7 +126,7 @@ fn echoing_store() -> SocketAddr {
                 "HTTP/1.1 400 Bad Request\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{body}",
                 body.len()
             );
-            // Closing with an unread body would reset the connection.
+            // Read the rest of the request, because closing the socket with unread data would reset the connection.
             let _ = std::io::copy(&mut stream, &mut std::io::sink());
         }
     });

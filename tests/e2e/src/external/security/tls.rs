@@ -146,8 +146,8 @@ fn assert_served(output: &Output) {
     assert_eq!(fates, [true, false, true], "{output:?}");
 }
 
-/// Waits until the control plane is connected to the topic's leader. A cold broker's TLS handshake takes longer than
-/// sizegate waits for a learned limit, and the broker then refuses the batch instead of sizegate.
+/// Waits until the control plane is connected to the topic's leader. The TLS handshake with a newly started broker takes longer
+/// than sizegate waits for a learned limit. Until it completes, an oversized batch is refused by the broker, not by sizegate.
 fn wait_until_limits_are_confirmed(sizegate: &Sizegate) {
     let topic = topic();
     let known = admin::metadata(&mut Connection::open(guarded().node(1)), &[&topic.name]);
@@ -222,7 +222,7 @@ fn one_port_serves_all_brokers_by_sni() {
 
     let address = sizegate.bootstrap();
     Tls::open(&address, "b1.kafka.test", Some("client")).api_versions();
-    // The log distinguishes a broker id that the cluster does not have from a name that matches no pattern.
+    // The log distinguishes two cases: a name with an unknown broker id, and a name that matches no pattern.
     Tls::open(&address, "b7.kafka.test", Some("client")).fails();
     sizegate.log_line(&["broker 7 is unreachable", "the cluster has no broker 7"]);
     Tls::open(&address, "b01.kafka.test", Some("client")).fails();

@@ -18,7 +18,7 @@ use self::tap::Tap;
 
 const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Returns a proxy for `bootstrap` whose control plane logs in with the YAML value `sasl`.
+/// Returns a builder for a proxy in front of `bootstrap`. `sasl` is the YAML value of the control plane's login.
 fn proxy(bootstrap: &str, sasl: &str) -> Builder {
     Sizegate::builder(bootstrap).cluster(&format!("admin: {{sasl: {sasl}, refresh_interval: 1s}}"))
 }

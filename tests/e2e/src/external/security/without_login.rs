@@ -61,8 +61,8 @@ pub(crate) fn logged_in(address: &str) -> Connection {
     connection
 }
 
-/// Logs in with versions that every broker in these tests offers.
-/// Returns `None` if sizegate closes the connection instead of confirming the login.
+/// Logs in with SASL PLAIN, using request versions that every broker in these tests supports. Returns `None` if sizegate closes
+/// the connection instead of confirming the login.
 pub(crate) fn log_in(connection: &mut Connection) -> Option<()> {
     let handshake = SaslHandshakeRequest::default().with_mechanism(text("PLAIN"));
     assert_eq!(connection.ask(&handshake, 1).error_code, 0);
@@ -266,8 +266,8 @@ fn real_clients_retry_a_withheld_login_and_lose_no_record_with_acks_0() {
         python("aiokafka", underscored),
     ] {
         let (topic, leader) = topic_and_leader("burst", &[]);
-        // The client bootstraps from the replica `known`, which advertises the ports of `fresh`. That replica
-        // knows no broker yet.
+        // The client bootstraps from the replica `known`, which advertises the ports of the replica `fresh`. `fresh` does not
+        // know any broker's address yet.
         let fresh = Sizegate::builder(&sasl_address(3 - leader)).start();
         let first_port = fresh
             .node(1)
@@ -328,7 +328,7 @@ fn a_client_that_reached_another_broker_is_served_after_one_reconnect() {
 fn nothing_is_learned_or_stored_for_a_client_that_has_not_logged_in() {
     let ((topic, leader), store) = (topic_and_leader("anonymous", &[]), Store::folder());
     let yaml = format!("{}rules:\n{}", claim_check(&store), offloading(&topic));
-    // The control plane's listener accepts anonymous connections, which must not imply that the clients' listener does.
+    // The control plane's listener accepts anonymous connections. sizegate must not conclude that the clients' listener does too.
     let own_listener = format!("admin: {{bootstrap_servers: ['{}']}}", kafka().node(leader));
     for admin in ["", &own_listener] {
         let sizegate = Sizegate::builder(&sasl_address(leader))
@@ -464,7 +464,8 @@ fn clients_and_the_control_plane_each_keep_to_their_own_listener() {
     assert_closed_before_the_login_completes(&sizegate.node(leader));
     let mut second = logged_in(&sizegate.node(leader));
     assert_eq!(second.produce(9, -1, &record(&topic, b"x"))[0].code, 0);
-    // The control plane must confirm the limit on the leader's plaintext listener. The SASL listener would close its connection.
+    // The control plane must confirm the limit over the leader's plaintext listener. It has no login, so the
+    // SASL listener would close the connection.
     let refused = second.produce(9, -1, &record(&topic, &[0; 3000])).remove(0);
     assert!(refused.text.unwrap().starts_with("sizegate"));
     assert_eq!(degraded(&sizegate), Value::Null);

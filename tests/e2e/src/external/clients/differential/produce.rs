@@ -244,7 +244,8 @@ pub fn topics_and_partitions_that_do_not_exist(version: &str) {
     for api_version in VERSIONS {
         for acks in [-1, 1, 0] {
             for bytes in [500, LIMIT + 1, 1_100_000] {
-                // The largest size also exceeds the brokers' default limit. Send it only once by topic name and once by topic id.
+                // The largest size also exceeds the brokers' default limit. Send it only in v9 (by topic name)
+                // and v13 (by topic id).
                 if bytes > 1_000_000 && !(acks == -1 && matches!(api_version, 9 | 13)) {
                     continue;
                 }
@@ -441,7 +442,7 @@ pub fn transactional_batches_out_of_order(version: &str) {
     let topics = ways.mirrored(&[(2, &[("max.message.bytes", LIMIT_TEXT)])]);
     for api_version in 3..=13 {
         for acks in [-1, 1, 0] {
-            // One transactional batch without a transactional id fails the whole request, regardless of who sends it.
+            // A transactional batch in a request without a transactional id fails the whole request, whichever client sends it.
             for (spoilt, beside) in [
                 (500, 500),
                 (500, LIMIT + 1),
@@ -491,7 +492,7 @@ pub fn transactional_batches_out_of_order(version: &str) {
     }
 }
 
-/// Requests a producer id and epoch for a transactional id directly from the broker.
+/// Asks the broker directly for the producer id and epoch of a transactional id.
 fn init_transactions(ways: &Ways, transactional_id: &str) -> (i64, i16) {
     let address = ways.kafka.bootstrap();
     eventually(

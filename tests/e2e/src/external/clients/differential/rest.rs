@@ -14,7 +14,7 @@ use super::raw::any_frame;
 use super::ways::{End, Heard, SILENCE, Ways, talk, ways};
 
 const HANG_TIMEOUT: Duration = Duration::from_secs(30);
-/// The maximum number of attempts at a comparison. Other tests change the cluster between requests, but not this often in a row.
+/// The maximum number of attempts at a comparison. An attempt is repeated if another test changes the cluster during it.
 const ATTEMPTS: usize = 40;
 
 /// The API keys of StreamsGroupHeartbeat, StreamsGroupDescribe and two newer requests. `kafka-protocol` cannot encode them,
@@ -308,9 +308,9 @@ fn advertised(ways: &Ways) -> Vec<(i16, i16, i16)> {
         .collect()
 }
 
-/// Asserts that sizegate returns the broker's response byte for byte, except for addresses, and returns whether
-/// there was a response. An attempt counts only if the broker responds identically before and after it, which
-/// rules out concurrent changes.
+/// Asserts that sizegate returns the broker's response byte for byte, except for addresses. Returns whether there was a response.
+/// To rule out concurrent changes, the broker is asked directly before and after the proxied request. The comparison counts only
+/// if those two responses are equal.
 fn compare(ways: &Ways, case: &str, api_key: i16, frame: &[u8]) -> bool {
     let patience = if is_never_answered(frame) {
         SILENCE
@@ -370,7 +370,7 @@ fn compare(ways: &Ways, case: &str, api_key: i16, frame: &[u8]) -> bool {
     panic!("{case}: the broker never returned the same response twice in a row");
 }
 
-/// Returns whether this is an AddPartitionsToTxn request of v4 or later without transactions, which the broker never answers.
+/// Returns whether the broker never answers this request. That is true of an empty AddPartitionsToTxn request from v4 on.
 fn is_never_answered(frame: &[u8]) -> bool {
     let empty = frame.ends_with(&[1, 0]) && frame.len() < 24;
     frame[4..6] == AddPartitionsToTxnRequest::KEY.to_be_bytes() && frame[7] >= 4 && empty
@@ -379,7 +379,8 @@ fn is_never_answered(frame: &[u8]) -> bool {
 /// The API key of DescribeLogDirs. Its response has the logs' sizes on disk, which other tests change concurrently.
 const DESCRIBE_LOG_DIRS: i16 = 35;
 
-/// Returns whether this API's responses contain new ids, timestamps or other tests' activity. Only their lengths are compared.
+/// Returns whether this API's responses differ every time, because they contain new ids, timestamps or other tests' activity.
+/// Only the lengths of such responses are compared.
 fn is_never_the_same(api_key: i16) -> bool {
     matches!(
         api_key,

@@ -40,7 +40,8 @@ pub enum End {
     Silent,
 }
 
-/// The responses to a case, without their length prefixes and the probe's response, and the connection's final state.
+/// The result of a case: the responses and the connection's final state. The responses have no length prefix,
+/// and the probe's response is omitted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Heard {
     pub frames: Vec<Vec<u8>>,
@@ -74,11 +75,12 @@ pub fn ways(version: &str) -> &'static Ways {
 }
 
 impl Ways {
-    /// Creates identical topics for the direct and the proxied path. Each description is a partition count and topic configs.
+    /// Creates two identical sets of topics, one for the direct path and one for the proxied path. Each entry of `descriptions`
+    /// gives one topic's partition count and configs.
     pub fn mirrored(&self, descriptions: &[(i32, &[(&str, &str)])]) -> [Vec<Topic>; 2] {
         let make = |side: &str| {
             let topic = |(partitions, configs): &(i32, &[(&str, &str)])| {
-                // The records' timestamps are older than the default retention time.
+                // Disable retention, because the records' timestamps are older than the default retention time.
                 let configs = [&[("retention.ms", "-1")], *configs].concat();
                 self.kafka.topic(side, *partitions, &configs)
             };
@@ -106,8 +108,8 @@ impl Ways {
         });
     }
 
-    /// Waits until the topics of both paths have the same end offsets. `partitions` has each topic's partition count. With
-    /// acks=0, the connection can close after a refusal while the broker is still appending the request's other batches.
+    /// Waits until the topics of both paths have the same end offsets. `partitions` has each topic's partition count.
+    /// Waiting is necessary with acks=0: a refusal can close the connection while the broker is still appending other batches.
     pub fn stored_the_same(&self, topics: &[Vec<Topic>; 2], partitions: &[i32]) {
         for (place, partition) in partitions
             .iter()
@@ -165,8 +167,8 @@ impl Ways {
         proxied.0
     }
 
-    /// Accounts for an intended difference: after refusing a batch with `acks=0`, the broker closes the connection and
-    /// sizegate does not. If sizegate has reported such a refusal, its connection is treated as closed.
+    /// Hides an intended difference. After refusing a batch with `acks=0`, the broker closes the connection but sizegate keeps it
+    /// open. If sizegate has reported such a refusal, this marks the proxied connection as closed too.
     fn close_after_dropping(
         &self,
         frame: &[u8],
@@ -265,7 +267,7 @@ pub fn talk(address: &str, frames: &[Vec<u8>], patience: Duration) -> Heard {
 
 /// Sends a probe request, and collects responses until the probe is answered, the connection closes or a read times out.
 fn hear(mut connection: Connection, patience: Duration) -> Heard {
-    // The probe is a Metadata request for no topics. ApiVersions would cost the broker more than most cases do.
+    // The probe is a Metadata request for no topics. An ApiVersions request would take the broker longer than most cases do.
     connection.send_bytes(&any_frame(3, 1, PROBE, &0_i32.to_be_bytes()));
     let mut heard = Heard {
         frames: Vec::new(),
@@ -311,8 +313,8 @@ fn produce_responses(heard: &Heard, version: i16, topics: &[Topic], case: &str) 
     found
 }
 
-/// Removes sizegate's error messages, so that the responses can be compared with the broker's. Asserts that every
-/// MESSAGE_TOO_LARGE (10) has such a message from Produce v8 on.
+/// Removes sizegate's error messages, so that the responses can be compared with the broker's. From Produce v8 on, also asserts
+/// that every MESSAGE_TOO_LARGE (10) comes with a message from sizegate.
 fn without_our_text(responses: &[Response], version: i16, case: &str) -> Vec<Response> {
     let mut responses = responses.to_vec();
     for response in &mut responses {

@@ -1,4 +1,4 @@
-//! Uses `promtool` to test the panels' values for series with restarts, first events and family limits.
+//! Uses `promtool` to test the panels' values on synthetic series. These cover restarts, a topic's first event and family limits.
 
 use std::process::Command;
 

@@ -24,8 +24,8 @@ const TOPIC_LIMIT: &str = "2097152";
 /// A Produce version that identifies topics by name and returns error messages.
 const PRODUCE: i16 = 9;
 
-/// The value for "no timestamp". Retention would delete a batch with an old timestamp, and a batch that is built slowly
-/// with a current one would appear to have lingered.
+/// The value for "no timestamp". An old timestamp would let retention delete the batch. A current timestamp would make the batch
+/// appear to have lingered if building it takes long.
 const NO_TIME: i64 = -1;
 
 /// A proxy with problematic traffic. Each call of [`Trouble::make`] sends another round.
@@ -36,14 +36,13 @@ pub struct Trouble {
     shipments: Topic,
     claims: Claims,
     round: u64,
-    /// A producer whose large records wait a second each.
+    /// A producer whose large records linger for a second each.
     lingering: Option<Running>,
 }
 
 impl Trouble {
-    /// Starts a proxy in front of `kafka`. It serves a topic with rules, that topic's dead-letter topic with a
-    /// smaller limit, and a topic that is only observed. When this returns, the configuration file is invalid,
-    /// so that reloads fail.
+    /// Starts a proxy in front of `kafka`, and creates its topics. `orders` has enforced rules, its dead-letter topic has a
+    /// smaller limit, and `invoices` is only observed. Leaves the configuration file invalid, so that reloads fail.
     pub fn start(kafka: &Kafka) -> Self {
         // This topic stores records uncompressed, so a batch that is small on the wire can be too large for the broker.
         let orders = kafka.create_topic(

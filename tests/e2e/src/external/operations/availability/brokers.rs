@@ -1,4 +1,4 @@
-//! Tests brokers that hang, disappear, have no port on the proxy or belong to another cluster.
+//! Tests how sizegate handles a broker that hangs, disappears, has no port on the proxy, or belongs to another cluster.
 
 use std::net::TcpListener;
 

@@ -11,8 +11,8 @@ use sizegate_test_support::{
 
 use crate::availability::HANG_TIMEOUT;
 
-/// Sends an oversized record with acks=0, and then small records without reading, as kafka-go does. Returns the number of
-/// small records that were written without an error.
+/// Sends an oversized record with acks=0. Then keeps writing small records and never reads from the socket, as kafka-go does.
+/// Returns the number of small records that were written without an error.
 fn written_after_refusal(address: &str, oversized: &Part) -> usize {
     let mut connection = Connection::open(address);
     connection.api_versions("raw", "1");

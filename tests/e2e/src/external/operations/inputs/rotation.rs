@@ -1,4 +1,4 @@
-//! Tests password, token and store option files that are rotated while the proxy runs, or saved with stray bytes.
+//! Tests secret files that are rotated while the proxy runs, and secret files that are saved with stray bytes.
 
 use std::os::unix::fs::symlink;
 

@@ -1,4 +1,5 @@
-//! Tests that requests above the memory limit or the broker's request limit are delivered, unless their records must be read.
+//! Tests requests that exceed the memory limit or the broker's request limit. sizegate must deliver them, unless it has to read
+//! records that do not fit in memory.
 
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::{
@@ -131,7 +132,8 @@ fn the_parts_of_a_request_are_judged_one_by_one_and_keep_their_place_in_the_pipe
     }
     assert_eq!(kafka.latest_offset(&free.name, 0), 6);
 
-    // With `acks=0`, a refusal neither drops the other part nor closes the connection, and the client gets no response to either.
+    // With `acks=0`, sizegate refuses one part of this request and still delivers the other. It sends no
+    // response, and the connection stays open.
     let mut connection = Connection::open(proxy.node(1));
     connection.send_produce(9, 0, &[parts[5].clone(), parts[2].clone()]);
     connection.api_versions("still-open", "1");
@@ -183,7 +185,7 @@ fn concurrent_requests_that_each_need_a_large_window_are_all_accepted() {
         kafka.topic("windows", 1, &LARGE),
         sidecar(kafka, "limits: {record_bytes: 64KiB}"),
     );
-    // The first batch makes an ordinary request. The second is large enough to hold memory from the large pool.
+    // The first batch fits in an ordinary request. The second is so large that its request takes memory from the large pool.
     let batches = [900_000, 2_000_000].map(batches::zstd_large_window);
     std::thread::scope(|scope| {
         for records in batches.iter().cycle().take(24) {

@@ -1,7 +1,7 @@
 //! Runs all kinds of load at once. The process must stay within its memory limit, sockets included, and valid load must succeed.
 //!
-//! Every request has a deadline, except for batches that expand as much as decompression bombs. Those must be answered in
-//! approximately the order of their arrival.
+//! Most requests must be answered within a deadline. Batches that expand as much as decompression bombs have no deadline, but
+//! must be answered in approximately the order of their arrival.
 //!
 //! `SIZEGATE_STRESS_SECONDS` sets the duration, `SIZEGATE_STRESS_SEED` the seed and `SIZEGATE_STRESS_WORKERS` the workers.
 //! These tests need exclusive use of the CPU, so `scripts/test.sh` runs them one at a time after all others.
@@ -30,18 +30,20 @@ use super::{HANG_TIMEOUT, fetch, offloading};
 /// The default `request.timeout.ms` of Kafka's clients. `scripts/bench.sh contention` measures the latency.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const ACCEPTED: &[i16] = &[0];
-/// MESSAGE_TOO_LARGE (10), and INVALID_RECORD (87) for a client that keeps resending a refused batch.
+/// The error codes of a refusal. The first is MESSAGE_TOO_LARGE (10). A client that keeps resending gets INVALID_RECORD (87).
 const REFUSED: &[i16] = &[10, 87];
 
-/// The number of producers of decompression bombs, and the number of producers of valid batches that expand as much.
+/// The numbers of producers that send highly expanding batches. The first group sends decompression bombs, and
+/// the second sends valid batches.
 const BOMB_PRODUCERS: u64 = 16;
 const EXPANDING_PRODUCERS: u64 = 4;
-/// The maximum number of requests that may overtake an expanding batch. Each of those producers has one request in flight.
+/// The maximum number of requests that may overtake an expanding batch. Each producer of such batches has one request in flight.
 /// A request queues three times: for its frame's memory, for its first decode, and for the decode that expands. Each other
 /// producer can therefore overtake it three times.
 const MAX_OVERTAKING: usize = 3 * (BOMB_PRODUCERS + EXPANDING_PRODUCERS) as usize;
-/// The number of producers of 16 MiB values. The large pool admits at most two such requests, so four producers keep it
-/// full. Each request holds its memory for seconds, and a decode that waits behind all of them times out after 20 seconds.
+/// The number of producers of 16 MiB values. The large pool admits at most two such requests, so four producers keep it full.
+/// More producers could cause a timeout: each request holds its memory for seconds, and a decode that is queued behind all of
+/// them waits at most 20 seconds.
 const UPLOADING_PRODUCERS: u64 = 4;
 
 /// The limit on how long a producer may wait for a response.
@@ -129,7 +131,8 @@ impl Load {
         mut random: Random,
     ) {
         let (succeed, mut connection) = (self.expect_success("producer", topic), self.connect());
-        // As with a real client, the broker's handshake is over before the first Produce request's timeout begins.
+        // Wait for the connection to the broker first, as a real client does. The handshake then does not count towards the first
+        // Produce request's timeout.
         connection.api_versions("stress", "1");
         while self.runs() {
             let index = random.index(batches.len());
@@ -151,7 +154,8 @@ impl Load {
         }
     }
 
-    /// Fetches these offsets in turn on one connection, and reads a piece of 64 KiB at each interval.
+    /// Fetches these offsets in turn on one connection. Reads each response slowly, in pieces of 64 KiB that
+    /// are `interval` apart.
     fn consume(&self, topic: &Topic, offsets: &[i64], interval: Duration) -> std::io::Result<()> {
         let (succeed, connection) = (self.expect_success("consumer", topic), self.connect());
         let mut delivered = 0;
@@ -207,7 +211,7 @@ fn stress(limit_mib: usize, store: Option<S3>) {
     };
     let kafka = Kafka::start(KAFKA_VERSIONS[1], options);
     let brief = [("retention.ms", "3600000")];
-    // The batches have old timestamps, so the broker's first retention check would delete them before they are consumed.
+    // Use LogAppendTime, because the batches have old timestamps. Retention could otherwise delete them before they are consumed.
     let kept = [brief[0], ("message.timestamp.type", "LogAppendTime")];
     let checked = kafka.topic("stress-checked", 1, &brief);
     let values = kafka.topic("stress-values", 1, &kept);
@@ -274,7 +278,8 @@ fn stress(limit_mib: usize, store: Option<S3>) {
             .codec(codec)
             .build()
     });
-    // Let the proxy connect for the side topic before hundreds of TLS handshakes occupy the broker.
+    // Divert one record now, so that the proxy opens its connection for the side topic before hundreds of TLS
+    // handshakes keep the broker busy.
     send(&diverted, 0, &mixed[0]);
     let (diverted, pid) = (&diverted, proxy.process().pid());
     let expensive = [

@@ -9,7 +9,7 @@ use kafka_protocol::messages::{ApiKey, ApiVersionsResponse, MetadataResponse};
 use kafka_protocol::protocol::{Decodable, Encodable};
 use sizegate_test_support::tcp::{self, read_frame, write_frame};
 
-/// The size above which Azure Event Hubs closes the connection.
+/// The maximum request size of Azure Event Hubs, which closes the connection if a request is larger.
 pub const MAX_REQUEST_BYTES: usize = 1_046_528;
 
 /// The APIs that a relay offers, each with its newest version.
@@ -18,7 +18,7 @@ pub type Versions = &'static [(ApiKey, i16)];
 /// A relay with one port for each broker. It closes the connection on a request that is unsupported or too large.
 pub struct OldBrokers {
     versions: Versions,
-    /// The relay's ports, in the order of the broker ids from 1.
+    /// The relay's port for each broker, starting with broker 1.
     ports: Mutex<Vec<u16>>,
     rejected: Mutex<Vec<String>>,
 }

@@ -43,7 +43,7 @@ impl World {
             let short = random.below(5_000);
             let long = 500 + random.below(11_500);
             let (fault, started) = (random.below(10), now_ms());
-            // Faults 8 and 9 only change a limit, which must not lose any record, so the healthy period continues through them.
+            // Faults 8 and 9 only change a limit. That must not lose any record, so they do not end the healthy period.
             if fault < 8 {
                 lock(&self.healthy).extend(recovered.take().map(|since| since..started));
             }

@@ -10,7 +10,7 @@ use crate::external::operations::memory::footprint::Footprint;
 const MIB: u64 = 1 << 20;
 /// The proxies' `memory.limit`, which is that of a sidecar.
 pub(super) const MEMORY_LIMIT_BYTES: u64 = 64 * MIB;
-/// In a shorter run, growth cannot be distinguished from warm-up.
+/// The shortest run in which growth is checked. In a shorter run, growth cannot be distinguished from warm-up.
 const MIN_DURATION_FOR_GROWTH: Duration = Duration::from_secs(600);
 
 #[derive(Debug, Default, Clone, Copy)]
@@ -35,7 +35,7 @@ impl fmt::Display for Sample {
 #[derive(Default)]
 pub(super) struct Usage {
     samples: Vec<Sample>,
-    /// The maximum, over all samples, of the peak RSS that the kernel reports plus the data in sockets and pipes.
+    /// The highest memory use of any sample. It is the kernel's peak RSS figure plus the data in sockets and pipes.
     peak_bytes: u64,
 }
 

@@ -47,7 +47,7 @@ pub(super) fn produce(address: &str, certs: &Certs, part: Part) -> i16 {
     responses(&ProduceResponse::decode(&mut body, 9).unwrap(), 9)[0].code
 }
 
-/// Returns an error if the proxy serves a plaintext client, or is not connected exclusively to the brokers' TLS listeners.
+/// Checks that the proxy rejects a plaintext client and connects to the brokers only over TLS. Returns the violations.
 pub(super) fn check(proxy: &mut Sizegate, kafka: &Kafka) -> Vec<String> {
     let mut wrong = Vec::new();
     let mut plaintext = Connection::open(proxy.bootstrap());

@@ -18,7 +18,8 @@ use sizegate_test_support::{
 use super::refusal;
 use crate::external::security::without_login::HANG_TIMEOUT;
 
-/// A login in progress. `version` is that of SaslAuthenticate, or `None` for the raw tokens after a handshake of version 0.
+/// A login in progress. `version` is the SaslAuthenticate version. `None` means SaslHandshake v0, after which the client sends
+/// raw tokens instead of SaslAuthenticate requests.
 struct Login {
     connection: Connection,
     version: Option<i16>,
@@ -56,7 +57,8 @@ impl Login {
         String::from_utf8(response).unwrap()
     }
 
-    /// Runs a SCRAM-SHA-256 exchange (RFC 5802). Kafka omits the first message's reserved field from the signature.
+    /// Runs a SCRAM-SHA-256 exchange (RFC 5802). As in Kafka, the signature does not cover the first message's
+    /// reserved field (`m=`).
     fn scram(&mut self, first: &str, password: &str) {
         let challenge = self.send(first);
         let field = |name| {

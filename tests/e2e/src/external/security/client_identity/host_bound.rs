@@ -1,4 +1,4 @@
-//! Tests that sizegate explains failed logins with SASL mechanisms that are bound to the host name.
+//! Tests that sizegate explains why a login failed when its SASL mechanism is bound to the host name.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Tests that every command that connects to the cluster uses the login, the listener and the TLS settings of `cluster.admin`.
+//! Tests that commands connect to the cluster with the settings of `cluster.admin`: its login, its listener and its TLS settings.
 
 use sizegate_test_support::oauth::{self, Client};
 use sizegate_test_support::process::new_dir;
@@ -6,7 +6,8 @@ use sizegate_test_support::{Sizegate, command};
 
 use super::wait_until_logged_in;
 
-/// Runs the commands with this value of `cluster.admin`, for a proxy whose clients use `bootstrap`.
+/// Runs the commands and asserts that they work. `admin` returns the value of `cluster.admin`, and `bootstrap`
+/// is the broker listener for clients.
 fn assert_commands_work(bootstrap: &str, admin: impl Fn(&Client) -> String) {
     let topic = oauth::kafka().topic("commands", 1, &[("max.message.bytes", "20000")]);
     let topic = topic.name.as_str();

@@ -1,4 +1,5 @@
-//! Tests the security guide's bounds on the work that sizegate does for a client without a login or a permission.
+//! Tests that sizegate does only a bounded amount of work for an unauthenticated or unauthorized client. The
+//! security guide states the bounds.
 
 use sizegate_test_support::Connection;
 use sizegate_test_support::client::{frame, produce_request};

@@ -1,5 +1,5 @@
-//! Tests every request that makes sizegate act or answer on its own. Each is sent without a login, without ACLs and with
-//! all permissions, both directly and through the proxy.
+//! Tests every request that sizegate acts on or answers itself. Three clients send each request: one without a login, one without
+//! ACLs and one with all permissions. Each client sends it both directly and through the proxy.
 
 use base64::Engine as _;
 use bytes::Bytes;
@@ -29,9 +29,10 @@ const NULL_RECORDS: &str = "null records";
 struct Case {
     name: &'static str,
     send: Box<dyn Fn(&mut Connection) -> Seen>,
-    /// The result through the proxy for a user without ACLs, as listed in docs/security.md. `None` means the broker's own result.
+    /// The result through the proxy for a user without ACLs, as listed in docs/security.md. `None` means the
+    /// same result as on a direct connection.
     unauthorized: Option<Seen>,
-    /// The result through the proxy for a user with all permissions. `None` means the broker's own result.
+    /// The result through the proxy for a user with all permissions. `None` means the same result as on a direct connection.
     authorized: Option<Seen>,
 }
 
@@ -81,7 +82,7 @@ fn produce(name: &'static str, version: i16, part: Part) -> Case {
     })
 }
 
-/// A proxy with every feature that acts on a client's behalf, and its topics.
+/// A proxy and its topics. The proxy's configuration enables the features that act on a client's behalf.
 struct Scene {
     sizegate: Sizegate,
     store: Store,
@@ -354,7 +355,7 @@ fn logged_in_clients_get_the_brokers_answer_or_a_documented_refusal() {
     let mut differences = Vec::new();
     for user in [UNAUTHORIZED, AUTHORIZED] {
         for case in scene.cases() {
-            // The broker neither answers null records nor closes the connection.
+            // Do not send null records directly, because the broker would neither answer nor close the connection.
             let direct = match case.name {
                 NULL_RECORDS => Err(ErrorKind::TimedOut),
                 _ => (case.send)(&mut logged_in(&secured().sasl_bootstrap(), user)),
@@ -380,7 +381,8 @@ fn logged_in_clients_get_the_brokers_answer_or_a_documented_refusal() {
     assert!(differences.is_empty(), "{differences:#?}");
 }
 
-/// Sends a handshake, one SASL message and an offloaded Produce in one write, as correlation ids 1 to 3.
+/// Sends three requests in one write: a SASL handshake, one SASL message, and a Produce request that needs offloading. Their
+/// correlation ids are 1 to 3.
 fn pipelined(scene: &Scene, address: &str, mechanism: &str, message: String) -> Connection {
     let request = produce_request(None, 1, &[large(&scene.offloaded, 2)]);
     let frames = [

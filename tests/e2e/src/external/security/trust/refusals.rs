@@ -121,7 +121,7 @@ fn diverting_needs_a_login_that_may_write_to_the_side_topic() {
     assert_eq!(send(&sizegate, AUTHORIZED, &topic).0, 0);
     let copies =
         sizegate_test_support::admin::fetch_stored(&secured().bootstrap(), &side.name, 0, 1 << 20);
-    // The byte between the name and the value is the value's length as a varint.
+    // `\x08` is the length of the header's value, as a zigzag varint.
     assert!(
         String::from_utf8_lossy(&copies).contains(&format!("sizegate.principal\x08{AUTHORIZED}"))
     );
