@@ -21,7 +21,7 @@ use crate::external::claim::deployment::Deployment;
 
 const HANG_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Returns a deployment that offloads the topics whose names start with its `stem` to a new bucket.
+/// Returns a deployment with a new bucket. Its rule offloads every topic whose name starts with the deployment's `stem`.
 fn deploy(server: Server) -> Deployment {
     let deployment = Deployment::new(Kafka::shared(LATEST_KAFKA), "c", Store::bucket(server));
     deployment.with_rules(&format!(
@@ -190,7 +190,7 @@ fn verify_distinguishes_intact_missing_corrupt_and_forged_tickets() {
             (1, 1, "corrupt")
         ]
     );
-    // `--sizes-only` misses the corrupt object that has the correct size.
+    // `--sizes-only` finds only one of the two corrupt objects, because the other has the correct size.
     let sizes = deployment.json(&["verify", name, "--sizes-only"], 1);
     assert_eq!(sizes["counts"]["corrupt"], 1);
     let table = deployment.claim(&["verify", name]);
@@ -317,7 +317,7 @@ fn orphans_reports_unreferenced_objects_older_than_the_grace_period() {
 fn doctor_checks_each_store_operation_and_reports_unsuitable_topics() {
     for server in Server::ALL {
         let deployment = deploy(server);
-        // Use Kafka's default of 7 days for both settings, because the test brokers retain records indefinitely.
+        // The test brokers retain records indefinitely, so set both settings to Kafka's default of 7 days.
         let week = [("retention.ms", "604800000"), ("segment.ms", "604800000")];
         deployment.create_topic("-fine", 1, &week);
         let fine = deployment.json(&["doctor"], 0);
@@ -406,7 +406,8 @@ fn doctor_reports_wrong_credentials_a_missing_bucket_and_a_bad_endpoint() {
     );
 }
 
-/// Without `s3:ListBucket`, S3 answers AccessDenied for a missing object, which would block the partition indefinitely.
+/// Without `s3:ListBucket`, S3 reports a missing object as AccessDenied. The proxy then cannot tell that the object is lost, so
+/// the partition would be blocked indefinitely.
 #[test]
 fn doctor_reports_a_missing_list_permission() {
     let kafka = Kafka::shared(LATEST_KAFKA);

@@ -1,9 +1,9 @@
-//! Tests that a crash at any step of producing or consuming leaves no ticket without an object, and skips no record that is
-//! not in the fallback topic.
+//! Tests a crash of the proxy at each step of producing and consuming. No ticket may be left without its object, and a record
+//! may be skipped only if it is in the fallback topic.
 //!
-//! An unresponsive store or a relay in front of a real broker blocks the proxy at the chosen step, so SIGKILL arrives exactly
-//! there without any test hook in the proxy. `CLAIM_KILLS=100` kills the proxy 100 times at each step. The `offload` and
-//! `redeem` modules kill it at arbitrary moments.
+//! Each test blocks the proxy at the chosen step and then sends SIGKILL, so the proxy needs no test hook. The test blocks it
+//! with either an unresponsive store or a relay in front of a real broker. `CLAIM_KILLS=100` kills the proxy 100 times at each
+//! step. The tests in the `offload` and `redeem` modules kill it at arbitrary moments instead.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -51,7 +51,7 @@ enum Producing {
 }
 
 impl Producing {
-    /// Returns the number of objects in the store and of batches on the broker that a crash at this step leaves.
+    /// Returns two counts after a crash at this step: the objects in the store, and the batches on the broker.
     const fn leaves(self) -> (usize, i64) {
         match self {
             Self::ObjectAcknowledged => (1, 0),
@@ -123,8 +123,8 @@ impl Producer {
                     || {
                         let there = self.s3.objects() - before;
                         let acknowledged = acknowledged() - acknowledged_before;
-                        // Both uploads must reach the store before the kill, because the fault is cleared afterwards and a late
-                        // upload would succeed.
+                        // Wait until both uploads have reached the store. The fault is cleared after the kill, so an upload
+                        // that arrived later would succeed.
                         let are_seen = self.s3.request_count("PUT") - puts_before >= 2;
                         (are_seen && there == step.leaves().0 && acknowledged == created)
                             .then_some(())
@@ -216,12 +216,12 @@ enum Consuming {
     FallbackSent,
     /// The broker has appended the fallback record, but the proxy has not received the response.
     FallbackTaken,
-    /// The broker has acknowledged the fallback record, but the consumer may not have received its response.
+    /// The broker has acknowledged the fallback record, but the consumer may not have received its Fetch response.
     FallbackAcknowledged,
 }
 
 impl Consuming {
-    /// Returns the number of fallback records that a crash at this step leaves for the lost record.
+    /// Returns how many copies of the lost record are in the fallback topic after a crash at this step.
     const fn leaves(self) -> usize {
         match self {
             Self::Lost | Self::FallbackSent => 0,
@@ -316,7 +316,8 @@ fn killed_while_consuming(step: Consuming) {
         seen: BTreeMap::new(),
     };
     let pairs = match step {
-        // Every round uses the same record, because a process reads the fallback topic only once.
+        // A process reads the fallback topic only once, so it reaches this step only for its first lost record. Every round
+        // therefore uses the same record.
         Consuming::Lost => 1,
         _ => rounds(),
     };

@@ -1,4 +1,5 @@
-//! Provides the shared setup for the tests that the claim check never loses a record, leaks a ticket or stalls a consumer.
+//! Provides the shared setup for the delivery tests. They check that the claim check never loses a record, leaks a ticket or
+//! stalls a consumer.
 
 mod lifecycle;
 mod ordering;
@@ -70,7 +71,7 @@ impl Replica {
         fs::rename(next, self.dir.join("sizegate.yaml")).unwrap();
     }
 
-    /// Writes a new configuration and waits until it is applied. The proxy reloads twice, because the first reload may have
+    /// Writes a new configuration and waits until it is applied. Triggers two reloads, because the first one to finish may have
     /// read the old file.
     pub(crate) fn reload(&mut self, yaml: &str) {
         self.write(yaml);
@@ -206,8 +207,8 @@ pub(crate) fn read(proxy: &Sizegate, topic: &Topic, end: usize) -> Digests {
     digests
 }
 
-/// Asserts that partition 0 is held: it neither delivers nor skips a record. Fetches until a log line contains all of
-/// `words`, and then twice more. Returns that line.
+/// Asserts that partition 0 is held, which means that the proxy neither delivers nor skips a record. Fetches until a log line
+/// contains all of `words`, and then fetches twice more. Returns that log line.
 pub(crate) fn assert_held(proxy: &Sizegate, topic: &Topic, words: &[&str]) -> String {
     let mut connection = Connection::open(proxy.bootstrap());
     let mut fetch_nothing = || {

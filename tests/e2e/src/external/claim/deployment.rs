@@ -19,7 +19,7 @@ pub const WEEK: [(&str, &str); 2] = [("retention.ms", "604800000"), ("segment.ms
 #[derive(Clone)]
 pub struct Deployment {
     pub kafka: &'static Kafka,
-    /// The unique prefix of the names that [`Self::create_topic`] gives to topics.
+    /// The unique name prefix of the topics that [`Self::create_topic`] creates.
     pub stem: String,
     pub main_topic: Option<Topic>,
     pub proxy: Option<Rc<Sizegate>>,
@@ -56,7 +56,7 @@ impl Deployment {
         }
     }
 
-    /// Returns a deployment with two folder stores: one for lifetime by age, and one for lifetime by reference.
+    /// Returns a deployment with two folder stores: one for `lifetime: age`, and one for `lifetime: reference`.
     pub fn with_both_stores(kafka: &'static Kafka, stem: &str) -> Self {
         let mut deployment = Self::new(kafka, stem, Store::folder());
         deployment.stores = both_stores(&deployment.store, &deployment.reference);
@@ -99,12 +99,12 @@ impl Deployment {
         self.cluster.clone() + &self.policy()
     }
 
-    /// Starts a proxy that the caller owns.
+    /// Starts a proxy and returns it.
     pub fn start(&self) -> Sizegate {
         Sizegate::start(self.kafka, &self.policy())
     }
 
-    /// Starts the deployment's own proxy.
+    /// Starts a proxy and keeps it in the `proxy` field.
     pub fn started(mut self) -> Self {
         self.proxy = Some(Rc::new(self.start()));
         self

@@ -1,5 +1,5 @@
-//! Tests the example reader, `examples/read_tickets.py`, with the specification's test vectors and with real tickets that it
-//! reads directly from a broker and a store.
+//! Tests the example reader, `examples/read_tickets.py`, with the specification's test vectors and with real tickets. The
+//! reader bypasses sizegate and connects directly to the broker and the store.
 
 use std::fs;
 use std::path::PathBuf;
@@ -216,7 +216,8 @@ fn malformed_tickets_are_invalid_and_oversized_output_is_corrupt() {
         cases.push(valid);
     }
 
-    // `encSize` is not signed, so the ticket stays valid for a small frame that expands far beyond `size`.
+    // The signature does not cover `encSize`, so the ticket stays valid when that field changes. Replace the object with a
+    // small zstd frame that decompresses to far more than `size`.
     let frame = compress(Codec::Zstd, &vec![0; 1 << 19]);
     let mut ticket: Value = serde_json::from_str(bomb["ticket"].as_str().unwrap()).unwrap();
     assert!(frame.len() as u64 <= ticket["size"].as_u64().unwrap());

@@ -1,4 +1,5 @@
-//! Compares the number of Fetch requests and bytes needed to read an offloaded topic with those for a topic without a rule.
+//! Compares the cost of reading an offloaded topic with the cost of reading a topic without a rule. The cost is measured in
+//! Fetch requests and bytes.
 
 use bytes::Bytes;
 use kafka_protocol::messages::FetchRequest;
@@ -206,14 +207,14 @@ fn a_redeemed_batch_keeps_its_header_and_a_codec_that_the_consumer_reads() {
     }
 }
 
-/// Returns a gzip batch without tickets that has the header of `stored`, including its length and CRC.
+/// Returns a gzip batch that contains no ticket, but has the same header as `stored`, including the length and the CRC.
 fn imitation(stored: &[u8]) -> Bytes {
     let member = compress(Codec::Gzip, &Record::value("small").encode(0));
     let mut forged = [&stored[..61], &member].concat();
     // Decoders ignore the padding after a gzip member.
     forged.resize(stored.len(), 0);
-    // The CRC is linear in the bits of the gzip header's modification time, so Gaussian elimination finds a time that gives
-    // the required CRC.
+    // Choose the modification time in the gzip header so that the batch has the required CRC. The CRC is linear in the bits of
+    // that time, so Gaussian elimination finds it.
     let mut crc_with = |time: u32| {
         forged[65..69].copy_from_slice(&time.to_be_bytes());
         crc32c::crc32c(&forged[21..])

@@ -1,4 +1,4 @@
-//! Tests redeeming more data than fits in the memory budget, and the tickets of aborted transactions.
+//! Tests two cases of redeeming: values that together exceed the memory budget, and tickets in aborted transactions.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 

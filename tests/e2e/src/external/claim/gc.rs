@@ -1,5 +1,5 @@
-//! Provides the shared setup for the tests of `claim gc` and `claim erase` with two stores, compacted topics, trusted copies
-//! and mirrors.
+//! Provides the shared setup for the tests of `claim gc` and `claim erase`. They cover both stores, compacted topics, trusted
+//! copies and mirrors.
 
 mod compaction;
 mod doubts;
@@ -30,8 +30,8 @@ use crate::external::claim::redeem::{Ask, open, seen, sha256};
 const HANG_TIMEOUT: Duration = Duration::from_secs(180);
 const OPTIONS: &str = "  grace: 1s\n  layout: content\n";
 
-/// Starts a proxy with both stores. Topics that start with `STEM-age` have lifetime by age, and those that start with
-/// `STEM-ref` have lifetime by reference.
+/// Starts a proxy with both stores. Topics whose names start with `STEM-age` use `lifetime: age`, and those that start with
+/// `STEM-ref` use `lifetime: reference`. `STEM` is the deployment's `stem`.
 fn deploy() -> Deployment {
     let mut deployment = Deployment::with_both_stores(Kafka::shared(LATEST_KAFKA), "collect");
     deployment.options = OPTIONS.to_owned();
@@ -58,7 +58,7 @@ impl Deployment {
     }
 }
 
-/// Returns the mirror cluster. Other tests must not use it, because `gc` reads all of its topics.
+/// Returns the mirror cluster. Unrelated tests must not use this cluster, because `gc` reads every topic in it.
 fn mirror_cluster() -> &'static Kafka {
     static MIRROR: LazyLock<Kafka> = LazyLock::new(|| {
         Kafka::start(
@@ -111,8 +111,8 @@ fn in_trash(object: &Path) -> PathBuf {
     trash.join(object.file_name().unwrap())
 }
 
-/// Asserts that a store has exactly the values `in_place` outside its trash and `trashed` inside it. Values are identified by
-/// their seeds.
+/// Asserts the exact contents of a store. `in_place` lists the values outside the trash, and `trashed` lists those inside it.
+/// Values are identified by their seeds.
 #[track_caller]
 fn assert_holds(store: &Store, in_place: &[u64], trashed: &[u64]) {
     let found = store.keys().into_iter().map(|key| {
@@ -137,7 +137,7 @@ fn send(address: &str, topic: &Topic, record: Record) {
     });
 }
 
-/// Reads partition 0 from an offset to its end, from a broker or through a proxy.
+/// Reads partition 0 from the offset `from` to its end. `address` may be that of a broker or a proxy.
 fn read(address: &str, topic: &Topic, from: i64) -> Vec<(i64, Record)> {
     let end = admin::latest_offset(address, &topic.name, 0);
     let mut connection = Connection::open(address);
@@ -178,7 +178,7 @@ fn stored(kafka: &Kafka, topic: &Topic, offset: i64) -> Record {
     read(&kafka.bootstrap(), topic, offset).swap_remove(0).1
 }
 
-/// Reads this many records with librdkafka, and returns their offsets and digests.
+/// Reads `records` records with librdkafka, and returns their offsets and digests.
 fn consume(proxy: &Sizegate, topic: &Topic, records: usize) -> Vec<(i64, String)> {
     let consumer = Program::python("originals.py")
         .arg("bootstrap", proxy.bootstrap())

@@ -1,5 +1,5 @@
-//! Tests the `claim` commands under faults and misconfiguration. They must report the cause, and delete nothing that may be
-//! in use.
+//! Tests the `claim` commands under faults and misconfiguration. Each command must report the cause, and must not delete an
+//! object that may be in use.
 
 mod doctor;
 pub(crate) mod gateway;
@@ -45,12 +45,12 @@ impl Deployment {
         send(&self.proxy().bootstrap(), self.main_topic(), record);
     }
 
-    /// Creates a topic whose name is the main topic's with a suffix.
+    /// Creates a topic whose name is the main topic's name followed by `suffix`.
     fn sibling(&self, suffix: &str) -> Topic {
         self.create_topic(suffix, 1, &WEEK)
     }
 
-    /// Returns the ticket at this offset as it is stored.
+    /// Returns the JSON of the ticket at this offset of the main topic.
     fn ticket(&self, offset: i64) -> String {
         let (name, offset) = (&self.main_topic().name, offset.to_string());
         let ran = self.claim(&["inspect", name, "0", &offset, "--output", "json"]);

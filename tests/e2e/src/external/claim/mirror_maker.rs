@@ -1,4 +1,4 @@
-//! Tests that tickets which MirrorMaker 2 copies directly to a second cluster are redeemed there only if their origin is
+//! Tests tickets that MirrorMaker 2 copies directly to a second cluster. They must be redeemed there only if their origin is
 //! trusted.
 
 use std::collections::BTreeMap;
@@ -14,7 +14,7 @@ use crate::external::claim::redeem::{consume, sha256, value};
 use crate::external::claim::streams::{HANG_TIMEOUT, deploy, produce, rule};
 
 const VERSION: &str = "4.3.0";
-/// A value size above MirrorMaker's default limits, which the test does not raise.
+/// A value size that exceeds MirrorMaker's default limits. The test does not raise those limits.
 const VALUE_BYTES: usize = 2_000_000;
 const SOURCE_KEY: &str = "{id: east-1, secret: 'the secret of the source cluster, 1'}";
 const TARGET_KEY: &str = "{id: west-1, secret: 'the secret of the target cluster, 1'}";
@@ -24,7 +24,7 @@ pub(crate) struct MirrorMaker {
     pub(crate) running: Running,
     source: &'static Kafka,
     target: &'static Kafka,
-    /// The source cluster's alias, which is the prefix of the copies' names.
+    /// The source cluster's alias. MirrorMaker uses it as the name prefix of the copied topics.
     pub(crate) east: String,
     west: String,
 }
@@ -102,7 +102,7 @@ impl MirrorMaker {
         })
     }
 
-    /// Stops MirrorMaker and returns a function that deletes the topics it created on the shared brokers.
+    /// Stops MirrorMaker. Returns a function that deletes the topics that MirrorMaker created on the shared brokers.
     pub(crate) fn stop(self) -> impl FnOnce() {
         drop(self.running);
         move || {
@@ -184,7 +184,7 @@ fn mirrored_tickets_are_redeemed_only_if_their_origin_is_trusted() {
     let prefix = mirror.east.clone();
     let delete_topics = mirror.stop();
 
-    // Access to the stores and the source cluster's key is not enough: the origin must also be trusted.
+    // The second cluster has the stores and the source cluster's key, but that is not enough. It must also trust the origin.
     let redeem =
         |topics: &str| format!("rules: [{{name: copies, topics: ['{topics}'], action: redeem}}]");
     west.rules = redeem(&format!("{prefix}.*"));
@@ -206,8 +206,8 @@ fn mirrored_tickets_are_redeemed_only_if_their_origin_is_trusted() {
     assert_eq!(received(&sizegate, &table_copy, values.len()), originals);
     assert_untrusted(&sizegate, &undeclared_copy, &large);
 
-    // MirrorMaker has copied each topic's retention settings, which match the lifetime of its objects, so there are no
-    // findings.
+    // MirrorMaker has copied each topic's retention settings. Those settings suit the lifetime of the topic's objects, so
+    // `check` reports no findings.
     for copy in [&scans_copy, &table_copy] {
         let findings = west.findings(&copy.name);
         assert!(findings.is_empty(), "{findings:?}");

@@ -1,5 +1,5 @@
-//! Tests that tickets stay valid when their store moves or they are copied to a topic that trusts them, until their value is
-//! erased.
+//! Tests that a ticket stays valid when its store moves, and when it is copied to a topic that trusts its origin. Also tests
+//! erasing a ticket's value.
 
 mod erasure;
 mod origins;
@@ -54,7 +54,7 @@ impl StoredTicket {
     }
 }
 
-/// Produces one batch, and returns the error code and message of the first response that is not retriable.
+/// Produces one batch, and retries after retriable errors. Returns the error code and message of the final response.
 fn send(address: String, topic: &Topic, records: Vec<Record>) -> (i16, String) {
     let (mut connection, sent) = (Connection::open(address), batch(records).build());
     eventually(HANG_TIMEOUT, "a final response", || {

@@ -1,5 +1,5 @@
-//! Tests producing through a proxy that offloads: the client's response, the records on the broker and the objects in the
-//! store.
+//! Tests producing through a proxy that offloads. The tests check the response to the client, the records on the broker and the
+//! objects in the store.
 //!
 //! The tests rebuild each batch from its objects with `sizegate_ticket::redeem`, and compare it with the batch that was sent.
 
@@ -153,7 +153,8 @@ pub fn originals(
         .collect()
 }
 
-/// Clears the base offset and the leader epoch, which the broker sets and the checksum does not cover.
+/// Clears the base offset and the leader epoch, because the broker sets them. The checksum does not cover these fields, so it
+/// stays valid.
 fn without_brokers_own(batch: &[u8]) -> Vec<u8> {
     let mut batch = batch.to_vec();
     batch[..8].fill(0);
@@ -325,7 +326,8 @@ fn a_retried_batch_reuses_its_object_and_is_stored_once() {
     assert!(!metrics.has("claim_orphans_total"));
 }
 
-/// Objects are retained for 16 days by default, of which one day allows for clock skew.
+/// Objects are retained for 16 days by default. One of those days is reserved for clock skew, so the margin is 15 days minus
+/// `retention.ms` and `segment.ms`.
 #[test]
 fn the_retention_margin_of_each_topic_is_exported_as_a_metric() {
     let kafka = Kafka::shared(LATEST_KAFKA);
@@ -586,7 +588,7 @@ fn observe_mode_reports_what_it_would_offload_and_forwards_the_batch_unchanged()
     assert_eq!(folder.objects().len(), 0);
 }
 
-/// The sizes that `explain` predicts are compared with the batches on the broker.
+/// Compares the sizes that `explain` predicts with the sizes of the batches on the broker.
 #[test]
 fn explain_predicts_the_exact_size_after_offloading_and_which_layer_refuses() {
     let kafka = Kafka::shared(LATEST_KAFKA);
@@ -637,7 +639,8 @@ fn explain_predicts_the_exact_size_after_offloading_and_which_layer_refuses() {
         explain("1000", "24")["after_offload"],
         serde_json::Value::Null
     );
-    // An oversized batch has only as many values offloaded as needed. The predicted size must equal that of the stored batch.
+    // The proxy offloads only as many values as an oversized batch needs to fit. `explain` must predict that number, and the
+    // size of the stored batch.
     let records = (0..30).map(|n| Record::random(60_000, 70 + n).key("a key of 24 bytes, right"));
     let sent = [Part::new(&topic, batch(records).build())];
     let response = Connection::open(sizegate.bootstrap()).produce(9, -1, &sent);

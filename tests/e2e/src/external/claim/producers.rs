@@ -1,5 +1,5 @@
-//! Tests real producers that send values too large for the topic, with only their own size limits raised. The broker must
-//! receive tickets, and the store must receive the values.
+//! Tests real producers that send values too large for the topic. Only the producers' own size limits are raised. The broker
+//! must receive tickets, and the store must receive the values.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 

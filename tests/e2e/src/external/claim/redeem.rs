@@ -165,7 +165,8 @@ pub fn open(bytes: &Bytes) -> OpenBatch {
     OpenBatch::open(bytes, u64::MAX, &mut Decoders::new()).unwrap()
 }
 
-/// Clears the base offset and the leader epoch, which the broker sets and the checksum does not cover.
+/// Clears the base offset and the leader epoch, because the broker sets them. The checksum does not cover these fields, so it
+/// stays valid.
 fn without_brokers_own(batch: &[u8]) -> Vec<u8> {
     let mut batch = batch.to_vec();
     batch[..8].fill(0);
@@ -370,8 +371,8 @@ pub fn with_fallback(kafka: &Kafka, configs: &[(&str, &str)]) -> Topic {
 /// A short grace period, so that a missing object is soon treated as lost.
 pub const SOON: &str = "  grace: 1s\n";
 
-/// Produces five values of 307,206 bytes, in one batch if `together` is set. Then deletes the second value's object and
-/// corrupts the fourth's.
+/// Produces five values of 307,206 bytes each, in a single batch if `together` is set. Then deletes the object of the second
+/// value and corrupts the object of the fourth.
 fn five_events(
     kafka: &Kafka,
     folder: &Folder,
@@ -444,8 +445,8 @@ fn missing_and_corrupt_values_go_to_the_fallback_topic_and_the_others_are_delive
     }
 }
 
-/// Sends `responses` Fetch requests for partition 0, starting at offset `from`, and adds each value's SHA-256 to `seen`.
-/// Returns the next offset, or `None` if the connection fails.
+/// Fetches from partition 0, starting at offset `from`, and adds each value's SHA-256 to `seen`. `responses` is the number of
+/// Fetch requests to send. Returns the next offset, or `None` if the connection fails.
 pub fn consume(
     connection: &mut Connection,
     topic: &Topic,
@@ -650,7 +651,7 @@ fn a_crash_while_redeeming_skips_only_records_that_are_in_the_fallback_topic() {
             next = 0;
         }
     }
-    // On a busy machine, every kill may come before the first record. A last proxy therefore reads to the end.
+    // On a busy machine, every proxy may be killed before it delivers a record. So start one more proxy and read to the end.
     let sizegate = folder.start(kafka, "  grace: 10ms\n");
     let mut connection = Connection::open(sizegate.bootstrap());
     eventually(HANG_TIMEOUT, "the end of the partition", || {
@@ -707,7 +708,7 @@ fn a_share_group_is_refused_where_it_would_lose_records() {
 fn incremental_fetches_are_redeemed_and_another_connection_cannot_use_the_session() {
     let kafka = Kafka::shared(LATEST_KAFKA);
     let folder = Folder::new();
-    // Disable family detection, so that the families that other tests create on the shared broker do not affect this test.
+    // Other tests create families on the shared broker. Disable family detection, so that they do not affect this test.
     let yaml = format!("families: {{detect: false}}\n{}", folder.yaml(""));
     let sizegate = Sizegate::start(kafka, &yaml);
     let topics = [kafka.topic("claims", 1, &[]), kafka.topic("claims", 1, &[])];

@@ -1,5 +1,6 @@
-//! Tests loss and recovery from end to end, with a folder and with S3. Of five records, one has its object deleted and one
-//! has it corrupted. Both go to the fallback topic, and are redriven after their objects are restored.
+//! Tests the loss and recovery of values from end to end, with a folder and with S3. The test produces five records, deletes
+//! one object and corrupts another. Both affected records go to the fallback topic, and are redriven after their objects are
+//! restored.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 
@@ -70,7 +71,7 @@ impl Story {
         assert_eq!(response[0].code, 0, "{:?}", response[0].text);
     }
 
-    /// Reads this many records in a new consumer group. Returns each record's key and SHA-256, and the committed offset.
+    /// Reads `records` records in a new consumer group. Returns each record's key and SHA-256, and the committed offset.
     fn read(&self, program: Program, records: usize) -> (Vec<(String, String)>, i64) {
         let output = program
             .arg("bootstrap", self.sizegate.bootstrap())

@@ -1,5 +1,5 @@
-//! Tests tickets that cannot be redeemed: when a record goes to the fallback topic, when its partition is held, and how often
-//! store requests are retried.
+//! Tests tickets that cannot be redeemed. The tests check when a record goes to the fallback topic, when its partition is held,
+//! and how often store requests are retried.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -259,8 +259,8 @@ fn a_missing_object_is_retried_with_exponential_backoff_and_jitter() {
     let s3 = S3::start();
     let sizegate = before_scripted(kafka, &s3, "  grace: 2s\n");
     let topic = with_fallback(kafka, &[]);
-    // Produce and read one record at a time. Otherwise the proxy would also look up the later objects while it waits for the
-    // first, and those results could expire before they are needed.
+    // Produce and read one record at a time. Otherwise the proxy would look up the later objects while it waits for the first.
+    // Those results could expire before they are needed, which would distort the measured delays.
     for (n, end) in [(461, 1), (462, 2), (463, 3)] {
         produce(&sizegate, &topic, &[value(100_000, n)]);
         s3.delete_objects();
@@ -289,8 +289,8 @@ fn a_missing_object_is_retried_with_exponential_backoff_and_jitter() {
 /// Three consumers fetch the same value, and the download finishes only after their first responses were sent.
 #[test]
 fn a_slow_download_is_shared_by_consumers_and_serves_their_next_fetch() {
-    // A store request times out after eight seconds, and a Fetch response waits for at most five. The test is repeated if a
-    // busy machine makes it exceed the store's timeout.
+    // A Fetch response waits at most five seconds for a value, and a store request times out after eight. On a busy machine, an
+    // attempt can exceed those eight seconds, and the test then repeats it.
     const IN_TIME: Duration = Duration::from_secs(8);
     let kafka = Kafka::shared(LATEST_KAFKA);
     let s3 = S3::start();
@@ -334,7 +334,8 @@ fn a_slow_download_is_shared_by_consumers_and_serves_their_next_fetch() {
     );
 }
 
-/// A second record with the same ticket is read immediately after the first was written to the fallback topic.
+/// The first record goes to the fallback topic because its object is missing. The test then restores the object, and
+/// immediately reads a second record that refers to it.
 #[test]
 fn a_restored_object_is_found_immediately_for_the_next_record() {
     let kafka = Kafka::shared(LATEST_KAFKA);
@@ -404,8 +405,8 @@ fn a_missing_bucket_holds_all_partitions_and_limits_retries_to_the_store() {
     );
 }
 
-/// Points the symbolic link at the store's path to `to`. The change is atomic, because every object would appear to be
-/// missing while the path did not exist.
+/// Makes the store's path a symbolic link to `to`. The change must be atomic: if the path briefly did not exist, every object
+/// would appear to be missing.
 fn link(folder: &Folder, to: &Path) {
     let link = folder.0.with_extension("link");
     std::os::unix::fs::symlink(to, &link).unwrap();
@@ -419,7 +420,7 @@ fn every_record_is_delivered_or_in_the_fallback_topic_despite_repeated_store_out
     const LOST: usize = 5;
     let kafka = Kafka::shared(LATEST_KAFKA);
     let folder = Folder::new();
-    // A low threshold turns every record into a ticket, although the store holds only a few small values.
+    // A low threshold turns every record into a ticket. The values are small and repeat, so the store stays small.
     let yaml = folder.yaml("  grace: 100ms\n");
     let yaml = yaml.replace(
         "action: offload\n",

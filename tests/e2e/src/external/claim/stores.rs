@@ -65,7 +65,7 @@ fn assert_is(object: &Object, ticket: &Ticket, value: &Bytes) {
     assert_eq!((ticket.sha256, ticket.size), (digest, value.len() as u64));
 }
 
-/// Checks that the part of a key below its topic's prefix follows `layout`.
+/// Asserts that an object key follows `layout`. Only the part after the topic's prefix is checked.
 fn assert_layout(layout: &str, key: &str, digest: &Digest) {
     let parts: Vec<&str> = key.split('/').collect();
     match (layout, &parts[3..]) {
@@ -201,7 +201,7 @@ fn azurite_stores_the_produced_value_under_the_tickets_key() {
     }
 }
 
-/// A store failure, and its expected result for a batch that would also fit the limits without offloading.
+/// A store failure and its expected result. The test batch is small enough to fit the limits without offloading.
 struct Row {
     /// The description in assertion messages.
     name: &'static str,
@@ -349,8 +349,8 @@ fn an_unresponsive_store_is_retried_and_fails_within_the_request_timeout() {
     let s3 = S3::start();
     let sizegate = Sizegate::start(kafka, &yaml(&s3.yaml(), ""));
     let topic = kafka.topic("silent", 1, &[]);
-    // The test client's request timeout is 30 s, and the proxy waits at most 24 s for the store. If only the first attempt
-    // gets no response, the retry stores the value.
+    // The proxy waits at most 24 s for the store, which is within the test client's request timeout of 30 s. Here only the
+    // first upload gets no response, so the proxy's retry stores the value.
     s3.script("PUT", [Fault::Silence]);
     let sent = [Part::new(
         &topic,

@@ -35,7 +35,7 @@ pub fn rule(name: &str, pattern: &str, lifetime: &str) -> String {
     )
 }
 
-/// Produces one record. Like a client, it retries NOT_ENOUGH_REPLICAS (19), which a slow store can cause.
+/// Produces one record. A slow store can cause NOT_ENOUGH_REPLICAS (19), so this function retries that error as a client would.
 pub fn produce(sizegate: &Sizegate, topic: &Topic, key: &str, value: &[u8]) {
     const NOT_ENOUGH_REPLICAS: i16 = 19;
     let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as i64;

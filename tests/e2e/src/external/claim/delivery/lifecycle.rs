@@ -1,11 +1,12 @@
 //! A seeded, model-based test of the claim check's life cycle, with two replicas, a real broker and a real S3 server.
 //!
-//! Two topics offload to the S3 server with lifetime by age, and a compacted one offloads to a folder with lifetime by
-//! reference. After each random operation, every topic is read from its start and three invariants are checked:
+//! The test uses three topics. Two offload to the S3 server with `lifetime: age`. The third is compacted, and offloads to a
+//! folder with `lifetime: reference`. After each random operation, the test reads every topic from its start and checks three
+//! invariants:
 //!
-//! 1. Every acknowledged record is delivered intact, unless the log cleaner has removed it, or the test has deleted or
-//!    erased its object and the fallback topic has a record with the matching error.
-//! 2. A consumer receives a ticket only if it has the header `x-claim-error`, or if the replica has `redeem: false`.
+//! 1. Every acknowledged record is delivered intact, was removed by the log cleaner, or is in the fallback topic. It may be in
+//!    the fallback topic only if the test deleted or erased its object, and its error must say which.
+//! 2. A consumer receives a ticket only if the record has the header `x-claim-error`, or if the replica has `redeem: false`.
 //! 3. An erased value is never delivered again.
 //!
 //! `SIZEGATE_MODEL_SEED` and `SIZEGATE_MODEL_ROUNDS` set the seed and the number of rounds. A round runs every operation at
@@ -31,7 +32,7 @@ use crate::external::claim::redeem::{Folder, sha256};
 const TABLE: usize = 2;
 /// The keys of the compacted topic's records.
 const ROWS: [&str; 3] = ["x", "y", "z"];
-/// The header that identifies a record, because keys repeat.
+/// The name of the header that identifies a record. The key cannot identify it, because keys repeat.
 const ID: &str = "id";
 
 #[derive(Debug, Clone, Copy)]
@@ -50,7 +51,7 @@ enum Operation {
     Erase,
 }
 
-/// The operations of one round, which runs them in random order.
+/// The operations of one round. They run in random order.
 const ROUND: [Operation; 19] = {
     use Operation::*;
     [
@@ -101,7 +102,7 @@ const RULES: [Rule; 7] = [
 struct Settings {
     rule: Rule,
     layout: &'static str,
-    /// The index of the replica's newest key. The replica has all keys up to this one, and signs with this one.
+    /// The index of the replica's newest key, which it uses for signing. The replica also has all earlier keys.
     newest_key: usize,
 }
 
@@ -130,7 +131,7 @@ struct Model {
     deleted: Vec<(String, String)>,
     /// The ids of the records whose values were erased.
     erased: BTreeSet<String>,
-    /// The value of the next record, if it repeats an earlier one.
+    /// An earlier value that the next record must repeat, if any.
     next_value: Option<String>,
 }
 
@@ -231,8 +232,8 @@ impl Model {
         )
     }
 
-    /// Returns the YAML for the current and earlier addresses of both stores. `store` is the YAML for the bucket's original
-    /// address and its options.
+    /// Returns the YAML for the current and earlier addresses of both stores. `store` is the bucket's YAML from before any
+    /// move.
     fn stores(&self, store: &str) -> String {
         let by_age = |moves| format!("s3://{}/{}", self.bucket.name, folder(moves));
         let by_reference =
@@ -389,7 +390,8 @@ impl Model {
         sent
     }
 
-    /// Deletes the object of a new record. The compacted topic is excluded, because a lost value would block it.
+    /// Offloads a new record and deletes its object. Never uses the compacted topic, because a lost value would block that
+    /// topic.
     fn lose_object(&mut self, replica: usize) {
         let topic = self.random.index(2);
         let (_, id) = self.offload(replica, topic);
@@ -403,7 +405,8 @@ impl Model {
         self.deleted.push((key.to_owned(), value));
     }
 
-    /// Overwrites a ticket in the middle of a batch, and waits until the log cleaner has removed it.
+    /// Produces a batch whose middle ticket is superseded by a later record with the same key. Waits until the log cleaner has
+    /// removed that ticket.
     fn compact(&mut self, replica: usize) {
         let [first, second, _] = ROWS;
         let (overwritten, _) = self.offload_keys(replica, TABLE, &[first, second, second])[1];
@@ -434,7 +437,7 @@ impl Model {
         }
     }
 
-    /// Erases a new value in each store. No replica has read them, so none has them in its cache.
+    /// Offloads a new value to each store and erases it. No replica reads the value before the erasure, so it is not cached.
     fn erase(&mut self, replica: usize) {
         for topic in [self.random.index(2), TABLE] {
             let (offset, id) = self.offload(replica, topic);
@@ -541,8 +544,8 @@ impl Model {
         assert!(is_intact || is_allowed, "{settings:?} leaked {record:?}");
     }
 
-    /// Returns the original offsets of the records in the fallback topic. Asserts that the test has deleted or erased each
-    /// one's object.
+    /// Returns the original offsets of the records in the fallback topic. Asserts that each record is there because the test
+    /// deleted or erased its object.
     fn fallback_offsets(&self, topic: &Topic) -> BTreeSet<i64> {
         let name = format!("{}.claim.missing", topic.name);
         let stored =

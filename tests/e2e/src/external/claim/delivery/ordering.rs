@@ -33,8 +33,8 @@ fn producers() -> [(&'static str, Program); 3] {
     ]
 }
 
-/// Starts each producer while the store is down, calls `recover` once its first batch has failed, and compares the log
-/// with what the producer reported.
+/// Starts each producer while the store is down, and calls `recover` once the producer's first batch has failed. Then compares
+/// the records in the topic with the producer's delivery reports.
 fn first_batch_fails(recover: fn(&mut Replica, &StoreLink, &Bucket)) {
     let kafka = Kafka::shared(LATEST_KAFKA);
     for (name, producer) in producers() {
@@ -186,7 +186,8 @@ fn a_batch_that_was_retried_on_another_connection_does_not_block_the_first_one()
     assert_eq!(producer.send(0, 0, 100_000), 0);
 
     producer.connection = first;
-    // The failed batch must be older than the proxy's `RETRY_TIMEOUT` when the next one arrives.
+    // Wait until the failed batch is older than the proxy's `RETRY_TIMEOUT`, so that the next batch makes the proxy close the
+    // connection.
     std::thread::sleep(std::time::Duration::from_millis(10_100));
     assert_eq!(producer.send(0, 1, 10), 19);
     proxy.log_line(&["connection closed", "retry_overdue"]);
@@ -195,8 +196,8 @@ fn a_batch_that_was_retried_on_another_connection_does_not_block_the_first_one()
     assert_eq!(read(&proxy, &topic, 2).len(), 2);
 }
 
-/// Ordering also matters without a claim check. If a batch for a nonexistent partition violates a rule, sizegate itself
-/// answers with UNKNOWN_TOPIC_OR_PARTITION (3), and later batches must not overtake it.
+/// Ordering also matters without a claim check. sizegate itself returns UNKNOWN_TOPIC_OR_PARTITION (3) for a batch that
+/// violates a rule and whose partition does not exist. The producer retries that batch, so later batches must not overtake it.
 #[test]
 fn a_batch_for_a_partition_that_does_not_exist_yet_is_not_overtaken() {
     let kafka = Kafka::shared(LATEST_KAFKA);
@@ -208,8 +209,8 @@ fn a_batch_for_a_partition_that_does_not_exist_yet_is_not_overtaken() {
     assert_eq!(producer.send(1, 0, 2_000_000), 3);
     admin::create_partitions(&kafka.bootstrap(), &topic.name, 2);
     assert_eq!(kafka.latest_offset(&topic.name, 1), 0);
-    // These batches exercise both fast paths. A small request has the same shape as the previous one, and a large request is
-    // evaluated from its header alone.
+    // These batches exercise the proxy's two fast paths: one for a small request with the same shape as the previous request,
+    // and one for a large request that is evaluated from its header alone.
     for (sequence, bytes) in [(1, 10), (2, 10), (3, 900_000)] {
         assert_eq!(producer.send(0, sequence, bytes), 0);
         assert_eq!(producer.send(1, sequence, bytes), 3);

@@ -15,7 +15,8 @@ use super::{
 use crate::external::claim::redeem::{Ask, sha256};
 
 const MIB: usize = 1024 * 1024;
-/// A Fetch wait time that exceeds the test connection's timeout, so the test fails if the broker waits for all of it.
+/// A Fetch wait time that exceeds the test connection's timeout. The test therefore fails if a response is delayed for this
+/// long.
 const FOREVER_MS: i32 = 3_600_000;
 
 /// Returns a Fetch request that reads partition `i` from `offsets[i]`, with the default limit of 1 MiB per partition.
@@ -96,8 +97,8 @@ fn a_held_partition_does_not_starve_the_others() {
     let proxy = Replica::start(kafka, &(section + &rule));
     produce(&proxy, &topic, 0, &values(1, 1_100_000));
     store.delete(&store.keys()[0]);
-    // The other partitions get values above the client's fetch limit. Partition 2 also gets ordinary batches above the
-    // reduced limit that the proxy requests for partitions with tickets.
+    // The other two partitions get values that exceed the client's fetch limit. The proxy lowers that limit for partitions with
+    // tickets, so partition 2 also gets ordinary batches that exceed the lowered limit.
     produce(&proxy, &topic, 1, &values(3, 1_200_000));
     produce(&proxy, &topic, 2, &values(1, 1_300_000));
     produce(&proxy, &topic, 2, &values(2, 200_000));
@@ -133,8 +134,8 @@ fn a_slow_consumer_with_an_ordinary_backlog_gets_its_values_although_others_fill
         assert_ne!(records[1], "");
         decode(records[0].clone(), offset)
     };
-    // A response that has ordinary records does not wait for an offloaded value, but on a busy machine the value may arrive
-    // in time anyway.
+    // The proxy does not delay a response with ordinary records to wait for an offloaded value. On a busy machine, the value
+    // may be ready in time anyway, so fetch until a response lacks it.
     let mut next = 0;
     while let (_, after) = fetch_both(next)
         && after > next
@@ -206,7 +207,8 @@ fn consumers_are_served_while_producers_wait_for_long_decodes() {
     );
 }
 
-/// The transfers take longer than both the producer's timeout and the 8 s after which a stalled transfer is retried.
+/// The transfers outlast two timeouts: the producer's request timeout, and the 8 s after which the proxy retries a stalled
+/// transfer.
 #[test]
 fn a_slow_link_carries_each_value_once() {
     const VALUE_BYTES: usize = 3 * MIB;
@@ -214,7 +216,7 @@ fn a_slow_link_carries_each_value_once() {
     let bucket = Bucket::new(Server::S3sFs);
     let (link, store) = bucket.behind_link();
     let topic = kafka.topic("claims", 1, &[]);
-    // The retries must reuse the objects, even though this layout does not derive their keys from their content.
+    // The `event` layout does not derive an object's key from its content, but the retries must still reuse the objects.
     let section = claim_check(&store) + "  layout: event\n";
     let proxy = Replica::start(kafka, &(section + &rule("claims*", "offload")));
     link.set(Condition::Throttled(MIB as u64));

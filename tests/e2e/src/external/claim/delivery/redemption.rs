@@ -71,7 +71,8 @@ fn a_replica_without_the_rule_redeems_the_first_ticket_of_a_waiting_fetch() {
     let kafka = Kafka::shared(LATEST_KAFKA);
     for store in [Store::folder(), Store::bucket(Server::S3sFs)] {
         let topic = kafka.topic("claims", 1, &[]);
-        // Put an object into the store first. With an empty store and no rule, a replica would inspect every topic anyway.
+        // Put an object into the store first. If the store were empty, a replica without a rule would inspect every topic, and
+        // the test would prove nothing.
         let mut writer = Replica::start(kafka, &offloading(&store.yaml()));
         produce(
             &writer,
@@ -216,7 +217,7 @@ fn the_tickets_of_both_secrets_are_redeemed_after_following_the_log_about_an_ove
     let checked = command::sizegate(&["check", "--cluster"], &yaml).out;
     assert!(!checked.contains("claim_key_"), "{checked}");
 
-    // The key id in the tickets' header must also remain configured, even if another id has the same secret.
+    // The key id that the tickets' headers name must stay configured. The same secret under another id is not enough.
     let counts = claim(
         &yaml.replace("id: k1", "id: k3"),
         &["verify", &topic.name],

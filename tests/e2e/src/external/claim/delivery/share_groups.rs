@@ -22,7 +22,7 @@ use crate::external::claim::redeem::{fallen, sha256, with_fallback};
 
 /// The duration of an acquisition lock on [`broker_with_short_locks`].
 const LOCK: Duration = Duration::from_secs(3);
-/// The number of lock periods in which the broker would deliver a record five times and archive it.
+/// The number of lock periods after which the broker would have delivered an unacknowledged record five times and archived it.
 const LOCKS_UNTIL_ARCHIVED: u32 = 6;
 
 fn broker_with_short_locks() -> Arc<Kafka> {
@@ -179,8 +179,8 @@ fn values_arrive_on_their_first_delivery_and_missing_or_erased_ones_go_to_the_fa
     erase_object(&store, &large[19]);
     assert_eq!(expected.remove(&38), Some(sha256(&large[19])));
 
-    // The two clients use ShareFetch versions 1 and 2. Only two of a batch's four large values fit into a response, so most
-    // acknowledgements are sent while the partition is paused.
+    // The two clients use ShareFetch versions 1 and 2. Only two of a batch's four large values fit into a response, so the
+    // proxy pauses the partition until it has delivered the others. Most acknowledgements are sent during such a pause.
     let consumers = ["4.1.1", LATEST_KAFKA].map(|version| {
         let program = share_consumer_of(version, &proxy, &[&topic]);
         program.arg("p.fetch.max.bytes", 400_000).spawn()
@@ -240,7 +240,7 @@ fn a_store_outage_that_outlasts_five_deliveries_archives_nothing() {
     let mut others = produce(&writer, &ordinary, 0, &["first".into()]);
     wait_for_all(&consumers, &ordinary, &others);
     keep_fetching_for_locks(&proxy, LOCKS_UNTIL_ARCHIVED);
-    // A replica that starts during the outage acquires nothing from the topic either.
+    // A replica that starts during the outage must not acquire any of the topic's records either.
     proxy.replace(&offloading(&store));
     others.extend(produce(&writer, &ordinary, 0, &["second".into()]));
     wait_for_all(&consumers, &ordinary, &others);
@@ -272,8 +272,8 @@ fn a_missing_value_without_a_fallback_topic_is_not_archived_and_its_neighbours_a
     eventually(HANG_TIMEOUT, "a failed write to the fallback topic", || {
         (proxy.count("claim_fallback_failures_total", &topic) > 0.0).then_some(())
     });
-    // The partition stays paused after the first consumer disconnects, also for the group's other consumers. The second
-    // consumer joins before the first leaves, because the proxy ends the pause if the group may have been reset.
+    // The partition must stay paused for the whole group after the first consumer disconnects. The second consumer joins before
+    // the first leaves. Otherwise the group would be empty and its offsets could be reset, so the proxy could end the pause.
     let other = kafka.topic("claims", 1, &[]);
     produce(&proxy, &other, 0, &["joined".into()]);
     let second = start(&[&topic, &other]);
@@ -365,8 +365,8 @@ fn a_batch_that_is_too_large_to_open_is_delivered_as_stored_before_it_can_be_arc
     let ticket = received(&[&consumer], &topic).remove(&0).unwrap();
     assert_ne!(ticket, expected[&0]);
 
-    // With the budget that the log recommends, the first group receives the remaining records, and a new group also receives
-    // the original value.
+    // Raise the budget as the log recommends. The first group then receives the remaining records. A new group receives all
+    // records, with the original value instead of the ticket.
     proxy.replace(&small_budget.replace("8MiB", "12MiB"));
     let other_group = share_consumer(&proxy, &[&topic]).spawn();
     wait_for_all(&[&other_group], &topic, &expected);

@@ -13,8 +13,8 @@ fn with_option(store: &str, option: &str) -> String {
     store.replace("store_options: {", &format!("store_options: {{{option}, "))
 }
 
-/// Produces the same value twice and reads both records back. Each request must succeed without a retry. `between` runs after
-/// the first.
+/// Produces the same value twice and reads both records back. Each Produce request must succeed without a retry. `between` runs
+/// between the two requests.
 fn assert_stores_and_resends(store: &str, between: impl FnOnce()) {
     let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("claims", 1, &[]);
@@ -55,7 +55,7 @@ fn a_store_that_does_not_implement_conditional_writes_works() {
     assert_eq!(s3.objects(), 1);
 }
 
-/// MinIO closes the connection when it rejects the conditional write of an object that it already has.
+/// If an object already exists, MinIO rejects a conditional write to it and closes the connection.
 #[test]
 fn a_resend_succeeds_when_the_store_closes_the_connection_for_an_existing_object() {
     let s3 = S3::start();
@@ -97,7 +97,7 @@ fn a_rotated_secret_file_of_the_store_is_used_without_a_restart() {
     );
 
     fs::write(&file, format!("{SECRET}\n")).unwrap();
-    // The value is large enough to be uploaded by the HTTP client that tracks progress.
+    // Large uploads use a separate HTTP client that tracks their progress. This value is large enough to use that client.
     let sent = produce(&proxy, &topic, 0, &values(1, 500_000));
     assert_eq!(read(&proxy, &topic, 1), sent);
     eventually(HANG_TIMEOUT, "the reload is logged", || {

@@ -65,8 +65,8 @@ impl Mirrored {
         file
     }
 
-    /// Returns the source cluster's configuration, which declares the mirror. `mirror` is the text of its `config_file`, if
-    /// it has one.
+    /// Returns the source cluster's configuration, which declares the mirror. `mirror` is the content of the mirror's
+    /// `config_file`. With `None`, that setting is omitted.
     fn source_yaml(&self, mirror: Option<&str>) -> String {
         let file = mirror.map(|yaml| self.write("mirror.yaml", yaml));
         let file = file.map(|file| format!(", config_file: '{}'", file.display()));

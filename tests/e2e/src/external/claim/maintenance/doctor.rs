@@ -1,4 +1,5 @@
-//! Tests that `claim doctor` checks the store operations needed by object renewal and `gc`, and reports bucket versioning.
+//! Tests that `claim doctor` reports bucket versioning, and checks that the store allows the operations that object renewal and
+//! `gc` need.
 
 use std::collections::HashSet;
 use std::sync::Mutex;

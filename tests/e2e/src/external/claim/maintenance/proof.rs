@@ -25,7 +25,8 @@ fn assert_stops(ran: &CommandOutput, cause: &str) {
     assert!(ran.err.contains(cause), "no `{cause}` in {ran:?}");
 }
 
-/// Creates an old object whose only remaining ticket is in the topic `holder`. `copy` transforms the ticket's text.
+/// Creates an old object whose only remaining ticket is in the topic `holder`. The function `copy` transforms the ticket's text
+/// before it is written there.
 fn move_ticket(deployment: &Deployment, holder: &Topic, copy: impl Fn(String) -> String) {
     let offset = deployment
         .kafka
@@ -215,8 +216,8 @@ fn gc_does_not_treat_a_topic_hidden_by_acls_as_deleted() {
     };
     stops_for(&restricted, name);
 
-    // With `redeem: false`, consumers receive tickets and may copy them to the dead-letter topic, which the ACLs hide from
-    // `gc`.
+    // With `redeem: false`, consumers receive tickets and may copy them to the dead-letter topic. The ACLs hide that topic from
+    // `gc`, so `gc` must stop.
     acl(name, READ, true);
     acl(&format!("{name}.claim.missing"), DESCRIBE, true);
     let copies = restricted.with_rules(&rule(name, "action: offload, offload: {redeem: false}"));
@@ -274,8 +275,8 @@ fn reading_through_a_proxy_that_redeems_deletes_nothing() {
     assert_eq!(ran.json()["counts"]["tickets"], 1, "{ran:?}");
 }
 
-/// A proxy built from commit 615bc8d redeems tickets even for `claim gc`, which then sees large values but no tickets. This
-/// test creates a topic that looks the same.
+/// A proxy built from commit 615bc8d redeems tickets even for `claim gc`. Through such a proxy, `gc` sees large values but no
+/// tickets. This test simulates that with a topic that has a large value and no ticket.
 #[test]
 fn a_topic_with_objects_and_large_values_but_no_ticket_deletes_nothing() {
     let deployment = deploy(Store::folder());

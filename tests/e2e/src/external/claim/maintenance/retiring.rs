@@ -1,5 +1,5 @@
-//! Tests that sizegate recommends `action: redeem` for a topic that must not be offloaded, and that existing tickets stay
-//! redeemable.
+//! Tests that sizegate recommends `action: redeem` for a topic that must not be offloaded. The topic's existing tickets must
+//! stay redeemable after that change.
 
 use kafka_protocol::messages::IncrementalAlterConfigsRequest;
 use kafka_protocol::messages::incremental_alter_configs_request::{

@@ -70,7 +70,7 @@ fn a_ticket_is_valid_in_its_dead_letter_topic_only_if_the_family_trusts_it() {
     }
 }
 
-/// Stores a value and issues its ticket as a replica of the cluster `east` does.
+/// Stores a value and issues its ticket, as a proxy in front of the cluster `east` would.
 fn issue_in_east(store: &Store, topic: &str, value: &[u8]) -> StoredTicket {
     let folder = folder_of(store);
     let issuer = Issuer {

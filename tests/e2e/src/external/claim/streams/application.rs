@@ -95,7 +95,7 @@ fn processes_and_restores_large_values(protocol: &'static str) {
     deployment.options = format!("  fallback: {{topic: {fallback}}}\n");
     let rules = |lifetime| format!("rules: [{}]", rule("merge", &format!("{id}-*"), lifetime));
 
-    // With lifetime by age, sizegate refuses to create the internal topics, and the application reports the remedy. This run
+    // With `lifetime: age`, sizegate refuses to create the internal topics, and the application reports the remedy. This run
     // uses its own application id, because a failed instance stays in its group until its session expires.
     deployment.rules = rules("age");
     let failure =
@@ -118,14 +118,14 @@ fn processes_and_restores_large_values(protocol: &'static str) {
     );
     assert_eq!(deployment.findings(&id), [] as [Value; 0]);
 
-    // The new proxy has an empty cache, so the restored values come from the store. Document `b` gets no new part, so the new
-    // instance's state store contains it only if it was restored.
+    // The new proxy has an empty cache, so the restored values come from the object store. Document `b` gets no new part, so it
+    // can be in the new instance's state store only if it was restored.
     drop(sizegate);
     let sizegate = deployment.start();
     application.add_part(&sizegate, "a");
     assert_eq!(application.run(&sizegate), application.expected(3));
 
-    // Each of the four parts creates one object for each of the input, repartition, changelog and output topics.
+    // Each of the four parts creates one object in each of four topics: input, repartition, changelog and output.
     assert_eq!(deployment.reference.keys().len(), 16);
     assert_eq!(deployment.store.keys().len(), 0);
     assert_eq!(kafka.latest_offset(&fallback, 0), 0);

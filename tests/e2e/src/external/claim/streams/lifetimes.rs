@@ -1,5 +1,6 @@
-//! Tests that the `config` gate, the findings and the retention checks accept any retention with `lifetime: reference`, and
-//! otherwise recommend that setting.
+//! Tests how the `config` gate, the findings and the retention checks treat a topic's retention. With `lifetime: reference`,
+//! they must accept any retention. With `lifetime: age`, they must recommend `lifetime: reference` if the retention is too
+//! long.
 
 use serde_json::Value;
 use sizegate_test_support::admin::delete_records;
@@ -29,7 +30,7 @@ fn summary(findings: &[Value]) -> Vec<String> {
     findings.iter().map(line).collect()
 }
 
-/// Returns a deployment whose topics share one fallback topic, with a retention that is within `claim_check.retention`.
+/// Returns a deployment whose topics share one fallback topic. That topic's retention is within `claim_check.retention`.
 fn deploy_with_fallback(kafka: &'static Kafka) -> Deployment {
     let mut deployment = deploy(kafka);
     deployment.options = format!(
@@ -71,7 +72,7 @@ fn the_config_gate_accepts_any_retention_after_its_advice_is_followed() {
             }
         }
 
-        // Compaction would drop lost records from a fallback topic, whatever their lifetime.
+        // A compacted fallback topic is refused with either lifetime, because compaction would remove records from it.
         let fallback = format!("{}.claim.missing", existing.name);
         let compact = [("cleanup.policy", Some("compact"))];
         let refused = create(&mut connection, 7, &[(&fallback, &compact)]).remove(0);
