@@ -2,7 +2,7 @@
 //!
 //! Each test in [`journeys`] takes one simulated [`reader`] through several [`pages`] of the manual. The commands,
 //! configuration, permissions and client settings come from the pages' text. After each change, the [`applications`] send a
-//! backlog of records, and [`verdict`] checks which of them have arrived.
+//! backlog of records, and [`verdict`] checks which records have arrived.
 
 mod applications;
 mod backlog;

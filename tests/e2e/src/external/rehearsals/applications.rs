@@ -14,7 +14,7 @@ use super::clients::{CLIENTS, Client, Endpoint};
 use super::verdict::{Harm, Ledger};
 
 const HANG_TIMEOUT: Duration = Duration::from_secs(180);
-/// The maximum time for which records sent with `acks=0` may still arrive after their producer has exited.
+/// The maximum time to wait for records sent with `acks=0` after their producer has exited.
 const IN_FLIGHT: Duration = Duration::from_secs(60);
 
 /// A topic with its consumer.
@@ -22,7 +22,7 @@ struct Topic {
     traffic: Traffic,
     ledger: Ledger,
     consumer: Option<Running>,
-    /// The consumer's output file. `read_bytes` and `read_lines` count how much of it the ledger has received.
+    /// The consumer's output file. `read_bytes` and `read_lines` count how much of this file has been passed to `ledger`.
     out: PathBuf,
     read_bytes: usize,
     read_lines: usize,
@@ -79,11 +79,13 @@ pub type Harms = BTreeMap<(String, Client, Harm), usize>;
 
 pub struct Applications {
     pub clients: Vec<Client>,
-    /// The endpoint of the producers, and of each consumer that is started or moved.
+    /// The endpoint that the producers connect to. A consumer uses the value that this field had when the consumer was last
+    /// started.
     pub endpoint: Endpoint,
     /// The settings that the manual has changed in each producer.
     pub settings: HashMap<Client, String>,
-    /// The topics for which a client has a separate producer. Only that producer has the client's settings.
+    /// The topics for which a client uses a separate producer. If a client has such a producer, its entry in `settings` applies
+    /// only to that producer.
     pub own_producers: HashMap<Client, Vec<String>>,
     topics: Vec<Topic>,
     /// The broker's plain listener.
@@ -125,7 +127,7 @@ impl Applications {
         all.find(|traffic| traffic.topic == name).unwrap()
     }
 
-    /// Restarts the consumers of the topics that `is_moved` selects, at the producers' endpoint.
+    /// Moves the consumers of the topics that `is_moved` selects to the producers' endpoint, by restarting them.
     pub fn move_consumers(&mut self, is_moved: impl Fn(&str) -> bool) {
         let topics = self.topics.iter_mut();
         for topic in topics.filter(|topic| is_moved(&topic.traffic.topic)) {

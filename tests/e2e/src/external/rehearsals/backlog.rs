@@ -1,7 +1,8 @@
 //! Builds the backlog of one producer.
 //!
-//! A backlog is a file with a line for each record: `TOPIC AGE_MS PREFIX TEXT`. The value is the hexadecimal prefix followed by
-//! the text, which starts with the record's id and a colon. At an empty line, the producer waits for its earlier records.
+//! A backlog is a file with a line for each record: `TOPIC AGE_MS PREFIX TEXT`. The record's value is `PREFIX`, decoded from
+//! hexadecimal, followed by `TEXT`. `TEXT` starts with the record's id and a colon. An empty line makes the producer wait until
+//! its earlier records have been sent.
 
 use std::fmt::Write as _;
 use std::sync::LazyLock;
@@ -53,7 +54,7 @@ pub struct Traffic {
 }
 
 impl Traffic {
-    /// Returns traffic whose oversized records exceed the limit used in every guide, but not Kafka's default limit.
+    /// Returns traffic whose oversized records exceed the limits in all guides, but are within Kafka's default limit.
     pub fn new(topic: &str, format: Format) -> Self {
         Self {
             topic: topic.to_owned(),
@@ -81,7 +82,7 @@ pub struct Sent {
     pub has_failed: bool,
 }
 
-/// Returns the file contents and the records of a backlog that interleaves the traffic of all `topics`.
+/// Builds a backlog that interleaves the traffic of all `topics`. Returns the content of the file, and the records in it.
 pub fn build(round: usize, client: Client, topics: &[&Traffic]) -> (String, Vec<Sent>) {
     let (mut file, mut records) = (String::new(), Vec::new());
     let longest = topics.iter().map(|traffic| traffic.burst_records).max();
@@ -123,7 +124,7 @@ pub fn build(round: usize, client: Client, topics: &[&Traffic]) -> (String, Vec<
     (file, records)
 }
 
-/// Returns, in hexadecimal, the bytes that `format` puts before a text of `text_bytes` bytes.
+/// Returns the hexadecimal prefix that `format` puts before a text of length `text_bytes`.
 fn prefix(format: Format, text_bytes: usize) -> String {
     let mut bytes = Vec::new();
     if format == Format::Avro {

@@ -23,7 +23,7 @@ pub const CLIENTS: [Client; 5] = [
     Client::KafkaGo,
 ];
 
-/// The clients whose record size limit also sets their batch size, each with its name in the manual.
+/// The Go clients, each with its name in the manual. In these clients, the record size limit also sets the batch size.
 pub const GO_CLIENTS: [(Client, &str); 3] = [
     (Client::FranzGo, "franz-go"),
     (Client::Sarama, "sarama"),
@@ -77,7 +77,8 @@ impl Endpoint {
         format!("security.protocol={protocol}\nsasl.mechanism=PLAIN\n{credentials}\n")
     }
 
-    /// Configures a Java or librdkafka program with this address and with `properties`, which has one `key=value` per line.
+    /// Configures a Java or librdkafka program with this endpoint's address and with `properties`. Each line of `properties` is
+    /// one `key=value` pair.
     pub fn configure(&self, program: Program, properties: &str) -> Program {
         let properties = properties.lines().map(|line| line.split_once('=').unwrap());
         properties.fold(

@@ -1,5 +1,5 @@
-//! Provides the edits that the guides ask a reader to make in `sizegate.yaml`. They change the file's text without parsing
-//! it.
+//! Provides the edits that the guides ask a reader to make in `sizegate.yaml`. The functions edit the file as text, without
+//! parsing the YAML.
 
 use regex::Regex;
 
@@ -41,7 +41,7 @@ pub fn set(text: &mut String, key: &str, value: &str) {
     replace(text, &format!(r"\b({key}): \w+"), &format!("$1: {value}"));
 }
 
-/// Removes a key that is at the start of a line, with the lines that are indented below it.
+/// Removes a YAML key and the lines that are indented below it. `key` must include its indentation.
 pub fn remove(text: &mut String, key: &str) {
     replace(
         text,

@@ -23,7 +23,7 @@ const SMALL_RECORDS: usize = 15_000;
 const LARGE_BYTES: usize = 5_000_000;
 const UPLOAD: Duration = Duration::from_secs(12);
 
-/// Returns producer settings that raise only the client's own size limit, and that let the client fill its batches.
+/// Returns producer settings that raise the client's own size limit and let the client fill its batches.
 fn raised(client: Client) -> &'static str {
     match client {
         Client::FranzGo => {
@@ -80,8 +80,8 @@ impl Case {
         self.client.send(&to, settings, &file).is_empty()
     }
 
-    /// Causes a refusal and passes its log line to `explain`. Returns the full answer, and the change that `explain` derives
-    /// from the log line alone, without the configuration.
+    /// Causes a refusal and passes its log line to `explain`. Returns two values: the full answer, and the change that
+    /// `explain` suggests from the log line alone, without using the configuration.
     fn explain_refusal(&self, yaml: &str, large: Option<&[u8]>) -> (Value, Value) {
         let sizegate = Sizegate::start(self.kafka, yaml);
         self.send(&sizegate, raised(self.client), large);

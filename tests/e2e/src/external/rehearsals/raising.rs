@@ -1,5 +1,5 @@
-//! Follows the advice that `explain` and refusal messages give on raising the size limit of clients where that limit also
-//! sets the batch size.
+//! Tests raising a producer's size limit as `explain` and the refusal messages advise. In the clients tested here, that limit
+//! also sets the batch size.
 
 use std::collections::HashMap;
 use std::fs;
@@ -21,7 +21,7 @@ use crate::trust::claim_check;
 
 const LARGE_BYTES: usize = 5_000_000;
 
-/// One client's producer, which writes to a topic with large values and to a second topic. Both topics share one rule.
+/// A producer that writes to two topics: `topic`, which has the large values, and `other_topic`. Both topics share one rule.
 struct Setup {
     kafka: &'static Kafka,
     store: Store,
@@ -61,8 +61,8 @@ impl Setup {
         format!("{}rules: {}\n", claim_check(&self.store), json!(self.rules))
     }
 
-    /// Starts sizegate and the applications. Their small values are smaller than a ticket, so offloading cannot shrink a
-    /// batch of them.
+    /// Starts sizegate and the applications. The applications' small values are smaller than a ticket, so offloading cannot
+    /// shrink a batch of such values.
     fn start(&self, settings: &str) -> (Sizegate, Applications) {
         let sizegate = Sizegate::start(self.kafka, &self.yaml());
         let mut applications = Applications::new(self.kafka.bootstrap(), endpoint(&sizegate));
@@ -253,7 +253,7 @@ fn the_guides_timeouts_outlast_an_upload_that_the_clients_defaults_do_not() {
                     .zip(["kgo.", "config.Producer", "writer."]),
             )
         {
-            // The value goes into the backlog line's hexadecimal prefix, which can hold incompressible binary data.
+            // The value is incompressible binary data, so it goes into the hexadecimal `PREFIX` field of the backlog line.
             let value = sizegate_test_support::batch::random(VALUE_BYTES, seed);
             let prefix = String::from_iter(value.iter().map(|byte| format!("{byte:02x}")));
             let (file, to) = (dir.join(name), endpoint(&sizegate));

@@ -1,5 +1,5 @@
-//! Simulates a reader of the manual, who has a secured cluster, its applications, one configuration file and one login for
-//! sizegate.
+//! Simulates a reader of the manual. The reader has a secured cluster with running applications, one configuration file, and
+//! one Kafka login for sizegate.
 //!
 //! Invariant: the login has only the permissions that the steps so far have named.
 
@@ -37,7 +37,7 @@ pub struct Reader {
     pub kafka: Kafka,
 }
 
-/// Starts a broker with ACLs, whose SASL listener is behind the firewall and has TLS if `has_tls`.
+/// Starts a broker with ACLs. The broker's SASL listener is behind `firewall`, and uses TLS if `has_tls` is set.
 fn start_kafka(firewall: &Firewall, has_tls: bool) -> Kafka {
     let protocol = if has_tls {
         "SASL_SSL"
@@ -65,8 +65,8 @@ fn start_kafka(firewall: &Firewall, has_tls: bool) -> Kafka {
 }
 
 impl Reader {
-    /// Starts the broker and the applications, and checks that they lose no records without sizegate. Creates the topic of
-    /// `traffic` with `configs`, and the topic [`UNMATCHED`].
+    /// Starts the broker and the applications, and checks that no record is lost without sizegate. Creates two topics:
+    /// [`UNMATCHED`], and the topic named in `traffic`. `configs` applies only to the latter.
     pub fn new(has_tls: bool, traffic: Traffic, configs: &[(&str, &str)]) -> Self {
         let (firewall, dir) = (Firewall::start(), new_dir("reader"));
         let kafka = start_kafka(&firewall, has_tls);
@@ -141,7 +141,7 @@ impl Reader {
         }
     }
 
-    /// Passes each step of a guide to `follow`, after granting the permissions that it names.
+    /// For each step of a guide, grants the permissions that the step names and then passes the step to `follow`.
     pub fn read(&mut self, guide: &Guide, mut follow: impl FnMut(&mut Self, Step)) {
         for step in guide.steps() {
             self.grant(&step.text);
@@ -176,7 +176,7 @@ impl Reader {
         self.create_file(&(block.replace("localhost:9092", "localhost:9094") + login));
     }
 
-    /// Changes `sizegate.yaml`, and waits until a running sizegate has applied it.
+    /// Changes `sizegate.yaml`. If sizegate is running, waits until it has applied the change.
     pub fn edit(&mut self, change: impl FnOnce(&mut String)) {
         let reloads = |reader: &Self, result| {
             reader

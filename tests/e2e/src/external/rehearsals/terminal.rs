@@ -12,8 +12,8 @@ use sizegate_test_support::{eventually, http};
 
 pub const HANG_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// The prefixes of output lines to ignore. kcat prints the name of its configuration file, and sizegate prints its notice
-/// only if the cluster is slow to respond.
+/// The prefixes of output lines to ignore. kcat prints the name of its configuration file, and sizegate prints a "waiting for"
+/// notice if the cluster is slow to respond.
 const NOTICES: [&str; 2] = [
     "% Reading configuration from file kcat.conf",
     "sizegate: waiting for ",
@@ -52,8 +52,8 @@ impl Terminal {
         text.split_inclusive('\n').filter(is_shown).collect()
     }
 
-    /// Runs the step's next `sh` block, and compares the output with the guide's, if it shows any. If `code` is not 0, the
-    /// step's text must mention that exit code.
+    /// Runs the step's next `sh` block. If the guide shows the block's output, compares the real output with it. If `code` is
+    /// not 0, the step's text must mention that exit code.
     #[track_caller]
     pub fn follow(&self, step: &mut Step, code: i32) -> String {
         if code != 0 {

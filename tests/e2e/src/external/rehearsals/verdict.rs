@@ -8,9 +8,9 @@ use super::clients::{CLIENTS, Client};
 /// A way in which a record's outcome differs from the one that the manual states.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Harm {
-    /// A record that should be delivered has not been read.
+    /// The consumer has not received a record that should have been delivered.
     Lost,
-    /// An oversized record that should be refused or diverted has been read.
+    /// The consumer has received an oversized record that should have been refused or diverted.
     NotStopped,
     /// The producer was told the wrong result.
     Misreported,
@@ -22,7 +22,7 @@ pub enum Harm {
 #[derive(Default)]
 pub struct Ledger {
     read: HashSet<String>,
-    /// The index of the most recently read record of each backlog, for idempotent producers only.
+    /// For each backlog of an idempotent producer, the index of the record that was read last.
     last: HashMap<String, usize>,
     /// The diverted records that have not been read yet.
     pub waiting: HashSet<String>,
@@ -34,11 +34,11 @@ impl Ledger {
     /// Processes the next line of the consumer's output.
     pub fn receive(&mut self, line: &str) {
         self.read.insert(line.to_owned());
-        // A redriven record arrives out of order, which is allowed once.
+        // A redriven record may arrive out of order, but only once.
         if self.waiting.remove(line) {
             return;
         }
-        // Placeholders and the records that the guides' own commands produce have no id.
+        // Some records have no id: placeholders, and records that were produced by a guide's own commands.
         let Some((backlog, rest)) = line.rsplit_once('-') else {
             return;
         };
@@ -51,8 +51,8 @@ impl Ledger {
         }
     }
 
-    /// Returns how a record's outcome differs from the expected one, if it does. `fate` is the outcome that the manual states
-    /// for this client's oversized records.
+    /// Returns how a record's outcome differs from the expected one, or `None` if it is as expected. `fate` is the outcome that
+    /// the manual states for this client's oversized records.
     pub fn judge(&self, client: Client, fate: Fate, record: &Sent) -> Option<Harm> {
         let is_read = self.read.contains(&record.line);
         let is_told_of_failure = record.has_failed || !client.has_acks();

@@ -1,7 +1,7 @@
 //! Follows the claim check guide: the tutorial, enabling offloading for a family, and rotating the signing key.
 //!
-//! The test takes a precaution only if the guide's text asks for it, so that the next backlog shows whether that text is
-//! sufficient.
+//! The test performs a safety measure only if the guide's text asks for it. If the guide omits a necessary measure, the next
+//! backlog fails.
 
 use std::fs;
 use std::time::{Duration, SystemTime};
@@ -28,7 +28,8 @@ pub fn guide() -> Guide {
     Guide::read("docs/claim-check.md")
 }
 
-/// Follows the tutorial in the reader's directory and on the reader's cluster, while the reader's sizegate is running.
+/// Follows the tutorial in the reader's directory and on the reader's cluster. The tutorial starts a second sizegate while the
+/// reader's first one keeps running.
 pub fn tutorial(reader: &mut Reader) {
     reader.read(&guide().part("Tutorial"), |reader, mut step| {
         if step.title != "Tutorial" {
@@ -63,7 +64,7 @@ pub fn tutorial(reader: &mut Reader) {
     });
 }
 
-/// Returns the main topic, and also its family's members if the step's text contains `words`.
+/// Returns the main topic. If the step's text contains `words`, also returns the members of the topic's family.
 fn topics(step: &Step, words: &str) -> Vec<&'static str> {
     let members = MEMBERS.into_iter().filter(|_| step.says(words));
     [TOPIC].into_iter().chain(members).collect()
@@ -154,8 +155,8 @@ fn make_room(reader: &mut Reader, step: &mut Step) {
 }
 
 /// Sends the backlogs, and asserts that only the oversized values of the main topic and the dead-letter topic are offloaded.
-/// A batch that exceeded a limit would have its small values offloaded too, or would fail if they were smaller than their
-/// tickets.
+/// This shows that no batch of small values exceeded a limit. Such a batch would have its values offloaded too, or would be
+/// refused if they were smaller than their tickets.
 fn send_and_offload(reader: &mut Reader, step: &Step) {
     let offloaded =
         |reader: &Reader| reader.metrics().sum("claim_offloaded_records_total", &[]) as usize;
@@ -169,7 +170,7 @@ fn send_and_offload(reader: &mut Reader, step: &Step) {
     );
 }
 
-/// Simulates retention by deleting all records of the family's topics, which their consumers have already read.
+/// Simulates retention by deleting all records of the family's topics. The consumers have already read those records.
 pub fn expire_records(reader: &Reader) {
     for topic in [TOPIC].into_iter().chain(MEMBERS) {
         let end = reader.kafka.latest_offset(topic, 0);

@@ -1,7 +1,7 @@
 //! Follows the steps that remove the claim check from a family while sizegate stays in use.
 //!
-//! The test takes a precaution only if the guide's text asks for it, so that the next backlog shows whether that text is
-//! sufficient.
+//! The test performs a safety measure only if the guide's text asks for it. If the guide omits a necessary measure, the next
+//! backlog fails.
 
 use sizegate_test_support::guide::{Guide, Step, is_abridged};
 
@@ -11,7 +11,8 @@ use crate::external::rehearsals::config_file::{edit_rule, remove, set};
 use crate::external::rehearsals::reader::Reader;
 
 pub fn follow(reader: &mut Reader) {
-    // Offloading also works with the family's original `writer_max_request_size`, so a reader may never have changed it.
+    // Restore the family's original `writer_max_request_size`. Offloading also works with that value, so a reader may never
+    // have changed it.
     reader.edit(|file| set(file, "writer_max_request_size", "1MiB"));
     let guide = Guide::read("docs/claim-operations.md").part("Removing the claim check");
     reader.read(

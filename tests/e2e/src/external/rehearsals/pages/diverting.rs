@@ -22,8 +22,8 @@ pub fn without_placeholders(client: Client) -> Fate {
     }
 }
 
-/// Follows the whole guide. `start_traffic` runs only after the guide's example record has been redriven, because the guide's
-/// output counts that record alone.
+/// Follows the whole guide. Calls `start_traffic` only after the guide's example record has been redriven, because the output
+/// shown in the guide counts only that one record.
 pub fn follow(reader: &mut Reader, start_traffic: impl Fn(&mut Reader)) {
     reader.read(&guide(), |reader, mut step| {
         match step.title.as_str() {
@@ -51,7 +51,7 @@ pub fn follow(reader: &mut Reader, start_traffic: impl Fn(&mut Reader)) {
     });
 }
 
-/// Follows the step "Setting up" until the rule diverts.
+/// Follows the step "Setting up", up to and including the change to `action: divert`.
 pub fn set_up(reader: &mut Reader, step: &mut Step) {
     step.expect("Add this rule to the file's `rules`");
     reader.edit(|file| put_rule(file, &step.take("yaml")));

@@ -11,8 +11,8 @@ use crate::external::rehearsals::clients::Client;
 use crate::external::rehearsals::reader::Reader;
 use crate::external::rehearsals::terminal::HANG_TIMEOUT;
 
-/// Sends a backlog from a log shipper whose size limit was raised to 10 MB for use with sizegate. The longest lines are
-/// almost that large.
+/// Sends a backlog from a log shipper whose size limit was raised to 10 MB for use with sizegate. The largest records are
+/// almost 10 MB.
 fn ship_long_lines(reader: &mut Reader, step: &str) {
     let applications = &mut reader.applications;
     let clients = replace(&mut applications.clients, vec![Client::Librdkafka]);

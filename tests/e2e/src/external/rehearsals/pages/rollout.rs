@@ -71,8 +71,8 @@ pub fn follow(reader: &mut Reader, choices: Choices) {
     });
 }
 
-/// Switches the topic to observing. Makes only the changes that the step asks for, so that the next backlog shows whether
-/// they are sufficient.
+/// Configures sizegate to observe the topic. Makes only the changes that the step asks for, so the next backlog fails if the
+/// step omits a necessary change.
 fn observe(reader: &mut Reader, step: &mut Step, choices: Choices) {
     let (topic, mut lines) = (choices.topic, step.take("yaml"));
     let has_rule = reader.has_rule(topic);
