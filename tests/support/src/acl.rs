@@ -49,7 +49,7 @@ pub struct Acl {
 }
 
 impl KafkaOptions {
-    /// Enforces ACLs for everyone except these users and the clients of the plaintext listener.
+    /// Enables ACL enforcement. These users and all clients of the plaintext listener are super users, so they are exempt.
     pub fn with_acls_except_for(self, users: &[&str]) -> Self {
         let users = users.iter().map(|user| format!(";User:{user}"));
         self.property(
@@ -96,7 +96,7 @@ impl Acl {
         acls
     }
 
-    /// Adds the ACL to a single broker, and waits until the broker applies it.
+    /// Creates the ACL on a single-broker cluster, and waits until the broker applies it.
     pub fn create(&self, kafka: &Kafka) {
         let request = CreateAclsRequest::default().with_creations(vec![self.creation()]);
         let response = Connection::open(kafka.bootstrap()).ask(&request, 3);
@@ -104,7 +104,7 @@ impl Acl {
         self.wait(kafka, true);
     }
 
-    /// Removes the ACL from a single broker, and waits until the broker no longer applies it.
+    /// Deletes the ACL from a single-broker cluster, and waits until the broker no longer applies it.
     pub fn delete(&self, kafka: &Kafka) {
         let acl = self.creation();
         let filter = DeleteAclsFilter::default()

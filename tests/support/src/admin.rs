@@ -51,8 +51,8 @@ pub fn metadata(connection: &mut Connection, topics: &[&str]) -> MetadataRespons
     )
 }
 
-/// Creates a topic, and waits until every broker lists it and every partition's leader accepts requests. Right after
-/// CreateTopics, a broker may not know the topic yet, and a leader may still return `NOT_LEADER_OR_FOLLOWER (6)`.
+/// Creates a topic, and waits until every broker lists it and every partition's leader accepts requests. The wait is needed
+/// because, right after CreateTopics, a broker may not know the topic yet or may return `NOT_LEADER_OR_FOLLOWER (6)`.
 pub fn create_topic(
     address: &str,
     name: &str,
@@ -88,7 +88,7 @@ pub fn create_topic(
     for broker in metadata(&mut connection, &[]).brokers {
         let broker = format!("{}:{}", broker.host, broker.port);
         eventually(HANG_TIMEOUT, &format!("{broker} knows {name}"), || {
-            // Metadata may still list a broker that was just killed.
+            // Skip an unreachable broker, because Metadata may still list one that was just killed.
             let Ok(mut connection) = Connection::try_open(broker.as_str()) else {
                 return Some(());
             };
@@ -150,7 +150,7 @@ pub fn latest_offset(address: &str, topic: &str, partition: i32) -> i64 {
             let request = ListOffsetsRequest::default()
                 .with_replica_id(BrokerId(-1))
                 .with_topics(vec![entry]);
-            // Metadata may name a leader that was killed a moment ago.
+            // Retry if the connection fails, because Metadata may name a leader that was just killed.
             let response = Connection::try_open(leader.as_str()).ok()?.ask(&request, 7);
             let part = &response.topics[0].partitions[0];
             (part.error_code == 0).then_some(part.offset)
@@ -179,8 +179,8 @@ pub fn fetch_stored(address: &str, topic: &str, partition: i32, max_bytes: i32) 
     part.records.clone().unwrap_or_default()
 }
 
-/// Sets (`Some`) or unsets (`None`) keys of a topic's configuration, and waits until the broker reports the new values. A
-/// broker acknowledges the change before it applies it.
+/// Sets (`Some`) or unsets (`None`) keys of a topic's configuration. Then waits until the broker reports the new values,
+/// because a broker acknowledges a change before it applies it.
 pub fn alter_topic_config(address: &str, topic: &str, changes: &[(&str, Option<&str>)]) {
     alter_config(address, TOPIC, topic, changes);
     for (key, value) in changes {
@@ -386,7 +386,7 @@ pub fn delete_records(address: &str, topic: &str, below: i64) {
     assert_eq!(response.topics[0].partitions[0].error_code, 0);
 }
 
-/// Sets a quota of a client id, such as `producer_byte_rate`.
+/// Sets a quota, such as `producer_byte_rate`, for a client id.
 pub fn set_quota(address: &str, client_id: &str, key: &str, bytes_per_second: f64) {
     use kafka_protocol::messages::alter_client_quotas_request::{
         AlterClientQuotasRequest, EntityData, EntryData, OpData,

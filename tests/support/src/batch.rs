@@ -124,9 +124,10 @@ pub fn batch(records: impl IntoIterator<Item = Record>) -> Batch {
     }
 }
 
-/// Returns an uncompressed batch whose wire size is exactly `wire_bytes` (at least 69). The batch has one record, or two if
-/// the length varint makes that size impossible. For example, no record has 8,194 bytes: a body of 8,191 bytes gives 8,193,
-/// and a body of 8,192 gives 8,195.
+/// Returns an uncompressed batch whose wire size is exactly `wire_bytes` (at least 69).
+///
+/// The batch usually has one record. Some sizes need two, because a record's size skips a value where its length varint
+/// grows. For example, a body of 8,191 bytes gives a record of 8,193 bytes, and a body of 8,192 gives 8,195.
 pub fn batch_of_bytes(wire_bytes: usize) -> Batch {
     for first in [vec![], vec![Record::filled(1)]] {
         for overhead in HEADER_BYTES + 7..HEADER_BYTES + 32 {
@@ -211,7 +212,7 @@ impl Batch {
         self
     }
 
-    /// Appends bytes after the batch that its length field does not count.
+    /// Appends extra bytes after the batch. The batch's length field does not count them.
     pub fn trailing(mut self, bytes: impl Into<Vec<u8>>) -> Self {
         self.trailing = bytes.into();
         self
@@ -254,7 +255,7 @@ impl Batch {
 
         let mut out = Vec::with_capacity(covered.len() + 21 + self.trailing.len());
         out.extend(self.base_offset.to_be_bytes());
-        // The length also counts the leader epoch (4 bytes), the magic (1) and the CRC (4).
+        // In addition to the bytes that the CRC covers, the length counts the leader epoch (4 bytes), magic (1) and CRC (4).
         out.extend(
             self.length
                 .unwrap_or(covered.len() as i32 + 9)

@@ -15,8 +15,8 @@ pub struct Certs {
 }
 
 impl Certs {
-    /// Generates an authority and three leaf certificates: `server` (localhost, 127.0.0.1, ::1, `*.kafka.test`), `client` and
-    /// `expired`. The last is for both servers and clients, and expired in 2021.
+    /// Generates a certificate authority and three leaf certificates: `server` (localhost, 127.0.0.1, ::1, `*.kafka.test`),
+    /// `client` and `expired`. The `expired` certificate can be used by a server or a client, and its validity ended in 2021.
     pub fn generate(dir: &Path) -> Self {
         fs::create_dir_all(dir).unwrap();
         let ca_key = KeyPair::generate().unwrap();

@@ -13,7 +13,7 @@ const PRODUCE: i16 = 9;
 pub const REDEEMED_TOPIC: &str = "loans";
 /// The topic whose objects are deleted, so that its tickets go to the fallback topic.
 pub const MISSING_OBJECTS_TOPIC: &str = "returns";
-/// The topic whose objects are deleted and that has no fallback topic.
+/// The topic that has no fallback topic. Its objects are deleted too, so its tickets cannot be redeemed.
 pub const NO_FALLBACK_TOPIC: &str = "deposits";
 
 /// Three topics whose values are offloaded to a local directory.
@@ -87,7 +87,7 @@ impl Claims {
         read(REDEEMED_TOPIC);
         read(MISSING_OBJECTS_TOPIC);
         if round % 3 == 1 {
-            // This fetch returns no records, and only after a delay.
+            // Fetch this topic only in every third round, because the fetch is slow and returns no records.
             read(NO_FALLBACK_TOPIC);
         }
     }

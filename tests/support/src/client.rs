@@ -1,4 +1,5 @@
-//! A blocking, single-connection Kafka client that can send any request at any version, or arbitrary bytes, with pipelining.
+//! A blocking Kafka client for a single connection. It can send any request at any version, pipeline
+//! requests, and send arbitrary bytes.
 //!
 //! The client decodes responses with `kafka-protocol`. To send a malformed request, use [`Connection::send_bytes`].
 
@@ -63,7 +64,7 @@ pub struct Response {
     pub code: i16,
     /// The `error_message` field (from v8).
     pub text: Option<String>,
-    /// The index in the batch and the error message of each invalid record (from v8).
+    /// The invalid records, each as its index in the batch and its error message (from v8).
     pub record_errors: Vec<(i32, Option<String>)>,
     /// The offset of the first record, or −1 if the batch was refused.
     pub base_offset: i64,
@@ -166,7 +167,7 @@ impl Connection {
         Ok((header.correlation_id, response))
     }
 
-    /// Sends raw bytes. A connection that the peer has closed is not an error here, because the next read reports it.
+    /// Sends raw bytes. If the peer has closed the connection, the error is ignored, because the next read will report it.
     pub fn send_bytes(&mut self, bytes: &[u8]) {
         if let Err(error) = self.stream.write_all(bytes) {
             let closed = matches!(

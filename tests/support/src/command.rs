@@ -59,8 +59,8 @@ fn run(mut command: Command, arguments: &[&str], yaml: &str) -> CommandOutput {
     ran
 }
 
-/// Runs a shell command line that calls `kafka-configs.sh`, `kafka-acls.sh` or `kafka-topics.sh` of the latest Kafka release.
-/// Bash splits the line into arguments, and then a single JVM runs all of the commands.
+/// Runs a shell command line that calls `kafka-configs.sh`, `kafka-acls.sh` or `kafka-topics.sh` of the latest Kafka
+/// release. Bash only records the arguments of each call, and a single JVM then runs all of the calls.
 pub fn kafka_tool(line: &str) -> CommandOutput {
     let dir = new_dir("tool");
     let script = format!(
@@ -81,7 +81,8 @@ pub fn kafka_tool(line: &str) -> CommandOutput {
     ran
 }
 
-/// Returns a shell command that stops at the first error and has sizegate, the test clients and Kafka's tools on its `PATH`.
+/// Returns a command that runs `script` in Bash and stops at the first error. sizegate, the test clients and Kafka's tools
+/// are on the script's `PATH`.
 pub fn shell(script: &str) -> Command {
     let python = programs::script("install/python-env.sh", &[]);
     let kcat = programs::script("install/debian.sh", &["kcat"]);

@@ -13,7 +13,7 @@ struct State {
     is_blocked: AtomicBool,
 }
 
-/// A running relay. It starts before its broker, which must advertise the relay's address.
+/// A running relay. Start it before the broker, because the broker must advertise the relay's address.
 pub struct Firewall {
     pub address: SocketAddr,
     state: Arc<State>,

@@ -11,7 +11,7 @@ pub struct Guide {
     blocks: Vec<(String, String)>,
 }
 
-/// A section of a guide. Its code blocks must be taken in order, and dropping it fails the test if any remain.
+/// A section of a guide. A test must take all of its code blocks in order, and fails if any remain when the step is dropped.
 pub struct Step {
     /// The heading, without its number.
     pub title: String,
@@ -26,7 +26,7 @@ impl Step {
         self.text.contains(words)
     }
 
-    /// Fails unless the step contains these words, on which the test's next action depends.
+    /// Asserts that the step contains these words. Call this when the test's next action follows an instruction in the text.
     #[track_caller]
     pub fn expect(&self, words: &str) {
         assert!(
@@ -95,14 +95,14 @@ impl Guide {
         }
     }
 
-    /// Returns the part of the page below a second-level heading, which may have several steps.
+    /// Returns the part of the page below this second-level heading. The part may contain several steps.
     pub fn part(&self, title: &str) -> Self {
         let mut parts = self.text.split("\n## ");
         let part = parts.find(|part| part.lines().next() == Some(title));
         self.with_text(format!("\n## {}", part.expect(title)))
     }
 
-    /// Returns the page with an example name or value replaced, as readers would substitute their own.
+    /// Returns the page with the example value `shown` replaced by `own`, as a reader would do when following the guide.
     pub fn replace(&self, shown: &str, own: &str) -> Self {
         self.with_text(self.text.replace(shown, own))
     }
@@ -135,8 +135,8 @@ impl Guide {
         self.blocks[self.position(words)].1.clone()
     }
 
-    /// Asserts that the block after the command containing `words` matches `output`. In the block, `…` matches any text.
-    /// Differences in whitespace are ignored.
+    /// Finds the command that contains `words`, and asserts that the next code block matches `output`. In that block, `…`
+    /// matches any text. Differences in whitespace are ignored.
     #[track_caller]
     pub fn assert_shows(&self, words: &str, output: &str) {
         let (language, shown) = &self.blocks[self.position(words) + 1];

@@ -25,7 +25,8 @@ pub const PLAIN_USER: (&str, &str) = ("alice", "alice-pw");
 pub const SCRAM_256_USER: (&str, &str) = ("bob", "bob-pw");
 /// The name and password of the SCRAM-SHA-512 user.
 pub const SCRAM_512_USER: (&str, &str) = ("carol", "carol-pw");
-/// A second SCRAM-SHA-256 user, to whom tests may grant permissions. Other tests count the topics that bob and carol can see.
+/// A second SCRAM-SHA-256 user, to whom tests may grant permissions. Do not use bob or carol for that, because some tests
+/// count the topics that they can see.
 pub const ACL_TEST_USER: (&str, &str) = ("dave", "dave-pw");
 
 /// The timeout for a broker's startup: ten times what a loaded two-core machine needs.
@@ -37,7 +38,7 @@ const READY: &str = "Kafka Server started";
 pub struct KafkaOptions {
     /// The number of nodes. Their ids start at 1, and each is both a broker and a controller.
     pub nodes: i32,
-    /// Whether to add a SASL listener (PLAIN and SCRAM). If `tls` is also set, there is a second one over TLS.
+    /// Whether to add a SASL listener (PLAIN and SCRAM). If `tls` is also set, a listener for SASL over TLS is added too.
     pub sasl: bool,
     /// Whether to add a TLS listener.
     pub tls: bool,
@@ -48,8 +49,8 @@ pub struct KafkaOptions {
     pub apart: Vec<i32>,
     /// The cluster's id, which is random by default.
     pub cluster_id: Option<String>,
-    /// Whether nodes with their own process use the JVM's optimizing compiler. Only that compiler uses the CPU's AES
-    /// instructions, so a broker without it is saturated by a few megabytes of TLS per second.
+    /// Whether nodes with their own process use the JVM's optimizing compiler. Without it, the JVM does not use the CPU's
+    /// AES instructions, so a few megabytes of TLS traffic per second saturate the broker.
     pub is_optimized: bool,
     /// The address that the SASL listener advertises instead of its own.
     pub advertised_sasl: Option<String>,
@@ -123,8 +124,8 @@ pub struct Kafka {
     is_shared: bool,
 }
 
-/// The topics that a test created on shared brokers, by broker address. They are deleted when the test's thread exits. Every
-/// proxy describes all topics at startup, so leftover topics would cause more than half of a shared broker's load.
+/// The topics that a test created on shared brokers, by broker address. They are deleted when the test's thread exits, because
+/// every proxy describes all topics at startup. Describing leftover topics would cause more than half of a shared broker's load.
 #[derive(Default)]
 struct TestTopics(HashMap<String, Vec<Topic>>);
 
@@ -134,7 +135,8 @@ thread_local! {
 
 impl TestTopics {
     fn add(address: String, topic: &Topic) {
-        // An unnamed thread was spawned by a test and exits before the test does, so it must not delete topics.
+        // Track topics only on the test's own thread, which has a name. A thread that the test spawned exits earlier, and
+        // would delete its topics while the test still needs them.
         if std::thread::current().name().is_some() {
             TEST_TOPICS
                 .with_borrow_mut(|all| all.0.entry(address).or_default().push(topic.clone()));
@@ -221,8 +223,8 @@ impl Kafka {
         kafka
     }
 
-    /// Returns the single-node cluster of this version that all tests of a binary share. Use [`Self::topic`] for unique topic
-    /// names, and change nothing that another test could observe. A test's topics are deleted when the test ends.
+    /// Returns a single-node cluster of this version, which is shared by all tests of a binary. Use [`Self::topic`] for unique
+    /// topic names, and change nothing that another test could observe. A test's topics are deleted when the test ends.
     pub fn shared(version: &str) -> &'static Self {
         toolchain::require("a Kafka broker");
         static SHARED: Mutex<Option<HashMap<String, &'static Kafka>>> = Mutex::new(None);
@@ -332,7 +334,7 @@ impl Kafka {
         self.signal(id, "STOP");
     }
 
-    /// Resumes a paused node, which briefly lags behind the others.
+    /// Resumes a paused node. The node will briefly lag behind the others.
     pub fn resume(&self, id: i32) {
         self.signal(id, "CONT");
     }
@@ -449,7 +451,7 @@ impl Kafka {
         *lock(&node.instance) = Some(instance);
     }
 
-    /// Returns the command that runs one of the scripts that format this node's directory.
+    /// Returns the command that runs `scripts/NAME` for this node. The script formats the node's directory if necessary.
     fn script(&self, name: &str, node: &Node) -> Command {
         let mut command = Command::new(programs::repo().join("scripts").join(name));
         command
@@ -491,7 +493,8 @@ impl Kafka {
         });
     }
 
-    /// Waits until every running node lists all running nodes in its metadata. A node is ready before the others know of it.
+    /// Waits until every running node lists all running nodes in its metadata. This is needed because a node reports that it
+    /// is ready before the others know of it.
     fn wait_until_all_are_known(&self) {
         let up: Vec<&Node> = self.nodes.iter().filter(|node| node.is_up()).collect();
         for node in &up {
@@ -574,7 +577,8 @@ impl Kafka {
             format!("share.coordinator.state.topic.min.isr={min_isr}"),
             "share.coordinator.state.topic.num.partitions=1".into(),
             "group.initial.rebalance.delay.ms=0".into(),
-            // Members learn their assignment from a heartbeat, which they send every five seconds by default.
+            // Shorten the heartbeat interval from its default of five seconds, because group members learn their assignment
+            // from a heartbeat.
             "group.consumer.min.heartbeat.interval.ms=500".into(),
             "group.consumer.heartbeat.interval.ms=500".into(),
             "group.share.min.heartbeat.interval.ms=500".into(),
@@ -585,7 +589,7 @@ impl Kafka {
             "log.cleaner.dedupe.buffer.size=4194304".into(),
             // The default backoff would delay tests that wait for compaction by up to 15 s.
             "log.cleaner.backoff.ms=500".into(),
-            // Tests send records with arbitrary timestamps, which time-based retention would delete after half a minute.
+            // Disable time-based retention. Tests send records with old timestamps, which would be deleted after half a minute.
             "log.retention.ms=-1".into(),
             // By default, a controller writes a no-op record twice a second, which causes half of an idle node's load.
             "metadata.max.idle.interval.ms=0".into(),

@@ -1,5 +1,5 @@
-//! Provides the building blocks of the integration tests: real brokers, the proxy as a process, a raw client that sends
-//! arbitrary bytes, and real clients as programs. Assertions about sizegate belong in the tests, not in this crate.
+//! Provides the building blocks of the integration tests. It runs real brokers, real clients and the proxy as processes, and
+//! has a raw client that can send arbitrary bytes. Assertions about sizegate belong in the tests, not in this crate.
 //!
 //! Every process that a test starts is killed when the test ends, even if the test panics or is interrupted ([`process`]).
 //!
@@ -80,7 +80,8 @@ pub fn eventually<T>(limit: Duration, what: &str, mut probe: impl FnMut() -> Opt
     }
 }
 
-/// Runs a timing-dependent check up to five times, and panics if every attempt fails. A real defect fails all of them.
+/// Runs a timing-dependent check up to five times, and panics if every attempt fails. A real defect fails every attempt,
+/// whereas a busy machine fails only some.
 pub fn retry_if_timing_fails(attempt: impl Fn() -> Result<(), String>) {
     const ATTEMPTS: usize = 5;
     let mut failures = Vec::new();
@@ -136,7 +137,7 @@ pub fn unique(stem: &str) -> String {
     format!("{stem}-{}", &id[..8])
 }
 
-/// Stands in for a test binary's `external` module, so that a run without it lists an ignored test.
+/// Declares an ignored test in place of the `external` module, so that the test output shows that the module was not built.
 #[macro_export]
 macro_rules! external_tests_are_omitted {
     () => {

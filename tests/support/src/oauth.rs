@@ -25,8 +25,8 @@ use crate::{Connection, KAFKA_VERSIONS, Kafka, KafkaOptions, Program, eventually
 /// A timeout that only keeps a test from hanging.
 const HANG_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Returns the shared broker that uses [`options`]. `bootstrap()` needs no authentication, so the helper methods of [`Kafka`]
-/// work. `sasl_bootstrap()` and `sasl_tls_bootstrap()` accept only OAUTHBEARER.
+/// Returns the shared broker that uses [`options`]. The listeners at `sasl_bootstrap()` and `sasl_tls_bootstrap()` accept
+/// only OAUTHBEARER. The one at `bootstrap()` needs no authentication, so the helper methods of [`Kafka`] still work.
 pub fn kafka() -> &'static Kafka {
     static KAFKA: OnceLock<Kafka> = OnceLock::new();
     KAFKA.get_or_init(|| Kafka::start(KAFKA_VERSIONS[1], options()))
@@ -139,7 +139,8 @@ impl Client {
         connection
     }
 
-    /// Returns a Python program with `client=confluent` (librdkafka), which requests its own tokens and uses no TLS.
+    /// Returns a Python program that connects as this client with librdkafka (`client=confluent`). The program requests its
+    /// own tokens and does not use TLS.
     pub fn confluent(&self, file: &str) -> Program {
         Program::python(file)
             .arg("client", "confluent")

@@ -1,8 +1,9 @@
-//! Allocates free ports. They are below the kernel's ephemeral range (32768 and up), so an outgoing connection cannot take a
-//! port before it is used, or while a killed broker is down.
+//! Allocates free ports below the kernel's ephemeral range (32768 and up). An outgoing connection therefore cannot take a
+//! port while it is unbound, for example while a killed broker is down.
 //!
-//! Ports are reserved in blocks. A test process locks a block by listening on its first port until the process exits. A
-//! broker binds its ports seconds after they are allocated, and the lock keeps other test runs from taking them meanwhile.
+//! A broker does not bind its ports until seconds after they are allocated, so another test run could take them in the
+//! meantime. To prevent this, ports are reserved in blocks. A test process locks a block by listening on the block's first
+//! port until it exits.
 
 use std::collections::hash_map::RandomState;
 use std::hash::{BuildHasher, Hasher};

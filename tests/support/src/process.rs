@@ -1,10 +1,11 @@
 //! Runs child processes that are killed when their test ends, even if the test panics or is killed.
 //!
-//! Each child runs under a small shell that waits on a pipe from this process. The pipe closes when [`Supervised`] is
-//! dropped, when the test binary exits (statics are never dropped) or when the test binary is killed. The shell then kills
-//! the child and removes its directory. The shell has its own process group, so it survives Ctrl-C and can still clean up.
-//! `PR_SET_PDEATHSIG` is unsuitable: it fires when the spawning *thread* exits, and a shared broker outlives the thread that
-//! started it.
+//! Each child runs under a small shell that waits on a pipe from this process. When the pipe closes, the shell kills the
+//! child and removes the child's directory. The pipe closes when [`Supervised`] is dropped. It also closes when the test
+//! binary exits or is killed, which covers values in statics, as those are never dropped.
+//!
+//! The shell has its own process group, so it survives Ctrl-C and can still clean up. `PR_SET_PDEATHSIG` cannot replace the
+//! shell: it fires when the spawning *thread* exits, and a shared broker must outlive the thread that started it.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};

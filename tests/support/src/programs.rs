@@ -24,7 +24,7 @@ pub fn repo() -> &'static Path {
     package.ancestors().nth(2).unwrap()
 }
 
-/// Runs `scripts/NAME` once for these arguments and returns the path it prints.
+/// Runs `scripts/NAME` and returns the path that it prints. The result is cached for each list of arguments.
 pub fn script(name: &str, args: &[&str]) -> PathBuf {
     static DONE: Mutex<Option<HashMap<String, PathBuf>>> = Mutex::new(None);
     toolchain::require_script(name, args);
@@ -59,7 +59,7 @@ pub fn properties(dir: &Path, name: &str, lines: &[String]) -> PathBuf {
     path
 }
 
-/// Writes the properties file of a [`Program::connect_worker`] that uses this converter for keys and values. The worker's
+/// Writes the properties file for a [`Program::connect_worker`], with `converter` for both keys and values. The worker's
 /// REST API listens on `port`, or on any free port if `port` is 0.
 pub fn worker_properties(dir: &Path, bootstrap: &str, converter: &str, port: u16) -> PathBuf {
     let lines = [
@@ -250,7 +250,8 @@ impl Running {
     /// Waits for a line that satisfies `wanted`, and returns the first such line.
     pub fn line(&self, what: &str, wanted: impl Fn(&Value) -> bool) -> Value {
         super::eventually(self.limit, &format!("{}: {what}", self.name), || {
-            // Check the process first: in the other order, it could print the line and exit between the two checks.
+            // Check whether the process is running before reading its output. Otherwise it could print the line and exit
+            // between the two checks.
             let running = self.process.is_running();
             let found = self.lines().into_iter().find(|line| wanted(line));
             assert!(

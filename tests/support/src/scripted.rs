@@ -1,9 +1,9 @@
 //! A mock broker whose responses a script controls. It can respond normally, twice, out of order, with garbage, in pieces, or
 //! never.
 //!
-//! Requests from the control plane, whose client id is `sizegate` or starts with `sizegate-`, get normal responses and bypass
-//! the script. A test therefore scripts only its own connections. To script the control plane too, for example to simulate
-//! stale metadata, use [`Broker::start_with_control_script`].
+//! Requests from the control plane bypass the script and get normal responses, so a test scripts only its own connections.
+//! The control plane is recognised by its client id, which is `sizegate` or starts with `sizegate-`. To script its requests
+//! too, for example to simulate stale metadata, use [`Broker::start_with_control_script`].
 
 mod cluster;
 
@@ -66,7 +66,7 @@ pub type Script = dyn Fn(&Request, &Cluster) -> Option<Vec<Step>> + Send + Sync;
 
 /// A running scripted broker. By default, it is node 1 and the only node.
 pub struct Broker {
-    /// The broker's initial view of the cluster. Scripts also see later changes by [`Self::update`].
+    /// The broker's initial view of the cluster. [`Self::update`] changes the view that scripts receive, but not this field.
     pub cluster: Cluster,
     current: Arc<Mutex<Arc<Cluster>>>,
     control_counts: Arc<Mutex<HashMap<i16, usize>>>,
@@ -104,7 +104,8 @@ impl Broker {
         script: impl Fn(&Request, &Cluster) -> Option<Vec<Step>> + Send + Sync + 'static,
         control: impl Fn(&Request, &Cluster) -> Option<Vec<Step>> + Send + Sync + 'static,
     ) -> Self {
-        // A child process that is being started can briefly hold the socket with which `free_ports` tested the port.
+        // Retry, because `free_ports` tests the port by binding it, and a child process that another test is spawning can
+        // briefly inherit that socket.
         let listener = super::eventually(Duration::from_secs(60), "the port is free", || {
             std::net::TcpListener::bind(cluster.address).ok()
         });
@@ -217,7 +218,7 @@ impl Broker {
         self.arriving.bytes.load(Ordering::SeqCst)
     }
 
-    /// Returns the number of requests whose connection closed before they were complete.
+    /// Returns the number of requests that were only partly received when their connection closed.
     pub fn truncated_requests(&self) -> usize {
         self.arriving.cut_off.load(Ordering::SeqCst)
     }
@@ -420,7 +421,7 @@ pub fn share_fetch_response(
         .with_responses(vec![topic])
 }
 
-/// Returns a normal broker's response, or `None` if it sends none (acks 0).
+/// Returns the response that a normal broker would send, or `None` for `acks=0` or a request that this mock does not support.
 pub fn default_response(request: &Request, cluster: &Cluster) -> Option<Vec<u8>> {
     match ApiKey::try_from(request.api_key).ok()? {
         ApiKey::ApiVersions if request.version > 4 || request.version < 0 => {

@@ -1,4 +1,4 @@
-//! An S3 server inside the test process that stores objects in memory and injects the faults that a test scripts.
+//! A mock S3 server that runs in the test process. It stores objects in memory, and injects the faults that a test scripts.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::io::{BufRead, BufReader, Read, Write};
@@ -32,15 +32,16 @@ pub enum Fault {
     ResetBeforeBody,
     /// Processes the request after a delay of one second. Works only with [`S3::set_persistent_fault`].
     Delayed,
-    /// Processes the request normally. This lets a script skip a request.
+    /// Processes the request normally. Use this in a script to apply the next fault to a later request.
     NoFault,
-    /// Processes the request after the test cancels the token. [`S3::seen`] counts the waiting request as `HELD`.
+    /// Processes the request after the test cancels the token. While the request waits, [`S3::request_count`] counts it
+    /// under the method `HELD`.
     Held(CancellationToken),
 }
 
 #[derive(Default)]
 pub struct Bucket {
-    /// A method, and the fault for every request with it.
+    /// An HTTP method, and the fault to inject into every request that uses that method.
     always: Option<(String, Fault)>,
     /// Whether listing is denied. As on S3, a missing object then returns 403 instead of 404.
     denies_missing: bool,
@@ -302,8 +303,8 @@ impl S3 {
     }
 }
 
-/// Returns whether a request is counted and subject to faults. Requests for markers, the periodic listing of topics and
-/// the listing that confirms one object's size are always served.
+/// Returns whether a request is counted and subject to faults. Three kinds of request are exempt: requests for markers, the
+/// periodic listing of topics, and the listing that confirms one object's size.
 fn is_scripted(path: &str) -> bool {
     !["/=topic", "/=keys/", "delimiter=", "start-after="]
         .iter()

@@ -45,8 +45,8 @@ pub fn program() -> &'static str {
     })
 }
 
-/// Builds the binary in this directory when Cargo runs the end-to-end package directly, because that package does not depend
-/// on the binary. The test scripts build the binary themselves and set `BINARY_IS_BUILT`.
+/// Builds the binary in `directory` if the end-to-end tests were started directly with Cargo. Cargo does not build it in that
+/// case, because their package does not depend on it. The test scripts build the binary themselves and set `BINARY_IS_BUILT`.
 fn build_if_needed(directory: &Path) {
     let is_e2e = std::env::var_os("CARGO_PKG_NAME").is_some_and(|name| name == "sizegate-e2e");
     let cargo = std::env::var_os("CARGO")
@@ -63,7 +63,7 @@ fn build_if_needed(directory: &Path) {
         if profile == "debug" { "dev" } else { profile },
     ]);
     build.arg("--target-dir").arg(directory.parent().unwrap());
-    // Build scripts watch some of the variables that Cargo sets for a test, and would run again.
+    // Remove the variables that Cargo set for this test. Build scripts watch some of them, and would otherwise run again.
     for (name, _) in std::env::vars_os() {
         if name.to_str().is_some_and(|name| {
             name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_")
@@ -171,7 +171,7 @@ impl Sizegate {
         });
     }
 
-    /// Returns the log so far, from both streams, after the queued lines have been written.
+    /// Waits until the queued log lines have been written, then returns the standard output and standard error so far.
     pub fn log(&self) -> String {
         eventually(HANG_TIMEOUT, "the log's thread is idle", || {
             (!self.process.is_thread_busy("log")).then_some(())
@@ -369,8 +369,8 @@ impl Metrics {
         }
     }
 
-    /// Returns the sum of the samples of `name` that have these labels, or 0 if there are none. `name` omits the `sizegate_`
-    /// prefix.
+    /// Sums the samples of the metric `name` that have these labels, and returns 0 if there are none. Pass `name` without
+    /// the `sizegate_` prefix.
     pub fn sum(&self, name: &str, labels: &[(&str, &str)]) -> f64 {
         let name = format!("sizegate_{name}");
         let has = |have: &Vec<(String, String)>| {

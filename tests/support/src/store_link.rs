@@ -1,4 +1,5 @@
-//! A TCP link between sizegate and a real object store, which can be cut, throttled or replaced by a web server.
+//! A TCP relay between sizegate and a real object store. A test can cut or throttle the link, or make it respond like an
+//! unrelated web server.
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
@@ -19,9 +20,9 @@ pub enum Condition {
     Down,
     /// Connections stay open, and nothing is forwarded.
     Stalled,
-    /// Another server answers with this status line and body.
+    /// The link itself responds with this HTTP status line and body, as an unrelated web server would.
     Responds(&'static str, &'static str),
-    /// All connections share this many bytes per second.
+    /// The link carries at most this many bytes per second, across all connections.
     Throttled(u64),
 }
 

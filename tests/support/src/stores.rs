@@ -1,4 +1,5 @@
-//! Runs real object stores (two different S3 servers and Azurite), and accesses them with clients independent of sizegate's.
+//! Runs real object stores: two different S3 servers and Azurite. Tests access them with clients that share
+//! no code with sizegate.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Lines, Write};
@@ -149,7 +150,8 @@ fn port_of(server: Server) -> u16 {
     let mut command = match server {
         Server::Moto => {
             let python = programs::script("install/object-stores.sh", &["moto"]);
-            // Moto's launcher contains the path of the checkout that installed it, and checkouts can share a cache.
+            // Run Moto as a module. Its launcher script hard-codes the path of the checkout that installed it, which may be
+            // another checkout that shares the cache.
             let mut command = Command::new(python);
             command.args(["-m", "moto.server", "-H", "127.0.0.1", "-p", &port_text]);
             command
@@ -215,7 +217,7 @@ impl Bucket {
         format!("127.0.0.1:{}", self.port)
     }
 
-    /// Starts a link to the server, and returns it with the configuration that reaches the bucket through it.
+    /// Starts a [`StoreLink`] to the server. Returns the link, and the configuration that makes sizegate connect through it.
     pub fn behind_link(&self) -> (StoreLink, String) {
         let link = StoreLink::start(self.port);
         let address = |port: u16| format!("127.0.0.1:{port}");
@@ -318,7 +320,8 @@ impl S3Client {
     }
 }
 
-/// One test's store of either kind, accessed without going through sizegate. Keys are relative to the store's folder.
+/// One test's store: a local folder or an S3 bucket. Its methods bypass sizegate, and take keys relative to
+/// the store's root folder.
 pub enum Store {
     Folder(PathBuf),
     Bucket(Bucket),
@@ -400,7 +403,7 @@ impl Store {
     }
 }
 
-/// Returns whether a key or path is that of a marker, which sizegate keeps in addition to the values' objects.
+/// Returns whether a key or path names one of sizegate's markers, rather than an offloaded value.
 pub fn is_marker(key: impl AsRef<std::path::Path>) -> bool {
     let mut parts = key.as_ref().iter().filter_map(|part| part.to_str());
     // Match by prefix, because a file that is still being written has a suffix.

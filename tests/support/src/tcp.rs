@@ -12,7 +12,7 @@ pub fn listen(serve: impl Fn(&TcpStream) -> io::Result<()> + Send + Sync + 'stat
     listen_while(|| true, serve)
 }
 
-/// Listens like [`listen`], but closes the port when a connection arrives and `is_open` returns false.
+/// Listens like [`listen`], but calls `is_open` whenever a connection arrives, and closes the port if it returns false.
 pub fn listen_while(
     is_open: impl Fn() -> bool + Send + 'static,
     serve: impl Fn(&TcpStream) -> io::Result<()> + Send + Sync + 'static,
@@ -29,8 +29,8 @@ pub fn listen_while(
     address
 }
 
-/// Connects to `server` and runs both directions concurrently. Each function receives its source and its destination.
-/// Both sockets are shut down as soon as either function returns.
+/// Connects to `server`, and runs `requests` and `responses` concurrently. Each function is given the socket to read from
+/// and the socket to write to. Both sockets are shut down as soon as either function returns.
 pub fn forward(
     client: &TcpStream,
     server: impl ToSocketAddrs,

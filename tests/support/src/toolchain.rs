@@ -2,7 +2,7 @@
 
 use crate::LATEST_KAFKA;
 
-/// The variable that is set while the tests outside `external` modules run.
+/// The environment variable that is set while the Rust-only tests run. These are the tests outside `external` modules.
 const RUST_ONLY: &str = "RUST_ONLY_TESTS";
 /// The variable that is set while `make test` runs the tests in `tests/core-tests.txt`.
 const CORE: &str = "CORE_TESTS";
@@ -29,7 +29,7 @@ pub fn require(tool: &str) {
 /// Returns `program` after checking that it is on the `PATH`.
 ///
 /// # Panics
-/// Panics with a message that names the program and the suites that do not need it.
+/// Panics if the program is missing. The message names the program and the test suites that can run without it.
 pub fn installed(program: &str) -> &str {
     let path = std::env::var_os("PATH").unwrap_or_default();
     assert!(
@@ -50,7 +50,7 @@ pub(crate) fn require_script(name: &str, args: &[&str]) {
         "this test needs {script}, so it must not be listed in tests/core-tests.txt: `make test` uses only the \
          broker and the Java client of Kafka {LATEST_KAFKA}"
     );
-    // The scripts check their tools only when the cache is empty.
+    // Check for `java` here, because the install scripts check their tools only when their cache is empty.
     if is_java {
         installed("java");
     }

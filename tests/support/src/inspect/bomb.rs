@@ -8,7 +8,7 @@ use super::make::{XERIAL_HEADER, varint, xerial_chunk};
 
 const GIBIBYTE: usize = 1 << 30;
 
-/// Returns the bytes before and after the value in a record whose value is `zeros` zero bytes.
+/// Encodes a record with a value of `zeros` zero bytes, and returns only the bytes before the value and the bytes after it.
 fn record_head_and_tail(zeros: usize) -> (Vec<u8>, Vec<u8>) {
     let mut head = vec![0, 0, 0];
     head.extend(varint(-1));
@@ -18,7 +18,7 @@ fn record_head_and_tail(zeros: usize) -> (Vec<u8>, Vec<u8>) {
     (record, vec![0])
 }
 
-/// Writes a record whose value is `zeros` zero bytes to an encoder.
+/// Writes one record to an encoder. The record's value consists of `zeros` zero bytes.
 fn write_record(out: &mut impl Write, zeros: usize) {
     let (head, tail) = record_head_and_tail(zeros);
     out.write_all(&head).unwrap();
@@ -52,7 +52,7 @@ fn zstd_bomb() -> Vec<u8> {
     encoder.finish().unwrap()
 }
 
-/// Returns one lz4 frame that repeats a compressed block of zeros, with the record's head and tail in uncompressed blocks.
+/// Returns one lz4 frame that repeats a compressed block of zeros. The record's head and tail are in uncompressed blocks.
 fn lz4_bomb() -> Vec<u8> {
     let (head, tail) = record_head_and_tail(GIBIBYTE);
     let mut frame = vec![0x04, 0x22, 0x4d, 0x18, 0x60, 0x70, 0x73];
@@ -103,7 +103,7 @@ fn snappy_bomb() -> Vec<u8> {
     block
 }
 
-/// Returns the payload of one 1 GiB record in each codec that compresses it to a few megabytes at most.
+/// Returns one 1 GiB record compressed with gzip, zstd and lz4. Each payload is at most a few megabytes.
 pub fn small_bombs() -> [(Codec, Vec<u8>); 3] {
     [
         (Codec::Gzip, gzip_bomb()),

@@ -20,8 +20,8 @@ impl Program {
         }
     }
 
-    /// Prepares a class in `tests/clients/java`, with all of the broker's jars. OAuth tokens need Jackson, which
-    /// kafka-clients does not include.
+    /// Prepares a class in `tests/clients/java`, with all of the broker's jars. Use this for OAuth clients, because they
+    /// need Jackson, and kafka-clients does not include it.
     pub fn java_with_broker_jars(class: &str, version: &str) -> Self {
         Self::jvm(class, version, "broker")
     }
@@ -53,7 +53,7 @@ impl Program {
     }
 }
 
-/// Returns a shell-quoted `java` command for this set of jars, to which the caller appends a main class.
+/// Returns a shell-quoted `java` command line that uses this set of jars. The caller appends the main class.
 pub fn java_command_line(version: &str, set: &str) -> String {
     format!("java '{}'", arguments(version, set).join("' '"))
 }
@@ -76,8 +76,8 @@ pub fn parse_with_kafka<T: DeserializeOwned>(
     serde_json::from_value(lines.into()).unwrap()
 }
 
-/// Returns the JVM options, followed by the class path. Every class path starts with that of a plain client, so that all sets
-/// can use the same class data sharing archive.
+/// Returns the JVM options, followed by the class path. Every class path starts with the jars of a plain client, so that all
+/// programs can use the same Class Data Sharing (CDS) archive.
 fn arguments(version: &str, set: &str) -> Vec<String> {
     let (classes, jars) = match set {
         "client" => (None, "client"),
@@ -86,8 +86,8 @@ fn arguments(version: &str, set: &str) -> Vec<String> {
         "reference" => (Some(set), "broker"),
         _ => (Some(set), set),
     };
-    // Kafka's reader allocates and zeroes any size that a malformed batch declares. Such a batch fails with any heap size, so
-    // a small heap is sufficient.
+    // Kafka's reader allocates and zeroes a buffer of whatever size a malformed batch declares. A larger heap would not make
+    // such a batch valid, so the reader gets a small one.
     let heap = if set == "reference" { "128m" } else { "1g" };
     let programs = script("install/java-classes.sh", &["client", version]);
     let client = script("install/kafka-libs.sh", &[version, "client"]);

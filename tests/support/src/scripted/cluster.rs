@@ -46,7 +46,8 @@ pub struct Cluster {
     pub message_max_bytes: Option<u64>,
     /// Whether DescribeConfigs fails with `TOPIC_AUTHORIZATION_FAILED (29)`.
     pub forbids_configs: bool,
-    /// If set, every PLAIN login succeeds and lasts this long; 0 means indefinitely. Otherwise scripts handle SASL.
+    /// The lifetime of a SASL session, where 0 means unlimited. If set, every PLAIN login succeeds. If unset, the script
+    /// must handle SASL.
     pub session_lifetime_ms: Option<i64>,
 }
 
