@@ -255,7 +255,8 @@ impl Response {
     }
 }
 
-/// Explaining is slow with ten thousand rules, so it must not block the admin thread, which also accepts client connections.
+/// An explain request is slow if there are ten thousand rules. It must not block the admin server's thread, because that
+/// thread also accepts client connections.
 #[tokio::test]
 async fn a_slow_explain_request_does_not_block_other_requests() {
     let (resume, wait) = std::sync::mpsc::channel();
@@ -574,7 +575,8 @@ fn http_response(body: &str) -> Vec<u8> {
     format!("HTTP/1.0 200 OK\r\n{who}\r\n\r\n{body}").into_bytes()
 }
 
-/// A peer is untrusted: it may not respond, send an invalid or oversized response, or be this process itself.
+/// Peers are untrusted. A peer may be silent, or may send an invalid or oversized response. A peer's address may also point
+/// to this process itself.
 #[tokio::test]
 async fn failing_peers_are_reported_and_data_from_the_others_is_returned() {
     // The kernel accepts connections into this listener's backlog, but nothing ever responds.
@@ -846,8 +848,8 @@ async fn an_incomplete_request_times_out() {
     );
 }
 
-/// Returns whether the server responds while `silent` other connections have incomplete requests, without waiting for their 5
-/// s timeout. Makes up to five attempts, because the machine may be busy.
+/// Opens `silent` connections that send incomplete requests. Returns whether the server answers other requests before those
+/// connections time out after 5 s. Makes up to five attempts, because the machine may be busy.
 async fn is_served_beside(silent: usize) -> bool {
     for _ in 0..5 {
         let server = Server::ready().await;
@@ -878,8 +880,8 @@ async fn connections_with_incomplete_requests_do_not_delay_others() {
 #[tokio::test]
 async fn peers_that_do_not_read_their_responses_delay_no_health_check() {
     let mut state = state(Readiness::default());
-    // The response must exceed the socket buffers, but be small enough that all 16 responses start before the first times
-    // out.
+    // The response must exceed the socket buffers, so that sending it stalls. It must also be small enough that all 16
+    // responses start before the first one times out.
     state.config = Arc::new(|| json!("x".repeat(3 << 20)));
     let server = Server::start(state).await;
     let mut stalled = Vec::new();
@@ -935,7 +937,7 @@ async fn shutdown_completes_in_flight_requests_and_refuses_new_connections() {
         released.lock().unwrap().recv_timeout(HANG_TIMEOUT).unwrap();
         vec![view("orders")]
     });
-    // Bind without listening, so that the port stays reserved after the server has released it.
+    // Bind a second socket without listening on it, so that no other test can take the port after the server has released it.
     let kept = TcpSocket::new_v4().unwrap();
     kept.set_reuseaddr(true).unwrap();
     kept.bind(([127, 0, 0, 1], 0).into()).unwrap();
@@ -975,7 +977,7 @@ async fn a_peer_that_holds_its_connection_does_not_hold_up_the_shutdown() {
     let server = Server::ready().await;
     let mut stream = server.connect().await;
     stream.write_all(b"GET /livez HTTP/1.1\r\n").await.unwrap();
-    // A later connection has been served, so the server must have accepted the first one.
+    // Once this second connection is served, the server must also have accepted the first one.
     assert_eq!(server.get("/livez").await.status, 200);
     server.shutdown.cancel();
     tokio::time::timeout(HANG_TIMEOUT, server.running)

@@ -1,4 +1,4 @@
-//! Tests surveying a cluster, as `sizegate align` does, while topics are being deleted.
+//! Tests that the cluster survey behind `sizegate align` copes with topics that are deleted while it runs.
 
 use kafka_protocol::messages::ApiKey;
 use sizegate_cluster::TopicSelection;

@@ -91,7 +91,8 @@ fn the_bash_completion_completes() {
     assert_eq!(out(&output).trim(), "--drain-timeout", "{}", err(&output));
 }
 
-/// Clap wraps the help to the terminal, so a hard line break inside a paragraph would leave orphaned words.
+/// Clap wraps help text to the terminal's width, so a hard line break inside a paragraph would leave a few
+/// words on their own line.
 #[test]
 fn help_paragraphs_have_no_hard_line_breaks_and_lists_fit_80_columns() {
     fn visit(command: &clap::Command) {

@@ -41,7 +41,8 @@ impl Document {
         }
     }
 
-    /// Returns the fenced blocks of a language, without their fences and their list item's indentation.
+    /// Returns the content of each fenced code block in this language. A block inside a list item is returned
+    /// without its indentation.
     pub fn blocks(&self, language: &str) -> Vec<String> {
         let mut blocks = Vec::new();
         let mut lines = self.text.lines();
@@ -72,7 +73,8 @@ impl Document {
         spans
     }
 
-    /// Returns the command lines in blocks and spans, without comments and leading variables.
+    /// Returns the command lines in shell blocks and inline code spans. Comments and leading `SIZEGATE_*`
+    /// assignments are removed.
     fn command_lines(&self) -> Vec<String> {
         let blocks = self.blocks("sh").join("\n");
         let spans = self.spans();
@@ -151,7 +153,7 @@ fn the_index_links_to_every_page_of_the_manual() {
     }
 }
 
-/// The guide's commands run against a real broker in `external::readme`.
+/// `external::readme` runs the guide's commands against a real broker, so this comparison validates the README's commands too.
 #[test]
 fn the_quick_start_uses_the_commands_of_the_getting_started_guide() {
     let guide = document("docs/getting-started.md").blocks("sh").join("\n");
@@ -191,7 +193,7 @@ fn every_alert_names_the_troubleshooting_section_that_explains_it() {
     }
 }
 
-/// Returns the address of a stand-in for a running proxy's admin server, which is always ready.
+/// Returns the address of a mock admin server that always reports that the proxy is ready.
 fn ready_admin() -> SocketAddr {
     static ADDRESS: LazyLock<SocketAddr> = LazyLock::new(|| {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -211,7 +213,8 @@ fn ready_admin() -> SocketAddr {
     *ADDRESS
 }
 
-/// Runs `sizegate check` and `check --ready` on a configuration, with a temporary file in place of each file in `/run/secrets`.
+/// Asserts that `sizegate check` and `check --ready` accept a configuration. Paths in `/run/secrets` are
+/// replaced with temporary files.
 fn assert_accepted(name: &str, config: &str) {
     let folder = tempfile::tempdir().unwrap();
     let certs = Certs::generate(folder.path());
@@ -256,7 +259,8 @@ fn has_section(config: &str, key: &str) -> bool {
     config.lines().any(|line| line.starts_with(&start))
 }
 
-/// A block may be a fragment, so the test prepends minimal versions of the sections that it needs.
+/// A YAML block may show only part of a configuration, so the test prepends a minimal version of any required
+/// section that is missing.
 #[test]
 fn every_documented_configuration_is_valid() {
     let mut count = 0;
@@ -384,7 +388,7 @@ fn every_relative_link_points_to_an_existing_file_and_heading() {
     assert!(count > 30, "{count}");
 }
 
-/// `make dist` also fails on a dead link, but only after it has compiled the release.
+/// `make dist` also detects a link to a file that is not packaged, but only after compiling the release. This test fails sooner.
 #[test]
 fn every_linked_file_is_in_the_release_packages() {
     let root = programs::repo().canonicalize().unwrap();

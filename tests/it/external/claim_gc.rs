@@ -47,8 +47,7 @@ impl Setup {
         }
     }
 
-    /// Returns the claim check configuration. `gc` may collect an object that is older than half the retention plus the
-    /// grace.
+    /// Returns the claim check configuration. `gc` may collect an object once its age exceeds `retention / 2 + grace`.
     fn claims(&self) -> String {
         format!(
             "claim_check:\n{}  keys: [{{id: k1, secret: '{SECRET}'}}]\n  retention: {}\n  grace: 2s\n\
@@ -159,7 +158,7 @@ fn gc_moves_unreferenced_objects_to_the_trash_and_deletes_them_later() {
         );
         let back: Vec<String> = setup.store.keys();
         assert!(keys.iter().all(|key| back.contains(key)), "{back:?}");
-        // The objects may become old enough in different seconds, so add up the results of several runs.
+        // The two objects may reach the minimum age at different times, so add up the results of several runs.
         let (mut moved, mut gone) = (0, 0);
         eventually(HANG_TIMEOUT, "both objects are in the trash again", || {
             moved += numbers(&setup.gc(&["--apply"], 0), NUMBERS)[2];
@@ -210,7 +209,8 @@ fn objects_of_topics_whose_tickets_were_not_read_are_left_alone() {
     assert!(produce(&mut connection, &topic, random(100_000, 8)));
     let other = setup.kafka.topic("others", 1, &[]);
     let key = setup.store.keys().remove(0);
-    // Write last the object that the test waits for, so that both are old enough when that one is.
+    // Write the object of `other` last, because the test waits only for that one to be old enough. The object of `gone` is
+    // then old enough too.
     for name in ["gone", &other.name] {
         setup
             .store
@@ -225,7 +225,8 @@ fn objects_of_topics_whose_tickets_were_not_read_are_left_alone() {
     let left = setup.gc(&[], 0);
     assert_eq!(of(&left, &other.name, "left"), Some(1), "{left:#}");
     assert_eq!(of(&left, gone, "left"), Some(1));
-    // Such objects are collected only if their topic is named, or with `--gone-topics` if the topic does not exist.
+    // `gc` collects such an object only in two cases: its topic is named on the command line, or its topic does not exist
+    // and `--gone-topics` is set.
     eventually(HANG_TIMEOUT, "the object is old enough to collect", || {
         let done = setup.gc(&[&other.name, "--apply"], 0);
         (of(&done, &other.name, "into_trash") == Some(1)).then_some(())
@@ -235,13 +236,13 @@ fn objects_of_topics_whose_tickets_were_not_read_are_left_alone() {
     assert_eq!(of(&done, &topic.name, "with_ticket"), Some(1));
 }
 
-/// The object was unreferenced when `gc` read the topics, and gets a new ticket before `gc` acts on it.
+/// The object is unreferenced when `gc` reads the topics, but gets a new ticket before `gc` acts on it.
 #[test]
 fn gc_keeps_an_object_whose_value_is_produced_again_during_the_run() {
     for (method, retention, outcome) in [
         // `gc` has read the topics and is about to list the objects. The new ticket reuses the object, which is still recent.
         ("GET", "10m", "young"),
-        // `gc` is about to move an old object, which the proxy rewrites for the new ticket.
+        // `gc` is about to move an old object to the trash. The proxy then rewrites the object for the new ticket.
         ("HEAD", "2s", "written_again"),
     ] {
         let s3 = S3::start();
@@ -312,9 +313,11 @@ fn named(kafka: &Kafka, store: &Store, topic: &Topic) -> BTreeSet<String> {
     keys
 }
 
-/// Sends each value to partition 0, whose tickets the test deletes immediately, and later resends most values to partition 1,
-/// whose tickets are kept. By then the object may be recent, old, about to be moved, in the trash or deleted. No value is
-/// sent a third time, so a wrongly deleted object stays missing.
+/// Sends each value to partition 0, where the test deletes tickets immediately. Later sends most values again to partition
+/// 1, where tickets are kept.
+///
+/// At the second send, the object may be in any state: recent, old, about to be moved, in the trash or deleted. No value is
+/// sent a third time, so an object that `gc` deletes by mistake stays missing.
 fn send_twice(
     setup: &Setup,
     proxy: &Sizegate,
@@ -337,7 +340,8 @@ fn send_twice(
         }
         send(&mut connection, 0, seed);
         if seed % 4 != 0 {
-            // The delay is between 1 and 11 s, and an object can be collected after 7 s.
+            // The delay ranges from 1 to 11 s, so some values are resent before the minimum age for
+            // collection (7 s) and some after it.
             let due = Duration::from_millis(1_000 + seed * 997 % 10_000);
             let at = again.partition_point(|(other, _)| *other < Instant::now() + due);
             again.insert(at, (Instant::now() + due, seed));
@@ -377,7 +381,8 @@ fn gc_deletes_no_referenced_object_while_producers_are_running() {
                 let done = setup.gc(&["--apply", "--trash-for", "1s"], 0);
                 let all = moved.iter_mut().zip(count(&done));
                 all.for_each(|(sum, n)| *sum += n);
-                // Stop waiting if too few objects are deleted, so that the assertions below can report any lost ones.
+                // If too few objects have been deleted after half the timeout, stop waiting anyway, so that the assertions
+                // below can report any lost objects.
                 let is_in_vain = began.elapsed() > HANG_TIMEOUT / 2;
                 (moved[2] >= 60 && (moved[4] >= 30 || is_in_vain)).then_some(())
             },
@@ -388,7 +393,7 @@ fn gc_deletes_no_referenced_object_while_producers_are_running() {
     assert!(named.len() > 10, "{}", named.len());
     let verified = setup.run(&["verify", &topic.name]);
     assert_eq!(verified.code, 0, "{verified:?}");
-    // A final run restores the objects in the trash that have been referenced again.
+    // A final run restores any object that is in the trash but has a new ticket.
     setup.gc(&["--apply"], 0);
     let keys: BTreeSet<String> = setup.store.keys().into_iter().collect();
     let lost: Vec<&String> = named.difference(&keys).collect();

@@ -8,7 +8,7 @@ use uuid::Uuid;
 
 use crate::external::control_plane::{HANG_TIMEOUT, Running};
 
-/// A refresh interval so long that only on-demand lookups can observe a change.
+/// A refresh interval that is longer than the test, so that only an on-demand lookup can observe a change.
 const NO_REFRESH: (&str, &str) = ("CLUSTER__ADMIN__REFRESH_INTERVAL", "1h");
 
 #[test]
@@ -78,14 +78,14 @@ fn a_changed_limit_is_picked_up_on_demand_and_by_the_periodic_refresh() {
     let running = Running::start(&kafka.bootstrap(), &[NO_REFRESH]).up();
     let refreshing = Running::start(&kafka.bootstrap(), &[]).up();
     let topic = running.find(&name);
-    // The largest limit exceeds the default `segment.bytes` of 1 GiB, which then becomes the effective limit.
+    // The last limit exceeds the default `segment.bytes` of 1 GiB, so the segment size becomes the effective limit.
     for (limit, in_force) in [
         (0, (0, LimitSource::Topic)),
         (1_000, (1_000, LimitSource::Topic)),
         (2_147_483_647, (1 << 30, LimitSource::Segment)),
     ] {
         kafka.alter_topic_config(&name, &[("max.message.bytes", Some(&limit.to_string()))]);
-        // The broker acknowledges a config change shortly before it applies it.
+        // Poll, because the broker acknowledges a config change shortly before it applies it.
         eventually(HANG_TIMEOUT, "an on-demand read sees the new limit", || {
             (running.read(&topic, 1).unwrap().batch_limit()? == in_force).then_some(())
         });
@@ -148,7 +148,7 @@ fn default_limits_are_tracked_per_broker() {
     let name = kafka.create_topic("inherits", 2, 2, &[]).name;
     let running = Running::start(&kafka.bootstrap(), &[NO_REFRESH]).up();
     let topic = running.find(&name);
-    // A broker acknowledges a config change before it applies it.
+    // Poll, because a broker acknowledges a config change before it applies it.
     let becomes = |node_id, limit| {
         eventually(HANG_TIMEOUT, "the broker reports the new default", || {
             let found = running.read(&topic, node_id).ok()?.batch_limit()?;

@@ -1,5 +1,5 @@
-//! Tests a three-broker cluster behind the proxy: leader hints point to the proxy for every request type and response
-//! size, and a dead bootstrap address is skipped.
+//! Tests a three-broker cluster behind the proxy. Leader hints must point to the proxy for every request type and response
+//! size. The proxy must also skip a dead bootstrap address.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use sizegate_test_support::{
 /// A timeout that only keeps a test from hanging.
 const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Three brokers, the proxy, and a topic of which each broker leads at least one partition.
+/// Three brokers, the proxy and one topic. Each broker leads at least one of the topic's partitions.
 struct Trio {
     kafka: Kafka,
     sizegate: Sizegate,
@@ -185,8 +185,8 @@ fn fetch_leader_hints_point_to_the_proxy_at_any_response_size() {
                 direct.send(&request, version);
                 direct.receive::<FetchResponse>(version).1
             };
-            // Other tests also write to the topic, so retry until the direct responses before and after the proxied one are
-            // equal.
+            // Fetch directly from the broker before and after fetching through the proxy. Retry if the two direct responses
+            // differ, because another test has then written to the topic.
             let (response, original) = eventually(
                 HANG_TIMEOUT,
                 "no concurrent write changes the response",
@@ -294,7 +294,7 @@ fn discovery_responses_list_each_broker_at_its_proxy_address() {
         trio.sizegate.node(3),
     ] {
         let mut connection = Connection::open(address.as_str());
-        // Version 0 is skipped because it requests all topics with an empty list instead of null.
+        // Skip version 0, in which an empty list rather than null requests all topics.
         for version in 1..=13 {
             let brokers = connection
                 .ask(&MetadataRequest::default().with_topics(None), version)

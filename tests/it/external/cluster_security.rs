@@ -35,12 +35,13 @@ fn every_sasl_mechanism_authenticates_and_outlasts_the_session_lifetime() {
     let running = MECHANISMS.map(|(mechanism, user)| {
         Running::start(&kafka.sasl_bootstrap(), &sasl(mechanism, user)).up()
     });
-    // A connection that does not reauthenticate is closed in every attempt, whereas a busy machine fails only some attempts.
+    // One successful attempt is enough. A control plane that does not reauthenticate would fail every attempt, whereas a
+    // busy machine fails only some.
     let is_any = (0..ATTEMPTS).any(|_| stay_up(kafka, &running, SESSION + SESSION / 3));
     assert!(is_any, "{:?}", running.map(|one| one.cluster.status()));
 }
 
-/// Returns whether all control planes stay up for `time` without the broker expiring a session.
+/// Returns whether all control planes stay up for `time`, and no SASL session expires on the broker during that time.
 fn stay_up(kafka: &Kafka, running: &[Running], time: Duration) -> bool {
     let expired = || kafka.log(1).matches("expired").count();
     // Wait for recovery first: a control plane that went down in the previous attempt would fail this one immediately.
@@ -203,7 +204,7 @@ fn stored_batches_are_read_with_our_credentials_once_read_is_granted() {
             Ok(batches.next().await?.map(|batch| batch.bytes.len()))
         })
     };
-    // Retry on timeouts, because the handshake with a cold broker can be slow.
+    // Retry on timeouts, because the handshake with a newly started broker can be slow.
     let read = || {
         eventually(
             HANG_TIMEOUT,

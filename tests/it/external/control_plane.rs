@@ -21,7 +21,8 @@ pub struct Running {
     pub cluster: Cluster,
     shutdown: CancellationToken,
     thread: Option<JoinHandle<()>>,
-    /// The runtime for the test's calls. Like the sessions' runtime, it is separate from the control plane's.
+    /// The runtime for the test's calls. It is separate from the control plane's runtime, as the runtime of client sessions
+    /// is in the product.
     runtime: Runtime,
 }
 
@@ -47,12 +48,12 @@ impl Running {
         self
     }
 
-    /// Runs a future as a session would, on a different runtime from the control plane's.
+    /// Runs a future outside the control plane's runtime, as a client session would.
     pub fn wait<T>(&self, what: impl Future<Output = T>) -> T {
         self.runtime.block_on(what)
     }
 
-    /// Waits for an error and returns it. Timeouts are ignored, because the handshake with a cold broker can be slow.
+    /// Waits for an error and returns it. Timeouts are ignored, because the handshake with a newly started broker can be slow.
     pub fn error(&self) -> String {
         eventually(HANG_TIMEOUT, "an error", || {
             let error = self.cluster.status().error;

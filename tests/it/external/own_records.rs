@@ -1,5 +1,5 @@
-//! Tests sizegate's internal producer: each record is stored once, in order and at its acknowledged offset despite broker
-//! failures, and callers are never blocked.
+//! Tests sizegate's internal producer. Even if a broker fails, each record must be stored once, in order and at its
+//! acknowledged offset. Callers must never be blocked.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

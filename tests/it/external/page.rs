@@ -1,5 +1,5 @@
-//! Drives the page at `/` in Chromium with mouse and keyboard, against a real cluster with refusals and against a thousand
-//! topics with hostile names. The checks are in `tests/browser`.
+//! Tests the status page in Chromium, with mouse and keyboard. The scenarios include a real cluster with refusals, and a
+//! simulated one with a thousand topics and hostile strings. The checks are in `tests/browser`.
 
 mod attention;
 mod harm;
@@ -65,11 +65,11 @@ fn assert_all_passed(output: &Output, at_least: usize) {
     assert!(output.lines.len() >= at_least, "{:?}", output.lines);
 }
 
-/// Kafka's value for "no timestamp". With an old timestamp, retention would delete a batch. With the current time, a batch
-/// that is built slowly would be reported as lingering.
+/// Kafka's value for "no timestamp". A real timestamp is unsuitable: an old one would make retention delete the batch, and
+/// the current time would make sizegate report a slowly built batch as lingering.
 const NO_TIME: i64 = -1;
 
-/// Opens a connection with this client id, and reports this client library in ApiVersions.
+/// Opens a connection with this client id, and sends the software name and version in an ApiVersions request.
 fn connect(sizegate: &Sizegate, id: &str, software: &str, version: &str) -> Connection {
     let mut connection = Connection::open(sizegate.node(1).as_str());
     connection.client_id = Some(id.into());
@@ -161,14 +161,14 @@ impl<'a> Shop<'a> {
         assert_eq!(observed, [0, 0, 0, 0]);
         let refused = send(&mut library, EVENTS, &[64_000, 70_000, 66_000, 181_000]);
         assert_eq!(refused, [0, 10, 10, 10]);
-        // The page lists five kinds of refusals, and the claim check adds one.
+        // The page shows at most five refusal groups, so leave room for the group that the claim check traffic adds.
         assert_eq!(send(&mut invoicing, EVENTS, &[80_000]), [10]);
         assert_eq!(send(&mut checkout, "orders", &[2_400_000]), [10]);
         vec![checkout, invoicing, library]
     }
 
-    /// Runs a real producer whose large records wait needlessly for `linger.ms`. Retries until the proxy detects this,
-    /// because a busy machine can delay all records equally.
+    /// Runs a real producer whose large records wait needlessly for `linger.ms`, and repeats the run until the proxy detects
+    /// this. One run may not be enough, because a busy machine can delay the small records as much as the large ones.
     fn linger(&self) {
         eventually(HANG_TIMEOUT, "a lingering record is detected", || {
             Program::java("TimedLoad", LATEST_KAFKA)
@@ -185,7 +185,7 @@ impl<'a> Shop<'a> {
         });
     }
 
-    /// Simulates a stuck consumer, which repeatedly fetches the same batch because it exceeds the fetch size.
+    /// Simulates a stuck consumer by repeatedly fetching a batch that is larger than the fetch size.
     fn get_stuck(&self) {
         let mut checkout = connect(
             &self.sizegate,
@@ -204,7 +204,7 @@ impl<'a> Shop<'a> {
         }
     }
 
-    /// Generates claim check traffic until an object is reported missing and a consumer is held at a record.
+    /// Generates claim check traffic until the API reports both a missing object and a held record, which blocks its consumer.
     fn lend(&self) {
         let mut rounds = 0..;
         eventually(
@@ -223,7 +223,8 @@ impl<'a> Shop<'a> {
         );
     }
 
-    /// Asserts that the API reports the record gate's violations and the largest accepted record, key and value.
+    /// Asserts that the API reports the number of violations of the record gate, and the largest accepted
+    /// record, key and value sizes.
     fn assert_nearness_is_known(&self) {
         let view = self
             .sizegate
@@ -289,7 +290,8 @@ fn the_page_supports_the_on_call_workflow_in_a_real_browser() {
     assert_eq!(shop.kafka.latest_offset("orders", 0), 122);
 }
 
-/// A consumer that keeps fetching a held record until it is dropped, because a hold expires after a minute without a fetch.
+/// A consumer that repeatedly fetches a held record, because the hold would expire after a minute without a fetch. Dropping
+/// the consumer stops it.
 struct Waiting {
     is_over: Arc<AtomicBool>,
     asking: Option<JoinHandle<()>>,
@@ -402,7 +404,8 @@ async fn the_page_handles_a_thousand_topics_and_renders_hostile_names_as_text() 
     assert_all_passed(&output, 6);
 }
 
-/// Returns an admin state with 1,000 topics and 100 refusals, in which untrusted strings are set to [`HOSTILE`].
+/// Returns an admin state with 1,000 topics and 100 refusals. Strings that could come from an untrusted
+/// source are set to [`HOSTILE`].
 pub fn crowd() -> AdminState {
     let metrics = Metrics::new(1_000);
     let client = metrics.client_software(HOSTILE, HOSTILE, HOSTILE);

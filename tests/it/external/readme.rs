@@ -29,7 +29,7 @@ fn quick_start(word: &str) -> Vec<String> {
     block.lines().map(str::to_owned).collect()
 }
 
-/// Starts sizegate as the guide does, except for its ports, and returns it with its admin address.
+/// Starts sizegate with the guide's command, but on other ports. Returns the process and its admin address.
 fn started_as_shown(kafka: &Kafka, first_port: u16) -> (Supervised, std::net::SocketAddr) {
     let lines = quick_start("sizegate run --bootstrap-servers");
     let line = lines.last().unwrap();
@@ -57,7 +57,8 @@ fn started_as_shown(kafka: &Kafka, first_port: u16) -> (Supervised, std::net::So
 /// Runs a line of the guide, and returns its stdout and stderr.
 fn what_it_prints(line: &str) -> String {
     let output = shell(line).output().unwrap();
-    // Every producer must fail. One that exits with 0 has not waited for the refusal, and would print it only by chance.
+    // Only the command that creates the topic may succeed. A producer that exits with 0 has not waited for the refusal, so
+    // it would print the error only by chance.
     assert_eq!(
         output.status.success(),
         line.contains("--create"),
@@ -228,7 +229,7 @@ fn the_guide_to_tls_and_scram_works_and_its_certificate_prevents_direct_access()
             "--sync",
             &send(&sizegate.bootstrap(), "").replace(SCRAM_256_USER.0, "checkout"),
         );
-        // A producer that the broker rejects would otherwise wait for a minute.
+        // Shorten the timeout, because a producer that the broker rejects waits for a minute by default.
         let flags = if requires_certificate {
             "--max-block-ms 10000"
         } else {

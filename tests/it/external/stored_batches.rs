@@ -1,5 +1,5 @@
-//! Tests reading stored batches with the control plane's credentials. Every batch must be read once and in order, at any
-//! size, and even while records are being deleted.
+//! Tests reading stored batches with the control plane's credentials. Every batch must be read once and in order, whatever
+//! its size. This must hold even while records are being deleted.
 
 use std::time::Duration;
 
@@ -43,7 +43,7 @@ fn produce(kafka: &Kafka, topic: &Topic, partition: i32, records: Bytes) {
     assert_eq!(response[0].code, 0, "{:?}", response[0].text);
 }
 
-/// Produces eight small and large batches of one to three records each, at offsets 0 to 14.
+/// Produces eight batches of varying sizes, with one to three records each. The records get offsets 0 to 14.
 fn fill(kafka: &Kafka, topic: &Topic) {
     for (at, size) in [100, 70_000, 3_000_000, 200, 5, 900_000, 64_000, 64_001]
         .into_iter()
@@ -78,7 +78,7 @@ fn every_batch_is_read_once_in_order_and_unchanged() {
                 assert_eq!(first, [0, 1, 3, 6, 7, 9, 12, 13]);
                 assert_eq!(last, [0, 2, 5, 6, 8, 11, 12, 14]);
                 assert!(bytes(&all) == stored, "{version}, {fetch_bytes}");
-                // A range that starts and ends inside a batch returns both of those batches in full.
+                // If a range starts or ends in the middle of a batch, that whole batch is returned.
                 let mut some = Vec::new();
                 let mut batches = reader.batches(0, 4, 8);
                 while let Some(batch) = batches.next().await.unwrap() {
@@ -177,7 +177,7 @@ fn records_deleted_during_a_read_are_skipped_and_counted() {
 
 #[test]
 fn a_quota_that_withholds_a_batch_is_named_and_raising_it_helps() {
-    // The quota applies to every reader of the broker.
+    // Use a dedicated broker, because the quota would also throttle the readers of other tests.
     let kafka = Kafka::start(KAFKA_VERSIONS[1], KafkaOptions::default());
     let topic = kafka.topic("quota", 1, &[("max.message.bytes", "2000000")]);
     produce(

@@ -14,7 +14,7 @@ fn values(key: &Key) -> String {
         _ if key.path == "ignore[].finding" => "a [finding](errors.md#findings)".to_owned(),
         AcceptedValue::Section => "section".to_owned(),
         AcceptedValue::Options => "map of strings".to_owned(),
-        // The page's introduction describes patterns once.
+        // Omit the pattern syntax, because the page's introduction describes it.
         AcceptedValue::Text(allowed)
             if allowed.contains("a glob") && !allowed.contains("{main}") =>
         {
@@ -32,7 +32,7 @@ fn values(key: &Key) -> String {
     }
 }
 
-/// Removes the examples of sizes and durations, which the page's introduction gives once.
+/// Removes the example sizes and durations from a description, because the page's introduction already gives them.
 fn without_unit_examples(allowed: &str) -> String {
     let unit_examples = allowed
         .rsplit_once(" (`")

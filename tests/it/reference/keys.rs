@@ -18,17 +18,18 @@ pub struct Key {
     pub takes: AcceptedValue,
     pub is_list: bool,
     pub description: String,
-    /// The key whose description this key shares.
+    /// The path of the key that provides the description, if this key repeats a key of another section.
     pub same_as: Option<String>,
     pub default: Option<Value>,
-    /// Whether a reload applies a change. For a section, this holds for all of its keys.
+    /// Whether a reload applies a change to this key without a restart. A section is live only if all of its keys are.
     pub is_live: bool,
     /// Whether the comment of the key, or of an enclosing section, contains `[live]`.
     has_live_mark: bool,
 }
 
 impl Key {
-    /// Returns the words in backticks that are values of this key, such as `none`, rather than examples.
+    /// Returns the keywords that this key accepts, such as `none`. They are the words in backticks in its list of values,
+    /// excluding examples such as `64KiB`.
     pub fn keywords(&self) -> Vec<&str> {
         let (AcceptedValue::Text(allowed) | AcceptedValue::SectionOr(allowed)) = &self.takes else {
             return Vec::new();
@@ -45,14 +46,15 @@ pub static KEYS: LazyLock<Vec<Key>> = LazyLock::new(collect);
 
 const LIVE_MARK: &str = "[live]";
 
-/// Sections that repeat the keys of another section, which has their descriptions.
+/// The sections that repeat the keys of another section, as (copy, original). Only the original has descriptions.
 const REPEATED_SECTIONS: [(&str, &str); 3] = [
     ("rules[].limits.", "limits."),
     ("rules[].offload.redeem.except.", "rules[].clients."),
     ("rules[].offload.redeem.clients.", "rules[].clients."),
 ];
 
-/// A configuration that has every section with defaults, but sets only the required keys.
+/// A configuration that sets only the required keys. It includes every section that has default values, so
+/// that they can be observed.
 const REQUIRED_ONLY: &str = "
 cluster:
   bootstrap_servers: [a:9092]
@@ -65,7 +67,8 @@ families: {members: [{main: a, retry: [b], dead_letter: [c]}]}
 claim_check: {store: 's3://a/a', keys: [{id: a, secret_file: DIR/a}]}
 ";
 
-/// A configuration for the keys that a reload applies only if the OAuth client or the reference store stays the same.
+/// A base configuration with an OAuth client and a reference store. Some of their keys can be reloaded only if the client or
+/// the store stays the same.
 const WITH_TOKEN: &str = "
 cluster:
   bootstrap_servers: [a:9092]
@@ -87,8 +90,8 @@ const TOKEN_CHANGES: [(&str, &str); 3] = [
     ),
 ];
 
-/// Together with [`TOKEN_CHANGES`], these configurations change every key of [`REQUIRED_ONLY`]. The first keeps the SASL
-/// user and the store, because a password and store options are reloaded only for the same user and store.
+/// Configurations that differ from [`REQUIRED_ONLY`]. Together with [`TOKEN_CHANGES`], they change every key. The first one
+/// keeps the same SASL user and store, because a reload would otherwise not apply the new password and store options.
 const CHANGED: [&str; 4] = [
     "
 cluster:
@@ -161,7 +164,7 @@ pub fn load(text: &str) -> Result<Config, String> {
         .map_err(|errors| errors.to_string())
 }
 
-/// Returns `config/sizegate.yaml` with its optional keys enabled. Their lines start with `#` and no space.
+/// Returns `config/sizegate.yaml` with its optional keys uncommented. A commented-out key starts with `#` and no following space.
 pub fn annotated_file() -> String {
     let enable = |line: &str| match line.split_once('#') {
         Some((indent, key)) if indent.trim().is_empty() && !key.starts_with(' ') => {
@@ -247,12 +250,12 @@ impl Defaults {
 
     /// Returns a key's default: its effective value if the configuration does not set it.
     fn of(&self, path: &str) -> Option<Value> {
-        // A rule has `offload` or `divert` only with that action, so it takes three rules to see every default.
+        // Look in all three rules, because a rule has the `offload` or `divert` section only if it uses that action.
         (0..3).find_map(|entry| {
             let pointer = format!("/{}", path.replace("[]", &format!(".{entry}")));
             let pointer = pointer.replace('.', "/");
             let is_written = |pointer: &str| self.written.pointer(pointer).is_some();
-            // A secret that is read from a file is rendered under the key without `_file`.
+            // Check `KEY_file` too, because the effective configuration shows a secret from `KEY_file` under `KEY`.
             if is_written(&pointer) || is_written(&format!("{pointer}_file")) {
                 return None;
             }

@@ -1,7 +1,7 @@
 //! Generates `config/sizegate.schema.json` and the `config` part of the chart's `values.schema.json`.
 //!
-//! Invariant: the schemas accept everything that sizegate accepts. sizegate reads every scalar as text, so a value may
-//! have any JSON type that YAML gives it, and any value may be a `${VARIABLE}`.
+//! Invariant: the schemas accept everything that sizegate accepts. sizegate reads every scalar as text, so the schemas must
+//! allow whichever JSON type a YAML parser would give the value. They must also allow a `${VARIABLE}` in place of any value.
 
 use serde_json::{Value, json};
 use sizegate_config::AcceptedValue;
@@ -28,8 +28,8 @@ const SCALAR: [&str; 3] = ["string", "number", "boolean"];
 enum Target {
     /// A configuration file in an editor.
     File,
-    /// The chart's `config` value. Helm has already resolved merge keys. A schema error blocks an upgrade, so the syntax
-    /// of sizes, durations, booleans and list entries is left to sizegate.
+    /// The chart's `config` value, in which Helm has already resolved merge keys. This schema is lenient, because a schema
+    /// error blocks an upgrade: only sizegate checks the syntax of sizes, durations, booleans and list entries.
     Chart,
 }
 
@@ -87,7 +87,7 @@ impl Target {
         schema
     }
 
-    /// Builds the schema of a single value from the description of the values that its key allows.
+    /// Builds the schema of a scalar. `allowed` is the text that describes the values that the key accepts.
     fn scalar(self, key: &Key, allowed: &str) -> Value {
         let mut words = key.keywords();
         let prose: String = allowed.split('`').step_by(2).collect();
@@ -118,8 +118,8 @@ impl Target {
     }
 }
 
-/// Returns a regular expression that matches `value` with optional surrounding whitespace, or any text that contains a
-/// variable.
+/// Returns a regular expression that matches `value`, ignoring surrounding whitespace. It also matches any text that
+/// contains a `${VARIABLE}`.
 fn pattern(value: &str) -> String {
     format!(r"^\s*({value})\s*$|{VARIABLE}")
 }

@@ -7,9 +7,9 @@ use serde_json::{Map, Value};
 
 /// A parsed YAML document.
 pub struct Document {
-    /// The content. Aliases are expanded, but merge keys (`<<`) are kept, as some editors keep them.
+    /// The content. Aliases are expanded, but merge keys (`<<`) are not, because some editors do not expand them either.
     pub value: Value,
-    /// The line of each key, starting at 1, by dotted path. List entries are written `[]`.
+    /// The one-based line number of each key, by its dotted path. In a path, `[]` stands for a list entry.
     pub lines: HashMap<String, usize>,
 }
 

@@ -11,7 +11,7 @@ use sizegate_test_support::programs::repo;
 use super::snapshot;
 use super::snapshot::Entries;
 
-/// Lists a command under each of its names, with its flags, their values, and the exit codes in its help.
+/// Lists a command's flags, their values, and the exit codes in its help. The entries are repeated for each alias of the command.
 fn list_command(command: &clap::Command, parent: &str, entries: &mut Entries) {
     let help = command
         .get_after_help()
@@ -123,7 +123,7 @@ fn list_values(schema: &Value, path: &str, entries: &mut Entries) {
     }
 }
 
-/// The chart's schema rejects unknown values, so it lists all of them.
+/// The chart's schema rejects unknown values, so it is a complete list of the values that users can set.
 #[test]
 fn helm_values() {
     let schema =

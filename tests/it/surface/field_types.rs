@@ -13,7 +13,8 @@ use syn::{Fields, Item, Visibility};
 use super::rust::source_files;
 use super::snapshot::{self, Entries};
 
-/// Returns a type without optional spaces and module paths, which an import can change.
+/// Normalises a type name by removing insignificant spaces and module paths, so that changing an import does
+/// not change the snapshot.
 fn plain(written: &str) -> String {
     static NOISE: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"\w+ ?:: ?|\B | \B").unwrap());
     NOISE.replace_all(written, "").into_owned()
@@ -53,7 +54,8 @@ fn describe(item: &Item) -> Vec<String> {
 
 #[test]
 fn no_exported_field_changes_its_type() {
-    // A macro declares these structs, so the parser cannot see them. Their per-record size fields all have the same type.
+    // A macro declares these structs, so the parser cannot see them and their compiled types are inspected instead.
+    // `record_bytes` represents all per-record size fields, because they have the same type.
     let (limits, sizes) = (ContentLimits::default(), RecordSizes::default());
     let of_gates = [
         (

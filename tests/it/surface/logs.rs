@@ -1,7 +1,7 @@
 //! Checks the fields of log lines. They are read from the source code, because many lines appear only after rare failures.
 //!
-//! An entry is the target and the field names of one logging call. It includes neither the message nor the file, so both may
-//! change. An entry counts as present as long as some call has all of its fields.
+//! A snapshot entry lists the target and the field names of one logging call. It omits the message and the source file, so
+//! both may change. An entry counts as present as long as at least one call has all of its fields.
 
 use std::fs;
 use std::path::Path;
@@ -27,7 +27,8 @@ const MACROS: [(&str, usize); 5] = [
     ("at_level_of", 1),
 ];
 
-/// Splits the tokens after an opening parenthesis into the arguments up to the closing one.
+/// Splits the tokens of a macro call into its arguments. `tokens` starts after the opening parenthesis, and
+/// parsing stops at the closing one.
 fn arguments<'a>(tokens: &[&'a str]) -> Vec<Vec<&'a str>> {
     let (mut arguments, mut depth) = (vec![Vec::new()], 0);
     for &token in tokens {
@@ -46,7 +47,7 @@ fn arguments<'a>(tokens: &[&'a str]) -> Vec<Vec<&'a str>> {
     arguments
 }
 
-/// Returns the target or field that an argument sets, or `None` for the message, which ends the fields.
+/// Returns the target or field that an argument sets. Returns `None` for the log message, after which there are no more fields.
 fn field(argument: &[&str]) -> Option<String> {
     match argument {
         ["target", ":", target] => Some(format!("target={}", target.trim_matches('"'))),

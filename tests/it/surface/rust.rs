@@ -1,7 +1,7 @@
 //! Records the public Rust items, so that each addition is visible in review. `make compat` guards them against removal.
 //!
-//! An entry is the crate, kind and name of a `pub` item, and the number of items that share them. The `unreachable_pub` lint
-//! ensures that every such item is exported.
+//! A snapshot entry lists the crate, kind and name of a `pub` item, followed by a count if several items have the same
+//! entry. The `unreachable_pub` lint ensures that every `pub` item is really exported.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -9,7 +9,8 @@ use sizegate_test_support::programs::repo;
 /// The sorted lines of a snapshot, one for each public name.
 pub type Entries = BTreeSet<String>;
 
-/// A function that returns whether a current entry (the first argument) provides everything that a recorded entry did.
+/// A function that compares a current entry (the first argument) with a recorded one. It returns true if the current entry
+/// still provides everything in the recorded one.
 pub type Covers = fn(&str, &str) -> bool;
 
 const HEADER: &str = "# The public surface. Add entries with `make update-surface`. Never remove one: users depend on them.";

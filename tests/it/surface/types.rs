@@ -1,5 +1,6 @@
-//! Checks the members of exported types that a program can construct or match exhaustively. Adding a member breaks such a
-//! program, and `make compat` detects that only for the types that an earlier release's own programs use in this way.
+//! Checks the fields and variants of exported types that a program can construct or match exhaustively. Adding a field or
+//! variant breaks such a program. `make compat` is not enough, because it covers only the types that an earlier release's
+//! own programs use in this way.
 
 use std::fmt::Debug;
 use std::fs;
@@ -12,8 +13,8 @@ use syn::{Attribute, Fields, Ident, Item, Token, Variant, Visibility};
 use super::rust::source_files;
 use super::snapshot::{self, Entries};
 
-/// The macros that declare exported types. [`describe`] parses calls of `labelled!`, and the test inspects the compiled types
-/// of `gates!`.
+/// The macros that declare exported types. [`describe`] parses each call of `labelled!`. For `gates!`, the test inspects the
+/// compiled types instead.
 const KNOWN_MACROS: [&str; 2] = ["labelled", "gates"];
 
 fn is_exhaustive(attributes: &[Attribute]) -> bool {
@@ -44,7 +45,7 @@ fn describe_enum<'a>(
     variants: impl Iterator<Item = &'a Variant> + Clone,
 ) -> Vec<String> {
     let names = sorted(variants.clone().map(|variant| variant.ident.to_string()));
-    // A variant's fields are frozen even if its enum is non-exhaustive.
+    // Record a variant's fields even if its enum is non-exhaustive, because a program can still match those fields exhaustively.
     let with_fields =
         variants.filter(|variant| !variant.fields.is_empty() && is_exhaustive(&variant.attrs));
     let describe = |variant: &Variant| {
@@ -123,7 +124,8 @@ fn no_exhaustive_type_gains_or_loses_a_member() {
         let described = file.items.iter().flat_map(describe);
         entries.extend(described.map(|entry| format!("{package} {entry}")));
     }
-    // Each type has a single entry, so adding a member counts as removing the recorded entry, which an update never accepts.
+    // Each type has a single entry that lists all of its members. Adding a member therefore removes the old entry, and
+    // `make update-surface` never accepts a removal.
     snapshot::check("types", &entries);
 }
 

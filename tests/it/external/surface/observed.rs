@@ -1,7 +1,8 @@
 //! Checks the parts of the public surface that need a running proxy: JSON fields, exit codes and the fields of refusal
 //! messages.
 //!
-//! One scenario on a dedicated cluster populates every list and optional object, so that the result is the same in every run.
+//! A single scenario runs on a dedicated cluster. It populates every list and optional object, so that every
+//! run finds the same fields.
 
 use std::net::SocketAddr;
 use std::process::Command;
@@ -66,7 +67,8 @@ const ROUTES: [&str; 13] = [
     "config",
 ];
 
-/// The commands that take `--output json` and `--config`. The order matters, because some change state that others report.
+/// The commands that take `--output json` and `--config`. Their order matters, because some commands change the state that
+/// later ones report.
 const COMMANDS: [&str; 31] = [
     "check",
     "check --no-secrets",
@@ -101,7 +103,7 @@ const COMMANDS: [&str; 31] = [
     "claim erase loans 0 0",
 ];
 
-/// The JSON objects whose keys are data, such as the outcome of a request, instead of field names.
+/// The JSON objects whose keys are data rather than field names. For example, the keys of `outcomes` are request outcomes.
 const MAPS: [&str; 4] = [
     "outcomes",
     "fallback_records",
@@ -207,8 +209,8 @@ fn refuse_batches(kafka: &Kafka, sizegate: &Sizegate, entries: &mut Entries) {
     }
 }
 
-/// Sends one small and one oversized record to `topic`, as a client that never splits a batch. Returns the message
-/// that the admin server shows for it.
+/// Sends a batch with one small and one oversized record to `topic`, posing as a client that never splits batches. Returns
+/// the message that the admin server shows for the batch.
 fn send_mixed_batch(kafka: &Kafka, sizegate: &Sizegate, topic: &str) -> Option<String> {
     let known = admin::metadata(&mut Connection::open(kafka.bootstrap()), &[topic]);
     let topic = sizegate_test_support::Topic {
@@ -355,7 +357,8 @@ fn list_proxy(kafka: &Kafka, sizegate: &Sizegate) -> Entries {
     entries
 }
 
-/// Lists the fields that appear only after clients have misbehaved for a while, using an admin server with prepared state.
+/// Lists the fields that appear only after clients have misbehaved for a while. To avoid that wait, starts an admin server
+/// with prepared state.
 fn list_observations(entries: &mut Entries) {
     let state = crate::external::page::crowd();
     let (topic, consumer) = ("orders".to_owned(), Peer::new("app", "java", "10.0.0.7:1"));
@@ -434,7 +437,7 @@ fn assert_all_commands_are_run(command: &clap::Command, path: &str, entries: &En
     }
 }
 
-/// Runs the commands whose optional fields need prepared files instead of a cluster.
+/// Runs the commands that need no cluster, with input files that make them print their optional fields.
 fn list_offline_commands(entries: &mut Entries) {
     let dir = tempfile::tempdir().unwrap();
     let write = |name: &str, content: &str| {
@@ -541,7 +544,7 @@ fn json_fields_exit_codes_and_refusal_fields() {
         let message = send_mixed_batch(&kafka, &sizegate, topic);
         list_refusal(case, message.as_deref(), &mut refusals);
     }
-    // The second copy is a repeat, which the `divert` commands withhold.
+    // Divert the same record twice. The `divert` commands detect the second copy as a repeat and withhold it.
     let logs = sizegate_test_support::Topic {
         name: "logs".to_owned(),
         id: Default::default(),
