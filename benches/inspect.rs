@@ -1,9 +1,10 @@
 //! Measures the cost of inspecting a batch: `cargo bench --bench inspect`.
 //!
 //! * `walk`: parsing uncompressed records of about 100 bytes each (goal: 80 million per second).
-//! * `decode`: an exact inspection, compared with the decoder alone on the same payload (goal: 1.2 times the decoder's time).
-//! * `ladder`: a verdict on JSON batches of 16 and 64 KiB, under `uncompressed_bytes: 4MiB` and under a record limit that can
-//!   only be checked by parsing the records.
+//! * `decode`: an inspection that measures exact sizes, compared with only decompressing the same payload (goal: at most 1.2
+//!   times as long).
+//! * `ladder`: checking JSON batches of 16 and 64 KiB against two limits. The first is `uncompressed_bytes: 4MiB`. The second
+//!   is a record limit, which can only be checked by parsing the records.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,

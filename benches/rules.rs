@@ -35,8 +35,8 @@ use sizegate_protocol::vocabulary::{Codec, LimitSource, Size};
 const RULES: usize = 10_000;
 const TOPICS: usize = 100_000;
 
-/// Builds a configuration in which seven of every ten rules list topic names, two have a glob and one has a regular
-/// expression.
+/// Builds a configuration with this many rules. Of every ten rules, seven list topic names, two use a glob and one uses a
+/// regular expression.
 fn text(rules: usize, record_bytes: usize) -> String {
     let mut text = String::from("cluster: {bootstrap_servers: [kafka:9092]}\nrules:\n");
     for n in 0..rules {

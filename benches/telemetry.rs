@@ -1,5 +1,11 @@
-//! Measures the cost of metrics: counting one batch (alone, and with a second thread on the same topic), the size histogram
-//! compared with that of the `prometheus` crate, the request latency histogram, and a scrape of 1,000 topics.
+//! Measures the cost of metrics:
+//!
+//! * counting one batch, both alone and while a second thread counts on the same topic;
+//! * the size histogram, compared with the histogram of the `prometheus` crate;
+//! * the request latency histogram;
+//! * a scrape of 1,000 topics.
+//!
+//! Run it with:
 //!
 //!     cargo bench --bench telemetry
 #![allow(
@@ -131,7 +137,8 @@ impl LiveState for Limits {
     }
 }
 
-/// Creates the metrics of 1,000 topics: with every histogram and two codecs if `full`, and otherwise with only wire sizes.
+/// Creates the metrics of 1,000 topics. If `full` is set, each topic has every histogram and two codecs. Otherwise, it has only
+/// the histogram of wire sizes.
 fn scraped(full: bool) -> (Arc<Metrics>, Arc<dyn LiveState>) {
     let metrics = Metrics::new(1_000);
     let known: Arc<dyn LiveState> = Arc::new(Limits);

@@ -24,11 +24,12 @@ static ISSUER: LazyLock<Issuer> = LazyLock::new(|| Issuer {
     keys: Arc::new(
         Keys::new([SigningKey::new("k1", b"a signing key for the fuzz target").unwrap()]).unwrap(),
     ),
-    // The other layout has random keys, so a failure might not be reproducible.
+    // This layout derives object keys from the content. The other layout uses random keys, with which a failure might not be
+    // reproducible.
     layout: KeyLayout::Content,
 });
 
-/// Returns the batch with tickets, and the values by their object keys.
+/// Offloads the planned values. Returns the rewritten batch, and a map from object key to value.
 fn store(open: &OpenBatch, plan: &Plan) -> (Vec<Bytes>, HashMap<String, Bytes>) {
     let now = UNIX_EPOCH + Duration::from_secs(1_800_000_000);
     let (mut signed, mut objects) = (Vec::new(), HashMap::new());
@@ -134,7 +135,7 @@ fuzz_target!(|input: ([u16; 4], [u8; 3], &[u8])| {
         batch_bytes,
         ..OffloadLimits::default()
     };
-    // The fuzzer cannot sign, so every ticket in its input is forged.
+    // The fuzzer cannot compute valid signatures, so every ticket in its input is forged.
     let forged = original
         .records
         .iter()

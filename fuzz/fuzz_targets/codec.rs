@@ -1,4 +1,5 @@
-//! Checks one decoder. Its output must be within the cap and the predicted bounds, and identical when the decoder is reused.
+//! Checks one decoder. The output size must stay within `CAP_BYTES` and within the upper bounds that were predicted from the
+//! payload. Reusing the decoder must give the same output.
 
 use std::ops::ControlFlow;
 
@@ -47,7 +48,7 @@ pub fn decode(codec: Codec, payload: &[u8]) {
                 "{bytes} {bound:?}"
             );
         }
-        // A scan whose limit is the actual size must return exactly that size.
+        // If the scan's ceiling equals the decompressed size, any bound that it returns must be exactly that size.
         if let Some(bound) = scanned_bound(codec, payload, bytes) {
             assert_eq!(bound.at_most, bytes);
         }

@@ -1,5 +1,6 @@
-//! Reassembles a request that sets configs, which must still make the same changes. Also merges a refusal into arbitrary
-//! bytes that are treated as a response.
+//! Parses and reassembles a request that sets configs. The reassembled request must make the same changes as the original.
+//!
+//! The same input is also treated as a response, and merging a refusal into it must not panic.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

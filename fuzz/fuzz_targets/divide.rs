@@ -1,5 +1,5 @@
-//! Evaluates a batch under a diverting rule, and plans its diversion as the proxy does. Every record must be either copied or
-//! kept, in order and unchanged, and the batches of kept records must be within their limits.
+//! Evaluates a batch under a diverting rule, and plans its diversion as the proxy does. Every record must be either copied to
+//! the side topic or kept, without being changed or reordered. The batches of kept records must be within the rule's limits.
 #![no_main]
 
 use std::cell::RefCell;
@@ -33,7 +33,7 @@ impl Rule {
             Some(sizes[usize::from(number >> shift & 3)]).filter(|bytes| *bytes > 0)
         };
         let uncompressed_bytes = choose(2, [0, 2_500, 10_000, 60_000]);
-        // The configuration rejects a codec rule that no batch can reach.
+        // The configuration is invalid unless the codec threshold is below the limit on uncompressed bytes.
         let is_reachable = |bytes: &u64| uncompressed_bytes.is_none_or(|limit| *bytes < limit);
         Self {
             batch_bytes: choose(0, [0, 2_500, 8_000, 40_000]),
@@ -81,7 +81,8 @@ fn proxy() -> DryRun {
 
 const ADDED: (&str, &str) = ("origin", "orders");
 
-/// Checks that `part` has the next records of `expected`, numbered from zero, and a header that describes them.
+/// Checks that `part` contains the next records of `expected`, with offset deltas that start at zero. Also checks that the
+/// batch header matches those records.
 fn check_part(part: &Batch, original: Header, expected: &mut impl Iterator<Item = Record>) {
     for (offset_delta, record) in (0..).zip(&part.records) {
         assert_eq!(
@@ -136,7 +137,8 @@ fn check_copies(open: &OpenBatch, original: &Batch, removed: &[u32]) {
     assert_eq!(expected.next(), None, "a copy was lost");
 }
 
-/// Replaces every record with a placeholder, which in turn keeps the key and headers, only the key, or neither.
+/// Replaces every record with a placeholder, and checks the result. The placeholders cycle through three forms: with the key
+/// and headers, with only the key, and with neither.
 fn check_placeholders(open: &OpenBatch, original: &Batch) {
     let (mut subset, mut expected) = (Subset::new(open), Vec::new());
     for ((index, parts), record) in open.parts().zip(&original.records) {
@@ -160,7 +162,7 @@ fn check_placeholders(open: &OpenBatch, original: &Batch) {
     }
 }
 
-/// Checks the batch with which a record is redriven.
+/// Checks the single-record batch that `redrive` builds for the record at `index`.
 fn check_redrive(open: &OpenBatch, original: &Batch, index: usize) {
     let (_, parts) = open.parts().nth(index).unwrap();
     let batch = Batch::decode(&[restamp(open, &parts, &[ADDED], 7).unwrap()]);
@@ -177,7 +179,7 @@ fn check_redrive(open: &OpenBatch, original: &Batch, index: usize) {
     );
 }
 
-/// Checks the plan for a batch that exceeds its rule.
+/// Checks the diversion plan, if the batch exceeds the limits of rule `number`.
 fn check_plan(open: &OpenBatch, original: &Batch, number: u8) {
     let planned = PROXY
         .with_borrow_mut(|proxy| plan_diversion(proxy, &format!("t{number}"), &original.bytes));
@@ -194,8 +196,8 @@ fn check_plan(open: &OpenBatch, original: &Batch, number: u8) {
         None => return,
         Some(Ok(plan)) => plan,
         Some(Err(obstacle)) => {
-            // Only the codec rule may prevent a plan, unless the batch has over 4,096 records or the broker would renumber
-            // them or rebase their timestamps.
+            // Planning may fail in only three cases: the batch may violate the codec rule, it has more than 4,096 records, or
+            // the broker would rewrite its records' offset or timestamp deltas.
             let is_regular = (0..)
                 .zip(&original.records)
                 .all(|(index, record)| (record.offset_delta, record.timestamp_delta) == (index, 0));

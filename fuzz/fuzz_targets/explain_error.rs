@@ -1,4 +1,5 @@
-//! Diagnoses a pasted error. The result must be consistent, safe to print and paste, and independent of line wrapping.
+//! Fuzzes the diagnosis of an error message that a user has pasted. The diagnosis must be consistent, and safe to print and to
+//! paste into a shell. Wrapping the message's lines must not change it.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
@@ -24,7 +25,7 @@ fn check(found: &Diagnosis, given: &Question) {
     );
     assert!(given.topic.is_empty() || found.question.topic == given.topic);
     assert!(given.value_bytes.is_none() || found.question.value_bytes == given.value_bytes);
-    // The topic becomes part of shell commands and of a URL.
+    // The topic name is inserted into shell commands and a URL, so it must not contain special characters.
     let is_legal = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
     assert!(found.question.topic.chars().all(is_legal), "{found:?}");
     let output = found.text() + &found.next_step(false);
@@ -32,7 +33,7 @@ fn check(found: &Diagnosis, given: &Question) {
         !output.contains(|c: char| c.is_control() && c != '\n'),
         "{output:?}"
     );
-    // The broker rejects a size that does not fit into an INT32.
+    // A suggested size must fit into an INT32, because the broker would reject it otherwise.
     for change in found
         .causes
         .iter()

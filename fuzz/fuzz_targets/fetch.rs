@@ -22,7 +22,7 @@ impl ResponseVisitor for Fields {
     fn first(&mut self, topic: TopicKey<'_>, partition: i32, wire_bytes: u64) -> bool {
         self.lines
             .push(format!("{topic:?} {partition} {wire_bytes}"));
-        // Cover both reading and skipping a partition's other batches.
+        // The result decides whether the partition's remaining batches are read or skipped. Cover both cases.
         partition % 2 == 0
     }
 

@@ -1,4 +1,4 @@
-//! Reassembles a Produce request from all its partitions, which must stay unchanged.
+//! Parses a Produce request, and reassembles it from all its partitions. Every partition must be unchanged.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

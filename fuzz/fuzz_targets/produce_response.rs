@@ -1,4 +1,4 @@
-//! Encodes a parsed Produce response, which must then parse to the same result.
+//! Parses a Produce response, encodes it and parses it again. Both parses must give the same result.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

@@ -1,4 +1,4 @@
-//! Parses SASL exchanges. A user name must be either printable and of bounded length, or absent.
+//! Parses SASL exchanges. If a user name is extracted, it must be printable and at most 256 bytes long.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

@@ -1,5 +1,5 @@
-//! Measures the effect of many connections that send abusive requests ("bombs"): a well-behaved client's latency before and
-//! during that load, and the proxy's peak resident memory.
+//! Measures the effect of many connections that send abusive requests ("bombs"). The results are the proxy's peak resident
+//! memory, and the latency of a well-behaved client before and during the bombs.
 
 use std::io::{self, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
@@ -102,7 +102,7 @@ fn frame(bomb: Bomb, version: Version) -> Vec<u8> {
     }
 }
 
-/// Sends bombs until `is_over` is set, whether the proxy refuses them, forwards them or closes the connection.
+/// Sends bombs until `is_over` is set. Reconnects if the proxy closes the connection.
 fn throw(address: SocketAddr, bomb: Bomb, frame: &[u8], is_over: &AtomicBool, sent: &AtomicU64) {
     while !is_over.load(Ordering::Relaxed) {
         let thrown = match bomb {

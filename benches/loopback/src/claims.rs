@@ -36,7 +36,7 @@ use crate::peers::{Kind, More, Peer, Programs};
 use crate::process::{self, Others};
 use crate::report::Spread;
 
-/// The number of connections that produce or consume, and of the baseline's concurrent requests.
+/// The number of connections that produce or consume. The baseline makes the same number of concurrent requests.
 const CONNECTIONS: usize = 4;
 
 const SIZES: [(&str, usize); 2] = [("1 MiB", 1 << 20), ("5 MiB", 5 << 20)];
@@ -49,14 +49,14 @@ const FIRST_COUNT: usize = 150;
 const LOADERS: usize = 50;
 const LOADERS_BYTES: usize = 5 << 20;
 
-/// The memory setting for redeeming. The cache gets a quarter of the budget, so values are evicted before they are read
-/// again.
+/// The memory setting for the benchmarks that redeem. The cache gets only a quarter of this budget, so each value is evicted
+/// before it is read again.
 const CONSUMING: &str = "memory: {budget: 128MiB}";
 
-/// A consumer's default `max.partition.fetch.bytes`, with which each response holds one value.
+/// The default `max.partition.fetch.bytes` of a consumer. With this limit, each response holds one value.
 const USUAL_BYTES: i32 = 1 << 20;
 
-/// The timeout for the first offload, which fails until sizegate knows the cluster's id.
+/// How long the first offload is retried. Offloading fails until sizegate has learned the cluster's id.
 const READY: Duration = Duration::from_secs(30);
 
 #[derive(Args)]
@@ -70,8 +70,8 @@ pub struct ClaimsArgs {
     /// The number of rounds.
     #[arg(long, default_value_t = 5)]
     rounds: usize,
-    /// The MiB of values per measurement. It must be large enough that each value is evicted from the cache before its next
-    /// read.
+    /// The total size of the values in one measurement, in MiB. It must be large enough that each value is evicted from the
+    /// cache before it is read again.
     #[arg(long, default_value_t = 256)]
     mib: usize,
     /// The milliseconds for which another client's latency is measured.
@@ -110,7 +110,7 @@ impl Turn {
     }
 }
 
-/// Returns the spread of the per-round ratios of `value` in `own` to `value` in `other`.
+/// Divides `value(own)` by `value(other)` for each round, and returns the median and quartiles of these ratios.
 fn ratios(own: &[Turn], other: &[Turn], value: impl Fn(&Turn) -> f64) -> Spread {
     let rounds = own.iter().zip(other);
     Spread::of(rounds.map(|(own, other)| value(own) / value(other)))
@@ -274,7 +274,8 @@ impl Rig {
         Ok(())
     }
 
-    /// Measures sizegate (0), the bare baseline (1) and the whole baseline (2), in an order that rotates with the round.
+    /// Runs all rounds. Each round measures three variants: sizegate (0), the [`How::Bare`] baseline (1) and the [`How::Whole`]
+    /// baseline (2). Their order rotates from round to round.
     fn rounds(
         &self,
         mut turn: impl FnMut(usize, usize) -> io::Result<Turn>,
@@ -345,7 +346,7 @@ impl Rig {
         turns
     }
 
-    /// Reads every partition from start to end, each with its own concurrent consumer.
+    /// Reads all partitions concurrently from start to end, with one consumer per partition.
     fn redeem_all(&self, peer: &Peer, value_bytes: usize, count: usize) -> io::Result<()> {
         thread::scope(|scope| {
             let threads: Vec<_> = (0..CONNECTIONS)
@@ -416,8 +417,8 @@ impl Rig {
         Turn::of(&told, &others)
     }
 
-    /// Compares the latency of redeeming one ticket through sizegate with a direct Fetch and GET, as a consumer with its own
-    /// claim check would send them.
+    /// Compares two ways of reading one offloaded value by their latency. In the first, sizegate redeems the ticket. In the
+    /// second, the consumer fetches the ticket directly from the broker and gets the object itself.
     fn first_byte(&self, store: &Store) -> io::Result<()> {
         let peer = self.start(store, CONSUMING)?;
         self.broker.clear();
@@ -426,7 +427,7 @@ impl Rig {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()?;
-        // Each round's latencies through sizegate, and with a direct Fetch and GET.
+        // Each round has two sets of latencies: one through sizegate, and one for the direct Fetch and GET.
         let mut rounds: Vec<[Outcome; 2]> = Vec::new();
         let mut hits = peer.metric("sizegate_claim_cache_hits_total")?;
         for _ in 0..self.args.rounds {
@@ -484,8 +485,8 @@ impl Rig {
         store.clear()
     }
 
-    /// Measures a small-record producer's latency, first without other load and then while other clients offload. Under load,
-    /// it connects through the offloading proxy, through an idle proxy, and directly.
+    /// Measures the latency of a client that produces small records, first without other load and then while other clients
+    /// offload. The second measurement covers three routes: the busy proxy, an idle proxy and a direct connection.
     fn neighbours(&self, store: &Store) -> io::Result<()> {
         const WAYS: [&str; 4] = [
             "calm",

@@ -63,7 +63,8 @@ struct Reading {
     cpu_seconds: f64,
 }
 
-/// One round's results: the reading with the rule, the reading without it, and the CPU seconds to decode every batch once.
+/// The results of one round: the cost of reading with the rule, the cost without it, and the CPU seconds needed to decode every
+/// batch once.
 type Round = (Reading, Reading, f64);
 
 /// A broker and two proxies. The first proxy offloads [`CLAIMS_TOPIC`], and the second offloads an unrelated topic.
@@ -94,7 +95,7 @@ pub fn run(args: &ConsumeArgs) -> io::Result<()> {
         "| Topic | Fetch requests | Ratio | MB | Ratio | Proxy CPU, ms | Ratio | Ratio to without + one decode |"
     );
     println!("|---|---|---|---|---|---|---|---|");
-    // The last number is the size of a response, as a multiple of `PARTITION_MAX_BYTES`.
+    // The last field of each case is the response size, as a multiple of `PARTITION_MAX_BYTES`.
     for (name, codec, tickets, programs, partitions) in [
         ("uncompressed", Codec::None, 0, &programs, 1),
         (
@@ -182,7 +183,8 @@ impl Rig {
             Peer::start_with(Kind::Sizegate, programs, broker.address(), more)
         };
         let peers = [start(CLAIMS_TOPIC)?, start("elsewhere")?];
-        // Wait for the proxies to list the store, because until then they search all topics for tickets.
+        // Wait until the proxies have listed the store. Before that, they do not know which topics have tickets, so they search
+        // every topic.
         thread::sleep(Duration::from_millis(500));
         Ok(Self {
             broker,
@@ -191,8 +193,8 @@ impl Rig {
         })
     }
 
-    /// Returns the results for a partition's first consumer and for its second. The partition starts with `tickets` offloaded
-    /// records. Round 0 is a warm-up.
+    /// Fills a partition with `tickets` offloaded records followed by ordinary batches, and reads it twice. Returns the results
+    /// of the first and the second read. Round 0 is a warm-up and is discarded.
     fn ordinary(
         &self,
         args: &ConsumeArgs,
@@ -222,14 +224,14 @@ impl Rig {
         Ok([first.split_off(1), again.split_off(1)])
     }
 
-    /// Returns the results for the first consumer of batches that were produced through the proxy with the rule. Round 0 is a
-    /// warm-up.
+    /// Produces batches through the proxy that has the offloading rule, and measures the first read of those batches. Round 0
+    /// is a warm-up and is discarded.
     fn produced_here(&self, args: &ConsumeArgs, codec: Codec) -> io::Result<Vec<Round>> {
         let distinct = distinct_batches(codec);
         let mut client = Client::connect(self.peers[0].address)?;
         client.hello()?;
         let mut rounds = Vec::new();
-        // Use new partitions, because the proxy has already inspected the batches of those that `ordinary` used.
+        // Use new partitions. `ordinary` has read the lower-numbered ones, so the proxy has already inspected them.
         for partition in args.rounds + 1..=2 * args.rounds + 1 {
             self.broker.clear();
             for batch in distinct.iter().cycle().take(args.batches) {
@@ -242,7 +244,8 @@ impl Rig {
         Ok(rounds.split_off(1))
     }
 
-    /// Writes the same batches to one partition through the offloading proxy and to another directly, and reads both.
+    /// Writes the same batches to two partitions, and measures reading each. The first partition is written through the
+    /// offloading proxy, and the second directly.
     fn mixed(&self, args: &ConsumeArgs) -> io::Result<Vec<Round>> {
         let mut sizes = [1000; MIXED_RECORDS];
         sizes[MIXED_RECORDS - 1] = MIXED_LARGE_BYTES;
@@ -275,7 +278,8 @@ impl Rig {
         }
     }
 
-    /// Reads one partition through each proxy, in an order that alternates with the round.
+    /// Reads `partitions[0]` through the first proxy and `partitions[1]` through the second. The order alternates between
+    /// rounds.
     fn read_both(&self, partitions: [i32; 2], round: i32) -> io::Result<(Reading, Reading)> {
         let mut readings = [Reading::default(); 2];
         for turn in 0..2 {
@@ -324,7 +328,7 @@ fn produce_request(partition: i32, batch: Vec<u8>) -> Vec<u8> {
     )
 }
 
-/// Returns the offset after the last whole batch in a response for one partition.
+/// Returns the offset after the last complete batch in a single-partition Fetch response.
 fn next_offset(mut response: Bytes) -> io::Result<Option<i64>> {
     ResponseHeader::decode(&mut response, 1).map_err(io::Error::other)?;
     let response = FetchResponse::decode(&mut response, FETCH_VERSION).map_err(io::Error::other)?;

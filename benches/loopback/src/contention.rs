@@ -1,4 +1,5 @@
-//! Measures a sidecar's latency, throughput and memory while other clients stall, decode, reconnect or stop reading.
+//! Measures the latency, throughput and memory of a sidecar proxy under competing load. The competing clients stall during a
+//! request, send batches that must be decoded, reconnect or stop reading.
 
 use std::io::{self, Write as _};
 use std::net::TcpStream;
@@ -183,7 +184,8 @@ fn backlogged(peer: &Peer) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns the sum of the proxy's anonymous pages, its sockets' kernel memory and its held bytes, which include the pipes.
+/// Returns the proxy's memory use in MiB. It is the sum of the anonymous pages, the kernel memory of the sockets and the metric
+/// `sizegate_held_bytes`, which includes the pipes.
 fn memory_mib(peer: &Peer) -> io::Result<f64> {
     let pid = peer.pid().unwrap_or_default();
     let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
@@ -197,7 +199,7 @@ fn memory_mib(peer: &Peer) -> io::Result<f64> {
     let own = table
         .lines()
         .filter(|line| line.contains(&format!("pid={pid},")));
-    // The fields are the receive queue, the write queue and the forward-allocated memory.
+    // In the output of `ss`, `r` is the receive queue, `w` is the write queue and `f` is the forward-allocated memory.
     let fields = own
         .flat_map(|line| line.split(['(', ',']))
         .filter_map(|field| field.strip_prefix(['r', 'w', 'f'])?.parse::<f64>().ok());

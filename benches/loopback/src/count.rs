@@ -1,8 +1,10 @@
-//! Counts with Callgrind the instructions that sizegate executes per request. The count covers all work in user space,
+//! Uses Callgrind to count the instructions that sizegate executes per request. The count covers all work in user space,
 //! including parsing, the verdict, forwarding and the response.
 //!
-//! The result is the difference between two runs with different numbers of requests, so startup and shutdown cancel out. Work
-//! that depends on the clock is disabled (sampling) or excluded ([`TIMER_WHEEL`], [`CONTROL_PLANE`]).
+//! The result is the difference between two runs with different numbers of requests, so startup and shutdown cancel out.
+//!
+//! The count must not depend on the clock. Sampling is therefore disabled, and [`TIMER_WHEEL`] and [`CONTROL_PLANE`] are not
+//! counted.
 
 use std::collections::{BTreeMap, HashSet};
 use std::num::NonZeroUsize;
@@ -23,7 +25,8 @@ const FEW: u64 = 200;
 /// The number of additional requests in the longer run.
 const MORE: u64 = 2000;
 
-/// The batch size above which a run has a tenth of the requests, because copying is slow under Valgrind.
+/// The threshold for large batches. Runs with larger batches send a tenth as many requests, because copying is slow under
+/// Valgrind.
 const LARGE_BYTES: usize = 512 << 10;
 
 /// The timeout of a run. Valgrind adds about 100 µs to each request.
@@ -36,11 +39,11 @@ const MAX_INCREASE_PERCENT: u64 = 3;
 /// search depends on the time.
 const TIMER_WHEEL: &str = "tokio::runtime::time::wheel";
 
-/// The module that identifies the control plane's thread and the main thread, which starts it. Neither is counted: the
-/// number of refreshes depends on timing, and one refresh would change a count by 4%.
+/// A module that appears in the profiles of the control plane's thread and of the main thread. These two threads are not
+/// counted, because the number of refreshes depends on timing and one refresh would change a count by 4%.
 const CONTROL_PLANE: &str = "sizegate_proxy::server::control_plane";
 
-/// The module that identifies a worker, which is always counted.
+/// A module that appears in the profile of a worker thread. Worker threads are always counted.
 const SESSION: &str = "sizegate_proxy::connection::session";
 
 /// The instructions per request, by case name.
@@ -51,18 +54,19 @@ pub type Figures = BTreeMap<String, u64>;
 pub enum Rule {
     /// No additional settings. Decoding is disabled.
     Plain,
-    /// The rule restricts topic configs, which must not slow down a Produce request.
+    /// The rule also restricts topic configs. That restriction must not slow down Produce requests.
     Governed,
     /// No additional settings. Compressed batches are decoded when needed, as offloading requires.
     Decoding,
-    /// Decoding when needed, and a second rule that offloads and redeems the values of another topic.
+    /// The same as [`Rule::Decoding`], plus a second rule that offloads and redeems the values of another topic.
     ClaimsElsewhere,
-    /// A record limit below the size of a batch. Every batch is measured, so that the count does not depend on the clock.
+    /// The rule has a record limit that is smaller than a batch. Every batch is decoded, because sampling would make the count
+    /// depend on the clock.
     RecordLimit,
 }
 
 impl Rule {
-    /// Returns the additional settings of the topic's rule, and the additional rules.
+    /// Returns two YAML fragments: the additional settings for the topic's rule, and any further rules.
     const fn rules(self) -> (&'static str, &'static str) {
         match self {
             Self::Plain | Self::Decoding | Self::RecordLimit => ("", ""),
@@ -112,9 +116,9 @@ impl Rule {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Request {
     Produce(Version),
-    /// One batch for each of twenty partitions, so the fast path for a cached request shape does not apply.
+    /// A Produce request with one batch for each of twenty partitions. It cannot take the fast path for cached request shapes.
     ProduceToMany,
-    /// One lz4 batch. The case's batch size is its uncompressed size.
+    /// A Produce request with one lz4 batch. For this request, the case's batch size means the uncompressed size.
     ProduceLz4,
     /// A Fetch request whose response has one batch.
     Fetch,
@@ -175,7 +179,7 @@ pub fn check(medians: &Figures, baseline: &Figures) -> io::Result<()> {
     Err(io::Error::other(failures.join("; ")))
 }
 
-/// Counts the instructions per request `runs` times. Returns the counts in ascending order.
+/// Measures the instructions per request, and repeats the measurement `runs` times. Returns the counts in ascending order.
 pub fn count(
     programs: &Programs,
     sink: &Sink,
@@ -233,7 +237,7 @@ fn instructions(
     for file in fs::read_dir(profiles)? {
         let text = fs::read_to_string(file?.path())?;
         let is_control_plane = text.contains(CONTROL_PLANE) && !text.contains(SESSION);
-        // The file without a thread number is empty.
+        // Callgrind also writes an empty file that belongs to no thread.
         if !text.is_empty() && !is_control_plane {
             counted += total(&text)?;
         }
@@ -261,7 +265,8 @@ fn total(profile: &str) -> io::Result<u64> {
                     is_excluded = excluded_ids.contains(id);
                 }
             }
-            // The next line repeats the cost of the called function.
+            // The next line holds the cost of the called function. Skip it, because that function's own entry already counts
+            // it.
             Some(("calls", _)) => drop(lines.next()),
             None if first == "totals:" => stated = rest.parse().ok(),
             None if !first.ends_with(':') => {

@@ -34,14 +34,15 @@ const MAX_MESSAGE_BYTES: usize = 1_048_588;
 /// The uncompressed size of the batches that cause long decodes.
 const LONG_BYTES: usize = 900 << 10;
 
-/// The uncompressed size of all distinct batches of a load. Repeating one small batch would train the branch predictor.
+/// The total uncompressed size of the distinct batches in a load. Repeating one small batch would train the branch predictor
+/// and make decoding look too fast.
 const DISTINCT_BYTES: usize = 2 << 20;
 
 const CONNECTIONS: usize = 4;
 const DEPTH: usize = 5;
 const WARM_UP: Duration = Duration::from_millis(100);
 
-/// The rate per second of the small requests whose latency is measured.
+/// The number of small requests per second in the latency measurement.
 const SMALL_RATE: u32 = 1000;
 
 #[derive(Args)]
@@ -52,7 +53,7 @@ pub struct DecodeArgs {
     /// The sizegate binary.
     #[arg(long)]
     sizegate: PathBuf,
-    /// Another sizegate binary whose cost is measured in the same run.
+    /// Another sizegate binary to measure in the same run.
     #[arg(long)]
     before: Option<PathBuf>,
     /// Measure only the cases whose names contain this text, such as `900 KiB lz4` or `workers`.

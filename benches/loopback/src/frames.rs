@@ -134,23 +134,25 @@ impl Version {
     }
 }
 
-/// Frames with the correlation ids 0, 1, 2, …, stored contiguously so that consecutive frames form one slice.
+/// A sequence of frames that clients send repeatedly. The frames have the correlation ids 0, 1, 2, … and are stored
+/// contiguously, so consecutive frames form one slice.
 pub struct Ring {
     bytes: Vec<u8>,
     /// The position of each frame, followed by the end of the last.
     starts: Vec<usize>,
     version: Version,
-    /// Whether the frames are Fetch requests, whose throughput is measured in response bytes.
+    /// Whether the frames are Fetch requests. If so, throughput is measured in response bytes.
     is_fetch: bool,
 }
 
 impl Ring {
-    /// Builds `count` Produce frames with `acks=all` and one batch of `batch_bytes` wire bytes each, to rotating partitions.
+    /// Builds `count` Produce frames with `acks=all`. Each has one batch with a wire size of `batch_bytes`. The partition
+    /// rotates from frame to frame.
     pub fn produce(count: usize, batch_bytes: usize, version: Version, content: Content) -> Self {
         Self::of(count, version, |n| batch(batch_bytes, content, n as u64))
     }
 
-    /// Builds `count` Produce frames to rotating partitions. Frame `n` contains `batch(n)`.
+    /// Builds `count` Produce frames, in which frame `n` contains `batch(n)`. The partition rotates from frame to frame.
     pub fn of(count: usize, version: Version, batch: impl Fn(usize) -> Vec<u8>) -> Self {
         Self::in_a_row(count, version, |n| {
             let partition = (n % TURNS) as i32;
@@ -158,7 +160,8 @@ impl Ring {
         })
     }
 
-    /// Builds `count` Produce frames, each with a batch of `batch_bytes` for every one of `partitions` partitions.
+    /// Builds `count` Produce frames. Each frame writes to `partitions` partitions, with one batch of `batch_bytes` per
+    /// partition.
     pub fn produce_to_many(
         count: usize,
         partitions: i32,
@@ -195,7 +198,7 @@ impl Ring {
         }
     }
 
-    /// Returns whether the frames are Fetch requests, whose throughput is measured in response bytes.
+    /// Returns whether the frames are Fetch requests. If so, throughput is measured in response bytes.
     pub const fn is_fetch(&self) -> bool {
         self.is_fetch
     }
@@ -215,7 +218,7 @@ impl Ring {
         self.starts.len() - 1
     }
 
-    /// Returns `wanted` frames from index `nth` as one slice, or fewer if the ring ends first.
+    /// Returns up to `wanted` consecutive frames as one slice, starting at index `nth`. The slice stops at the end of the ring.
     pub fn frames(&self, nth: usize, wanted: usize) -> &[u8] {
         let end = (nth + wanted).min(self.count());
         &self.bytes[self.starts[nth]..self.starts[end]]
@@ -278,7 +281,7 @@ const STAMP_BYTES: usize = 16;
 /// A template for Produce requests to [`CLAIMS_TOPIC`], each with one large, unique value. Only the first bytes of the frame
 /// are updated for each request, so building requests does not distort the measurement.
 pub struct Large {
-    /// The frame up to the end of the stamp, which is at the start of the value.
+    /// The first part of the frame. It ends with the stamp, which is the only part of the value that changes.
     head: Vec<u8>,
     rest: Vec<u8>,
     /// The position of the batch in `head`.
@@ -331,7 +334,7 @@ impl Large {
         [&self.head, &self.rest]
     }
 
-    /// Returns only the value for `number`, in two pieces.
+    /// Returns the value for `number` in two pieces, without the frame around it.
     pub fn value(&mut self, number: u128) -> [&[u8]; 2] {
         let stamp_at = self.head.len() - STAMP_BYTES;
         self.head[stamp_at..].copy_from_slice(&number.to_be_bytes());
@@ -353,8 +356,8 @@ pub fn fetch_large(correlation_id: i32, partition: i32, offset: i64, most_bytes:
     fetch_of(correlation_id, request, CLAIMS_TOPIC_ID, vec![partition])
 }
 
-/// Builds a Fetch v17 request, as a Kafka 4 consumer sends it outside a fetch session. The `min_bytes` field tells the sink
-/// which batch size to return.
+/// Builds a Fetch v17 request like that of a Kafka 4 consumer without a fetch session. The `min_bytes` field is reused to tell
+/// the sink which batch size to return.
 fn fetch(
     correlation_id: i32,
     partitions: i32,
@@ -394,7 +397,8 @@ fn fetch_of(
     framed(&body)
 }
 
-/// Builds an uncompressed batch of exactly `batch_bytes`, or of one byte less if varint lengths make that size impossible.
+/// Builds an uncompressed batch of `batch_bytes`. The batch is one byte smaller if varint lengths make the exact size
+/// impossible.
 pub fn batch(batch_bytes: usize, content: Content, seed: u64) -> Vec<u8> {
     compressed_batch(batch_bytes, Codec::None, content, seed)
 }
@@ -456,7 +460,7 @@ fn record_bytes(value_bytes: usize, offset_delta: i32) -> usize {
 }
 
 fn record_body_bytes(value_bytes: usize, offset_delta: i32) -> usize {
-    // attributes, timestamp delta 0, offset delta, null key, value, no headers
+    // The fields are the attributes, a timestamp delta of 0, the offset delta, a null key, the value and a header count of 0.
     1 + 1
         + varint_bytes(offset_delta.into())
         + 1

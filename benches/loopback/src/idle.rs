@@ -12,15 +12,16 @@ use crate::peers::{Kind, Peer, Programs};
 use crate::process;
 use crate::sink::Sink;
 
-/// The timeout for the proxy's upstream connections to open. A proxy may not open one until it receives a request.
+/// The maximum time to wait for the proxy to open its connections to the sink. The wait may time out, because a proxy may
+/// connect only when it receives a request.
 const SETTLE: Duration = Duration::from_secs(3);
 
-/// A proxy's resident memory in KiB. The figures per connection exclude the memory that it uses without connections.
+/// A proxy's resident memory in KiB. The per-connection figures are computed after subtracting `base_kib`.
 #[derive(Debug, Clone, Serialize)]
 pub struct Idle {
     pub peer: &'static str,
     pub connections: usize,
-    /// The total without any connection.
+    /// The total memory before any connection is opened.
     pub base_kib: u64,
     /// The memory per connection before any request is sent.
     pub idle_kib: f64,
@@ -28,9 +29,9 @@ pub struct Idle {
     pub small_kib: f64,
     /// The memory per connection after an additional Produce request of 64 KiB.
     pub used_kib: f64,
-    /// The total after all connections have closed.
+    /// The total memory after all connections have closed.
     pub closed_kib: u64,
-    /// The peak of the total.
+    /// The peak total memory.
     pub peak_kib: u64,
 }
 

@@ -1,5 +1,5 @@
-//! Measures the cost of a limit on a batch's contents. For each codec, it sends the same batches through a sizegate with only
-//! the batch gate, and through one that also has `uncompressed_bytes: 4MiB`.
+//! Measures the cost of a limit on a batch's contents, for each codec. The same batches are sent through two sizegate
+//! processes. One has only the batch gate, and the other also has `uncompressed_bytes: 4MiB`.
 
 use std::io;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ pub struct Cost {
     pub codec: Codec,
     /// The size of a request, including its compressed batch.
     pub frame_bytes: usize,
-    /// The proxy's CPU time per request in µs, with only the batch gate. `with_us` is the same with the limit added.
+    /// The proxy's CPU time per request in µs, without the limit on contents. `with_us` is the time with that limit.
     pub without_us: Spread,
     pub with_us: Spread,
     /// The ratio of `with_us` to `without_us` within each round.

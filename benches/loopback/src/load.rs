@@ -15,11 +15,11 @@ use crate::frames::{self, Ring, TOPIC, Version};
 
 const SILENCE: Duration = Duration::from_secs(10);
 
-/// The size of one read, which holds many Produce responses or part of a Fetch response. With smaller reads, the load
-/// generator would be the bottleneck instead of the proxy.
+/// The size of the read buffer. One read holds many Produce responses, or part of a Fetch response. With a smaller buffer, the
+/// load generator would be the bottleneck instead of the proxy.
 const READ_BYTES: usize = 256 << 10;
 
-/// The length of the part of a response that is checked.
+/// The number of bytes that are checked at the start of each response.
 const HEAD_BYTES: usize = 64;
 
 /// The result of a run.
@@ -31,7 +31,7 @@ pub struct Outcome {
     pub bytes: u64,
     /// The time from the start of the run to its last response.
     pub elapsed: Duration,
-    /// The sorted latencies, each from the start of the request's write to the response's last byte.
+    /// The latencies in ascending order. Each is measured from the start of writing a request to the last byte of its response.
     pub latencies_ns: Vec<u64>,
 }
 
@@ -101,8 +101,8 @@ impl Clients {
         Ok(outcome)
     }
 
-    /// Runs all clients concurrently with `depth` requests in flight each, until `time` has passed or each has sent
-    /// `max_requests`.
+    /// Runs all clients concurrently, each with `depth` requests in flight. A client stops when `time` has passed or when it
+    /// has sent `max_requests`.
     pub fn run(
         &mut self,
         ring: &Arc<Ring>,
@@ -260,7 +260,8 @@ impl Client {
         }
     }
 
-    /// Reads once and checks the responses that the read completes. Returns their number and the number of bytes read.
+    /// Reads from the socket once, and checks each response that is now complete. Returns the number of those responses and the
+    /// number of bytes read.
     fn responses(&mut self, ring: &Ring, expected: &mut usize) -> io::Result<(usize, usize)> {
         let read = self.stream.read(&mut self.read)?;
         if read == 0 {
@@ -309,8 +310,8 @@ fn length(head: &[u8]) -> usize {
         .map_or(0, |prefix| u32::from_be_bytes(*prefix) as usize)
 }
 
-/// Checks that a response has this correlation id and no error: in the first partition for Produce, at the top level for
-/// Fetch.
+/// Checks that a response has this correlation id and no error. The error code is that of the first partition for Produce, and
+/// the top-level one for Fetch.
 pub fn check(response: &[u8], correlation_id: i32, ring: &Ring) -> io::Result<()> {
     check_produce_or_fetch(response, correlation_id, ring.version(), ring.is_fetch())
 }
@@ -330,10 +331,11 @@ fn check_produce_or_fetch(
         return Err(bad("a response out of order"));
     }
     let error_at = if is_fetch {
-        // correlation id, tags, throttle time
+        // The error code follows the correlation id, the tagged fields and the throttle time.
         4 + 1 + 4
     } else {
-        // correlation id, tags, count of topics, topic, count of partitions, index
+        // The error code follows the correlation id, the tagged fields, the topic count, the topic, the partition count and the
+        // partition index.
         let topic_bytes = match version {
             Version::V9 => 1 + TOPIC.len(),
             Version::V13 => 16,

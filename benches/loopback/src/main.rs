@@ -68,11 +68,11 @@ enum Command {
     Decode(decode::DecodeArgs),
     /// Measures the cost of reading a topic with an offloading rule, compared with one without.
     Consume(consume::ConsumeArgs),
-    /// Measures a sidecar while other clients stall, decode, reconnect or stop reading.
+    /// Measures a sidecar proxy while other clients stall, cause long decodes, reconnect or stop reading.
     Contention(contention::ContentionArgs),
     /// Measures the cost of forwarding and refreshing the metadata of a large cluster.
     Metadata(metadata::MetadataArgs),
-    /// Runs the baseline of `claims`, which starts this command itself.
+    /// Runs the baseline process for `claims`. Only `claims` starts this command.
     #[command(hide = true)]
     Plain(claims::plain::PlainArgs),
     /// Runs only the fake broker until it is killed, for manual experiments.
@@ -143,7 +143,7 @@ struct CountArgs {
     /// The sizegate binary.
     #[arg(long)]
     sizegate: PathBuf,
-    /// The number of counts whose median is reported.
+    /// The number of times that each case is counted. The median is reported.
     #[arg(long, default_value = "3")]
     runs: NonZeroUsize,
     /// Count only batches of this size, such as `1 KiB`.
@@ -152,7 +152,7 @@ struct CountArgs {
     /// The directory for the configuration, the log and the last profile.
     #[arg(long)]
     directory: PathBuf,
-    /// Count only the cases in this file, and fail if a median is more than 3% above its figure.
+    /// A file with earlier counts. Count only its cases, and fail if a median is more than 3% above the earlier count.
     #[arg(long)]
     baseline: Option<PathBuf>,
     /// Write the medians to this file as a new baseline, instead of checking them.
@@ -495,7 +495,8 @@ fn load(args: &LoadArgs) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns one worker plus one for every four CPUs. The sink must neither be the bottleneck nor take CPUs from the proxy.
+/// Returns the number of sink workers: one, plus one for every four CPUs. Fewer could make the sink the bottleneck, and more
+/// would take CPU time from the proxy.
 fn sink_workers() -> io::Result<usize> {
     Ok(1 + thread::available_parallelism()?.get() / 4)
 }

@@ -109,7 +109,7 @@ fn response_ms(peer: &Peer) -> io::Result<f64> {
     Ok((clock.elapsed()? / REQUESTS_PER_ROUND).as_secs_f64() * 1e3)
 }
 
-/// Returns the CPU time of an idle sizegate from the start of one refresh to the next.
+/// Returns the CPU time that one metadata refresh takes in an otherwise idle sizegate, in milliseconds.
 fn refresh_ms(kind: Kind, programs: &Programs, broker: &Broker) -> io::Result<f64> {
     let more = More {
         cluster: "admin: {refresh_interval: 200ms}",

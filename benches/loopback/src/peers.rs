@@ -1,6 +1,9 @@
-//! Starts the peers, which are the compared routes to the sink: a direct connection, HAProxy and sizegate.
+//! Starts the peers that the benchmark compares. A peer is a route to the sink: a direct connection, HAProxy or sizegate.
 //!
-//! Invariant: /proc confirms that a started proxy listens on its own port, and the proxy is killed when its peer is dropped.
+//! Invariants:
+//!
+//! * A proxy counts as started only when /proc shows that its process listens on the expected port.
+//! * Dropping a peer kills its proxy.
 
 use std::fs::{self, File};
 use std::io::{self, Read as _, Write as _};
@@ -73,7 +76,7 @@ pub struct Peer {
     pub kind: Kind,
     /// The address to which clients connect.
     pub address: SocketAddr,
-    /// The proxy's own port.
+    /// The port on which the proxy listens. With TLS, clients connect to a different port.
     port: u16,
     child: Option<Child>,
     ends: Ends,
@@ -155,7 +158,8 @@ impl Peer {
         };
         let counted = sizegate(&one, address, sink, more)?;
         let mut command = Command::new("valgrind");
-        // Without these variables, sizegate would re-execute itself to set them, and Valgrind would not follow it.
+        // Without these variables, sizegate would re-execute itself to set them. Valgrind would not trace the re-executed
+        // program.
         command
             .env("MALLOC_MMAP_THRESHOLD_", "2097152")
             .env("MALLOC_TRIM_THRESHOLD_", "8388608");
@@ -234,7 +238,7 @@ impl Peer {
         Ok(values.sum())
     }
 
-    /// Checks that the peer's own process listens on its port.
+    /// Checks that the process that listens on the peer's port is the peer itself.
     pub fn check_port(&self) -> io::Result<()> {
         let pid = self.pid().unwrap_or_else(std::process::id);
         if process::listens(pid, self.port)? {
@@ -312,7 +316,7 @@ fn end(child: &mut Child) {
     let _ = child.wait();
 }
 
-/// Returns the command for the measured HAProxy that copies data.
+/// Returns the command that runs HAProxy as a baseline, without splicing.
 fn haproxy(programs: &Programs, address: SocketAddr, sink: SocketAddr) -> io::Result<Command> {
     let (from_client, to_sink) = match &programs.tls {
         Some(certificate) => (
@@ -345,8 +349,10 @@ fn splicing(programs: &Programs, address: SocketAddr, sink: SocketAddr) -> io::R
     )
 }
 
-/// Writes a configuration in TCP mode, and returns the command that runs HAProxy with it. The only tuning is the number of
-/// threads and the lines in `global` and `defaults`. HAProxy needs twice `maxconn` file descriptors.
+/// Writes an HAProxy configuration for TCP mode, and returns the command that runs HAProxy with it. The configuration is not
+/// tuned, except for the number of threads and the lines in `global` and `defaults`.
+///
+/// HAProxy needs two file descriptors for each of its `maxconn` connections.
 pub fn haproxy_in_tcp_mode(
     programs: &Programs,
     file: &str,
@@ -386,7 +392,7 @@ backend servers
 /// The optional settings of sizegate's configuration.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct More<'a> {
-    /// The limits in addition to the batch gate's.
+    /// Further limits, in addition to `batch_bytes`.
     pub limits: &'a str,
     /// Additional settings for the rule of [`TOPIC`].
     pub rule: &'a str,
@@ -398,7 +404,8 @@ pub struct More<'a> {
     pub sections: &'a str,
 }
 
-/// Writes a configuration whose batch gate has both a learned limit and a rule's limit, and returns the command for sizegate.
+/// Writes a configuration, and returns the command that runs sizegate with it. The batch gate checks two limits: the one
+/// learned from the broker and the one set by a rule.
 fn sizegate(
     programs: &Programs,
     address: SocketAddr,
@@ -456,8 +463,8 @@ admin: {{bind: 127.0.0.1:{admin_port}}}
     Ok(command)
 }
 
-/// Returns the first of `count` consecutive free ports. They are below the ephemeral range, so no outgoing connection can
-/// take one before the proxy binds it. If another server takes one, [`Peer::check_port`] detects that.
+/// Returns the first of `count` consecutive free ports. The ports are below the ephemeral range, so an outgoing connection
+/// cannot take one before the proxy binds it. Another server still could, which [`Peer::check_port`] detects.
 pub fn free_ports(count: u16) -> io::Result<u16> {
     for attempt in 0..100u32 {
         let now = SystemTime::now()

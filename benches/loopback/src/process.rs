@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, io};
 
-/// `USER_HZ`: the unit of /proc's CPU times on every Linux that Rust runs on.
+/// The number of CPU time ticks per second in /proc (`USER_HZ`). It is the same on every Linux platform that Rust supports.
 const TICKS_PER_SECOND: u64 = 100;
 
 /// CPU time spent so far.
@@ -30,7 +30,7 @@ impl Cpu {
     }
 }
 
-/// The CPU time that processes other than the peer and the benchmark have used since a starting point.
+/// A stopwatch for the CPU time of unrelated processes, which are all except the peer and the benchmark itself.
 pub struct Others {
     busy: Duration,
     rig: Cpu,
@@ -45,7 +45,8 @@ impl Others {
         })
     }
 
-    /// Returns the CPU time of other processes since the start, given that the peer used `peer`.
+    /// Returns the CPU time that unrelated processes have used since the start. `peer` is the peer's CPU time in the same
+    /// period.
     pub fn spent(&self, peer: Duration) -> io::Result<Duration> {
         let busy = machine_busy()?.saturating_sub(self.busy);
         let rig = cpu(std::process::id())?.since(self.rig);
@@ -74,14 +75,15 @@ pub fn cpu(pid: u32) -> io::Result<Cpu> {
             .ok_or_else(|| io::Error::other("/proc/PID/stat is not as proc(5) says"))?;
         Ok(Duration::from_millis(ticks * 1000 / TICKS_PER_SECOND))
     };
-    // These are fields 14 and 15 of proc(5), because `fields` starts at field 3.
+    // proc(5) numbers the user and system times as fields 14 and 15, and `fields[0]` is field 3.
     Ok(Cpu {
         user: ticks(11)?,
         system: ticks(12)?,
     })
 }
 
-/// A stopwatch for a process's CPU time. It counts nanoseconds, whereas [`cpu`] counts ticks, but misses threads that exit.
+/// A stopwatch for a process's CPU time. It has nanosecond resolution, unlike [`cpu`], but it does not count threads that exit
+/// during the measurement.
 pub struct CpuClock {
     pid: Option<u32>,
     before: HashMap<PathBuf, Duration>,
@@ -114,7 +116,7 @@ impl CpuClock {
 
 /// Returns the CPU time of the calling thread.
 pub fn thread_cpu() -> io::Result<Duration> {
-    // The kernel updates the figure when it schedules the thread.
+    // Yield first, because the kernel updates a thread's CPU time when it schedules the thread.
     std::thread::yield_now();
     run_time(Path::new("/proc/thread-self"))
 }
@@ -181,7 +183,7 @@ pub fn listens(pid: u32, port: u16) -> io::Result<bool> {
             held.push(target.to_string_lossy().into_owned());
         }
     }
-    // A process may hold several sockets on one port (SO_REUSEPORT): all of them must be its own.
+    // With SO_REUSEPORT, several sockets can listen on one port. All of them must belong to `pid`.
     Ok(inodes
         .iter()
         .all(|inode| held.contains(&format!("socket:[{inode}]"))))

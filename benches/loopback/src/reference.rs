@@ -1,4 +1,5 @@
-//! Measures one decode with the fastest library for each codec, which is the minimum cost of checking a record limit.
+//! Measures the time to decompress a batch once with the fastest library for each codec. Checking a record limit cannot cost
+//! less than that.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 

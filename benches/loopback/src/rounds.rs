@@ -24,7 +24,7 @@ pub struct Plan {
     pub content: Content,
 }
 
-/// The measurement of one peer for one case and load in one round.
+/// One round's measurement of a peer, for one case and load.
 #[derive(Debug, Clone, Serialize)]
 pub struct Sample {
     pub peer: &'static str,
@@ -151,8 +151,8 @@ pub fn measure(plan: &Plan, peer: &Peer, sink: &Sink, load: &Load<'_>) -> io::Re
     })
 }
 
-/// Verifies that the peer forwarded every answered request to the sink. It waits briefly, because the sink counts a request
-/// after responding to it.
+/// Verifies that every response came from the sink, and not from the peer itself. The sink counts a request only after it has
+/// responded, so this waits briefly for the count to catch up.
 fn await_sink(sink: &Sink, requests: u64) -> io::Result<()> {
     let start = Instant::now();
     while sink.requests() < requests {

@@ -1,9 +1,10 @@
 //! A fake broker that responds immediately and stores nothing. Every peer forwards to it.
 //!
-//! Invariant: the sink does as little as possible, so that the benchmark measures the peer. Each worker has one thread and
-//! one large buffer, and answers all requests of one read with one write. A write per response would wake the client each
-//! time, and those wake-ups would dominate: a direct connection with eight 1 KiB requests in flight would reach 57,000
-//! requests per second instead of 290,000.
+//! The sink must do as little as possible, so that the benchmark measures the peer. Each worker has one thread and one large
+//! buffer. It answers all requests from one read with a single write, because every write wakes the client.
+//!
+//! With one write per response, those wake-ups would dominate. A direct connection with eight 1 KiB requests in flight would
+//! then reach only 57,000 requests per second instead of 290,000.
 
 pub mod control;
 mod fetch;
@@ -23,7 +24,8 @@ use mio::{Events, Interest, Poll, Token, Waker};
 
 use inbound::Inbound;
 
-/// The size of a read. In measurements of similar copy loops, more was no faster, and 64 KiB was slower for large frames.
+/// The size of the read buffer. In similar copy loops, a larger buffer was no faster, and one of 64 KiB was slower for large
+/// frames.
 const READ_BYTES: usize = 256 << 10;
 
 const WAKER: Token = Token(usize::MAX);
@@ -204,8 +206,8 @@ impl Connection {
             {
                 return false;
             }
-            // A short read has drained the socket, and new data raises a new event (epoll(7)). An EOF that arrived with the
-            // data raises no new event, so in that case keep reading.
+            // A short read means that the socket is drained, and new data will raise a new event (see epoll(7)). But an EOF
+            // that arrived together with the data raises no new event, so keep reading if the peer has closed.
             if read < buffer.len() && !is_ending {
                 return true;
             }

@@ -1,7 +1,7 @@
 //! Provides TLS on both sides of the proxies (`run --tls`). The load generator and the sink use plain TCP, so an additional
-//! HAProxy runs on each side of a proxy. The CPU time of those two is not counted.
+//! HAProxy on each side converts between TCP and TLS. The CPU time of these additional processes is not counted.
 //!
-//! Invariant: both proxies have the same certificate, TLS 1.3 and the same cipher.
+//! Invariant: sizegate and the baseline HAProxy use the same certificate, TLS 1.3 and the same cipher suite.
 
 use std::fs;
 use std::io;
@@ -11,7 +11,7 @@ use std::process::Command;
 
 use crate::peers::{Programs, haproxy_in_tcp_mode};
 
-/// The cipher suite for both proxies, whose defaults differ.
+/// The cipher suite for both sizegate and HAProxy. It is set explicitly because their defaults differ.
 const CIPHER: &str = "TLS_AES_128_GCM_SHA256";
 
 /// A certificate for the proxies.

@@ -1,8 +1,9 @@
 //! A fake broker that responds immediately and stores the batches of [`CLAIMS_TOPIC`] for later fetches.
 //!
-//! The sink stores nothing, and only a signed ticket can be redeemed. This broker therefore stores the batches that sizegate
-//! forwards, and changes only their base offsets. One thread per connection is enough, because the benchmarks send either a
-//! few large requests or one small request at a time.
+//! sizegate redeems only signed tickets, so the benchmarks must fetch the tickets that sizegate itself wrote. The sink cannot
+//! return them, because it stores nothing. This broker changes only the base offset of each batch that it stores.
+//!
+//! One thread per connection is enough, because the benchmarks send either a few large requests or one small request at a time.
 
 use std::collections::HashMap;
 use std::io::{self, Read as _, Write as _};
@@ -111,7 +112,7 @@ fn serve(mut stream: TcpStream, port: u16, logs: &Logs) -> io::Result<()> {
     }
 }
 
-/// Returns the response frame, which is empty for `acks=0`, or `None` if the request is unsupported.
+/// Returns the response frame, or `None` if the request is unsupported. The frame is empty for a request with `acks=0`.
 fn answer(request: Bytes, port: u16, logs: &Logs) -> Option<Vec<u8>> {
     let key = i16::from_be_bytes(request.get(..2)?.try_into().ok()?);
     let version = i16::from_be_bytes(request.get(2..4)?.try_into().ok()?);

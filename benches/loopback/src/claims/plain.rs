@@ -38,7 +38,8 @@ pub enum Way {
     Get,
 }
 
-/// Whether the baseline only accesses the store (`Bare`), or also uses client sockets and computes SHA-256 (`Whole`).
+/// The amount of work that the baseline does. `Bare` only accesses the store. `Whole` also transfers each value over a client
+/// socket and computes its SHA-256.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum How {
     Bare,
@@ -241,7 +242,8 @@ async fn put_theirs(
     Ok(())
 }
 
-/// Reads the objects that no other connection has taken, and sends each to `client` if there is one.
+/// Reads objects until none are left, and sends each to `client` if there is one. Concurrent calls share the counter `next`, so
+/// each object is read once.
 async fn get(
     store: &dyn ObjectStore,
     args: &PlainArgs,
@@ -262,7 +264,7 @@ async fn get(
     Ok(())
 }
 
-/// Computes a value's SHA-256 on a blocking thread, because it would stall the runtime's only thread for milliseconds.
+/// Computes a value's SHA-256 on a blocking thread. Hashing takes milliseconds, which would stall the runtime's only thread.
 async fn digested(value: Bytes) -> io::Result<Bytes> {
     let digested = tokio::task::spawn_blocking(move || {
         std::hint::black_box(Sha256::digest(&value));

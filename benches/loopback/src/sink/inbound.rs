@@ -6,7 +6,7 @@ use super::produce::{self, Step};
 /// The maximum number of bytes buffered for one request, excluding its records.
 const KEPT_BYTES: usize = 1 << 20;
 
-/// The number of bytes buffered per parsing step. The fields before a Produce request's records fit into it.
+/// The number of bytes buffered per parsing step. This is enough for all fields that precede a Produce request's records.
 const LOOK_BYTES: usize = 256;
 
 const PREFIX_BYTES: usize = 4;
@@ -91,8 +91,10 @@ impl Inbound {
         Ok(&chunk[taken..])
     }
 
-    /// Parses the buffered bytes, and responds if the request is complete. Returns the number of buffered bytes that follow
-    /// the start of a `records` field, which the caller must consume again.
+    /// Parses the buffered bytes, and responds if the request is complete.
+    ///
+    /// If parsing reaches a `records` field, the bytes from there on are removed from the buffer. Returns their number, so that
+    /// the caller can process them again.
     fn step(&mut self, port: u16, out: &mut Vec<u8>) -> Result<usize, Unspoken> {
         let mut back = 0;
         loop {
