@@ -1,4 +1,5 @@
-//! Tests an exposed admin server: the memory that its clients can make it use, and which topics get their own metric labels.
+//! Tests two properties of the admin server: its memory use stays bounded however its clients behave, and topics with refusals
+//! get their own metric labels.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -39,7 +40,7 @@ pub fn read_reply(mut stream: TcpStream) -> Reply {
 
 #[test]
 fn memory_stays_bounded_with_many_fast_slow_and_vanishing_readers() {
-    // With this many topics, a debug build on a busy machine still serves 16 responses within the server's timeout of 30 s.
+    // The number is small enough that a debug build on a busy machine serves 16 responses within the server's timeout of 30 s.
     const TOPICS: usize = 3_000;
     // This allows for sixteen unread responses of 1.1 MB, one response being built, and allocator overhead.
     const MAX_GROWTH_BYTES: u64 = 48 << 20;

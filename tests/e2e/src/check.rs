@@ -144,7 +144,7 @@ fn the_number_of_consumers_is_printed_for_every_limit_and_estimated_for_the_kern
         let count: u64 = stated(&format!("limit: {limit}")).unwrap().parse().unwrap();
         assert!(count >= 900, "{limit}: {count}");
     }
-    // Two hundred consumers that stop reading would exceed this memory limit.
+    // The estimate must be below 200, because that many consumers would exceed this memory limit if they stopped reading.
     let estimate = stated("limit: 768MiB, socket_buffer: system").unwrap();
     let count: u64 = estimate.strip_prefix("about ").unwrap().parse().unwrap();
     assert!((50..200).contains(&count), "{count}");

@@ -48,7 +48,8 @@ fn a_forged_or_inconsistent_ticket_is_never_redeemed_and_memory_stays_bounded() 
     let records = batch([issued.record(&sound)]).build();
     assert!(values(&ask(records)) == [&issued.value[..]]);
 
-    // Tickets with invalid signatures, for another topic's object or a missing one, are delivered with an error header.
+    // These tickets have invalid signatures. One names another topic's object, and the other names a missing object. Both are
+    // delivered unredeemed, with an error header.
     let unsigned = |ticket: &Ticket, key_id: &str| {
         let mut record = issued.record(ticket);
         record.headers[0].1 = Some(format!("1;{key_id};AAAAAAAAAAAAAAAAAAAAAA").into());
@@ -78,8 +79,8 @@ fn a_forged_or_inconsistent_ticket_is_never_redeemed_and_memory_stays_bounded() 
     let sent = batch([Record::value("text").header("x-claim-check", "1")]).build();
     assert_eq!(ask(sent.clone()), sent);
 
-    // These tickets are signed but state the wrong size. The fallback topic does not exist, so the partition waits and the
-    // response has no records.
+    // These tickets are signed but state the wrong size, so they must go to the fallback topic. That topic does not exist, so
+    // the partition waits and the response has no records.
     let huge = |size, object_bytes: Option<u64>| Ticket {
         size,
         object_bytes,
@@ -98,8 +99,8 @@ fn a_forged_or_inconsistent_ticket_is_never_redeemed_and_memory_stays_bounded() 
     .iter()
     .map(|ticket| issued.record(ticket))
     .collect();
-    // The partition also waits for an existing object's ticket with an unknown key or a wrong signature, and for a signed
-    // ticket that names another topic's object.
+    // The partition also waits in three more cases. Two tickets name an existing object, but have an unknown key or a wrong
+    // signature. The third is correctly signed, but names another topic's object.
     lies.extend([unsigned(&sound, "k9"), unsigned(&sound, "k1")]);
     lies.push(issued.record(&elsewhere));
     for (at, lie) in lies.into_iter().enumerate() {
@@ -116,8 +117,8 @@ fn a_forged_or_inconsistent_ticket_is_never_redeemed_and_memory_stays_bounded() 
     let both = batch([Record::value("small"), issued.record(&huge(1 << 40, None))]).build();
     assert_eq!(values(&ask(both)), ["small"]);
 
-    // The proxy still redeems a valid ticket. This one needs a new offset, because offset 0 is waiting for the fallback
-    // topic.
+    // The proxy still redeems a valid ticket. The ticket needs a new offset, because the record at offset 0 is still waiting to
+    // be written to the fallback topic.
     let later = batch([issued.record(&sound)]).base_offset(1).build();
     assert!(values(&ask(later)) == [&issued.value[..]]);
     assert_eq!(sizegate.log().matches("panicked").count(), 0);
@@ -169,8 +170,8 @@ fn a_corrupted_fetch_response_causes_no_panic_and_memory_stays_bounded() {
     assert!(peak <= 2 * budget(), "peak RSS is {} MiB", peak >> 20);
 }
 
-/// Before a fallback write, the proxy asks the cluster whether the topic is compacted. That lookup may finish after the Fetch
-/// response has been sent.
+/// Before the proxy writes to the fallback topic, it asks the cluster whether the record's topic is compacted. That lookup may
+/// finish after the Fetch response has been sent.
 #[test]
 fn the_fallback_write_is_attempted_even_after_the_fetch_response_was_sent() {
     let issued = TicketFixture::new();
@@ -186,7 +187,8 @@ fn the_fallback_write_is_attempted_even_after_the_fetch_response_was_sent() {
     let sizegate = sizegate(&broker.bootstrap(), &issued.folder);
     let held = broker.hold_control_plane();
     let counted = |name| (sizegate.metrics().sum(name, &[]) > 0.0).then_some(());
-    // The counter is read before the fetch, so the last fetch starts after the value is known to be corrupt.
+    // Read the counter before fetching. This ensures that the last fetch starts after the proxy has found the value to be
+    // corrupt.
     eventually(HANG_TIMEOUT, "the corruption is detected", || {
         let was_found = counted("claim_redeem_failures_total");
         assert_eq!(fetch(&sizegate.bootstrap()).unwrap(), batches[0]);

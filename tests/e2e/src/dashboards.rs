@@ -11,7 +11,7 @@ pub fn deploy(path: &str) -> PathBuf {
     repo().join("deploy").join(path)
 }
 
-/// These labels let every panel distinguish clusters and replicas.
+/// Every panel needs the `job` and `instance` labels to distinguish clusters and replicas.
 #[test]
 fn every_selector_of_every_dashboard_names_job_and_instance() {
     for dashboard in DASHBOARDS {

@@ -1,4 +1,4 @@
-//! Tests that configuration, key and certificate files load in the forms in which users save them.
+//! Tests that sizegate loads configuration, key and certificate files in the various formats that editors and tools produce.
 
 pub mod configs;
 pub mod keys;
@@ -91,7 +91,7 @@ impl Folder {
     }
 }
 
-/// Extracts the commands that a message recommends, which are the passages in backticks that write a file.
+/// Extracts the commands that a message recommends. A passage in backticks counts as a command if it writes a file.
 #[track_caller]
 pub fn advised_commands(message: &str) -> Vec<&str> {
     let quoted = message.split('`').skip(1).step_by(2);

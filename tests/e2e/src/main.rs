@@ -1,7 +1,8 @@
-//! End-to-end tests: they drive the `sizegate` binary, with scripted or real brokers and real clients.
+//! End-to-end tests that run the `sizegate` binary, with scripted or real brokers and real clients.
 //!
-//! This package depends on neither the binary nor the proxy, policy or cluster crates, so a change in them does not
-//! recompile it. The first test that needs the binary builds it, unless a script has done so or `SIZEGATE_BIN` names one.
+//! This package does not depend on the binary or on the proxy, policy and cluster crates, so changing them does not recompile
+//! the tests. The first test that needs the binary builds it. That build is skipped if a script has already built the binary,
+//! or if `SIZEGATE_BIN` names one.
 
 #![allow(
     clippy::unwrap_used,

@@ -135,12 +135,12 @@ fn two_proxies_that_point_at_each_other_detect_and_report_the_loop() {
         });
         closed.sum()
     };
-    // Wait for several looped connections: each has its own client id, but they must share one log line. If both proxies
-    // detect the loop at the same time, neither forwards the other's connections, so no more of them loop back.
+    // Wait until several connections have looped back, to check that they share one log line despite their different client
+    // ids. Stop early if both proxies have detected the loop: they then forward nothing, so no more connections loop back.
     eventually(HANG_TIMEOUT, "several connections loop back", || {
         (proxies.iter().all(looped) || closed() >= 5.0).then_some(())
     });
-    // A connection is counted, and then logged, when both of its sides have closed.
+    // The proxy counts and then logs a connection only after both of its sides have closed, so wait for the log line.
     let lines = eventually(HANG_TIMEOUT, "the looped connection is logged", || {
         let lines = proxies.iter().map(|sizegate| {
             let log = sizegate.log();
@@ -180,8 +180,8 @@ fn a_client_with_the_source_port_of_a_broker_connection_is_not_mistaken_for_a_lo
         .collect();
     let upstreams: HashSet<u16> = broker.peers().iter().map(|peer| peer.port()).collect();
     assert!(upstreams.len() > 200);
-    // The kernel starts at a different source port for each destination, so about one connection in a hundred gets the port
-    // of a broker connection.
+    // Connect to many loopback addresses until a client gets the same source port as a broker connection. The kernel starts at
+    // a different source port for each destination, so about one attempt in a hundred succeeds.
     let addresses = (0..64).flat_map(|a| (2..255).map(move |b| format!("127.0.{a}.{b}:{bind}")));
     let is_hit = |client: &TcpStream| upstreams.contains(&client.local_addr().unwrap().port());
     let stream = addresses

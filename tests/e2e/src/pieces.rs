@@ -27,8 +27,8 @@ fn sigterm_during_a_partly_received_response_still_delivers_every_byte() {
     in_pieces.wait_for_first_pieces(clients.len());
     sizegate.process().signal("TERM");
     sizegate.log_line(&["shutting down"]);
-    // Idle sessions close as soon as draining begins. Waiting for that ensures that the second fragments arrive during the
-    // drain.
+    // Idle sessions close as soon as draining begins. Wait for them to close, so that the broker sends the second fragments
+    // during the drain.
     for mut connection in idle {
         assert!(connection.is_closed_within(HANG_TIMEOUT));
     }

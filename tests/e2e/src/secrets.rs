@@ -16,7 +16,8 @@ use crate::inputs::Folder;
 const SERVERS: &str = "bootstrap_servers: ['127.0.0.1:1']";
 pub const KEYS: &str = "keys: [{id: k1, secret: ssssssssssssssssssssssssssssssss}]";
 
-/// A password, a private key with its certificate, and the fragments of both that outputs are searched for.
+/// The secrets of a test: a password, and a private key with its certificate. `pieces` holds the fragments of the password and
+/// the key that must not appear in any output.
 pub struct Secrets {
     random: Random,
     pub folder: Folder,
@@ -54,7 +55,8 @@ impl Secrets {
         }
     }
 
-    /// Returns `secret` unchanged, and with each kind of corruption that copying, quoting and re-encoding can cause.
+    /// Returns variants of `secret`: the original, and one for each kind of corruption that copying, quoting or re-encoding can
+    /// cause.
     pub fn damaged(&mut self, secret: &str) -> Vec<Vec<u8>> {
         let mut all: Vec<Vec<u8>> = [
             secret.to_owned(),
@@ -88,8 +90,8 @@ impl Secrets {
         all
     }
 
-    /// Asserts that `check` prints no secret, and that `run` prints none if the configuration is rejected. Returns whether
-    /// the configuration is rejected.
+    /// Asserts that `check` prints no secret. If the configuration is rejected, asserts the same for `run`. Returns whether the
+    /// configuration is rejected.
     fn check(&self, yaml: &[u8], env: &[(&str, &str)]) -> bool {
         let case = format!("{} {env:?}", String::from_utf8_lossy(yaml));
         let checked = self
@@ -107,7 +109,8 @@ impl Secrets {
     }
 }
 
-/// Returns configuration templates in which `SLOT` marks a secret's setting, each with its inline key and its file key.
+/// Returns a configuration template for each kind of secret, with `SLOT` in place of the secret's setting. Each template comes
+/// with two setting names: one for an inline secret, and one for the path of a secret file.
 fn secret_inputs() -> Vec<(String, &'static str, &'static str)> {
     let sasl =
         format!("cluster: {{{SERVERS}, admin: {{sasl: {{mechanism: PLAIN, username: u, SLOT}}}}}}");
@@ -213,8 +216,8 @@ fn malformed_private_keys_are_never_printed() {
         let variable = String::from_utf8_lossy(&damaged).replace('\0', "");
         for yaml in [
             config(["server.crt", "secret", "ca.pem"]).into_bytes(),
-            // Three mistakes: the private key's file is used as a certificate, its content as a path, and its content as the
-            // whole configuration.
+            // The next three cases are user mistakes. The key file is given as a certificate file, the key itself is given as a
+            // path, and the key is given as the whole configuration.
             config(["secret", "server.key", "secret"]).into_bytes(),
             config(["server.crt", "'${SECRET}'", "ca.pem"]).into_bytes(),
             damaged.clone(),

@@ -1,5 +1,5 @@
-//! Provides the soak test's oracle and the clients that it checks. The run itself, and the format of the files that the
-//! clients write, are in `external::operations::soak`.
+//! Provides the soak test's clients, and the oracle that checks their results. `external::operations::soak` runs the test and
+//! describes the format of the clients' log files.
 
 pub mod clients;
 pub mod oracle;
@@ -12,11 +12,12 @@ pub const LEARNED: &str = "learned";
 pub const DIVERTING: &str = "diverting";
 /// The topic whose rule diverts oversized records, and leaves placeholders.
 pub const REPLACING: &str = "replacing";
-/// The value of a placeholder, which consumers parse like a record of the producer `placeholder`.
+/// The value of a placeholder. It has the same format as other values, so consumers parse it as record 0 of a producer named
+/// `placeholder`.
 pub const PLACEHOLDER: &str = "placeholder 0 ";
 /// The side topic of [`DIVERTING`] and [`REPLACING`].
 pub const SIDE: &str = "diverting.oversized";
 pub const TOPICS: [&str; 5] = [RULED, LEARNED, DIVERTING, REPLACING, SIDE];
 
-/// The two alternating limits on the size of a value, in bytes.
+/// The two limits on the size of a value, in bytes. The test switches back and forth between them.
 pub const LIMITS: [usize; 2] = [6_000, 12_000];

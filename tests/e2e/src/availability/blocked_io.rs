@@ -1,4 +1,4 @@
-//! Tests that an unread log or a hanging volume blocks neither traffic nor the process's exit.
+//! Tests that sizegate still serves clients and can exit when nobody reads its log or when reading a file hangs.
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
@@ -24,7 +24,8 @@ fn logging_proxy(broker: &Broker) -> Builder {
         .yaml("limits: {record_bytes: 1KiB}\ntelemetry: {log: json, log_level: debug}")
 }
 
-/// Starts a proxy whose standard output and error are one pipe, and returns the pipe's unread end.
+/// Starts a proxy that writes its standard output and standard error to one pipe. Also returns the pipe's read end, from which
+/// nothing has been read.
 fn start_with_unread_log(broker: &Broker) -> (Sizegate, File) {
     let pipe = new_dir("log").join("pipe");
     make_fifo(&pipe);
@@ -50,7 +51,7 @@ fn dropped_lines(sizegate: &Sizegate) -> u64 {
     sizegate.metrics().sum("log_lines_dropped_total", &[]) as u64
 }
 
-/// Serves clients until the pipe and the queue are full.
+/// Generates log lines until both the pipe and the proxy's log queue are full, so that lines are dropped.
 fn fill_log(sizegate: &Sizegate, broker: &Broker) {
     for number in 0..20_000 {
         serve_client(sizegate, broker, number);
@@ -76,7 +77,7 @@ fn clients_are_served_while_the_log_is_blocked_and_one_line_counts_the_dropped_o
         (line["target"] == "sizegate::telemetry::log").then_some(line)
     });
     assert_eq!(report.unwrap()["count"], dropped_lines(&sizegate));
-    // A pipe holds 64 KiB in addition to the queue.
+    // The lines before the report are those that were buffered: about 1 MiB in the log queue, and 64 KiB in the pipe.
     assert!((1_000_000..1_130_000).contains(&read_bytes), "{read_bytes}");
 
     sizegate.process().signal("TERM");

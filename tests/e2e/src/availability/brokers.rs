@@ -21,7 +21,7 @@ pub fn becomes_unready(sizegate: &Sizegate, words: &str) {
     });
 }
 
-/// Starts a server that answers nothing but ApiVersions while the returned flag is set.
+/// Starts a broker, and returns it with a flag. While the flag is set, the broker hangs on every request except ApiVersions.
 pub fn hanging_after_api_versions(hangs: bool) -> (Broker, Arc<AtomicBool>) {
     let hangs = Arc::new(AtomicBool::new(hangs));
     let flag = Arc::clone(&hangs);

@@ -113,7 +113,8 @@ fn clients_that_never_read_do_not_make_a_producer_wait_for_memory() {
         })
         .collect();
     eventually(HANG_TIMEOUT, "responses are backlogged", || {
-        // The threshold is the memory allowed for backlogged responses, above which connections read in small steps.
+        // Wait until the backlogged responses exceed their share of the budget. Above that share, connections read in small
+        // steps.
         (metric("held_bytes") > (BUDGET / 4 + (3 << 20)) / 4).then_some(())
     });
 
@@ -132,7 +133,8 @@ fn clients_that_never_read_do_not_make_a_producer_wait_for_memory() {
     });
 }
 
-/// Returns the seconds until the kernel's next keepalive probe on the socket with these ports, if it has that timer.
+/// Returns the seconds until the kernel's next keepalive probe on the socket with these ports, or `None` if the socket has no
+/// keepalive timer.
 #[cfg(target_os = "linux")]
 fn keepalive_seconds(local_port: u16, remote_port: u16) -> Option<u64> {
     let sockets = std::fs::read_to_string("/proc/net/tcp").unwrap();

@@ -11,8 +11,8 @@ fn read(name: &str) -> String {
     fs::read_to_string(repo().join(name)).unwrap()
 }
 
-/// Replays the first stage's `COPY` instructions in a temporary directory, and returns the files that its `RUN` instructions
-/// need but would not find.
+/// Replays the first stage's `COPY` instructions in a temporary directory. Returns the files that the stage's `RUN`
+/// instructions need but that were not copied.
 fn missing_files(dockerfile: &str) -> Vec<String> {
     let dir = tempfile::tempdir().unwrap();
     let stage = dockerfile
@@ -55,7 +55,8 @@ fn copy(arguments: &str, dir: &Path) {
     assert!(copied.unwrap().success(), "COPY {arguments}");
 }
 
-/// Returns the repository paths that are missing from `dir` but used by a shell script or by the scripts that it calls.
+/// Returns the repository paths that a shell script uses but that are missing from `dir`. The scripts that it calls are checked
+/// too.
 fn missing_from_script(script: &str, dir: &Path) -> Vec<String> {
     let code = script
         .lines()

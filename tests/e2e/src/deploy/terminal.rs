@@ -9,7 +9,8 @@ use sizegate_test_support::{eventually, http, ports};
 
 use super::HANG_TIMEOUT;
 
-/// Returns the first port and the output of a proxy that has become ready. util-linux's `script` provides the terminal.
+/// Runs a proxy on a terminal until it is ready, and returns its bootstrap port and its output. The `script` command from
+/// util-linux provides the terminal.
 fn startup_output(env: &[(&str, &str)]) -> (u16, String) {
     let broker = Broker::healthy(&[("orders", 1, 1_000_000)]);
     let port = ports::free_ports(12);

@@ -21,7 +21,7 @@ fn the_chart_manifests_image_docs_and_fuzz_lock_file_have_the_workspaces_version
     ] {
         let text = std::fs::read_to_string(repo().join(path)).unwrap();
         let pattern = Regex::new(&format!(r"{prefix}(\d+\.\d+\.\d+)")).unwrap();
-        // The package of the fuzz targets is not versioned.
+        // Ignore 0.0.0, which is the placeholder version of the fuzz package.
         let found: Vec<_> = pattern
             .captures_iter(&text)
             .filter(|found| &found[1] != "0.0.0")

@@ -38,7 +38,8 @@ fn aliases_and_merge_keys_share_values() {
         json!({"uncompressed_bytes": "4MiB", "record_bytes": "1MiB"})
     );
 
-    // A section's own keys take precedence regardless of their position, and an earlier merged section overrides a later one.
+    // With the merge key `<<`, a section's own keys take precedence wherever they appear. Among the merged sections, the first
+    // one takes precedence.
     let rules = &config(format!(
         "{MINIMAL}rules:\n\
          - {{name: a, topics: [a], limits: &a {{key_bytes: 1, value_bytes: 1}}}}\n\
@@ -101,7 +102,7 @@ fn sizes_and_times_are_read_and_an_ambiguous_unit_is_rejected() {
     assert_has(&error, "F:7: limits.key_bytes: `4k` is not");
     assert_has(&error, "did you mean `4KiB` or `4KB`?\nsizegate: 1 error");
     let config = config(text.replace("4k", "4KiB"));
-    // 1,536 KiB are 1,572,864 bytes.
+    // The file gives this size as `1.5MiB`, which is printed as a whole number of KiB.
     assert_eq!(config["limits"]["record_bytes"], "1536KiB");
     assert_eq!(config["limits"]["value_bytes"], "1MB");
     assert_eq!(config["limits"]["uncompressed_bytes"], "4MiB");

@@ -1,4 +1,4 @@
-//! Tests the rotation of token and store option files while the proxy is running.
+//! Tests that a running proxy reloads when its admin token file or a store credential file changes.
 
 use sizegate_test_support::{Sizegate, eventually};
 

@@ -1,5 +1,5 @@
-//! Tests rule enforcement when metadata lags behind the log, is hidden from the control plane or has changed since it was
-//! read.
+//! Tests that rules are enforced in three situations: a broker's metadata lags behind its log, a topic is hidden from the
+//! control plane, and the metadata has changed since the proxy read it.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Barrier, Mutex};
@@ -24,7 +24,7 @@ const MESSAGE_TOO_LARGE: i16 = 10;
 const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
 const UNKNOWN_TOPIC_ID: i16 = 100;
 
-/// The broker's metadata for the topic `orders`, which may not match the partitions that accept writes.
+/// The metadata that the broker reports for the topic `orders`. It may omit partitions to which the broker accepts writes.
 #[derive(Clone)]
 struct View {
     partitions: i32,
@@ -142,7 +142,7 @@ fn broker(view: &Arc<Mutex<View>>) -> Broker {
     )
 }
 
-/// Starts a proxy in front of `broker` that lists all topics at the interval `refresh`.
+/// Starts a proxy in front of `broker`. The proxy refreshes its list of topics at the interval `refresh`.
 fn proxy(broker: &Broker, refresh: &str, yaml: &str) -> Sizegate {
     Sizegate::builder(&broker.bootstrap())
         .cluster(&format!("admin: {{refresh_interval: {refresh}}}"))
@@ -155,8 +155,8 @@ fn orders(broker: &Broker) -> Topic {
     broker.topic("orders")
 }
 
-/// Builds a batch with one value of `bytes` bytes. Its timestamp is unique, because a repeated batch would look like a retry
-/// loop.
+/// Builds a batch with one value of `bytes` bytes. Each batch gets a unique timestamp, because the proxy would mistake
+/// identical batches for a retry loop.
 pub fn value(bytes: usize) -> Bytes {
     static TIME: Mutex<i64> = Mutex::new(1_700_000_000_000);
     let mut time = TIME.lock().unwrap();
@@ -191,7 +191,7 @@ fn stored(broker: &Broker) -> Vec<usize> {
         .collect()
 }
 
-/// The proxy is not notified of a new partition before its next refresh.
+/// The proxy's cached metadata does not include a new partition until the next refresh.
 #[test]
 fn a_rule_is_enforced_on_a_newly_added_partition() {
     for by_name in [true, false] {
@@ -248,7 +248,7 @@ fn a_rule_is_enforced_when_a_brokers_metadata_lags_behind_its_log() {
     let broker = broker(&view);
     let sizegate = proxy(&broker, "10m", RULE);
     let topic = orders(&broker);
-    // The same applies on the bootstrap address, which may lead to any broker.
+    // Test the bootstrap address too, although it may lead to any broker.
     for address in [sizegate.node(1), sizegate.bootstrap()] {
         let mut connection = Connection::open(&address);
         for _ in 0..3 {
@@ -257,7 +257,8 @@ fn a_rule_is_enforced_when_a_brokers_metadata_lags_behind_its_log() {
                 send(&mut connection, 9, &parts),
                 [UNKNOWN_TOPIC_OR_PARTITION, 0]
             );
-            // A topic id cannot be resolved to a name, so its rule is unknown and both batches are refused.
+            // Version 13 identifies the topic by id. The proxy cannot resolve that id to a name, so it cannot find the rule and
+            // refuses both batches.
             assert_eq!(
                 send(&mut connection, 13, &parts),
                 [UNKNOWN_TOPIC_ID, UNKNOWN_TOPIC_ID]
@@ -293,7 +294,7 @@ fn a_rule_is_enforced_when_a_brokers_metadata_lags_behind_its_log() {
     assert!(all.iter().all(|bytes| *bytes < 1_000), "{all:?}");
 }
 
-/// The control plane's broker lags behind the session's broker.
+/// The broker that the control plane queries has older metadata than the broker that the client is connected to.
 #[test]
 fn an_unknown_partition_is_looked_up_on_the_sessions_own_broker() {
     for version in [9, 13] {
@@ -381,7 +382,8 @@ fn a_rule_is_enforced_while_and_after_the_topic_is_hidden_from_the_control_plane
     assert!(all.iter().all(|bytes| *bytes < 1_000), "{all:?}");
 }
 
-/// A session's cached topic expires whether it was resolved by id or by name, so limits and counters stay current.
+/// A session's cached entry for a topic must expire, so that its limits and counters stay current. This applies whether the
+/// session resolved the topic by id or by name.
 #[test]
 fn open_sessions_resolve_a_topic_again_after_it_was_missing_from_a_listing() {
     let view = View::of(1);
@@ -395,7 +397,8 @@ fn open_sessions_resolve_a_topic_again_after_it_was_missing_from_a_listing() {
             [0]
         );
     }
-    // A lagging broker does not know the topic at all. A scrape during that time removes the topic's counters.
+    // Simulate a lagging broker that does not know the topic. Scraping the metrics during that time removes the topic's
+    // counters.
     {
         let mut view = view.lock().unwrap();
         (view.is_listed, view.error) = (false, UNKNOWN_TOPIC_OR_PARTITION);
@@ -437,7 +440,8 @@ fn open_sessions_resolve_a_topic_again_after_it_was_missing_from_a_listing() {
     }
 }
 
-/// Many violations on unknown partitions cause few Metadata requests, and never two concurrent ones to the same broker.
+/// Many oversized batches for unknown partitions must cause only a few Metadata requests. The proxy has at most one such
+/// request in flight per broker.
 #[test]
 fn concurrent_lookups_of_unknown_partitions_share_a_metadata_request() {
     const ASKERS: usize = 40;
@@ -458,7 +462,8 @@ fn concurrent_lookups_of_unknown_partitions_share_a_metadata_request() {
                     let parts: Vec<Part> = (0..20)
                         .map(|n| Part::at(topic, 10 + (asker * round + n) as i32, large()))
                         .collect();
-                    // Synchronise after building the batches, because `value` builds only one at a time.
+                    // Wait at the barrier only after building the batches. `value` takes a lock, so it would stagger the
+                    // threads again.
                     barrier.wait();
                     let codes = send(&mut connection, 9, &parts);
                     assert_eq!(codes, [UNKNOWN_TOPIC_OR_PARTITION; 20]);
@@ -467,13 +472,14 @@ fn concurrent_lookups_of_unknown_partitions_share_a_metadata_request() {
         }
     });
     let asks = view.lock().unwrap().asks - before;
-    // Each round needs one request for its first lookup and one for those that arrive meanwhile. A busy machine may need
-    // more.
+    // Each round needs one Metadata request for its first lookup, and one more for the lookups that arrive while it is in
+    // flight. A busy machine may need more.
     assert!((ROUNDS..=ROUNDS * 5).contains(&asks), "{asks} requests");
     assert!(stored(&broker).is_empty());
 }
 
-/// A learned limit that is exceeded but not enforced must not hide a rule violation inside the batch.
+/// In some cases, the proxy leaves it to the broker to enforce a learned limit. A batch that exceeds that limit must still be
+/// checked against the rules.
 #[test]
 fn rules_still_apply_when_an_exceeded_learned_limit_is_left_to_the_broker() {
     let view = View::of(2);
@@ -510,7 +516,8 @@ fn rules_still_apply_when_an_exceeded_learned_limit_is_left_to_the_broker() {
     );
 }
 
-/// Only the broker knows whether a transaction has begun, and it validates the transaction before the batch's size.
+/// The broker validates a batch's transaction before its size, and only the broker knows whether the transaction has begun. The
+/// proxy cannot predict the broker's error, so it leaves learned limits to the broker.
 #[test]
 fn a_transactional_batch_bypasses_learned_limits_but_not_rules() {
     let view = View::of(1);

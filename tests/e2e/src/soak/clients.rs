@@ -61,8 +61,12 @@ impl Client {
     }
 }
 
-/// The producers. After a refusal, librdkafka may resend records under a new epoch if a connection fails, so its idempotent
-/// producer stays within the limits. Diverting without placeholders needs producers that are not idempotent.
+/// The producers of the soak test.
+///
+/// The idempotent librdkafka producer sends only records within the limits. After a refusal and a connection failure, it could
+/// resend records under a new epoch, which would duplicate them.
+///
+/// The producers of the diverting topic are not idempotent, because diverting without placeholders requires that.
 pub const WRITERS: [Writer; 12] = [
     Writer {
         name: "java",

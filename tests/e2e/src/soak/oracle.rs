@@ -1,15 +1,15 @@
 //! Checks the invariants of the soak test against the clients' logs and the brokers' data.
 //!
-//! * Every acknowledged record is stored at the offset that the client received. Offsets are not exact on the diverting
-//!   topic, so such a record only has to be in the same partition of either that topic or the side topic.
+//! * Every acknowledged record is stored at the offset that the client received. The diverting topic is an exception, because
+//!   its offsets are not exact. Its records only have to be in the right partition of that topic or of the side topic.
 //! * A producer that guarantees at-most-once storage has no duplicates. A record refused for its size is not stored.
-//! * No record above the larger limit is stored, and none within the smaller limit is refused for its size. If one limit
-//!   applied everywhere from before a record was sent until its result arrived, that limit decides the verdict.
+//! * No record above the larger limit is stored, and no record within the smaller limit is refused for its size. A record
+//!   between the two limits must get the verdict of the current limit, unless the limit changed while it was in flight.
 //! * The diverting topic refuses nothing, and its side topic holds only records above the limit.
 //! * On the topic with placeholders, an acknowledged record's offset holds either the record or a placeholder. If it holds a
 //!   placeholder, the record is in the side topic. No placeholder is stored twice.
-//! * With `acks=0`, a record within the limit is lost only during a fault, and never because its neighbour is refused. A
-//!   fault may also lose the last few records of a partition, which the broker had not replicated yet.
+//! * With `acks=0`, a record within the limit may be lost only because of a fault, and never because another record is refused.
+//!   This includes the last few records before a fault, which the broker may not have replicated yet.
 //! * Every consumer received every stored record at its offset.
 
 mod tests;
@@ -29,9 +29,10 @@ const MAX_INTERRUPTED_PERCENT: u64 = 5;
 pub struct Evidence {
     /// The directory with one file per client, and the brokers' records in `stored`.
     pub dir: PathBuf,
-    /// The history of the rules' limit, and of the learned limit.
+    /// The periods in which each limit applied: first for the limit that the rules set, and second for the learned limit.
     pub windows: [Vec<Window>; 2],
-    /// The periods from the cluster's recovery after one fault to the start of the next. A limit change is not a fault.
+    /// The periods without a fault. Each starts when the cluster has recovered from one fault, and ends when the next fault
+    /// starts. A limit change does not count as a fault.
     pub healthy: Vec<Range<u64>>,
     /// The times at which a proxy began to drain. Each is the end of a healthy period.
     pub drains: Vec<u64>,
@@ -66,7 +67,7 @@ impl Evidence {
     }
 }
 
-/// A period in which one limit applied everywhere.
+/// A period in which all proxies and brokers applied the same limit.
 #[derive(Debug, Clone, Copy)]
 pub struct Window {
     pub from: u64,
@@ -245,7 +246,7 @@ fn check_writer(
         });
         if is_acknowledged && is_in(SIDE) {
             count("diverted");
-            // A batch has an offset only if some of its records were forwarded.
+            // The acknowledgement has an offset only if the batch also had records that were forwarded to the original topic.
             if fate.offset >= 0 {
                 count("diverted from a mixed batch");
             }
@@ -265,7 +266,8 @@ fn check_writer(
                 complain("doubled");
             }
         }
-        // If a retry duplicates an older batch, its acknowledgement has no offset.
+        // The offset may be negative, because the broker returns no offset when it recognises a retry as the duplicate of an
+        // older batch.
         let is_expected = |place: &Place| {
             (place.topic == writer.topic || (diverts && place.topic == SIDE))
                 && (place.partition, place.bytes) == (fate.partition, fate.bytes)

@@ -125,7 +125,7 @@ fn an_idle_connection_keeps_no_buffer_from_its_last_request() {
         batch(vec![Record::filled(50_000); 4]).build(),
     )];
     let mut idle = Vec::new();
-    // The first connections make the worker allocate its own buffers.
+    // Take the baseline after ten connections, so that it includes the buffers that the worker allocates only once.
     let [before, after] = [10, CONNECTIONS].map(|count| {
         for _ in 0..count {
             let mut connection = Connection::open(sizegate.node(1));
