@@ -99,7 +99,7 @@ fn a_forged_or_inconsistent_ticket_is_never_redeemed_and_memory_stays_bounded() 
     .iter()
     .map(|ticket| issued.record(ticket))
     .collect();
-    // The partition also waits in three more cases. Two tickets name an existing object, but have an unknown key or a wrong
+    // Three more tickets also block the partition. Two name an existing object, but have an unknown signing key or a wrong
     // signature. The third is correctly signed, but names another topic's object.
     lies.extend([unsigned(&sound, "k9"), unsigned(&sound, "k1")]);
     lies.push(issued.record(&elsewhere));

@@ -36,7 +36,7 @@ pub(crate) fn spawn_thread(
     Handle::current()
 }
 
-/// Wraps a session so that it is dropped when the server's threads stop. A real worker's runtime does the same.
+/// Wraps a session so that it is dropped when the server's threads stop, as it is when a real worker's runtime shuts down.
 pub(crate) fn until_threads_stop<F: Future>(session: F) -> impl Future<Output = Option<F::Output>> {
     STOP.with_borrow(Clone::clone)
         .run_until_cancelled_owned(session)

@@ -367,8 +367,8 @@ fn corners() -> Vec<Vec<u8>> {
         out.push(batch_of(Codec::Gzip, &[gzip(&a), gzip(&b)].concat(), 2));
         out.push(batch_of(Codec::Gzip, &[gzip(&a), gzip(&b)].concat(), 1));
     }
-    // The last four bytes of a gzip payload normally give its uncompressed size. In these payloads, that size is too small
-    // or too large. The bytes belong to the member's own trailer, to trailing garbage, or to a second member's trailer.
+    // The last four bytes of a gzip payload normally give its uncompressed size. Each payload below ends in a wrong size,
+    // which is placed in the gzip trailer, in trailing garbage, or in the trailer of a second gzip member.
     let content = [value(text(5, 30_000)), value("end")];
     let sound = gzip(&records(&content));
     for claim in [0u32, 1, 30_000, u32::MAX] {

@@ -250,7 +250,7 @@ fn real_brokers_that_join_get_ports_until_none_is_left() {
     assert_eq!(advertised(&sizegate), [(1, Some(1)), (2, Some(0))]);
     let topic = kafka.topic("joined", 2, &[]);
     for partition in 0..2 {
-        // This asks the partition's leader, at the address that sizegate advertises.
+        // `latest_offset` connects to the partition's leader at the address that sizegate advertises.
         assert_eq!(
             admin::latest_offset(&sizegate.bootstrap(), &topic.name, partition),
             0

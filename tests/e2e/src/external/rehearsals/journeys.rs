@@ -34,7 +34,7 @@ fn the_main_path_costs_only_the_records_that_its_pages_state() {
     rollout::follow(&mut reader, choices);
     diverting::follow(&mut reader, |reader| {
         reader.applications.add(Traffic {
-            // The side topic must keep records whose event time is older than its retention.
+            // The side topic must not expire a record immediately just because its timestamp is older than `retention.ms`.
             oversized_age_ms: 8 * 24 * 3_600_000,
             ..Traffic::new("logs", Format::Text)
         });

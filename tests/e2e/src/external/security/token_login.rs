@@ -62,7 +62,8 @@ fn one_token_serves_the_control_plane_while_a_real_client_is_refused_and_offload
         output.only("record", 0)["ok"].clone()
     };
     assert_eq!(produce(&offloaded.name), true);
-    // The broker would also refuse this record. A refusal by sizegate proves that the control plane has learned the limit.
+    // The broker would also refuse this record, so check that sizegate refused it. That proves that the control plane has
+    // learned the limit.
     eventually(HANG_TIMEOUT, "a refusal by the learned limit", || {
         assert_eq!(produce(&limited.name), false);
         let refusal = format!("sizegate refused {}", limited.name);

@@ -54,7 +54,7 @@ enum Wait {
     InTurnFrom(usize),
 }
 
-/// A running load, which ends by closing its connections.
+/// The state shared by the clients that generate load. They are stopped by closing their connections.
 struct Load {
     address: String,
     is_over: AtomicBool,

@@ -32,7 +32,7 @@ impl Tap {
         Self { address, messages }
     }
 
-    /// Returns the messages of the connection that has sent the most.
+    /// Returns the SASL messages of the connection that has sent the most messages.
     pub(super) fn longest_exchange(&self) -> Vec<String> {
         let messages = lock(&self.messages);
         let longest = messages.iter().max_by_key(|sent| sent.len());
