@@ -68,13 +68,14 @@ impl Config {
         let rules = self.rules.iter().filter(|_| self.mode == Mode::Observe);
         let rewriting =
             rules.filter(|rule| matches!(rule.action, Action::Offload | Action::Divert));
-        advice.extend(rewriting.map(|rule| {
-            format!(
-                "rule `{}` only observes, because `mode: observe` stops its action `{}`: a batch above the topic's own limit \
-                 fails at the broker. To observe only other rules, set `mode: enforce` and give them `action: observe`",
-                rule.name, rule.action
-            )
-        }));
+        let names = Vec::from_iter(rewriting.map(|rule| format!("`{}`", rule.name)));
+        if !names.is_empty() {
+            advice.push(format!(
+                "`mode: observe` stops offloading and diverting, so these rules only observe: {}. A batch above its topic's own \
+                 limit fails at the broker. To observe only other rules, set `mode: enforce` and give them `action: observe`",
+                names.join(", ")
+            ));
+        }
     }
 
     fn advise_on_redeeming(&self, advice: &mut Vec<String>) {

@@ -26,8 +26,8 @@ macro_rules! raising_rule {
     ($setting:literal) => {
         concat!(
             $setting,
-            " also sizes batches, so give the topic with large records its own producer. Raise that topic's \
-             max.message.bytes to that size, after its family's members. Raise any batch_bytes or uncompressed_bytes too, in \
+            " also sizes batches, so give the topic with large records a producer of its own. Raise that topic's \
+             max.message.bytes to the same size, after its family's members. Raise any batch_bytes or uncompressed_bytes too, in \
              a copy of the rule for that topic alone."
         )
     };
@@ -177,7 +177,7 @@ mod tests {
         let needs = offloading(Library::Librdkafka, Some(BATCHING_BYTES + 1));
         let rule = needs.rule.unwrap();
         for words in [
-            "its own producer",
+            "a producer of its own",
             "max.message.bytes to",
             "after its family's members",
             "batch_bytes or uncompressed_bytes",

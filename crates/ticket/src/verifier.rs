@@ -74,6 +74,10 @@ impl fmt::Display for Rejection {
                 "{NOT_SIGNED}. If it is a legitimate copy, set claim_check.trusted_origins or \
                  families.members[].trust_tickets to accept {origin}"
             ),
+            (RejectionCause::Signature(_), TicketVerifyError::WrongMac) => write!(
+                f,
+                "{NOT_SIGNED} (claim_check.keys). If its key's secret has changed, configure both secrets, one with a new id"
+            ),
             (_, TicketVerifyError::UnknownKey | TicketVerifyError::WrongMac) => {
                 write!(f, "{NOT_SIGNED} (claim_check.keys)")
             }

@@ -1,7 +1,9 @@
 //! Combines an explanation with the changes that let the record pass, and summarises both for a terminal.
 
 use serde::Serialize;
+use sizegate_config::Mode;
 use sizegate_protocol::text::{paragraph, pasted_block};
+use sizegate_protocol::vocabulary::Action;
 
 use super::case::{Case, Producer};
 use super::changes::{Change, draft};
@@ -96,6 +98,18 @@ pub fn answer_for(
     {
         notes.push(format!("The remedy of rule \"{}\": {remedy}", rule.name));
     }
+    let stopped = case
+        .rule
+        .filter(|rule| matches!(rule.action, Action::Offload | Action::Divert));
+    if let Some(rule) =
+        stopped.filter(|_| facts.config.mode == Mode::Observe && refused_by.is_some())
+    {
+        notes.push(format!(
+            "Rule \"{}\" only observes, because mode: observe stops its action {}. With mode: enforce, these changes may be \
+             unnecessary.",
+            rule.name, rule.action
+        ));
+    }
     // The record needs no change, and the producer may bound its batches with another setting.
     let full_batch = predicted
         .filter(|found| found.refusal().is_none())
@@ -106,9 +120,15 @@ pub fn answer_for(
             "{refusal} That does not apply if another setting keeps its batches smaller. {rule}"
         ));
     }
-    // A refusal's changes include these settings.
     let is_offloaded =
         predicted.is_some_and(|found| found.offloaded.is_some() || found.is_of_small_records);
+    if needs.must_make_room
+        && predicted.is_some()
+        && facts.policy.families().of_main(&question.topic).is_some()
+    {
+        notes.push("A producer with this limit that writes retries or dead letters needs the same room in the family's members.".to_owned());
+    }
+    // A refusal's changes include these settings.
     if is_offloaded && refused_by.is_none() && needs.rule.is_some() {
         let settings = profile.upload_settings(&needs).iter();
         let settings = Vec::from_iter(settings.map(|setting| setting.trim_end_matches(',')));

@@ -27,7 +27,7 @@ pub enum MemberRecords {
 impl Policy {
     /// Returns the kind of records that `member` receives when records of `main` fail.
     pub fn member_records(&self, main: &str, member: &str) -> MemberRecords {
-        let Some(offload) = self.may_offload(main) else {
+        let Some(offload) = self.offload_in_effect(main) else {
             return MemberRecords::AsStored;
         };
         if self.may_offload(member).is_some() || offload.redeem == Redeem::Nobody {
@@ -40,7 +40,7 @@ impl Policy {
 
     /// Returns whether consumers of `main` receive original values that its limits do not bound.
     pub fn redeems_originals(&self, main: &str) -> bool {
-        self.may_offload(main)
+        self.offload_in_effect(main)
             .is_some_and(|offload| offload.redeem != Redeem::Nobody)
     }
 

@@ -585,6 +585,26 @@ families: {{headroom: 4KiB, members: [{{main: orders, dead_letter: [dlt]}}]}}"
 }
 
 #[test]
+fn a_later_offloading_rule_counts_only_if_some_producers_reach_it() {
+    let written = |first: &str| {
+        let text = format!(
+            "claim_check: {{store: 'file:///claims', keys: [{{id: k1, secret: 'a secret of thirty-two bytes, yes'}}]}}
+rules:
+  - {{name: copy, topics: [orders], action: redeem{first}}}
+  - {{name: shared, topics: [orders, dlt, other], action: offload}}
+families: {{members: [{{main: orders, dead_letter: [dlt]}}]}}"
+        );
+        policy(&text, "orders dlt").member_records("orders", "dlt")
+    };
+    assert_eq!(written(""), MemberRecords::AsStored);
+    let for_some = written(", clients: {client_ids: [batch-job]}");
+    assert!(
+        matches!(for_some, MemberRecords::Tickets { .. }),
+        "{for_some:?}"
+    );
+}
+
+#[test]
 fn a_member_receives_originals_only_if_they_are_redeemed_and_not_offloaded_again() {
     let written = |rule, redeem| offloading(rule, redeem, "lost").member_records("orders", "dlt");
     assert_eq!(written("topics: [other]", true), MemberRecords::AsStored);

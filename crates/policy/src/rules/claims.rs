@@ -189,7 +189,18 @@ impl Policy {
         self.offloading_rule(topic)?.offload.as_ref()
     }
 
+    /// Like [`Policy::may_offload`], but ignores a rule that no producer reaches, because an earlier one applies to them all.
+    pub(crate) fn offload_in_effect(&self, topic: &str) -> Option<&Offload> {
+        let is_decisive = |rule: &Rule| rule.offloading().is_some() || rule.clients.is_none();
+        self.first_claim_rule(topic, is_decisive)?.offloading()
+    }
+
     fn offloading_rule(&self, topic: &str) -> Option<&Rule> {
+        self.first_claim_rule(topic, |rule| rule.offloading().is_some())
+    }
+
+    /// Returns the first such rule that matches a topic, unless the claim check does not apply to the topic.
+    fn first_claim_rule(&self, topic: &str, is_wanted: impl Fn(&Rule) -> bool) -> Option<&Rule> {
         self.claims
             .as_ref()
             .filter(|claims| !claims.is_exempt(topic))?;
@@ -198,7 +209,7 @@ impl Policy {
         let mut rules = matching
             .into_iter()
             .filter_map(|index| self.rules.get(index));
-        rules.find(|rule| rule.offloading().is_some())
+        rules.find(|rule| is_wanted(rule))
     }
 
     /// Returns the rule whose tickets a topic may hold, and the retention of their objects. A topic may hold tickets if

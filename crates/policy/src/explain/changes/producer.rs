@@ -137,7 +137,7 @@ impl Plan {
         limit_bytes.filter(|bytes| **bytes > profile.default_bytes)?;
         Some(if self.has_batch_limits {
             format!(
-                "{} also sizes the batches of every topic, so give {} its own producer. If you cannot, raise each of the \
+                "{} also sizes the batches of every topic, so give {} a producer of its own. If you cannot, raise each of the \
                  producer's topics in the same way.",
                 profile.setting, question.topic
             )

@@ -464,7 +464,7 @@ impl Error<'_> {
             }
             if self.question.max_request_size != Some(bytes) {
                 text = format!(
-                    "{text} The message does not give the producer's limit, so keep it if it is above {}.",
+                    "{text} This advice assumes that the producer's limit is {} bytes. If it is higher, keep it.",
                     grouped(bytes)
                 );
             }

@@ -208,7 +208,7 @@ fn fix(rule: FindingRule, id: &str) -> String {
         ),
         _ => format!(
             "Restore the original secret of key `{id}`, and add its other secret with a new id at the end of \
-             claim_check.keys"
+             claim_check.keys. Then reload every replica"
         ),
     }
 }

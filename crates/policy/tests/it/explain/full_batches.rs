@@ -66,7 +66,7 @@ fn every_limit_on_a_batch_rises_to_the_producers_limit() {
             "{verdict}"
         );
         assert!(
-            producer.text.contains("give orders its own producer"),
+            producer.text.contains("give orders a producer of its own"),
             "{producer:?}"
         );
         assert!(
@@ -210,7 +210,7 @@ fn a_limit_that_is_already_raised_counts() {
         (Some(true), 0)
     );
     assert!(
-        offloaded.notes.concat().contains("its own producer"),
+        offloaded.notes.concat().contains("a producer of its own"),
         "{offloaded:?}"
     );
 }
@@ -241,7 +241,7 @@ fn a_pasted_error_gets_the_whole_rule() {
     let text = diagnose(error, &Question::default()).unwrap().text();
     let text = Vec::from_iter(text.split_whitespace()).join(" ");
     for words in [
-        "its own producer",
+        "a producer of its own",
         "after its family's members",
         "in a copy of the rule for that topic alone",
     ] {

@@ -259,7 +259,11 @@ impl Evaluator {
                 let shared = &self.shared;
                 let remedy = self
                     .offload_remedy(measured, &violation, client)
-                    .filter(|_| enforcement == Enforcement::Refused);
+                    .filter(|_| enforcement == Enforcement::Refused)
+                    .map(|remedy| match &topic.policy.remedy {
+                        Some(own) => format!("{remedy} {own}"),
+                        None => remedy,
+                    });
                 return shared.refusal(topic, *facts, batch, violation, enforcement, remedy);
             }
         };

@@ -8,13 +8,11 @@ use sizegate_test_support::{Kafka, LATEST_KAFKA, command};
 use crate::external::claim::delivery::{Replica, offloading};
 use crate::external::claim::deployment::{assert_mentions, cluster};
 
-/// Counts the warnings for each of the three rules: `large` (offload), `logs` (divert) and `orders` (reject).
-fn warnings(text: &str) -> [usize; 3] {
+/// Counts the warnings that name the offloading rule and the diverting rule, and no other.
+fn warnings(text: &str) -> usize {
     let text = Vec::from_iter(text.split_whitespace()).join(" ");
-    ["large", "logs", "orders"].map(|rule| {
-        text.matches(&format!("rule `{rule}` only observes"))
-            .count()
-    })
+    text.matches("these rules only observe: `large`, `logs`.")
+        .count()
 }
 
 #[test]
@@ -25,15 +23,25 @@ fn check_and_the_log_name_each_rule_whose_action_the_mode_stops() {
     let enforcing = offloading(&store.yaml()) + others;
     let observing = enforcing.clone() + &Guide::read("docs/rollout.md").block("mode: observe");
     let mut reloaded = Replica::start(kafka, &enforcing);
-    assert_eq!(warnings(&reloaded.log()), [0, 0, 0]);
+    assert_eq!(warnings(&reloaded.log()), 0);
     reloaded.reload(&observing);
     for proxy in [reloaded, Replica::start(kafka, &observing)] {
-        proxy.log_line(&["level=warn", "only observes"]);
-        assert_eq!(warnings(&proxy.log()), [1, 1, 0]);
+        proxy.log_line(&["level=warn", "only observe"]);
+        assert_eq!(warnings(&proxy.log()), 1);
     }
 
     let checked = command::sizegate(&["check"], &(cluster(kafka) + &observing));
-    assert_eq!((checked.code, warnings(&checked.out)), (0, [1, 1, 0]));
+    assert_eq!((checked.code, warnings(&checked.out)), (0, 1));
     assert_mentions(&checked.out, "offload (only observes");
     assert_mentions(&checked.out, "divert (only observes");
+
+    let topic = kafka.topic("claims", 1, &[]).name;
+    let arguments = [
+        "explain",
+        &topic,
+        "--value-bytes=2000000",
+        "--max-request-size=6000000",
+    ];
+    let explained = command::sizegate(&arguments, &(cluster(kafka) + &observing));
+    assert_mentions(&explained.out, "Rule \"large\" only observes");
 }

@@ -10,7 +10,7 @@ use sizegate_test_support::batch::random;
 use sizegate_test_support::command::{self, kafka_tool};
 use sizegate_test_support::process::new_dir;
 use sizegate_test_support::store_link::Condition;
-use sizegate_test_support::stores::{Bucket, Server, is_marker};
+use sizegate_test_support::stores::{Bucket, Server, Store, is_marker};
 use sizegate_test_support::{Kafka, LATEST_KAFKA, Sizegate, Topic, eventually};
 
 use super::clients::{Client, Endpoint, Security};
@@ -175,6 +175,34 @@ fn the_answer_to_a_refused_batch_delivers_every_record_during_a_slow_upload() {
             scope.spawn(move || follow_the_answer(client));
         }
     });
+}
+
+#[test]
+fn a_refusal_by_the_broker_or_with_the_rules_own_remedy_gives_the_same_advice() {
+    for (limit, start, end) in [
+        ("none", "the broker refused it", "for that topic alone."),
+        (
+            "inherit",
+            "sizegate refused",
+            "for that topic alone. Ask the platform team.",
+        ),
+    ] {
+        let (case, store) = (Case::new(Client::Sarama), Store::folder());
+        let rule = json!({
+            "name": "scans", "topics": [case.topic.name], "limits": {"batch_bytes": limit}, "action": "offload",
+            "remedy": "Ask the platform team.",
+        });
+        let sizegate = Sizegate::start(
+            case.kafka,
+            &format!("{}rules: [{rule}]", claim_check(&store.yaml())),
+        );
+        assert!(!case.send(&sizegate, raised(case.client), None));
+        let line = sizegate.log_line(&[start]);
+        assert!(
+            line.contains(end) && !line.contains("Flush.MaxMessages"),
+            "{line}"
+        );
+    }
 }
 
 #[test]

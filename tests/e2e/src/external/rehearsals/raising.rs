@@ -136,7 +136,7 @@ fn the_changes_that_explain_lists_deliver_large_values_and_every_small_record() 
                 _ => panic!("{change}"),
             }
         }
-        let own_producer = format!("give {} its own producer", setup.topic);
+        let own_producer = format!("give {} a producer of its own", setup.topic);
         assert!(
             producer["text"].to_string().contains(&own_producer),
             "{producer}"
@@ -174,8 +174,8 @@ fn the_rule_in_a_refusal_delivers_large_values_and_every_small_record() {
         for refusal in refusals {
             for words in [
                 &format!("{subject} also sizes batches"),
-                "give the topic with large records its own producer",
-                "Raise that topic's max.message.bytes to that size",
+                "give the topic with large records a producer of its own",
+                "Raise that topic's max.message.bytes to the same size",
                 "uncompressed_bytes too, in a copy of the rule for that topic alone.",
             ] {
                 assert!(

@@ -135,7 +135,7 @@ fn add_rule(reader: &mut Reader, step: &mut Step) {
 
 fn make_room(reader: &mut Reader, step: &mut Step) {
     for (client, name) in GO_CLIENTS {
-        if step.says(name) && step.says("Give the topic its own producer") {
+        if step.says(name) && step.says("Give the topic a producer of its own") {
             // The main topic's separate producer also writes to the dead-letter topic.
             let own = [TOPIC, DEAD_LETTERS].map(str::to_owned).into();
             reader.applications.own_producers.insert(client, own);
