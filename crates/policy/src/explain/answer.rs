@@ -126,7 +126,10 @@ pub fn answer_for(
         && predicted.is_some()
         && facts.policy.families().of_main(&question.topic).is_some()
     {
-        notes.push("A producer with this limit that writes retries or dead letters needs the same room in the family's members.".to_owned());
+        notes.push(
+            "A producer with this limit that writes retries or dead letters needs the same room in the family's members."
+                .to_owned(),
+        );
     }
     // A refusal's changes include these settings.
     if is_offloaded && refused_by.is_none() && needs.rule.is_some() {
