@@ -199,7 +199,7 @@ impl Policy {
         self.first_claim_rule(topic, |rule| rule.offloading().is_some())
     }
 
-    /// Returns the first such rule that matches a topic, unless the claim check does not apply to the topic.
+    /// Returns the first rule that matches a topic and satisfies `is_wanted`, unless the claim check does not apply to the topic.
     fn first_claim_rule(&self, topic: &str, is_wanted: impl Fn(&Rule) -> bool) -> Option<&Rule> {
         self.claims
             .as_ref()
