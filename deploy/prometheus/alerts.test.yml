@@ -125,6 +125,24 @@ tests:
         alertname: SizegateLimitsStale
         exp_alerts: []
 
+  - name: a bootstrap server of another cluster pages only if that lasts
+    interval: 30s
+    input_series:
+      - series: 'sizegate_broker_unusable{instance="a:9644", node_id="bootstrap", reason="other_cluster"}'
+        values: "_ _ 1 1 stale _ 1 1 1 1 1"
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: SizegateBrokerUnusable
+        exp_alerts: []
+      - eval_time: 5m
+        alertname: SizegateBrokerUnusable
+        exp_alerts:
+          - exp_labels: {severity: page, node_id: bootstrap, reason: other_cluster}
+            exp_annotations:
+              summary: "sizegate cannot route clients to broker bootstrap (other_cluster)"
+              description: "If the reason is outside_node_ids, add the broker to listener.node_ports.node_ids, or replace that key with count, and restart sizegate. If it is own_address, the broker's advertised.listeners points to sizegate itself. If it is other_cluster, a bootstrap server leads to another cluster, which a restarted or idle replica will follow."
+              runbook: "docs/troubleshooting.md#connections"
+
   - name: an unusable broker alerts once for all replicas
     interval: 1m
     input_series:
@@ -142,7 +160,7 @@ tests:
           - exp_labels: {severity: page, node_id: "7", reason: outside_node_ids}
             exp_annotations:
               summary: "sizegate cannot route clients to broker 7 (outside_node_ids)"
-              description: "If the reason is outside_node_ids, add the broker to listener.node_ports.node_ids, or replace that key with count, and restart sizegate. If it is own_address, the broker's advertised.listeners points to sizegate itself."
+              description: "If the reason is outside_node_ids, add the broker to listener.node_ports.node_ids, or replace that key with count, and restart sizegate. If it is own_address, the broker's advertised.listeners points to sizegate itself. If it is other_cluster, a bootstrap server leads to another cluster, which a restarted or idle replica will follow."
               runbook: "docs/troubleshooting.md#connections"
       - eval_time: 6m
         alertname: SizegateBrokerUnusable

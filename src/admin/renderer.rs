@@ -132,7 +132,7 @@ async fn on_builder_thread<T: Send + 'static>(
 pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, RenderError> {
-    tokio::task::spawn_blocking(work)
+    sizegate_net::run_blocking(work)
         .await
         .map_err(RenderError::because)
 }

@@ -51,7 +51,7 @@ pub(super) fn router(state: AdminState, options: AdminOptions, is_loopback: bool
         .route("/", get(index))
         .route("/page/{file}", get(page::file))
         .route(METRICS, get(metrics))
-        .route(LIVEZ, get(async || "alive\n"))
+        .route(LIVEZ, get(live))
         .route(READYZ, get(ready))
         .route("/api/v1/status", get(status))
         .route("/api/v1/topics", get(topics))
@@ -122,6 +122,15 @@ async fn add_security_headers(mut response: Response, instance: HeaderValue) -> 
 async fn index(State(state): State<AdminState>) -> impl IntoResponse {
     let policy = [(header::CONTENT_SECURITY_POLICY, page::POLICY)];
     (policy, Html(page::index(&(state.ready)())))
+}
+
+async fn live(Extension(options): Extension<AdminOptions>) -> (StatusCode, &'static str) {
+    if (options.is_alive)() {
+        (StatusCode::OK, "alive\n")
+    } else {
+        let text = "the control plane has stopped: restart this replica\n";
+        (StatusCode::SERVICE_UNAVAILABLE, text)
+    }
 }
 
 /// The response of `/api/v1/status`.

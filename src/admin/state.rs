@@ -72,6 +72,8 @@ pub(crate) struct AdminOptions {
     pub degradation: Arc<dyn Fn() -> Option<sizegate_cluster::Degradation> + Send + Sync>,
     /// Returns whether a topic is a family member that only reports the size limits that it inherits.
     pub is_exempt: Arc<dyn Fn(&str) -> bool + Send + Sync>,
+    /// `/livez`.
+    pub is_alive: Arc<dyn Fn() -> bool + Send + Sync>,
 }
 
 impl Default for AdminOptions {
@@ -84,6 +86,7 @@ impl Default for AdminOptions {
             warnings: Arc::new(Vec::new),
             degradation: Arc::new(|| None),
             is_exempt: Arc::new(|_| false),
+            is_alive: Arc::new(|| true),
         }
     }
 }

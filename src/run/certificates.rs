@@ -27,7 +27,7 @@ impl Certificates {
     /// Records the current content. Call this before the files are first loaded, so that no change is missed.
     pub(super) async fn before_loading(config: &Config) -> Self {
         Self {
-            seen: content(config).await,
+            seen: content(config).await.unwrap_or_default(),
             last_polled: None,
             loaded: Ok(Vec::new()),
         }
@@ -40,7 +40,9 @@ impl Certificates {
         config: &Arc<Config>,
         shared: &Arc<Shared>,
     ) -> bool {
-        let now = content(config).await;
+        let Ok(now) = content(config).await else {
+            return false;
+        };
         let is_stable = self.last_polled.replace(now) == Some(now);
         let is_due = if now == self.seen {
             is_requested && self.loaded.is_err()
@@ -51,8 +53,8 @@ impl Certificates {
             // Record unusable content too, so that the error is logged only once.
             self.seen = now;
             let (config, shared) = (Arc::clone(config), Arc::clone(shared));
-            let finished = tokio::task::spawn_blocking(move || load(&config, &shared)).await;
-            self.loaded = finished.unwrap_or_else(|panic| Err(panic.to_string()));
+            let finished = sizegate_net::run_blocking(move || load(&config, &shared)).await;
+            self.loaded = finished.unwrap_or_else(|error| Err(error.to_string()));
         }
         is_due
     }
@@ -92,15 +94,20 @@ fn load(config: &Config, shared: &Shared) -> Result<Vec<String>, String> {
     Ok(sizegate_net::expired_certificates(config))
 }
 
-async fn content(config: &Config) -> ContentDigest {
-    let mut digest = Sha256::new();
-    for file in files(config) {
-        // A missing file counts as a change.
-        let bytes = tokio::fs::read(file).await.unwrap_or_default();
-        digest.update((bytes.len() as u64).to_be_bytes());
-        digest.update(&bytes);
-    }
-    digest.finalize().into()
+/// Reads the files. Fails only if no thread can be started for that.
+async fn content(config: &Config) -> std::io::Result<ContentDigest> {
+    let files: Vec<_> = files(config).into_iter().map(Path::to_owned).collect();
+    let read = move || {
+        let mut digest = Sha256::new();
+        for file in files {
+            // A missing file counts as a change.
+            let bytes = std::fs::read(file).unwrap_or_default();
+            digest.update((bytes.len() as u64).to_be_bytes());
+            digest.update(&bytes);
+        }
+        digest.finalize().into()
+    };
+    sizegate_net::run_blocking(read).await
 }
 
 fn files(config: &Config) -> Vec<&Path> {

@@ -129,8 +129,8 @@ impl Reloader {
     /// Reloads, and watches the secret files of the new configuration if it was applied.
     async fn reload_and_watch(self: &Arc<Self>, secrets: &mut SecretFiles) -> Applied {
         let reloader = Arc::clone(self);
-        let finished = tokio::task::spawn_blocking(move || reloader.reload()).await;
-        let needs_restart = finished.map_err(|panic| panic.to_string())??;
+        let finished = sizegate_net::run_blocking(move || reloader.reload()).await;
+        let needs_restart = finished.map_err(|error| error.to_string())??;
         *secrets = self.secret_files();
         Ok(needs_restart)
     }
@@ -141,7 +141,7 @@ impl Reloader {
 
     async fn content(&self) -> Option<Vec<u8>> {
         let path = self.path.clone()?;
-        let read = tokio::task::spawn_blocking(move || content_of(&path));
+        let read = sizegate_net::run_blocking(move || content_of(&path));
         read.await.ok()?
     }
 

@@ -72,8 +72,9 @@ pub(super) fn admin_options(config: &Arc<ArcSwap<Config>>, shared: &Arc<Shared>)
     let (config, shared) = (Arc::clone(config), Arc::clone(shared));
     let (cluster, for_exempt) = (shared.cluster.clone(), Arc::clone(&shared));
     let (for_answer, answered) = (Arc::clone(&shared), Arc::clone(&config));
-
+    let for_liveness = Arc::clone(&shared);
     AdminOptions {
+        is_alive: Arc::new(move || for_liveness.is_alive()),
         answer: Some(Arc::new(move |question, producer| {
             answer(&for_answer, &answered.load(), question, producer)
         })),
@@ -103,7 +104,9 @@ pub(super) fn admin_options(config: &Arc<ArcSwap<Config>>, shared: &Arc<Shared>)
 
 /// Lists the degraded states that no field of the API describes.
 fn warnings(shared: &Shared) -> Vec<String> {
-    shared.cluster.id_change().into_iter().collect()
+    let cluster = &shared.cluster;
+    let warnings = [cluster.bootstrap_disagreement(), cluster.id_change()];
+    warnings.into_iter().flatten().collect()
 }
 
 /// Describes each kind of store operation whose last attempt failed.
@@ -166,7 +169,7 @@ fn status_view(
         near_limit: config.near_limit,
         why_not_ready: ready.why_not,
         control_plane: ControlPlaneView {
-            is_up: cluster.is_up,
+            is_up: cluster.is_up && shared.is_alive(),
             error: cluster.error,
             missing_rights: cluster.missing_rights,
             brokers_outside: cluster.nodes_outside.iter().map(outside_text).collect(),

@@ -5,6 +5,7 @@
 //! control plane never logs in at them.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::AtomicBool;
 
 use parking_lot::Mutex;
 use sizegate_config::HostPort;
@@ -16,6 +17,8 @@ use crate::ranking::Ranking;
 pub(crate) struct ClientListener {
     pub(crate) bootstrap_servers: Vec<HostPort>,
     pub(crate) ranking: Ranking,
+    /// Whether the last client that received metadata did so without a login.
+    pub(crate) is_anonymous: AtomicBool,
     addresses: Mutex<BTreeMap<i32, HostPort>>,
 }
 
@@ -24,6 +27,7 @@ impl ClientListener {
         Self {
             bootstrap_servers,
             ranking: Ranking::default(),
+            is_anonymous: AtomicBool::new(false),
             addresses: Mutex::default(),
         }
     }
@@ -32,10 +36,9 @@ impl ClientListener {
         self.addresses.lock().get(&node_id).cloned()
     }
 
-    /// Lists where a broker may be found, best first.
-    pub(crate) fn candidates(&self) -> Vec<HostPort> {
-        let known: Vec<HostPort> = self.addresses.lock().values().cloned().collect();
-        self.ranking.order(&self.bootstrap_servers, &known)
+    /// Lists the addresses of the known brokers.
+    pub(crate) fn addresses(&self) -> Vec<HostPort> {
+        self.addresses.lock().values().cloned().collect()
     }
 
     /// Records a broker's address. Returns whether it is new or changed.

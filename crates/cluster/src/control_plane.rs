@@ -10,6 +10,7 @@ use sizegate_config::{Config, HostPort, Sasl};
 use sizegate_net::{Connector, deadline_in, race};
 use tokio::sync::Notify;
 
+use crate::address_history::AddressHistory;
 use crate::anonymous::AnonymousBroker;
 use crate::call_error::CallError;
 use crate::client_listener::ClientListener;
@@ -18,6 +19,7 @@ use crate::health_state::Health;
 use crate::identity::ClusterIdentity;
 use crate::link::Link;
 use crate::live_brokers::LiveBrokers;
+use crate::moves::{Moves, Report, Source};
 use crate::ranking::Ranking;
 use crate::registry::{LookupKey, LookupStatus, Registry};
 use crate::rejections::Rejections;
@@ -40,7 +42,9 @@ pub(crate) struct ControlPlane {
     pub(crate) sasl: Arc<ArcSwapOption<Sasl>>,
     pub(crate) refresh_interval: Duration,
     pub(crate) ranking: Ranking,
-    pub(crate) identity: ClusterIdentity,
+    pub(crate) identity: Arc<ClusterIdentity>,
+    pub(crate) moves: Moves,
+    pub(crate) address_history: AddressHistory,
     /// Starts the next refresh early, on a new connection.
     pub(crate) refresh_now: Notify,
     pub(crate) health: Health,
@@ -67,7 +71,9 @@ impl ControlPlane {
             )),
             refresh_interval: config.cluster.refresh_interval,
             ranking: Ranking::default(),
-            identity: ClusterIdentity::default(),
+            identity: Arc::default(),
+            moves: Moves::default(),
+            address_history: AddressHistory::default(),
             refresh_now: Notify::new(),
             health: Health::default(),
             connects_like_clients: !has_own_listener
@@ -83,6 +89,7 @@ impl ControlPlane {
         to: &HostPort,
         deadline: tokio::time::Instant,
     ) -> Result<Link, CallError> {
+        let generation = self.identity.generation();
         let link = match self.sasl.load_full() {
             Some(sasl) => Link::open(&self.connector, to, Some(&sasl), deadline).await?,
             None => {
@@ -90,7 +97,9 @@ impl ControlPlane {
                     .await?
             }
         };
-        Ok(link.with_credentials(&self.sasl))
+        Ok(link
+            .with_credentials(&self.sasl)
+            .with_generation(generation))
     }
 
     /// Opens a link whose Metadata requests are subject to [`Rejections`].
@@ -100,28 +109,58 @@ impl ControlPlane {
         to: &HostPort,
         deadline: tokio::time::Instant,
     ) -> Result<Link, CallError> {
+        let generation = self.identity.generation();
         let opened = Link::open(connector, to, None, deadline).await;
         let link = opened.inspect_err(|_| self.rejections.record_outage(to))?;
-        Ok(link.with_rejections(&self.rejections))
+        Ok(link
+            .with_rejections(&self.rejections)
+            .with_generation(generation))
     }
 
-    /// Lists where a broker may be found: the last good address, the bootstrap servers in order, then the known brokers.
-    /// Demoted addresses come last.
+    /// Returns the bootstrap servers and the known brokers' addresses for connections of this kind.
+    pub(crate) fn addresses(&self, source: Source) -> (&[HostPort], Vec<HostPort>) {
+        match (source, &self.client_listener) {
+            (Source::Session, Some(listener)) => {
+                (&listener.bootstrap_servers, listener.addresses())
+            }
+            _ => (&self.bootstrap_servers, self.registry.addresses()),
+        }
+    }
+
+    /// Lists where the control plane may find a broker: the last good addresses, the bootstrap servers in order, then the
+    /// known brokers. Demoted addresses come last.
     pub(crate) fn candidates(&self) -> Vec<HostPort> {
-        let known = self.registry.addresses();
-        self.ranking.order(&self.bootstrap_servers, &known)
+        let (bootstrap_servers, known) = self.addresses(Source::ControlPlane);
+        let all = [bootstrap_servers, &known].concat();
+        self.ranking.retain(&all);
+        self.ranking.order(&all, &[])
     }
 
-    /// Lists where a client's connection may find a broker, best first.
+    /// Lists where a client's connection may find a broker, best first. A busy replica prefers the known brokers, as
+    /// Kafka's clients do (KIP-899), and an idle one prefers the bootstrap servers.
     pub(crate) fn client_candidates(&self) -> Vec<HostPort> {
-        let listener = self.client_listener.as_ref();
-        listener.map_or_else(|| self.candidates(), ClientListener::candidates)
+        let (bootstrap_servers, known) = self.addresses(Source::Session);
+        let ranking = self.client_ranking();
+        let candidates = if self.moves.is_busy() {
+            ranking.order(&known, bootstrap_servers)
+        } else {
+            ranking.order(bootstrap_servers, &known)
+        };
+        ranking.retain(&candidates);
+        candidates
     }
 
     /// Returns the ranking of [`ControlPlane::client_candidates`].
     pub(crate) fn client_ranking(&self) -> &Ranking {
-        let listener = self.client_listener.as_ref();
-        listener.map_or(&self.ranking, |listener| &listener.ranking)
+        self.ranking_for(Source::Session)
+    }
+
+    /// Returns the ranking of the addresses for connections of this kind.
+    pub(crate) fn ranking_for(&self, source: Source) -> &Ranking {
+        match (source, &self.client_listener) {
+            (Source::Session, Some(listener)) => &listener.ranking,
+            _ => &self.ranking,
+        }
     }
 
     /// Returns the cached address at which clients' connections reach a broker.
@@ -154,19 +193,19 @@ impl ControlPlane {
         }
     }
 
-    /// Races `attempt`, which must end with a Metadata request, over the candidates. The winner becomes the last good
+    /// Races `attempt`, which must end with a Metadata request, over `candidates`. The winner becomes the last good
     /// address, and the candidates before it are demoted.
     ///
     /// An answer to ApiVersions proves little: a controller, a listener that requires a login, and a broker whose request
     /// handlers hang all send one.
     pub(crate) async fn find_serving<T, F>(
         &self,
+        candidates: Vec<HostPort>,
         attempt: impl Fn(HostPort) -> F,
     ) -> Result<T, Vec<CallError>>
     where
         F: Future<Output = Result<T, CallError>>,
     {
-        let candidates = self.candidates();
         let needs_login = &AtomicBool::new(false);
         let attempts = race(candidates.clone(), |to| {
             // A cluster that requires a login would otherwise count a failed one on every broker, every few seconds.
@@ -191,20 +230,38 @@ impl ControlPlane {
         }
     }
 
-    /// Opens a link to whichever of [`ControlPlane::candidates`] serves Metadata first. The error lists why each one
-    /// failed.
+    /// Opens a link to whichever of [`ControlPlane::candidates`] serves Metadata for this replica's cluster first. The
+    /// error lists why each one failed.
     pub(crate) async fn open_any(&self, deadline: tokio::time::Instant) -> Result<Link, CallError> {
-        let link = if let [only] = self.candidates().as_slice() {
+        self.open_best(self.candidates(), deadline).await
+    }
+
+    /// Like [`ControlPlane::open_any`], with these candidates.
+    pub(crate) async fn open_best(
+        &self,
+        candidates: Vec<HostPort>,
+        deadline: tokio::time::Instant,
+    ) -> Result<Link, CallError> {
+        let link = if let [only] = candidates.as_slice() {
             self.open(only, deadline).await?
         } else {
-            let open = async |to: HostPort| {
-                let mut link = self.open(&to, deadline).await?;
-                link.brokers(deadline).await.map(|_| link)
-            };
-            self.find_serving(open).await.map_err(CallError::combine)?
+            let found = self.find_serving(candidates, |to| self.open_verified(to, deadline));
+            found.await.map_err(CallError::combine)?
         };
         self.status.reached();
         Ok(link)
+    }
+
+    /// Opens a link, and checks that its server answers Metadata for the cluster that this replica serves.
+    pub(crate) async fn open_verified(
+        &self,
+        to: HostPort,
+        deadline: tokio::time::Instant,
+    ) -> Result<Link, CallError> {
+        let mut link = self.open(&to, deadline).await?;
+        let metadata = link.brokers(deadline).await?;
+        let generation = self.admit(&Report::of(&link, &metadata), || {})?;
+        Ok(link.with_generation(generation))
     }
 
     /// Like [`ControlPlane::open_any`], but fails immediately while logins are known to fail. Only the refresh keeps
@@ -219,30 +276,12 @@ impl ControlPlane {
         }
     }
 
-    /// Records the id in a Metadata response, and empties the cache if the id has changed. Call it before recording the
-    /// response's topics.
-    pub(crate) fn learn_cluster_id(&self, id: Option<&str>) {
-        if let Some(id) = id.filter(|id| !id.is_empty()) {
-            self.identity.record(id, || {
-                self.registry.forget_cluster();
-                self.refresh_now.notify_one();
-            });
-        }
-    }
-
-    /// Records the cluster id and the live brokers, which every Metadata response lists.
-    pub(crate) fn learn_nodes(&self, metadata: &Metadata) {
-        self.learn_cluster_id(metadata.cluster_id());
-        let nodes = metadata.nodes();
-        // A broker that has just started may not know any yet.
-        if nodes.is_empty() {
-            return;
-        }
-        let ids = nodes.iter().map(|(node_id, _)| *node_id).collect();
-        let has_moved = self.registry.learn_nodes(nodes);
-        if self.live_brokers.replace(ids) || has_moved {
-            self.brokers_changed();
-        }
+    /// Records the cluster id and the live brokers, which every Metadata response lists. Call it before using the rest of
+    /// the response, and use nothing if it fails: the response then belongs to another cluster.
+    pub(crate) fn learn_nodes(&self, link: &Link, metadata: &Metadata) -> Result<(), CallError> {
+        let report = Report::of(link, metadata);
+        self.admit(&report, || self.learn_brokers(&report))
+            .map(drop)
     }
 
     /// Reacts to a broker that joined, left or changed its address.

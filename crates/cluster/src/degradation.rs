@@ -61,12 +61,20 @@ const REFUSAL_TOPIC: DisabledFeature = DisabledFeature {
     name: "refusal_topic",
     effect: "refusals are not written to refusals.topic",
 };
-pub(crate) const DIVERTING: DisabledFeature = DisabledFeature {
-    name: "diverting",
-    effect: "records cannot be written to side topics, so a batch with an oversized record fails",
-};
 
-/// Lists the features of this configuration that need the control plane, except [`DIVERTING`], which a reload can change.
+/// Describes the lack of diverting. `is_final` tells whether retrying cannot help.
+pub(crate) const fn diverting(is_final: bool) -> DisabledFeature {
+    DisabledFeature {
+        name: "diverting",
+        effect: if is_final {
+            "records cannot be written to side topics, so a batch with an oversized record fails"
+        } else {
+            "records cannot be written to side topics, so a batch with an oversized record is retried, and its partition waits"
+        },
+    }
+}
+
+/// Lists the features of this configuration that need the control plane, except [`diverting`], which a reload can change.
 pub(crate) fn dependent_features(config: &Config) -> Vec<DisabledFeature> {
     let mut features = vec![LEARNED_LIMITS, FAMILIES, CONFIG_LOOKUPS];
     if config.claim_check.is_some() {

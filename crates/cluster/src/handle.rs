@@ -16,6 +16,7 @@ use crate::clock;
 use crate::control_plane::ControlPlane;
 use crate::degradation::Degradation;
 use crate::lookup_queue::{QUEUE_CAPACITY, Query};
+use crate::moves::{Report, Source};
 use crate::node::Node;
 use crate::producer::{Producer, QueuedRecord};
 use crate::registry::TopicMetadata;
@@ -70,7 +71,8 @@ impl Cluster {
 
     /// Creates a producer that buffers up to `room_bytes` of records. They are sent while [`Cluster::run`] runs.
     pub fn producer(&self, room_bytes: u32) -> Producer {
-        Producer::new(self.0.records.clone(), room_bytes)
+        let identity = Arc::clone(&self.0.control_plane.identity);
+        Producer::new(self.0.records.clone(), room_bytes, identity)
     }
 
     /// Returns whether a broker responded to the last attempt.
@@ -89,7 +91,7 @@ impl Cluster {
         self.0.control_plane.status.is_degraded()
     }
 
-    /// Returns whether the control plane's login is missing or has never been accepted, so that retrying will not help.
+    /// Returns whether the control plane's listener requires a login and none is configured, so that retrying will not help.
     pub fn lacks_login(&self) -> bool {
         self.0.control_plane.status.lacks_login()
     }
@@ -120,9 +122,27 @@ impl Cluster {
         self.0.control_plane.identity.current()
     }
 
-    /// Records the id in a broker's Metadata response to a client.
+    /// Records an id that the known brokers have reported to a client. Sessions use
+    /// [`ClusterSession::learn`](crate::ClusterSession::learn), which also knows the response's origin.
     pub fn learn_cluster_id(&self, id: &str) {
-        self.0.control_plane.learn_cluster_id(Some(id));
+        let control_plane = &self.0.control_plane;
+        let (bootstrap_servers, known) = control_plane.addresses(Source::Session);
+        if let Some(server) = known.first().or(bootstrap_servers.first()) {
+            let report = Report {
+                source: Source::Session,
+                server: server.clone(),
+                generation: control_plane.identity.generation(),
+                id: (!id.is_empty()).then(|| id.to_owned()),
+                brokers: Vec::new(),
+            };
+            let _ = control_plane.admit(&report, || {});
+        }
+    }
+
+    /// Describes a bootstrap server that belongs to another cluster than the one that this replica stays with. Needs
+    /// [`Cluster::watch_health`].
+    pub fn bootstrap_disagreement(&self) -> Option<String> {
+        self.0.control_plane.moves.disagreement()
     }
 
     /// Describes the last change of the cluster's id; `None` if it has not changed since the start.

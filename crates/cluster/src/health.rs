@@ -12,12 +12,12 @@ use sizegate_net::{Connector, deadline_in, race};
 use tokio::time::{sleep, timeout};
 
 use crate::call_error::CallError;
-use crate::clock;
 use crate::control_plane::ControlPlane;
 use crate::handle::Cluster;
 use crate::health_state::HealthError;
 use crate::link::Link;
 use crate::responses::{METADATA_VERSIONS, METADATA_WITH_PERMISSIONS};
+use crate::{clock, moves};
 
 /// The interval between checks while a broker is usable.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -33,8 +33,13 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(8);
 const BROKER_LIST_TTL: Duration = Duration::from_secs(60);
 
 impl Cluster {
-    /// Checks the brokers periodically through `connector`, the one that sessions use. Never returns.
+    /// Checks the brokers and the bootstrap servers periodically. `connector` is the one that sessions use. Never returns.
     pub async fn watch_health(&self, connector: &Connector) {
+        let bootstrap_servers = moves::watch::run(&self.0.control_plane, connector);
+        tokio::join!(self.watch_brokers(connector), bootstrap_servers);
+    }
+
+    async fn watch_brokers(&self, connector: &Connector) {
         let control_plane = &self.0.control_plane;
         loop {
             let result = control_plane.check_health(connector).await;
@@ -146,7 +151,8 @@ impl ControlPlane {
             && !self.ranking.is_confirmed(&found)
         {
             // The next refresh reports a failure.
-            let _ = self.open_any(deadline_in(CHECK_TIMEOUT)).await;
+            let ranked = self.open_best(self.client_candidates(), deadline_in(CHECK_TIMEOUT));
+            let _ = ranked.await;
         }
         Ok(found)
     }
@@ -159,7 +165,8 @@ impl ControlPlane {
             let request = async {
                 let mut link = self.open_without_login(connector, &to, deadline).await?;
                 self.note_versions(&link);
-                link.brokers(deadline).await
+                let metadata = link.brokers(deadline).await?;
+                self.learn_nodes(&link, &metadata).map(|()| metadata)
             };
             let metadata = request.await.inspect_err(|error| {
                 // A slow or unusual answer says nothing about logins.
@@ -169,10 +176,15 @@ impl ControlPlane {
             })?;
             Ok((to, metadata))
         };
-        let errors = match self.find_serving(request_metadata).await {
+        // A listener that requires a login logs each request as a failed one, so no further address is tried.
+        let candidates = if self.status.is_degraded() {
+            self.candidates()
+        } else {
+            self.client_candidates()
+        };
+        let errors = match self.find_serving(candidates, request_metadata).await {
             Ok((found, metadata)) => {
                 self.anonymous_broker.record(&found, &metadata);
-                self.learn_nodes(&metadata);
                 return Ok(found);
             }
             Err(errors) => errors,

@@ -24,6 +24,7 @@
 )]
 
 mod access;
+mod address_history;
 mod alter;
 mod anonymous;
 mod atomic_instant;
@@ -48,6 +49,7 @@ mod link;
 mod live_brokers;
 mod lookup;
 mod lookup_queue;
+mod moves;
 mod newer_apis;
 mod node;
 mod poll;
@@ -77,6 +79,7 @@ pub use handle::Cluster;
 pub use limits::{LearnedLimit, Origin, TopicLimit};
 pub use link::Link;
 pub use lookup::{LimitsError, Lookup, TopicName};
+pub use moves::ClusterSession;
 pub use node::Node;
 pub use probe::ProbeResponse;
 pub use producer::{NewRecord, PendingWrite, Producer, RecordLocation, WriteError};

@@ -16,6 +16,7 @@ use tokio::time::Instant;
 
 use crate::call_error::CallError;
 use crate::connection::{Connection, ResponseSize};
+use crate::identity::Generation;
 use crate::rejections::Rejections;
 use crate::responses::{self, Metadata};
 use crate::{clock, sasl};
@@ -40,6 +41,8 @@ pub struct Link {
     reauthenticate_at: Option<Instant>,
     /// The record of closes at Metadata, if the control plane has opened this link without a login.
     rejections: Option<Arc<Rejections>>,
+    /// The generation in which the control plane began to open this link.
+    pub(crate) generation: Generation,
 }
 
 impl Link {
@@ -75,6 +78,7 @@ impl Link {
             trims_password,
             reauthenticate_at: None,
             rejections: None,
+            generation: Generation::default(),
         };
         link.authenticate(deadline).await?;
         Ok(link)
@@ -89,6 +93,12 @@ impl Link {
     /// Records the results of Metadata requests in `rejections`, and sends none while the address is paused.
     pub(crate) fn with_rejections(mut self, rejections: &Arc<Rejections>) -> Self {
         self.rejections = Some(Arc::clone(rejections));
+        self
+    }
+
+    /// Records the generation in which the link was opened.
+    pub(crate) const fn with_generation(mut self, generation: Generation) -> Self {
+        self.generation = generation;
         self
     }
 
@@ -224,7 +234,9 @@ impl Link {
             deadline,
         ))
         .await?;
-        *self = link.with_credentials(&sasl);
+        *self = link
+            .with_credentials(&sasl)
+            .with_generation(self.generation);
         Ok(())
     }
 

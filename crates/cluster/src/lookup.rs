@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use sizegate_config::HostPort;
+use sizegate_net::deadline_in;
 use tokio::sync::{mpsc, oneshot};
 use uuid::Uuid;
 
@@ -118,9 +119,10 @@ impl Cluster {
         // Check the cache again: another lookup may have found the topic in the meantime.
         match (found, self.cached_topic(topic)) {
             (_, Some(topic)) => Lookup::Found(topic),
-            (Err(_), None) => Lookup::Unreachable,
+            // A topic that is present and not cached was forgotten during the lookup, which does not prove its absence.
+            (Err(_) | Ok(LookupStatus::Present), None) => Lookup::Unreachable,
             (Ok(LookupStatus::Hidden), None) => Lookup::Hidden,
-            (Ok(LookupStatus::Absent | LookupStatus::Present), None) => Lookup::Absent,
+            (Ok(LookupStatus::Absent), None) => Lookup::Absent,
         }
     }
 
@@ -148,7 +150,7 @@ impl Cluster {
         match self.find(key, node_id, Some(since(max_age))).await {
             Ok(LookupStatus::Present) => self
                 .cached_topic(topic)
-                .map_or(Lookup::Absent, Lookup::Found),
+                .map_or(Lookup::Unreachable, Lookup::Found),
             Ok(LookupStatus::Absent) => Lookup::Absent,
             Ok(LookupStatus::Hidden) => Lookup::Hidden,
             Err(_) => Lookup::Unreachable,
@@ -216,7 +218,7 @@ impl Cluster {
     }
 
     /// Reads the limits of outdated topics again, in batches and without duplicates.
-    pub(crate) async fn refresh_outdated(&self, mut outdated: mpsc::Receiver<OutdatedTopic>) {
+    pub(crate) async fn refresh_outdated(&self, outdated: &mut mpsc::Receiver<OutdatedTopic>) {
         let mut waiting = Vec::new();
         while outdated.recv_many(&mut waiting, REFRESH_BATCH_TOPICS).await > 0 {
             waiting.sort_unstable();
@@ -263,13 +265,24 @@ impl Cluster {
         if let Some(status) = control_plane.cached_answer(node_id, &key, since) {
             return Ok(status);
         }
-        self.ask(|reply| Query::Find {
-            key,
+        let query = |reply| Query::Find {
+            key: key.clone(),
             node_id,
             since,
             reply,
-        })
-        .await
+        };
+        // A move ends the queries in flight, including the one that discovers it.
+        let (generation, deadline) = (
+            control_plane.identity.generation(),
+            deadline_in(LOOKUP_TIMEOUT),
+        );
+        match self.ask(&query).await {
+            Err(_) if generation != control_plane.identity.generation() => {
+                let again = tokio::time::timeout_at(deadline, self.ask(&query)).await;
+                again.unwrap_or(Err(LookupError::Unreachable))
+            }
+            result => result,
+        }
     }
 
     async fn ask<T>(&self, ask: impl FnOnce(Reply<T>) -> Query) -> Result<T, LookupError> {

@@ -94,7 +94,10 @@ impl Query {
 }
 
 /// Routes each query to the lookup queue of its broker.
-pub(crate) async fn dispatch(control_plane: Arc<ControlPlane>, mut queries: mpsc::Receiver<Query>) {
+pub(crate) async fn dispatch(
+    control_plane: Arc<ControlPlane>,
+    queries: &mut mpsc::Receiver<Query>,
+) {
     let mut lookup_queues: HashMap<Option<i32>, mpsc::Sender<Query>> = HashMap::new();
     let mut tasks = JoinSet::new();
     while let Some(query) = queries.recv().await {
@@ -396,7 +399,7 @@ impl LookupQueue {
                 .with_topics(Some(entries))
                 .with_allow_auto_topic_creation(false);
             let metadata = link.metadata(&request, deadline).await?;
-            self.control_plane.learn_nodes(&metadata);
+            self.control_plane.learn_nodes(link, &metadata)?;
             metadata.for_each_topic(|entry| {
                 let key = match entry.name {
                     Some(name) if !by_id => LookupKey::Name(Arc::from(name)),

@@ -121,10 +121,10 @@ async fn refresh(
     let deadline = deadline_in(REQUEST_TIMEOUT);
     let metadata = link.metadata(&request, deadline).await?;
     control_plane.status.reached();
+    control_plane.learn_nodes(link, &metadata)?;
     if is_new {
         control_plane.served(link.peer(), &metadata);
     }
-    control_plane.learn_nodes(&metadata);
     let own = control_plane.own_nodes(&metadata.nodes()).await;
     control_plane.status.own_nodes(own);
     control_plane.retest_loops().await;

@@ -5,7 +5,8 @@
 //! a task, and each task has at most one request in flight.
 //!
 //! Invariant: a writer never waits for buffer space. A record that does not fit is refused immediately. Every accepted
-//! record gets exactly one outcome, at most [`DELIVERY_TIMEOUT`] plus one request after it was offered.
+//! record gets exactly one outcome, at most [`DELIVERY_TIMEOUT`] plus one request after it was offered. A record is
+//! written only to the cluster that the replica served when it was offered.
 
 mod encode;
 mod leader_cache;
@@ -26,6 +27,7 @@ pub(crate) use self::record::QueuedRecord;
 use self::record::{DELIVERY_TIMEOUT, Placement};
 pub use self::record::{NewRecord, RecordLocation, WriteError};
 use crate::control_plane::ControlPlane;
+use crate::identity::{ClusterIdentity, Generation};
 
 /// A producer with its own buffer, so that one whose writes fail cannot use up another's space. Clones share the
 /// buffer.
@@ -34,6 +36,9 @@ pub struct Producer {
     queue: mpsc::UnboundedSender<QueuedRecord>,
     buffer: Arc<Semaphore>,
     room_bytes: u32,
+    identity: Arc<ClusterIdentity>,
+    /// The generation that the records belong to, if it is not the one in which they are offered.
+    generation: Option<Generation>,
 }
 
 /// A record that was accepted but not yet written.
@@ -48,12 +53,33 @@ impl PendingWrite {
 }
 
 impl Producer {
-    pub(crate) fn new(queue: mpsc::UnboundedSender<QueuedRecord>, room_bytes: u32) -> Self {
+    pub(crate) fn new(
+        queue: mpsc::UnboundedSender<QueuedRecord>,
+        room_bytes: u32,
+        identity: Arc<ClusterIdentity>,
+    ) -> Self {
         Self {
             queue,
             buffer: Arc::new(Semaphore::new(room_bytes as usize)),
             room_bytes,
+            identity,
+            generation: None,
         }
+    }
+
+    /// Returns a clone whose writes fail once the replica has moved to another cluster. Use it for work that may outlive
+    /// the session that started it.
+    pub fn for_current_cluster(&self) -> Self {
+        Self {
+            generation: Some(self.identity.generation()),
+            ..self.clone()
+        }
+    }
+
+    /// Returns whether this is the result of [`Producer::for_current_cluster`], and the replica has moved since.
+    pub fn is_obsolete(&self) -> bool {
+        self.generation
+            .is_some_and(|generation| generation != self.identity.generation())
     }
 
     /// Writes a record and waits until all in-sync replicas have it. Does not wait for buffer space.
@@ -170,6 +196,8 @@ impl Producer {
             placement,
             deadline: deadline_in(retry_time),
             then: Some(Box::new(then)),
+            generation: self.generation.unwrap_or(self.identity.generation()),
+            identity: Arc::clone(&self.identity),
             _reservation: buffer,
         };
         self.queue.send(queued).map_err(|mut unsent| {
@@ -185,10 +213,11 @@ impl Producer {
     }
 }
 
-/// Routes each record to its topic's task, until the queue closes.
+/// Routes each record of this generation to its topic's task, until the queue closes.
 pub(crate) async fn run(
     control_plane: Arc<ControlPlane>,
-    mut queue: mpsc::UnboundedReceiver<QueuedRecord>,
+    generation: Generation,
+    queue: &mut mpsc::UnboundedReceiver<QueuedRecord>,
 ) {
     let mut senders: HashMap<Arc<str>, mpsc::UnboundedSender<QueuedRecord>> = HashMap::new();
     let mut tasks = JoinSet::new();
@@ -202,6 +231,10 @@ pub(crate) async fn run(
             queued = queue.recv() => queued,
         };
         let Some(queued) = queued else { return };
+        if queued.generation != generation {
+            queued.end(Err(WriteError::moved()));
+            continue;
+        }
         let topic = Arc::clone(&queued.record.topic);
         let unsent = match senders.get(&topic) {
             Some(sender) => sender.send(queued).err().map(|unsent| unsent.0),

@@ -5,6 +5,9 @@ use std::collections::HashSet;
 use parking_lot::Mutex;
 use sizegate_config::HostPort;
 
+/// The last position of the best alternative address. A client's connection tries only six candidates.
+const LAST_ALTERNATIVE_POSITION: usize = 5;
+
 /// The order in which addresses are tried.
 #[derive(Debug, Default)]
 pub(crate) struct Ranking(Mutex<History>);
@@ -12,68 +15,131 @@ pub(crate) struct Ranking(Mutex<History>);
 /// The results of earlier connections to the addresses.
 #[derive(Debug, Default)]
 struct History {
-    last_good: Option<HostPort>,
-    /// Whether `last_good` has answered Metadata, and not only ApiVersions.
-    is_confirmed: bool,
+    /// Addresses that have answered and not failed since, the latest first.
+    good: Vec<Good>,
     /// Addresses that failed and have not answered Metadata since, the oldest failure first.
     demoted: Vec<HostPort>,
 }
 
+#[derive(Debug)]
+struct Good {
+    address: HostPort,
+    /// Whether it has answered Metadata, and not only ApiVersions.
+    is_confirmed: bool,
+}
+
 impl Ranking {
-    /// Returns the last good address, then `bootstrap` and `known`, without duplicates. Demoted addresses come last.
-    pub(crate) fn order(&self, bootstrap: &[HostPort], known: &[HostPort]) -> Vec<HostPort> {
-        let mut history = self.0.lock();
+    /// Returns `preferred` and then `alternatives`, without duplicates. In each of the two groups, the last good address
+    /// comes first and demoted addresses come last.
+    pub(crate) fn order(&self, preferred: &[HostPort], alternatives: &[HostPort]) -> Vec<HostPort> {
+        let history = self.0.lock();
         let mut seen = HashSet::new();
-        let mut all: Vec<HostPort> = history
-            .last_good
-            .iter()
-            .chain(bootstrap)
-            .chain(known)
-            .filter(|to| seen.insert(*to))
-            .cloned()
-            .collect();
-        history.demoted.retain(|to| all.contains(to));
-        all.sort_by_cached_key(|to| history.demoted.iter().position(|demoted| demoted == to));
+        let all = preferred.iter().chain(alternatives);
+        let mut all: Vec<HostPort> = all.filter(|to| seen.insert(*to)).cloned().collect();
+        all.sort_by_cached_key(|to| {
+            let good = history.good.iter().position(|good| good.address == *to);
+            let demoted = history.demoted.iter().position(|demoted| demoted == to);
+            (!preferred.contains(to), demoted, good.unwrap_or(usize::MAX))
+        });
+        if let Some(best) = all.iter().position(|to| !preferred.contains(to))
+            && let Some(late) = all.get_mut(LAST_ALTERNATIVE_POSITION..=best)
+            && !late.is_empty()
+        {
+            late.rotate_right(1);
+        }
         all
     }
 
-    /// Makes an address that has answered Metadata the first candidate.
-    pub(crate) fn confirm(&self, address: &HostPort) {
-        self.put_first(address, true);
+    /// Forgets the addresses that are not in `all`.
+    pub(crate) fn retain(&self, all: &[HostPort]) {
+        let mut history = self.0.lock();
+        history.good.retain(|good| all.contains(&good.address));
+        history.demoted.retain(|to| all.contains(to));
     }
 
-    /// Makes an address that has answered only ApiVersions the first candidate, unless it is demoted.
+    /// Makes an address that has answered Metadata the first of its group.
+    pub(crate) fn confirm(&self, address: &HostPort) {
+        self.0.lock().put_first(address, true);
+    }
+
+    /// Makes an address that has answered only ApiVersions the first of its group, unless it is demoted.
     pub(crate) fn prefer(&self, address: &HostPort) {
         let mut history = self.0.lock();
-        if history.last_good.as_ref() != Some(address) && !history.demoted.contains(address) {
-            history.last_good = Some(address.clone());
-            history.is_confirmed = false;
+        if !history.demoted.contains(address) {
+            let is_confirmed = history.is_confirmed(address);
+            history.put_first(address, is_confirmed);
         }
     }
 
-    /// Makes an address the first candidate although it has answered only ApiVersions, because none did better.
+    /// Makes an address the first of its group although it has answered only ApiVersions, because none did better.
     pub(crate) fn fall_back_to(&self, address: &HostPort) {
-        self.put_first(address, false);
+        self.0.lock().put_first(address, false);
     }
 
-    fn put_first(&self, address: &HostPort, is_confirmed: bool) {
-        let mut history = self.0.lock();
-        history.demoted.retain(|to| to != address);
-        history.last_good = Some(address.clone());
-        history.is_confirmed = is_confirmed;
+    /// Ends the demotion of an address that has answered Metadata again.
+    pub(crate) fn restore(&self, address: &HostPort) {
+        self.0.lock().demoted.retain(|to| to != address);
     }
 
-    /// Makes an address the last candidate.
+    /// Makes an address the last of its group.
     pub(crate) fn demote(&self, address: &HostPort) {
         let mut history = self.0.lock();
-        history.last_good.take_if(|to| to == address);
-        history.demoted.retain(|to| to != address);
+        history.remove(address);
         history.demoted.push(address.clone());
     }
 
     /// Returns whether this is the last good address and has answered Metadata.
     pub(crate) fn is_confirmed(&self, address: &HostPort) -> bool {
-        let history = self.0.lock();
-        history.is_confirmed && history.last_good.as_ref() == Some(address)
+        self.0.lock().is_confirmed(address)
+    }
+}
+
+impl History {
+    fn remove(&mut self, address: &HostPort) {
+        self.good.retain(|good| good.address != *address);
+        self.demoted.retain(|to| to != address);
+    }
+
+    fn put_first(&mut self, address: &HostPort, is_confirmed: bool) {
+        self.remove(address);
+        let good = Good {
+            address: address.clone(),
+            is_confirmed,
+        };
+        self.good.insert(0, good);
+    }
+
+    fn is_confirmed(&self, address: &HostPort) -> bool {
+        let last_good = self.good.first();
+        last_good.is_some_and(|good| good.is_confirmed && good.address == *address)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(ports: &[u16]) -> Vec<HostPort> {
+        let address = |port: &u16| HostPort {
+            host: "kafka".to_owned(),
+            port: *port,
+        };
+        ports.iter().map(address).collect()
+    }
+
+    #[test]
+    fn earlier_results_order_each_group_but_not_the_groups() {
+        let ranking = Ranking::default();
+        ranking.demote(&at(&[1])[0]);
+        ranking.confirm(&at(&[4])[0]);
+        assert_eq!(ranking.order(&at(&[1, 2]), &at(&[3, 4])), at(&[2, 1, 4, 3]));
+    }
+
+    #[test]
+    fn one_alternative_is_among_the_first_six_candidates() {
+        let order = |preferred: &[u16]| Ranking::default().order(&at(preferred), &at(&[8, 9]));
+        assert_eq!(order(&[1, 2, 3, 4]), at(&[1, 2, 3, 4, 8, 9]));
+        assert_eq!(order(&[1, 2, 3, 4, 5]), at(&[1, 2, 3, 4, 5, 8, 9]));
+        assert_eq!(order(&[1, 2, 3, 4, 5, 6]), at(&[1, 2, 3, 4, 5, 8, 6, 9]));
     }
 }

@@ -450,7 +450,7 @@ impl TopicReader {
             .with_allow_auto_topic_creation(false);
         let deadline = deadline_in(REQUEST_TIMEOUT);
         let metadata = link.metadata(&request, deadline).await?;
-        self.control_plane.learn_nodes(&metadata);
+        self.control_plane.learn_nodes(&link, &metadata)?;
         self.cluster_id = metadata.cluster_id().map(str::to_owned);
         let mut found = Err(ReadError::NoTopic(self.topic.clone()));
         metadata.for_each_topic(|entry| {

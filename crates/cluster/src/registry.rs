@@ -269,8 +269,7 @@ impl Registry {
         self.remove_unlisted(&expired, now);
     }
 
-    /// Retires every topic and broker, because they belong to another cluster. Addresses stay until Metadata names
-    /// the new brokers: a response to a client may just have named them.
+    /// Retires every topic and broker, because they belong to another cluster. The brokers' addresses stay.
     pub(crate) fn forget_cluster(&self) {
         let topics = std::mem::take(&mut *self.topics.write());
         for ByName(topic) in &topics.by_name {

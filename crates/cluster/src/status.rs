@@ -17,7 +17,7 @@ use crate::atomic_instant::AtomicInstant;
 use crate::call_error::CallError;
 use crate::clock;
 use crate::degradation::{
-    DIVERTING, Degradation, DegradationCause, DisabledFeature, dependent_features,
+    Degradation, DegradationCause, DisabledFeature, dependent_features, diverting,
 };
 use crate::registry::LookupKey;
 
@@ -192,19 +192,21 @@ impl StatusTracker {
 
     fn degradation_by(&self, cause: DegradationCause) -> Degradation {
         let mut degradation = Degradation::new(cause, &self.dependent_features);
-        let diverting = self.is_diverting.load(Relaxed).then_some(DIVERTING);
+        let is_final = cause == DegradationCause::NoLogin && !self.has_refreshed();
+        let diverting = self.is_diverting.load(Relaxed).then(|| diverting(is_final));
         degradation.features_off.extend(diverting);
         degradation
     }
 
-    /// Returns whether the login is missing or has never been accepted.
+    /// Returns whether the login is missing. A login that fails may succeed later, for example once its token server is up.
     pub(crate) fn lacks_login(&self) -> bool {
-        // After a successful refresh, an outage of Kafka or of the token server can look like either cause.
-        self.refreshed_at.get().is_none()
-            && matches!(
-                self.logged.lock().cause,
-                Some(DegradationCause::NoLogin | DegradationCause::LoginFailed)
-            )
+        // After a successful refresh, an outage of Kafka can look like a missing login.
+        !self.has_refreshed() && self.logged.lock().cause == Some(DegradationCause::NoLogin)
+    }
+
+    /// Returns whether any refresh has succeeded.
+    pub(crate) fn has_refreshed(&self) -> bool {
+        self.refreshed_at.get().is_some()
     }
 
     /// Returns whether the last refresh succeeded.
@@ -232,7 +234,7 @@ impl StatusTracker {
 
     /// Records a successful refresh. Returns whether it was the first.
     pub(crate) fn refreshed(&self) -> bool {
-        let is_first = self.refreshed_at.get().is_none();
+        let is_first = !self.has_refreshed();
         self.refreshed_at.set(clock::now());
         let mut logged = self.logged.lock();
         let was_down = logged.error.take().is_some();

@@ -14,24 +14,29 @@ impl Cluster {
     /// large cluster's responses blocks for tens of milliseconds, so run this on a thread that serves no clients.
     pub async fn run(&self, shutdown: CancellationToken) {
         let queues = self.0.queues.lock().take();
-        let Some(queues) = queues else {
+        let Some(mut queues) = queues else {
             tracing::error!(target: "sizegate::cluster", "the control plane is already running");
             return;
         };
         let control_plane = &self.0.control_plane;
-        let work = async {
-            tokio::join!(
-                poll::run(Arc::clone(control_plane)),
-                frame_limit::run(Arc::clone(control_plane)),
-                lookup_queue::dispatch(Arc::clone(control_plane), queues.queries),
-                self.refresh_outdated(queues.outdated),
-                producer::run(Arc::clone(control_plane), queues.records)
-            )
-        };
-        tokio::select! {
-            biased;
-            () = shutdown.cancelled() => {}
-            _ = work => {}
+        // The tasks start again after each move. That closes their links, and discards their leaders and producer ids.
+        loop {
+            let generation = control_plane.identity.generation();
+            let work = async {
+                tokio::join!(
+                    poll::run(Arc::clone(control_plane)),
+                    frame_limit::run(Arc::clone(control_plane)),
+                    lookup_queue::dispatch(Arc::clone(control_plane), &mut queues.queries),
+                    self.refresh_outdated(&mut queues.outdated),
+                    producer::run(Arc::clone(control_plane), generation, &mut queues.records)
+                )
+            };
+            tokio::select! {
+                biased;
+                () = shutdown.cancelled() => return,
+                () = control_plane.identity.moved_since(generation) => {}
+                _ = work => return,
+            }
         }
     }
 }

@@ -28,8 +28,9 @@ pub(super) async fn lookup_in_files(
     hosts_file: &str,
     resolv_conf_file: &str,
 ) -> io::Result<Vec<IpAddr>> {
-    let hosts = tokio::fs::read(hosts_file).await.unwrap_or_default();
-    let resolv_conf = tokio::fs::read(resolv_conf_file).await.unwrap_or_default();
+    let files = [hosts_file, resolv_conf_file].map(str::to_owned);
+    let read = move || files.map(|file| std::fs::read(file).unwrap_or_default());
+    let [hosts, resolv_conf] = crate::run_blocking(read).await?;
     lookup(host, &hosts, &resolv_conf, 53).await
 }
 

@@ -18,11 +18,14 @@
     )
 )]
 
+mod blocking;
 #[cfg(any(test, all(target_env = "gnu", target_feature = "crt-static")))]
 mod builtin;
 
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
+
+pub use self::blocking::run_blocking;
 
 /// Returns the addresses of a host name or an IP address. The result is not cached.
 pub async fn lookup_host(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
@@ -35,5 +38,6 @@ pub async fn lookup_host(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
         let found = builtin::lookup_in_files(host, "/etc/hosts", "/etc/resolv.conf").await?;
         return Ok(found.into_iter().map(|ip| (ip, port).into()).collect());
     }
-    Ok(tokio::net::lookup_host((host, port)).await?.collect())
+    let name = (host.to_owned(), port);
+    run_blocking(move || name.to_socket_addrs().map(Vec::from_iter)).await?
 }

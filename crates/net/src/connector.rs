@@ -228,11 +228,13 @@ async fn connect_tcp(
     if let Some(key) = own.key_of(to) {
         return Err(own_address_error(key));
     }
+    // A name is unknown while its pod is replaced, so callers treat a failed lookup like a host that is down.
     let addresses: Vec<SocketAddr> = timeout_at(deadline, crate::lookup_host(&to.host, to.port))
         .await
-        .map_err(|_| timed_out())??;
+        .map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "the DNS lookup timed out"))?
+        .map_err(|error| io::Error::new(io::ErrorKind::HostUnreachable, error))?;
     let mut last_error = io::Error::new(
-        io::ErrorKind::NotFound,
+        io::ErrorKind::HostUnreachable,
         "the host name resolves to no address",
     );
     for (address, untried) in addresses.iter().zip((1..=addresses.len()).rev()) {

@@ -10,7 +10,7 @@ use std::borrow::Cow;
 use std::error::Error;
 use std::io;
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use hyper::ext::ReasonPhrase;
@@ -19,6 +19,7 @@ use reqwest::header::{CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, HOST, HeaderMap}
 use reqwest::{Client, ClientBuilder, Method, Response, Url, redirect, retry};
 use rustls::{ClientConfig, RootCertStore};
 use sizegate_config::Secret;
+use tokio::sync::Semaphore;
 
 use crate::deadline::timed_out;
 use crate::tls::{self, TlsConfigError};
@@ -166,14 +167,36 @@ impl Get<'_> {
     }
 }
 
+/// Reads the CAs in `ca_file`, or else those of the system, on a blocking thread, because their volume can hang.
+async fn read_roots(ca_file: Option<PathBuf>) -> io::Result<RootCertStore> {
+    /// A read that hangs keeps its thread, so the retries must not use up the pool.
+    static READERS: Semaphore = Semaphore::const_new(4);
+    let read = async {
+        let permit = READERS.acquire().await;
+        crate::run_blocking(move || {
+            let _permit = permit;
+            match ca_file {
+                Some(file) => tls::roots("ca_file", &file).map_err(io::Error::other),
+                None => system_roots(),
+            }
+        })
+        .await?
+    };
+    let read = tokio::time::timeout(CREDENTIAL_TIMEOUT, read).await;
+    read.unwrap_or_else(|_| {
+        let text = "reading the CA certificates timed out: check their volume";
+        Err(io::Error::new(io::ErrorKind::TimedOut, text))
+    })
+}
+
 impl CredentialRequest<'_> {
-    /// Sends the request on a new connection and reads the response, within 10 s. Errors do not contain the URL.
+    /// Reads the CAs within 10 s, and then sends the request on a new connection and reads the response within another 10 s.
+    /// Errors do not contain the URL.
     pub async fn send(self) -> io::Result<HttpResponse> {
         let url = Url::parse(self.url).map_err(io::Error::other)?;
         let method = Method::from_bytes(self.method.as_bytes()).map_err(io::Error::other)?;
-        let roots = match (url.scheme(), self.ca_file) {
-            ("https", Some(file)) => tls::roots("ca_file", file).map_err(io::Error::other)?,
-            ("https", None) => system_roots()?,
+        let roots = match url.scheme() {
+            "https" => read_roots(self.ca_file.map(Path::to_owned)).await?,
             _ => RootCertStore::empty(),
         };
         let client = client(roots, CREDENTIAL_TIMEOUT, CREDENTIAL_TIMEOUT)?.build();

@@ -52,7 +52,7 @@ pub use loop_detection::SelfConnectionGuard;
 pub use pipe::{Pipe, lend as lend_pipe, limit_pipes};
 pub use proxy_protocol::ProxyHeaderError;
 pub use race::race;
-pub use sizegate_dns::lookup_host;
+pub use sizegate_dns::{lookup_host, run_blocking};
 pub use socket_buffers::{capped_buffer_bytes, listen};
 pub use stream::Stream;
 #[doc(hidden)]

@@ -1,7 +1,6 @@
 //! Maps each broker to the port or host name on this proxy that is advertised to clients.
 
 mod derived;
-mod watch;
 
 use std::sync::Arc;
 
@@ -11,7 +10,6 @@ use sizegate_policy::BrokerPorts;
 use sizegate_protocol::wire::AddressMap;
 
 use self::derived::DerivedPorts;
-pub(crate) use self::watch::PortWatch;
 
 /// The broker that a client has addressed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -129,22 +127,6 @@ impl Advertised {
     pub(crate) async fn follow_brokers(&self) {
         let mut brokers = self.cluster.watch_nodes();
         while self.derived_ports().is_some() && brokers.changed().await.is_ok() {}
-    }
-
-    /// Completes when a derived port stands for another broker than `owner` or, without one, than its first broker.
-    pub(crate) async fn reassigned(&self, port: Route, mut owner: Option<i32>) {
-        let mut brokers = self.cluster.watch_nodes();
-        loop {
-            if self
-                .resolve(port)
-                .is_some_and(|node_id| *owner.get_or_insert(node_id) != node_id)
-            {
-                return;
-            }
-            if brokers.changed().await.is_err() {
-                std::future::pending::<()>().await;
-            }
-        }
     }
 
     fn derived_ports(&self) -> Option<Arc<BrokerPorts>> {

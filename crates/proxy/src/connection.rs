@@ -15,6 +15,7 @@ mod link;
 mod outbound;
 mod requests;
 mod responses;
+mod route_watch;
 mod session;
 mod splice;
 mod timers;

@@ -1,8 +1,10 @@
 //! Retries store operations with backoff, and times out attempts that stall.
 
 use std::future::Future;
+use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use sizegate_protocol::backoff::{Backoff, Jitter};
 use sizegate_ticket::FailureClass;
 
@@ -62,9 +64,12 @@ impl RetryPolicy {
         let mut left = self.attempts.max(1);
         loop {
             left = left.saturating_sub(1);
-            let failure = match Attempt::run(self.stall_timeout(bytes), operation()).await {
-                Some(Ok(done)) => return Ok(done),
-                Some(Err(failure)) => failure,
+            // Tokio panics if it cannot start a thread for a file operation, which must not end a periodic task.
+            let attempt = AssertUnwindSafe(operation()).catch_unwind();
+            let failure = match Attempt::run(self.stall_timeout(bytes), attempt).await {
+                Some(Ok(Ok(done))) => return Ok(done),
+                Some(Ok(Err(failure))) => failure,
+                Some(Err(_)) => Failure::stopped("the operation panicked: see the log"),
                 None => Failure::timeout(),
             };
             if left == 0 || failure.class != FailureClass::Transient {

@@ -22,9 +22,8 @@ impl SecretFiles {
     /// loaded.
     pub(super) async fn have_changed(&mut self) -> bool {
         let files = self.loaded.clone();
-        let read = tokio::task::spawn_blocking(move || {
-            files.iter().map(WatchedFile::read_again).collect()
-        });
+        let read =
+            sizegate_net::run_blocking(move || files.iter().map(WatchedFile::read_again).collect());
         let now: Vec<WatchedFile> = match read.await {
             Ok(now) if now != self.loaded => now,
             _ => {

@@ -3,6 +3,7 @@
 mod blocked_io;
 pub mod brokers;
 mod connections;
+mod moves;
 mod slow_tls;
 
 use std::time::Duration;

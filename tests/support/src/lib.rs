@@ -32,6 +32,7 @@ pub mod guide;
 pub mod http;
 pub mod inspect;
 pub mod kafka;
+pub mod name;
 pub mod oauth;
 pub mod ports;
 pub mod process;

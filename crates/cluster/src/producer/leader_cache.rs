@@ -1,4 +1,7 @@
 //! Caches the leaders of a topic's partitions for all of its tasks.
+//!
+//! The leaders are read again from another broker each time. A broker that has lost its controller still answers, and
+//! keeps naming the old leaders, including itself.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,10 +11,10 @@ use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{MetadataRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use sizegate_config::HostPort;
-use sizegate_net::deadline_in;
+use sizegate_net::{deadline_in, race};
 use sizegate_protocol::error_code::{INVALID_TOPIC_EXCEPTION, TOPIC_AUTHORIZATION_FAILED};
 use tokio::sync::Mutex;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use crate::call_error::CallError;
 use crate::control_plane::ControlPlane;
@@ -20,6 +23,8 @@ use crate::responses::{Metadata, failure_name};
 
 /// The timeout of one Metadata lookup, including the connection.
 const METADATA_TIMEOUT: Duration = Duration::from_secs(10);
+/// The time for finding another broker, after which the same one is asked again. A copy is retried for only 4 s.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A topic's partitions and the addresses of their leaders.
 #[derive(Debug, Default)]
@@ -66,13 +71,20 @@ impl LeaderCache {
         }
     }
 
-    /// Returns the leaders as a broker reported them at or after `since`.
-    pub(super) async fn leaders(&self, since: Instant) -> Result<Arc<Leaders>, LeaderError> {
+    /// Returns the leaders as a broker reported them at or after `since`. `last_leader` is where the caller wrote last.
+    pub(super) async fn leaders(
+        &self,
+        since: Instant,
+        last_leader: Option<&HostPort>,
+    ) -> Result<Arc<Leaders>, LeaderError> {
         let mut cached = self.cached.lock().await;
         if let Some((_, leaders)) = cached.leaders.as_ref().filter(|(at, _)| *at >= since) {
             return Ok(Arc::clone(leaders));
         }
         let sent_at = Instant::now();
+        if cached.leaders.is_some() {
+            self.change_broker(&mut cached.link, last_leader).await;
+        }
         let metadata = match self.request_metadata(&mut cached.link).await {
             Ok(metadata) => metadata,
             Err(error) => {
@@ -80,10 +92,26 @@ impl LeaderCache {
                 return Err(LeaderError::Retriable(error.to_string()));
             }
         };
-        self.control_plane.learn_nodes(&metadata);
         let leaders = Arc::new(self.read(&metadata)?);
         cached.leaders = Some((sent_at, Arc::clone(&leaders)));
         Ok(leaders)
+    }
+
+    /// Replaces the link with one to another known broker, if one answers. `last_leader` is the last choice.
+    async fn change_broker(&self, link: &mut Option<Link>, last_leader: Option<&HostPort>) {
+        let control_plane = &self.control_plane;
+        let known = control_plane.registry.addresses();
+        if known.len() < 2 {
+            return;
+        }
+        let mut others = control_plane.ranking.order(&known, &[]);
+        others.retain(|to| link.as_ref().is_none_or(|link| link.peer() != to));
+        others.sort_by_key(|to| Some(to) == last_leader);
+        let deadline = deadline_in(CHANGE_TIMEOUT);
+        let opening = race(others, |to| control_plane.open_verified(to, deadline));
+        if let Ok(Ok(other)) = timeout_at(deadline, opening).await {
+            *link = Some(other);
+        }
     }
 
     /// Requests Metadata over the existing link, or over a new one if that is stale.
@@ -95,14 +123,18 @@ impl LeaderCache {
             ]))
             .with_allow_auto_topic_creation(false);
         let deadline = deadline_in(METADATA_TIMEOUT);
+        let ask = async |link: &mut Link| {
+            let metadata = link.metadata(&request, deadline).await?;
+            self.control_plane.learn_nodes(link, &metadata)?;
+            Ok::<_, CallError>(metadata)
+        };
         if let Some(existing_link) = link {
-            match existing_link.metadata(&request, deadline).await {
+            match ask(existing_link).await {
                 Err(error) if error.may_be_stale() => {}
                 result => return result,
             }
         }
-        let link = link.insert(self.control_plane.open_any(deadline).await?);
-        link.metadata(&request, deadline).await
+        ask(link.insert(self.control_plane.open_any(deadline).await?)).await
     }
 
     fn read(&self, metadata: &Metadata) -> Result<Leaders, LeaderError> {

@@ -14,6 +14,7 @@ use kafka_protocol::messages::{
     ApiKey, InitProducerIdRequest, ProduceRequest, ProduceResponse, ProducerId, TopicName,
 };
 use kafka_protocol::protocol::StrBytes;
+use sizegate_config::HostPort;
 use sizegate_net::deadline_in;
 use sizegate_protocol::backoff::Backoff;
 use sizegate_protocol::batch::BatchHeader;
@@ -52,6 +53,7 @@ pub(super) async fn serve(
     let mut writer = PartitionWriter {
         leader_cache,
         partition,
+        leader: None,
         link: None,
         identity: None,
         since: Instant::now()
@@ -91,6 +93,8 @@ pub(super) async fn serve(
 struct PartitionWriter {
     leader_cache: Arc<LeaderCache>,
     partition: i32,
+    /// The leader of the last attempt.
+    leader: Option<HostPort>,
     link: Option<Link>,
     identity: Option<ProducerIdentity>,
     /// Leader metadata older than this is stale.
@@ -245,7 +249,8 @@ impl PartitionWriter {
 
     /// Ensures that there is a link to the leader.
     async fn connect(&mut self) -> Result<(), AttemptError> {
-        let leaders = match self.leader_cache.leaders(self.since).await {
+        let leaders = self.leader_cache.leaders(self.since, self.leader.as_ref());
+        let leaders = match leaders.await {
             Ok(leaders) => leaders,
             Err(LeaderError::Retriable(reason)) => return Err(retriable(reason, false)),
             Err(LeaderError::Permanent(reason)) => return Err(AttemptError::Permanent(reason)),
@@ -257,6 +262,7 @@ impl PartitionWriter {
                 false,
             ));
         };
+        self.leader = Some(leader.clone());
         if self.link.as_ref().is_none_or(|link| link.peer() != leader) {
             let deadline = deadline_in(CALL_TIMEOUT);
             let link = self.leader_cache.control_plane.open(leader, deadline).await;

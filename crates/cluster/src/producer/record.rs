@@ -7,6 +7,8 @@ use bytes::Bytes;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
+use crate::identity::{ClusterIdentity, Generation};
+
 /// The time for which a record is retried. A broker restart or a late topic creation takes seconds.
 pub(super) const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -67,6 +69,11 @@ pub enum WriteError {
 }
 
 impl WriteError {
+    /// Returns the outcome of a record that was not acknowledged before a move.
+    pub(super) fn moved() -> Self {
+        Self::Expired("the replica has moved to another cluster".to_owned())
+    }
+
     /// Returns a stable label for logs and metrics.
     pub const fn label(&self) -> &'static str {
         match self {
@@ -96,12 +103,14 @@ pub(super) enum Placement {
     },
 }
 
-/// A record that is waiting for its outcome. Dropping it reports [`WriteError::Ended`].
+/// A record that is waiting for its outcome. Dropping it reports the move or the shutdown that ended its task.
 pub(crate) struct QueuedRecord {
     pub(super) record: NewRecord,
     pub(super) placement: Placement,
     pub(super) deadline: Instant,
     pub(super) then: Option<Callback>,
+    pub(super) generation: Generation,
+    pub(super) identity: Arc<ClusterIdentity>,
     pub(super) _reservation: OwnedSemaphorePermit,
 }
 
@@ -128,7 +137,11 @@ impl QueuedRecord {
 impl Drop for QueuedRecord {
     fn drop(&mut self) {
         if let Some(then) = self.then.take() {
-            then(Err(WriteError::Ended));
+            then(Err(if self.generation == self.identity.generation() {
+                WriteError::Ended
+            } else {
+                WriteError::moved()
+            }));
         }
     }
 }

@@ -88,7 +88,7 @@ async fn partitions(leader_cache: &LeaderCache, waiting: &mut Vec<QueuedRecord>)
         .checked_sub(MAX_AGE)
         .unwrap_or_else(Instant::now);
     loop {
-        let end = match leader_cache.leaders(since).await {
+        let end = match leader_cache.leaders(since, None).await {
             Ok(leaders) => return Some(leaders.partitions()),
             Err(LeaderError::Permanent(reason)) => {
                 for queued in waiting.drain(..) {

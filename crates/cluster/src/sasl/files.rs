@@ -1,10 +1,9 @@
 //! Reads the files that hold a token or credentials.
 
-use std::io;
+use std::io::{self, Read as _};
 use std::path::Path;
 
 use sizegate_config::{quoted_path, trim_secret};
-use tokio::io::AsyncReadExt as _;
 
 use super::token::{InvalidToken, Token, TokenError};
 
@@ -30,14 +29,18 @@ pub(super) async fn read_token(path: &Path) -> Result<Token, TokenError> {
 
 /// Reads a text file without its byte order mark, replacing invalid UTF-8.
 pub(super) async fn read_text(path: &Path) -> io::Result<String> {
+    let path = path.to_owned();
+    sizegate_net::run_blocking(move || read_text_now(&path)).await?
+}
+
+fn read_text_now(path: &Path) -> io::Result<String> {
     // Opening a named pipe would block a thread until the pipe has a writer.
-    if !tokio::fs::metadata(path).await?.is_file() {
+    if !std::fs::metadata(path)?.is_file() {
         return Err(io::Error::other("not a regular file"));
     }
     let mut bytes = Vec::new();
-    let file = tokio::fs::File::open(path).await?;
-    let mut file = file.take(MAX_FILE_BYTES.saturating_add(1));
-    if file.read_to_end(&mut bytes).await? as u64 > MAX_FILE_BYTES {
+    let mut file = std::fs::File::open(path)?.take(MAX_FILE_BYTES.saturating_add(1));
+    if file.read_to_end(&mut bytes)? as u64 > MAX_FILE_BYTES {
         return Err(io::Error::other(format!(
             "longer than {MAX_FILE_BYTES} bytes"
         )));

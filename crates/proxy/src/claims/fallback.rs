@@ -6,10 +6,10 @@
 //!   topic. Consumers advance past it only then, so a crash can cause a duplicate but never a gap.
 //! * A record is written once, however many consumers reach it. After [`LOSS_TTL`] or a restart, it is written again unless
 //!   it is still among the fallback topic's newest records.
-//! * Records of a compacted topic are never written , unless their value was erased.
+//! * Records of a compacted topic are never written, unless their value was erased.
 //! * An erased record blocks only share groups, whose acknowledgement is final. Its marker in the store is durable, so
 //!   other consumers advance after [`ERASED_WAIT`] even if the write has not been acknowledged.
-//! * A write continues after the response that started it has been sent.
+//! * A write continues after the response that started it has been sent, but not after a move to another cluster.
 
 mod copies;
 
@@ -250,8 +250,9 @@ impl FallbackWriter {
         state.records.insert(write.id.clone(), Arc::clone(&task));
         drop(state);
         let (writer, running) = (Arc::clone(self), Arc::clone(&task));
+        let producer = self.producer.for_current_cluster();
         self.background
-            .spawn(async move { writer.run_write(write, &running).await });
+            .spawn(async move { writer.run_write(&producer, write, &running).await });
         task
     }
 
@@ -263,7 +264,7 @@ impl FallbackWriter {
         }
     }
 
-    async fn run_write(&self, write: FallbackWrite, task: &WriteTask) {
+    async fn run_write(&self, producer: &Producer, write: FallbackWrite, task: &WriteTask) {
         let FallbackWrite { id, failure, .. } = &write;
         if let Some(held) = self.hold_reason(&write).await {
             self.state.lock().records.remove(id);
@@ -275,15 +276,15 @@ impl FallbackWriter {
             task.progress.send_replace(WriteState::Retrying(error));
         };
         if !self.was_written(&write).await
-            && !self
-                .retry(
-                    &write.record,
-                    &write.wanted.counts,
-                    failure.label(),
-                    on_error,
-                    || task.is_abandoned(),
-                )
-                .await
+            && !retry(
+                producer,
+                &write.record,
+                &write.wanted.counts,
+                failure.label(),
+                on_error,
+                || task.is_abandoned(),
+            )
+            .await
         {
             self.state.lock().records.remove(id);
             return;
@@ -341,28 +342,6 @@ impl FallbackWriter {
         ))
     }
 
-    /// Retries a write until all in-sync replicas acknowledge it. Returns `false` once it is abandoned.
-    async fn retry(
-        &self,
-        record: &NewRecord,
-        counts: &ClaimCounts,
-        class: &'static str,
-        on_error: impl Fn(String),
-        is_abandoned: impl Fn() -> bool,
-    ) -> bool {
-        let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
-        while let Err(error) = self.producer.write(record.clone()).await {
-            counts.fallback_failures.inc();
-            on_error(error.to_string());
-            tokio::time::sleep(backoff.next_delay()).await;
-            if is_abandoned() {
-                return false;
-            }
-        }
-        counts.count_fallback(class);
-        true
-    }
-
     /// Returns whether the fallback topic has the record. An unreadable topic counts as empty, because a duplicate does less
     /// harm than a missing record.
     async fn was_written(&self, write: &FallbackWrite) -> bool {
@@ -412,6 +391,31 @@ impl FallbackWriter {
         }
         Ok(found)
     }
+}
+
+/// Retries a write until all in-sync replicas acknowledge it. Returns `false` once it is abandoned.
+async fn retry(
+    producer: &Producer,
+    record: &NewRecord,
+    counts: &ClaimCounts,
+    class: &'static str,
+    on_error: impl Fn(String),
+    is_abandoned: impl Fn() -> bool,
+) -> bool {
+    let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
+    while let Err(error) = producer.write(record.clone()).await {
+        if producer.is_obsolete() {
+            return false;
+        }
+        counts.fallback_failures.inc();
+        on_error(error.to_string());
+        tokio::time::sleep(backoff.next_delay()).await;
+        if is_abandoned() {
+            return false;
+        }
+    }
+    counts.count_fallback(class);
+    true
 }
 
 async fn completion(mut progress: watch::Receiver<WriteState>) -> Result<(), Failure> {

@@ -144,7 +144,7 @@ async fn related_topics(
     all.extend(topics.iter().cloned());
     let policy = Arc::clone(policy);
     // Matching family patterns against 10,000 topics is too slow for a worker thread.
-    let work = tokio::task::spawn_blocking(move || {
+    let work = sizegate_net::run_blocking(move || {
         let extended = policy.with_families_among(&all);
         let policy = extended.map_or(policy, Arc::new);
         let families = policy.families();

@@ -61,7 +61,7 @@ pub(super) fn greeting(queued: &Bytes) -> Option<(FrameHead, Bytes)> {
     is_whole.then(|| (head, queued.slice(..head.frame_bytes())))
 }
 
-/// Connects to the last good broker, or else to any other that is known.
+/// Connects to the best candidate that answers.
 pub(super) async fn connect(
     shared: &Shared,
     greeting: Option<(FrameHead, Bytes)>,

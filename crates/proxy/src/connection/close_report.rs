@@ -122,6 +122,7 @@ fn detail(close: &Close) -> Option<String> {
         | Close::Idle
         | Close::Shutdown
         | Close::PortReassigned
+        | Close::WrongBroker
         | Close::AddressLearned => None,
         Close::Downstream(error) => tls_reason(error, TlsPeer::Client),
         Close::Upstream(error) => tls_reason(error, TlsPeer::Broker),
@@ -156,6 +157,7 @@ fn write(info: &ClientInfo, close: &Close, detail: &str, shared: &Shared) {
         | Close::Idle
         | Close::Shutdown
         | Close::PortReassigned
+        | Close::WrongBroker
         | Close::AddressLearned => {}
         Close::MalformedRequest(malformed) => {
             tracing::warn!(

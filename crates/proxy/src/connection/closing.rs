@@ -1,7 +1,7 @@
 //! Flushes a session's last bytes and closes both sockets.
 //!
 //! Invariant: a client that keeps reading receives every queued byte before the end of the stream. A peer whose stall has
-//! caused the close is not waited for.
+//! caused the close is not waited for, and nothing is flushed on a connection to the wrong broker.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -44,7 +44,9 @@ pub(super) async fn finish(
     if matches!(close, Close::Downstream(_)) {
         return;
     }
-    if matches!(close, Close::Unreachable { .. }) && to_client.is_empty() {
+    if matches!(close, Close::WrongBroker)
+        || (matches!(close, Close::Unreachable { .. }) && to_client.is_empty())
+    {
         // A reset is closest to a refused connection. Some clients (franz-go) take an orderly close before the first
         // response for missing TLS or SASL, and do not retry.
         let _ = client.tcp().set_zero_linger();

@@ -13,7 +13,7 @@ use super::outbound::Outbound;
 use crate::configs::{self, ConfigsHandler};
 use crate::fetch::{FetchHandler, ResponseStream, Rewrite};
 use crate::handshake::sasl::{self, SaslHandler};
-use crate::handshake::{api_versions, login, metadata};
+use crate::handshake::{api_versions, login};
 use crate::pipeline::{Close, Context, Flow, Probe, Request};
 use crate::produce::{ProduceFlow, ProduceHandler};
 
@@ -27,7 +27,7 @@ pub(super) enum Handler {
     Produce,
     /// Observes consumers and redeems tickets: [`crate::fetch`].
     Fetch,
-    /// Keeps topics with tickets out of share groups: [`crate::fetch`].
+    /// Observes share groups and redeems their tickets: [`crate::fetch`].
     ShareFetch,
     /// Observes how a consumer arrives at an offset: [`crate::fetch`].
     Position,
@@ -111,7 +111,7 @@ pub(super) enum ResponsePlan {
     Stream,
     /// Buffer the whole frame, and pass it to [`Handlers::on_response`].
     Buffer,
-    /// Buffer a Metadata response up to the end of its broker list, and stream the rest.
+    /// Buffer a Metadata response up to its cluster id, and stream the rest.
     BufferBrokers,
     /// Stream the response through the fetch handler.
     Walk(TailKind),
@@ -337,7 +337,6 @@ impl Handlers {
         purpose: Probe,
         ctx: &mut Context,
     ) -> Result<(), Malformed> {
-        metadata::learn(frame, version, &ctx.shared.cluster)?;
         match purpose {
             Probe::Login => {
                 login::on_probe_response(probe::read_result(frame, version)?.is_served, ctx)

@@ -10,6 +10,7 @@ use super::timers::Timers;
 use super::upstream::Upstream;
 use super::write_queue::WriteQueue;
 use crate::clock;
+use crate::handshake::metadata::MetadataHead;
 use crate::pipeline::{ClientKind, Close, Context};
 
 /// Whether the client has given up its connection. An orderly close looks like a half-close until a response causes a reset.
@@ -45,6 +46,11 @@ impl Link {
             .or_else(|| self.upstream.node_id(&self.ctx.shared))
     }
 
+    /// Learns the cluster and its brokers from a Metadata response, unless it belongs to another cluster.
+    pub(super) fn learn(&mut self, head: MetadataHead) -> Result<(), Close> {
+        self.upstream.learn(head, !self.handlers.sasl.is_used())
+    }
+
     /// Returns the state of the client's connection. It counts as open while it may hold requests with `acks=0`, which are
     /// delivered in any case. `has_input` tells whether bytes have been read and not processed.
     pub(super) fn client_state(&self, has_input: bool) -> ClientState {
@@ -74,6 +80,7 @@ impl Link {
         &mut self,
         cx: &mut task::Context<'_>,
     ) -> Result<Poll<()>, Close> {
+        self.upstream.check_cluster()?;
         let queue = &mut self.out.to_broker;
         if self.upstream.stream().is_none() {
             self.upstream
@@ -93,6 +100,7 @@ impl Link {
         &mut self,
         cx: &mut task::Context<'_>,
     ) -> Result<Poll<()>, Close> {
+        self.upstream.check_cluster()?;
         match self.to_client.poll_write(&mut self.client, cx) {
             Poll::Pending => Ok(Poll::Pending),
             Poll::Ready(result) => result.map(Poll::Ready).map_err(Close::Downstream),

@@ -413,7 +413,7 @@ impl Requests {
             }
         };
         self.framing.on_request();
-        if let Some(blocked) = self.blocker(handler, plan, link) {
+        if let Some(blocked) = self.blocker(&head, handler, plan, link) {
             self.state = blocked;
             return Ok(true);
         }
@@ -470,8 +470,14 @@ impl Requests {
     }
 
     /// Returns the state in which a request must wait before it can start, if any.
-    fn blocker(&self, handler: Handler, plan: RequestPlan, link: &mut Link) -> Option<State> {
-        if link.ctx.login_check != LoginCheck::Passed && !admission::admit(handler, plan, link) {
+    fn blocker(
+        &self,
+        head: &FrameHead,
+        handler: Handler,
+        plan: RequestPlan,
+        link: &mut Link,
+    ) -> Option<State> {
+        if link.ctx.login_check != LoginCheck::Passed && !admission::admit(head, plan, link) {
             return Some(State::AwaitingLogin);
         }
         let produce = &link.handlers.produce;

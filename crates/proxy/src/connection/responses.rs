@@ -8,16 +8,16 @@ mod state;
 
 use bytes::{Buf, Bytes};
 use sizegate_protocol::count::Count as _;
-use sizegate_protocol::wire::addresses::TailKind;
+use sizegate_protocol::wire::addresses::{self, TailKind};
 use sizegate_protocol::wire::api::{self, PREFIX_BYTES};
 use sizegate_protocol::wire::{Malformed, MalformedReason, Reader, produce_response};
 
 use self::state::{Memory, PartialResponse, State};
 use super::dispatch::{self, Handler, Processed, ResponsePlan};
-use super::in_flight::{Expected, InFlight};
+use super::in_flight::{Awaited, Expected, InFlight};
 use super::link::Link;
 use crate::fetch::{ResponseStream, Rewrite};
-use crate::handshake::metadata::{self, MetadataTap};
+use crate::handshake::metadata::{MetadataHead, MetadataTap};
 use crate::memory::budget::UNRESERVED_BYTES;
 use crate::pipeline::Close::{self, MalformedResponse};
 use crate::pipeline::{MIN_RESPONSE_SPLICE_BYTES, RESPONSE_HEAD_BYTES};
@@ -59,8 +59,7 @@ impl Responses {
                         let expected = link.out.in_flight.pop_answered(id);
                         let mut expected = expected.map_err(MalformedResponse)?;
                         let plan = dispatch::plan_response(&mut expected, &mut link.ctx)?;
-                        self.start_response(expected, plan, frame_bytes, link)
-                            .map_err(MalformedResponse)?;
+                        self.start_response(expected, plan, frame_bytes, link)?;
                     }
                 }
                 State::Forwarding {
@@ -94,7 +93,7 @@ impl Responses {
                 State::Buffering(partial) | State::BufferingBrokers(partial) => {
                     let chunk = take(&mut self.input, &mut partial.missing_bytes());
                     partial.frame.extend_from_slice(&chunk);
-                    self.on_buffered(link).map_err(MalformedResponse)?;
+                    self.on_buffered(link)?;
                 }
                 State::Redeeming { .. } => break,
             }
@@ -178,7 +177,7 @@ impl Responses {
         plan: ResponsePlan,
         frame_bytes: usize,
         link: &mut Link,
-    ) -> Result<(), Malformed> {
+    ) -> Result<(), Close> {
         let (is_complete, version) = (self.input.len() >= frame_bytes, expected.api_version);
         let is_fetch = Handler::of(expected.api_key).fetch_kind().is_some();
         self.state = match plan {
@@ -188,7 +187,8 @@ impl Responses {
                 metadata_tap: None,
             },
             ResponsePlan::Walk(kind) if is_complete && ResponseStream::has_tail(kind, version) => {
-                send_whole_fetch(self.input.split_to(frame_bytes), kind, version, link)?;
+                send_whole_fetch(self.input.split_to(frame_bytes), kind, version, link)
+                    .map_err(MalformedResponse)?;
                 self.finish(&expected, link);
                 return Ok(());
             }
@@ -215,14 +215,14 @@ impl Responses {
             }
             ResponsePlan::Buffer => {
                 // A Fetch response exceeds its limits by at most one batch.
-
                 let batch_bytes = if is_fetch {
                     link.ctx.shared.frame_bytes
                 } else {
                     0
                 };
                 if frame_bytes > MAX_BUFFERED_BYTES.saturating_add(batch_bytes as usize) {
-                    return Err(Malformed::new("response_length", MalformedReason::TooLong));
+                    let too_long = Malformed::new("response_length", MalformedReason::TooLong);
+                    return Err(MalformedResponse(too_long));
                 }
                 let mut partial = PartialResponse::new(expected, frame_bytes);
                 if is_fetch && frame_bytes > UNRESERVED_BYTES {
@@ -235,7 +235,7 @@ impl Responses {
     }
 
     /// Continues with a buffered response after more of it has arrived.
-    fn on_buffered(&mut self, link: &mut Link) -> Result<(), Malformed> {
+    fn on_buffered(&mut self, link: &mut Link) -> Result<(), Close> {
         match std::mem::take(&mut self.state) {
             State::Buffering(partial) if partial.missing_bytes() == 0 => {
                 let (frame, expected) = partial.finish(&link.ctx.shared.budget);
@@ -248,15 +248,18 @@ impl Responses {
     }
 
     /// Rewrites the broker list of a Metadata response once the list is complete, and starts forwarding the rest.
-    fn rewrite_brokers(
-        &mut self,
-        partial: PartialResponse,
-        link: &mut Link,
-    ) -> Result<(), Malformed> {
-        let (shared, version) = (&link.ctx.shared, partial.expected.api_version);
-        let Some((head, replaced_bytes)) =
-            metadata::rewrite_brokers(&partial.frame, version, shared)?
-        else {
+    fn rewrite_brokers(&mut self, partial: PartialResponse, link: &mut Link) -> Result<(), Close> {
+        let version = partial.expected.api_version;
+        // A broker's port may depend on which other brokers are live, so the whole list is learned first.
+        let rewritten = match learn_brokers(&partial.frame, version, link)? {
+            Some(_) => addresses::rewrite_metadata_head(
+                &partial.frame,
+                version,
+                &link.ctx.shared.advertised,
+            ),
+            None => Ok(None),
+        };
+        let Some((head, replaced_bytes)) = rewritten.map_err(MalformedResponse)? else {
             self.state = State::BufferingBrokers(partial);
             return Ok(());
         };
@@ -264,7 +267,7 @@ impl Responses {
         let mut topics = partial.frame.freeze();
         topics.advance(replaced_bytes);
         let topics_bytes = partial.frame_bytes.saturating_sub(replaced_bytes);
-        let mut metadata_tap = MetadataTap::new(&shared.cluster, version, topics_bytes);
+        let mut metadata_tap = MetadataTap::new(&link.ctx.shared.cluster, version, topics_bytes);
         metadata_tap.take_if(|tap| !tap.read(&topics));
         link.to_client.push(head.into());
         link.to_client.push(topics);
@@ -285,10 +288,14 @@ impl Responses {
         frame: Bytes,
         mut expected: Expected,
         link: &mut Link,
-    ) -> Result<(), Malformed> {
+    ) -> Result<(), Close> {
+        if let Awaited::Probe(_) = expected.awaited {
+            learn_from_probe(&frame, expected.api_version, link)?;
+        }
         match link
             .handlers
-            .on_response(frame, &mut expected, &mut link.ctx, &mut link.out)?
+            .on_response(frame, &mut expected, &mut link.ctx, &mut link.out)
+            .map_err(MalformedResponse)?
         {
             Processed::Frame(frame) => link.to_client.push(frame),
             Processed::Withheld => {}
@@ -447,6 +454,27 @@ fn frame_bytes(length: i32, is_token: bool) -> Result<usize, Malformed> {
         ));
     }
     Ok(length.saturating_add(PREFIX_BYTES))
+}
+
+/// Learns the brokers and the cluster id from the start of a Metadata response. Returns the position of the end of the broker
+/// list, or `None` if more bytes are needed.
+fn learn_brokers(prefix: &[u8], version: i16, link: &mut Link) -> Result<Option<usize>, Close> {
+    let Some(head) = MetadataHead::read(prefix, version).map_err(MalformedResponse)? else {
+        return Ok(None);
+    };
+    let list_end = head.list_end;
+    link.learn(head).map(|()| Some(list_end))
+}
+
+/// Learns the brokers, the cluster id and the topics from a complete response that the client does not receive.
+#[cold]
+fn learn_from_probe(frame: &[u8], version: i16, link: &mut Link) -> Result<(), Close> {
+    if let Some(rest) = learn_brokers(frame, version, link)?.and_then(|at| frame.get(at..))
+        && let Some(mut tap) = MetadataTap::new(&link.ctx.shared.cluster, version, rest.len())
+    {
+        tap.read(rest);
+    }
+    Ok(())
 }
 
 fn send_whole_fetch(

@@ -20,10 +20,11 @@ use super::link::Link;
 use super::outbound::Outbound;
 use super::requests::Requests;
 use super::responses::Responses;
+use super::route_watch::RouteWatch;
 use super::timers::{CHECK_INTERVAL, STALL_CHECK_INTERVAL, Timers, WaitingOn};
 use super::upstream::Upstream;
 use super::write_queue::WriteQueue;
-use crate::advertised::{PortWatch, Route};
+use crate::advertised::Route;
 use crate::client::ClientInfo;
 use crate::handshake::login;
 use crate::memory::budget::Account;
@@ -39,22 +40,24 @@ pub(crate) struct Session {
     account: Account,
     /// Wakes this task at shutdown. [`Shared::is_draining`] is the flag that is read.
     shutdown: Pin<Box<WaitForCancellationFutureOwned>>,
-    port_watch: Option<PortWatch>,
+    route_watch: RouteWatch,
+    /// Whether the session is draining because its broker has changed its address.
+    is_at_old_address: bool,
     peers: Peers,
 }
 
 impl Session {
-    /// Serves a client until either side is done. Returns the client's identity and the reason for the close.
+    /// Serves a client until either side is done. `route` is the broker that `port` stood for when the client connected.
+    /// Returns the client's identity and the reason for the close.
     pub(crate) async fn serve(
         shared: Arc<Shared>,
         stream: Stream,
         client: ClientInfo,
+        port: Route,
         route: Route,
-        port_watch: Option<PortWatch>,
         shutdown: CancellationToken,
     ) -> (ClientInfo, Close) {
-        let mut session = Self::new(shared, stream, client, route, shutdown);
-        session.port_watch = port_watch;
+        let mut session = Self::new(shared, stream, client, port, route, shutdown);
         // One poll is enough to register this task's waker.
         if poll_fn(|cx| Poll::Ready(session.shutdown.as_mut().poll(cx).is_ready())).await {
             session.requests.drain(&session.link);
@@ -85,14 +88,16 @@ impl Session {
         shared: Arc<Shared>,
         stream: Stream,
         client: ClientInfo,
+        port: Route,
         route: Route,
         shutdown: CancellationToken,
     ) -> Self {
+        let route_watch = RouteWatch::new(&shared, port, route.node_id());
         let ctx = Context::new(shared, client, route.node_id());
         Self {
             link: Link {
                 client: stream,
-                upstream: Upstream::new(route),
+                upstream: Upstream::new(route, &ctx.shared),
                 out: Outbound::default(),
                 to_client: WriteQueue::default(),
                 handlers: Handlers::new(&ctx),
@@ -103,18 +108,17 @@ impl Session {
             responses: Responses::default(),
             account: Account::default(),
             shutdown: Box::pin(shutdown.cancelled_owned()),
-            port_watch: None,
+            route_watch,
+            is_at_old_address: false,
             peers: Peers::default(),
         }
     }
 
     fn poll(&mut self, cx: &mut task::Context<'_>) -> Poll<Close> {
-        if self
-            .port_watch
-            .as_ref()
-            .is_some_and(PortWatch::is_reassigned)
+        if self.route_watch.has_changed()
+            && let Err(close) = self.check_route(cx)
         {
-            return Poll::Ready(Close::PortReassigned);
+            return Poll::Ready(close);
         }
         if self.link.ctx.shared.is_draining.load(Ordering::Relaxed) {
             self.requests.drain(&self.link);
@@ -137,6 +141,23 @@ impl Session {
             return Poll::Ready(self.requests.take_close(&self.link));
         }
         self.poll_timers(cx)
+    }
+
+    /// Ends the session if it no longer leads to the broker that its client has addressed.
+    #[cold]
+    fn check_route(&mut self, cx: &mut task::Context<'_>) -> Result<(), Close> {
+        self.route_watch.rearm(cx);
+        self.link.upstream.check_cluster()?;
+        let shared = &self.link.ctx.shared;
+        if self.route_watch.is_reassigned(shared) {
+            return Err(Close::PortReassigned);
+        }
+        if self.link.upstream.is_at_old_address(shared) {
+            // The old address may still lead to the broker, which then answers the requests in flight.
+            self.is_at_old_address = true;
+            self.requests.drain(&self.link);
+        }
+        Ok(())
     }
 
     /// Charges the session's state to the budget. The topic cache only saves time, so it is dropped when memory is low.
@@ -253,6 +274,7 @@ impl Session {
         let mut blocked = Blocked {
             waiting_on: self.waiting_on(),
             is_evicted: self.peers.is_evicted(cx),
+            is_at_old_address: self.is_at_old_address,
             ..Blocked::default()
         };
         if self.requests.is_draining() {
@@ -279,7 +301,10 @@ impl Session {
     /// broker's request limit is known, that limit was already enforced and is not the cause.
     fn refine_close(&self, close: Close) -> Close {
         let Link { ctx, out, .. } = &self.link;
-        let close = login::refine_close(ctx.login, close);
+        let close = match close {
+            Close::Shutdown if self.is_at_old_address => Close::PortReassigned,
+            close => login::refine_close(ctx.login, close),
+        };
         if ctx.shared.cluster.knows_frame_limit(ctx.node_id) {
             return close;
         }

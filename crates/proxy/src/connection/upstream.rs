@@ -16,6 +16,7 @@ use std::task::{self, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
+use sizegate_cluster::ClusterSession;
 use sizegate_config::HostPort;
 use sizegate_net::{Stream, deadline_in};
 use sizegate_protocol::wire::api::FrameHead;
@@ -24,6 +25,7 @@ use super::bootstrap::{self, Connected};
 use super::splice;
 use super::write_queue::WriteQueue;
 use crate::advertised::Route;
+use crate::handshake::metadata::MetadataHead;
 use crate::pipeline::{Close, Context};
 use crate::shared::Shared;
 
@@ -32,8 +34,9 @@ use crate::shared::Shared;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(45);
 /// The part of that time for an address that may be obsolete. It leaves time to try a substitute.
 const DOUBTFUL_ADDRESS_TIMEOUT: Duration = Duration::from_secs(5);
-/// The time for which a broker that refuses connections is retried. The client's connection is already accepted, so the client
-/// would come back without its own backoff. The Java client allows a connection 10 s (`socket.connection.setup.timeout.ms`).
+/// The time for which a broker that refuses connections, or whose name is unknown, is retried.
+/// The client's connection is already accepted, so the client would come back without its own backoff. The Java client
+/// allows a connection 10 s (`socket.connection.setup.timeout.ms`).
 const RETRY_TIME: Duration = Duration::from_secs(8);
 /// The range of the backoff, which equals that of Kafka's clients (`reconnect.backoff.ms` and `reconnect.backoff.max.ms`).
 const MIN_BACKOFF: Duration = Duration::from_millis(50);
@@ -45,6 +48,7 @@ const FRESH_LIST_AGE: Duration = Duration::from_secs(1);
 pub(super) struct Upstream {
     route: Route,
     connection: Connection,
+    session: ClusterSession,
     /// Whether the connection is known to lead to the route's broker, and to no substitute.
     is_committed: bool,
     /// The broker's address, once the connection is open.
@@ -61,14 +65,47 @@ enum Connection {
 }
 
 impl Upstream {
-    pub(super) const fn new(route: Route) -> Self {
+    pub(super) fn new(route: Route, shared: &Shared) -> Self {
         Self {
             route,
             connection: Connection::NotStarted,
+            session: shared.cluster.open_session(route == Route::Bootstrap),
             is_committed: matches!(route, Route::Bootstrap),
             address: None,
             received: Bytes::new(),
         }
+    }
+
+    /// Fails if the replica has moved to another cluster. Call it before each write: a request or response may have been
+    /// rewritten for the new cluster.
+    #[inline]
+    pub(super) fn check_cluster(&mut self) -> Result<(), Close> {
+        if self.session.is_obsolete() {
+            return Err(Close::WrongBroker);
+        }
+        Ok(())
+    }
+
+    /// Returns whether this connection is known to lead to the cluster that the replica serves.
+    pub(super) fn is_verified(&self) -> bool {
+        self.session.is_verified(self.address.is_some())
+    }
+
+    /// Returns whether the route's broker has changed its address since this connection was opened.
+    pub(super) fn is_at_old_address(&self, shared: &Shared) -> bool {
+        let node_id = shared.advertised.resolve(self.route);
+        let address = self.address.as_ref().filter(|_| self.is_committed);
+        (node_id.zip(address)).is_some_and(|(id, at)| shared.cluster.has_node_left(id, at))
+    }
+
+    /// Learns the cluster and its brokers from a Metadata response, unless it belongs to another cluster.
+    pub(super) fn learn(&mut self, head: MetadataHead, is_anonymous: bool) -> Result<(), Close> {
+        let server = self.address.as_ref().ok_or(Close::WrongBroker)?;
+        let learned = (self.session).learn(server, head.cluster_id, head.brokers, is_anonymous);
+        learned.map_err(|error| {
+            tracing::debug!(target: "sizegate::proxy::session::upstream", %error, "a Metadata response is not forwarded");
+            Close::WrongBroker
+        })
     }
 
     /// Returns whether every broker that this connection may lead to is known to require no login.
@@ -99,9 +136,10 @@ impl Upstream {
         if !self.is_committed {
             let address = address_of(self.route, shared)
                 .ok_or_else(|| self.unreachable(no_such_broker(self.route, shared), shared))?;
-            if self.address != Some(address) {
+            if self.address.as_ref() != Some(&address) {
                 return Err(Close::AddressLearned);
             }
+            self.session.on_connected(&address);
             self.is_committed = true;
         }
         Ok(())
@@ -177,6 +215,9 @@ impl Upstream {
             && let Poll::Ready(connected) = connecting.as_mut().poll(cx)
         {
             let connected = connected.map_err(|error| self.unreachable(error, &ctx.shared))?;
+            if !connected.is_substitute {
+                self.session.on_connected(&connected.address);
+            }
             self.connection = Connection::Open(connected.stream);
             self.address = Some(connected.address);
             self.is_committed = !connected.is_substitute;
@@ -265,6 +306,11 @@ async fn connect_to_node(
         CONNECT_TIMEOUT
     };
     match within(timeout, shared.connector.connect(&address)).await {
+        // The session hears only of changes after this point.
+        Ok(_) if address_of(route, shared).is_some_and(|current| current != address) => {
+            let text = format!("connect {address}: the broker has changed its address");
+            Err(io::Error::new(io::ErrorKind::HostUnreachable, text))
+        }
         Ok(stream) => Ok(Some(Connected::unused(stream, address))),
         Err(error) if may_relearn => {
             tracing::debug!(

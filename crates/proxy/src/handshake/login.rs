@@ -6,7 +6,7 @@
 //! for the client's own request.
 //!
 //! The probe is a Metadata request, so its response also names the cluster and its brokers. It is therefore sent
-//! whenever the control plane cannot supply those.
+//! whenever the control plane cannot supply those, or the connection may lead to another cluster.
 //!
 //! Invariant: until the connection is admitted, a request that sizegate would inspect is not read beyond its header.
 
@@ -19,7 +19,7 @@ use crate::pipeline::{Close, Context, Login, LoginCheck, Outbox, Probe};
 pub(crate) struct Prerequisites {
     /// sizegate inspects the request, which takes a login and the cluster's id.
     pub is_inspected: bool,
-    /// The request cannot be forwarded without a current broker list.
+    /// The request cannot be forwarded without a current broker list, or the id of the connection's own cluster.
     pub needs_brokers: bool,
     /// The broker is known to require no login.
     pub serves_anonymous: bool,

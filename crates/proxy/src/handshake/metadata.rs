@@ -1,4 +1,4 @@
-//! Handles Metadata responses: replaces the broker addresses, and reads the cluster id and topics as the rest streams past.
+//! Reads Metadata responses: first the brokers and the cluster id, and then the topics as the rest streams past.
 //!
 //! This tells the control plane about new topics before its next refresh. Where it cannot log in or has no permission to
 //! ask, this is the only way to learn them. Invariant: reading the topics never delays or fails a response.
@@ -7,58 +7,61 @@ use std::cell::RefCell;
 
 use sizegate_cluster::Cluster;
 use sizegate_config::HostPort;
+use sizegate_protocol::wire::api::PREFIX_BYTES;
 use sizegate_protocol::wire::metadata::{MetadataEntry, MetadataReader};
-use sizegate_protocol::wire::{AddressMap, Malformed, MalformedReason, addresses};
+use sizegate_protocol::wire::{AddressMap, Malformed, MalformedReason, Reader, addresses};
 use uuid::Uuid;
 
 use crate::pipeline::MAX_ADDRESS_BYTES;
-use crate::shared::Shared;
 
 /// The first version of Metadata with the cluster id (KIP-78).
-const FIRST_WITH_CLUSTER_ID: i16 = 2;
+pub(crate) const FIRST_WITH_CLUSTER_ID: i16 = 2;
+/// The first version of Metadata with compact strings (KIP-482).
+const FIRST_FLEXIBLE: i16 = 9;
 /// The first version of Metadata with topic ids (KIP-516).
 const FIRST_WITH_IDS: i16 = 10;
 
-/// Rewrites the broker list at the start of a response. Returns the new bytes and the number of bytes that they replace, or
-/// `None` if the list is not complete yet.
-pub(crate) fn rewrite_brokers(
-    prefix: &[u8],
-    version: i16,
-    shared: &Shared,
-) -> Result<Option<(Vec<u8>, usize)>, Malformed> {
-    // A broker's port may depend on which other brokers are live, so the whole list is learned first.
-    match learn_brokers(prefix, version, &shared.cluster)? {
-        Some(_) => addresses::rewrite_metadata_head(prefix, version, &shared.advertised),
-        None if prefix.len() > MAX_ADDRESS_BYTES => {
-            Err(Malformed::new("brokers", MalformedReason::TooLong))
-        }
-        None => Ok(None),
-    }
+/// The start of a response, which tells whether the rest may be used.
+pub(crate) struct MetadataHead {
+    /// The brokers' real addresses.
+    pub brokers: Vec<(i32, HostPort)>,
+    pub cluster_id: Option<String>,
+    /// The position of the end of the broker list.
+    pub list_end: usize,
 }
 
-/// Learns the brokers, the cluster id and the topics from a complete response that the client does not receive.
-pub(crate) fn learn(frame: &[u8], version: i16, cluster: &Cluster) -> Result<(), Malformed> {
-    let list_end = learn_brokers(frame, version, cluster)?;
-    if let Some(rest) = list_end.and_then(|at| frame.get(at..))
-        && let Some(mut tap) = MetadataTap::new(cluster, version, rest.len())
-    {
-        tap.read(rest);
+impl MetadataHead {
+    /// Reads the brokers and the cluster id from the first bytes of a frame. Returns `None` if they are incomplete.
+    pub(crate) fn read(prefix: &[u8], version: i16) -> Result<Option<Self>, Malformed> {
+        let incomplete = || {
+            if prefix.len() > MAX_ADDRESS_BYTES {
+                return Err(Malformed::new("brokers", MalformedReason::TooLong));
+            }
+            Ok(None)
+        };
+        let brokers = BrokerCollector::default();
+        let Some((_, list_end)) = addresses::rewrite_metadata_head(prefix, version, &brokers)?
+        else {
+            return incomplete();
+        };
+        let length = Reader::new(prefix).uint32("response_length")? as usize;
+        let is_whole = prefix.len() >= length.saturating_add(PREFIX_BYTES);
+        let rest = &mut Reader::new(prefix.get(list_end..).unwrap_or_default());
+        let cluster_id = match rest.string(version >= FIRST_FLEXIBLE, "cluster_id") {
+            _ if version < FIRST_WITH_CLUSTER_ID => None,
+            Ok(id) => id.map(|id| String::from_utf8_lossy(id).into_owned()),
+            Err(error) if error.reason == MalformedReason::Truncated && !is_whole => {
+                return incomplete();
+            }
+            // The client reports a malformed response itself.
+            Err(_) => None,
+        };
+        Ok(Some(Self {
+            brokers: brokers.0.into_inner(),
+            cluster_id,
+            list_end,
+        }))
     }
-    Ok(())
-}
-
-/// Learns the broker list at the start of a response. Returns the position of its end, or `None` if it is incomplete.
-fn learn_brokers(
-    prefix: &[u8],
-    version: i16,
-    cluster: &Cluster,
-) -> Result<Option<usize>, Malformed> {
-    let brokers = BrokerCollector::default();
-    let Some((_, list_end)) = addresses::rewrite_metadata_head(prefix, version, &brokers)? else {
-        return Ok(None);
-    };
-    cluster.learn_nodes(brokers.0.into_inner());
-    Ok(Some(list_end))
 }
 
 /// An address map that only collects the brokers' real addresses.
@@ -82,35 +85,28 @@ impl AddressMap for BrokerCollector {
 pub(crate) struct MetadataTap {
     reader: MetadataReader,
     cluster: Cluster,
-    /// Whether the topics are wanted. Without ids, they add nothing to what a working control plane reads.
-    reads_topics: bool,
 }
 
 impl MetadataTap {
-    /// Starts reading the bytes after the broker list. Returns `None` if there is nothing to learn from them.
+    /// Starts reading the bytes after the broker list. Returns `None` if there is nothing to learn from them: without ids,
+    /// the topics add nothing to what a working control plane reads.
     pub(crate) fn new(
         cluster: &Cluster,
         version: i16,
         remaining_bytes: usize,
     ) -> Option<Box<Self>> {
-        let reads_topics = version >= FIRST_WITH_IDS || cluster.is_degraded();
-        (reads_topics || version >= FIRST_WITH_CLUSTER_ID).then(|| {
+        (version >= FIRST_WITH_IDS || cluster.is_degraded()).then(|| {
             Box::new(Self {
                 reader: MetadataReader::new(version, remaining_bytes),
                 cluster: cluster.clone(),
-                reads_topics,
             })
         })
     }
 
     /// Reads the next bytes. Returns `false` once there is nothing more to learn from the response.
     pub(crate) fn read(&mut self, bytes: &[u8]) -> bool {
-        let (cluster, mut wants_more) = (&self.cluster, true);
+        let cluster = &self.cluster;
         let read = self.reader.read(bytes, &mut |entry| match entry {
-            MetadataEntry::ClusterId(id) => {
-                cluster.learn_cluster_id(&String::from_utf8_lossy(id));
-                wants_more = self.reads_topics;
-            }
             MetadataEntry::Topic {
                 name,
                 id,
@@ -132,6 +128,6 @@ impl MetadataTap {
             );
             return false;
         }
-        wants_more && !self.reader.is_finished()
+        !self.reader.is_finished()
     }
 }

@@ -41,6 +41,7 @@ pub(crate) struct SaslHandler {
     withheld: Option<Bytes>,
     /// Whether the client has started a login that has given no name.
     is_unnamed: bool,
+    is_used: bool,
 }
 
 /// The kind of frame that the broker expects next.
@@ -94,6 +95,11 @@ impl SaslHandler {
         self.next
     }
 
+    /// Returns whether the client has sent a SASL request.
+    pub(crate) const fn is_used(&self) -> bool {
+        self.is_used
+    }
+
     /// Returns whether the next request must wait for the broker's response.
     pub(crate) const fn is_waiting(&self) -> bool {
         self.is_waiting
@@ -116,6 +122,7 @@ impl SaslHandler {
         ctx: &Context,
         out: &mut impl Outbox<SaslIdentity>,
     ) -> Flow {
+        self.is_used = true;
         let version = request.head.api_version;
         // The broker answers an unreadable request itself, or closes the connection.
         let identity = match request.head.api_key {

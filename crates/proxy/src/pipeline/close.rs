@@ -49,8 +49,11 @@ pub(crate) enum Close {
     },
     /// The connection went to another broker in order to learn the address of the client's own. The client reconnects.
     AddressLearned,
-    /// The connection's port now stands for another broker. The client reconnects.
+    /// The connection's port now stands for another broker, or for another address. The client reconnects.
     PortReassigned,
+    /// The connection leads to another cluster than the replica serves, or to a broker's former address, which is silent.
+    /// Nothing more is written to either peer, and the client reconnects.
+    WrongBroker,
     /// There was no traffic for `idle_timeout`.
     Idle,
     /// A request's head did not arrive completely in time.
@@ -97,7 +100,7 @@ impl Close {
             Self::Unauthenticated => "unauthenticated",
             Self::Unreachable { .. } => "broker_unreachable",
             Self::AddressLearned => "address_learned",
-            Self::PortReassigned => "port_reassigned",
+            Self::PortReassigned | Self::WrongBroker => "port_reassigned",
             Self::Idle => "idle",
             Self::HeadLate => "head_late",
             Self::Stalled => "stalled",

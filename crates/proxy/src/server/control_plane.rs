@@ -54,7 +54,7 @@ fn start_guarded(
     Ok(())
 }
 
-/// A guard that marks the replica as not ready if the control plane ends before shutdown, which only a panic can cause.
+/// A guard that marks the replica as neither ready nor alive if the control plane ends before shutdown, which only a panic can cause.
 /// Otherwise its limits would go stale unnoticed.
 struct ExitGuard {
     shared: Arc<Shared>,
@@ -94,7 +94,7 @@ mod tests {
         let work = async { panic!("on purpose: a control plane that panics") };
         start_guarded(&shared, &threads, work).unwrap();
         threads.wait().await;
-        assert!(is_reported());
+        assert!(is_reported() && !shared.is_alive());
     }
 
     #[tokio::test]

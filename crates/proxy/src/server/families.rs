@@ -3,10 +3,12 @@
 //! Invariant: the active families are those of the active configuration.
 
 use std::collections::{BTreeSet, HashMap};
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use sizegate_cluster::{Lookup, Topic, TopicName};
 use sizegate_config::families::Family;
 use sizegate_policy::Policy;
@@ -75,16 +77,19 @@ pub(super) async fn follow(shared: Arc<Shared>, shutdown: CancellationToken) {
     }
 }
 
-/// Runs slow work on a blocking thread, so that it does not delay the control plane. Returns `None` if the work
-/// panicked, which the panic hook has already logged.
+/// Runs slow work on a blocking thread, so that it does not delay the control plane, or in place if no thread can be started.
+/// Returns `None` if the work panicked, which the panic hook has already logged.
 async fn run_blocking<T: Send + 'static>(
     shared: &Arc<Shared>,
     work: fn(&Shared) -> T,
 ) -> Option<T> {
-    let shared = Arc::clone(shared);
-    crate::cpu::blocking::run(&tokio::runtime::Handle::current(), 0, move || work(&shared))
-        .await
-        .ok()
+    let (runtime, state) = (tokio::runtime::Handle::current(), Arc::clone(shared));
+    let running = crate::cpu::blocking::run(&runtime, 0, move || work(&state));
+    // Tokio panics if it cannot start a thread.
+    match AssertUnwindSafe(running).catch_unwind().await {
+        Ok(finished) => finished.ok(),
+        Err(_) => Some(work(shared)),
+    }
 }
 
 impl Shared {
@@ -234,5 +239,20 @@ impl MisalignmentLog {
                 "the alignment of more family members changed: see /api/v1/families"
             );
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn slow_work_runs_in_place_if_no_thread_can_be_started() {
+        // No thread can have a stack of this size.
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        let runtime = builder.thread_stack_size(1 << 60).build().unwrap();
+        let shared = crate::testing::shared("");
+        let frame_bytes = runtime.block_on(run_blocking(&shared, |shared| shared.frame_bytes));
+        assert_eq!(frame_bytes, Some(shared.frame_bytes));
     }
 }

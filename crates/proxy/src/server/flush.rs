@@ -61,7 +61,7 @@ pub(super) async fn finish_share_copies(shared: &Shared, remaining: Duration) {
 pub(super) async fn finish_uploads(shared: &Arc<Shared>) {
     if shared.claims.is_some() {
         let shared = Arc::clone(shared);
-        let finished = tokio::task::spawn_blocking(move || {
+        let finished = sizegate_net::run_blocking(move || {
             if let Some(claims) = &shared.claims {
                 claims.finish();
             }

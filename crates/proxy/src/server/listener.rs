@@ -13,7 +13,7 @@ use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::advertised::{PortWatch, Route};
+use crate::advertised::Route;
 use crate::client::ClientInfo;
 use crate::connection::{Session, close_report};
 use crate::pipeline::Close;
@@ -240,22 +240,12 @@ async fn serve(
         };
         return (client_info, Close::NoTls(reason));
     };
-    let (shutdown, watch) = match port {
-        Route::Port(_) => {
-            let shutdown = shutdown.child_token();
-            (
-                shutdown.clone(),
-                Some(PortWatch::start(shared, port, route.node_id(), shutdown)),
-            )
-        }
-        Route::Bootstrap | Route::Node(_) => (shutdown, None),
-    };
     Box::pin(Session::serve(
         Arc::clone(shared),
         client,
         client_info,
+        port,
         route,
-        watch,
         shutdown,
     ))
     .await

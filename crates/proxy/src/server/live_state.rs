@@ -37,7 +37,7 @@ impl LiveState for Shared {
 
     fn is_control_plane_up(&self) -> bool {
         let status = self.cluster.status();
-        status.is_up && status.missing_rights.is_none()
+        status.is_up && status.missing_rights.is_none() && self.is_alive()
     }
 
     fn is_control_plane_disabled(&self) -> bool {
@@ -72,6 +72,11 @@ impl LiveState for Shared {
         outside
             .chain(own.map(|node| (node.node_id, "own_address")))
             .collect()
+    }
+
+    fn unusable_bootstrap(&self) -> Option<&'static str> {
+        let disagreement = self.cluster.bootstrap_disagreement();
+        disagreement.map(|_| "other_cluster")
     }
 }
 

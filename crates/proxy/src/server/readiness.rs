@@ -19,6 +19,12 @@ impl Readiness {
 }
 
 impl Shared {
+    /// Returns `false` if only a restart can help, because the control plane has ended. A hang, an outage and a drain do not
+    /// count.
+    pub fn is_alive(&self) -> bool {
+        !self.is_control_plane_lost.load(Ordering::Relaxed)
+    }
+
     /// Checks that clients can be served: a broker is usable, and the limits learned from the cluster are in effect. A
     /// fault that all replicas share and that affects only some traffic, such as a store outage, does not count.
     pub fn readiness(&self) -> Readiness {
@@ -50,7 +56,7 @@ impl Shared {
         if self.is_draining.load(Ordering::Relaxed) {
             why_not.push("shutting down: new connections are not accepted".to_owned());
         }
-        if self.is_control_plane_lost.load(Ordering::Relaxed) {
+        if !self.is_alive() {
             why_not.push(
                 "the control plane has stopped, so limits are no longer updated: restart this replica"
                     .to_owned(),

@@ -89,7 +89,7 @@ impl SideWriter {
         } else {
             RETRY_TIME
         };
-        let (producer, topic) = (self.producer.clone(), Arc::clone(topic));
+        let (producer, topic) = (self.producer.for_current_cluster(), Arc::clone(topic));
         let failing = Arc::clone(&self.failing);
         let (reply, writing) = oneshot::channel();
         tokio::spawn(async move {
@@ -107,13 +107,15 @@ impl SideWriter {
             };
             let result: Result<(), WriteError> = writes.await;
             match result.clone() {
-                Err(error @ WriteError::Expired(_)) => failing.lock().insert(
-                    partition,
-                    Failure {
-                        error,
-                        is_on_trial: false,
-                    },
-                ),
+                Err(error @ WriteError::Expired(_)) if !producer.is_obsolete() => {
+                    failing.lock().insert(
+                        partition,
+                        Failure {
+                            error,
+                            is_on_trial: false,
+                        },
+                    )
+                }
                 _ => failing.lock().remove(&partition),
             };
             drop(memory);

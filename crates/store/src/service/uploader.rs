@@ -169,14 +169,14 @@ impl Uploader {
         // Hashing megabytes takes milliseconds, so it must not run on the thread that serves all requests. A blocking
         // task cannot be cancelled, so it owns its permit and the memory lease.
         let permit = Arc::clone(&self.preparing).acquire_owned().await;
-        let prepared = tokio::task::spawn_blocking(move || {
+        let prepared = sizegate_dns::run_blocking(move || {
             let prepared = Prepared::new(value, form);
             drop(permit);
             (prepared, lease)
         });
         let (prepared, lease) = prepared
             .await
-            .map_err(|_| Failure::stopped("the process is shutting down"))?;
+            .map_err(|error| Failure::stopped(&error.to_string()))?;
         let Prepared {
             digest,
             object,

@@ -115,9 +115,9 @@ impl Store {
 async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Failure> {
-    tokio::task::spawn_blocking(work)
+    sizegate_dns::run_blocking(work)
         .await
-        .map_err(|_| Failure::stopped("the process is shutting down"))
+        .map_err(|error| Failure::stopped(&error.to_string()))
 }
 
 fn read_file(file: &File, expected: usize, attempt: &Attempt) -> Result<Bytes, Failure> {

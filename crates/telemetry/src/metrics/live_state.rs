@@ -49,6 +49,11 @@ pub trait LiveState: Send + Sync {
         Vec::new()
     }
 
+    /// Returns the reason, from a fixed set, for which clients are not sent to a bootstrap server.
+    fn unusable_bootstrap(&self) -> Option<&'static str> {
+        None
+    }
+
     /// Returns the number of brokers whose port is used by another broker, or `None` if ports are not derived from ids.
     fn broker_port_conflicts(&self) -> Option<usize> {
         None

@@ -258,6 +258,9 @@ fn live_gauges(live_state: &dyn LiveState, topics: &[Arc<TopicMetrics>]) -> Vec<
     for (node_id, reason) in live_state.unusable_brokers() {
         unusable.gauge(&[&node_id.to_string(), reason], 1.0);
     }
+    if let Some(reason) = live_state.unusable_bootstrap() {
+        unusable.gauge(&["bootstrap", reason], 1.0);
+    }
     let mut conflicts = MetricFamily::gauges(specs::BROKER_PORT_CONFLICTS);
     if let Some(brokers) = live_state.broker_port_conflicts() {
         conflicts.gauge(&[], brokers as f64);

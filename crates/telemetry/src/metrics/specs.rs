@@ -213,6 +213,7 @@ pub(super) const BROKER_PORT_CONFLICTS: MetricSpec = (
 pub(super) const BROKER_UNUSABLE: MetricSpec = (
     "broker_unusable",
     "1 for each broker that clients cannot be routed to, by reason: outside_node_ids (listener.node_ports.node_ids), \
-     own_address (the broker advertises an address of sizegate itself). Absent when all brokers are usable.",
+     own_address (the broker advertises an address of sizegate itself), other_cluster (node_id is bootstrap: a \
+     bootstrap server belongs to another cluster than this replica serves). Absent when all brokers are usable.",
     &["node_id", "reason"],
 );

@@ -47,7 +47,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "sizegate cannot route clients to broker {{ $labels.node_id }} ({{ $labels.reason }})"
-          description: "If the reason is outside_node_ids, add the broker to listener.node_ports.node_ids, or replace that key with count, and restart sizegate. If it is own_address, the broker's advertised.listeners points to sizegate itself."
+          description: "If the reason is outside_node_ids, add the broker to listener.node_ports.node_ids, or replace that key with count, and restart sizegate. If it is own_address, the broker's advertised.listeners points to sizegate itself. If it is other_cluster, a bootstrap server leads to another cluster, which a restarted or idle replica will follow."
           runbook: "docs/troubleshooting.md#connections"
 
       - alert: SizegateBrokerPortConflict

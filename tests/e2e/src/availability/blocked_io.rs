@@ -5,12 +5,16 @@ use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use kafka_protocol::messages::{ApiKey, SaslHandshakeResponse};
 use serde_json::Value;
 use sizegate_test_support::certs::Certs;
+use sizegate_test_support::client::text;
 use sizegate_test_support::process::new_dir;
-use sizegate_test_support::scripted::Broker;
+use sizegate_test_support::scripted::{Broker, Cluster, Request, Step};
 use sizegate_test_support::sizegate::Builder;
-use sizegate_test_support::{Connection, Part, Record, Sizegate, batch};
+use sizegate_test_support::{Connection, Part, Record, Sizegate, batch, eventually, ports};
+
+use super::HANG_TIMEOUT;
 
 const TOPICS: [(&str, i32, u64); 1] = [("orders", 1, 1_000_000)];
 const MESSAGE_TOO_LARGE: i16 = 10;
@@ -142,4 +146,33 @@ fn clients_are_accepted_during_each_read_of_a_changed_certificate() {
             sizegate.log()
         );
     }
+}
+
+#[test]
+fn a_ca_file_that_hangs_fails_the_login_instead_of_stopping_the_control_plane() {
+    let cluster = Cluster {
+        session_lifetime_ms: Some(0),
+        ..Cluster::new(&TOPICS)
+    };
+    let offer_tokens = |request: &Request, _: &Cluster| {
+        let offer = SaslHandshakeResponse::default().with_mechanisms(vec![text("OAUTHBEARER")]);
+        (request.api_key == ApiKey::SaslHandshake as i16)
+            .then(|| vec![Step::Send(request.response(&offer))])
+    };
+    let broker = Broker::start_with_cluster(cluster, |_, _| None, offer_tokens);
+    let ca = Certs::generate(&new_dir("certs")).ca();
+    let admin = format!(
+        "admin: {{sasl: {{mechanism: OAUTHBEARER, oauth: {{token_endpoint: 'https://127.0.0.1:{}/token', client_id: gate, \
+         client_secret: secret, ca_file: {}}}}}}}",
+        ports::free_ports(1),
+        ca.display()
+    );
+    let sizegate = Sizegate::builder(&broker.bootstrap())
+        .cluster(&admin)
+        .start();
+    hang(&ca);
+    eventually(HANG_TIMEOUT, "a note about the file", || {
+        let (status, body) = sizegate.get("/readyz");
+        (status == 200 && body.contains("reading the CA certificates timed out")).then_some(())
+    });
 }

@@ -36,6 +36,8 @@ pub struct ScriptedTopic {
 /// One broker's view of the cluster.
 #[derive(Debug, Clone)]
 pub struct Cluster {
+    /// The cluster's id.
+    pub id: Option<String>,
     /// The address on which this broker listens.
     pub address: SocketAddr,
     /// The brokers, by node id.
@@ -67,6 +69,7 @@ impl Cluster {
             .collect();
         let address = SocketAddr::from(([127, 0, 0, 1], ports::free_ports(1)));
         Self {
+            id: Some("scripted".to_owned()),
             address,
             nodes: vec![(1, address)],
             topics,
@@ -141,7 +144,7 @@ impl Cluster {
         };
         MetadataResponse::default()
             .with_brokers(brokers.collect())
-            .with_cluster_id(Some(text("scripted")))
+            .with_cluster_id(self.id.as_deref().map(text))
             .with_controller_id(BrokerId(1))
             .with_topics(topics)
     }

@@ -9,7 +9,7 @@ use sizegate_cluster::NewRecord;
 use sizegate_ticket::FailureClass;
 use tokio::time::Instant;
 
-use super::{FallbackWriter, MAX_REMEMBERED_RECORDS, RecordId};
+use super::{FallbackWriter, MAX_REMEMBERED_RECORDS, RecordId, retry};
 use crate::claims::ClaimTopic;
 use crate::shared::SharePauses;
 
@@ -42,6 +42,7 @@ impl FallbackWriter {
         };
         let kept = pauses.keep(records.len().saturating_mul(COPY_BYTES));
         let (writer, topic, started) = (Arc::clone(self), Arc::clone(topic), Instant::now());
+        let producer = self.producer.for_current_cluster();
         self.background.spawn(self.protecting.track_future(async move {
             let (_kept, name, count, first_error) = (kept, &*topic.name, records.len(), Once::new());
             let log = |error: String| first_error.call_once(|| {
@@ -56,7 +57,7 @@ impl FallbackWriter {
             });
             let (counts, class) = (topic.counts(), FailureClass::Transient.label());
             let is_abandoned = || started.elapsed() >= COPY_TIMEOUT;
-            let writes = records.iter().map(|(_, record)| writer.retry(record, counts, class, log, is_abandoned));
+            let writes = records.iter().map(|(_, record)| retry(&producer, record, counts, class, log, is_abandoned));
             if join_all(writes).await.contains(&false) {
                 writer.state.lock().copied.clear();
                 return;

@@ -23,6 +23,8 @@ const UNREAD_TIMEOUT: Duration = Duration::from_secs(10);
 const ABANDONED_TIMEOUT: Duration = Duration::from_secs(1);
 /// The time for which a drain keeps a connection whose client can repeat all that it still waits for.
 pub(in crate::connection) const REPEATABLE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The time for which a peer at a broker's former address may stay silent. Nothing may be listening there any more.
+const OLD_ADDRESS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The state of a connection at one check. A duration is zero unless that wait is in progress.
 #[derive(Debug, Clone, Copy, Default)]
@@ -52,6 +54,8 @@ pub(in crate::connection) struct Blocked {
     pub is_contended: bool,
     /// Whether the sockets of all connections exceed the memory limit, and the budget has selected this one.
     pub is_evicted: bool,
+    /// Whether the connection's broker has changed its address.
+    pub is_at_old_address: bool,
 }
 
 /// The times for which a client has been sending a request whose memory is reserved.
@@ -97,6 +101,11 @@ pub(in crate::connection) fn verdict(blocked: &Blocked, idle_timeout: Duration) 
         Flow::Abort(Close::Stalled)
     } else if blocked.is_contended && blocked.unaccepted_unthrottled >= REQUEST_TIMEOUT {
         Flow::Abort(Close::BrokerStalled)
+    } else if blocked.is_at_old_address
+        && blocked.waiting_on == WaitingOn::Broker
+        && blocked.inactive >= OLD_ADDRESS_TIMEOUT
+    {
+        Flow::Abort(Close::WrongBroker)
     } else if blocked.repeatable >= REPEATABLE_TIMEOUT {
         Flow::Abort(Close::Shutdown)
     } else if blocked.idle_time_left(idle_timeout).is_zero() {

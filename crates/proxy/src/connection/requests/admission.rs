@@ -3,27 +3,37 @@
 //! Invariant: a client does not learn that its login has succeeded until the connection is known to lead to the right broker,
 //! so closing a substitute loses no record.
 
+use sizegate_protocol::wire::api::FrameHead;
+
 use crate::connection::dispatch::{Handler, RequestPlan};
 use crate::connection::link::Link;
 use crate::handshake::login::{self, Prerequisites};
+use crate::handshake::metadata::FIRST_WITH_CLUSTER_ID;
 use crate::pipeline::Close;
 use crate::produce::ProduceHandler;
 use crate::topics::TopicCache;
 
 /// Returns whether a request may start on a connection that is not admitted yet. If not, a probe is in flight.
 #[cold]
-pub(super) fn admit(handler: Handler, plan: RequestPlan, link: &mut Link) -> bool {
+pub(super) fn admit(head: &FrameHead, plan: RequestPlan, link: &mut Link) -> bool {
+    let handler = Handler::of(head.api_key);
     if !handler.needs_login() {
         return true;
     }
-    let shared = &link.ctx.shared;
-    // The client is about to connect to a broker that the response names.
-    let names_brokers =
-        handler == Handler::Addresses && shared.cluster.learns_addresses_from_clients();
     let is_inspected = plan != RequestPlan::Stream;
+    // The client is about to connect to a broker that the response names, and the response does not name its cluster.
+    let names_brokers = handler == Handler::Addresses;
+    let lacks_id = handler == Handler::Metadata && head.api_version < FIRST_WITH_CLUSTER_ID;
+    let needs_probe = (names_brokers && link.ctx.shared.cluster.learns_addresses_from_clients())
+        || ((names_brokers || lacks_id || is_inspected) && !link.upstream.is_verified());
+    admit_after(needs_probe, is_inspected, link)
+}
+
+fn admit_after(needs_probe: bool, is_inspected: bool, link: &mut Link) -> bool {
+    let shared = &link.ctx.shared;
     let request = Prerequisites {
         is_inspected,
-        needs_brokers: !link.upstream.commit_to_broker(shared) || names_brokers,
+        needs_brokers: !link.upstream.commit_to_broker(shared) || needs_probe,
         serves_anonymous: is_inspected && link.upstream.serves_anonymous(shared),
     };
     link.out.hides_permissions = !shared.cluster.reports_permissions();
@@ -51,7 +61,7 @@ fn adopt_broker(link: &mut Link) {
 pub(super) fn complete_login(link: &mut Link) -> bool {
     let is_doubtful =
         link.handlers.sasl.is_withholding() && !link.upstream.commit_to_broker(&link.ctx.shared);
-    if is_doubtful && !admit(Handler::Passthrough, RequestPlan::Stream, link) {
+    if is_doubtful && !admit_after(true, false, link) {
         return false;
     }
     release(link);

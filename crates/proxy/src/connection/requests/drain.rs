@@ -1,4 +1,4 @@
-//! Stops reading requests when the proxy shuts down.
+//! Stops reading requests when the proxy shuts down, or when the session's broker has changed its address.
 //!
 //! Invariant: a request that has started is completed, and no other one starts. The exception is a producer with `acks=0`, which
 //! will not send its requests again. Those that it has written may still be in its own socket, so the drain reads ahead.

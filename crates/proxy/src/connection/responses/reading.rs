@@ -65,7 +65,7 @@ impl Responses {
             return Ok(false);
         }
         if self.input.is_empty() {
-            self.on_buffered(link).map_err(Close::MalformedResponse)?;
+            self.on_buffered(link)?;
         } else {
             self.process(link)?;
         }

@@ -45,7 +45,7 @@ pub(super) enum State {
         remaining_bytes: usize,
         stream: ResponseStream,
     },
-    /// A Metadata response is buffered until its broker list is complete.
+    /// A Metadata response is buffered until its broker list and cluster id are complete.
     BufferingBrokers(PartialResponse),
     /// A response is buffered until it is complete. A large Fetch response first waits for its memory.
     Buffering(PartialResponse),

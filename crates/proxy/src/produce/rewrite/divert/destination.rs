@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use sizegate_cluster::{LimitsError, Lookup, TopicName};
+use sizegate_cluster::{DegradationCause, LimitsError, Lookup, TopicName};
 use sizegate_protocol::vocabulary::{Action, CompressionType};
 
 use crate::produce::rewrite::Rewriter;
@@ -38,8 +38,13 @@ pub(super) async fn destination(
         return Err(DivertError::NoLogin(name));
     }
     let unreachable = || DivertError::Transient("the cluster does not answer".to_owned());
-    if cluster.is_degraded() {
-        return Err(unreachable());
+    match cluster.degradation().map(|off| off.cause) {
+        Some(DegradationCause::LoginFailed) => {
+            let reason = "sizegate's own login has failed: see cluster.admin.sasl";
+            return Err(DivertError::Transient(reason.to_owned()));
+        }
+        Some(_) => return Err(unreachable()),
+        None => {}
     }
     let placeholder = super::placeholder::text(shared, batch).await?;
     let topic = match cluster
@@ -56,6 +61,8 @@ pub(super) async fn destination(
         .await
     {
         Ok(limits) => Some(limits),
+        // The cache has replaced or forgotten the topic, so the next lookup decides.
+        Err(LimitsError::Gone) if topic.is_retired() => return Err(unreachable()),
         Err(LimitsError::Gone) => return Err(DivertError::Missing(name)),
         // The broker will enforce the limit.
         Err(LimitsError::Forbidden | LimitsError::Unreachable) => None,

@@ -115,3 +115,28 @@ fn a_client_stays_connected_through_an_outage_that_outlasts_the_token() {
     let mut tokens = client.issued_tokens().into_iter();
     assert!(!tokens.any(|token| log.contains(&token)));
 }
+
+#[test]
+fn a_batch_to_divert_is_retried_until_a_late_identity_provider_is_up() {
+    let kafka = oauth::kafka();
+    let topic = kafka.topic("late", 1, &[]);
+    let side_topic = kafka.create_topic(&format!("{}.oversized", topic.name), 1, 1, &[]);
+    let client = Client::unique("gate");
+    client.set_status(503);
+    let rules = "rules: [{name: late, topics: ['late-????????'], limits: {record_bytes: 10KiB}, action: divert}]";
+    let builder = proxy(&kafka.sasl_bootstrap(), &client.sasl_yaml());
+    let sizegate = builder.yaml(rules).start();
+    let small = ["100"; 20].join(",");
+    let program = Client::named("app").confluent("produce.py");
+    let program = program.arg("bootstrap", sizegate.bootstrap());
+    let program = program.arg("values", format!("{small},20000,{small}"));
+    let producer = program.arg("topic", &topic.name).arg("together", true);
+    let producer = producer.spawn();
+    sizegate.log_line(&["sizegate's own login has failed", "retry the request"]);
+    assert!(sizegate.get("/readyz").1.contains("is retried"));
+    client.set_status(200);
+    let output = producer.finish();
+    assert_eq!(output.lines_where("ok", true).len(), 41, "{output:?}");
+    let stored = [&topic, &side_topic].map(|topic| kafka.latest_offset(&topic.name, 0));
+    assert_eq!(stored, [40, 1]);
+}
