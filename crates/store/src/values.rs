@@ -12,7 +12,9 @@
 //! * A value counts as lost only if the store shows that it held the topic's objects when the ticket was written.
 //! * An erased value has no grace period, and a value leaves the cache [`MAX_CACHE_AGE`] after its object was last seen.
 //! * While the store as a whole is misconfigured, one read at a time probes it (`circuit_breaker`).
+//! * A value that is read before any consumer needs it gives way to every other use of the memory (`ahead`).
 
+mod ahead;
 mod cache;
 mod circuit_breaker;
 mod progress;
@@ -100,6 +102,12 @@ impl ValueReader {
         self.reader.lock().forget_lost(&wanted.key());
     }
 
+    /// Returns whether a recent read has found this ticket's value erased.
+    pub fn is_erased(&self, wanted: &WantedValue) -> bool {
+        let lost = self.reader.lock().find_lost(&wanted.key(), Instant::now());
+        lost.is_some_and(|read| read.has_erased(&wanted.ticket))
+    }
+
     /// Starts reading a value, or joins the read that is running. If no memory is free, the read waits for it when
     /// `wait_for_memory` is set; otherwise this returns `None`.
     pub fn begin(&self, wanted: &WantedValue, wait_for_memory: bool) -> Option<PendingValue> {
@@ -107,7 +115,9 @@ impl ValueReader {
         let mut cache = self.reader.lock();
         match cache.find(&key, Instant::now()) {
             Some(read) if read.admits(&wanted.ticket) => {
-                if matches!(&*read.progress.borrow(), ReadProgress::Here(_)) {
+                // A value that was read ahead has saved no read.
+                let is_first_use = cache.unclaimed.remove(&key);
+                if !is_first_use && matches!(&*read.progress.borrow(), ReadProgress::Here(_)) {
                     self.reader.metrics.cache_hits.inc();
                 }
                 return Some(read.subscribe(&wanted.ticket));
@@ -126,6 +136,7 @@ impl ValueReader {
             .find(&key, Instant::now())
             .filter(|read| read.admits(&wanted.ticket))
         {
+            cache.unclaimed.remove(&key);
             return Some(read.subscribe(&wanted.ticket));
         }
         let read = Arc::new(ReadState::new(&wanted.ticket));

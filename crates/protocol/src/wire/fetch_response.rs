@@ -35,6 +35,10 @@ pub struct FetchResponsePartition {
     pub error_code: i16,
     /// The position of `error_code` in the frame.
     error_code_at: usize,
+    /// `high_watermark`
+    pub high_watermark: i64,
+    /// `last_stable_offset`
+    pub last_stable_offset: i64,
     /// The partition's range in [`FetchResponseLayout::aborted`].
     pub aborted: Range<usize>,
     /// The position of the length of `records`.
@@ -148,8 +152,8 @@ impl FetchResponseLayout {
         let index = r.int32("partition_index")?;
         let error_code_at = r.position();
         let error_code = r.int16("error_code")?;
-        r.int64("high_watermark")?;
-        r.int64("last_stable_offset")?;
+        let high_watermark = r.int64("high_watermark")?;
+        let last_stable_offset = r.int64("last_stable_offset")?;
         if version >= 5 {
             r.int64("log_start_offset")?;
         }
@@ -176,6 +180,8 @@ impl FetchResponseLayout {
             index,
             error_code,
             error_code_at,
+            high_watermark,
+            last_stable_offset,
             aborted: aborted_at..self.aborted.len(),
             records_at,
             records: records.map(|records| records_end.saturating_sub(records.len())..records_end),

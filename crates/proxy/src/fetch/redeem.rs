@@ -6,9 +6,11 @@
 //!
 //! 1. `candidates` finds the batches that may contain tickets.
 //! 2. `scan` opens them with `decode`, and verifies the tickets.
-//! 3. `choose` selects the records that fit the client's limits and the available memory.
+//! 3. `choose` selects the records that fit the client's limits and the available memory, and `ahead` starts reading the
+//!    values that follow them.
 //! 4. `resolve` waits for the values, or for the fallback topic if a value is lost.
-//! 5. `build` or `acquired` assembles the records, `encode` compresses them again, and `report` counts them.
+//! 5. `build` or `acquired` assembles the records, `encode` compresses them again, and `report` counts them. `filler`
+//!    takes a consumer past skipped records if no other record follows.
 //!
 //! Invariants:
 //!
@@ -19,12 +21,14 @@
 //! * A response is delayed by at most five seconds. Values that arrive later serve the next request.
 
 mod acquired;
+mod ahead;
 mod build;
 mod candidates;
 mod choose;
 mod decode;
 mod encode;
 mod fetched;
+mod filler;
 mod job;
 mod offsets;
 mod queue;

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use lru::LruCache;
 
+use super::ahead::Unclaimed;
 use super::progress::ReadState;
 use super::wanted::ValueKey;
 
@@ -82,16 +83,19 @@ pub(super) struct Cache {
     cached: LruCache<ValueKey, CachedValue>,
     /// The lost values, in the order of their loss.
     lost: LruCache<ValueKey, LostValue>,
+    /// The pending and cached values that were read ahead. They do not count towards `max_bytes`.
+    pub(super) unclaimed: Unclaimed,
     bytes: u64,
     max_bytes: u64,
 }
 
 impl Cache {
-    pub(super) fn new(max_bytes: u64) -> Self {
+    pub(super) fn new(max_bytes: u64, max_unclaimed_bytes: u64) -> Self {
         Self {
             pending: HashMap::new(),
             cached: LruCache::unbounded(),
             lost: LruCache::sparse(MAX_LOST),
+            unclaimed: Unclaimed::new(max_unclaimed_bytes),
             bytes: 0,
             max_bytes,
         }
@@ -116,6 +120,17 @@ impl Cache {
             self.forget_lost(key);
         }
         self.pending.get(key).cloned()
+    }
+
+    /// Returns whether a value is pending, cached or known to be lost, without marking it as used.
+    pub(super) fn contains(&self, key: &ValueKey) -> bool {
+        self.pending.contains_key(key) || self.cached.contains(key) || self.lost.contains(key)
+    }
+
+    /// Looks up the record of a loss that has not expired.
+    pub(super) fn find_lost(&self, key: &ValueKey, now: Instant) -> Option<Arc<ReadState>> {
+        let lost = self.lost.peek(key).filter(|lost| now < lost.until)?;
+        Some(Arc::clone(&lost.read))
     }
 
     /// Adds a pending read of a value that is not cached. It replaces the record of an earlier loss.
@@ -151,7 +166,7 @@ impl Cache {
     #[must_use]
     pub(super) fn trim(&mut self) -> Vec<Arc<ReadState>> {
         let mut evicted = Vec::new();
-        while self.bytes > self.max_bytes {
+        while self.bytes > self.max_bytes.saturating_add(self.unclaimed.bytes()) {
             match self.evict_oldest(Pinned::Kept) {
                 Some(oldest) => evicted.push(oldest),
                 None => break,
@@ -186,16 +201,23 @@ impl Cache {
         self.pending.remove(key)
     }
 
-    /// Evicts the least recently used value. The caller drops the result outside the lock.
+    /// Evicts the least recently used value that a consumer has asked for. The caller drops the result outside the lock.
     #[must_use]
     pub(super) fn evict_oldest(&mut self, pinned: Pinned) -> Option<Arc<ReadState>> {
         let mut oldest_first = self.cached.iter().rev();
-        let (key, _) = oldest_first.find(|(_, value)| {
+        let (key, _) = oldest_first.find(|(key, value)| {
             let is_kept = pinned == Pinned::Kept && value.is_pinned();
-            !is_kept && !value.awaits_collection()
+            !is_kept && !value.awaits_collection() && !self.unclaimed.contains(key)
         })?;
         let key = key.clone();
         self.evict(&key)
+    }
+
+    /// Cancels or evicts a value that was read ahead. The caller drops the result outside the lock.
+    #[must_use]
+    pub(super) fn evict_unclaimed(&mut self) -> Option<Arc<ReadState>> {
+        let key = self.unclaimed.cancel_newest()?;
+        self.pending.remove(&key).or_else(|| self.evict(&key))
     }
 
     /// Evicts the values that have reached [`MAX_CACHE_AGE`]. The caller drops the result outside the lock.
@@ -224,6 +246,7 @@ impl Cache {
 
     fn evict(&mut self, key: &ValueKey) -> Option<Arc<ReadState>> {
         let value = self.cached.pop(key)?;
+        self.unclaimed.remove(key);
         self.bytes = self.bytes.saturating_sub(value.bytes);
         Some(value.read)
     }

@@ -144,6 +144,11 @@ impl ReadState {
         self.erasure.end_ms.fetch_max(end_ms, Ordering::Relaxed);
     }
 
+    /// Returns whether this ticket is known to be erased.
+    pub(super) fn has_erased(&self, ticket: &Ticket) -> bool {
+        self.erasure.covers(ticket.at_ms.unwrap_or(0))
+    }
+
     /// Returns whether every ticket that waits is erased.
     pub(super) fn is_erased(&self) -> bool {
         self.erasure

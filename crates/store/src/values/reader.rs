@@ -1,13 +1,15 @@
 //! Runs the read of one value: reserves its memory, retries with backoff, and decides when the value is lost.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 use sizegate_protocol::backoff::{Backoff, Jitter};
 use sizegate_telemetry::ClaimMetrics;
-use sizegate_ticket::{FailureClass, ObjectKey, TicketVerifyError, attach_permit};
+use sizegate_ticket::{FailureClass, ObjectKey, StoreKind, TicketVerifyError, attach_permit};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::cache::{Cache, Pinned};
@@ -15,6 +17,7 @@ use super::circuit_breaker::{CircuitBreaker, INITIAL_BACKOFF, MAX_BACKOFF};
 use super::progress::{ReadProgress, ReadState};
 use super::wanted::{ValueKey, WantedValue};
 use crate::failure::Failure;
+use crate::retry::RetryPolicy;
 use crate::store::Store;
 use crate::stores::Stores;
 use crate::ticket_topics::TicketTopics;
@@ -25,6 +28,8 @@ const MAX_REQUESTS: usize = 128;
 const UNIT_BYTES: usize = 1024;
 /// Values that no response is using may occupy the pool's size divided by this.
 const CACHE_DIVISOR: usize = 2;
+/// Values that are read ahead may occupy the pool's size divided by this.
+const AHEAD_DIVISOR: usize = 4;
 /// How often the cache is emptied while a reader waits for memory.
 const EVICTION_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -36,6 +41,8 @@ struct Source {
     topics: Arc<TicketTopics>,
     requests: Semaphore,
     circuit_breaker: CircuitBreaker,
+    /// Whether a read has failed because of the store, and no needed read has succeeded since.
+    is_failing: AtomicBool,
 }
 
 /// The state that all reads share.
@@ -56,16 +63,18 @@ impl Reader {
         let units = bytes.checked_div(UNIT_BYTES).unwrap_or(0);
         let capacity_units = u32::try_from(units).unwrap_or(u32::MAX).clamp(1, 1 << 28);
         let max_cached_bytes = bytes.checked_div(CACHE_DIVISOR).unwrap_or(0) as u64;
+        let max_ahead_bytes = bytes.checked_div(AHEAD_DIVISOR).unwrap_or(0) as u64;
         Self {
             sources: topics.map(|_, topics| Source {
                 topics: Arc::clone(topics),
                 requests: Semaphore::new(MAX_REQUESTS),
                 circuit_breaker: CircuitBreaker::default(),
+                is_failing: AtomicBool::new(false),
             }),
             metrics,
             memory: Arc::new(Semaphore::new(capacity_units as usize)),
             capacity_units,
-            cache: Mutex::new(Cache::new(max_cached_bytes)),
+            cache: Mutex::new(Cache::new(max_cached_bytes, max_ahead_bytes)),
         }
     }
 
@@ -82,15 +91,31 @@ impl Reader {
         units.clamp(1, self.capacity_units)
     }
 
-    /// Reserves memory without waiting, and evicts unused values if necessary.
+    /// Reserves memory without waiting or evicting.
+    pub(super) fn reserve_free(&self, bytes: u64) -> Option<OwnedSemaphorePermit> {
+        let memory = Arc::clone(&self.memory);
+        memory.try_acquire_many_owned(self.units(bytes)).ok()
+    }
+
+    /// Reserves memory without waiting. If necessary, it evicts unused values, and then those that were read ahead.
     pub(super) fn try_reserve(&self, bytes: u64) -> Option<OwnedSemaphorePermit> {
-        let units = self.units(bytes);
         loop {
-            if let Ok(memory) = Arc::clone(&self.memory).try_acquire_many_owned(units) {
+            if let Some(memory) = self.reserve_free(bytes) {
                 return Some(memory);
             }
-            self.update_cache(|cache| cache.evict_oldest(Pinned::Kept))?;
+            self.update_cache(|cache| {
+                let unused = cache.evict_oldest(Pinned::Kept);
+                unused.or_else(|| cache.evict_unclaimed())
+            })?;
         }
+    }
+
+    /// Returns whether a store works, and has at least half of its requests free for needed reads.
+    pub(super) fn is_idle_enough(&self, store: StoreKind) -> bool {
+        self.sources.get(store).is_ok_and(|source| {
+            !source.is_failing.load(Relaxed)
+                && source.requests.available_permits() > MAX_REQUESTS / 2
+        })
     }
 
     /// Changes the cache and returns what was evicted, so that the caller drops it outside the lock.
@@ -157,9 +182,13 @@ impl Reader {
                 return;
             };
             let fetched = self.fetch(source, wanted, read).await;
+            let failure = fetched.as_ref().err();
             source
                 .circuit_breaker
-                .record(&wanted.place, fetched.as_ref().err(), Instant::now());
+                .record(&wanted.place, failure, Instant::now());
+            source
+                .is_failing
+                .store(failure.is_some_and(is_of_store), Relaxed);
             let failure = match fetched {
                 Ok(value) => {
                     self.publish(wanted, &key, read, value, reservation);
@@ -271,6 +300,27 @@ impl Reader {
         value
     }
 
+    /// Makes one attempt to read a value that no consumer needs yet. A failure is not counted, so it causes no alert.
+    pub(super) async fn fetch_once(&self, wanted: &WantedValue) -> Option<Bytes> {
+        let source = self.sources.get(wanted.store).ok()?;
+        let _permit = source.requests.try_acquire().ok()?;
+        let (store, started) = (source.topics.store(), Instant::now());
+        let store = store.clone().with_retry_policy(RetryPolicy {
+            attempts: 1,
+            ..store.retry_policy
+        });
+        match store.value(&wanted.ticket, &wanted.place).await {
+            Ok(value) => {
+                self.metrics.store_request("get", "ok", started.elapsed());
+                Some(value)
+            }
+            Err(failure) => {
+                source.is_failing.fetch_or(is_of_store(&failure), Relaxed);
+                None
+            }
+        }
+    }
+
     async fn check_unverified(
         store: &Store,
         place: &ObjectKey,
@@ -296,7 +346,7 @@ impl Reader {
     }
 
     /// Passes a value to its subscribers and caches it. The value owns its memory from here on.
-    fn publish(
+    pub(super) fn publish(
         &self,
         wanted: &WantedValue,
         key: &ValueKey,
@@ -314,6 +364,14 @@ impl Reader {
         read.progress.send_replace(ReadProgress::Here(value));
         self.update_cache(|cache| cache.insert_value(key, read, bytes));
     }
+}
+
+/// Returns whether a failure may affect other objects too.
+fn is_of_store(failure: &Failure) -> bool {
+    matches!(
+        failure.class,
+        FailureClass::Transient | FailureClass::Config
+    )
 }
 
 impl Source {

@@ -1,5 +1,7 @@
 //! Tests of reading, caching and evicting values.
 
+mod ahead;
+
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;

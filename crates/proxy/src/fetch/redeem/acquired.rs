@@ -15,8 +15,9 @@ use sizegate_protocol::wire::share_fetch::SharePartition;
 use sizegate_store::Failure;
 use sizegate_ticket::{Delivery, FailureClass, RewriteError, deliver};
 
+use super::ahead::Horizon;
 use super::build::{self, delivery};
-use super::choose::{ChosenPartition, ChosenTicket, Resolution, TicketState, record_id};
+use super::choose::{ChosenPartition, ChosenTicket, Resolution, TicketState};
 use super::job::{CandidatePartition, INTERNAL_ERROR, Job};
 use super::offsets::{AcquiredOffsets, MIN_DELIVERY_COUNT_LIMIT, Requested};
 use super::scan::{ScannedBatch, TicketBatch};
@@ -58,6 +59,8 @@ impl Acquired {
             topic,
             requested: Requested::Acquired(self.offsets.clone()),
             max_bytes: i32::MAX,
+            end_offset: i64::MAX,
+            horizon: Horizon::default(),
             records: self.records.clone(),
         };
         candidate.may_have_tickets().then_some(candidate)
@@ -83,7 +86,7 @@ pub(crate) struct Split {
 /// # Errors
 /// Fails if the response cannot be assembled.
 pub(crate) async fn redeem_acquired(mut job: Job) -> Result<Vec<Split>, Malformed> {
-    let chosen = run::resolve_tickets(&mut job).await;
+    let chosen = run::resolve_tickets(&mut job, |_| {}).await;
     run::trim_cache(&job);
     build::run(job.cpu.clone(), chosen, move |chosen| {
         let splits = chosen.iter().map(|partition| split(&job, partition));
@@ -195,7 +198,7 @@ fn only(batch: &TicketBatch, kept: &[RecordAt]) -> Result<Vec<Bytes>, RewriteErr
 /// Resolves the tickets of records that no consumer is waiting for, and copies those that are at risk. Returns whether a
 /// consumer that acquired them again would receive values.
 pub(crate) async fn check_acquired(mut job: Job) -> bool {
-    let chosen = run::resolve_tickets(&mut job).await;
+    let chosen = run::resolve_tickets(&mut job, |_| {}).await;
     run::trim_cache(&job);
     let is_resolved = |ticket: &ChosenTicket| delivery(ticket).is_some();
     let mut is_deliverable = true;
@@ -236,7 +239,7 @@ fn copy_at_risk(job: &Job, partition: &ChosenPartition, offsets: &AcquiredOffset
             if tickets.next_if(|(index, _)| *index == record).is_none() {
                 continue;
             }
-            let id = record_id(opened, batch, &parts, None);
+            let id = opened.id_of(batch, &parts, None);
             let count = offsets.find(id.offset, id.offset);
             let count = count.map_or(0, |range| range.delivery_count);
             if count >= MIN_DELIVERY_COUNT_LIMIT && !is_skipped(id.offset) {

@@ -3,10 +3,14 @@
 //! A partition that is cut keeps either a record at or after the requested offset, or nothing. A fetch that starts
 //! inside a batch receives that batch from its first record; given only the earlier records, most clients repeat the
 //! request without a delay, and some stop. A rewritten batch omits those earlier records.
+//!
+//! Invariant: a rewritten partition has no batch without records, not even one that the broker has stored. If it only passes
+//! offsets, it consists of a [`filler`].
 
 use std::collections::HashMap;
 
 use bytes::Bytes;
+use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::codec::Encoding;
 use sizegate_protocol::error_code::UNKNOWN_TOPIC_ID;
 use sizegate_protocol::wire::Malformed;
@@ -16,7 +20,9 @@ use sizegate_ticket::fallback_record::ERROR;
 use sizegate_ticket::{Delivery, encoded_header};
 
 use super::choose::{ChosenPartition, ChosenTicket, Resolution, TicketState};
+use super::filler::{filler, last_offset};
 use super::job::{INTERNAL_ERROR, Job, MAX_RESPONSE_BYTES};
+use super::offsets::Requested;
 use super::scan::ScannedBatch;
 use super::{encode, report};
 use crate::cpu::{CpuShare, Role};
@@ -32,6 +38,19 @@ const UNVERIFIED: &str = "unverified";
 struct Cut {
     batches: usize,
     records: u32,
+}
+
+impl Cut {
+    /// Returns how many of its first records the batch at this index keeps.
+    const fn kept(self, batch: usize) -> u32 {
+        if batch < self.batches {
+            u32::MAX
+        } else if batch == self.batches {
+            self.records
+        } else {
+            0
+        }
+    }
 }
 
 /// Returns the end of the selected records, or the position of the first unresolved ticket if there is one.
@@ -62,7 +81,7 @@ const fn is_resolved(ticket: &ChosenTicket) -> bool {
     )
 }
 
-/// Returns the cut if it keeps a record at or after the requested offset.
+/// Returns the cut if it delivers or skips a record at or after the requested offset.
 fn deliverable_cut(partition: &ChosenPartition) -> Option<Cut> {
     let mut cut = cut(partition);
     if let Some(ScannedBatch::Open(batch)) = partition.opened.batches.get(cut.batches)
@@ -74,7 +93,11 @@ fn deliverable_cut(partition: &ChosenPartition) -> Option<Cut> {
     let whole = partition.opened.batches.iter().take(cut.batches);
     let is_useful = cut.records > 0
         || whole.into_iter().any(|batch| match batch {
-            ScannedBatch::Original { is_requested, .. } => *is_requested,
+            ScannedBatch::Original {
+                is_requested,
+                empty,
+                ..
+            } => *is_requested && empty.is_none(),
             // A batch is opened only if it contains a requested record.
             ScannedBatch::Open(_) => true,
         });
@@ -84,14 +107,55 @@ fn deliverable_cut(partition: &ChosenPartition) -> Option<Cut> {
 /// Returns whether a partition delivers any requested record.
 pub(super) fn delivers_records(partition: &ChosenPartition) -> bool {
     if partition.opened.requested.is_ordered() {
-        deliverable_cut(partition).is_some()
+        deliverable_cut(partition).is_some_and(|cut| has_record(partition, cut))
     } else {
         partition.opened.has_ordinary || partition.tickets.iter().any(is_resolved)
     }
 }
 
-/// Returns the stored size of the batches from which a partition delivers records.
+/// Returns whether a cut keeps a requested record that is not skipped.
+fn has_record(partition: &ChosenPartition, cut: Cut) -> bool {
+    let is_skipped = |ticket: &&ChosenTicket| {
+        matches!(ticket.state, TicketState::Resolved(Resolution::Skipped))
+            && ticket.record < cut.kept(ticket.batch)
+    };
+    let batches = partition.opened.batches.iter().enumerate();
+    let requested = batches.map(|(at, batch)| match batch {
+        ScannedBatch::Original {
+            is_requested,
+            empty,
+            ..
+        } => usize::from(*is_requested && empty.is_none() && at < cut.batches),
+        ScannedBatch::Open(batch) => {
+            let count = batch.batch.header().records_count.unsigned_abs();
+            count.min(cut.kept(at)).saturating_sub(batch.first) as usize
+        }
+    });
+    requested.sum::<usize>() > partition.tickets.iter().filter(is_skipped).count()
+}
+
+/// Returns whether a partition passes offsets after which its consumer can read on at once. At the partition's end, and before
+/// an unresolved ticket, the consumer has to wait instead. Some clients pass only one offset per response.
+pub(super) fn leads_to_more(partition: &ChosenPartition) -> bool {
+    let cut = deliverable_cut(partition).filter(|_| partition.opened.requested.is_ordered());
+    let Some(cut) = cut.filter(|_| partition.tickets.iter().all(is_resolved)) else {
+        return false;
+    };
+    let last = match partition.opened.batches.get(cut.batches.saturating_sub(1)) {
+        Some(ScannedBatch::Open(batch)) => Some(batch.batch.header()),
+        Some(ScannedBatch::Original { empty, .. }) => empty.as_ref(),
+        None => None,
+    };
+    let next_offset = last.map(|last| last_offset(last).saturating_add(1));
+    cut.records > 0 || next_offset < Some(partition.opened.end_offset)
+}
+
+/// Returns the stored size of the batches from which a partition delivers records. A partition that only skips records counts as
+/// unlimited, so that its next response reaches the record after them.
 pub(super) fn delivered_bytes(partition: &ChosenPartition) -> usize {
+    if deliverable_cut(partition).is_some_and(|cut| !has_record(partition, cut)) {
+        return usize::MAX;
+    }
     let batches = deliverable_cut(partition).map_or(0, |cut| {
         cut.batches.saturating_add(usize::from(cut.records > 0))
     });
@@ -172,19 +236,18 @@ fn replacement(job: &Job, partition: &ChosenPartition) -> Replacement {
             error_code: is_unknown.then_some(UNKNOWN_TOPIC_ID),
         };
     };
-    let mut records = Vec::new();
+    // `passed` is the last batch that has no record left.
+    let (mut records, mut passed) = (Vec::new(), None);
     for (at, batch) in partition.opened.batches.iter().enumerate() {
-        let kept = if at < cut.batches {
-            u32::MAX
-        } else if at == cut.batches {
-            cut.records
-        } else {
-            0
-        };
+        let kept = cut.kept(at);
         if kept == 0 {
             break;
         }
         match batch {
+            ScannedBatch::Original {
+                empty: Some(header),
+                ..
+            } => passed = Some(*header),
             ScannedBatch::Original { range, .. } => {
                 records.push(partition.opened.records.slice(range.clone()));
             }
@@ -197,13 +260,24 @@ fn replacement(job: &Job, partition: &ChosenPartition) -> Replacement {
                     .filter_map(|ticket| Some((ticket.record, delivery(ticket)?)));
                 let deliveries: Vec<(u32, Delivery)> = earlier.chain(tickets).collect();
                 let values = claims.handle().values();
-                match encode::encode(&batch.batch, kept, &deliveries, job.codecs, values) {
-                    Ok(chain) => records.extend(chain),
+                let Ok(chain) = encode::encode(&batch.batch, kept, &deliveries, job.codecs, values)
+                else {
                     // The batch would overflow its length field.
-                    Err(_) => break,
+                    break;
+                };
+                match chain.first().and_then(|head| BatchHeader::read(head).ok()) {
+                    Some(header) if header.records_count == 0 => passed = Some(header),
+                    _ => records.extend(chain),
                 }
             }
         }
+    }
+    if let (false, Some(last), Requested::From(position)) = (
+        has_record(partition, cut),
+        passed,
+        &partition.opened.requested,
+    ) {
+        records = Vec::from_iter(filler(*position, &last));
     }
     Replacement {
         records,

@@ -11,6 +11,7 @@ use sizegate_protocol::wire::fetch_response::{AbortedTransaction, FetchResponseL
 use sizegate_protocol::wire::record_batch::{LOG_OVERHEAD_BYTES, UP_TO_MAGIC_BYTES};
 use sizegate_ticket::search;
 
+use super::ahead::Horizon;
 use super::job::{CandidateBatch, CandidatePartition, TicketSign};
 use super::offsets::Requested;
 use super::request::TrackedFetch;
@@ -78,6 +79,12 @@ pub(super) fn candidates(
                 topic: topic.clone(),
                 requested: Requested::From(requested.map_or(i64::MIN, |state| state.offset)),
                 max_bytes: requested.map_or(i32::MAX, |state| state.max_bytes),
+                end_offset: if request.is_read_committed {
+                    partition.last_stable_offset
+                } else {
+                    partition.high_watermark
+                },
+                horizon: Horizon::default(),
                 records,
             };
             found.extend(candidate.may_have_tickets().then_some(candidate));

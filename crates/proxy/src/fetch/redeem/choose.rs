@@ -1,21 +1,17 @@
 //! Selects the records of each partition that fit the client's limits, sizegate's own limit and the available memory.
 //!
 //! A ticket states the size of its value, so the selection is made before any value is read. As in Kafka (KIP-74), only
-//! the first record of a response may exceed the limits.
-
-use std::sync::Arc;
+//! the first record of a response may exceed the limits. A record that is known to be skipped uses none of them.
 
 use sizegate_config::UnredeemedAction;
 use sizegate_protocol::batch::RecordParts;
 use sizegate_protocol::count::Count as _;
-use sizegate_store::{Failure, PendingValue, ReadProgress, ValueReader, WantedValue};
-use sizegate_ticket::offset_delta;
-use uuid::Uuid;
+use sizegate_store::{Failure, PendingValue, ReadProgress, WantedValue};
 
 use super::encode::max_encoded_bytes;
 use super::job::Job;
 use super::scan::{MAX_TICKETS, OpenedPartition, ScannedBatch, TicketBatch, TicketStatus};
-use crate::claims::{FallbackWriter, RecordId};
+use crate::claims::{Claims, RecordId};
 
 /// The number of failing reads after which no further ticket of a share consumer's partition is selected.
 const MAX_BLOCKED_TICKETS: usize = 64;
@@ -68,8 +64,7 @@ pub(super) enum Resolution {
 
 /// The remaining capacity of a response.
 struct Capacity<'a> {
-    values: &'a ValueReader,
-    fallbacks: &'a FallbackWriter,
+    claims: &'a Claims,
     response_bytes: u64,
     partition_bytes: u64,
     /// Whether a record has been selected. The limits apply only from then on.
@@ -85,10 +80,11 @@ impl Capacity<'_> {
 
     /// Returns the state of a record whose value was already found to be lost.
     fn fallback_state(&self, id: &RecordId) -> Option<TicketState> {
-        if self.fallbacks.is_lost(id) {
+        let fallbacks = self.claims.fallbacks();
+        if fallbacks.is_lost(id) {
             return Some(TicketState::Resolved(Resolution::Skipped));
         }
-        self.fallbacks
+        fallbacks
             .pending_write(id)
             .map(|_| TicketState::WritingFallback)
     }
@@ -104,10 +100,8 @@ pub(super) fn choose(job: &Job, opened: Vec<OpenedPartition>) -> Vec<ChosenParti
     let Some(claims) = &job.shared.claims else {
         return Vec::new();
     };
-    let values = claims.handle().values();
     let mut capacity = Capacity {
-        values,
-        fallbacks: claims.fallbacks(),
+        claims,
         response_bytes: job.response_bytes(),
         partition_bytes: 0,
         has_records: false,
@@ -133,9 +127,12 @@ fn choose_partition(opened: OpenedPartition, capacity: &mut Capacity<'_>) -> Cho
     }
     for (batch_index, batch) in chosen.opened.batches.iter().enumerate() {
         let (is_whole, records) = match batch {
+            // A batch without records is not delivered.
+            ScannedBatch::Original { empty: Some(_), .. } => (true, 0),
             ScannedBatch::Original {
                 range,
                 is_requested,
+                ..
             } => {
                 let bytes = range.len() as u64;
                 let fits = capacity.fits(bytes);
@@ -269,7 +266,8 @@ fn choose_record(
         id,
         state,
     };
-    let id = |wanted| record_id(opened, batch, parts, wanted);
+    let id = |wanted| opened.id_of(batch, parts, wanted);
+    let values = capacity.claims.handle().values();
     let value_bytes = match status {
         Some(TicketStatus::Unverifiable(failure)) => {
             return Choice::Blocked(ticket(id(None), TicketState::Unverifiable(failure.clone())));
@@ -278,6 +276,12 @@ fn choose_record(
             let id = id(Some(wanted));
             if let Some(state) = capacity.fallback_state(&id) {
                 return Choice::Selected(Some(ticket(id, state)));
+            }
+            if opened.requested.is_ordered()
+                && values.is_erased(wanted)
+                && let Some(erased) = values.begin(wanted, false)
+            {
+                return Choice::Selected(Some(ticket(id, TicketState::Reading(erased))));
             }
             wanted.value_bytes()
         }
@@ -291,7 +295,7 @@ fn choose_record(
     let selected = match status {
         Some(TicketStatus::Redeemable(wanted)) => {
             let may_queue = !capacity.has_records && !capacity.has_queued;
-            let Some(waiting) = capacity.values.begin(wanted, may_queue) else {
+            let Some(waiting) = values.begin(wanted, may_queue) else {
                 return Choice::NoRoom;
             };
             let is_blocked = may_block(opened, wanted, &waiting);
@@ -324,30 +328,5 @@ fn may_block(opened: &OpenedPartition, wanted: &WantedValue, waiting: &PendingVa
                 || topic.rules.on_loss(failure.class) != UnredeemedAction::Pass
         }
         (ReadProgress::Lost(_) | ReadProgress::Again(_), _) => true,
-    }
-}
-
-pub(super) fn record_id(
-    opened: &OpenedPartition,
-    batch: &TicketBatch,
-    parts: &RecordParts,
-    wanted: Option<&WantedValue>,
-) -> RecordId {
-    let delta = offset_delta(batch.batch.records(), parts).unwrap_or(0);
-    let base = batch.batch.header().base_offset;
-    RecordId {
-        topic: opened
-            .topic
-            .as_ref()
-            .map_or_else(|| "".into(), |topic| Arc::clone(&topic.name)),
-        topic_id: opened
-            .topic
-            .as_ref()
-            .map_or_else(Uuid::nil, |topic| topic.id),
-        partition: opened.key.1,
-        offset: base.saturating_add(i64::from(delta)),
-        sha256: wanted.map_or(sizegate_ticket::Digest([0; 32]), |wanted| {
-            wanted.ticket.sha256
-        }),
     }
 }

@@ -10,6 +10,7 @@ use super::encode::Codecs;
 use super::job::{Job, Rewrite};
 use super::request::TrackedFetch;
 use super::{build, candidates, resolve, run};
+use crate::clock;
 use crate::pipeline::Context;
 
 /// Starts redeeming the response to `request`.
@@ -24,12 +25,13 @@ pub(crate) fn redeem_fetched(
 ) -> Result<Rewrite, Malformed> {
     request.queue().response_bytes = frame.len();
     let layout = FetchResponseLayout::read(&frame, version)?;
-    let (candidates, ordinary) = candidates::candidates(&frame, &layout, &request, ctx);
+    let (mut candidates, ordinary) = candidates::candidates(&frame, &layout, &request, ctx);
     if candidates.is_empty() {
         request.queue().record(std::iter::empty());
         let pieces = layout.splice(&frame, |_| None, &ctx.shared.advertised)?;
         return Ok(Rewrite::Ready(pieces));
     }
+    request.queue().ahead.plan(&mut candidates, ctx.now);
     let entries = layout.partitions.iter().enumerate();
     let with_records = entries.filter(|(_, partition)| {
         partition
@@ -49,7 +51,14 @@ pub(crate) fn redeem_fetched(
         rules: ctx.topics.rules(),
     };
     Ok(Rewrite::Pending(Box::pin(async move {
-        let chosen = run::resolve_tickets(&mut job).await;
+        let shared = Arc::clone(&job.shared);
+        let chosen = run::resolve_tickets(&mut job, |chosen| {
+            if let Some(claims) = &shared.claims {
+                request.queue().ahead.start(claims, chosen, clock::now());
+            }
+        })
+        .await;
+        request.queue().ahead.record(&chosen);
         let with_tickets = chosen.iter().map(|partition| {
             (
                 partition.opened.key.clone(),

@@ -12,6 +12,7 @@ use sizegate_protocol::wire::{Malformed, MalformedReason};
 use sizegate_ticket::SearchResult;
 use tokio::time::Instant;
 
+use super::ahead::Horizon;
 use super::encode::Codecs;
 use super::offsets::Requested;
 use crate::claims::{BatchId, ClaimTopic};
@@ -113,6 +114,9 @@ pub(crate) struct CandidatePartition {
     pub(super) requested: Requested,
     /// The client's limit for the partition.
     pub(super) max_bytes: i32,
+    /// The first offset that the client may not read yet.
+    pub(super) end_offset: i64,
+    pub(super) horizon: Horizon,
     /// The partition's records as the broker sent them.
     pub(super) records: Bytes,
     pub(super) batches: Vec<CandidateBatch>,

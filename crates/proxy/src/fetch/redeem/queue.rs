@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use sizegate_protocol::count::Count as _;
 use sizegate_store::ValuePin;
 
+use super::ahead::ReadAhead;
 use crate::topics::OwnedKey;
 
 /// The partitions that returned tickets in the latest response, and the order in which they are served.
@@ -19,6 +20,7 @@ pub(super) struct PartitionQueue {
     pub pinned: Option<ValuePin>,
     /// The size of the latest response as the broker sent it.
     pub response_bytes: usize,
+    pub ahead: ReadAhead,
 }
 
 #[derive(Debug)]

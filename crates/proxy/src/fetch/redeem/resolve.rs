@@ -13,6 +13,7 @@ use sizegate_protocol::batch::RecordParts;
 use sizegate_store::{Failure, PendingValue, ValuePin, WantedValue};
 use sizegate_ticket::{FailureClass, OpenBatch, fallback_record};
 
+use super::build::leads_to_more;
 use super::choose::{ChosenPartition, ChosenTicket, Resolution, TicketState};
 use super::job::{Deadlines, Job};
 use super::scan::{ScannedBatch, TicketStatus};
@@ -74,8 +75,8 @@ pub(super) async fn resolve(job: &Job, chosen: &mut [ChosenPartition], deadlines
         }
     }
     drop(waiting);
-    if !has_other_records && !delivers_records(chosen) {
-        // A client that receives nothing would repeat its request immediately.
+    if !has_other_records && !delivers_records(chosen) && !chosen.iter().any(leads_to_more) {
+        // A client that receives no record would repeat its request immediately.
         tokio::time::sleep_until(deadlines.empty_response).await;
     }
 }

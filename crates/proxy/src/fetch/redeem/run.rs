@@ -17,7 +17,11 @@ use crate::topics::OwnedKey;
 const TOPIC_LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Finds the tickets of a response, and resolves those that fit. Partitions without tickets are not returned.
-pub(super) async fn resolve_tickets(job: &mut Job) -> Vec<ChosenPartition> {
+/// `on_chosen` runs once their reads have started.
+pub(super) async fn resolve_tickets(
+    job: &mut Job,
+    on_chosen: impl FnOnce(&[ChosenPartition]),
+) -> Vec<ChosenPartition> {
     let deadlines = Deadlines::start();
     let mut opened = scan::open(job, &deadlines).await;
     if opened.iter().any(|partition| partition.topic.is_none()) {
@@ -29,6 +33,7 @@ pub(super) async fn resolve_tickets(job: &mut Job) -> Vec<ChosenPartition> {
         return Vec::new();
     }
     let mut chosen = choose::choose(job, opened);
+    on_chosen(&chosen);
     resolve::resolve(job, &mut chosen, &deadlines).await;
     chosen
 }

@@ -1,21 +1,26 @@
 //! Opens the batches in which the ticket header may occur, and verifies their tickets.
 
+mod look_ahead;
+
 use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use sizegate_protocol::batch::{BatchHeader, RecordParts};
 use sizegate_protocol::codec::Decoders;
 use sizegate_protocol::count::Count as _;
-use sizegate_store::Failure;
-use sizegate_ticket::{FailureClass, Namespace, OpenBatch, has_header_name};
+use sizegate_store::{Failure, WantedValue};
+use sizegate_ticket::{Digest, FailureClass, Namespace, OpenBatch, has_header_name};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
+use uuid::Uuid;
 
 use super::decode::{BatchDecoder, Decoded};
+use super::filler::last_offset;
 use super::job::{CandidateBatch, CandidatePartition, Deadlines, Job, MAX_RESPONSE_BYTES};
 use super::offsets::Requested;
-use crate::claims::ClaimTopic;
 pub(super) use crate::claims::TicketStatus;
+use crate::claims::{ClaimTopic, Claims, RecordId};
 use crate::cpu::Role;
 use crate::shared::Shared;
 use crate::topics::OwnedKey;
@@ -33,11 +38,15 @@ pub(super) struct OpenedPartition {
     pub topic: Option<Arc<ClaimTopic>>,
     pub requested: Requested,
     pub max_bytes: i32,
+    /// The first offset that the client may not read yet.
+    pub end_offset: i64,
     /// The partition's records as the broker sent them.
     pub records: Bytes,
     /// The batches that may be delivered; any later ones are left for the next request.
     pub batches: Vec<ScannedBatch>,
-    /// The size of the values of their tickets.
+    /// The offsets and values of the next tickets after those batches, which may be read ahead.
+    pub upcoming: Vec<(i64, WantedValue)>,
+    /// The size of the values of the batches' tickets, except those that are known to be skipped.
     pub value_bytes: u64,
     /// Whether they contain a requested record that is not a ticket.
     pub has_ordinary: bool,
@@ -54,12 +63,42 @@ impl OpenedPartition {
             topic: candidate.topic.clone(),
             requested: candidate.requested.clone(),
             max_bytes: candidate.max_bytes,
+            end_offset: candidate.end_offset,
             records: candidate.records.clone(),
             batches: Vec::new(),
+            upcoming: Vec::new(),
             value_bytes: 0,
             has_ordinary: false,
             too_large_at: None,
         }
+    }
+
+    /// Returns the identity of the record at this offset.
+    pub(super) fn record_id(&self, offset: i64, wanted: Option<&WantedValue>) -> RecordId {
+        let topic = self.topic.as_ref();
+        RecordId {
+            topic: topic.map_or_else(|| "".into(), |topic| Arc::clone(&topic.name)),
+            topic_id: topic.map_or_else(Uuid::nil, |topic| topic.id),
+            partition: self.key.1,
+            offset,
+            sha256: wanted.map_or(Digest([0; 32]), |wanted| wanted.ticket.sha256),
+        }
+    }
+
+    /// Returns the identity of a record of this batch.
+    pub(super) fn id_of(
+        &self,
+        batch: &TicketBatch,
+        parts: &RecordParts,
+        wanted: Option<&WantedValue>,
+    ) -> RecordId {
+        self.record_id(offset_of(&batch.batch, parts), wanted)
+    }
+
+    /// Returns whether a consumer that reads in order is known to skip this value, so that it needs no room in a response.
+    pub(super) fn skips(&self, claims: &Claims, offset: i64, wanted: &WantedValue) -> bool {
+        let is_lost = || (claims.fallbacks()).is_lost(&self.record_id(offset, Some(wanted)));
+        self.requested.is_ordered() && (is_lost() || claims.handle().values().is_erased(wanted))
     }
 }
 
@@ -69,6 +108,8 @@ pub(super) enum ScannedBatch {
         range: Range<usize>,
         /// Whether it covers a requested offset.
         is_requested: bool,
+        /// Its header, if compaction has removed all of its records.
+        empty: Option<BatchHeader>,
     },
     /// A batch that contains tickets.
     Open(Box<TicketBatch>),
@@ -95,6 +136,20 @@ pub(super) struct TicketBatch {
     pub tickets: Vec<(u32, TicketStatus)>,
     /// The number of requested records, and their uncompressed size.
     requested: (usize, u64),
+    /// The offsets of the tickets.
+    offsets: Vec<i64>,
+}
+
+impl TicketBatch {
+    /// Lists the requested tickets with their offsets.
+    pub(super) fn tickets_by_offset(&self) -> impl Iterator<Item = (i64, &TicketStatus)> {
+        let statuses = self.tickets.iter().map(|(_, status)| status);
+        self.offsets.iter().copied().zip(statuses)
+    }
+}
+
+fn offset_of(batch: &OpenBatch, parts: &RecordParts) -> i64 {
+    batch.offset(parts).unwrap_or(batch.header().base_offset)
 }
 
 /// Opens the batches that may contain tickets. A partition ends before a batch for which there is no memory or time.
@@ -162,16 +217,26 @@ fn open_all(
     let namespace = claims.namespace(&shared.cluster);
     let mut opener = Opener {
         shared,
+        claims,
         namespace: namespace.as_deref(),
         decoder: BatchDecoder::new(claims, &shared.cpu, decoders, stop_at, reserved),
     };
     let partitions = candidates.iter_mut();
-    let opened = partitions.filter_map(|candidate| opener.open_partition(candidate));
-    (opened.collect(), opener.decoder.missing_bytes)
+    let opened: Vec<_> = partitions
+        .filter_map(|candidate| Some((opener.open_partition(candidate)?, candidate)))
+        .collect();
+    let missing_bytes = opener.decoder.missing_bytes;
+    // This comes last, so that it takes neither time nor memory from a needed batch.
+    let opened = opened.into_iter().map(|(mut opened, candidate)| {
+        opened.upcoming = opener.look_ahead(candidate, &opened);
+        opened
+    });
+    (opened.collect(), missing_bytes)
 }
 
 struct Opener<'a> {
     shared: &'a Shared,
+    claims: &'a Claims,
     namespace: Option<&'a Namespace>,
     decoder: BatchDecoder<'a>,
 }
@@ -222,14 +287,19 @@ impl Opener<'_> {
                 opened.batches.push(ScannedBatch::Original {
                     range,
                     is_requested,
+                    empty: stored.header.filter(|header| header.records_count == 0),
                 });
                 continue;
             };
             tickets.increase_by(batch.tickets.len());
             record_bytes.increase_by(batch.requested.1);
             opened.has_ordinary |= batch.requested.0 > batch.tickets.len();
-            for (_, status) in &batch.tickets {
-                if let TicketStatus::Redeemable(wanted) = status {
+            for (offset, status) in batch.tickets_by_offset() {
+                // Only the values up to the limit decide whether the next batch is opened.
+                if let TicketStatus::Redeemable(wanted) = status
+                    && (opened.value_bytes > max_bytes
+                        || !opened.skips(self.claims, offset, wanted))
+                {
                     opened.value_bytes.increase_by(wanted.value_bytes());
                 }
             }
@@ -247,13 +317,17 @@ impl Opener<'_> {
     ) -> Option<TicketBatch> {
         let (mut requested, mut requested_bytes) = (Vec::new(), 0u64);
         for (record, parts) in batch.parts() {
-            let offset = batch.offset(&parts).unwrap_or(batch.header().base_offset);
+            let offset = offset_of(&batch, &parts);
             if opened.requested.contains(offset) {
-                requested.push(record);
+                requested.push((record, offset));
                 requested_bytes.increase_by(parts.sizes.record_bytes);
             }
         }
-        let (first, last) = (*requested.first()?, *requested.last()?);
+        let (first, last) = (requested.first()?.0, requested.last()?.0);
+        let offset_at = |record: u32| {
+            let position = requested.binary_search_by_key(&record, |(record, _)| *record);
+            Some(requested.get(position.ok()?)?.1)
+        };
         let max_tickets = if opened.requested.is_ordered() {
             MAX_TICKETS
         } else {
@@ -268,8 +342,7 @@ impl Opener<'_> {
         let mut tickets: Vec<(u32, TicketStatus)> = statuses
             .take_while(|(record, _)| *record <= last)
             .filter(|(record, status)| {
-                !matches!(status, TicketStatus::NotATicket)
-                    && requested.binary_search(record).is_ok()
+                !matches!(status, TicketStatus::NotATicket) && offset_at(*record).is_some()
             })
             .take(max_tickets.saturating_add(1))
             .collect();
@@ -277,6 +350,10 @@ impl Opener<'_> {
             .then(|| tickets.pop())
             .flatten();
         (!tickets.is_empty()).then(|| TicketBatch {
+            offsets: tickets
+                .iter()
+                .filter_map(|(record, _)| offset_at(*record))
+                .collect(),
             batch,
             range: stored.range.clone(),
             first,
@@ -328,8 +405,6 @@ fn unverifiable_tickets(
 /// Returns whether a batch covers a requested offset.
 fn is_requested(stored: &CandidateBatch, requested: &Requested) -> bool {
     // A legacy message may wrap any number of compressed messages.
-    stored.header.is_none_or(|header| {
-        let delta = i64::from(header.last_offset_delta);
-        requested.overlaps(header.base_offset, header.base_offset.saturating_add(delta))
-    })
+    let header = stored.header.as_ref();
+    header.is_none_or(|header| requested.overlaps(header.base_offset, last_offset(header)))
 }
