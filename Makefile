@@ -66,9 +66,11 @@ lint-fuzz: ## Check the fuzz targets with rustfmt and Clippy
 	@cargo tree --locked --manifest-path fuzz/Cargo.toml >/dev/null || { echo 'If dependencies changed, run `make update-fuzz-lock`.' >&2; exit 1; }
 	cargo clippy --locked --manifest-path fuzz/Cargo.toml --target-dir target --no-default-features -- -D warnings
 
-lint-bench: ## Check the benchmarks' load generator with rustfmt and Clippy
+lint-bench: ## Check the benchmarks' load generator and the Rust test client with rustfmt and Clippy
 	cargo fmt --manifest-path benches/loopback/Cargo.toml --check
 	cargo clippy --locked --manifest-path benches/loopback/Cargo.toml --target-dir target --all-targets -- -D warnings
+	cargo fmt --manifest-path tests/compatibility/rskafka/Cargo.toml --check
+	cargo clippy --locked --manifest-path tests/compatibility/rskafka/Cargo.toml --target-dir .cache/rskafka -- -D warnings
 
 lint-scripts: ## Lint the scripts and test programs, and type-check the page
 	@scripts/lint/lint-scripts.sh

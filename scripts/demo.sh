@@ -11,6 +11,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/lib.sh
+need_linux
 
 version=${KAFKA_VERSION:-$latest_kafka}
 up=$PWD/.cache/up
@@ -29,19 +30,21 @@ columns() {
 # prepare   builds and downloads, each only if need be
 prepare() {
   need_java
-  [ -n "${SIZEGATE_BIN:-}" ] || need_rust
+  need mvn maven
+  [ -n "${SIZEGATE_BIN:-}" ] || { need_rust && need cc build-essential; }
   say "Fetching Kafka $version (first run only)"
-  {
-    scripts/install/kafka-libs.sh "$version" broker
-    scripts/install/kafka-libs.sh "$version" client
-    scripts/install/java-classes.sh
-  } >/dev/null &
-  local fetch=$!
+  start_download fetch
   if [ -z "${SIZEGATE_BIN:-}" ]; then
     say "Building sizegate (up to 15 minutes on the first run; 'make test' reuses this build)"
     build_dev_binary --config scripts/test-fast.toml
   fi
-  wait "$fetch"
+  finish_download
+}
+
+fetch() {
+  scripts/install/kafka-libs.sh "$version" broker
+  scripts/install/kafka-libs.sh "$version" client
+  scripts/install/java-classes.sh
 }
 
 # choose_ports   sets kafka_port (and one behind it), listener_port (and three nodes behind it), admin_port
@@ -53,6 +56,10 @@ choose_ports() {
 
 # write_config FILE
 write_config() {
+  local folder
+  folder=$(dirname "$1")
+  # A store's address allows few characters. Kafka's working directory is the same folder under a plain name.
+  [ -z "$(printf '%s' "$folder" | LC_ALL=C tr -d 'A-Za-z0-9/._-')" ] || folder=/proc/$kafka_pid/cwd
   cat >"$1" <<YAML
 # The demo's configuration. config/sizegate.yaml lists every key.
 cluster:
@@ -86,7 +93,7 @@ rules:
     limits: {record_bytes: 64KiB}
     action: offload
 claim_check:
-  store: file://$(dirname "$1")/claims
+  store: file://$folder/claims
   keys: [{id: demo, secret: "a demo key of at least thirty-two bytes"}]
 YAML
 }
@@ -104,7 +111,7 @@ start() {
   local dir=$1
   say "Starting Kafka $version on 127.0.0.1:$kafka_port"
   scripts/kafka/kafka-properties.sh "$dir/kafka" "$kafka_port"
-  KAFKA_HEAP=1g setsid scripts/kafka/kafka-node.sh "$version" "$dir/kafka" >"$dir/kafka.log" 2>&1 </dev/null &
+  KAFKA_HEAP=1g env -C "$dir" setsid "$PWD/scripts/kafka/kafka-node.sh" "$version" "$dir/kafka" >"$dir/kafka.log" 2>&1 </dev/null &
   kafka_pid=$!
   wait_for_line "$dir/kafka.log" "Kafka Server started" "$kafka_pid"
 
@@ -158,7 +165,7 @@ TEXT
 
 case ${1:-demo} in
   demo)
-    dir=$(mktemp -d)
+    dir=$(realpath "$(mktemp -d)")
     kafka_pid='' sizegate_pid=''
     clean() {
       trap '' INT TERM HUP

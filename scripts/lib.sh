@@ -3,6 +3,9 @@
 # The Kafka release of `make test` and the demo. It must equal LATEST_KAFKA in tests/support/src/lib.rs.
 latest_kafka=4.4.0
 
+# Java can open a path that is not ASCII only in a UTF-8 locale.
+[ "$(locale charmap 2>/dev/null)" = UTF-8 ] || export LC_ALL=C.UTF-8
+
 # install_packages PACKAGE...   from the system's packages, when that is possible without asking (root and apt-get).
 # NO_SYSTEM_PACKAGES forbids it.
 install_packages() {
@@ -27,9 +30,39 @@ need() {
     mvn) echo "  any system:      Apache Maven 3.8 or newer on the PATH" >&2 ;;
     node | npm) echo "  any system:      Node.js 20 or newer on the PATH" >&2 ;;
     python3) echo "  any system:      Python 3.9 or newer with venv on the PATH" >&2 ;;
+    cc) echo "  any system:      a C compiler on the PATH" >&2 ;;
+    script) echo "  Fedora:          sudo dnf install util-linux-script" >&2 ;;
     go) echo "  any system:      Go 1.26 or newer on the PATH" >&2 ;;
   esac
   exit 2
+}
+
+# need_linux   exits unless the system has what the demo and the tests take from Linux.
+need_linux() {
+  [ "$(uname -s)" = Linux ] && command -v flock >/dev/null 2>&1 && command -v setsid >/dev/null 2>&1 && return 0
+  echo "This command needs Linux, with flock and setsid from util-linux. On other systems, run the demo in containers:" >&2
+  echo "  docker compose -f deploy/compose/compose.yaml up --build" >&2
+  exit 2
+}
+
+# start_download COMMAND...   runs the command in the background, and keeps its messages for finish_download.
+start_download() {
+  mkdir -p .cache
+  download_log=.cache/download-$$.log
+  "$@" >/dev/null 2>"$download_log" </dev/null &
+  download=$!
+}
+
+# finish_download   waits for that command. If it has failed, the script ends with its messages, after those of the build.
+finish_download() {
+  local status=0
+  wait "$download" || status=$?
+  if [ $status -ne 0 ]; then
+    echo "Downloading or preparing the tools failed:" >&2
+    tail -30 "$download_log" >&2
+  fi
+  rm -f "$download_log"
+  [ $status -eq 0 ] || exit 2
 }
 
 # A JDK (java and javac), 17 or newer: brokers of Kafka 4 are compiled for 17.
@@ -56,6 +89,9 @@ need_rust() {
 
 # need_test_toolchains SUITE   checks the tools that a suite of scripts/test/suite.sh needs in addition to Rust.
 need_test_toolchains() {
+  need cc build-essential
+  need script bsdutils
+  need setpriv util-linux
   [ "$1" != fast ] || return 0
   need_java
   need mvn maven

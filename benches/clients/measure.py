@@ -30,7 +30,8 @@ DIRECTIONS = ("produce", "consume")
 PARTITIONS = 4
 # A larger backlog would fill librdkafka's queue of 64 MiB, after which it pauses for a second.
 LOAD_BYTES = 60_000_000
-PACED_SECONDS = 0.3
+# A shorter measurement is dominated by single pauses, so a load is repeated until it has taken this long.
+ROUND_SECONDS = 1
 # The broker deletes whatever is not a backlog soon after it is written.
 SHORT_RETENTION = {"retention.bytes": "16000000", "segment.bytes": "16000000"}
 
@@ -69,18 +70,34 @@ class Driver:
     def __init__(self, command: list[str]) -> None:
         self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
 
-    def run(self, command: str, port: str, topic: str, case: Case) -> Any:
-        size = case.size
-        records = int(size.paced_rate * PACED_SECONDS) if command == "pace" else LOAD_BYTES // size.record_bytes
-        print(command, port, topic, case.codec, size.record_bytes, records, size.paced_rate, file=self.process.stdin, flush=True)
+    def ask(self, *words: object) -> Any:
+        print(*words, file=self.process.stdin, flush=True)
         answer = self.process.stdout.readline() if self.process.stdout else ""
         if not answer:
-            sys.exit(f"`{command}` failed for {', '.join(case.words())} on port {port}")
+            sys.exit(f"this command failed: {' '.join(map(str, words))}")
         return json.loads(answer)
 
+    def run(self, command: str, port: str, topic: str, case: Case) -> Any:
+        size = case.size
+        records = size.paced_rate * ROUND_SECONDS if command == "pace" else LOAD_BYTES // size.record_bytes
+        return self.ask(command, port, topic, case.codec, size.record_bytes, records, size.paced_rate)
 
-# The records per second or the p99 latency in milliseconds of each round, by case, direction and proxy.
+    def megabytes_per_second(self, command: str, port: str, topic: str, case: Case, min_seconds: float) -> float:
+        records, loads, seconds = LOAD_BYTES // case.size.record_bytes, 0, 0.0
+        while loads == 0 or seconds < min_seconds:
+            seconds += records / self.run(command, port, topic, case)
+            loads += 1
+        return loads * LOAD_BYTES / 1e6 / seconds
+
+
+# The MB per second or the p99 latency in milliseconds of each round, by case, direction and proxy.
 Samples = dict[tuple[Case, str, str], list[float]]
+
+
+def driver_commands(jars: str) -> dict[str, list[str]]:
+    here = Path(__file__).parent
+    java = ["java", "-Xms1g", "-Xmx1g", "-XX:+UseSerialGC", "-Dorg.slf4j.simpleLogger.defaultLogLevel=error", "-cp", f"{jars}/*"]
+    return {"Java": [*java, str(here / "JavaDriver.java")], "librdkafka": [sys.executable, str(here / "librdkafka_driver.py")]}
 
 
 def write_values(path: Path) -> None:
@@ -99,21 +116,23 @@ def create_topics(broker: str, cases: list[Case], ports: list[str]) -> None:
         created.result()
 
 
-def measure(cases: list[Case], drivers: dict[str, Driver], routes: list[list[str]], rounds: int) -> tuple[Samples, Samples]:
+def measure(
+    cases: list[Case], drivers: dict[str, Driver], routes: list[list[str]], rounds: int, min_seconds: float
+) -> tuple[Samples, Samples]:
     rates: Samples = defaultdict(list)
     latencies: Samples = defaultdict(list)
     for number in range(rounds):
         print(f"round {number + 1} of {rounds}", file=sys.stderr)
         for case in cases:
-            run = drivers[case.client].run
+            driver = drivers[case.client]
             proxies = [(proxy, port) for proxy, transport, port in routes if transport == case.transport]
             first = number % len(proxies)
             proxies = proxies[first:] + proxies[:first]
             for direction, topic in zip(DIRECTIONS, (case.sink(), case.backlog())):
                 for proxy, port in proxies:
-                    rates[case, direction, proxy].append(run(direction, port, topic, case))
+                    rates[case, direction, proxy].append(driver.megabytes_per_second(direction, port, topic, case, min_seconds))
             for proxy, port in proxies:
-                for direction, nanos in zip(DIRECTIONS, run("pace", port, case.paced(port), case)):
+                for direction, nanos in zip(DIRECTIONS, driver.run("pace", port, case.paced(port), case)):
                     latencies[case, direction, proxy].append(p99_ms(nanos))
     return rates, latencies
 
@@ -129,66 +148,45 @@ def print_table(head: list[str], rows: list[list[str]]) -> None:
 
 
 def report(cases: list[Case], proxies: list[str], rates: Samples, latencies: Samples) -> None:
-    def rate_ratio(case: Case, direction: str, proxy: str, control: str = CONTROL) -> float:
-        return median(own / other for own, other in zip(rates[case, direction, proxy], rates[case, direction, control]))
+    """Prints the median of each case's rounds, and ratios of exactly those printed figures."""
+    routes = [DIRECT, CONTROL, *proxies]
+    speeds = {key: round(median(rounds)) for key, rounds in rates.items()}
+    delays = {key: median(rounds) for key, rounds in latencies.items()}
 
-    def p99_ratio(case: Case, direction: str, proxy: str, control: str = CONTROL) -> float:
-        return median(latencies[case, direction, proxy]) / median(latencies[case, direction, control])
-
-    def summarise(control: str, compared: list[Case]) -> None:
+    for unit, figures, form in (("MB/s", speeds, "{:,}"), ("p99 in ms", delays, "{:.1f}")):
         rows = []
-        for proxy, direction, codec in product(proxies, DIRECTIONS, dict.fromkeys(case.codec for case in compared)):
-            group = [case for case in compared if case.codec == codec]
-            speeds, delays = ([ratio(case, direction, proxy, control) for case in group] for ratio in (rate_ratio, p99_ratio))
-            rows.append([proxy, direction, codec, f"{median(speeds):.2f} ({min(speeds):.2f})", f"{median(delays):.2f} ({max(delays):.2f})"])
-        print(f"sizegate relative to {control}: the median of the cases, and in brackets the worst case.\n")
-        print_table(["sizegate", "Direction", "Codec", "Records per second", "p99 latency"], rows)
+        for case in cases:
+            # The clients do not use TLS, so only the plaintext cases have a direct connection.
+            keys = [(case, direction, route) for direction, route in product(DIRECTIONS, routes)]
+            rows.append([*case.words(), *(form.format(figures[key]) if key in figures else "" for key in keys)])
+        print(f"{unit}:\n")
+        columns = [f"{direction.capitalize()}, {route}" for direction, route in product(DIRECTIONS, routes)]
+        print_table(["Client", "Record", "Codec", "To the broker", *columns], rows)
 
-    # The clients do not use TLS, so only these cases have a direct connection.
-    plain = [case for case in cases if case.transport == "plaintext"]
-    summarise(CONTROL, cases)
-    summarise(DIRECT, plain)
+    def summary(group: list[Case], direction: str, proxy: str, control: str) -> str:
+        compared = [case for case in group if (case, direction, control) in speeds]
+        ratios = [speeds[case, direction, proxy] / speeds[case, direction, control] for case in compared]
+        return f"{median(ratios):.2f} ({min(ratios):.2f})" if ratios else ""
 
-    routes = [DIRECT, *proxies]
-    absolute = [
-        [
-            direction,
-            *case.words()[:3],
-            *(f"{median(rates[case, direction, route]) * case.size.record_bytes / 1e6:,.0f}" for route in routes),
-            *(f"{median(latencies[case, direction, route]):.1f}" for route in routes),
-        ]
-        for direction, case in product(DIRECTIONS, plain)
-    ]
-    print_table(["Direction", "Client", "Record", "Codec", *(f"{route}, {unit}" for unit in ("MB/s", "p99 ms") for route in routes)], absolute)
-
-    head = ["Direction", "Client", "Record", "Codec", "To the broker"]
-    head += [f"{CONTROL}, records/s", *proxies, f"{CONTROL}, p99 ms", *proxies]
-    rows = [
-        [
-            direction,
-            *case.words(),
-            f"{median(rates[case, direction, CONTROL]):,.0f}",
-            *(f"{rate_ratio(case, direction, proxy):.2f}" for proxy in proxies),
-            f"{median(latencies[case, direction, CONTROL]):.1f}",
-            *(f"{p99_ratio(case, direction, proxy):.2f}" for proxy in proxies),
-        ]
-        for direction, case in product(DIRECTIONS, cases)
-    ]
-    print_table(head, rows)
+    rows = []
+    for proxy, (codec, transport) in product(proxies, dict.fromkeys((case.codec, case.transport) for case in cases)):
+        group = [case for case in cases if (case.codec, case.transport) == (codec, transport)]
+        rows.append([proxy, codec, transport, *(summary(group, direction, proxy, control) for direction, control in product(DIRECTIONS, routes[:2]))])
+    print("Relative throughput: the median of the cases, and in brackets the worst case.\n")
+    columns = [f"{direction.capitalize()}, to {control}" for direction, control in product(DIRECTIONS, routes[:2])]
+    print_table(["sizegate", "Codec", "To the broker", *columns], rows)
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog="scripts/bench.sh clients", description="Compares real clients' speed through both proxies.")
-    parser.add_argument("--rounds", type=int, default=6, help="the number of rounds after the warm-up (default: 6)")
+    parser.add_argument("--rounds", type=int, default=3, help="the number of rounds after the warm-up (default: 3)")
     parser.add_argument("--only", nargs="+", default=[], metavar="WORD", help="select cases, such as: Java '500 kB' lz4 TLS")
     for internal in ("--broker", "--jars", "--directory"):
         parser.add_argument(internal, required=True, help=argparse.SUPPRESS)
     parser.add_argument("--routes", nargs="+", required=True, type=lambda route: route.split(","), help=argparse.SUPPRESS)
     args = parser.parse_args()
 
-    here, values = Path(__file__).parent, Path(args.directory) / "values"
-    java = ["java", "-Xms1g", "-Xmx1g", "-XX:+UseSerialGC", "-Dorg.slf4j.simpleLogger.defaultLogLevel=error", "-cp", f"{args.jars}/*"]
-    commands = {"Java": [*java, here / "JavaDriver.java"], "librdkafka": [sys.executable, here / "librdkafka_driver.py"]}
+    commands, values = driver_commands(args.jars), Path(args.directory) / "values"
     cases = [Case(*case) for case in product(commands, SIZES, ("none", "lz4"), ("plaintext", "TLS"))]
     cases = [case for case in cases if set(args.only) <= set(case.words())]
     if not cases or args.rounds < 1:
@@ -196,13 +194,13 @@ def main() -> None:
 
     write_values(values)
     create_topics(args.broker, cases, [port for _, _, port in args.routes])
-    drivers = {client: Driver([*map(str, commands[client]), str(values)]) for client in {case.client for case in cases}}
+    drivers = {client: Driver([*commands[client], str(values)]) for client in {case.client for case in cases}}
     try:
         for topic, case in {case.backlog(): case for case in cases}.items():
             drivers[case.client].run("produce", args.broker, topic, case)
         print("warm-up: ", end="", file=sys.stderr)
-        measure(cases, drivers, args.routes, 1)
-        samples = measure(cases, drivers, args.routes, args.rounds)
+        measure(cases, drivers, args.routes, 1, 0)
+        samples = measure(cases, drivers, args.routes, args.rounds, ROUND_SECONDS)
     finally:
         for driver in drivers.values():
             driver.process.kill()

@@ -98,5 +98,5 @@ CONFIG
     done
 done
 
-timeout 1800 "$python" benches/clients/measure.py --broker "$plain" --jars "$jars" --directory "$dir" \
+timeout 3600 "$python" benches/clients/measure.py --broker "$plain" --jars "$jars" --directory "$dir" \
     --routes "${routes[@]}" "$@" </dev/null

@@ -54,7 +54,7 @@ if [ ! -f "$jar.$version.jsa" ]; then
   if [ ! -f "$jar.$version.jsa" ]; then
     java @scripts/kafka/jvm.options -Dorg.slf4j.simpleLogger.defaultLogLevel=off \
       -XX:ArchiveClassesAtExit="$jar.$$.jsa" \
-      -cp "$jar:$(scripts/install/kafka-libs.sh "$version" client)/*" LoadClasses >&2 </dev/null 9>&-
+      -cp "$jar:$(scripts/install/kafka-libs.sh "$version" client)/*" LoadClasses >/dev/null 2>&1 </dev/null 9>&- || true
     mv "$jar.$$.jsa" "$jar.$version.jsa" 2>/dev/null || true
   fi
 fi

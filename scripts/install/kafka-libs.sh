@@ -22,8 +22,7 @@ archive_broker_classes() {
   local dir pid
   dir=$(mktemp -d)
   scripts/kafka/kafka-properties.sh "$dir" "$(free_ports 2)"
-  KAFKA_JAVA_OPTS="-XX:ArchiveClassesAtExit=$home/broker.jsa" \
-    scripts/kafka/kafka-node.sh "$version" "$dir" >"$dir/log" 2>&1 </dev/null 9>&- &
+  scripts/kafka/kafka-node.sh "$version" "$dir" "-XX:ArchiveClassesAtExit=$home/broker.jsa" >"$dir/log" 2>&1 </dev/null 9>&- &
   pid=$!
   if wait_for_line "$dir/log" "Kafka Server started" "$pid" 2>/dev/null; then kill "$pid"; else kill -9 "$pid"; fi 2>/dev/null || true
   wait "$pid" 2>/dev/null || true

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# setup-tests.sh [core]   fetches what the tests need: Kafka's jars, clients in Java, Python, Node.js, Go and C, Chromium,
+# setup-tests.sh [core]   fetches what the tests need: Kafka's jars, clients in Java, Python, Node.js, Go, Rust and C, Chromium,
 # Prometheus and object stores. With `core`, it fetches only the broker and the Java client for `make test`.
 # Each test also fetches what it lacks, but this script can run during the build.
 set -euo pipefail
@@ -45,6 +45,8 @@ for set_name in kafka4 streams spring debezium connect reference; do step ./java
 step ./python-env.sh
 step ./python-env.sh examples
 step ./node-env.sh
+step ./platformatic-env.sh
+step ./rskafka-clients.sh
 step ./go-clients.sh
 step ./go-clients.sh tests/brokers/go
 for tool in server msk-signer; do step ./oauth-tools.sh "$tool"; done

@@ -118,12 +118,10 @@ if [ -z "${SIZEGATE_BIN:-}" ]; then
 fi
 python2=$(python_venv kafka-python-2 tests/compatibility/python/kafka-python-2.txt)
 python3=$(python_venv kafka-python-3 tests/compatibility/python/kafka-python-3.txt)
-modules=$(npm_modules compatibility-node tests/compatibility/node)
-# @platformatic/kafka needs a newer Node.js, which the install script of the package `node` provides.
-[ -x "$modules/node/bin/node" ] || (cd "$modules/.." && npm rebuild node --loglevel error) >&2 </dev/null
+modules=$(scripts/install/platformatic-env.sh)
 go=$(go_programs tests/compatibility/go)/compatibility
 framework client >/dev/null
-cargo build --locked --quiet --manifest-path tests/compatibility/rskafka/Cargo.toml --target-dir target/compatibility </dev/null
+rskafka=$(scripts/install/rskafka-clients.sh)
 
 port=$(free_ports 6)
 trap 'end_process "${sizegate:-}" 2>/dev/null; end_process "${kafka:-}" 2>/dev/null; end_process "${zookeeper:-}" 2>/dev/null; rm -rf "$dir"' EXIT
@@ -178,7 +176,7 @@ one franz-go "$(go_version_of franz-go)" "$go" client=franz
 one kafka-go "$(go_version_of kafka-go)" "$go" client=kafka-go
 one sarama "$(go_version_of sarama)" "$go" client=sarama
 one rskafka "$(sed -n 's/^rskafka = "=\(.*\)"/\1/p' tests/compatibility/rskafka/Cargo.toml)" \
-  target/compatibility/debug/compatibility-rskafka
+  "$rskafka/compatibility-rskafka"
 one "Spring Kafka" "$(sed -n 's|.*<spring-kafka.version>\(.*\)</.*|\1|p' scripts/kafka/pom.xml)" \
   "${java_quiet[@]}" -cp "$(framework spring)" CompatibilitySpring
 one "Kafka Streams" 4.3.0 "${java_quiet[@]}" -cp "$(framework streams)" CompatibilityStreams

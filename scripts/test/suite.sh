@@ -24,6 +24,7 @@ results=${CARGO_TARGET_DIR:-target}/test-results/$suite
 
 # The tests never change the system. A missing toolchain is reported instead of installed.
 export NO_SYSTEM_PACKAGES=1
+need_linux
 need_rust
 need_test_toolchains "$suite"
 
@@ -35,11 +36,10 @@ esac
 if [ "$suite" = fast ]; then
   binaries=$(build_tests "${settings[@]}")
 else
-  scripts/install/setup-tests.sh "$suite" &
-  setup=$!
-  trap 'kill $setup 2>/dev/null || true' EXIT
+  start_download scripts/install/setup-tests.sh "$suite"
+  trap 'kill $download 2>/dev/null || true' EXIT
   binaries=$(build_tests "${settings[@]}")
-  wait $setup
+  finish_download
   trap - EXIT
 fi
 [ -n "$binaries" ] || { echo "cargo reported no test binaries" >&2 && exit 1; }

@@ -5,6 +5,7 @@ mod cluster;
 mod cluster_failover;
 mod cluster_security;
 mod control_plane;
+mod first_commands;
 mod own_records;
 mod page;
 mod readme;

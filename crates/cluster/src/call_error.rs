@@ -59,7 +59,7 @@ pub enum CallError {
         hint: &'static str,
     },
     /// The broker and sizegate support no common version of this API.
-    #[error("{peer} and sizegate have no version of {api:?} in common")]
+    #[error("{peer} and sizegate have no version of {api:?} in common{}", unsupported_hint(*.api))]
     Unsupported {
         /// The broker.
         peer: HostPort,
@@ -102,6 +102,16 @@ fn join_errors(errors: &[CallError]) -> String {
         texts.push(format!("and {more} more"));
     }
     texts.join("; ")
+}
+
+/// Returns the likely cause if a peer does not offer an API. Every broker offers Metadata.
+const fn unsupported_hint(api: ApiKey) -> &'static str {
+    match api {
+        ApiKey::Metadata => {
+            ": this is probably a controller's port, so use the address of a broker's listener instead"
+        }
+        _ => "",
+    }
 }
 
 impl CallError {

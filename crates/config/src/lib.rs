@@ -143,6 +143,7 @@ fn load_into(
     env: &Env,
     is_store_option: StoreOptionCheck,
 ) -> Result<Config, ConfigErrors> {
+    report.lacks_file = path.is_none();
     let Some(merged) = layers::merge(path, overrides, env, &mut report) else {
         return Err(report.into_errors());
     };

@@ -78,6 +78,8 @@ pub(crate) struct Report {
     watched: Vec<WatchedFile>,
     /// Whether secrets and certificates are left unread.
     pub(crate) skips_secrets: bool,
+    /// Whether the configuration comes only from flags and the environment.
+    pub(crate) lacks_file: bool,
     /// The location and text of a probable cause, which is listed only if there are mistakes.
     probable_cause: Option<(String, &'static str)>,
 }

@@ -68,10 +68,7 @@ impl CertificateNames {
         let Error::InvalidCertificate(cause) = error else {
             return None;
         };
-        Some(format!(
-            "{} ({error})",
-            describe_certificate_error(cause, self)
-        ))
+        Some(with_cause(&describe_certificate_error(cause, self), error))
     }
 }
 
@@ -82,10 +79,25 @@ pub fn tls_reason(error: &io::Error, peer: TlsPeer) -> Option<String> {
 
 fn reason(error: &io::Error, peer: TlsPeer, certificate_key: &str) -> Option<String> {
     let error = error.get_ref()?.downcast_ref::<Error>()?;
-    Some(format!(
-        "{} ({error})",
-        describe(error, peer, certificate_key)
-    ))
+    Some(with_cause(&describe(error, peer, certificate_key), error))
+}
+
+/// Appends the library's own text to an explanation, unless that text is a dump of algorithm identifiers.
+fn with_cause(explanation: &str, error: &Error) -> String {
+    match error {
+        Error::InvalidCertificate(cause) if has_unsupported_signature(cause) => {
+            explanation.to_owned()
+        }
+        _ => format!("{explanation} ({error})"),
+    }
+}
+
+const fn has_unsupported_signature(error: &CertificateError) -> bool {
+    matches!(
+        error,
+        CertificateError::UnsupportedSignatureAlgorithmContext { .. }
+            | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. }
+    )
 }
 
 /// Replaces the message of a TLS error with an explanation, and returns other errors unchanged. In TLS 1.3, a peer's
@@ -213,6 +225,11 @@ fn describe_certificate_error(error: &CertificateError, names: CertificateNames)
         CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
             format!("{subject} is for another purpose (its extended key usage)")
         }
+        _ if has_unsupported_signature(error) => format!(
+            "{subject} or its intermediate CA is signed with an unsupported algorithm, usually SHA-1, and needs one such as \
+             SHA-256: {}",
+            reissue(ANY_NAME)
+        ),
         _ => format!("{subject} is not acceptable"),
     }
 }

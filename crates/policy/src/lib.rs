@@ -69,7 +69,8 @@ pub use loops::{LoopDetector, ResendKey};
 pub use refusal::{
     Enforcement, MEMORY_LIMIT, PLACEHOLDER_CONDITION, Refusal, TopicPartition, collateral_records,
     describe_batch, describe_cost, describe_loss, describe_other_limits, is_diverting_advisable,
-    is_record_at_fault, offloading_remedy, raising_rule_for, too_large_to_offload,
+    is_record_at_fault, offloading_remedy, raising_rule_for, remedy_for_all_limits,
+    too_large_to_offload,
 };
 pub use rules::{
     ClaimRules, LearnedBatchLimit, MemberBound, OffloadPolicy, Policy, TicketRule, TopicPolicy,

@@ -18,7 +18,7 @@ pub use cost::{
     PLACEHOLDER_CONDITION, collateral_records, describe_cost, describe_loss,
     is_diverting_advisable, is_record_at_fault,
 };
-pub use others::describe_other_limits;
+pub use others::{describe_other_limits, remedy_for_all_limits};
 pub use remedy::{offloading_remedy, raising_rule_for};
 pub use sentence::MEMORY_LIMIT;
 pub use sentence::describe_batch;
@@ -31,7 +31,7 @@ use self::tail::tail;
 use crate::{BatchFacts, Framework, Library, Size, Violation};
 
 /// The maximum length of an `error_message`.
-const MAX_TEXT_BYTES: usize = 1024;
+pub(crate) const MAX_TEXT_BYTES: usize = 1024;
 
 /// The maximum length of a topic name in a message, which is Kafka's limit. A client may send a longer name.
 pub(crate) const MAX_TOPIC_NAME_BYTES: usize = 249;

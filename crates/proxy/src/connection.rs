@@ -19,6 +19,7 @@ mod route_watch;
 mod session;
 mod splice;
 mod timers;
+mod trace;
 mod upstream;
 mod write_queue;
 

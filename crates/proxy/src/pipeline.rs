@@ -6,6 +6,7 @@
 
 mod close;
 mod context;
+mod partition_counts;
 mod probe;
 
 use std::convert::Infallible;
@@ -18,6 +19,7 @@ use uuid::Uuid;
 
 pub(crate) use self::close::Close;
 pub(crate) use self::context::{ClientKind, Context, Login, LoginCheck};
+pub(crate) use self::partition_counts::PartitionCounts;
 pub(crate) use self::probe::{Denials, Orphans, Probe};
 use crate::memory::budget::Lease;
 
@@ -91,6 +93,9 @@ pub(crate) trait Outbox<S> {
 
     /// Responds to a request in place of the broker. The response is sent after all earlier ones.
     fn reply(&mut self, head: &FrameHead, since: Instant, response: Bytes);
+
+    /// Reports the verdict on a Produce request for the log. `partitions` is `None` if the request has passed unread.
+    fn decide(&mut self, head: &FrameHead, partitions: Option<PartitionCounts>, client_waits: bool);
 
     /// Asks the broker about `topics` on the client's connection. This must be called between two frames.
     fn probe(&mut self, topics: &[&str], since: Instant, purpose: Probe);

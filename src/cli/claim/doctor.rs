@@ -238,12 +238,28 @@ fn topics(comparison: &Comparison<'_>, commands: &Commands, checks: &mut Checks)
                     .to_owned(),
             ),
         );
-    } else {
+    }
+    let earlier_rule = |topic: &str| comparison.policy.rule_before_offloading(topic);
+    let in_effect = offloaded
+        .iter()
+        .filter(|topic| earlier_rule(topic).is_none());
+    let in_effect = Vec::from_iter(in_effect.copied()).join(" ");
+    if !in_effect.is_empty() {
         checks.add(
             "topics",
             Diagnosis::Fine,
-            format!("offloaded or redeemed: {}", offloaded.join(" ")),
+            format!("offloaded or redeemed: {in_effect}"),
         );
+    }
+    for (topic, rule) in offloaded
+        .iter()
+        .filter_map(|topic| Some((topic, earlier_rule(topic)?)))
+    {
+        let said = format!(
+            "{topic}: only redeemed, because the rule \"{}\" precedes its offloading rule",
+            rule.name
+        );
+        checks.add("topics", Diagnosis::Fine, said);
     }
     for finding in find(comparison) {
         let name = match finding.rule {

@@ -396,10 +396,12 @@ mod tests {
             panic!("batches above 1 MiB should get a limit");
         };
         assert_eq!((large.bytes, large.refuses), (4_194_304, 0.0));
-        assert_eq!(
-            large.tighter,
-            Some((1_048_576, 3.0)).filter(|_| large.tighter.is_some())
-        );
+        // Three in 1,003 batches are large, so p99.9 is among them and no limit is tighter.
+        assert_eq!(large.tighter, None);
+        let Proposal::Limit(rare) = batch(&[(5_000, 100_000), (1_500_000, 3)], &TARGET) else {
+            panic!("batches above 1 MiB should get a limit");
+        };
+        assert_eq!(rare.tighter, Some((1_048_576, 3.0)));
         let measured = MeasuredTopic {
             uncompressed: histogram(&[(5_000, 1_000)]),
             ..MeasuredTopic::default()

@@ -103,6 +103,8 @@ fn log_fields() {
     for package in fs::read_dir(repo().join("crates")).unwrap() {
         list_directory(&package.unwrap().path().join("src"), &mut calls);
     }
+    // The compatibility page exempts this line, and those at the level `trace`.
+    calls.retain(|call| !has_all_fields(call, "target=sizegate::proxy::connected"));
     let is_covered = |call: &String| {
         calls
             .iter()

@@ -202,9 +202,9 @@ impl Supervised {
 
     /// Sends a signal by name, e.g. `TERM`.
     pub fn signal(&self, name: &str) {
-        let status = Command::new("kill")
-            .arg(format!("-{name}"))
-            .arg(self.pid.to_string())
+        // Not every system has the program `kill`, but every shell has the command.
+        let status = Command::new("sh")
+            .args(["-c", &format!("kill -{name} {}", self.pid)])
             .status()
             .unwrap();
         assert!(

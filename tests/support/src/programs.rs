@@ -142,6 +142,23 @@ impl Program {
         program
     }
 
+    /// Prepares a script in `tests/clients/node` that uses @platformatic/kafka, with the newer Node.js that this needs.
+    pub fn platformatic(file: &str) -> Self {
+        let modules = script("install/platformatic-env.sh", &[]);
+        let mut program = Self::new(file, &modules.join("node/bin/node").display().to_string());
+        program.command.env("NODE_PATH", modules);
+        program
+            .command
+            .arg(repo().join("tests/clients/node").join(file));
+        program
+    }
+
+    /// Prepares a program in `tests/compatibility/rskafka/src/bin`.
+    pub fn rskafka(name: &str) -> Self {
+        let binaries = script("install/rskafka-clients.sh", &[]);
+        Self::new(name, &binaries.join(name).display().to_string())
+    }
+
     /// Prepares a script in `tests/browser`, which drives a real Chromium.
     pub fn browser(file: &str) -> Self {
         let modules = script("install/browser-env.sh", &[]);

@@ -13,7 +13,13 @@ pub(super) fn bootstrap_servers(
     has_tls: bool,
     report: &mut Report,
 ) -> Vec<HostPort> {
-    if raw.is_absent() {
+    if raw.is_absent() && report.lacks_file {
+        report.missing(
+            KEY,
+            "no configuration file was given: name one with --config FILE. Without a file, name the Kafka brokers with \
+             --bootstrap-servers or SIZEGATE__CLUSTER__BOOTSTRAP_SERVERS",
+        );
+    } else if raw.is_absent() {
         report.missing(
             KEY,
             "name the Kafka brokers, such as `bootstrap_servers: [kafka-1:9092]` (or --bootstrap-servers, or \

@@ -31,7 +31,7 @@ pub(super) fn misfits(case: &Case<'_>, prediction: &Prediction) -> Misfits {
         return found;
     };
     let is_redeemed = policy
-        .may_offload(topic)
+        .offload_in_effect(topic)
         .is_none_or(|offload| offload.redeem != Redeem::Nobody);
     for reach in policy.reachable_members(topic, |_, _| true) {
         let member = &reach.member.topic;

@@ -30,7 +30,7 @@ impl Policy {
         let Some(offload) = self.offload_in_effect(main) else {
             return MemberRecords::AsStored;
         };
-        if self.may_offload(member).is_some() || offload.redeem == Redeem::Nobody {
+        if self.offload_in_effect(member).is_some() || offload.redeem == Redeem::Nobody {
             return MemberRecords::Tickets {
                 batch_bytes: self.largest_stored(main, offload),
             };

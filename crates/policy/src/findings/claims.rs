@@ -230,7 +230,7 @@ pub fn format_days(time: Duration) -> String {
 /// Finds family members that do not offload although their main topic does.
 fn inline_members(comparison: &Comparison<'_>, found: &mut Vec<Occurrence>) {
     for family in comparison.policy.families().all() {
-        let Some(main) = comparison.policy.may_offload(&family.main) else {
+        let Some(main) = comparison.policy.offload_in_effect(&family.main) else {
             continue;
         };
         let inline: Vec<String> = family
@@ -257,7 +257,7 @@ fn inline_members(comparison: &Comparison<'_>, found: &mut Vec<Occurrence>) {
                 "config",
             )],
             why: "A consumer that receives an original value from the main topic writes it to the retry or dead-letter topic at \
-                  full size. No offloading rule matches that topic, so it may refuse the record or store the whole value."
+                  full size. No offloading rule applies to that topic, so it may refuse the record or store the whole value."
                 .to_owned(),
             fix: Fix::naming(
                 "Add a first rule with `action: offload` for ",

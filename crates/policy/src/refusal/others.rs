@@ -4,8 +4,11 @@ use sizegate_protocol::batch::{BATCH_HEADER_BYTES, RecordSizes};
 use sizegate_protocol::text::grouped;
 use sizegate_protocol::vocabulary::{Gate, LimitSource, MAX_MESSAGE_BYTES, SEGMENT_BYTES};
 
+use super::remedy::{joint_remedy, with_framework_hint};
 use super::{MAX_NAME_BYTES, truncated};
-use crate::{BatchFacts, LearnedBatchLimit, Limit, RecordSummary, TopicPolicy, Violation};
+use crate::{
+    BatchFacts, Framework, LearnedBatchLimit, Library, Limit, RecordSummary, TopicPolicy, Violation,
+};
 
 /// The most that the encoding adds to a record's key, value and headers, if it has few headers.
 const RECORD_OVERHEAD_BYTES: u64 = 64;
@@ -17,9 +20,39 @@ pub fn describe_other_limits(
     (violation, facts): (&Violation, &BatchFacts),
     learned: [Option<LearnedBatchLimit>; 2],
 ) -> String {
+    let others = other_limits(policy, (violation, facts), learned);
+    let names: Vec<String> = others
+        .iter()
+        .map(|limit| format!("{} ({})", setting(limit), grouped(limit.value)))
+        .collect();
+    if names.is_empty() {
+        return String::new();
+    }
+    format!("It also exceeds {}.", names.join(" and "))
+}
+
+/// Returns a remedy that helps with every limit that [`describe_other_limits`] names too, or `None` if it names none.
+pub fn remedy_for_all_limits(
+    policy: &TopicPolicy,
+    (violation, facts): (&Violation, &BatchFacts),
+    learned: [Option<LearnedBatchLimit>; 2],
+    (library, framework): (Option<Library>, Option<Framework>),
+) -> Option<String> {
+    let others = other_limits(policy, (violation, facts), learned);
+    (!others.is_empty() && violation.unreadable.is_none()).then(|| {
+        let remedy = joint_remedy(violation, &others, facts, library);
+        with_framework_hint(remedy, &violation.limit, framework)
+    })
+}
+
+fn other_limits(
+    policy: &TopicPolicy,
+    (violation, facts): (&Violation, &BatchFacts),
+    learned: [Option<LearnedBatchLimit>; 2],
+) -> Vec<Limit> {
     // Offloading changes the sizes that the other gates see.
     if policy.offload.is_some() {
-        return String::new();
+        return Vec::new();
     }
     let record = violation.record.or(facts.largest).or(facts.seen);
     // Fewer records would fix a total, so only one record's size is worth mentioning.
@@ -36,14 +69,8 @@ pub fn describe_other_limits(
             && limit.gate != Gate::Ratio
     });
     let sizes = record.map(lower_bounds).unwrap_or_default();
-    let names: Vec<String> = policy
-        .violations(others, &facts, (0, &sizes))
-        .map(|Violation { limit, .. }| format!("{} ({})", setting(&limit), grouped(limit.value)))
-        .collect();
-    if names.is_empty() {
-        return String::new();
-    }
-    format!("It also exceeds {}.", names.join(" and "))
+    let violations = policy.violations(others, &facts, (0, &sizes));
+    violations.map(|violation| violation.limit).collect()
 }
 
 /// Returns the smallest sizes that a record with this summary can have.

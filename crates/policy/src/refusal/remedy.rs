@@ -30,7 +30,7 @@ pub(super) fn default_remedy(
     match limit.gate {
         Gate::Frame => frame_remedy(limit.source, library),
         Gate::Batch | Gate::Uncompressed => match facts {
-            Some(facts) => batch_remedy(violation, facts, library),
+            Some(facts) => batch_remedy(violation, facts, library, larger_limit(limit)),
             None => format!("{}.", less()),
         },
         gate => gate.remedy().map_or_else(
@@ -42,6 +42,85 @@ pub(super) fn default_remedy(
             },
             str::to_owned,
         ),
+    }
+}
+
+/// Returns the remedy for a batch that also exceeds the limits `others`. Each of its alternatives helps with all of them.
+pub(super) fn joint_remedy(
+    violation: &Violation,
+    others: &[Limit],
+    facts: &BatchFacts,
+    library: Option<Library>,
+) -> String {
+    let limits = || std::iter::once(&violation.limit).chain(others);
+    let mut settings: Vec<String> = Vec::new();
+    for setting in limits().map(setting_to_raise) {
+        if !settings.contains(&setting) {
+            settings.push(setting);
+        }
+    }
+    let larger = match settings.as_slice() {
+        [only] => format!("raise {only}"),
+        all => format!("raise all of these: {}", all.join("; ")),
+    };
+    let is_total = |limit: &Limit| matches!(limit.gate, Gate::Batch | Gate::Uncompressed);
+    // Of the limits on a whole batch, the strictest is one that compression does not help with, and otherwise the lowest.
+    let strictest = limits().min_by_key(|limit| (limit.gate == Gate::Batch, limit.value));
+    if let Some(limit) = strictest.filter(|_| limits().all(is_total)) {
+        let strictest = Violation {
+            limit: limit.clone(),
+            ..violation.clone()
+        };
+        return batch_remedy(&strictest, facts, library, &larger);
+    }
+    let part =
+        |(gate, words): (Gate, &'static str)| limits().any(|it| it.gate == gate).then_some(words);
+    let parts = [
+        (Gate::Key, " with a shorter key"),
+        (Gate::Headers, " with fewer or shorter headers"),
+        (Gate::Ratio, " with less compressible data"),
+    ];
+    let parts = Vec::from_iter(parts.into_iter().filter_map(part)).join(" and");
+    let has_total = limits().any(|limit| is_total(limit) || limit.gate == Gate::Frame);
+    let fewer = if has_total && facts.records > 1 {
+        ", in smaller batches"
+    } else {
+        ""
+    };
+    format!("Send smaller records{parts}{fewer}, or {larger}.")
+}
+
+/// Names the setting that raises a limit.
+fn setting_to_raise(limit: &Limit) -> String {
+    let in_rule = |rule: &str| format!("{} in {}", limit.gate.limit_key(), owner(rule));
+    match (&limit.member_limit, limit.gate, limit.source) {
+        (Some(MemberLimit::Writer), ..) => {
+            "max.request.size in the producer that writes retries and dead letters, together with \
+             families.members[].writer_max_request_size"
+                .to_owned()
+        }
+        (Some(MemberLimit::Rule(rule)), ..) => in_rule(rule),
+        (None, Gate::Frame, LimitSource::Broker) => {
+            "socket.request.max.bytes on the brokers".to_owned()
+        }
+        (None, Gate::Frame, _) => "listener.frame_bytes".to_owned(),
+        (None, _, LimitSource::Rule) => in_rule(limit.name.as_deref().unwrap_or(LIMITS)),
+        (None, _, LimitSource::Topic | LimitSource::Broker) => {
+            "the topic's max.message.bytes".to_owned()
+        }
+        (None, _, LimitSource::Segment) => "the topic's segment.bytes".to_owned(),
+        (None, _, LimitSource::Family) => {
+            "the limits of the retry and dead-letter topics (sizegate align)".to_owned()
+        }
+    }
+}
+
+/// Names the part of the configuration that sets the limits of a rule.
+fn owner(rule: &str) -> String {
+    if rule == LIMITS {
+        "the configuration's limits".to_owned()
+    } else {
+        format!("rule \"{}\"", truncated(rule.to_owned(), MAX_NAME_BYTES))
     }
 }
 
@@ -74,12 +153,7 @@ fn member_remedy(limit: &Limit) -> Option<String> {
                 .to_owned(),
         ),
         MemberLimit::Rule(rule) => {
-            let key = limit.gate.limit_key();
-            let owner = if **rule == *LIMITS {
-                "the configuration's limits".to_owned()
-            } else {
-                format!("rule \"{}\"", truncated(rule.to_string(), MAX_NAME_BYTES))
-            };
+            let (key, owner) = (limit.gate.limit_key(), owner(rule));
             Some(format!("Send less data, or ask an administrator to raise {key} in {owner}."))
         }
     }
@@ -98,11 +172,15 @@ fn frame_remedy(source: LimitSource, library: Option<Library>) -> String {
     )
 }
 
-/// Returns the remedy for the gates that limit a whole batch.
-fn batch_remedy(violation: &Violation, facts: &BatchFacts, library: Option<Library>) -> String {
+/// Returns the remedy for the gates that limit a whole batch. `larger` says which limits to raise.
+fn batch_remedy(
+    violation: &Violation,
+    facts: &BatchFacts,
+    library: Option<Library>,
+    larger: &str,
+) -> String {
     let limit = &violation.limit;
     let fewer = library.map_or(Library::FEWER_RECORDS_ANY, Library::fewer_records);
-    let larger = larger_limit(limit);
     if is_inflated_by_codec(facts, limit) {
         let plain = library.map_or(
             "Disable compression in the producer",

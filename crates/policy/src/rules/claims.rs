@@ -191,8 +191,21 @@ impl Policy {
 
     /// Like [`Policy::may_offload`], but ignores a rule that no producer reaches, because an earlier one applies to them all.
     pub(crate) fn offload_in_effect(&self, topic: &str) -> Option<&Offload> {
-        let is_decisive = |rule: &Rule| rule.offloading().is_some() || rule.clients.is_none();
-        self.first_claim_rule(topic, is_decisive)?.offloading()
+        self.deciding_rule(topic)?.offloading()
+    }
+
+    /// Returns the earlier rule that keeps every producer of a topic from reaching its offloading rule.
+    pub fn rule_before_offloading(&self, topic: &str) -> Option<&Rule> {
+        self.offloading_rule(topic)?;
+        self.deciding_rule(topic)
+            .filter(|rule| rule.offloading().is_none())
+    }
+
+    /// Returns the first rule that either offloads a topic or applies to all of its producers.
+    fn deciding_rule(&self, topic: &str) -> Option<&Rule> {
+        self.first_claim_rule(topic, |rule| {
+            rule.offloading().is_some() || rule.clients.is_none()
+        })
     }
 
     fn offloading_rule(&self, topic: &str) -> Option<&Rule> {

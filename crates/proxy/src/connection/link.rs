@@ -46,6 +46,23 @@ impl Link {
             .or_else(|| self.upstream.node_id(&self.ctx.shared))
     }
 
+    /// Tells the trace that a response is queued to its last byte.
+    #[inline]
+    pub(super) fn trace_response(&mut self, correlation_id: Option<i32>) {
+        if let Some(trace) = &mut self.out.trace {
+            trace.end_response(correlation_id, self.to_client.total_bytes());
+        }
+    }
+
+    /// Logs the traced requests that have ended.
+    #[cold]
+    pub(super) fn log_trace(&mut self) {
+        let node_id = self.node_id();
+        if let Some(trace) = &mut self.out.trace {
+            trace.log(&self.ctx.client, node_id, self.upstream.address());
+        }
+    }
+
     /// Learns the cluster and its brokers from a Metadata response, unless it belongs to another cluster.
     pub(super) fn learn(&mut self, head: MetadataHead) -> Result<(), Close> {
         self.upstream.learn(head, !self.handlers.sasl.is_used())

@@ -8,9 +8,10 @@ use sizegate_protocol::wire::probe;
 use uuid::Uuid;
 
 use super::in_flight::{Awaited, Expected, InFlight};
+use super::trace::Trace;
 use super::write_queue::WriteQueue;
 use crate::memory::budget::Lease;
-use crate::pipeline::{Outbox, Probe};
+use crate::pipeline::{Outbox, PartitionCounts, Probe};
 
 /// The output of the request side.
 #[derive(Default)]
@@ -19,6 +20,8 @@ pub(super) struct Outbound {
     pub in_flight: InFlight,
     /// Whether the broker is too old for a probe that asks for permissions.
     pub hides_permissions: bool,
+    /// The client's requests, while the log's level asks for them.
+    pub trace: Option<Box<Trace>>,
 }
 
 impl Outbound {
@@ -26,6 +29,12 @@ impl Outbound {
     #[inline]
     pub(super) fn expect(&mut self, head: &FrameHead, since: Instant, awaited: Awaited) {
         self.in_flight.push(Expected::new(head, since, awaited));
+    }
+
+    /// Estimates the memory of the requests that are listed.
+    pub(super) fn memory_bytes(&self) -> usize {
+        let traced_bytes = self.trace.as_ref().map_or(0, |trace| trace.memory_bytes());
+        self.in_flight.memory_bytes().saturating_add(traced_bytes)
     }
 
     fn send_probe(&mut self, head: FrameHead, frame: Vec<u8>, since: Instant, purpose: Probe) {
@@ -52,6 +61,18 @@ impl<S: Into<Awaited>> Outbox<S> for Outbound {
 
     fn reply(&mut self, head: &FrameHead, since: Instant, response: Bytes) {
         Self::expect(self, head, since, Awaited::Reply(response));
+    }
+
+    #[inline]
+    fn decide(
+        &mut self,
+        head: &FrameHead,
+        partitions: Option<PartitionCounts>,
+        client_waits: bool,
+    ) {
+        if let Some(trace) = &mut self.trace {
+            trace.decide(head, partitions, client_waits);
+        }
     }
 
     fn probe(&mut self, topics: &[&str], since: Instant, purpose: Probe) {

@@ -12,6 +12,7 @@ mod splitting;
 mod state;
 mod status;
 mod too_large;
+mod traced;
 
 use std::future::Future;
 use std::pin::Pin;
@@ -327,6 +328,7 @@ impl Requests {
                     self.stop(finish_reason(link), link)
                 }
                 State::Head { .. } | State::Peeking { .. } | State::Buffering(_) => {
+                    self.trace_frame(link);
                     if !self.forward_same_shape(link) && !self.start_frame(link)? {
                         break;
                     }
@@ -366,8 +368,11 @@ impl Requests {
 
     /// Forwards the leading Produce requests that take the fast path, in one piece. Returns whether there were any.
     fn forward_same_shape(&mut self, link: &mut Link) -> bool {
-        // Large and partial frames have a reservation or a read size to maintain.
-        if matches!(self.state, State::Buffering(_)) || self.input.expected_bytes > 0 {
+        // Large and partial frames have a reservation or a read size to maintain, and traced ones are followed one by one.
+        if matches!(self.state, State::Buffering(_))
+            || self.input.expected_bytes > 0
+            || link.out.trace.is_some()
+        {
             return false;
         }
         let produce = &mut link.handlers.produce;
@@ -562,6 +567,7 @@ impl Requests {
     fn stop(&mut self, close: Close, link: &mut Link) {
         // The consumer's next connection may arrive before this one is closed.
         link.handlers.fetch.on_disconnect(&link.ctx);
+        self.trace_unstarted(link);
         if let State::Passing {
             frame: Passed::Opaque,
             ..

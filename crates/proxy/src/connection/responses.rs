@@ -118,6 +118,9 @@ impl Responses {
         {
             count.increment();
             bytes.increase_by(frame.len());
+            if let Some(trace) = &mut link.out.trace {
+                trace.end_response_of(next.correlation_id, frame.len());
+            }
             in_flight.pop_stored(&mut stored);
             link.handlers
                 .produce
@@ -360,6 +363,7 @@ impl Responses {
         if !expected.is_repeatable {
             link.to_client.mark();
         }
+        link.trace_response(Some(expected.correlation_id));
         link.handlers.end_response(expected, &mut link.ctx);
         self.send_replies(link);
     }
@@ -371,6 +375,7 @@ impl Responses {
         {
             let response = link.handlers.on_reply(&mut expected, &mut link.ctx);
             link.to_client.push(response.unwrap_or_default());
+            link.trace_response(Some(expected.correlation_id));
             if !expected.is_repeatable {
                 link.to_client.mark();
             }

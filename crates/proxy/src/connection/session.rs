@@ -69,6 +69,7 @@ impl Session {
             Some(time) if awaits_responses => REPEATABLE_TIMEOUT.saturating_sub(time),
             _ => closing::LINGER,
         };
+        session.close_trace();
         session.release(&close);
         let client = closing::Side {
             stream: session.link.client,
@@ -130,6 +131,9 @@ impl Session {
                 .requests
                 .poll(cx, &mut self.link)
                 .and_then(|requests| Ok(self.responses.poll(cx, &mut self.link)? || requests));
+            if self.link.out.trace.is_some() {
+                self.link.log_trace();
+            }
             match progress {
                 Err(close) => return Poll::Ready(close),
                 Ok(true) => self.account(),
@@ -169,7 +173,7 @@ impl Session {
         }
         let state_bytes = total([
             topics.memory_bytes(),
-            link.out.in_flight.memory_bytes(),
+            link.out.memory_bytes(),
             self.requests.memory_bytes(),
             link.handlers.fetch.memory_bytes(),
             link.handlers.produce.memory_bytes(),
@@ -311,6 +315,15 @@ impl Session {
         let streamed_bytes = self.requests.streamed_produce_bytes();
         let streamed_bytes = streamed_bytes.filter(|_| out.in_flight.is_empty());
         close.blame_large_request(out.in_flight.unanswered_produce_bytes().or(streamed_bytes))
+    }
+
+    /// Logs the requests that stay unanswered.
+    fn close_trace(&mut self) {
+        self.requests.trace_unstarted(&mut self.link);
+        if let Some(trace) = &mut self.link.out.trace {
+            trace.close();
+            self.link.log_trace();
+        }
     }
 
     /// Drops all unfinished work and frees its memory, before the last bytes are flushed.

@@ -161,6 +161,11 @@ impl Upstream {
         }
     }
 
+    /// Returns the broker's address once the connection is open.
+    pub(super) const fn address(&self) -> Option<&HostPort> {
+        self.address.as_ref()
+    }
+
     /// Returns the socket once the connection is open.
     pub(super) const fn stream(&mut self) -> Option<&mut Stream> {
         match &mut self.connection {
@@ -218,6 +223,14 @@ impl Upstream {
             if !connected.is_substitute {
                 self.session.on_connected(&connected.address);
             }
+            tracing::debug!(
+                target: "sizegate::proxy::connected",
+                client = %ctx.client.address,
+                client_id = ctx.client.client_id_text(),
+                node_id = ctx.shared.cluster.node_id_at(&connected.address),
+                broker = %connected.address,
+                "connected to a broker"
+            );
             self.connection = Connection::Open(connected.stream);
             self.address = Some(connected.address);
             self.is_committed = !connected.is_substitute;

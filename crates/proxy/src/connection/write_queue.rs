@@ -55,10 +55,15 @@ impl WriteQueue {
         self.written
     }
 
+    /// Returns the total number of bytes that have been queued.
+    pub(super) const fn total_bytes(&self) -> u64 {
+        self.written.saturating_add(self.bytes as u64)
+    }
+
     /// Marks the bytes that are queued now.
     #[inline]
     pub(super) const fn mark(&mut self) {
-        self.marked = self.written.saturating_add(self.bytes as u64);
+        self.marked = self.total_bytes();
     }
 
     /// Returns whether any marked byte has not been written.

@@ -30,7 +30,9 @@ use super::state::{Acks, PendingProduce, Phase, Progress, Unbuffered};
 use super::steps::start_step;
 use crate::clock;
 use crate::memory::budget::Budget;
-use crate::pipeline::{Close, Context, Denials, Flow, Outbox, READ_BUFFER_BYTES, Request};
+use crate::pipeline::{
+    Close, Context, Denials, Flow, Outbox, PartitionCounts, READ_BUFFER_BYTES, Request,
+};
 
 /// A queued frame up to this size is copied, which costs less than keeping the worker's read buffer.
 const MAX_COPIED_BYTES: usize = READ_BUFFER_BYTES / 8;
@@ -142,6 +144,9 @@ impl ProduceHandler {
         let sent = self
             .evaluator
             .commit_streamed(*request.verdict, &ctx.client, &arrival);
+        let partitions = Some(sent.all().len()).filter(|count| *count > 0);
+        let partitions = partitions.map(|count| PartitionCounts::all(count, true));
+        out.decide(&request.head, partitions, broker_responds);
         if broker_responds {
             out.expect(&request.head, ctx.now, Some(ForwardedProduce::whole(sent)));
         }
@@ -210,7 +215,9 @@ impl ProduceHandler {
                 );
             }
         }
+        let partitions = PartitionCounts::all(contents.partitions.len(), is_forwarded);
         let refused = refuse_oversized(&ctx.shared, &ctx.client, &head, is_forwarded, contents);
+        out.decide(&head, Some(partitions), refused.is_some());
         ctx.client_kind.note(refused.is_some());
         match refused {
             None => {}

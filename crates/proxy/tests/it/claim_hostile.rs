@@ -46,8 +46,10 @@ fn batches_without_tickets_are_unchanged_between_redeemed_batches() {
         deletes.base_offset(10).build(),
         batch([ticket(), plain()]).base_offset(12).build(),
     ];
-    let sent: Vec<Bytes> = [&bearing[..1], &others, &bearing[1..]].concat();
+    let mut sent: Vec<Bytes> = [&bearing[..1], &others, &bearing[1..]].concat();
     *answer.lock().unwrap() = response(sent.concat().into());
+    // Some clients mishandle an empty batch, so a redeemed partition has none.
+    sent.remove(1);
     let fetched = eventually(HANG_TIMEOUT, "a response has all batches", || {
         // On a busy machine, the proxy may respond when it has redeemed only the first ticket.
         let fetched = batches(&fetch(&proxy.address().to_string()).expect("a response"));

@@ -3,7 +3,8 @@
 //! `tracing-appender` does not fit: it bounds lines instead of bytes, and if its queue is full at exit, it writes to standard
 //! output, which is often the same blocked pipe.
 //!
-//! Invariant: lines keep their order, and each run of dropped lines is reported once.
+//! Invariant: lines keep their order, and each run of dropped lines is reported once. The lines about single connections and
+//! requests never cause another line to be dropped.
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::collections::VecDeque;
@@ -16,6 +17,8 @@ use std::{mem, panic, thread};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use sizegate_protocol::count::Count as _;
 use sizegate_protocol::vocabulary::{LogFormat, LogLevel};
+use tracing::Metadata;
+use tracing_subscriber::fmt::MakeWriter;
 
 use super::{LevelHandle, LogError};
 
@@ -25,6 +28,9 @@ const MAX_QUEUED_BYTES: usize = 1 << 20;
 const CHUNK_BYTES: usize = 4096;
 /// The time that the queued lines have at exit.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The targets whose lines are dropped before any others.
+const MINOR_TARGETS: [&str; 2] = ["sizegate::proxy::connected", "sizegate::proxy::request"];
 
 /// The number of lines that this process has dropped.
 static DROPPED_LINES: AtomicU64 = AtomicU64::new(0);
@@ -63,7 +69,7 @@ impl QueuedStderr {
     /// # Errors
     /// `SIZEGATE_LOG` is invalid, or logging is already set up.
     pub fn init_log(&self, format: LogFormat, level: LogLevel) -> Result<LevelHandle, LogError> {
-        super::init_with(format, level, Arc::clone(&self.0))
+        super::init_with(format, level, Writers(Arc::clone(&self.0)))
     }
 
     /// Queues text that is not a log event, followed by a line end.
@@ -88,13 +94,72 @@ struct Queue {
 
 #[derive(Debug, Default)]
 struct State {
-    chunks: VecDeque<Vec<u8>>,
+    chunks: VecDeque<Chunk>,
     queued_bytes: usize,
     /// The lines that were dropped after the last chunk. New lines are dropped too until the queue is empty, so that a slow
     /// reader gets few gaps.
     dropped_lines: u64,
+    /// The same for minor lines, which leave room for the others meanwhile.
+    dropped_minor_lines: u64,
     /// Whether anything remains to be written or reported.
     is_busy: bool,
+}
+
+/// Consecutive lines of one priority.
+#[derive(Debug)]
+struct Chunk {
+    bytes: Vec<u8>,
+    lines: u64,
+    is_minor: bool,
+}
+
+impl State {
+    fn fits(&self, line: &[u8]) -> bool {
+        self.queued_bytes.saturating_add(line.len()) <= MAX_QUEUED_BYTES
+    }
+
+    fn append(&mut self, line: &[u8], is_minor: bool) {
+        self.queued_bytes.increase_by(line.len());
+        match self.chunks.back_mut() {
+            Some(chunk)
+                if chunk.is_minor == is_minor
+                    && chunk.bytes.len().saturating_add(line.len()) <= CHUNK_BYTES =>
+            {
+                chunk.bytes.reserve_exact(line.len());
+                chunk.bytes.extend_from_slice(line);
+                chunk.lines.increment();
+            }
+            _ => self.chunks.push_back(Chunk {
+                bytes: line.to_vec(),
+                lines: 1,
+                is_minor,
+            }),
+        }
+    }
+
+    /// Drops the newest minor lines until `line` fits, or until none is left.
+    fn make_room(&mut self, line: &[u8]) {
+        while !self.fits(line)
+            && let Some(at) = self.chunks.iter().rposition(|chunk| chunk.is_minor)
+            && let Some(chunk) = self.chunks.remove(at)
+        {
+            self.queued_bytes.decrease_by(chunk.bytes.len());
+            self.count_dropped(chunk.lines, true);
+        }
+    }
+
+    fn count_dropped(&mut self, lines: u64, is_minor: bool) {
+        if is_minor {
+            self.dropped_minor_lines.increase_by(lines);
+        } else {
+            self.dropped_lines.increase_by(lines);
+        }
+        DROPPED_LINES.fetch_add(lines, Ordering::Relaxed);
+    }
+
+    fn take_dropped(&mut self) -> u64 {
+        mem::take(&mut self.dropped_lines).saturating_add(mem::take(&mut self.dropped_minor_lines))
+    }
 }
 
 impl Queue {
@@ -106,22 +171,21 @@ impl Queue {
         Ok(queue)
     }
 
-    /// Queues a line, or drops it if the queue is full.
     fn push(&self, line: &[u8]) {
+        self.push_with(line, false);
+    }
+
+    /// Queues a line, or drops it if the queue is full.
+    fn push_with(&self, line: &[u8], is_minor: bool) {
         let mut state = self.state.lock();
-        let queued_bytes = state.queued_bytes.saturating_add(line.len());
-        if state.dropped_lines > 0 || queued_bytes > MAX_QUEUED_BYTES {
-            state.dropped_lines.increment();
-            DROPPED_LINES.fetch_add(1, Ordering::Relaxed);
+        let is_in_gap = state.dropped_lines > 0 || (is_minor && state.dropped_minor_lines > 0);
+        if !is_minor && !is_in_gap {
+            state.make_room(line);
+        }
+        if is_in_gap || !state.fits(line) {
+            state.count_dropped(1, is_minor);
         } else {
-            state.queued_bytes = queued_bytes;
-            match state.chunks.back_mut() {
-                Some(chunk) if chunk.len().saturating_add(line.len()) <= CHUNK_BYTES => {
-                    chunk.reserve_exact(line.len());
-                    chunk.extend_from_slice(line);
-                }
-                _ => state.chunks.push_back(line.to_vec()),
-            }
+            state.append(line, is_minor);
         }
         state.is_busy = true;
         drop(state);
@@ -131,11 +195,11 @@ impl Queue {
     fn write_forever(&self, mut output: impl Write) {
         let mut state = self.state.lock();
         loop {
-            if let Some(chunk) = state.chunks.pop_front() {
+            if let Some(Chunk { bytes: chunk, .. }) = state.chunks.pop_front() {
                 state.queued_bytes = state.queued_bytes.saturating_sub(chunk.len());
                 // A full disk or a closed pipe cannot be reported anywhere.
                 let _ = MutexGuard::unlocked(&mut state, || output.write_all(&chunk));
-            } else if let count @ 1.. = mem::take(&mut state.dropped_lines) {
+            } else if let count @ 1.. = state.take_dropped() {
                 MutexGuard::unlocked(&mut state, || report_dropped(count));
             } else {
                 state.is_busy = false;
@@ -161,10 +225,36 @@ fn report_dropped(count: u64) {
     );
 }
 
+/// The subscriber's access to the queue.
+struct Writers(Arc<Queue>);
+
+struct LineWriter<'a> {
+    queue: &'a Queue,
+    is_minor: bool,
+}
+
+impl<'a> MakeWriter<'a> for Writers {
+    type Writer = LineWriter<'a>;
+
+    fn make_writer(&'a self) -> LineWriter<'a> {
+        LineWriter {
+            queue: &self.0,
+            is_minor: false,
+        }
+    }
+
+    fn make_writer_for(&'a self, event: &Metadata<'_>) -> LineWriter<'a> {
+        LineWriter {
+            queue: &self.0,
+            is_minor: MINOR_TARGETS.contains(&event.target()),
+        }
+    }
+}
+
 /// The subscriber writes each event with one call.
-impl Write for &Queue {
+impl Write for LineWriter<'_> {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        self.push(line);
+        self.queue.push_with(line, self.is_minor);
         Ok(line.len())
     }
 
@@ -208,6 +298,23 @@ mod tests {
         queue.push(b"");
         let state = queue.state.lock();
         assert_eq!((state.queued_bytes, state.dropped_lines), (1 << 20, 2));
+    }
+
+    #[test]
+    fn minor_lines_give_up_all_of_their_room_to_the_others() {
+        let (queue, total) = (Queue::default(), MAX_QUEUED_BYTES / 128);
+        (0..=total).for_each(|_| queue.push_with(&[b'm'; 128], true));
+        for index in 0..total {
+            queue.push(numbered(index).as_bytes());
+            queue.push_with(&[b'm'; 128], true);
+        }
+        let state = queue.state.lock();
+        assert_eq!(
+            (state.dropped_lines, state.dropped_minor_lines),
+            (0, 2 * total as u64 + 1)
+        );
+        let queued = state.chunks.iter().flat_map(|chunk| chunk.bytes.clone());
+        assert!(queued.eq(String::from_iter((0..total).map(numbered)).bytes()));
     }
 
     #[test]

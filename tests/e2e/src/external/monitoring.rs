@@ -8,3 +8,4 @@ pub(crate) mod lingering;
 pub(crate) mod metrics;
 pub(crate) mod refusal_topic;
 pub(crate) mod replicas;
+mod request_log;

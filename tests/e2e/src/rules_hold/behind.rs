@@ -226,8 +226,8 @@ fn a_rule_is_enforced_on_a_newly_added_partition() {
                 );
             }
         }
-        // With `acks=0`, a refusal closes the connection, as it does on a broker. The other partition's batch is still
-        // stored.
+        // With `acks=0`, an error other than a size refusal closes the connection, as it does on a broker. Here that is the
+        // unknown partition. The other partition's batch is still stored.
         let parts = [Part::at(&topic, 7, large()), Part::at(&topic, 8, small())];
         new.send_produce(version, 0, &parts);
         assert_eq!(new.read_frame(), Err(ErrorKind::Closed));

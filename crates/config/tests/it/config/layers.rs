@@ -86,8 +86,8 @@ fn the_missing_bootstrap_servers_error_lists_the_three_ways_to_set_them() {
     .expect_err("bootstrap servers should be required");
     assert_eq!(
         errors.to_string(),
-        "cluster.bootstrap_servers: is missing: name the Kafka brokers, such as `bootstrap_servers: [kafka-1:9092]` (or \
-         --bootstrap-servers, or SIZEGATE__CLUSTER__BOOTSTRAP_SERVERS)"
+        "cluster.bootstrap_servers: is missing: no configuration file was given: name one with --config FILE. Without a file, \
+         name the Kafka brokers with --bootstrap-servers or SIZEGATE__CLUSTER__BOOTSTRAP_SERVERS"
     );
 }
 

@@ -14,7 +14,7 @@ use super::table::{Means, Suspect, TABLE};
 use crate::Library;
 use crate::explain::Question;
 use crate::explain::clients::{library_of, program_of};
-use crate::refusal::MAX_TOPIC_NAME_BYTES;
+use crate::refusal::{MAX_TEXT_BYTES, MAX_TOPIC_NAME_BYTES};
 
 /// The maximum length of a message with its log fields.
 const MAX_MESSAGE_BYTES: usize = 2048;
@@ -35,6 +35,10 @@ labelled! {
         Sequenced = "sequenced", NotDiverted = "not_diverted", Divertible = "divertible", Misspelt = "misspelt",
     }
 }
+
+/// The first words of sizegate's own messages.
+static OWN_START: LazyLock<Option<Regex>> =
+    LazyLock::new(|| Regex::new("sizegate(refused|would|diverted|forwarded)").ok());
 
 static COMPILED: LazyLock<Vec<(Regex, Means)>> = LazyLock::new(|| {
     let compile = |(pattern, means): &(&str, Means)| {
@@ -222,7 +226,7 @@ pub(super) fn find(text: &str, topic: &str) -> Option<Found> {
             found.add(regex, earlier.or_else(|| regex.captures(&text)).as_ref());
         }
     }
-    found.identify(&text, libraries, topic);
+    found.identify(&without_advice(&text), libraries, topic);
     if suspects.contains(&Suspect::Program) {
         found.setting = size_setting(&text);
     }
@@ -256,10 +260,28 @@ fn size_setting(text: &[u8]) -> Option<String> {
 
 /// Returns the length of a message without any later message of sizegate, whose fields are not its own.
 fn own_bytes(message: &[u8]) -> usize {
-    static NEXT: LazyLock<Option<Regex>> =
-        LazyLock::new(|| Regex::new("sizegate(refused|would|diverted|forwarded)").ok());
-    let next = NEXT.as_ref().and_then(|regex| regex.find_at(message, 1));
+    let next = OWN_START
+        .as_ref()
+        .and_then(|regex| regex.find_at(message, 1));
     next.map_or(message.len(), |next| next.start())
+}
+
+/// Removes sizegate's messages up to their fields. Their advice names clients and settings, which are no sign of the sender.
+fn without_advice(text: &[u8]) -> Vec<u8> {
+    const FIRST_FIELD: &[u8] = b"gate=";
+    let (mut kept, mut rest) = (Vec::new(), text);
+    while let Some(start) = OWN_START.as_ref().and_then(|regex| regex.find(rest))
+        && let Some((before, message)) = rest.split_at_checked(start.start())
+    {
+        kept.extend_from_slice(before);
+        let mut places = message.windows(FIRST_FIELD.len()).take(MAX_TEXT_BYTES);
+        let end = places.position(|place| place == FIRST_FIELD);
+        rest = message
+            .get(end.unwrap_or(MAX_TEXT_BYTES)..)
+            .unwrap_or_default();
+    }
+    kept.extend_from_slice(rest);
+    kept
 }
 
 /// Returns the library that a client uses, if it is known.
@@ -296,9 +318,6 @@ fn normalise(text: &str) -> String {
         (r"\", ""),
         ("\":", "="),
         ("\"", ""),
-        // The advice of sizegate 0.4 for an unknown client lists several, which are not signs of any.
-        (";librdkafka:message.max.bytes;", ""),
-        ("kafkajs:splitthe", ""),
     ];
     escapes
         .into_iter()

@@ -270,3 +270,19 @@ fn a_failure_of_the_side_topic_or_of_memory_does_not_loosen_the_rule() {
         assert!(!assert_says(&text, words).contains("record_bytes"));
     }
 }
+
+#[test]
+fn advice_that_names_a_client_does_not_identify_the_sender() {
+    let limit = limit(Gate::Batch, LimitSource::Topic, None);
+    let text = refusal(Enforcement::Refused, limit, 2_000_061, &[200; 10_000]).text;
+    assert!(text.contains("such as kafka-go"), "{text}");
+    let cut = &text[..text.find(" [gate=").unwrap()];
+    for text in [&format!("message=\"{text}\" client_id=checkout"), cut] {
+        assert_eq!(diagnosed(text).question.client, None, "{text}");
+    }
+    let with_sign = format!("KafkaJSProtocolError in kafkajs: {text}");
+    assert_eq!(
+        diagnosed(&with_sign).question.client.as_deref(),
+        Some("kafkajs")
+    );
+}

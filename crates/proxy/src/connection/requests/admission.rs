@@ -80,5 +80,6 @@ pub(super) fn on_probed(link: &mut Link) -> Result<(), Close> {
 fn release(link: &mut Link) {
     if let Some(response) = link.handlers.sasl.release() {
         link.to_client.push(response);
+        link.trace_response(None);
     }
 }

@@ -36,6 +36,8 @@ pub(super) struct Input {
     pub expected_bytes: usize,
     /// Whether the socket has returned `Pending` in this poll, so that new bytes will wake the task.
     pub is_exhausted: bool,
+    /// Whether the frame at the start of `bytes` is listed in the connection's trace.
+    pub is_traced: bool,
     /// The request that is being split. `bytes` then receives its parts.
     pub splitting: Option<Box<Splitting>>,
 }
@@ -44,6 +46,7 @@ impl Input {
     /// Removes and returns up to `max_bytes`.
     pub(super) fn take(&mut self, max_bytes: usize) -> Bytes {
         let length = max_bytes.min(self.bytes.len());
+        self.is_traced = false;
         self.bytes.split_to(length).freeze()
     }
 

@@ -73,7 +73,11 @@ impl Requests {
             .expect(&head, link.ctx.now, Awaited::PartsStart { acks });
         self.input.splitting = Some(Splitting::new(head, &start, input, to_usize(limit_bytes)));
         link.handlers.produce.set_split(Some(acks));
+        if let Some(trace) = &mut link.out.trace {
+            trace.begin_parts();
+        }
         self.input.bytes.clear();
+        self.input.is_traced = false;
         (self.input.is_exhausted, self.state) = (false, State::default());
         Some(true)
     }
@@ -93,6 +97,9 @@ impl Requests {
             .expect(&splitting.head, link.ctx.now, Awaited::PartsEnd);
         self.input.allocated_bytes = splitting.received.capacity();
         self.input.bytes = splitting.received;
+        if let Some(trace) = &mut link.out.trace {
+            trace.end_parts(&splitting.head, link.handlers.produce.client_waits());
+        }
         link.handlers.produce.set_split(None);
     }
 

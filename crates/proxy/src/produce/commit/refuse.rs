@@ -6,7 +6,7 @@ use std::time::Instant;
 use sizegate_policy::{
     CodecRule, EXEMPT_MEMBER, Enforcement, LoopDetector, Refusal, RefusedCodec, ResendKey, Size,
     TopicPartition, Violation, describe_other_limits, is_record_at_fault, java, offloading_remedy,
-    producer_codec_setting, too_large_to_offload,
+    producer_codec_setting, remedy_for_all_limits, too_large_to_offload,
 };
 use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::error_code::{INVALID_RECORD, NOT_ENOUGH_REPLICAS};
@@ -264,6 +264,10 @@ impl Evaluator {
                         Some(own) => format!("{remedy} {own}"),
                         None => remedy,
                     });
+                let is_refusal =
+                    matches!(enforcement, Enforcement::Refused | Enforcement::Observed);
+                let joint = || joint_remedy(measured, &violation, client).filter(|_| is_refusal);
+                let remedy = remedy.or_else(joint);
                 return shared.refusal(topic, *facts, batch, violation, enforcement, remedy);
             }
         };
@@ -372,6 +376,18 @@ impl Evaluator {
                 .is_some_and(|s| LoopDetector::is_old_java(&s.name, &s.version));
         self.loops.is_loop(key, now, is_old_java)
     }
+}
+
+/// Returns the remedy for a batch that exceeds several limits, unless its rule has a remedy of its own.
+fn joint_remedy(measured: &Measured, violation: &Violation, client: &ClientInfo) -> Option<String> {
+    let (policy, learned) = (&measured.topic.policy, measured.topic.learned());
+    let remedy = remedy_for_all_limits(
+        policy,
+        (violation, &measured.facts),
+        [learned.own, learned.family],
+        (client.library(), client.framework()),
+    );
+    remedy.filter(|_| policy.remedy.is_none())
 }
 
 fn error_code_of(

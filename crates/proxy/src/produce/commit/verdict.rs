@@ -4,6 +4,7 @@ use std::collections::HashMap;
 
 use bytes::Bytes;
 use sizegate_policy::RequestArrival;
+use sizegate_protocol::count::Count as _;
 use sizegate_protocol::error_code::INVALID_RECORD;
 use sizegate_protocol::inspect::Proof;
 use sizegate_protocol::vocabulary::Action;
@@ -15,11 +16,11 @@ use super::counting::may_linger;
 use super::refuse::measure_for_message;
 use super::rewritten::Place;
 use crate::client::ClientInfo;
-use crate::pipeline::Context;
+use crate::pipeline::{Context, PartitionCounts};
 use crate::produce::evaluate::{FIRST_BATCH_VERSION, apply_frame_limit};
 use crate::produce::evaluator::Evaluator;
 use crate::produce::response::{ForwardedTally, RefusedPartition, Reply, SentBatches};
-use crate::produce::state::{Attempt, Evaluated, FrameLimit, Outcome, Progress};
+use crate::produce::state::{Attempt, Evaluated, FrameLimit, Moved, Outcome, Progress};
 use crate::report::ReceivedBatch;
 
 /// The final decision on a Produce request.
@@ -33,6 +34,7 @@ pub(crate) struct Verdict {
     pub reply: Option<Box<Reply>>,
     /// A batch has an error that is not a refusal, so only the response reports it.
     pub has_unreported_error: bool,
+    pub partitions: PartitionCounts,
 }
 
 /// The part of a request that is forwarded to the broker.
@@ -124,6 +126,7 @@ impl Evaluator {
             if let Some(measured) = outcome.measured().filter(|_| may_linger) {
                 self.watch_linger(measured, client);
             }
+            count_partition(&mut totals.verdict.partitions, &outcome);
             let at = Place {
                 head,
                 frame,
@@ -338,4 +341,18 @@ impl Evaluator {
                 .map(std::slice::from_ref)
         })
     }
+}
+
+#[inline]
+fn count_partition(counts: &mut PartitionCounts, outcome: &Outcome) {
+    let count = match outcome {
+        Outcome::Rewritten(rewrite) => match rewrite.moved {
+            Moved::Nothing => &mut counts.forwarded,
+            Moved::Records(_) => &mut counts.diverted,
+            Moved::Values(_) => &mut counts.offloaded,
+        },
+        _ if outcome.is_refused() => &mut counts.refused,
+        _ => &mut counts.forwarded,
+    };
+    count.increment();
 }

@@ -34,6 +34,7 @@ impl ProduceHandler {
             mut sent,
             reply,
             has_unreported_error,
+            partitions,
         } = verdict;
         sent.forget_unknown(MAX_UNKNOWN_SENT);
         let is_forwarded = !matches!(forward, Forward::Nothing);
@@ -43,6 +44,7 @@ impl ProduceHandler {
             Forward::Nothing => {}
         }
         let acks = self.evaluator.acks();
+        out.decide(head, Some(partitions), acks.client_waits());
         self.has_failed_part |= has_unreported_error && acks == Acks::NoneInParts;
         match reply {
             mut reply if !acks.broker_responds() => {

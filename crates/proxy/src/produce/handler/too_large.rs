@@ -83,6 +83,11 @@ impl ProduceHandler {
         self.evaluator.set_split(split);
     }
 
+    /// Returns whether the client waits for a response to the request that was evaluated last.
+    pub(crate) fn client_waits(&self) -> bool {
+        self.evaluator.acks().client_waits()
+    }
+
     /// Returns whether the connection must end after the current request, because a part with `acks=0` has failed.
     pub(crate) const fn has_failed_part(&self) -> bool {
         self.has_failed_part

@@ -95,6 +95,7 @@ impl Cluster {
         });
         let brokers = 0..self.world.scenario.brokers;
         scripted::Cluster {
+            id: Some("scripted".to_owned()),
             address: broker_address(0),
             nodes: brokers
                 .map(|broker| (broker as i32, broker_address(broker)))

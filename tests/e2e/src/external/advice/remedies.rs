@@ -9,7 +9,7 @@ use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::kafka::{PLAIN_USER, SCRAM_256_USER};
 use sizegate_test_support::{
     Connection, Kafka, KafkaOptions, LATEST_KAFKA, Part, Program, Record, Sizegate, Topic, batch,
-    eventually, http,
+    command, eventually, http,
 };
 
 const HANG_TIMEOUT: Duration = Duration::from_secs(120);
@@ -503,6 +503,41 @@ fn following_a_refusals_remedy_gets_the_record_accepted() {
     assert_eq!(kafkajs("0:6000,0:6000"), 0);
 }
 
+/// Sends a record that exceeds both a dead-letter topic's limit and the limit of that topic's writer.
+#[test]
+fn each_remedy_for_two_exceeded_limits_gets_the_record_accepted() {
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    let main = kafka.topic("payments", 1, &[]).name;
+    let dead_letters = kafka.create_topic(&format!("{main}-dlt"), 1, 1, &[]).name;
+    let family = |writer: &str| {
+        format!("families: {{members: [{{main: {main}, dead_letter: [{dead_letters}]{writer}}}]}}")
+    };
+    let send = |yaml: &str, bytes: usize, codec: &str| {
+        let case = format!("{main}|{bytes}|||1|hex|compression.type={codec}");
+        java(&Sizegate::start(kafka, yaml), &[case])
+            .only("case", 0)
+            .clone()
+    };
+    let refused = send(&family(""), 1_000_000, "none");
+    let text = refused["text"].as_str().unwrap();
+    let remedy = "Send smaller records, or raise all of these: the limits of the retry and dead-letter topics (sizegate align); \
+                  max.request.size in the producer that writes retries and dead letters, together with \
+                  families.members[].writer_max_request_size. It also exceeds the estimate limit";
+    assert!(text.contains(remedy), "{text}");
+    assert_eq!(send(&family(""), 950_000, "none")["ok"], true);
+    // Neither compression nor one of the two raises is enough, so the refusal is right not to offer them.
+    assert_eq!(send(&family(""), 1_000_000, "gzip")["ok"], false);
+    let cluster = format!(
+        "cluster: {{bootstrap_servers: ['{}']}}\n",
+        kafka.bootstrap()
+    );
+    let aligned = command::sizegate(&["align", "--apply"], &(cluster + &family("")));
+    assert!(aligned.out.contains(&dead_letters), "{aligned:?}");
+    assert_eq!(send(&family(""), 1_000_000, "none")["ok"], false);
+    let raised = family(", writer_max_request_size: 2MiB");
+    assert_eq!(send(&raised, 1_000_000, "none")["ok"], true);
+}
+
 /// Returns the response of the explain API, or `None` if the proxy does not know the topic yet.
 fn explained(sizegate: &Sizegate, question: &Value) -> Option<Value> {
     let (status, body) = http::request(
@@ -553,10 +588,10 @@ fn applying_the_settings_that_explain_advises_gets_the_record_accepted() {
             format!("{name}|5000000|||1|random|{}", both.replace('\n', ",")),
         ],
     );
-    let fates: Vec<bool> = (0..4)
+    let fates: Vec<bool> = (0..5)
         .map(|at| seen.only("case", at)["ok"] == true)
         .collect();
-    assert_eq!(fates, [false, true, false, true], "{seen:?}");
+    assert_eq!(fates, [false, true, false, true, true], "{seen:?}");
     let own = command(
         0,
         &json!({"topic": name, "value_bytes": 1_500_000, "client": "librdkafka"}),

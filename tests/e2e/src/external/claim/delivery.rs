@@ -5,8 +5,10 @@ mod lifecycle;
 mod ordering;
 mod progress;
 mod proof;
+mod read_ahead;
 mod redemption;
 mod released;
+mod shapes;
 mod share_groups;
 mod store_variants;
 
@@ -158,7 +160,9 @@ pub(crate) fn decode(mut records: Bytes, from: i64) -> (Vec<Received>, i64) {
     {
         let bytes = records.split_to(header.wire_bytes() as usize);
         next = next.max(header.base_offset + i64::from(header.last_offset_delta) + 1);
-        if header.records_count == 0 {
+        // A filler's only record precedes the requested offset.
+        let is_filler = header.records_count == 1 && header.base_offset < from;
+        if header.records_count == 0 || header.is_control() || is_filler {
             continue;
         }
         let batch = OpenBatch::open(&bytes, u64::MAX, &mut Decoders::new()).unwrap();

@@ -5,6 +5,7 @@
 use serde_json::{Value, json};
 use sizegate_test_support::command::{CommandOutput, kafka_tool};
 use sizegate_test_support::kafka::SCRAM_256_USER;
+use sizegate_test_support::process::new_dir;
 use sizegate_test_support::sizegate::program;
 use sizegate_test_support::{
     Connection, Kafka, KafkaOptions, LATEST_KAFKA, Part, Sizegate, batch_of_bytes, command,
@@ -220,6 +221,33 @@ fn align_plans_for_the_ticket_size_if_the_main_topic_offloads(kafka: &Kafka) {
         vec!["loans-dlt".to_owned()],
     );
     assert!(found.contains(&inline), "{found:?}");
+
+    // An earlier rule keeps a topic from the offloading rule that lists it.
+    let preceded = |topic: &str| {
+        let earlier = format!(
+            "rules: [{{name: earlier, topics: [{topic}], limits: {{record_bytes: 1MiB}}}}, "
+        );
+        let store = format!("file://{}", new_dir("claims").display());
+        yaml("[loans, loans-dlt]", true)
+            .replace("rules: [", &earlier)
+            .replace("file:///nowhere", &store)
+    };
+    let found = findings(&command::sizegate(
+        &["check", "--cluster", "--output", "json"],
+        &preceded("loans-dlt"),
+    ));
+    assert!(found.contains(&inline), "{found:?}");
+    for topic in ["loans", "loans-dlt"] {
+        kafka.create_topic(&format!("{topic}.claim.missing"), 1, 1, &[]);
+    }
+    let doctor = command::sizegate(&["claim", "doctor"], &preceded("loans"));
+    assert!(
+        doctor
+            .out
+            .contains("loans: only redeemed, because the rule \"earlier\" precedes"),
+        "{doctor:?}"
+    );
+    assert_eq!(doctor.code, 0, "{doctor:?}");
 }
 
 fn findings(ran: &CommandOutput) -> Vec<(String, Vec<String>)> {

@@ -11,6 +11,7 @@ use kafka_protocol::messages::{
 };
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::admin::{fetch_stored, init_producer_id};
+use sizegate_test_support::batch::Batch;
 use sizegate_test_support::client::{produce_request, responses, text};
 use sizegate_test_support::{
     Connection, KAFKA_VERSIONS, Kafka, LATEST_KAFKA, Part, Record, Response, Sizegate, Topic,
@@ -470,7 +471,7 @@ fn a_transaction_with_a_refusal_is_aborted_and_the_next_one_commits() {
 const CONCURRENT_TRANSACTIONS: i16 = 51;
 
 /// A minimal transactional producer that sends all of its requests through the proxy.
-struct Transactions {
+pub(crate) struct Transactions {
     connection: Connection,
     id: String,
     version: i16,
@@ -481,7 +482,7 @@ struct Transactions {
 }
 
 impl Transactions {
-    fn begin(sizegate: &Sizegate, version: i16, topic: Topic) -> Self {
+    pub(crate) fn begin(sizegate: &Sizegate, version: i16, topic: Topic) -> Self {
         let mut connection = Connection::open(sizegate.bootstrap());
         let id = unique("tx");
         let producer = eventually(
@@ -515,6 +516,11 @@ impl Transactions {
     }
 
     fn produce(&mut self, bytes: usize) -> Response {
+        self.send(batch_of_bytes(bytes), 1)
+    }
+
+    /// Sends a batch of `count` records in the current transaction.
+    pub(crate) fn send(&mut self, batch: Batch, count: i32) -> Response {
         // Since Produce version 12, the broker adds the partition to the transaction itself.
         if !self.is_begun && self.version < 12 {
             let entry = AddPartitionsToTxnTopic::default()
@@ -538,7 +544,7 @@ impl Transactions {
             );
         }
         self.is_begun = true;
-        let records: Bytes = batch_of_bytes(bytes)
+        let records: Bytes = batch
             .transactional()
             .producer(self.producer.0, self.producer.1, self.sequence)
             .build();
@@ -553,12 +559,12 @@ impl Transactions {
             },
         );
         if response.code == 0 {
-            self.sequence += 1;
+            self.sequence += count;
         }
         response
     }
 
-    fn end(&mut self, is_commit: bool) -> i16 {
+    pub(crate) fn end(&mut self, is_commit: bool) -> i16 {
         let request = EndTxnRequest::default()
             .with_transactional_id(TransactionalId(text(&self.id)))
             .with_producer_id(self.producer.0.into())

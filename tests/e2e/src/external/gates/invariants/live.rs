@@ -200,19 +200,21 @@ fn a_rule_applies_to_open_connections_while_describe_is_revoked_and_restored() {
         }
     };
     settle(0);
+    // No client uses this topic, so only the control plane can learn of it.
+    let unused = kafka.topic("unused", 1, &[]);
     let sees = |is_seen: bool| {
         eventually(
             HANG_TIMEOUT,
             &format!("the control plane can read the topics: {is_seen}"),
             || {
-                let (_, body) = sizegate.get("/readyz");
-                (body.contains("cannot be read") != is_seen).then_some(())
+                let (_, body) = sizegate.get("/api/v1/topics");
+                (body.contains(&unused.name) == is_seen).then_some(())
             },
         );
     };
+    sees(true);
     deny_describe(&kafka, true);
-    // The control plane keeps its DescribeConfigs permission, so `/readyz` may not report the denial. Check the
-    // responses to Produce requests instead.
+    sees(false);
     settle(0);
     admin::create_partitions(&kafka.node(1), &topic.name, 2);
     settle(1);

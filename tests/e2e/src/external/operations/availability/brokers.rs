@@ -86,7 +86,10 @@ fn a_bootstrap_server_that_answers_only_api_versions_does_not_hide_a_sasl_listen
 #[test]
 fn a_controller_is_not_a_usable_broker() {
     let sizegate = Sizegate::builder(&secured_kafka().controllers()).start_unready();
-    becomes_unready(&sizegate, "have no version of Metadata in common");
+    becomes_unready(
+        &sizegate,
+        "have no version of Metadata in common: this is probably a controller's port",
+    );
 }
 
 #[test]

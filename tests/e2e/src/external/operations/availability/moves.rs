@@ -195,12 +195,16 @@ fn the_guide_moves_the_clients_and_keeps_mirrored_tickets_redeemable() {
         .replace("[scans]", &format!("[{scans}]"));
     let first = world.replica(&world.name.bootstrap(), "");
     let mirrored = world.clients(&first).stop();
-    // Copy the stored batches unchanged, as a mirror between the brokers does with their records.
+    // Copy the stored records unchanged, as a mirror between the brokers does.
     let mut stored = admin::fetch_stored(&old.bootstrap(), scans, 0, 1 << 20);
     while !stored.is_empty() {
         let length = i32::from_be_bytes(stored[8..12].try_into().unwrap());
         let mut batch = stored.split_to(12 + length as usize).to_vec();
         batch[..8].fill(0);
+        // The new cluster gives the same producer ids to other producers.
+        batch[43..57].fill(0xff);
+        let crc = crc32c::crc32c(&batch[21..]);
+        batch[17..21].copy_from_slice(&crc.to_be_bytes());
         let part = Part::new(&world.scans[1], batch.into());
         let response = Connection::open(new.bootstrap()).produce(9, -1, &[part]);
         assert_eq!(response[0].code, 0, "{response:?}");
@@ -238,7 +242,7 @@ fn the_guide_moves_the_clients_and_keeps_mirrored_tickets_redeemable() {
                 moved += world.clients(&restarted).stop();
                 world.assert_redeems(&restarted, moved);
             }
-            "Changes that sizegate cannot notice" => {}
+            "Moving to another cluster" | "Changes that sizegate cannot notice" => {}
             _ => step.unknown(),
         }
     }

@@ -299,6 +299,11 @@ fn broker_certificates_that_other_clients_accept_work_once_reissued_as_advised()
         ),
         (MAKE_VERSION_1, "ca.pem", "is X.509 version 1"),
         (
+            "openssl x509 -req -sha1 -in server.csr -CA ca.pem -CAkey ca.key -days 30 -extfile <(echo subjectAltName=DNS:localhost) -out server.pem",
+            "ca.pem",
+            "is signed with an unsupported algorithm, usually SHA-1",
+        ),
+        (
             "openssl req -x509 -key server.key -subj /CN=localhost -days 30 -addext subjectAltName=DNS:localhost -out server.pem",
             "server.pem",
             "is marked as a CA",
@@ -312,7 +317,10 @@ fn broker_certificates_that_other_clients_accept_work_once_reissued_as_advised()
                 .to_owned();
             error.contains(cause).then_some(error)
         });
-        assert!(!error.contains("server_name"), "{error}");
+        assert!(
+            !error.contains("server_name") && !error.contains("Context {"),
+            "{error}"
+        );
         folder.shell(&advised_commands(&error)[0].replace("HOST", "localhost"));
         let yaml = check(ca_file);
         eventually(HANG_TIMEOUT, "the reissued certificate is accepted", || {

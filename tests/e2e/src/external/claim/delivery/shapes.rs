@@ -1,0 +1,292 @@
+//! Reads every shape that redeeming can give a partition with ten default clients, all at once through one proxy.
+
+mod log;
+
+use std::collections::HashMap;
+use std::time::{Duration, Instant};
+
+use serde_json::Value as Json;
+use sizegate_test_support::programs::Running;
+use sizegate_test_support::{Kafka, KafkaOptions, LATEST_KAFKA, Program, admin, eventually};
+
+use self::log::Entry::{self, Aborted, Committed, Emptied, Gap, Plain};
+use self::log::Kind::{Erased, Held, Lost, Passed, Small, Value};
+use self::log::{Delivered, Log, Site};
+use super::HANG_TIMEOUT;
+
+const SMALL: Entry = Plain(&[Small]);
+const VALUE: Entry = Plain(&[Value]);
+const ERASED: Entry = Plain(&[Erased]);
+const LOST: Entry = Plain(&[Lost]);
+const HELD: Entry = Plain(&[Held]);
+
+/// The shapes that are read with each client's default isolation level.
+const SHAPES: &[(&str, &[Entry])] = &[
+    ("cut", &[Plain(&[Small, Value, Value, Small, Value, Small])]),
+    (
+        "held",
+        &[SMALL, ERASED, Plain(&[Small, Held, Small]), SMALL],
+    ),
+    ("held-after-skipped", &[SMALL, ERASED, HELD, SMALL]),
+    ("skipped-first", &[ERASED, SMALL]),
+    ("skipped-only", &[LOST]),
+    ("skipped-middle", &[SMALL, SMALL, SMALL, ERASED, SMALL]),
+    ("skipped-adjacent", &[SMALL, LOST, ERASED, VALUE, SMALL]),
+    ("skipped-last", &[SMALL, SMALL, ERASED, LOST]),
+    (
+        "skipped-in-batch",
+        &[Plain(&[Erased, Small, Lost, Value, Erased])],
+    ),
+    (
+        "passed",
+        &[SMALL, Plain(&[Passed]), SMALL, Plain(&[Passed])],
+    ),
+    ("gaps", &[SMALL, Gap, VALUE, Gap, ERASED, SMALL]),
+    ("gap-last", &[SMALL, Gap, ERASED, ERASED]),
+    ("emptied", &[SMALL, SMALL, Emptied, HELD, SMALL]),
+];
+
+/// The shapes that are read at both isolation levels.
+const TRANSACTIONS: &[(&str, &[Entry])] = &[
+    (
+        "aborted",
+        &[
+            SMALL,
+            Aborted(&[Small, Value, Erased]),
+            Committed(&[Value, Erased]),
+            Aborted(&[Erased]),
+            SMALL,
+        ],
+    ),
+    (
+        "marker-last",
+        &[SMALL, Aborted(&[Value]), Committed(&[Erased])],
+    ),
+];
+
+const CLIENTS: [&str; 10] = [
+    "java",
+    "librdkafka",
+    "kafka-python",
+    "aiokafka",
+    "kafkajs",
+    "platformatic",
+    "franz-go",
+    "kafka-go",
+    "sarama",
+    "rskafka",
+];
+
+/// The exemptions. The test confirms that these clients have the same faults when they read from the broker.
+const DELIVERS_MARKERS: [&str; 1] = ["kafka-go"];
+const IGNORES_ISOLATION: [&str; 2] = ["kafka-go", "rskafka"];
+/// rskafka never passes a transaction marker at the end of a partition, and fetches it in a loop from any broker.
+const LOOPS_AT_MARKER: (&str, &str) = ("rskafka", "marker-last");
+
+/// The time for which the Fetch requests of waiting consumers are counted.
+const QUIET_TIME: Duration = Duration::from_secs(3);
+/// No client waits less than 250 ms for a response by default.
+const MAX_FETCHES_PER_SECOND: f64 = 6.0;
+
+/// One topic, and the isolation level at which it is read.
+struct Case {
+    log: Log,
+    isolation: Option<&'static str>,
+}
+
+/// A client's process, with one consumer for each of its cases.
+struct Consumers {
+    client: &'static str,
+    running: Running,
+    cases: Vec<usize>,
+}
+
+fn follow(client: &str, bootstrap: &str, topics: &[String]) -> Program {
+    let program = match client {
+        "java" => Program::java("Follow", LATEST_KAFKA),
+        "librdkafka" | "kafka-python" | "aiokafka" => Program::python("follow.py"),
+        "kafkajs" => Program::node("follow.js"),
+        "platformatic" => Program::platformatic("follow.js"),
+        "rskafka" => Program::rskafka("follow"),
+        _ => Program::go("follow"),
+    };
+    let program = program.arg("client", client).arg("bootstrap", bootstrap);
+    program.arg("topics", topics.join(",")).limit(HANG_TIMEOUT)
+}
+
+fn received(lines: &[Json], log: &Log) -> Vec<Delivered> {
+    let lines = lines.iter().filter(|line| line["topic"] == *log.topic.name);
+    let records = lines.map(|line| Delivered {
+        offset: line["offset"].as_i64().unwrap(),
+        bytes: line["bytes"].as_u64().unwrap() as usize,
+    });
+    records.collect()
+}
+
+impl Case {
+    fn argument(&self) -> String {
+        let isolation = self.isolation.map(|level| format!(":{level}"));
+        self.log.topic.name.clone() + &isolation.unwrap_or_default()
+    }
+
+    /// Returns whether a client may receive the record at this offset or not.
+    fn is_exempt(&self, client: &str, offset: i64) -> bool {
+        (DELIVERS_MARKERS.contains(&client) && self.log.markers.contains(&offset))
+            || (IGNORES_ISOLATION.contains(&client) && self.log.aborted.contains(&offset))
+    }
+
+    fn expected(&self, client: &str) -> Vec<Delivered> {
+        let is_hidden =
+            |offset| self.isolation == Some("read_committed") && self.log.aborted.contains(&offset);
+        let mut records = self.log.records.clone();
+        records.retain(|it| it.offset < self.log.readable_end());
+        records.retain(|it| !is_hidden(it.offset) && !self.is_exempt(client, it.offset));
+        records
+    }
+}
+
+impl Consumers {
+    /// Returns whether each consumer has all readable records, and asserts that none has any other.
+    fn have_all(&self, cases: &[Case], is_late: bool) -> bool {
+        let (client, lines) = (self.client, self.running.lines());
+        assert!(
+            self.running.is_running(),
+            "{client}: {}",
+            self.running.output_tail()
+        );
+        let counts = self.cases.iter().map(|index| {
+            let case = &cases[*index];
+            let (mut received, expected) = (received(&lines, &case.log), case.expected(client));
+            received.retain(|it| !case.is_exempt(client, it.offset));
+            assert!(
+                expected.starts_with(&received) && (!is_late || received == expected),
+                "{client} has read {received:?} from {} instead of {expected:?}",
+                case.argument()
+            );
+            expected.len() - received.len()
+        });
+        counts.sum::<usize>() == 0
+    }
+}
+
+fn await_records(consumers: &[Consumers], cases: &[Case]) {
+    let started = Instant::now();
+    eventually(2 * HANG_TIMEOUT, "the readable records arrive", || {
+        let is_late = started.elapsed() > HANG_TIMEOUT;
+        std::thread::sleep(Duration::from_millis(200));
+        consumers
+            .iter()
+            .all(|it| it.have_all(cases, is_late))
+            .then_some(())
+    });
+}
+
+/// Asserts that no connection fetches in a loop, and that no consumer receives another record meanwhile.
+fn assert_quiet(site: &Site<'_>, consumers: &[Consumers], cases: &[Case]) {
+    let (started, seen) = (Instant::now(), site.proxy.log().lines().count());
+    std::thread::sleep(QUIET_TIME);
+    let (log, mut fetches) = (site.proxy.log(), HashMap::new());
+    let limit = (started.elapsed().as_secs_f64() + 1.0) * MAX_FETCHES_PER_SECOND;
+    for line in log
+        .lines()
+        .skip(seen)
+        .filter_map(|line| serde_json::from_str::<Json>(line).ok())
+    {
+        if line["api"] == "Fetch" {
+            *fetches
+                .entry(format!("{} at {}", line["client_id"], line["client"]))
+                .or_insert(0.0) += 1.0;
+        }
+    }
+    assert!(fetches.len() >= cases.len(), "{fetches:?}");
+    fetches.retain(|_, count| *count > limit);
+    assert!(fetches.is_empty(), "{fetches:?}");
+    assert!(consumers.iter().all(|it| it.have_all(cases, true)));
+}
+
+/// Confirms that the exempt faults are the clients' own.
+fn confirm_exemptions(kafka: &Kafka, case: &Case) {
+    let read_directly = |client, offset: i64| {
+        let running = follow(client, &kafka.bootstrap(), &[case.argument()]).spawn();
+        running.line("an exempt record", |line| line["offset"] == offset);
+    };
+    for client in DELIVERS_MARKERS {
+        read_directly(client, case.log.markers[0]);
+    }
+    for client in IGNORES_ISOLATION {
+        read_directly(client, case.log.aborted[0]);
+    }
+}
+
+#[test]
+fn every_client_reads_every_shape_once_and_in_order_and_waits_without_a_loop() {
+    let site = Site::start(Kafka::shared(LATEST_KAFKA));
+    let levels = [Some("read_committed"), Some("read_uncommitted")];
+    let transactions = TRANSACTIONS
+        .iter()
+        .flat_map(|shape| levels.map(|level| (shape, level)));
+    let shapes = SHAPES.iter().map(|shape| (shape, None)).chain(transactions);
+    let mut cases = Vec::from_iter(shapes.map(|((name, entries), isolation)| Case {
+        log: Log::write(&site, name, entries),
+        isolation,
+    }));
+    confirm_exemptions(site.kafka, &cases[SHAPES.len()]);
+    cases
+        .iter()
+        .for_each(|case| case.log.await_compaction(&site));
+
+    let consumers = CLIENTS.map(|client| {
+        let loops = |case: &Case| {
+            client == LOOPS_AT_MARKER.0 && case.argument().contains(LOOPS_AT_MARKER.1)
+        };
+        let own = Vec::from_iter((0..cases.len()).filter(|index| !loops(&cases[*index])));
+        let topics = Vec::from_iter(own.iter().map(|index| cases[*index].argument()));
+        Consumers {
+            client,
+            running: follow(client, &site.proxy.bootstrap(), &topics).spawn(),
+            cases: own,
+        }
+    });
+    await_records(&consumers, &cases);
+    assert_quiet(&site, &consumers, &cases);
+
+    cases.iter_mut().for_each(|case| case.log.release(&site));
+    await_records(&consumers, &cases);
+    cases
+        .iter_mut()
+        .for_each(|case| case.log.append(&site, SMALL, 0));
+    await_records(&consumers, &cases);
+    assert_quiet(&site, &consumers, &cases);
+}
+
+#[test]
+fn java_passes_skipped_values_before_and_after_each_change_of_leader() {
+    let kafka = Kafka::start(LATEST_KAFKA, KafkaOptions::nodes(2));
+    let site = Site::start(&kafka);
+    let mut log = Log::write(&site, "leaders", &[SMALL]);
+    let change_leader = |log: &Log| {
+        let is_at_first = admin::leader(&kafka.bootstrap(), &log.topic.name, 0) == kafka.node(1);
+        admin::move_partition(
+            &kafka.bootstrap(),
+            &log.topic.name,
+            0,
+            if is_at_first { 2 } else { 1 },
+        );
+    };
+    // These values have two leader epochs, and one response passes them both.
+    log.append(&site, ERASED, 0);
+    change_leader(&log);
+    log.append(&site, ERASED, 0);
+
+    // Without a reset policy, a truncation that the consumer detects ends the program.
+    let topics = std::slice::from_ref(&log.topic.name);
+    let consumer = follow("java", &site.proxy.bootstrap(), topics);
+    let consumer = consumer.arg("p.auto.offset.reset", "none").spawn();
+    consumer.line("the skipped values are passed", |line| {
+        line["position"] == 3
+    });
+    change_leader(&log);
+    log.append(&site, SMALL, 0);
+    consumer.line("the later record", |line| line["offset"] == 3);
+    assert_eq!(received(&consumer.lines(), &log), log.records);
+}
