@@ -103,7 +103,7 @@ fn a_failed_download_ends_with_its_cause() {
         .split_once("Downloading or preparing the tools failed")
         .expect(&error);
     assert!(
-        cause.contains("offline") && !output.status.success(),
+        cause.contains("[ERROR] No plugin found") && !output.status.success(),
         "{error}"
     );
 }

@@ -92,19 +92,18 @@ impl ControlPlane {
     ) {
         let mut errors = answers.iter().map(|answer| answer.as_ref().err());
         let is_silent = errors.all(|error| error.is_some_and(|error| !reached_a_broker(error)));
+        let is_new = is_silent && !*was_silent && self.status.is_up();
         match answers.first() {
-            Some(Err(error)) if is_silent => {
-                if !*was_silent && self.status.is_up() && self.has_live_broker(connector).await {
-                    *was_silent = true;
-                    tracing::warn!(
-                        target: "sizegate::cluster::identity",
-                        %error,
-                        "no bootstrap server answers, although the known brokers do: this replica continues, but it \
-                         cannot find the cluster after a restart; correct the bootstrap servers"
-                    );
-                }
+            Some(Err(error)) if is_new && self.has_live_broker(connector).await => {
+                *was_silent = true;
+                tracing::warn!(
+                    target: "sizegate::cluster::identity",
+                    %error,
+                    "no bootstrap server answers, although the known brokers do: this replica continues, but it \
+                     cannot find the cluster after a restart; correct the bootstrap servers"
+                );
             }
-            Some(_) if std::mem::take(was_silent) => {
+            Some(_) if !is_silent && std::mem::take(was_silent) => {
                 tracing::info!(target: "sizegate::cluster::identity", "a bootstrap server answers again");
             }
             _ => {}

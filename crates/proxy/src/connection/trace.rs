@@ -1,7 +1,7 @@
 //! Follows each of a client's requests to its end, for the log's `trace` level.
 //!
-//! A request is listed here from its first bytes. [`super::in_flight`] does not fit, because it lists the requests that the broker
-//! receives: the parts of a split one and sizegate's probes, but none that is still queued or has `acks=0`.
+//! A request is listed here from its first bytes. [`super::in_flight`] does not fit, because it lists the requests that the
+//! broker receives: the parts of a split one and sizegate's probes, but none that is still queued or has `acks=0`.
 //!
 //! Invariant: nothing of a SASL message is kept, not even its size.
 
@@ -179,7 +179,8 @@ impl Trace {
 
     /// Estimates the memory of the listed requests.
     pub(super) fn memory_bytes(&self) -> usize {
-        (self.open.capacity()).saturating_mul(size_of::<Traced>() + MAX_CLIENT_ID_BYTES)
+        const ENTRY_BYTES: usize = size_of::<Traced>() + MAX_CLIENT_ID_BYTES;
+        self.open.capacity().saturating_mul(ENTRY_BYTES)
     }
 
     /// Logs the requests that have ended.

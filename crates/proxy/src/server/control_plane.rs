@@ -54,7 +54,8 @@ fn start_guarded(
     Ok(())
 }
 
-/// A guard that marks the replica as neither ready nor alive if the control plane ends before shutdown, which only a panic can cause.
+/// A guard that marks the replica as neither ready nor alive if the control plane ends before shutdown, which only a panic
+/// can cause.
 /// Otherwise its limits would go stale unnoticed.
 struct ExitGuard {
     shared: Arc<Shared>,

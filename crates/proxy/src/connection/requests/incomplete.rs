@@ -92,7 +92,7 @@ impl Requests {
             remaining_bytes,
         };
         let queue = &mut link.out.to_broker;
-        queue.push(self.input.bytes.split().freeze());
+        queue.push(self.input.take(usize::MAX));
         queue.set_more(can_splice);
         queue.hold(lease);
     }

@@ -18,7 +18,8 @@ use super::scan::{ScannedBatch, TicketStatus};
 use crate::claims::Claims;
 use crate::topics::OwnedKey;
 
-/// The most that one connection has read ahead. With a store that answers in 100 ms, these allow 160 MB/s and 320 values a second.
+/// The most that one connection has read ahead. With a store that answers in 100 ms, these allow 160 MB/s and 320 values a
+/// second.
 const MAX_BYTES: u64 = 16 * 1024 * 1024;
 const MAX_VALUES: usize = 32;
 /// The received bytes are counted in two intervals of this length.

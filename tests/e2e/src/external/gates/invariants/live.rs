@@ -200,27 +200,25 @@ fn a_rule_applies_to_open_connections_while_describe_is_revoked_and_restored() {
         }
     };
     settle(0);
-    // No client uses this topic, so only the control plane can learn of it.
-    let unused = kafka.topic("unused", 1, &[]);
-    let sees = |is_seen: bool| {
-        eventually(
-            HANG_TIMEOUT,
-            &format!("the control plane can read the topics: {is_seen}"),
-            || {
-                let (_, body) = sizegate.get("/api/v1/topics");
-                (body.contains(&unused.name) == is_seen).then_some(())
-            },
-        );
-    };
-    sees(true);
     deny_describe(&kafka, true);
-    sees(false);
+    eventually(HANG_TIMEOUT, "the broker has the denial", || {
+        (acls_at(&kafka.node(1)) == 6).then_some(())
+    });
+    // No client uses this topic, so only the control plane can learn of it. Five refreshes would have shown it.
+    let unused = kafka.topic("unused", 1, &[]);
+    let sees_unused = || sizegate.get("/api/v1/topics").1.contains(&unused.name);
+    std::thread::sleep(Duration::from_secs(1));
+    assert!(!sees_unused());
     settle(0);
     admin::create_partitions(&kafka.node(1), &topic.name, 2);
     settle(1);
     deny_describe(&kafka, false);
     settle(1);
-    sees(true);
+    eventually(
+        HANG_TIMEOUT,
+        "the control plane can read the topics again",
+        || sees_unused().then_some(()),
+    );
     admin::create_partitions(&kafka.node(1), &topic.name, 3);
     settle(2);
     for partition in 0..3 {

@@ -15,6 +15,7 @@ use sizegate_test_support::{
 
 use crate::external::claim::delivery::{HANG_TIMEOUT, offloading};
 use crate::external::claim::deployment::folder_of;
+use crate::external::claim::redeem::Ask;
 use crate::external::gates::batch::Transactions;
 
 /// Two values of this size exceed the clients' default fetch size.
@@ -239,16 +240,21 @@ impl Log {
 
     /// Returns the records that the broker has stored.
     fn stored(&self, site: &Site<'_>) -> Vec<Delivered> {
-        let stored = admin::fetch_stored(&site.kafka.bootstrap(), &self.topic.name, 0, 1 << 20);
-        let batches = batches(&stored).into_iter();
-        let batches = batches.filter(|batch| BatchHeader::read(batch).unwrap().records_count > 0);
-        let records =
-            batches.flat_map(|mut it| RecordBatchDecoder::decode(&mut it).unwrap().records);
-        let delivered = records.map(|record| Delivered {
-            offset: record.offset,
-            bytes: record.value.unwrap_or_default().len(),
-        });
-        delivered.collect()
+        let mut connection = Connection::open(site.kafka.bootstrap());
+        let (mut stored, mut next) = (Vec::new(), 0);
+        // A response ends with its segment.
+        while next < self.end {
+            for mut batch in batches(&Ask::at(12, next).send(&mut connection, &self.topic)) {
+                let header = BatchHeader::read(&batch).unwrap();
+                next = header.base_offset + i64::from(header.last_offset_delta) + 1;
+                let records = RecordBatchDecoder::decode(&mut batch).unwrap().records;
+                stored.extend(records.into_iter().map(|record| Delivered {
+                    offset: record.offset,
+                    bytes: record.value.unwrap_or_default().len(),
+                }));
+            }
+        }
+        stored
     }
 
     /// Waits until the broker has removed the overwritten records.
