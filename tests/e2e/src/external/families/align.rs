@@ -237,17 +237,19 @@ fn align_plans_for_the_ticket_size_if_the_main_topic_offloads(kafka: &Kafka) {
         &preceded("loans-dlt"),
     ));
     assert!(found.contains(&inline), "{found:?}");
-    for topic in ["loans", "loans-dlt"] {
-        kafka.create_topic(&format!("{topic}.claim.missing"), 1, 1, &[]);
-    }
-    let doctor = command::sizegate(&["claim", "doctor"], &preceded("loans"));
-    assert!(
-        doctor
-            .out
-            .contains("loans: only redeemed, because the rule \"earlier\" precedes"),
-        "{doctor:?}"
+    let doctor = command::sizegate(&["claim", "doctor", "--output", "json"], &preceded("loans"));
+    let checks = doctor.json()["checks"].as_array().unwrap().clone();
+    let topics = checks.iter().filter(|check| check["name"] == "topics");
+    assert_eq!(
+        Value::from_iter(topics.map(|check| json!([check["verdict"], check["said"]]))),
+        json!([
+            ["fine", "offloaded or redeemed: loans-dlt"],
+            [
+                "fine",
+                "loans: only redeemed, because the rule \"earlier\" precedes its offloading rule"
+            ],
+        ])
     );
-    assert_eq!(doctor.code, 0, "{doctor:?}");
 }
 
 fn findings(ran: &CommandOutput) -> Vec<(String, Vec<String>)> {

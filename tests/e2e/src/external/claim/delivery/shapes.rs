@@ -78,10 +78,8 @@ const CLIENTS: [&str; 10] = [
 ];
 
 /// The exemptions. The test confirms that these clients have the same faults when they read from the broker.
-const DELIVERS_MARKERS: [&str; 1] = ["kafka-go"];
-const IGNORES_ISOLATION: [&str; 2] = ["kafka-go", "rskafka"];
-/// rskafka never passes a transaction marker at the end of a partition, and fetches it in a loop from any broker.
-const LOOPS_AT_MARKER: (&str, &str) = ("rskafka", "marker-last");
+const DELIVERS_MARKERS_AND_ABORTED_RECORDS: &str = "kafka-go";
+const CANNOT_PARSE_MARKERS: &str = "rskafka";
 
 /// The time for which the Fetch requests of waiting consumers are counted.
 const QUIET_TIME: Duration = Duration::from_secs(3);
@@ -131,8 +129,8 @@ impl Case {
 
     /// Returns whether a client may receive the record at this offset or not.
     fn is_exempt(&self, client: &str, offset: i64) -> bool {
-        (DELIVERS_MARKERS.contains(&client) && self.log.markers.contains(&offset))
-            || (IGNORES_ISOLATION.contains(&client) && self.log.aborted.contains(&offset))
+        client == DELIVERS_MARKERS_AND_ABORTED_RECORDS
+            && (self.log.markers.contains(&offset) || self.log.aborted.contains(&offset))
     }
 
     fn expected(&self, client: &str) -> Vec<Delivered> {
@@ -206,16 +204,18 @@ fn assert_quiet(site: &Site<'_>, consumers: &[Consumers], cases: &[Case]) {
 
 /// Confirms that the exempt faults are the clients' own.
 fn confirm_exemptions(kafka: &Kafka, case: &Case) {
-    let read_directly = |client, offset: i64| {
-        let running = follow(client, &kafka.bootstrap(), &[case.argument()]).spawn();
+    let directly = |client| follow(client, &kafka.bootstrap(), &[case.argument()]).spawn();
+    let running = directly(DELIVERS_MARKERS_AND_ABORTED_RECORDS);
+    for offset in [case.log.markers[0], case.log.aborted[0]] {
         running.line("an exempt record", |line| line["offset"] == offset);
-    };
-    for client in DELIVERS_MARKERS {
-        read_directly(client, case.log.markers[0]);
     }
-    for client in IGNORES_ISOLATION {
-        read_directly(client, case.log.aborted[0]);
-    }
+    let failed = directly(CANNOT_PARSE_MARKERS).finish();
+    assert!(
+        failed
+            .stderr
+            .contains("Unknown control batch record version"),
+        "{failed:?}"
+    );
 }
 
 #[test]
@@ -236,10 +236,9 @@ fn every_client_reads_every_shape_once_and_in_order_and_waits_without_a_loop() {
         .for_each(|case| case.log.await_compaction(&site));
 
     let consumers = CLIENTS.map(|client| {
-        let loops = |case: &Case| {
-            client == LOOPS_AT_MARKER.0 && case.argument().contains(LOOPS_AT_MARKER.1)
-        };
-        let own = Vec::from_iter((0..cases.len()).filter(|index| !loops(&cases[*index])));
+        let is_readable =
+            |case: &Case| client != CANNOT_PARSE_MARKERS || case.log.markers.is_empty();
+        let own = Vec::from_iter((0..cases.len()).filter(|index| is_readable(&cases[*index])));
         let topics = Vec::from_iter(own.iter().map(|index| cases[*index].argument()));
         Consumers {
             client,

@@ -145,6 +145,9 @@ fn make_room(reader: &mut Reader, step: &mut Step) {
     for topic in topics(step, "after its family's members").into_iter().rev() {
         reader.terminal.run(&raise.replace(TOPIC, topic), 0);
     }
+    // The rule of the previous step has neither of the limits for which the copy is needed.
+    step.expect("If `batch_bytes` or `uncompressed_bytes` applies");
+    step.take("yaml");
     step.expect("the finding `replica_fetch_below_limit`");
     reader.edit(|file| {
         put_ignore(

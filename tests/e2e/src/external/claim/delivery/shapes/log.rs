@@ -111,19 +111,20 @@ impl Log {
             removed: Vec::new(),
             end: 0,
         };
+        let is_compacted = entries.contains(&Entry::Gap) || entries.contains(&Entry::Emptied);
         for (index, entry) in entries.iter().enumerate() {
             // The last batch starts a new segment, because the broker does not compact the newest one.
-            let age_ms = if index + 1 < entries.len() {
+            let age_ms = if is_compacted && index + 1 < entries.len() {
                 2 * HOUR_MS
             } else {
                 0
             };
             log.append(site, *entry, age_ms);
         }
-        if !log.removed.is_empty() {
+        if is_compacted {
             let compact = [
                 ("cleanup.policy", Some("compact")),
-                ("min.cleanable.dirty.ratio", Some("0")),
+                ("min.cleanable.dirty.ratio", Some("0.0")),
             ];
             site.kafka.alter_topic_config(&log.topic.name, &compact);
         }
