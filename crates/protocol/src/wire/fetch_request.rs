@@ -53,7 +53,8 @@ pub struct FetchRequestPartition {
     pub fetch_offset: i64,
     /// `partition_max_bytes`
     pub max_bytes: i32,
-    /// The position of `max_bytes` in the frame.
+    /// The positions of `fetch_offset` and `max_bytes` in the frame.
+    fetch_offset_at: usize,
     max_bytes_at: usize,
 }
 
@@ -171,6 +172,7 @@ impl FetchRequestLayout {
             if version >= 9 {
                 r.int32("current_leader_epoch")?;
             }
+            let fetch_offset_at = r.position();
             let fetch_offset = r.int64("fetch_offset")?;
             if version >= 12 {
                 r.int32("last_fetched_epoch")?;
@@ -187,6 +189,7 @@ impl FetchRequestLayout {
                 index,
                 fetch_offset,
                 max_bytes,
+                fetch_offset_at,
                 max_bytes_at,
             });
         }
@@ -267,6 +270,14 @@ impl FetchRequestLayout {
 }
 
 impl FetchRequestPartition {
+    /// Replaces this partition's `fetch_offset` in `frame`.
+    pub fn set_fetch_offset(&self, frame: &mut [u8], offset: i64) {
+        let field = frame.get_mut(self.fetch_offset_at..);
+        if let Some(field) = field.and_then(<[u8]>::first_chunk_mut) {
+            *field = offset.to_be_bytes();
+        }
+    }
+
     /// Lowers this partition's limit in `frame` to at most `max`.
     pub fn lower_max_bytes(&self, frame: &mut [u8], max: i32) {
         if self.max_bytes > max {

@@ -23,6 +23,7 @@ use super::choose::{ChosenPartition, ChosenTicket, Resolution, TicketState};
 use super::filler::{filler, last_offset};
 use super::job::{INTERNAL_ERROR, Job, MAX_RESPONSE_BYTES};
 use super::offsets::Requested;
+use super::queue::Served;
 use super::scan::ScannedBatch;
 use super::{encode, report};
 use crate::cpu::{CpuShare, Role};
@@ -141,26 +142,40 @@ pub(super) fn leads_to_more(partition: &ChosenPartition) -> bool {
     let Some(cut) = cut.filter(|_| partition.tickets.iter().all(is_resolved)) else {
         return false;
     };
-    let last = match partition.opened.batches.get(cut.batches.saturating_sub(1)) {
-        Some(ScannedBatch::Open(batch)) => Some(batch.batch.header()),
-        Some(ScannedBatch::Original { empty, .. }) => empty.as_ref(),
-        None => None,
-    };
-    let next_offset = last.map(|last| last_offset(last).saturating_add(1));
-    cut.records > 0 || next_offset < Some(partition.opened.end_offset)
+    cut.records > 0 || after_whole_batches(partition, cut) < Some(partition.opened.end_offset)
 }
 
-/// Returns the stored size of the batches from which a partition delivers records. A partition that only skips records counts as
-/// unlimited, so that its next response reaches the record after them.
-pub(super) fn delivered_bytes(partition: &ChosenPartition) -> usize {
-    if deliverable_cut(partition).is_some_and(|cut| !has_record(partition, cut)) {
-        return usize::MAX;
+/// Returns the offset after the last whole batch of a cut that has no record to deliver.
+fn after_whole_batches(partition: &ChosenPartition, cut: Cut) -> Option<i64> {
+    let last = match partition.opened.batches.get(cut.batches.checked_sub(1)?)? {
+        ScannedBatch::Open(batch) => batch.batch.header(),
+        ScannedBatch::Original { empty, .. } => empty.as_ref()?,
+    };
+    Some(last_offset(last).saturating_add(1))
+}
+
+/// Returns a partition's share of the response. One that only skips records counts as unlimited, so that its next response
+/// reaches the record after them.
+pub(super) fn served(partition: &ChosenPartition) -> Served {
+    let cut = deliverable_cut(partition);
+    if let (Some(cut), Requested::From(position)) = (cut, &partition.opened.requested)
+        && !has_record(partition, cut)
+    {
+        // A negative position is an unknown one.
+        let end = after_whole_batches(partition, cut).filter(|_| *position >= 0);
+        return Served {
+            bytes: usize::MAX,
+            skipped: end.map(|end| *position..end),
+        };
     }
-    let batches = deliverable_cut(partition).map_or(0, |cut| {
+    let batches = cut.map_or(0, |cut| {
         cut.batches.saturating_add(usize::from(cut.records > 0))
     });
     let delivered = partition.opened.batches.iter().take(batches);
-    delivered.map(|batch| batch.range().len()).sum()
+    Served {
+        bytes: delivered.map(|batch| batch.range().len()).sum(),
+        skipped: None,
+    }
 }
 
 /// Runs `assemble` within the connection's share of the CPU.

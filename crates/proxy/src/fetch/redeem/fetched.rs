@@ -59,12 +59,9 @@ pub(crate) fn redeem_fetched(
         })
         .await;
         request.queue().ahead.record(&chosen);
-        let with_tickets = chosen.iter().map(|partition| {
-            (
-                partition.opened.key.clone(),
-                build::delivered_bytes(partition),
-            )
-        });
+        let with_tickets = chosen
+            .iter()
+            .map(|partition| (partition.opened.key.clone(), build::served(partition)));
         request.queue().record(with_tickets);
         request.queue().pinned = chosen.iter().find_map(resolve::pin_next_value);
         if !chosen.is_empty() {

@@ -1,6 +1,7 @@
 //! Remembers what a connection's latest Fetch response contained, which shapes its next request and response.
 
 use std::collections::HashMap;
+use std::ops::Range;
 
 use sizegate_protocol::count::Count as _;
 use sizegate_store::ValuePin;
@@ -26,7 +27,16 @@ pub(super) struct PartitionQueue {
 #[derive(Debug)]
 struct Queued {
     rank: u64,
-    delivered_bytes: usize,
+    served: Served,
+}
+
+/// The share of a response that a partition with tickets had.
+#[derive(Debug)]
+pub(super) struct Served {
+    /// The stored size of the batches that it delivered.
+    pub bytes: usize,
+    /// The offsets that it skipped, if it delivered no record.
+    pub skipped: Option<Range<i64>>,
 }
 
 impl PartitionQueue {
@@ -41,26 +51,21 @@ impl PartitionQueue {
         self.partitions.is_empty()
     }
 
-    /// Returns the stored size of the batches that a partition delivered in the latest response, if it had tickets.
-    pub(super) fn delivered_bytes(&self, partition: &(OwnedKey, i32)) -> Option<usize> {
-        let queued = self.partitions.get(partition)?;
-        Some(queued.delivered_bytes)
+    /// Returns a partition's share of the latest response, if it had tickets.
+    pub(super) fn served(&self, partition: &(OwnedKey, i32)) -> Option<&Served> {
+        self.partitions.get(partition).map(|queued| &queued.served)
     }
 
-    /// Records the partitions that had tickets in a response, each with the stored size of the batches that it delivered.
-    pub(super) fn record(&mut self, partitions: impl Iterator<Item = ((OwnedKey, i32), usize)>) {
+    /// Records the partitions that had tickets in a response.
+    pub(super) fn record(&mut self, partitions: impl Iterator<Item = ((OwnedKey, i32), Served)>) {
         // A partition that is new in the next response goes before those that were just served.
         let last = self.round.saturating_add(2);
-        let ranked = partitions.map(|(partition, delivered_bytes)| {
-            let rank = match delivered_bytes {
+        let ranked = partitions.map(|(partition, served)| {
+            let rank = match served.bytes {
                 0 => self.rank(&partition),
                 _ => last,
             };
-            let queued = Queued {
-                rank,
-                delivered_bytes,
-            };
-            (partition, queued)
+            (partition, Queued { rank, served })
         });
         self.partitions = ranked.collect();
         self.round.increment();

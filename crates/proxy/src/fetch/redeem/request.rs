@@ -143,6 +143,9 @@ impl TrackedFetch {
     }
 
     /// Lowers the limits in `frame`, the request itself, for a response that will be inspected.
+    ///
+    /// A request for offsets that the latest response has skipped is also moved past them. Some clients advance only by the
+    /// records that they receive, and would never reach a record in the next log segment.
     pub(crate) fn lower_limits(
         &mut self,
         layout: &FetchRequestLayout,
@@ -162,9 +165,16 @@ impl TrackedFetch {
                 continue;
             };
             for partition in layout.partitions_of(entry) {
-                if let Some(bytes) = queue.delivered_bytes(&(key.clone(), partition.index)) {
-                    let limit = i32::try_from(bytes.saturating_mul(2)).unwrap_or(i32::MAX);
-                    partition.lower_max_bytes(frame, limit.max(MIN_PARTITION_BYTES));
+                let Some(served) = queue.served(&(key.clone(), partition.index)) else {
+                    continue;
+                };
+                let limit = i32::try_from(served.bytes.saturating_mul(2)).unwrap_or(i32::MAX);
+                partition.lower_max_bytes(frame, limit.max(MIN_PARTITION_BYTES));
+                // A fetch session would keep the changed offset for later requests.
+                if let Some(skipped) = served.skipped.as_ref().filter(|_| layout.session_epoch < 0)
+                    && skipped.contains(&partition.fetch_offset)
+                {
+                    partition.set_fetch_offset(frame, skipped.end);
                 }
             }
         }
