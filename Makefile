@@ -26,7 +26,7 @@ test-all: ## Run all tests (also needs Python, Node.js, Go and OpenSSL)
 test-extended: ## Run only the tests that `make test` leaves out
 	@scripts/test/suite.sh extended
 
-test-fast: ## Run the tests that need only Rust
+test-fast: ## Run the tests that start no broker or client
 	@scripts/test-fast.sh
 
 update-surface: ## Record new flags, keys, fields and metrics in tests/data/surface

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # suite.sh SUITE [FILTER...]   fetches what a suite needs, builds sizegate and runs the suite's tests.
 #
-#   fast       every test outside a module named `external`; needs only Rust
+#   fast       every test outside a module named `external`; starts no broker or client
 #   core       those, and the tests in tests/core-tests.txt; also needs Java and Maven
 #   extended   every test that is not in the core suite
 #   all        core and extended
@@ -115,7 +115,7 @@ run_external() (
 
 status=0
 if [ "$suite" != extended ]; then
-  echo "Running the tests that need only Rust"
+  echo "Running the tests without brokers and clients"
   run_rust_only "$(select_tests fast $core_list <<<"$tests")" &
   if ! cargo test "${whole_workspace[@]}" --no-fail-fast --doc "${settings[@]}" -- "$@" >"$results/doc.log" 2>&1 </dev/null; then
     echo "$results/doc.log" >>"$results/failed"

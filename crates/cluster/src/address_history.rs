@@ -2,6 +2,7 @@
 //!
 //! A broker that has lost its controller keeps listing the others at their previous addresses. A return to the previous
 //! address therefore counts only once no list has contradicted it for [`SETTLE_TIME`]. Any other address counts at once.
+//! While the lists keep alternating, either may be the stale one, so neither counts.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -24,6 +25,10 @@ struct Addresses {
     previous: Option<HostPort>,
     /// The time since which all lists have named the previous address.
     returned_at: Option<Instant>,
+    /// Whether a return has been contradicted before.
+    has_alternated: bool,
+    /// The time at which that happened again, until the lists have agreed for [`SETTLE_TIME`].
+    disputed_at: Option<Instant>,
 }
 
 /// The meaning of one entry in a broker list, in ascending order of importance.
@@ -50,8 +55,7 @@ impl AddressHistory {
             return Listing::Unchanged;
         };
         if known.settled == *address {
-            let was_doubted = known.returned_at.take();
-            return was_doubted.map_or(Listing::Unchanged, |_| Listing::Changed);
+            return known.confirm(now);
         }
         if known.previous.as_ref() != Some(address) {
             *known = Addresses::new(address, Some(known.settled.clone()));
@@ -75,7 +79,9 @@ impl AddressHistory {
     pub(crate) fn has_left(&self, node_id: i32, address: &HostPort) -> bool {
         let brokers = self.0.lock();
         let known = brokers.get(&node_id);
-        known.is_some_and(|known| known.returned_at.is_none() && known.settled != *address)
+        known.is_some_and(|known| {
+            known.returned_at.or(known.disputed_at).is_none() && known.settled != *address
+        })
     }
 
     pub(crate) fn clear(&self) {
@@ -89,6 +95,22 @@ impl Addresses {
             settled: settled.clone(),
             previous,
             returned_at: None,
+            has_alternated: false,
+            disputed_at: None,
+        }
+    }
+
+    /// Records that a list names the settled address.
+    fn confirm(&mut self, now: Instant) -> Listing {
+        let is_over = |at: &mut Instant| now.saturating_duration_since(*at) >= SETTLE_TIME;
+        if self.returned_at.take().is_none() {
+            let ended = self.disputed_at.take_if(is_over);
+            ended.map_or(Listing::Unchanged, |_| Listing::Changed)
+        } else if std::mem::replace(&mut self.has_alternated, true) {
+            self.disputed_at = Some(now);
+            Listing::Unchanged
+        } else {
+            Listing::Changed
         }
     }
 }
@@ -125,6 +147,14 @@ mod tests {
         assert!(left_after(&[(0, 1), (0, 2), (0, 1), (44_999, 1)]).is_empty());
         assert_eq!(left_after(&[(0, 1), (0, 2), (0, 1), (45_000, 1)]), [2]);
         assert!(left_after(&[(0, 1), (0, 2), (0, 1), (1, 2), (45_000, 1)]).is_empty());
+    }
+
+    #[test]
+    fn lists_that_keep_alternating_close_nothing_until_they_have_agreed_for_45_seconds() {
+        let alternating = [(0, 1), (0, 2), (0, 1), (0, 2), (0, 1), (0, 2)];
+        for (later, left) in [((44_999, 2), vec![]), ((45_000, 2), vec![1])] {
+            assert_eq!(left_after(&[&alternating[..], &[later]].concat()), left);
+        }
     }
 
     #[test]

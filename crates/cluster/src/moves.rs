@@ -62,6 +62,15 @@ impl Report {
             brokers: metadata.nodes(),
         }
     }
+
+    fn addresses(&self) -> impl Iterator<Item = &HostPort> {
+        self.brokers.iter().map(|(_, address)| address)
+    }
+
+    /// Returns whether there are known brokers, and the response has a broker at each of their addresses.
+    fn lists_all(&self, known: &[HostPort]) -> bool {
+        !known.is_empty() && known.iter().all(|to| self.addresses().any(|at| at == to))
+    }
 }
 
 /// The state on which the decision depends.
@@ -84,13 +93,19 @@ struct State {
     rebuilds: Rebuilds,
     /// The last rejected response, until [`watch`] takes it.
     rejected: Option<Report>,
-    /// The addresses of known brokers whose last response belonged to another cluster.
+    /// The addresses of known brokers that the last response about them has shown to belong to another cluster.
     taken_over: HashSet<HostPort>,
 }
 
 impl Moves {
     pub(crate) fn is_busy(&self) -> bool {
         self.busy_sessions.load(Relaxed) > 0
+    }
+
+    /// Returns whether another cluster has taken over this address, or any address if none is given.
+    fn is_taken_over(&self, address: Option<&HostPort>) -> bool {
+        let taken_over = &self.state.lock().taken_over;
+        address.map_or(!taken_over.is_empty(), |at| taken_over.contains(at))
     }
 
     pub(crate) fn disagreement(&self) -> Option<String> {
@@ -140,16 +155,13 @@ impl ControlPlane {
 
     fn evidence(&self, state: &State, report: &Report) -> Evidence {
         let (bootstrap_servers, known) = self.addresses(report.source);
-        let listed: Vec<&HostPort> = report.brokers.iter().map(|(_, at)| at).collect();
         let is_session = report.source == Source::Session;
         Evidence {
             overrules_admin_listener: is_session
                 && self.client_listener.is_some()
                 && !state.is_from_clients,
-            // The brokers of a rebuilt cluster start one at a time, and it may have more of them.
-            has_same_addresses: known.contains(&report.server)
-                && (listed.iter().all(|at| known.contains(at))
-                    || known.iter().all(|at| listed.contains(&at))),
+            is_from_known_broker: known.contains(&report.server),
+            has_same_addresses: report.lists_all(&known),
             bootstraps_client: is_session && bootstrap_servers.contains(&report.server),
             is_busy: self.moves.is_busy(),
         }
@@ -179,13 +191,21 @@ impl ControlPlane {
 
     /// Leaves a response of another cluster to [`watch`].
     fn reject(&self, state: &mut State, report: &Report) -> CallError {
+        let (bootstrap_servers, known) = self.addresses(report.source);
         if self.is_clients_listener(report.source) {
             self.client_ranking().demote(&report.server);
-            if self.addresses(Source::Session).1.contains(&report.server) {
-                state.taken_over.insert(report.server.clone());
+            if known.contains(&report.server) {
+                let claimed = report.addresses().filter(|at| known.contains(at));
+                state
+                    .taken_over
+                    .extend(claimed.chain([&report.server]).cloned());
             }
         }
-        if self.can_decide(state, report) {
+        // The brokers of a rebuilt cluster start one at a time. Any other cluster that has taken over an address is a stranger.
+        let may_be_rebuilt = report.addresses().all(|at| known.contains(at));
+        if self.can_decide(state, report)
+            && (may_be_rebuilt || bootstrap_servers.contains(&report.server))
+        {
             state.rejected = Some(report.clone());
             self.moves.rejected.notify_one();
         }

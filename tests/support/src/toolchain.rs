@@ -9,7 +9,7 @@ const CORE: &str = "CORE_TESTS";
 
 /// The advice that follows an error about a missing tool.
 pub(crate) const ALTERNATIVES: &str = "The whole suite needs Java, Maven, Python, Node.js, Go and OpenSSL (see CONTRIBUTING.md).\n\
-    `make test` needs only Rust, Java and Maven, and `cargo test --workspace -- --skip external::` needs only Rust.";
+    `make test` needs Rust, Java, Maven, and `script` and `setpriv` from util-linux. `make test-fast` needs no Java or Maven.";
 
 /// Declares that the running test uses `tool`, which is not part of Rust: a JVM, a browser, Python and so on.
 ///

@@ -13,7 +13,9 @@ const MAX_IDS_PER_INTERVAL: usize = 4;
 pub(super) struct Evidence {
     /// The response is on the clients' listener, and only the control plane's own listener has reported the current id.
     pub(super) overrules_admin_listener: bool,
-    /// The response is from a known broker's address, and its brokers have the known addresses.
+    /// The response is from a known broker's address.
+    pub(super) is_from_known_broker: bool,
+    /// The response lists a broker at every known address.
     pub(super) has_same_addresses: bool,
     /// The response is from a bootstrap server, on a client's connection.
     pub(super) bootstraps_client: bool,
@@ -50,11 +52,12 @@ pub(super) fn judge(
     reported: &str,
     now: Instant,
 ) -> Verdict {
+    let follows = evidence.bootstraps_client && !evidence.is_busy;
     if evidence.overrules_admin_listener {
         Verdict::Move
-    } else if evidence.has_same_addresses {
+    } else if evidence.has_same_addresses && (evidence.is_from_known_broker || follows) {
         rebuilds.follow(current, reported, now)
-    } else if evidence.bootstraps_client && !evidence.is_busy {
+    } else if follows {
         Verdict::Move
     } else {
         Verdict::Reject
@@ -95,6 +98,7 @@ mod tests {
 
     const REBUILT: Evidence = Evidence {
         overrules_admin_listener: false,
+        is_from_known_broker: true,
         has_same_addresses: true,
         bootstraps_client: false,
         is_busy: true,

@@ -51,7 +51,8 @@ impl ClusterSession {
     /// Records that the session has reached the broker that its client addressed, at `address`.
     pub fn on_connected(&mut self, address: &HostPort) {
         let (_, known) = self.control_plane.addresses(Source::Session);
-        self.is_at_known_broker = known.contains(address);
+        self.is_at_known_broker =
+            known.contains(address) && !self.control_plane.moves.is_taken_over(Some(address));
         if !self.is_bootstrap && !std::mem::replace(&mut self.is_counted, true) {
             self.control_plane.moves.busy_sessions.fetch_add(1, Relaxed);
         }
@@ -91,7 +92,8 @@ impl ClusterSession {
             return self.is_at_known_broker;
         }
         let (bootstrap_servers, known) = self.control_plane.addresses(Source::Session);
-        !self.is_bootstrap || bootstrap_servers.iter().all(|to| known.contains(to))
+        (!self.is_bootstrap || bootstrap_servers.iter().all(|to| known.contains(to)))
+            && !self.control_plane.moves.is_taken_over(None)
     }
 
     /// Learns the cluster's id and brokers from a Metadata response of `server`. `is_anonymous` tells whether the client

@@ -128,8 +128,11 @@ impl ControlPlane {
             target.filter(|_| !is_confirmed)
         };
         if let Some(target) = target {
-            let is_bootstrap_server = self.addresses(target.source).0.contains(&target.server);
-            let follows = is_bootstrap_server && !self.moves.is_busy();
+            let (bootstrap_servers, known) = self.addresses(target.source);
+            // The known brokers' own responses decide about a cluster at their addresses, at most once a minute.
+            let follows = bootstrap_servers.contains(&target.server)
+                && !self.moves.is_busy()
+                && !target.lists_all(&known);
             if follows || !self.has_live_broker(connector).await {
                 let mut state = self.moves.state.lock();
                 if target.generation == self.identity.generation() {

@@ -64,13 +64,15 @@ pub(super) fn joint_remedy(
         all => format!("raise all of these: {}", all.join("; ")),
     };
     let is_total = |limit: &Limit| matches!(limit.gate, Gate::Batch | Gate::Uncompressed);
-    // Of the limits on a whole batch, the strictest is one that compression does not help with, and otherwise the lowest.
-    let strictest = limits().min_by_key(|limit| (limit.gate == Gate::Batch, limit.value));
-    if let Some(limit) = strictest.filter(|_| limits().all(is_total)) {
-        let strictest = Violation {
-            limit: limit.clone(),
-            ..violation.clone()
-        };
+    if limits().all(is_total) {
+        // The advice must hold for the lowest limit, and compression helps only if every limit is on the wire size.
+        let mut strictest = violation.clone();
+        for other in others {
+            strictest.limit.value = strictest.limit.value.min(other.value);
+            if other.gate == Gate::Uncompressed {
+                strictest.limit.gate = other.gate;
+            }
+        }
         return batch_remedy(&strictest, facts, library, &larger);
     }
     let part =

@@ -5,6 +5,7 @@ use sizegate_protocol::wire::api::FrameHead;
 use super::Requests;
 use super::framing::{FrameStart, Framing};
 use super::state::State;
+use crate::connection::dispatch::Handler;
 use crate::connection::link::Link;
 use crate::connection::trace::{self, Trace};
 
@@ -65,6 +66,9 @@ impl Requests {
         while let Ok(head) = FrameHead::read(input) {
             if !std::mem::take(&mut is_listed) {
                 trace.begin(head, input, link.ctx.now);
+            }
+            if Handler::of(head.api_key) == Handler::Sasl {
+                break;
             }
             input = input.get(head.frame_bytes()..).unwrap_or_default();
         }

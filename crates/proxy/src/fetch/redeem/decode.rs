@@ -47,7 +47,9 @@ pub(super) struct BatchDecoder<'a> {
     /// Whether a batch has needed memory. Only the first one may wait for it.
     has_needed_memory: bool,
     unreserved_bytes: u64,
-    /// A reservation for that first batch.
+    /// The limit of the current [`Self::peek`].
+    max_peeked_bytes: Option<u64>,
+    /// A reservation for the first batch that needs memory.
     reserved: Option<OwnedSemaphorePermit>,
     /// The memory that the first batch needed and did not get.
     pub missing_bytes: Option<u64>,
@@ -69,6 +71,7 @@ impl<'a> BatchDecoder<'a> {
             has_searched: false,
             has_needed_memory: false,
             unreserved_bytes: MAX_UNRESERVED_BYTES,
+            max_peeked_bytes: None,
             reserved,
             missing_bytes: None,
         }
@@ -111,6 +114,20 @@ impl<'a> BatchDecoder<'a> {
         }
     }
 
+    /// Like [`Self::decode`], for a batch that nobody has asked for and that is dropped before the next one. It reserves nothing,
+    /// so it neither waits nor evicts, and is deferred if it needs more than `max_bytes`.
+    pub(super) fn peek(
+        &mut self,
+        records: &Bytes,
+        batch: &mut CandidateBatch,
+        max_bytes: u64,
+    ) -> Decoded {
+        self.max_peeked_bytes = Some(max_bytes);
+        let decoded = self.decode(records, batch);
+        self.max_peeked_bytes = None;
+        decoded
+    }
+
     /// Returns the result for a batch whose decode was given up, and therefore says nothing about it.
     fn given_up(&mut self) -> Option<Decoded> {
         self.decoders.shortage()?;
@@ -132,6 +149,11 @@ impl<'a> BatchDecoder<'a> {
 
     /// Reserves the memory for a batch's records, if they need a reservation.
     fn reserve(&mut self, bytes: u64) -> Result<Option<OwnedSemaphorePermit>, Decoded> {
+        if let Some(max_bytes) = self.max_peeked_bytes {
+            return (bytes <= max_bytes)
+                .then_some(None)
+                .ok_or(Decoded::Deferred);
+        }
         let is_first = !self.has_needed_memory;
         if bytes <= self.unreserved_bytes {
             self.has_needed_memory |= bytes > 0;

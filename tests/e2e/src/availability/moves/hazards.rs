@@ -10,7 +10,7 @@ use sizegate_test_support::fixtures::bootstrap::{bootstrap, with_metadata};
 use sizegate_test_support::name::Name;
 use sizegate_test_support::{Connection, Part, Record, Sizegate, batch, eventually};
 
-use super::site::{Site, cluster_at, connect, mixed, produce, proxy};
+use super::site::{Site, cluster_at, connect, mixed, produce, proxy, wait_for_cluster};
 use super::{OFTEN, RARELY, disconnect, start, warns};
 use crate::availability::HANG_TIMEOUT;
 
@@ -179,22 +179,62 @@ fn a_request_that_names_no_cluster_waits_until_its_connection_has_shown_one() {
     assert!(sizegate.log().contains("the cluster id changed"));
 }
 
-#[test]
-fn a_busy_replica_stays_if_another_cluster_takes_over_one_brokers_address() {
+/// Starts the cluster `a` with two brokers.
+fn start_pair() -> (Site, Site) {
     let (a, other) = (Site::start("a"), Site::start("a"));
     let (first, second) = (a.broker.cluster.address, other.broker.cluster.address);
     for site in [&a, &other] {
         let nodes = vec![(1, first), (2, second)];
         site.broker.update(|cluster| cluster.nodes = nodes);
     }
+    (a, other)
+}
+
+/// Gives a broker to the cluster `b`, which lists only that broker.
+fn make_standalone(site: &Site) {
+    site.broker.update(|cluster| {
+        cluster.id = Some("b".into());
+        cluster.nodes.retain(|(_, at)| *at == cluster.address);
+    });
+}
+
+#[test]
+fn a_rebuilt_cluster_whose_brokers_start_one_at_a_time_is_followed() {
+    let (a, other) = start_pair();
     let sizegate = proxy(&a.broker.bootstrap(), OFTEN);
-    let mut client = connect(&sizegate);
-    let foreign = Site::start("b");
+    let mut old = connect(&sizegate);
+    drop(other);
+    make_standalone(&a);
+    wait_for_cluster(&sizegate, "b");
+    assert!(old.is_closed_within(HANG_TIMEOUT));
+}
+
+#[test]
+fn a_silent_cluster_is_not_left_for_a_stranger_at_one_of_its_addresses() {
+    let (a, other) = start_pair();
+    let sizegate = proxy(&a.broker.bootstrap(), OFTEN);
+    let stranger = Site::start("b");
     other.broker.update(|cluster| {
         cluster.id = Some("b".into());
-        cluster.nodes = vec![(1, foreign.broker.cluster.address), (2, second)];
+        cluster.nodes[0].1 = stranger.broker.cluster.address;
     });
+    drop(a);
+    other.wait_for_metadata_requests(3);
     assert_eq!(cluster_at(&mut Connection::open(sizegate.node(2))), None);
+    assert!(!sizegate.log().contains("the cluster id changed"));
+}
+
+#[test]
+fn a_busy_replica_stays_if_another_cluster_takes_over_one_brokers_address() {
+    let (a, other) = start_pair();
+    let sizegate = proxy(&a.broker.bootstrap(), OFTEN);
+    let mut client = connect(&sizegate);
+    make_standalone(&other);
+    assert_eq!(cluster_at(&mut Connection::open(sizegate.node(2))), None);
+    let mut misled = Connection::open(sizegate.node(2));
+    misled.send_produce(9, -1, &[mixed(&a, "scans")]);
+    assert!(misled.is_closed_within(HANG_TIMEOUT));
+    assert!(other.broker.received_with_key(ApiKey::Produce).is_empty());
     a.wait_for_metadata_requests(3);
     produce(&mut client, &a);
     a.assert_has_rounds(1);

@@ -43,7 +43,10 @@ impl Opener<'_> {
             {
                 break;
             }
-            let batch = match self.decoder.decode(&opened.records, stored) {
+            let batch = match self
+                .decoder
+                .peek(&opened.records, stored, MAX_LOOK_AHEAD_BYTES)
+            {
                 Decoded::Open(batch) => batch,
                 Decoded::Ordinary => continue,
                 Decoded::Deferred | Decoded::TooLarge => break,
