@@ -284,15 +284,15 @@ impl Consumer {
             assert_eq!(partition.error_code, 0);
             for bytes in batches(&partition.records.clone().unwrap_or_default()) {
                 let header = BatchHeader::read(&bytes).unwrap();
-                // A batch is empty if all of its records were skipped.
-                if header.records_count > 0 {
+                // The record of a filler, which passes skipped records, precedes the requested offset.
+                if header.base_offset >= self.next {
                     let batch = open(&bytes);
                     for (_, parts) in batch.parts() {
                         let value = &batch.records()[parts.value.unwrap()];
                         self.seen.insert(header.base_offset, sha256(value));
                     }
                 }
-                self.next = header.base_offset + 1;
+                self.next = header.base_offset + i64::from(header.last_offset_delta) + 1;
             }
             None
         });

@@ -148,8 +148,10 @@ fn read(address: &str, topic: &Topic, from: i64) -> Vec<(i64, Record)> {
         }
         for bytes in batches(&Ask::at(12, next).send(&mut connection, topic)) {
             let header = BatchHeader::read(&bytes).unwrap();
+            // A filler's only record precedes the requested offset.
+            let is_filler = header.records_count == 1 && header.base_offset < next;
             next = header.base_offset + i64::from(header.last_offset_delta) + 1;
-            if header.records_count == 0 {
+            if header.records_count == 0 || is_filler {
                 continue;
             }
             let batch = open(&bytes);
