@@ -22,7 +22,7 @@ pub(super) struct RouteWatch {
 }
 
 impl RouteWatch {
-    /// Creates a watch that reports a change at first, because the brokers may have changed since `owner` was resolved.
+    /// Creates a watch whose first check reports a change, because the brokers may have changed since `owner` was resolved.
     pub(super) fn new(shared: &Shared, port: Route, owner: Option<i32>) -> Self {
         let mut changes = shared.cluster.watch_nodes();
         changes.mark_changed();

@@ -500,4 +500,6 @@ pub(super) const TABLE: &[(&str, Means)] = &[
     (r"(?-i:kafka server:)|sarama", Client("sarama")),
     (r"(?-i:(TOO_LARGE|POLICY_VIOLATION|INVALID_RECORD): [TR])|records have timed out|software=kgo", Client("franz-go")),
     (r"Server error [a-z]+ with message|rskafka", Client("rskafka")),
+    // By default, only kafka-go reports neither a client id nor its software.
+    (r"client_id=,? (software=,?)? address=", Client("kafka-go")),
 ];

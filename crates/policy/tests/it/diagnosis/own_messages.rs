@@ -280,6 +280,11 @@ fn advice_that_names_a_client_does_not_identify_the_sender() {
     for text in [&format!("message=\"{text}\" client_id=checkout"), cut] {
         assert_eq!(diagnosed(text).question.client, None, "{text}");
     }
+    let unnamed = format!("message=\"{text}\" client_id=\"\" software=\"\" address=10.0.0.1:5000");
+    assert_eq!(
+        diagnosed(&unnamed).question.client.as_deref(),
+        Some("kafka-go")
+    );
     let with_sign = format!("KafkaJSProtocolError in kafkajs: {text}");
     assert_eq!(
         diagnosed(&with_sign).question.client.as_deref(),

@@ -160,16 +160,18 @@ pub(crate) fn decode(mut records: Bytes, from: i64) -> (Vec<Received>, i64) {
     {
         let bytes = records.split_to(header.wire_bytes() as usize);
         next = next.max(header.base_offset + i64::from(header.last_offset_delta) + 1);
-        // A filler's only record precedes the requested offset.
-        let is_filler = header.records_count == 1 && header.base_offset < from;
-        if header.records_count == 0 || header.is_control() || is_filler {
+        if header.records_count == 0 || header.is_control() {
             continue;
         }
         let batch = OpenBatch::open(&bytes, u64::MAX, &mut Decoders::new()).unwrap();
         let text = |range: Option<std::ops::Range<usize>>| {
             String::from_utf8_lossy(&batch.records()[range.unwrap_or(0..0)]).into_owned()
         };
-        for (_, parts) in batch.parts() {
+        // A filler's only record precedes the requested offset too.
+        for (_, parts) in batch
+            .parts()
+            .filter(|(_, parts)| batch.offset(parts) >= Some(from))
+        {
             let headers = Headers::of(&parts, batch.records());
             received.push(Received {
                 offset: batch.offset(&parts).unwrap(),
@@ -181,7 +183,6 @@ pub(crate) fn decode(mut records: Bytes, from: i64) -> (Vec<Received>, i64) {
             });
         }
     }
-    received.retain(|record| record.offset >= from);
     (received, next)
 }
 

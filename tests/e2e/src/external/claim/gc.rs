@@ -148,15 +148,18 @@ fn read(address: &str, topic: &Topic, from: i64) -> Vec<(i64, Record)> {
         }
         for bytes in batches(&Ask::at(12, next).send(&mut connection, topic)) {
             let header = BatchHeader::read(&bytes).unwrap();
-            // A filler's only record precedes the requested offset.
-            let is_filler = header.records_count == 1 && header.base_offset < next;
+            let requested = next;
             next = header.base_offset + i64::from(header.last_offset_delta) + 1;
-            if header.records_count == 0 || is_filler {
+            if header.records_count == 0 {
                 continue;
             }
             let batch = open(&bytes);
             let copied = |range: std::ops::Range<usize>| batch.records()[range].to_vec();
-            for (_, parts) in batch.parts() {
+            // A filler's only record precedes the requested offset.
+            for (_, parts) in batch
+                .parts()
+                .filter(|(_, parts)| batch.offset(parts) >= Some(requested))
+            {
                 let headers = Headers::of(&parts, batch.records()).map(|header| {
                     let name = String::from_utf8(copied(header.name)).unwrap();
                     (name, header.value.map(copied))

@@ -212,7 +212,9 @@ fn a_producer_of_several_topics_loses_nothing_if_each_of_them_is_raised() {
         text
     }));
     assert!(
-        text.contains("If you cannot, make the next two changes for each of the producer's topics")
+        text.contains(
+            "If you cannot, repeat the rest of this step for each of the producer's topics"
+        )
     );
     let mut setup = Setup::new(Client::Sarama);
     for topic in [&setup.topic, &setup.other_topic] {
