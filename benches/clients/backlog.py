@@ -88,7 +88,7 @@ def fill(port: int) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(prog="scripts/bench.sh backlog", description=__doc__)
     parser.add_argument("--rounds", type=int, default=3, help="the number of rounds (default: 3)")
-    parser.add_argument("--before", metavar="PATH", help="another sizegate binary, which is measured once")
+    parser.add_argument("--before", metavar="PATH", help="another sizegate binary, which reads a quarter of each backlog once")
     for internal in ("--sizegate", "--jars", "--directory", "--broker", "--store", "--first-port"):
         parser.add_argument(internal, required=True, help=argparse.SUPPRESS)
     args = parser.parse_args()
@@ -110,7 +110,7 @@ def main() -> None:
     try:
         for backlog, client in product(BACKLOGS, drivers):
             rates = [median(measure(args.sizegate, drivers[client], backlog) for _ in range(args.rounds))]
-            rates += [measure(args.before, drivers[client], backlog)] if args.before else []
+            rates += [measure(args.before, drivers[client], backlog._replace(values=backlog.values // 4))] if args.before else []
             rows.append([backlog.name, client, *(f"{rate:.0f}" for rate in rates)])
     finally:
         for driver in drivers.values():

@@ -8,12 +8,15 @@ shift
 cd "$(dirname "$0")/../.."
 # shellcheck source=scripts/lib.sh
 . scripts/lib.sh
+# shellcheck source=scripts/tools.sh
+. scripts/tools.sh
 PATH=$PATH:/usr/sbin
 need_java
 need haproxy haproxy
 jars=$(scripts/install/kafka-libs.sh $latest_kafka client)
 python=$(scripts/install/python-env.sh)
-s3=$(S3S_FS_OPT_LEVEL=1 scripts/install/object-stores.sh s3s-fs)
+# The tests' S3 server hashes an object for each GET, which would limit the rate.
+use_conda rclone 1.73.3 || need rclone rclone
 
 dir=$(mktemp -d)
 pids=()
@@ -26,10 +29,14 @@ trap clean_up EXIT
 broker=$(free_ports 7)
 store=$((broker + 2)) slow_store=$((broker + 3))
 mkdir -p "$dir/buckets/claims"
-RUST_LOG=warn "$s3" --host 127.0.0.1 --port $store --access-key bench --secret-key bench "$dir/buckets" </dev/null &
+rclone serve s3 --config /dev/null --log-level ERROR --etag-hash '' --addr 127.0.0.1:$store --auth-key bench,bench \
+    "$dir/buckets" </dev/null &
 pids+=($!)
 
+echo 'core.register_action("delay", {"http-req"}, function() core.msleep(100) end)' >"$dir/delay.lua"
 cat >"$dir/haproxy.cfg" <<CONFIG
+global
+    lua-load $dir/delay.lua
 listen store
     mode http
     maxconn 200
@@ -37,8 +44,7 @@ listen store
     timeout client 1m
     timeout server 1m
     bind 127.0.0.1:$slow_store
-    tcp-request inspect-delay 100ms
-    tcp-request content accept if WAIT_END
+    http-request lua.delay
     server store 127.0.0.1:$store
 CONFIG
 haproxy -db -f "$dir/haproxy.cfg" </dev/null &

@@ -441,3 +441,30 @@ fn shown_output_may_differ_only_by_an_ellipsis_and_white_space() {
         assert!(!is_abridged(shown, "a b c d e"), "{shown}");
     }
 }
+
+#[test]
+fn the_readmes_ratios_follow_from_the_benchmarks_table() {
+    let benchmarks = document("benches/README.md").text;
+    // The table of throughput is the first with these cases, and has four routes for each direction.
+    let rows = benchmarks
+        .lines()
+        .filter(|line| line.contains(" | none | plaintext | "));
+    let rates = rows.take(4).map(|row| {
+        let cells = row.split('|').skip(5).take(8);
+        Vec::from_iter(cells.map(|cell| cell.trim().replace(',', "").parse::<f64>().unwrap()))
+    });
+    let rates = Vec::from_iter(rates);
+    for (direction, first) in [("Producing", 0), ("Consuming", 4)] {
+        let [direct, haproxy] = [first, first + 1].map(|control| {
+            let mut ratios = Vec::from_iter(rates.iter().map(|row| row[first + 2] / row[control]));
+            ratios.sort_by(f64::total_cmp);
+            format!(
+                "{:.2} ({:.2})",
+                f64::midpoint(ratios[1], ratios[2]),
+                ratios[0]
+            )
+        });
+        let row = format!("| {direction} | {direct} | {haproxy} |");
+        assert!(document("README.md").text.contains(&row), "{row}");
+    }
+}
