@@ -47,8 +47,8 @@ class Backlog(NamedTuple):
 
 
 BACKLOGS = (
-    Backlog("1.2 MB in six partitions", "claims-large", 6, 1_200_000, 402),
-    Backlog("200 kB in one partition", "claims-small", 1, 200_000, 1_500),
+    Backlog("1.2 MB in six partitions", "claims-large", 6, 1_200_000, 1_206),
+    Backlog("200 kB in one partition", "claims-small", 1, 200_000, 4_500),
 )
 
 

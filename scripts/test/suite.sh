@@ -67,7 +67,7 @@ forbid() {
   done
   PATH=$stubs:$PATH
 }
-other_tools=(cc gcc go kcat node npm openssl prometheus promtool python python3 rsyslogd syslog-ng)
+other_tools=(cc gcc go kcat node npm openssl prometheus promtool python python3 rclone rsyslogd syslog-ng)
 e2e='/tests/e2e'$'\t'
 
 # wait_all PID...   waits for all of these processes, and fails if one of them failed.

@@ -1,5 +1,7 @@
 //! `sizegate claim verify`: checks that every ticket of a topic has an object with the right size and checksum.
 
+mod restored;
+
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 
@@ -9,11 +11,13 @@ use futures_util::stream::FuturesUnordered;
 use serde::Serialize;
 use serde_json::json;
 use sizegate_cluster::{ReadError, ScannedBatch, TopicReader};
+use sizegate_policy::findings::Commands;
 use sizegate_protocol::count::Count as _;
 use sizegate_protocol::text::{counted, grouped, row, table};
 use sizegate_store::Failure;
 use sizegate_ticket::{FailureClass, OpenBatch, RejectionCause, TicketVerifyError, VerifiedTicket};
 
+use self::restored::Restored;
 use super::progress::ProgressLine;
 use super::tickets::{MAX_DECODED_BATCH_BYTES, key_id_of, mark_of};
 use super::{ClaimContext, CommandOutput, Common, cluster_id, exit_code, read_error, with_context};
@@ -35,7 +39,8 @@ Examples:
   sizegate claim verify scans --sizes-only --output json -c sizegate.yaml
 
 Unless --sizes-only is given, every object is downloaded and hashed, which incurs the store's read charges. Records \
-produced while the command runs are not checked. Erased values are counted, but are not a problem. The output also \
+produced while the command runs are not checked. Erased values are counted, but are not a problem. If an erased \
+value's object exists again, as after a restore, the output has the command that erases it. The output also \
 counts the tickets that need each key, either because their header names it or because its secret verifies them.
 
 A ticket is `unknown_store` if it is genuine and its address is neither a current nor an earlier store. It is \
@@ -43,7 +48,7 @@ A ticket is `unknown_store` if it is genuine and its address is neither a curren
 
 Exit codes:
   0   Every ticket has an intact object, or was erased
-  1   Some objects are missing or corrupt, or some tickets are not valid
+  1   Some objects are missing, corrupt or present although erased, or some tickets are not valid
   2   The command failed, or its result is incomplete
   64  Invalid configuration or usage")]
 pub struct VerifyArgs {
@@ -75,6 +80,8 @@ struct Tally {
     missing: u64,
     corrupt: u64,
     erased: u64,
+    /// The tickets that were erased, and whose objects exist again.
+    erased_but_present: u64,
     forged: u64,
     /// The tickets whose key is not configured.
     unknown_key: u64,
@@ -92,6 +99,12 @@ struct Tally {
     unreadable_batches: u64,
     #[serde(skip)]
     bad: Vec<BadRecord>,
+    /// The commands that erase those objects again.
+    #[serde(skip)]
+    erase_commands: Vec<String>,
+    /// The reason why erasure markers could not be read.
+    #[serde(skip)]
+    marker_failure: Option<Failure>,
 }
 
 impl Tally {
@@ -99,6 +112,31 @@ impl Tally {
         if self.bad.len() < MAX_KEPT {
             self.bad.push(bad);
         }
+    }
+
+    /// Counts the tickets of restored objects as erased but present, instead of as intact.
+    fn add_restored(&mut self, restored: Restored, topic: &str, commands: &Commands) {
+        let mut records = Vec::new();
+        for object in restored.objects.into_values() {
+            self.sound.decrease_by(object.tickets);
+            self.sound_bytes.decrease_by(object.bytes);
+            self.erased_but_present.increase_by(object.tickets);
+            records.extend(object.records);
+        }
+        records.sort_unstable();
+        let arguments = commands.sizegate_arguments();
+        for (partition, offset) in records.into_iter().take(MAX_KEPT) {
+            self.note(BadRecord {
+                partition,
+                offset,
+                class: "erased_but_present",
+                why: "the value was erased, but its object exists again".to_owned(),
+            });
+            self.erase_commands.push(format!(
+                "sizegate claim erase {topic} {partition} {offset}{arguments} --apply"
+            ));
+        }
+        self.marker_failure = restored.failure;
     }
 }
 
@@ -111,11 +149,13 @@ pub(super) fn run(args: &VerifyArgs) -> ExitCode {
             cluster_id: cluster_id(&reader)?,
             args,
             tally: Tally::default(),
-            progress: ProgressLine::new(),
+            restored: Restored::default(),
         };
         check.read(&mut reader).await.map_err(describe_error)?;
-        let tally = std::mem::take(&mut check.tally);
-        drop(check);
+        let (mut tally, mut restored) = (check.tally, check.restored);
+        let reused = restored.forget_reused(context, cluster, &check.cluster_id, &args.topic);
+        reused.await.map_err(describe_error)?;
+        tally.add_restored(restored, &args.topic, commands);
         Ok(outcome(&args.topic, &tally))
     })
 }
@@ -125,7 +165,7 @@ struct TopicCheck<'a> {
     cluster_id: String,
     args: &'a VerifyArgs,
     tally: Tally,
-    progress: ProgressLine,
+    restored: Restored,
 }
 
 /// The result of checking one ticket.
@@ -133,6 +173,7 @@ struct TicketCheck {
     partition: i32,
     offset: i64,
     bytes: u64,
+    verified: VerifiedTicket,
     found: Result<(), Failure>,
 }
 
@@ -142,6 +183,7 @@ impl TopicCheck<'_> {
         let sizes_only = self.args.sizes_only;
         let mut in_flight = FuturesUnordered::new();
         let mut in_flight_bytes = 0u64;
+        let mut progress = ProgressLine::new();
         let mut scan = reader.scan(MAX_DECODED_BATCH_BYTES);
         while let Some(ScannedBatch {
             partition, opened, ..
@@ -157,8 +199,7 @@ impl TopicCheck<'_> {
                     && (in_flight.len() >= MAX_CONCURRENT_READS
                         || in_flight_bytes.saturating_add(bytes) > MAX_IN_FLIGHT_BYTES)
                 {
-                    in_flight_bytes =
-                        in_flight_bytes.saturating_sub(self.take(in_flight.next().await));
+                    in_flight_bytes.decrease_by(self.take(in_flight.next().await).await);
                 }
                 in_flight_bytes = in_flight_bytes.saturating_add(bytes);
                 in_flight.push(async move {
@@ -167,14 +208,15 @@ impl TopicCheck<'_> {
                         partition,
                         offset,
                         bytes,
+                        verified,
                         found,
                     }
                 });
             }
-            self.progress.update(|| scan.progress());
+            progress.update(|| scan.progress());
         }
         while let Some(check) = in_flight.next().await {
-            self.take(Some(check));
+            self.take(Some(check)).await;
         }
         Ok(())
     }
@@ -233,12 +275,14 @@ impl TopicCheck<'_> {
     }
 
     /// Counts a finished check, and returns the number of bytes that it releases.
-    fn take(&mut self, check: Option<TicketCheck>) -> u64 {
+    async fn take(&mut self, check: Option<TicketCheck>) -> u64 {
         let Some(check) = check else {
             return 0;
         };
-        match check.found {
+        match &check.found {
             Ok(()) => {
+                let noted = self.restored.note(self.context, &self.cluster_id, &check);
+                noted.await;
                 self.tally.sound = self.tally.sound.saturating_add(1);
                 self.tally.sound_bytes = self.tally.sound_bytes.saturating_add(check.bytes);
             }
@@ -287,6 +331,7 @@ fn outcome(topic: &str, tally: &Tally) -> CommandOutput {
     let bad: u64 = [
         tally.missing,
         tally.corrupt,
+        tally.erased_but_present,
         tally.forged,
         tally.unknown_key,
         tally.unknown_store,
@@ -294,7 +339,11 @@ fn outcome(topic: &str, tally: &Tally) -> CommandOutput {
     ]
     .iter()
     .sum();
-    let exit = exit_code(bad > 0, tally.unknown > 0 || tally.unreadable_batches > 0);
+    // Credentials that are limited to the topics' prefixes can never read the markers, so that failure only adds a note.
+    let lacks_markers = (tally.marker_failure.as_ref())
+        .is_some_and(|failure| failure.class == FailureClass::Transient);
+    let is_incomplete = tally.unknown > 0 || tally.unreadable_batches > 0 || lacks_markers;
+    let exit = exit_code(bad > 0, is_incomplete);
     let mut text = table(&[
         row(["records", &grouped(tally.records)]),
         row(["tickets", &grouped(tally.tickets)]),
@@ -302,6 +351,7 @@ fn outcome(topic: &str, tally: &Tally) -> CommandOutput {
         row(["missing", &grouped(tally.missing)]),
         row(["corrupt", &grouped(tally.corrupt)]),
         row(["erased", &grouped(tally.erased)]),
+        row(["erased but present", &grouped(tally.erased_but_present)]),
         row(["forged", &grouped(tally.forged)]),
         row(["unknown key", &grouped(tally.unknown_key)]),
         row(["unknown store", &grouped(tally.unknown_store)]),
@@ -337,9 +387,23 @@ fn outcome(topic: &str, tally: &Tally) -> CommandOutput {
             text.push_str(&format!("and {} more\n", grouped(more)));
         }
     }
+    if let Some(failure) = &tally.marker_failure {
+        text.push_str(&format!(
+            "\nThe erasure markers could not be read, so an intact value may be an erased one: {failure}\n"
+        ));
+    }
+    if !tally.erase_commands.is_empty() {
+        text.push_str("\nConsumers receive erased values until you erase them again:\n");
+        text.extend(tally.erase_commands.iter().map(|it| format!("  {it}\n")));
+    }
     CommandOutput {
         text,
-        json: json!({"topic": topic, "counts": tally, "findings": tally.bad}),
+        json: json!({
+            "topic": topic,
+            "counts": tally,
+            "findings": tally.bad,
+            "erase_commands": tally.erase_commands,
+        }),
         exit,
     }
 }

@@ -212,6 +212,22 @@ impl Bucket {
         )
     }
 
+    /// Returns the environment variables that give rclone this server as the remote `store`.
+    pub fn rclone_remote(&self) -> Vec<(&'static str, String)> {
+        let endpoint = format!("http://{}", self.address());
+        let variables = [
+            ("RCLONE_CONFIG", "/dev/null"),
+            ("RCLONE_CONFIG_STORE_TYPE", "s3"),
+            ("RCLONE_CONFIG_STORE_PROVIDER", "Other"),
+            ("RCLONE_CONFIG_STORE_ENDPOINT", &endpoint),
+            ("RCLONE_CONFIG_STORE_ACCESS_KEY_ID", KEY),
+            ("RCLONE_CONFIG_STORE_SECRET_ACCESS_KEY", SECRET),
+            // rclone 1.60 fails if this variable names a file.
+            ("AWS_CA_BUNDLE", ""),
+        ];
+        Vec::from(variables.map(|(name, value)| (name, value.to_owned())))
+    }
+
     /// Returns the server's address.
     pub fn address(&self) -> String {
         format!("127.0.0.1:{}", self.port)

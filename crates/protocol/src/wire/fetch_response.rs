@@ -39,6 +39,8 @@ pub struct FetchResponsePartition {
     pub high_watermark: i64,
     /// `last_stable_offset`
     pub last_stable_offset: i64,
+    /// The position of `last_stable_offset` in the frame.
+    last_stable_offset_at: usize,
     /// The partition's range in [`FetchResponseLayout::aborted`].
     pub aborted: Range<usize>,
     /// The position of the length of `records`.
@@ -47,6 +49,16 @@ pub struct FetchResponsePartition {
     pub records: Option<Range<usize>>,
     /// The position after `records`.
     records_end: usize,
+}
+
+impl FetchResponsePartition {
+    /// Lowers this partition's `last_stable_offset` in `frame` to at most `max`.
+    pub fn lower_last_stable_offset(&self, frame: &mut [u8], max: i64) {
+        let field = frame.get_mut(self.last_stable_offset_at..);
+        if let Some(field) = field.and_then(<[u8]>::first_chunk_mut) {
+            *field = self.last_stable_offset.min(max).to_be_bytes();
+        }
+    }
 }
 
 /// The new content of a partition entry.
@@ -153,6 +165,7 @@ impl FetchResponseLayout {
         let error_code_at = r.position();
         let error_code = r.int16("error_code")?;
         let high_watermark = r.int64("high_watermark")?;
+        let last_stable_offset_at = r.position();
         let last_stable_offset = r.int64("last_stable_offset")?;
         if version >= 5 {
             r.int64("log_start_offset")?;
@@ -182,6 +195,7 @@ impl FetchResponseLayout {
             error_code_at,
             high_watermark,
             last_stable_offset,
+            last_stable_offset_at,
             aborted: aborted_at..self.aborted.len(),
             records_at,
             records: records.map(|records| records_end.saturating_sub(records.len())..records_end),
@@ -417,6 +431,18 @@ mod tests {
             }
             let spliced: Bytes = spliced.concat().into();
             assert_eq!(decoded(&spliced, version), expected, "{version}");
+        }
+    }
+
+    #[test]
+    fn the_last_stable_offset_is_lowered_and_never_raised() {
+        for (version, (max, lowered)) in (4..=18).zip([(65, 65), (67, 66)].into_iter().cycle()) {
+            let mut expected = response(version);
+            let mut frame = frame(&expected, version).to_vec();
+            let layout = FetchResponseLayout::read(&frame, version).unwrap();
+            layout.partitions[4].lower_last_stable_offset(&mut frame, max);
+            expected.responses[1].partitions[1].last_stable_offset = lowered;
+            assert_eq!(decoded(&frame.into(), version), expected, "{version}");
         }
     }
 

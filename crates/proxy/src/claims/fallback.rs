@@ -4,7 +4,7 @@
 //!
 //! * A record counts as written only once all in-sync replicas have acknowledged it, or it was found in the fallback
 //!   topic. Consumers advance past it only then, so a crash can cause a duplicate but never a gap.
-//! * A record is written once, however many consumers reach it. After [`LOSS_TTL`] or a restart, it is written again unless
+//! * A record is written once, however many consumers reach it. After [`WRITTEN_TTL`] or a restart, it is written again unless
 //!   it is still among the fallback topic's newest records.
 //! * Records of a compacted topic are never written, unless their value was erased.
 //! * An erased record blocks only share groups, whose acknowledgement is final. Its marker in the store is durable, so
@@ -41,7 +41,9 @@ const INITIAL_BACKOFF: Duration = Duration::from_millis(200);
 /// The maximum delay between attempts.
 const MAX_BACKOFF: Duration = Duration::from_secs(15);
 /// The time for which a value counts as lost. After that it is looked up again, because it may have been restored.
-const LOSS_TTL: Duration = Duration::from_secs(600);
+const LOSS_TTL: Duration = Duration::from_secs(10);
+/// The time for which a record counts as written if its value is found to be lost again.
+const WRITTEN_TTL: Duration = Duration::from_secs(600);
 /// The timeout for reading the existing records of a fallback topic.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time for which those records are assumed to be there still.
@@ -94,6 +96,7 @@ enum WriteState {
 #[derive(Debug)]
 struct WriteTask {
     progress: watch::Sender<WriteState>,
+    /// The time at which a consumer last needed the write, which is also when it last found the value lost.
     last_awaited: Mutex<Instant>,
     /// The time of the acknowledgement.
     written_at: OnceLock<Instant>,
@@ -106,9 +109,8 @@ impl WriteTask {
         *self.last_awaited.lock() = Instant::now();
     }
 
-    fn is_abandoned(&self) -> bool {
-        let last_awaited = *self.last_awaited.lock();
-        last_awaited.elapsed() >= ABANDON_AFTER
+    fn idle_time(&self) -> Duration {
+        self.last_awaited.lock().elapsed()
     }
 }
 
@@ -221,11 +223,11 @@ impl FallbackWriter {
         task.is_some_and(|task| task.written_at.get().is_some())
     }
 
-    /// Returns whether a record was written so recently that its value need not be looked up again.
+    /// Returns whether a record is written, and its value was found lost so recently that it need not be looked up again.
     pub fn is_lost(&self, id: &RecordId) -> bool {
         let state = self.state.lock();
-        let written_at = state.records.get(id).and_then(|task| task.written_at.get());
-        written_at.is_some_and(|at| at.elapsed() < LOSS_TTL)
+        let task = state.records.get(id);
+        task.is_some_and(|task| task.written_at.get().is_some() && task.idle_time() < LOSS_TTL)
     }
 
     fn begin(self: &Arc<Self>, write: FallbackWrite) -> Arc<WriteTask> {
@@ -233,7 +235,7 @@ impl FallbackWriter {
         let is_current = |task: &&Arc<WriteTask>| {
             task.written_at
                 .get()
-                .is_none_or(|at| at.elapsed() < LOSS_TTL)
+                .is_none_or(|at| at.elapsed() < WRITTEN_TTL)
         };
         if let Some(task) = state.records.get(&write.id).filter(is_current).cloned() {
             drop(state);
@@ -282,7 +284,7 @@ impl FallbackWriter {
                 &write.wanted.counts,
                 failure.label(),
                 on_error,
-                || task.is_abandoned(),
+                || task.idle_time() >= ABANDON_AFTER,
             )
             .await
         {
@@ -295,6 +297,7 @@ impl FallbackWriter {
         } else {
             self.log.log_fallback(position, failure.log_fields())
         }
+        task.touch();
         let _ = task.written_at.set(Instant::now());
         self.state.lock().remember(write.id);
         task.progress.send_replace(WriteState::Acknowledged);

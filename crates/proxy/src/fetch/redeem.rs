@@ -10,14 +10,14 @@
 //!    values that follow them.
 //! 4. `resolve` waits for the values, or for the fallback topic if a value is lost.
 //! 5. `build` or `acquired` assembles the records, `encode` compresses them again, and `report` counts them. `filler`
-//!    takes a consumer past skipped records if no other record follows.
+//!    takes a consumer past skipped records if no other record follows, and `waiting` keeps it before a withheld one.
 //!
 //! Invariants:
 //!
 //! * Memory for a value is reserved before the value is requested. Only the first value of a response waits for memory,
 //!   and it holds none while it waits. A holder waits only for the store or for its own client, so there is no
 //!   deadlock. Records without memory are cut off, and the client requests them again.
-//! * A response never advances past a record that is neither delivered nor acknowledged in the fallback topic.
+//! * No consumer moves past a record that was neither delivered nor skipped on purpose.
 //! * A response is delayed by at most five seconds. Values that arrive later serve the next request.
 
 mod acquired;
@@ -38,6 +38,7 @@ mod resolve;
 mod run;
 mod scan;
 mod transactions;
+mod waiting;
 
 pub(crate) use self::acquired::{Acquired, Split, check_acquired, redeem_acquired};
 pub(crate) use self::encode::Codecs;

@@ -4,7 +4,8 @@
 //!
 //! * Reading ahead never waits. It takes only free memory, and at most a quarter of the pool.
 //! * A needed read takes that memory back at once, by evicting the value or cancelling its read.
-//! * A failed attempt leaves no trace, unless a consumer has asked for the value meanwhile. It then continues as a needed read.
+//! * A failed attempt is forgotten, unless a consumer has asked for the value meanwhile. It then continues as a needed read.
+//! * Reading ahead pauses after a cancellation, and after an attempt that the store has failed or throttled.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -16,10 +17,10 @@ use tokio::task::AbortHandle;
 
 use super::ValueReader;
 use super::progress::ReadState;
-use super::reader::Reader;
+use super::reader::{Reader, is_of_store};
 use super::wanted::{ValueKey, WantedValue};
 
-/// The time for which nothing is read ahead after a needed read has lacked memory. More would be read twice.
+/// The length of a pause. Values that were read ahead meanwhile would probably have to be read twice.
 const PAUSE: Duration = Duration::from_secs(10);
 
 /// A read's memory, which a cancellation releases without waiting for the read's task.
@@ -31,7 +32,7 @@ pub(super) struct Unclaimed {
     reads: LruCache<ValueKey, UnclaimedRead>,
     bytes: u64,
     max_bytes: u64,
-    cancelled_at: Option<Instant>,
+    paused_at: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -47,7 +48,7 @@ impl Unclaimed {
             reads: LruCache::unbounded(),
             bytes: 0,
             max_bytes,
-            cancelled_at: None,
+            paused_at: None,
         }
     }
 
@@ -60,8 +61,11 @@ impl Unclaimed {
     }
 
     fn has_room(&self, bytes: u64) -> bool {
-        self.bytes.saturating_add(bytes) <= self.max_bytes
-            && self.cancelled_at.is_none_or(|at| at.elapsed() >= PAUSE)
+        self.bytes.saturating_add(bytes) <= self.max_bytes && !self.is_paused()
+    }
+
+    fn is_paused(&self) -> bool {
+        self.paused_at.is_some_and(|at| at.elapsed() < PAUSE)
     }
 
     /// Stops tracking a value, and lets its read continue. Returns whether it was unclaimed.
@@ -75,7 +79,7 @@ impl Unclaimed {
     pub(super) fn cancel_newest(&mut self) -> Option<ValueKey> {
         let (key, read) = self.reads.pop_mru()?;
         self.bytes = self.bytes.saturating_sub(read.bytes);
-        self.cancelled_at = Some(Instant::now());
+        self.paused_at = Some(Instant::now());
         read.task.abort();
         read.memory.lock().take();
         Some(key)
@@ -83,6 +87,11 @@ impl Unclaimed {
 }
 
 impl ValueReader {
+    /// Returns whether reading ahead is paused, because it has recently used too much memory or failed at the store.
+    pub fn is_reading_ahead_paused(&self) -> bool {
+        self.reader.lock().unclaimed.is_paused()
+    }
+
     /// Starts reading a value that a consumer is expected to ask for soon, unless it is already known. Returns `false` if
     /// nothing can be read ahead at the moment, because memory is short or the store is busy or failing.
     pub fn read_ahead(&self, wanted: &WantedValue) -> bool {
@@ -124,15 +133,18 @@ impl Reader {
             let Some(memory) = memory.lock().take() else {
                 return;
             };
-            if value.is_none() && cache.unclaimed.remove(&key) {
+            if value.as_ref().is_err_and(is_of_store) {
+                cache.unclaimed.paused_at = Some(Instant::now());
+            }
+            if value.is_err() && cache.unclaimed.remove(&key) {
                 cache.remove_pending(&key, &read);
                 return;
             }
             memory
         };
         match value {
-            Some(value) => self.publish(&wanted, &key, &read, value, memory),
-            None => self.run(&wanted, key, &read, Some(memory)).await,
+            Ok(value) => self.publish(&wanted, &key, &read, value, memory),
+            Err(_) => self.run(&wanted, key, &read, Some(memory)).await,
         }
     }
 }

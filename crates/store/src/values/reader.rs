@@ -41,7 +41,7 @@ struct Source {
     topics: Arc<TicketTopics>,
     requests: Semaphore,
     circuit_breaker: CircuitBreaker,
-    /// Whether a read has failed because of the store, and no needed read has succeeded since.
+    /// Whether the latest needed read has failed because of the store.
     is_failing: AtomicBool,
 }
 
@@ -301,24 +301,17 @@ impl Reader {
     }
 
     /// Makes one attempt to read a value that no consumer needs yet. A failure is not counted, so it causes no alert.
-    pub(super) async fn fetch_once(&self, wanted: &WantedValue) -> Option<Bytes> {
-        let source = self.sources.get(wanted.store).ok()?;
-        let _permit = source.requests.try_acquire().ok()?;
+    pub(super) async fn fetch_once(&self, wanted: &WantedValue) -> Result<Bytes, Failure> {
+        let source = self.sources.get(wanted.store)?;
+        let _permit = source.requests.acquire().await;
         let (store, started) = (source.topics.store(), Instant::now());
         let store = store.clone().with_retry_policy(RetryPolicy {
             attempts: 1,
             ..store.retry_policy
         });
-        match store.value(&wanted.ticket, &wanted.place).await {
-            Ok(value) => {
-                self.metrics.store_request("get", "ok", started.elapsed());
-                Some(value)
-            }
-            Err(failure) => {
-                source.is_failing.fetch_or(is_of_store(&failure), Relaxed);
-                None
-            }
-        }
+        let value = store.value(&wanted.ticket, &wanted.place).await?;
+        self.metrics.store_request("get", "ok", started.elapsed());
+        Ok(value)
     }
 
     async fn check_unverified(
@@ -367,7 +360,7 @@ impl Reader {
 }
 
 /// Returns whether a failure may affect other objects too.
-fn is_of_store(failure: &Failure) -> bool {
+pub(super) fn is_of_store(failure: &Failure) -> bool {
     matches!(
         failure.class,
         FailureClass::Transient | FailureClass::Config

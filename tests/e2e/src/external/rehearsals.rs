@@ -13,5 +13,6 @@ mod pages;
 mod pasted;
 mod raising;
 mod reader;
+mod restoring;
 mod terminal;
 mod verdict;

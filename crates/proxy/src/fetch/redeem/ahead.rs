@@ -18,10 +18,10 @@ use super::scan::{ScannedBatch, TicketStatus};
 use crate::claims::Claims;
 use crate::topics::OwnedKey;
 
-/// The most that one connection has read ahead. With a store that answers in 100 ms, these allow 160 MB/s and 320 values a
+/// The most that one connection has read ahead. With a store that answers in 100 ms, these allow 335 MB/s and 640 values a
 /// second.
-const MAX_BYTES: u64 = 16 * 1024 * 1024;
-const MAX_VALUES: usize = 32;
+const MAX_BYTES: u64 = 32 * 1024 * 1024;
+const MAX_VALUES: usize = 64;
 /// The received bytes are counted in two intervals of this length.
 const INTERVAL: Duration = Duration::from_secs(5);
 /// The received bytes divided by this may be read ahead.
@@ -90,6 +90,10 @@ impl ReadAhead {
             let key = &partition.opened.key;
             self.started
                 .retain(|it| it.partition != *key || Some(it.offset) > last);
+        }
+        if claims.handle().values().is_reading_ahead_paused() {
+            // The allowance starts from zero after the pause. A full window would overload the store or the memory again.
+            self.received_bytes = [0, 0];
         }
         let started_bytes = self.started.iter().map(|it| it.bytes).sum();
         let mut left_bytes = self.allowed_bytes().saturating_sub(started_bytes);
@@ -224,9 +228,9 @@ mod tests {
     }
 
     #[test]
-    fn a_fifth_of_the_last_ten_seconds_may_be_read_ahead_up_to_16_mib() {
+    fn a_fifth_of_the_last_ten_seconds_may_be_read_ahead_up_to_32_mib() {
         let start = Instant::now();
-        assert_eq!(after_receiving(500 * MIB, start).allowed_bytes(), 16 * MIB);
+        assert_eq!(after_receiving(500 * MIB, start).allowed_bytes(), 32 * MIB);
         let mut ahead = after_receiving(10 * MIB, start);
         for (ms, allowed_bytes) in [(0, 2 * MIB), (9_999, 2 * MIB), (10_000, 0)] {
             ahead.advance(start + Duration::from_millis(ms));

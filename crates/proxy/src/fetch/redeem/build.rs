@@ -25,7 +25,7 @@ use super::job::{INTERNAL_ERROR, Job, MAX_RESPONSE_BYTES};
 use super::offsets::Requested;
 use super::queue::Served;
 use super::scan::ScannedBatch;
-use super::{encode, report};
+use super::{encode, report, waiting};
 use crate::cpu::{CpuShare, Role};
 
 /// Compressing takes about this many times as long as decoding.
@@ -212,12 +212,14 @@ fn work_bytes(partition: &ChosenPartition) -> usize {
     bytes.saturating_mul(if is_compressed { COMPRESSION_COST } else { 1 })
 }
 
-/// Returns the pieces of the response `frame` with the chosen partitions replaced.
+/// Returns the pieces of the response `frame` with the chosen partitions replaced. `may_skip` is the result of
+/// [`waiting::may_skip`].
 pub(super) fn splice(
     job: &Job,
     frame: &Bytes,
     layout: &FetchResponseLayout,
     chosen: &[ChosenPartition],
+    may_skip: bool,
 ) -> Result<Vec<Bytes>, Malformed> {
     for partition in chosen {
         let cut = deliverable_cut(partition);
@@ -235,12 +237,20 @@ pub(super) fn splice(
     let is_alone = replaced
         .values()
         .any(|replacement| chain_bytes(&replacement.records) as u64 > MAX_RESPONSE_BYTES);
+    let is_empty = replaced.values().all(|it| it.records.is_empty());
     let replace = |entry| {
         replaced
             .remove(&entry)
             .or_else(|| is_alone.then(Replacement::default))
     };
-    layout.splice(frame, replace, &job.shared.advertised)
+    let response = layout.splice(frame, replace, &job.shared.advertised)?;
+    Ok(match chosen.first().map(|it| &it.opened.requested) {
+        // A negative position is an unknown one.
+        Some(&Requested::From(position @ 0..)) if may_skip && is_empty => {
+            vec![waiting::end_at(position, layout, &response)]
+        }
+        _ => response,
+    })
 }
 
 fn replacement(job: &Job, partition: &ChosenPartition) -> Replacement {

@@ -9,7 +9,7 @@ use sizegate_protocol::wire::fetch_response::FetchResponseLayout;
 use super::encode::Codecs;
 use super::job::{Job, Rewrite};
 use super::request::TrackedFetch;
-use super::{build, candidates, resolve, run};
+use super::{build, candidates, resolve, run, waiting};
 use crate::clock;
 use crate::pipeline::Context;
 
@@ -50,6 +50,7 @@ pub(crate) fn redeem_fetched(
         ordinary,
         rules: ctx.topics.rules(),
     };
+    let may_skip = waiting::may_skip(&ctx.client, &layout);
     Ok(Rewrite::Pending(Box::pin(async move {
         let shared = Arc::clone(&job.shared);
         let chosen = run::resolve_tickets(&mut job, |chosen| {
@@ -68,7 +69,7 @@ pub(crate) fn redeem_fetched(
             run::trim_cache(&job);
         }
         build::run(job.cpu.clone(), chosen, move |chosen| {
-            build::splice(&job, &frame, &layout, chosen)
+            build::splice(&job, &frame, &layout, chosen, may_skip)
         })
         .await
     })))

@@ -9,13 +9,20 @@ use sizegate_protocol::wire::record_batch::{
     ATTRIBUTES_AT, BATCH_HEADER_BYTES, LOG_OVERHEAD_BYTES,
 };
 
-/// A record at the batch's base offset, with a null key, a null value and no headers.
-const RECORD: [u8; 7] = [12, 0, 0, 0, 1, 1, 0];
-const BATCH_LENGTH: usize = BATCH_HEADER_BYTES - LOG_OVERHEAD_BYTES + RECORD.len();
+const RECORD_BYTES: usize = 7;
+const BATCH_LENGTH: usize = BATCH_HEADER_BYTES - LOG_OVERHEAD_BYTES + RECORD_BYTES;
 
 /// Returns a batch that covers the offsets from `requested` to the end of the batch `last`, or `None` if there are none.
 pub(super) fn filler(requested: i64, last: &BatchHeader) -> Option<Bytes> {
-    let base_offset = requested.checked_sub(1).filter(|offset| *offset >= -1)?;
+    if !(0..=last_offset(last)).contains(&requested) {
+        return None;
+    }
+    // A base offset is never negative, because brod reads it as an unsigned number. At offset 0, the record's own delta is
+    // −1 instead, which is 1 in zigzag encoding.
+    let base_offset = requested.saturating_sub(1).max(0);
+    let offset_delta = u8::from(requested == 0);
+    // The record has a null key, a null value and no headers.
+    let record: [u8; RECORD_BYTES] = [12, 0, 0, offset_delta, 1, 1, 0];
     let covered = last_offset(last).saturating_sub(base_offset);
     let mut header = BatchHeader {
         base_offset,
@@ -35,9 +42,9 @@ pub(super) fn filler(requested: i64, last: &BatchHeader) -> Option<Bytes> {
     };
     let mut checksum = Checksum::new();
     checksum.add(header.write().get(ATTRIBUTES_AT..)?);
-    checksum.add(&RECORD);
+    checksum.add(&record);
     header.crc = checksum.value();
-    (covered > 0).then(|| [header.write().as_slice(), &RECORD].concat().into())
+    Some([header.write().as_slice(), &record].concat().into())
 }
 
 /// Returns the last offset that a batch covers.
@@ -65,10 +72,9 @@ mod tests {
     fn the_only_record_precedes_the_requested_offset_and_the_batch_ends_with_the_skipped_one() {
         for (requested, base_offset) in [(0, 0), (3, 3), (4, 3), (3, 20_000)] {
             let bytes = filler(requested, &skipped(base_offset)).unwrap();
-            assert_eq!(
-                last_offset(&BatchHeader::read(&bytes).unwrap()),
-                base_offset + 1
-            );
+            let header = BatchHeader::read(&bytes).unwrap();
+            assert_eq!(last_offset(&header), base_offset + 1);
+            assert!(header.base_offset >= 0);
             let records = RecordBatchDecoder::decode(&mut bytes.clone())
                 .unwrap()
                 .records;

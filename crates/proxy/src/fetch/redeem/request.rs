@@ -144,7 +144,7 @@ impl TrackedFetch {
 
     /// Lowers the limits in `frame`, the request itself, for a response that will be inspected.
     ///
-    /// A request for offsets that the latest response has skipped is also moved past them. Some clients advance only by the
+    /// A request for offsets that the latest response has just skipped is also moved past them. Some clients advance only by the
     /// records that they receive, and would never reach a record in the next log segment.
     pub(crate) fn lower_limits(
         &mut self,
@@ -173,6 +173,7 @@ impl TrackedFetch {
                 // A fetch session would keep the changed offset for later requests.
                 if let Some(skipped) = served.skipped.as_ref().filter(|_| layout.session_epoch < 0)
                     && skipped.contains(&partition.fetch_offset)
+                    && queue.is_recent()
                 {
                     partition.set_fetch_offset(frame, skipped.end);
                 }

@@ -11,6 +11,7 @@ mod released;
 mod shapes;
 mod share_groups;
 mod store_variants;
+mod waiting;
 
 use std::collections::BTreeMap;
 use std::fs;

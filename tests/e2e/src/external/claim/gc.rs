@@ -7,6 +7,7 @@ mod erasure;
 mod mirrors;
 mod procedures;
 mod released;
+mod restored;
 mod trust;
 
 use std::collections::BTreeSet;

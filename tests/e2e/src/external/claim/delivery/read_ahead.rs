@@ -1,14 +1,18 @@
 //! Tests which values are read before their consumer asks for them, and that reading ahead causes no further reads.
 
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use sizegate_store::MAX_CACHE_AGE;
-use sizegate_test_support::stores::Store;
+use sizegate_test_support::stores::{Server, Store};
 use sizegate_test_support::{
     Connection, Kafka, LATEST_KAFKA, Program, Record, Sizegate, Topic, batch, command, eventually,
 };
 
 use super::{Digests, HANG_TIMEOUT, decode, offloading, produce, records_of, values};
+use crate::external::claim::maintenance::gateway;
 use crate::external::claim::redeem::{Ask, sha256};
 use crate::external::gates::batch::Transactions;
 
@@ -154,6 +158,38 @@ fn nothing_is_read_ahead_for_an_aborted_transaction_or_a_topic_that_delivers_tic
 
     Consumer::new(&proxy).read_to(&[&topic, &tickets], WARM_UP + 7);
     assert_eq!(reads(&proxy), (WARM_UP + 1) as f64);
+}
+
+#[test]
+fn a_store_that_throttles_receives_at_most_a_tenth_more_reads() {
+    let (kafka, store) = (Kafka::shared(LATEST_KAFKA), Store::bucket(Server::Moto));
+    let (requests, served) = (Arc::new(AtomicUsize::new(0)), Mutex::new(Vec::new()));
+    let counted = Arc::clone(&requests);
+    // The store serves 15 reads a second, each after 100 ms.
+    let throttling = gateway::before(&store.yaml(), move |request| {
+        if !request.starts_with("get ") || !request.lines().next()?.contains("/dt") {
+            return None;
+        }
+        counted.fetch_add(1, Relaxed);
+        let mut served = served.lock().unwrap();
+        served.retain(|at: &Instant| at.elapsed() < Duration::from_secs(1));
+        if served.len() >= 15 {
+            return Some((503, "SlowDown"));
+        }
+        served.push(Instant::now());
+        drop(served);
+        std::thread::sleep(Duration::from_millis(100));
+        None
+    });
+    let topic = kafka.topic("claims", 1, &[]);
+    let proxy = Sizegate::start(kafka, &offloading(&throttling));
+    let sent = produce(&proxy, &topic, 0, &values(120, VALUE_BYTES));
+    let mut consumer = Consumer::new(&proxy);
+    // One call for each value, because a call pauses between its requests.
+    (1..=120).for_each(|end| consumer.read_to(&[&topic], end));
+    assert_eq!(consumer.received, sent);
+    let requests = requests.load(Relaxed);
+    assert!((120..=132).contains(&requests), "{requests} requests");
 }
 
 /// Has one default Java consumer per topic read `count` values of the topic's size. Returns the store's reads per value.

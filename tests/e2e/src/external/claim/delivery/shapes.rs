@@ -1,4 +1,4 @@
-//! Reads every shape that redeeming can give a partition with ten default clients, all at once through one proxy.
+//! Reads every shape that redeeming can give a partition with ten default clients and a stand-in for brod, all at once through one proxy.
 
 mod log;
 
@@ -27,6 +27,7 @@ const SHAPES: &[(&str, &[Entry])] = &[
         "held",
         &[SMALL, ERASED, Plain(&[Small, Held, Small]), SMALL],
     ),
+    ("held-first", &[HELD, SMALL]),
     ("held-after-skipped", &[SMALL, ERASED, HELD, SMALL]),
     ("skipped-first", &[ERASED, SMALL]),
     ("skipped-only", &[LOST]),
@@ -64,7 +65,7 @@ const TRANSACTIONS: &[(&str, &[Entry])] = &[
     ),
 ];
 
-const CLIENTS: [&str; 10] = [
+const CLIENTS: [&str; 11] = [
     "java",
     "librdkafka",
     "kafka-python",
@@ -75,6 +76,7 @@ const CLIENTS: [&str; 10] = [
     "kafka-go",
     "sarama",
     "rskafka",
+    "brod-stand-in",
 ];
 
 /// The exemptions. The test confirms that these clients have the same faults when they read from the broker.
@@ -99,10 +101,11 @@ struct Consumers {
     cases: Vec<usize>,
 }
 
-fn follow(client: &str, bootstrap: &str, topics: &[String]) -> Program {
+pub(super) fn follow(client: &str, bootstrap: &str, topics: &[String]) -> Program {
     let program = match client {
         "java" => Program::java("Follow", LATEST_KAFKA),
         "librdkafka" | "kafka-python" | "aiokafka" => Program::python("follow.py"),
+        "brod-stand-in" => Program::python("brod_stand_in.py"),
         "kafkajs" => Program::node("follow.js"),
         "platformatic" => Program::platformatic("follow.js"),
         "rskafka" => Program::rskafka("follow"),

@@ -1,0 +1,131 @@
+//! Finds erased values whose objects exist again, as they do after a backup is restored. Consumers receive such a value, because
+//! the proxy reads an erasure marker only if the object is missing.
+//!
+//! Invariant: an object that a ticket from after its erasure uses is not reported, because erasing it would delete a live value.
+//! Release 0.2.0 could write an erased key again.
+
+use std::collections::{BTreeSet, HashMap, HashSet};
+
+use sizegate_cluster::{Cluster, ReadError};
+use sizegate_protocol::count::Count as _;
+use sizegate_store::Failure;
+use sizegate_ticket::{ObjectKey, StoreKind, VerifiedTicket};
+
+use super::{MAX_KEPT, TicketCheck};
+use crate::cli::claim::ClaimContext;
+use crate::cli::claim::progress::ProgressLine;
+use crate::cli::claim::topic_scan::scan_topic;
+
+/// An object that exists although it was erased.
+#[derive(Debug, Default)]
+pub(super) struct RestoredObject {
+    /// The Unix time in milliseconds up to which its tickets are erased.
+    erased_through_ms: u64,
+    pub tickets: u64,
+    /// The bytes that were read for these tickets.
+    pub bytes: u64,
+    /// The partitions and offsets of the first tickets.
+    pub records: Vec<(i32, i64)>,
+}
+
+/// The search for restored objects among the intact tickets of one topic.
+#[derive(Debug, Default)]
+pub(super) struct Restored {
+    /// The keys of the erasure markers in each folder that has been listed. Each cluster that issues tickets has a folder.
+    markers: HashMap<(StoreKind, String), HashSet<String>>,
+    pub objects: HashMap<(StoreKind, ObjectKey), RestoredObject>,
+    /// The topics of this cluster for which those objects were written.
+    origins: BTreeSet<String>,
+    /// The first reason why markers could not be read.
+    pub failure: Option<Failure>,
+}
+
+impl Restored {
+    /// Records a ticket whose object is intact, if an erasure covers the ticket.
+    pub(super) async fn note(
+        &mut self,
+        context: &ClaimContext<'_>,
+        cluster_id: &str,
+        check: &TicketCheck,
+    ) {
+        let VerifiedTicket { ticket, location } = &check.verified;
+        let erased_through_ms = match self.erased_through(context, &check.verified).await {
+            Ok(Some(through_ms)) if ticket.at_ms.unwrap_or(0) <= through_ms => through_ms,
+            Ok(_) => return,
+            Err(failure) => {
+                self.failure.get_or_insert(failure);
+                return;
+            }
+        };
+        if location.origin.cluster == cluster_id {
+            self.origins.insert(location.origin.topic.clone());
+        }
+        let key = (location.store, location.key.clone());
+        let object = self.objects.entry(key).or_default();
+        object.erased_through_ms = erased_through_ms;
+        object.tickets.increment();
+        object.bytes.increase_by(check.bytes);
+        if object.records.len() < MAX_KEPT {
+            object.records.push((check.partition, check.offset));
+        }
+    }
+
+    /// Returns the time of an object's erasure. Only a marker that the listing shows is read.
+    async fn erased_through(
+        &mut self,
+        context: &ClaimContext<'_>,
+        verified: &VerifiedTicket,
+    ) -> Result<Option<u64>, Failure> {
+        let (store, location) = (context.store_of(verified)?, &verified.location);
+        if let Some(object) = self.objects.get(&(location.store, location.key.clone())) {
+            return Ok(Some(object.erased_through_ms));
+        }
+        let marker = location.key.erasure_marker();
+        let (folder, _) = marker.key().rsplit_once('/').unwrap_or_default();
+        let place = (location.store, folder.to_owned());
+        let is_listed = self.markers.contains_key(&place);
+        let markers = self.markers.entry(place).or_default();
+        if !is_listed {
+            let listing = store.list(folder, |marker| markers.extend([marker.key]));
+            listing.await?;
+        }
+        if markers.contains(marker.key()) {
+            store.erased_through(&location.key).await
+        } else {
+            Ok(None)
+        }
+    }
+
+    /// Forgets the objects that a later ticket uses, in `topic` or in the topics for which they were written.
+    pub(super) async fn forget_reused(
+        &mut self,
+        context: &ClaimContext<'_>,
+        cluster: &Cluster,
+        cluster_id: &str,
+        topic: &str,
+    ) -> Result<(), ReadError> {
+        if self.objects.is_empty() {
+            return Ok(());
+        }
+        self.origins.insert(topic.to_owned());
+        let mut progress = ProgressLine::new();
+        for topic in &self.origins {
+            let scan = scan_topic(cluster, cluster_id, topic, &mut progress, |record| {
+                let verdict = context.verify(cluster_id, topic, record.batch, record.parts);
+                let Some(Ok(VerifiedTicket { ticket, location })) = verdict else {
+                    return;
+                };
+                let key = (location.store, location.key);
+                let object = self.objects.get(&key);
+                if object.is_some_and(|object| ticket.at_ms > Some(object.erased_through_ms)) {
+                    self.objects.remove(&key);
+                }
+            });
+            match scan.await {
+                Ok(_) | Err(ReadError::NoTopic(_)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+}
