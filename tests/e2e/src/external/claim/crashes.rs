@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kafka_protocol::messages::{ApiKey, FetchRequest, FetchResponse};
+use kafka_protocol::records::RecordBatchDecoder;
 use sizegate_protocol::batch::BatchHeader;
 use sizegate_test_support::admin::init_producer_id;
 use sizegate_test_support::fixtures::batches::batches;
@@ -21,7 +22,7 @@ use sizegate_test_support::{
 };
 
 use crate::external::claim::redeem::{
-    Ask, Folder, consume, fallen, open, sha256, value, with_fallback,
+    Ask, Folder, consume, fallen, sha256, value, with_fallback,
 };
 
 const SECRET: &str = "a secret of thirty-two bytes, yes";
@@ -284,13 +285,11 @@ impl Consumer {
             assert_eq!(partition.error_code, 0);
             for bytes in batches(&partition.records.clone().unwrap_or_default()) {
                 let header = BatchHeader::read(&bytes).unwrap();
+                let decoded = RecordBatchDecoder::decode(&mut bytes.clone()).unwrap();
                 // The record of a filler, which passes skipped records, precedes the requested offset.
-                if header.base_offset >= self.next {
-                    let batch = open(&bytes);
-                    for (_, parts) in batch.parts() {
-                        let value = &batch.records()[parts.value.unwrap()];
-                        self.seen.insert(header.base_offset, sha256(value));
-                    }
+                for record in decoded.records.iter().filter(|it| it.offset >= self.next) {
+                    let value = record.value.as_ref().unwrap();
+                    self.seen.insert(record.offset, sha256(value));
                 }
                 self.next = header.base_offset + i64::from(header.last_offset_delta) + 1;
             }
