@@ -439,5 +439,5 @@ telemetry:
   histograms: few
   # The log format. `json` writes one object per line.
   log: text
-  # The log level. The environment variable `SIZEGATE_LOG` overrides it at startup. [live]
+  # The log level. The environment variable `SIZEGATE_LOG` overrides it. [live]
   log_level: info

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # The benches. Each says in a table what it found; benches/README.md says how to read it.
 #
-#   scripts/bench.sh             `clients`, `run`, `decode` and `consume`: about half an hour
+#   scripts/bench.sh             `clients`, `run`, `decode` and `consume`: about an hour
 #   scripts/bench.sh clients     Java and librdkafka clients with a real broker, compared with HAProxy
 #   scripts/bench.sh backlog     those clients catching up on offloaded values, from a store that answers after 100 ms
 #   scripts/bench.sh run         forwarding, compared with HAProxy and a direct connection

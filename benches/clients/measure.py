@@ -24,8 +24,11 @@ from typing import Any, NamedTuple
 
 from confluent_kafka.admin import AdminClient, NewTopic
 
-CONTROL = "HAProxy"
+COPYING = "HAProxy"
+SPLICING = "HAProxy splicing"
 DIRECT = "direct"
+# sizegate is compared with the fastest of these routes in each case.
+CONTROLS = {DIRECT: [DIRECT], "the faster HAProxy": [COPYING, SPLICING]}
 DIRECTIONS = ("produce", "consume")
 PARTITIONS = 4
 # A larger backlog would fill librdkafka's queue of 64 MiB, after which it pauses for a second.
@@ -149,14 +152,14 @@ def print_table(head: list[str], rows: list[list[str]]) -> None:
 
 def report(cases: list[Case], proxies: list[str], rates: Samples, latencies: Samples) -> None:
     """Prints the median of each case's rounds, and ratios of exactly those printed figures."""
-    routes = [DIRECT, CONTROL, *proxies]
+    routes = [DIRECT, COPYING, SPLICING, *proxies]
     speeds = {key: round(median(rounds)) for key, rounds in rates.items()}
     delays = {key: median(rounds) for key, rounds in latencies.items()}
 
     for unit, figures, form in (("MB/s", speeds, "{:,}"), ("p99 in ms", delays, "{:.1f}")):
         rows = []
         for case in cases:
-            # The clients do not use TLS, so only the plaintext cases have a direct connection.
+            # The clients do not use TLS, so only the plaintext cases have a direct connection, or one that splices.
             keys = [(case, direction, route) for direction, route in product(DIRECTIONS, routes)]
             rows.append([*case.words(), *(form.format(figures[key]) if key in figures else "" for key in keys)])
         print(f"{unit}:\n")
@@ -164,22 +167,22 @@ def report(cases: list[Case], proxies: list[str], rates: Samples, latencies: Sam
         print_table(["Client", "Record", "Codec", "To the broker", *columns], rows)
 
     def summary(group: list[Case], direction: str, proxy: str, control: str) -> str:
-        compared = [case for case in group if (case, direction, control) in speeds]
-        ratios = [speeds[case, direction, proxy] / speeds[case, direction, control] for case in compared]
+        fastest = {case: max(speeds.get((case, direction, route), 0) for route in CONTROLS[control]) for case in group}
+        ratios = [speeds[case, direction, proxy] / speed for case, speed in fastest.items() if speed]
         return f"{median(ratios):.2f} ({min(ratios):.2f})" if ratios else ""
 
     rows = []
     for proxy, (codec, transport) in product(proxies, dict.fromkeys((case.codec, case.transport) for case in cases)):
         group = [case for case in cases if (case.codec, case.transport) == (codec, transport)]
-        rows.append([proxy, codec, transport, *(summary(group, direction, proxy, control) for direction, control in product(DIRECTIONS, routes[:2]))])
+        rows.append([proxy, codec, transport, *(summary(group, direction, proxy, control) for direction, control in product(DIRECTIONS, CONTROLS))])
     print("Relative throughput: the median of the cases, and in brackets the worst case.\n")
-    columns = [f"{direction.capitalize()}, to {control}" for direction, control in product(DIRECTIONS, routes[:2])]
+    columns = [f"{direction.capitalize()}, to {control}" for direction, control in product(DIRECTIONS, CONTROLS)]
     print_table(["sizegate", "Codec", "To the broker", *columns], rows)
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog="scripts/bench.sh clients", description="Compares real clients' speed through both proxies.")
-    parser.add_argument("--rounds", type=int, default=3, help="the number of rounds after the warm-up (default: 3)")
+    parser.add_argument("--rounds", type=int, default=7, help="the number of rounds after the warm-up (default: 7)")
     parser.add_argument("--only", nargs="+", default=[], metavar="WORD", help="select cases, such as: Java '500 kB' lz4 TLS")
     for internal in ("--broker", "--jars", "--directory"):
         parser.add_argument(internal, required=True, help=argparse.SUPPRESS)
@@ -204,7 +207,7 @@ def main() -> None:
     finally:
         for driver in drivers.values():
             driver.process.kill()
-    report(cases, list(dict.fromkeys(proxy for proxy, _, _ in args.routes if proxy not in (CONTROL, DIRECT))), *samples)
+    report(cases, list(dict.fromkeys(proxy for proxy, _, _ in args.routes if proxy not in (DIRECT, COPYING, SPLICING))), *samples)
 
 
 if __name__ == "__main__":

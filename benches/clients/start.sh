@@ -37,14 +37,15 @@ openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -days 
     -keyout "$dir/tls.key" -out "$dir/tls.crt" 2>/dev/null
 cat "$dir/tls.key" "$dir/tls.crt" >"$dir/tls.pem"
 
-# HAProxy cannot rewrite addresses, so the broker has two more listeners that advertise HAProxy's ports.
-plain=$(free_ports 19)
+# HAProxy cannot rewrite addresses, so the broker has three more listeners that advertise HAProxy's ports.
+plain=$(free_ports 21)
 tls=$((plain + 2)) behind_plain=$((plain + 3)) behind_tls=$((plain + 4)) haproxy_plain=$((plain + 5)) haproxy_tls=$((plain + 6))
+behind_splicing=$((plain + 7)) haproxy_splicing=$((plain + 8))
 at=://127.0.0.1
 scripts/kafka/kafka-properties.sh "$dir" "$plain"
-sed -i -e "/^listeners=/s|\$|,TLS$at:$tls,HAPROXY_PLAIN$at:$behind_plain,HAPROXY_TLS$at:$behind_tls|" \
-    -e "/^advertised.listeners=/s|\$|,TLS$at:$tls,HAPROXY_PLAIN$at:$haproxy_plain,HAPROXY_TLS$at:$haproxy_tls|" \
-    -e '/^listener.security.protocol.map=/s|$|,TLS:SSL,HAPROXY_PLAIN:PLAINTEXT,HAPROXY_TLS:SSL|' "$dir/server.properties"
+sed -i -e "/^listeners=/s|\$|,TLS$at:$tls,HAPROXY_PLAIN$at:$behind_plain,HAPROXY_TLS$at:$behind_tls,SPLICING$at:$behind_splicing|" \
+    -e "/^advertised.listeners=/s|\$|,TLS$at:$tls,HAPROXY_PLAIN$at:$haproxy_plain,HAPROXY_TLS$at:$haproxy_tls,SPLICING$at:$haproxy_splicing|" \
+    -e '/^listener.security.protocol.map=/s|$|,TLS:SSL,HAPROXY_PLAIN:PLAINTEXT,HAPROXY_TLS:SSL,SPLICING:PLAINTEXT|' "$dir/server.properties"
 cat >>"$dir/server.properties" <<PROPERTIES
 ssl.keystore.type=PEM
 ssl.keystore.location=$dir/tls.pem
@@ -57,10 +58,12 @@ PROPERTIES
 KAFKA_HEAP=1g KAFKA_JAVA_OPTS="-XX:TieredStopAtLevel=4 -XX:ReservedCodeCacheSize=240m -Xms1g -Xmn512m" \
     start kafka "Kafka Server started" scripts/kafka/kafka-node.sh $latest_kafka "$dir"
 
+# Splicing is configured as in benches/loopback. HAProxy cannot splice what it must encrypt.
 cat >"$dir/haproxy.cfg" <<CONFIG
 global
     nbthread $(nproc)
     maxconn 200
+    tune.pipesize 1048576
 defaults
     mode tcp
     timeout connect 5s
@@ -69,15 +72,21 @@ defaults
 listen plain
     bind 127.0.0.1:$haproxy_plain
     server broker 127.0.0.1:$behind_plain
+listen splicing
+    bind 127.0.0.1:$haproxy_splicing
+    option splice-request
+    option splice-response
+    server broker 127.0.0.1:$behind_splicing
 listen tls
     bind 127.0.0.1:$haproxy_tls
     server broker 127.0.0.1:$behind_tls ssl verify required ca-file $dir/tls.crt
 CONFIG
 haproxy -db -f "$dir/haproxy.cfg" </dev/null &
 pids=($! "${pids[@]}")
-routes=("HAProxy,plaintext,$haproxy_plain" "HAProxy,TLS,$haproxy_tls" "direct,plaintext,$plain")
+routes=("HAProxy,plaintext,$haproxy_plain" "HAProxy splicing,plaintext,$haproxy_splicing" "HAProxy,TLS,$haproxy_tls")
+routes+=("direct,plaintext,$plain")
 
-port=$((plain + 7))
+port=$((plain + 9))
 for proxy in sidecar,128MiB "no limit,none"; do
     for cluster in "plaintext,bootstrap_servers: [127.0.0.1:$plain]" "TLS,bootstrap_servers: [127.0.0.1:$tls], tls: {ca_file: $dir/tls.crt}"; do
         cat >"$dir/$port.yaml" <<CONFIG
@@ -98,5 +107,5 @@ CONFIG
     done
 done
 
-timeout 3600 "$python" benches/clients/measure.py --broker "$plain" --jars "$jars" --directory "$dir" \
+timeout 7200 "$python" benches/clients/measure.py --broker "$plain" --jars "$jars" --directory "$dir" \
     --routes "${routes[@]}" "$@" </dev/null

@@ -139,7 +139,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, node_id: bootstrap, reason: other_cluster}
             exp_annotations:
-              summary: "sizegate cannot route clients to broker bootstrap (other_cluster)"
+              summary: "A bootstrap server of sizegate leads to another cluster"
               description: "If the reason is outside_node_ids, add the broker to listener.node_ports.node_ids, or replace that key with count, and restart sizegate. If it is own_address, the broker's advertised.listeners points to sizegate itself. If it is other_cluster, a bootstrap server leads to another cluster, which a restarted or idle replica will follow."
               runbook: "docs/troubleshooting.md#connections"
 

@@ -14,7 +14,7 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use sizegate_config::{Config, Lifetime, Offload, Overrides};
 use sizegate_policy::Policy;
 use sizegate_proxy::Shared;
-use sizegate_telemetry::log::LevelHandle;
+use sizegate_telemetry::log::{LEVEL_VARIABLE, LevelHandle};
 use tokio::signal::unix::Signal;
 use tokio_util::sync::CancellationToken;
 
@@ -197,6 +197,8 @@ impl Reloader {
         if new.claim_check.is_none() {
             self.warn_of_remaining_tickets();
         }
+        let has_new_level =
+            reload.config.telemetry.log_level != self.config.load().telemetry.log_level;
         if let Some(level) = &self.level {
             level.set(reload.config.telemetry.log_level);
         }
@@ -207,6 +209,13 @@ impl Reloader {
         self.shared.set_policy(policy);
         self.config.store(Arc::new(reload.config));
         tracing::info!(target: "sizegate::run::reload", changed = reload.live.join(","), details, "configuration reloaded");
+        let is_overridden = self.level.as_ref().is_some_and(LevelHandle::is_set_by_env);
+        if is_overridden && has_new_level {
+            tracing::warn!(
+                target: "sizegate::run::reload",
+                "the log level has not changed, because the environment variable {LEVEL_VARIABLE} overrides telemetry.log_level"
+            );
+        }
         for advice in advice
             .iter()
             .filter(|advice| !known_advice.contains(advice))

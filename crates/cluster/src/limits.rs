@@ -39,7 +39,7 @@ pub struct TopicLimit {
     pub max_message_bytes: Option<LearnedLimit>,
     /// `segment.bytes`
     pub segment_bytes: Option<LearnedLimit>,
-    /// `max.decompressed.message.bytes`, from Kafka 4.4.
+    /// `max.decompressed.message.bytes`, which only recent releases of Kafka have.
     pub max_decompressed_message_bytes: Option<LearnedLimit>,
     /// `compression.type`
     pub compression_type: Option<CompressionType>,

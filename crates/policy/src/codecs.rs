@@ -6,17 +6,12 @@
 //! Invariant: a batch that uses an allowed codec, or is small enough, is never a violation. The remedy always names an
 //! allowed codec.
 
-use std::fmt::Write as _;
 use std::sync::Arc;
 
 use sizegate_config::{Codecs, Rule};
-use sizegate_protocol::text::grouped;
 use sizegate_protocol::vocabulary::{Codec, Gate, LimitSource};
 
-use crate::refusal::{MAX_NAME_BYTES, MAX_TOPIC_NAME_BYTES, field_value, truncated, with_tail};
-use crate::{
-    BatchFacts, Enforcement, Limit, Refusal, Size, TopicPartition, Violation, describe_batch,
-};
+use crate::{BatchFacts, Enforcement, Limit, Size, TopicPartition, Violation};
 
 /// Codecs by compression speed at their fastest level, fastest first.
 const BY_SPEED: [Codec; 4] = [Codec::Lz4, Codec::Snappy, Codec::Zstd, Codec::Gzip];
@@ -136,97 +131,6 @@ impl CodecRule {
         let words: Vec<&str> = self.allow.iter().map(|codec| codec.label()).collect();
         words.join(", ")
     }
-
-    /// Builds the refusal for one partition's batch.
-    pub fn refusal(&self, violation: Violation, refused: RefusedCodec<'_>) -> Refusal {
-        let RefusedCodec {
-            id,
-            enforcement,
-            place,
-            facts,
-            gain,
-            remedy,
-        } = refused;
-        let verb = enforcement.verb();
-        let codec = facts.codec.map_or("unknown", Codec::label);
-        let topic = truncated(place.topic.to_string(), MAX_TOPIC_NAME_BYTES);
-        let mut text = format!("sizegate {verb} {topic}-{}: ", place.partition);
-        let batch = describe_batch(facts.records);
-        let above = grouped(self.above_bytes);
-        let _ = match violation.unreadable {
-            Some(why) => write!(
-                text,
-                "{batch} cannot be decoded (codec={codec}: {why}), so rule \"{}\" cannot check whether it exceeds \
-                 {above} bytes uncompressed.",
-                self.name
-            ),
-            None => {
-                let at_least = match violation.size {
-                    Size::Exact(_) => "",
-                    Size::AtLeast(_) => "at least ",
-                };
-                write!(
-                    text,
-                    "{batch} is {at_least}{} bytes uncompressed and uses codec={codec}; above {above} bytes, rule \
-                     \"{}\" allows only these codecs: {}.",
-                    grouped(violation.size.bytes()),
-                    self.name,
-                    self.allowed_list()
-                )
-            }
-        };
-        if let Some((sample_codec, percent)) = gain {
-            let _ = match percent {
-                0 => write!(
-                    text,
-                    " A sample of the batch does not shrink with {sample_codec}."
-                ),
-                _ => write!(
-                    text,
-                    " A sample of the batch shrinks by {percent}% with {sample_codec}."
-                ),
-            };
-        }
-        let _ = write!(text, " {remedy}");
-        let tail = self.tail(&id, &place, &violation, &facts);
-        let text = with_tail(text, &tail);
-        Refusal {
-            id,
-            place,
-            violation,
-            facts: Some(facts),
-            text,
-        }
-    }
-
-    fn tail(
-        &self,
-        id: &str,
-        place: &TopicPartition,
-        violation: &Violation,
-        facts: &BatchFacts,
-    ) -> String {
-        let size = match (violation.unreadable, violation.size) {
-            (Some(why), _) => format!("reason={why}"),
-            (None, Size::Exact(bytes)) => format!("size_bytes={bytes}"),
-            (None, Size::AtLeast(bytes)) => format!("at_least_bytes={bytes}"),
-        };
-        let allow: Vec<&str> = self.allow.iter().map(|codec| codec.label()).collect();
-        format!(
-            "[gate={} {size} limit_bytes={} source={} rule={} allow={} topic={} partition={} batch_bytes={} codec={} \
-             records={} id={id}]",
-            Gate::Codec,
-            self.above_bytes,
-            LimitSource::Rule,
-            field_value(&self.name, MAX_NAME_BYTES),
-            allow.join(","),
-            field_value(&place.topic, MAX_TOPIC_NAME_BYTES),
-            place.partition,
-            facts.wire_bytes,
-            facts.codec.map_or("unknown", Codec::label),
-            facts.records
-        )
-    }
 }
 
 /// Returns the producer setting that selects `codec`, in the syntax of the client software.
@@ -345,6 +249,7 @@ mod tests {
             gain: Some((Codec::Snappy, 61)),
             remedy: &remedy,
         };
+        #[allow(deprecated)]
         let refusal = rule.refusal(violation, refused);
         assert_eq!(
             refusal.text,

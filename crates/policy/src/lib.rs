@@ -67,10 +67,14 @@ pub use library::Library;
 pub use linger::{LingerDetector, LingerSuspect, RequestArrival, SentBatch};
 pub use loops::{LoopDetector, ResendKey};
 pub use refusal::{
-    Enforcement, MEMORY_LIMIT, PLACEHOLDER_CONDITION, Refusal, TopicPartition, collateral_records,
-    describe_batch, describe_cost, describe_loss, describe_other_limits, is_diverting_advisable,
-    is_record_at_fault, offloading_remedy, raising_rule_for, remedy_for_all_limits,
+    Enforcement, MEMORY_LIMIT, PLACEHOLDER_CONDITION, Refusal, RefusalBuilder, RefusalNote,
+    TopicPartition, collateral_records, describe_batch, is_diverting_advisable, is_record_at_fault,
     too_large_to_offload,
+};
+#[allow(deprecated)]
+pub use refusal::{
+    describe_cost, describe_loss, describe_other_limits, offloading_remedy, raising_rule_for,
+    remedy_for_all_limits,
 };
 pub use rules::{
     ClaimRules, LearnedBatchLimit, MemberBound, OffloadPolicy, Policy, TicketRule, TopicPolicy,

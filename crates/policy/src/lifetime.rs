@@ -6,15 +6,14 @@
 
 mod tickets;
 
-use std::fmt::Write as _;
 use std::time::Duration;
 
 use sizegate_config::Rule;
 use sizegate_protocol::vocabulary::{LimitSource, labelled};
 use sizegate_ticket::{RetentionCoverage, RetentionRequirement};
 
-use crate::refusal::{MAX_NAME_BYTES, field_value};
-use crate::topic_config::{TailFields, finish_refusal, message_prefix};
+use crate::refusal::{MAX_NAME_BYTES, Message, Role, field_value};
+use crate::topic_config::{TailFields, finish_refusal, state_violation};
 use crate::{ConfigChange, ConfigOp, ConfigRequestKind, ConfigValue, Enforcement, Policy, Refusal};
 
 labelled! {
@@ -151,13 +150,14 @@ impl RetentionChange<'_> {
         let starts_compacting =
             self.after.compacts() && !self.before.is_some_and(|before| before.compacts());
         if let Some(rule) = fallback_rule(policy, &change.name).filter(|_| starts_compacting) {
-            let text = message_prefix(enforcement, change)
-                + "it is a fallback topic of the claim check, and compaction would keep only one lost record for each \
-                   key. Use cleanup.policy=delete.";
+            let mut message = Message::default();
+            let problem = "it is a fallback topic of the claim check, and compaction would keep only one lost record for each key.";
+            state_violation(&mut message, enforcement, change, problem);
+            message.push(Role::Remedy, "Use cleanup.policy=delete.");
             let (rule, fields) = expiring.map_or((rule, String::new()), |(rule, kept)| {
                 (rule, format!("needed=forever kept={} ", days(kept)))
             });
-            return finish(id(), change, ops, text, &fields, &rule.name);
+            return finish(id(), change, ops, message, &fields, &rule.name);
         }
         let (rule, kept) = expiring?;
         let need = retention_shortfall(self.before.as_ref(), &self.after, kept)?;
@@ -206,37 +206,42 @@ pub fn refusal(
     need: &RetentionRequirement,
     rule: &str,
 ) -> Option<Refusal> {
-    let mut text = message_prefix(enforcement, change);
-    let kept = days(need.kept);
-    let needed = match need.needed {
-        Some(needed) => {
-            let needed = days(needed);
-            let _ = write!(
-                text,
-                "the topic holds tickets of rule \"{rule}\". Their objects would be needed for {needed} (retention.ms \
-                 plus segment.ms plus one day), but are kept for only {kept} (claim_check.retention). First raise \
-                 claim_check.retention and the store's lifecycle expiry to {needed}, then repeat this change; or keep \
-                 retention.ms plus segment.ms at least one day below {kept}; or set offload: \
-                 {{lifetime: reference}} in the rule."
-            );
-            needed
-        }
-        None => {
-            let _ = write!(
-                text,
-                "the topic holds tickets of rule \"{rule}\" and would keep them indefinitely, but their objects are \
-                 kept for only {kept} (claim_check.retention). Set offload: {{lifetime: reference}} in the rule, which \
-                 keeps each object as long as its ticket; or set a finite retention.ms and cleanup.policy=delete; or \
-                 use action: redeem to stop offloading the topic."
-            );
-            "forever".to_owned()
-        }
+    let mut message = Message::default();
+    let (name, kept) = (message.name(rule), days(need.kept));
+    let needed = need.needed.map(days);
+    let (problem, remedy) = match &needed {
+        Some(needed) => (
+            format!(
+                "the topic holds tickets of rule \"{name}\". Their objects would be needed for {needed} (retention.ms \
+                 plus segment.ms plus one day), but are kept for only {kept} (claim_check.retention)."
+            ),
+            format!(
+                "First raise claim_check.retention and the store's lifecycle expiry to {needed}, then repeat this change; or \
+                 keep retention.ms plus segment.ms at least one day below {kept}; or set offload: {{lifetime: reference}} in \
+                 the rule."
+            ),
+        ),
+        None => (
+            format!(
+                "the topic holds tickets of rule \"{name}\" and would keep them indefinitely, but their objects are \
+                 kept for only {kept} (claim_check.retention)."
+            ),
+            "Set offload: {lifetime: reference} in the rule, which keeps each object as long as its ticket; or set a finite \
+             retention.ms and cleanup.policy=delete; or use action: redeem to stop offloading the topic."
+                .to_owned(),
+        ),
     };
+    state_violation(&mut message, enforcement, change, &problem);
+    message.push(Role::Remedy, remedy);
     if change.manner != ConfigRequestKind::Create {
-        text.push_str(" A new lifetime applies only to new tickets.");
+        message.push(
+            Role::Supplement,
+            "A new lifetime applies only to new tickets.",
+        );
     }
+    let needed = needed.as_deref().unwrap_or("forever");
     let fields = format!("needed={needed} kept={kept} ");
-    finish(id, change, ops, text, &fields, rule)
+    finish(id, change, ops, message, &fields, rule)
 }
 
 fn days(time: Duration) -> String {
@@ -248,7 +253,7 @@ fn finish(
     id: String,
     change: &ConfigChange,
     ops: &[(RetentionKey, ConfigOp)],
-    text: String,
+    message: Message,
     fields: &str,
     rule: &str,
 ) -> Option<Refusal> {
@@ -264,7 +269,7 @@ fn finish(
         source: LimitSource::Rule,
         extra: format!("{fields}rule={}", field_value(rule, MAX_NAME_BYTES)),
     };
-    Some(finish_refusal(id, change, text, &fields, rule.into()))
+    Some(finish_refusal(id, change, message, &fields, rule.into()))
 }
 
 #[cfg(test)]

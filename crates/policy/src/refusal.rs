@@ -1,11 +1,24 @@
 //! Builds the refusal message that the client, the log and the admin API share.
 //!
-//! A message has three parts and at most [`MAX_TEXT_BYTES`] bytes. The `sentence` names the gate, the sizes, the
-//! limit's source and the record. The `remedy` says what to change. The `tail` repeats the facts as `key=value` fields
-//! for searching, and is never truncated.
+//! [`RefusalBuilder`] collects the facts, and these modules write the four parts of the message:
+//!
+//! 1. `sentence`: the record or batch, its size, and the limit with its source.
+//! 2. `others`: the other limits that it exceeds.
+//! 3. `note`: the consequences, such as the other records that fail.
+//! 4. `remedy`: the advice.
+//!
+//! `tail` repeats the facts as `key=value` fields for searching. `message` alone orders the sentences and fits them into
+//! [`MAX_TEXT_BYTES`].
+//!
+//! Invariant: a refusal advises raising a limit only if that one change is certain to be enough. Planning several changes is the
+//! job of [`crate::explain`].
 
+mod builder;
 mod cause;
+mod compat;
 mod cost;
+mod message;
+mod note;
 mod others;
 mod remedy;
 mod sentence;
@@ -13,22 +26,24 @@ mod tail;
 
 use std::sync::Arc;
 
+pub use builder::RefusalBuilder;
+#[allow(deprecated)]
+pub use compat::{
+    describe_cost, describe_loss, describe_other_limits, offloading_remedy, raising_rule_for,
+    remedy_for_all_limits,
+};
 pub(crate) use cost::UNTIL_REDRIVEN;
 pub use cost::{
-    PLACEHOLDER_CONDITION, collateral_records, describe_cost, describe_loss,
-    is_diverting_advisable, is_record_at_fault,
+    PLACEHOLDER_CONDITION, collateral_records, is_diverting_advisable, is_record_at_fault,
 };
-pub use others::{describe_other_limits, remedy_for_all_limits};
-pub use remedy::{offloading_remedy, raising_rule_for};
+pub(crate) use message::{Message, Role};
+pub use note::{RefusalNote, too_large_to_offload};
 pub use sentence::MEMORY_LIMIT;
 pub use sentence::describe_batch;
 use sizegate_protocol::text::first_bytes;
 pub(crate) use tail::field_value;
 
-use self::remedy::{default_remedy, with_framework_hint};
-use self::sentence::sentence;
-use self::tail::tail;
-use crate::{BatchFacts, Framework, Library, Size, Violation};
+use crate::{BatchFacts, Size, Violation};
 
 /// The maximum length of an `error_message`.
 pub(crate) const MAX_TEXT_BYTES: usize = 1024;
@@ -81,20 +96,7 @@ impl Enforcement {
     }
 }
 
-/// The text that replaces the remedy if values would be offloaded.
-const WOULD_OFFLOAD: &str =
-    "In enforce mode, large values would be moved to the object store and replaced with tickets.";
-
-/// Explains why a compressed batch is not offloaded.
-pub fn too_large_to_offload(max_bytes: u64) -> String {
-    format!(
-        "The batch cannot be offloaded, because it decompresses to more than {} bytes, a quarter of the memory budget. Send \
-         it uncompressed, or raise sizegate's memory.limit or memory.budget.",
-        sizegate_protocol::text::grouped(max_bytes)
-    )
-}
-
-/// One partition's refusal.
+/// One partition's refusal, as [`RefusalBuilder`] builds it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refusal {
     /// The id that identifies the refusal in the message, the log and `/api/v1/refusals`.
@@ -105,75 +107,8 @@ pub struct Refusal {
     pub violation: Violation,
     /// The batch's sizes and codec; `None` for the frame gate, which discards the request's content.
     pub facts: Option<BatchFacts>,
-    /// The message: sentence, remedy and tail.
+    /// The message, with its bracketed fields.
     pub text: String,
-}
-
-impl Refusal {
-    /// Builds a refusal and its message. `remedy` is the rule's own remedy, if it has one. `library` and `framework`
-    /// identify the client, if it was recognised.
-    pub fn new(
-        id: String,
-        enforcement: Enforcement,
-        place: TopicPartition,
-        violation: Violation,
-        facts: Option<BatchFacts>,
-        remedy: Option<&str>,
-        (library, framework): (Option<Library>, Option<Framework>),
-    ) -> Self {
-        let facts = facts.map(BatchFacts::without_weak_bound);
-        let tail = tail(&id, &place, &violation, facts.as_ref());
-        let sentence = sentence(enforcement, &place, &violation, facts.as_ref(), library);
-        let remedy = match enforcement {
-            Enforcement::WouldOffload | Enforcement::AlsoWouldOffload => WOULD_OFFLOAD.to_owned(),
-            Enforcement::Refused
-            | Enforcement::Observed
-            | Enforcement::AlsoObserved
-            | Enforcement::Diverted
-            | Enforcement::WouldDivert => remedy.map_or_else(
-                || {
-                    with_framework_hint(
-                        default_remedy(&violation, facts.as_ref(), library),
-                        &violation.limit,
-                        framework,
-                    )
-                },
-                str::to_owned,
-            ),
-        };
-        let text = with_tail(format!("{sentence} {remedy}"), &tail);
-        Self {
-            id,
-            place,
-            violation,
-            facts,
-            text,
-        }
-    }
-
-    /// Adds a sentence after the remedy, and a count to the tail unless it is zero.
-    #[must_use]
-    pub fn with_note(mut self, note: &str, (field, count): (&str, u64)) -> Self {
-        let Some((text, tail)) = self
-            .text
-            .rfind(" [gate=")
-            .and_then(|at| self.text.split_at_checked(at))
-        else {
-            return self;
-        };
-        let tail = match tail.trim_start().rsplit_once(" id=") {
-            Some((fields, id)) if count > 0 => format!("{fields} {field}={count} id={id}"),
-            _ => tail.trim_start().to_owned(),
-        };
-        self.text = with_tail(format!("{text} {note}").trim_end().to_owned(), &tail);
-        self
-    }
-}
-
-/// Appends the tail to a message, truncating `text` so that the result has at most [`MAX_TEXT_BYTES`] bytes.
-pub(crate) fn with_tail(text: String, tail: &str) -> String {
-    let max_bytes = MAX_TEXT_BYTES.saturating_sub(tail.len()).saturating_sub(1);
-    format!("{} {tail}", truncated(text, max_bytes))
 }
 
 /// Truncates text to `max_bytes` at a character boundary, and marks the cut with an ellipsis.

@@ -247,6 +247,12 @@ impl Policy {
         // Family members do not inherit `codecs`, because dead letters come from a different producer.
         let rule = self.rule_for_client(topic, client);
         policy.codecs = rule.and_then(CodecRule::of).map(Arc::new);
+        let members = policy.members.iter().filter_map(|member| {
+            let max_bytes = max_batch_bytes(self.rule_for(&member.topic)?)?;
+            Some(max_bytes.saturating_sub(member.headroom_bytes))
+        });
+        let rules = rule.into_iter().chain(self.rule_for(topic));
+        policy.max_topic_bytes = rules.filter_map(max_batch_bytes).chain(members).min();
         policy
     }
 
@@ -294,6 +300,8 @@ impl Policy {
         TopicPolicy {
             action,
             totals: totals.cloned().collect(),
+            outranked: Vec::new(),
+            max_topic_bytes: None,
             side_topic: rule
                 .and_then(|rule| rule.side_topic.as_deref())
                 .map(Arc::from),
@@ -319,6 +327,13 @@ impl Policy {
             inherited: None,
         }
     }
+}
+
+/// Returns the largest batch limit that a rule's `topic_config` allows its topics.
+fn max_batch_bytes(rule: &Rule) -> Option<u64> {
+    let governed = rule.topic_config.as_ref()?;
+    let bounds = [governed.max_message_bytes, governed.segment_bytes];
+    bounds.into_iter().filter_map(|bounds| bounds?.max).min()
 }
 
 /// Returns the side topic of `topic`, or `None` if it is internal or a side topic itself.

@@ -20,4 +20,4 @@ pub use change::{
     ValueAfterChange, normalized, value_after_change,
 };
 pub use message::refusal;
-pub(crate) use message::{TailFields, finish_refusal, key_name, message_prefix};
+pub(crate) use message::{TailFields, finish_refusal, key_name, state_violation};

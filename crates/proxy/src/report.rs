@@ -6,12 +6,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::SystemTime;
 
-use sizegate_policy::{
-    BatchFacts, Enforcement, LingerSuspect, Refusal, Size, TopicPartition, Violation,
-};
+use sizegate_policy::{LingerSuspect, Refusal, Size};
 use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::error_code::INVALID_RECORD;
-use sizegate_protocol::vocabulary::{Action, Codec, Gate, LimitSource};
+use sizegate_protocol::vocabulary::{Action, Gate, LimitSource};
 use sizegate_protocol::wire::fetch::PartitionRequest;
 use sizegate_telemetry::{
     FetchSetting, LingeringRecord, OVERSIZED_NOTE, OversizedFetch, RefusalRecord, StuckConsumer,
@@ -45,57 +43,6 @@ pub(crate) struct ReceivedBatch<'a> {
 }
 
 impl Shared {
-    /// Builds the refusal for a measured batch.
-    pub(crate) fn refusal(
-        &self,
-        topic: &TopicHandle,
-        facts: BatchFacts,
-        batch: ReceivedBatch<'_>,
-        violation: Violation,
-        enforcement: Enforcement,
-        remedy: Option<String>,
-    ) -> Refusal {
-        let place = TopicPartition {
-            topic: Arc::clone(&topic.name),
-            partition: batch.partition,
-        };
-        let to_compress = self.remedy_for_uncompressed(&topic.name, &facts, &violation);
-        Refusal::new(
-            self.next_refusal_id(),
-            enforcement,
-            place,
-            violation,
-            Some(facts),
-            remedy
-                .as_deref()
-                .or(topic.policy.remedy.as_deref())
-                .or(to_compress.as_deref()),
-            (batch.client.library(), batch.client.framework()),
-        )
-    }
-
-    /// Returns advice for a dead letter that is too large because it lacks its main topic's compression.
-    pub(crate) fn remedy_for_uncompressed(
-        &self,
-        topic: &str,
-        facts: &BatchFacts,
-        violation: &Violation,
-    ) -> Option<String> {
-        if violation.limit.gate != Gate::Batch || facts.codec != Some(Codec::None) {
-            return None;
-        }
-        let policy = self.policy.load();
-        let mut mains = policy.families().of_member(topic);
-        let (main, codec) = mains.find_map(|family| {
-            let metrics = self.metrics.known_topic(&family.main)?;
-            Some((&family.main, metrics.usual_compression()?))
-        })?;
-        Some(format!(
-            "Batches on its main topic \"{main}\" are compressed with {codec}: use the same compression.type for this \
-             topic's producer, or raise this topic's max.message.bytes."
-        ))
-    }
-
     /// Returns six hexadecimal digits from a counter with an arbitrary start, which keeps the ids of one day distinct.
     pub(crate) fn next_refusal_id(&self) -> String {
         format!(

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use sizegate_config::Config;
+
 use crate::cpu::Cpu;
 use crate::memory::budget::Budget;
 use crate::shared::Shared;
@@ -14,17 +16,22 @@ pub(crate) fn pools(limit: &str) -> (Arc<Budget>, Arc<Cpu>) {
 
 /// Returns the shared state of a proxy with this configuration. The configured cluster does not exist.
 pub(crate) fn shared(yaml: &str) -> Arc<Shared> {
+    let config = config(yaml).unwrap_or_else(|mistakes| panic!("{mistakes}"));
+    crate::build(&config).unwrap()
+}
+
+/// Loads the configuration for [`shared`], or returns its mistakes.
+pub(crate) fn config(yaml: &str) -> Result<Config, String> {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("sizegate.yaml");
     let addresses = "cluster: {bootstrap_servers: [\"127.0.0.1:1\"]}\nlistener: {bind: \"127.0.0.1:9\", \
                          advertised_host: h, node_ports: {first: 9093, node_ids: 1-2}}\n";
     std::fs::write(&file, format!("{addresses}{yaml}\n")).unwrap();
-    let config = sizegate_config::load(
+    sizegate_config::load(
         Some(&file),
         &Default::default(),
         &Default::default(),
         sizegate_store::has_option,
     )
-    .unwrap_or_else(|mistakes| panic!("{mistakes}"));
-    crate::build(&config).unwrap()
+    .map_err(|mistakes| mistakes.to_string())
 }

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use sizegate_policy::{ClientRules, LearnedBatchLimit, Policy, TopicPolicy};
 use sizegate_protocol::count::{Count as _, total};
-use sizegate_protocol::vocabulary::{Codec, CompressionType};
+use sizegate_protocol::vocabulary::{Codec, CompressionType, LimitSource};
 use sizegate_protocol::wire::produce::TopicKey;
 use sizegate_telemetry::TopicMetrics;
 use uuid::Uuid;
@@ -110,6 +110,16 @@ impl TopicHandle {
         known
             .batch_limit_at(self.node.as_deref())
             .map(LearnedBatchLimit::own)
+    }
+
+    /// Returns whichever of `max.message.bytes` and `segment.bytes` is not the topic's limit `own`, as last read.
+    pub(crate) fn limit_behind(&self, own: LearnedBatchLimit) -> Option<LearnedBatchLimit> {
+        let mut limits = self.known.as_ref()?.learned()?;
+        match own.source {
+            LimitSource::Segment => limits.segment_bytes = None,
+            _ => limits.max_message_bytes = None,
+        }
+        limits.batch_limit().map(LearnedBatchLimit::own)
     }
 
     /// Returns the learned limits, as last read.

@@ -63,6 +63,11 @@ pub struct LevelHandle {
 }
 
 impl LevelHandle {
+    /// Returns whether `SIZEGATE_LOG` overrides the configured level.
+    pub const fn is_set_by_env(&self) -> bool {
+        self.is_set_by_env
+    }
+
     /// Applies the level of a reloaded configuration. Has no effect if `SIZEGATE_LOG` is set.
     pub fn set(&self, level: LogLevel) {
         if !self.is_set_by_env

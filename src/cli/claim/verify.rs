@@ -48,7 +48,7 @@ A ticket is `unknown_store` if it is genuine and its address is neither a curren
 
 Exit codes:
   0   Every ticket has an intact object, or was erased
-  1   Some objects are missing, corrupt or present although erased, or some tickets are not valid
+  1   An object is missing, corrupt or not erased, or a ticket is not valid
   2   The command failed, or its result is incomplete
   64  Invalid configuration or usage")]
 pub struct VerifyArgs {

@@ -1,5 +1,6 @@
 //! Fixtures that the tests of more than one package use.
 
+pub mod advice;
 pub mod batches;
 pub mod bootstrap;
 pub mod cli;

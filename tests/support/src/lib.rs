@@ -40,6 +40,7 @@ pub mod programs;
 pub mod random;
 pub mod relay;
 pub mod scripted;
+#[cfg(feature = "tickets")]
 pub mod scripted_s3;
 pub mod sizegate;
 pub mod store_link;

@@ -7,6 +7,7 @@
 mod causes;
 mod question;
 mod reader;
+mod sentences;
 mod table;
 
 use serde::Serialize;
@@ -57,6 +58,9 @@ pub struct Diagnosis {
     /// The libraries that can have written the message; empty if any can.
     #[serde(skip)]
     libraries: Vec<Library>,
+    /// The steps can only be planned with the configuration and the cluster's settings.
+    #[serde(skip)]
+    needs_plan: bool,
 }
 
 /// One possible cause of an error.
@@ -132,6 +136,7 @@ pub fn diagnose(text: &str, given: &Question) -> Option<Diagnosis> {
         libraries: given_library.map_or_else(|| found.libraries.clone(), |library| vec![library]),
         verdict: verdict(&found, party),
         refused_by: party.filter(|_| is_refused).map(By::label),
+        needs_plan: found.needs_plan() && causes.iter().all(|cause| cause.change.is_none()),
         causes,
         missing,
         is_answerable: is_about_record && question.has_sizes() && question.check().is_ok(),
@@ -304,10 +309,12 @@ impl Diagnosis {
                 self.missing.join(" or the ")
             )
         };
-        let note = format!(
-            "{missing}Other limits may refuse the record too. To check all of them, add {}.",
-            arguments.join(", ")
-        );
+        let purpose = if self.needs_plan && needs_cluster {
+            "To list the steps"
+        } else {
+            "Other limits may refuse the record too. To check all of them"
+        };
+        let note = format!("{missing}{purpose}, add {}.", arguments.join(", "));
         format!("\n{}", paragraph("Note: ", &note))
     }
 }

@@ -141,26 +141,26 @@ impl Policy {
             if self.observes() || matches!(own.action, Action::Reject | Action::Divert) {
                 for limit in own.configured() {
                     let rule = limit.name.clone().unwrap_or_else(|| LIMITS.into());
-                    lower(
-                        &mut limits,
+                    let origin = MemberLimit::Rule(rule);
+                    limits.extend(derived(
                         limit.gate,
                         limit.value,
                         member,
-                        MemberLimit::Rule(rule),
+                        origin,
                         headroom_bytes,
-                    );
+                    ));
                 }
             }
             // The member's producer enforces its own limit, regardless of what the topic accepts.
             if let Some(bytes) = family.writer_max_bytes {
-                lower(
-                    &mut limits,
+                let origin = MemberLimit::Writer;
+                limits.extend(derived(
                     Gate::Estimate,
                     bytes,
                     member,
-                    MemberLimit::Writer,
+                    origin,
                     headroom_bytes,
-                );
+                ));
             }
             // The broker enforces the member's own limit regardless of the configuration.
             bounds.push(MemberBound {
@@ -168,7 +168,15 @@ impl Policy {
                 headroom_bytes,
             });
         }
-        policy.set_configured(limits);
+        // The sort is stable, so the topic's own limit wins a tie, and otherwise the first member's.
+        limits.sort_by_key(|limit| (limit.gate, limit.value));
+        let mut tightest = Vec::new();
+        for of_gate in limits.chunk_by(|first, second| first.gate == second.gate) {
+            let mut of_gate = of_gate.iter().cloned();
+            tightest.extend(of_gate.next());
+            policy.outranked.extend(of_gate);
+        }
+        policy.set_configured(tightest);
         policy.members = bounds;
     }
 
@@ -215,42 +223,24 @@ impl Policy {
     }
 }
 
-/// Lowers the limit at a gate to a member's own limit minus headroom.
-fn lower(
-    limits: &mut Vec<Limit>,
+/// Returns a member's own limit minus headroom, unless that does not constrain its main topic.
+fn derived(
     gate: Gate,
     bytes: u64,
     member: &Member,
     origin: MemberLimit,
     headroom: u64,
-) {
-    if gate == Gate::Ratio {
-        return;
-    }
+) -> Option<Limit> {
     let headroom = if gate.grows() { headroom } else { 0 };
     let value = bytes.saturating_sub(headroom);
-    if value == 0 && headroom > 0 {
-        return;
-    }
-    let existing = limits.iter_mut().find(|limit| limit.gate == gate);
-    if existing
-        .as_ref()
-        .is_some_and(|existing| existing.value <= value)
-    {
-        return;
-    }
-    let lowered = Limit {
+    (gate != Gate::Ratio && (value > 0 || headroom == 0)).then(|| Limit {
         gate,
         value,
         source: LimitSource::Family,
         name: Some(Arc::clone(&member.topic)),
         headroom_bytes: headroom,
         member_limit: Some(origin),
-    };
-    match existing {
-        Some(existing) => *existing = lowered,
-        None => limits.push(lowered),
-    }
+    })
 }
 
 /// Adds headroom to a main topic's limits, to allow for the headers that its records gain.

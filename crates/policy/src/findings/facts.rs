@@ -137,7 +137,7 @@ pub struct TopicFacts {
     pub max_message_bytes: Option<Setting<u64>>,
     /// `segment.bytes`, which overrides the broker's `log.segment.bytes`.
     pub segment_bytes: Option<Setting<u64>>,
-    /// `max.decompressed.message.bytes`, available since Kafka 4.4.
+    /// `max.decompressed.message.bytes`, which only recent releases of Kafka have.
     pub max_decompressed_message_bytes: Option<Setting<u64>>,
     /// `compression.type`
     pub compression_type: Option<Setting<CompressionType>>,

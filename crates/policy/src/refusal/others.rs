@@ -1,76 +1,189 @@
-//! Names the limits that a refused batch exceeds in addition to the one that refused it.
+//! Compares a refused batch with the limits other than the one that refused it.
+//!
+//! A batch is measured only as far as that is cheap. A limit is named if the smallest possible size exceeds it, and it counts as
+//! met only if the largest possible size does not.
 
 use sizegate_protocol::batch::{BATCH_HEADER_BYTES, RecordSizes};
+use sizegate_protocol::inspect::{RATIO_THRESHOLD_BYTES, safe_alone_bytes};
 use sizegate_protocol::text::grouped;
-use sizegate_protocol::vocabulary::{Gate, LimitSource, MAX_MESSAGE_BYTES, SEGMENT_BYTES};
+use sizegate_protocol::vocabulary::{Codec, Gate, LimitSource, MAX_MESSAGE_BYTES, SEGMENT_BYTES};
 
-use super::remedy::{joint_remedy, with_framework_hint};
-use super::{MAX_NAME_BYTES, truncated};
-use crate::{
-    BatchFacts, Framework, LearnedBatchLimit, Library, Limit, RecordSummary, TopicPolicy, Violation,
-};
+use super::cause::{Cause, cause};
+use super::message::Message;
+use crate::{BatchFacts, LearnedBatchLimit, Limit, RecordSummary, Size, TopicPolicy, Violation};
 
 /// The most that the encoding adds to a record's key, value and headers, if it has few headers.
 const RECORD_OVERHEAD_BYTES: u64 = 64;
+/// The most by which the Java producer's estimate exceeds a record's size: the batch header, and the 21 bytes that it assumes for
+/// the record's own fields.
+const ESTIMATE_OVERHEAD_BYTES: u64 = BATCH_HEADER_BYTES as u64 + 21;
+/// The size that stands for an unknown one. It exceeds every limit.
+const UNKNOWN_BYTES: u64 = u64::MAX / 2;
 
-/// Returns a sentence on the other limits that the measured sizes exceed; empty if there are none. `learned` holds the topic's
-/// own limit and the tightest limit of its family.
-pub fn describe_other_limits(
-    policy: &TopicPolicy,
-    (violation, facts): (&Violation, &BatchFacts),
-    learned: [Option<LearnedBatchLimit>; 2],
-) -> String {
-    let others = other_limits(policy, (violation, facts), learned);
-    let names: Vec<String> = others
-        .iter()
-        .map(|limit| format!("{} ({})", setting(limit), grouped(limit.value)))
-        .collect();
-    if names.is_empty() {
-        return String::new();
-    }
-    format!("It also exceeds {}.", names.join(" and "))
+/// The other limits of a batch, and the remedies that they rule out.
+#[derive(Debug, Default)]
+pub(super) struct OtherLimits {
+    /// The limits that are certainly exceeded, each once.
+    pub exceeded: Vec<Violation>,
+    /// Whether raising the violated limit may not be enough, or would itself be refused.
+    pub needs_plan: bool,
+    /// Whether a limit that compression does not help with may be exceeded.
+    pub outlasts_compression: bool,
+    /// Whether the largest record may exceed one of these limits even in a batch of its own.
+    pub blames_largest: bool,
 }
 
-/// Returns a remedy that helps with every limit that [`describe_other_limits`] names too, or `None` if it names none.
-pub fn remedy_for_all_limits(
-    policy: &TopicPolicy,
-    (violation, facts): (&Violation, &BatchFacts),
-    learned: [Option<LearnedBatchLimit>; 2],
-    (library, framework): (Option<Library>, Option<Framework>),
-) -> Option<String> {
-    let others = other_limits(policy, (violation, facts), learned);
-    (!others.is_empty() && violation.unreadable.is_none()).then(|| {
-        let remedy = joint_remedy(violation, &others, facts, library);
-        with_framework_hint(remedy, &violation.limit, framework)
-    })
+impl OtherLimits {
+    /// Compares a batch with the configured limits of `policy` and with the `learned` ones.
+    pub(super) fn of(
+        policy: &TopicPolicy,
+        learned: &[LearnedBatchLimit],
+        violation: &Violation,
+        facts: &BatchFacts,
+    ) -> Self {
+        if violation.unreadable.is_some() {
+            return Self::default();
+        }
+        let own = &violation.limit;
+        let learned = learned.iter().map(|learned| policy.as_limit(*learned));
+        let configured = policy.configured().chain(&policy.outranked).cloned();
+        let codecs = policy.codecs.iter().map(|rule| rule.limit());
+        let mut limits = Vec::from_iter(configured.chain(learned).chain(codecs));
+        limits.retain(|limit| !is_same_setting(limit, own));
+        limits.sort_by_key(|limit| (limit.gate, limit.value));
+        let possible = Vec::from_iter(limits.iter().filter(|it| may_exceed(policy, it, facts)));
+        // Compressing a large batch can violate a ratio or the codecs that it meets now.
+        let forbids_compression = policy.inside.ratio.is_some()
+            && facts.wire_bytes > RATIO_THRESHOLD_BYTES
+            || (policy.codecs.as_ref()).is_some_and(|rule| rule.fastest().is_none());
+        // Offloading changes the sizes that the other gates see.
+        let is_final = policy.offload.is_none();
+        let mut exceeded = exceeded(policy, &limits, violation, facts);
+        exceeded.retain(|_| is_final);
+        let is_of_record = |it: &Violation| matches!(cause(facts, it), Cause::Record(_));
+        let limits_value =
+            |it: &&Limit| it.gate.is_per_record() && it.gate.is_reduced_by_offloading();
+        Self {
+            blames_largest: exceeded.iter().any(is_of_record)
+                || is_final && facts.largest.is_some() && possible.iter().any(limits_value),
+            exceeded,
+            needs_plan: !possible.is_empty() || is_raise_refused(policy, &limits, violation),
+            outlasts_compression: forbids_compression
+                || possible.iter().any(|limit| limit.gate != Gate::Batch),
+        }
+    }
+
+    /// Returns the sentence that names the exceeded limits, if there are any. The message has already named the limit `own`.
+    pub(super) fn describe(&self, own: &Limit, message: &mut Message) -> Option<String> {
+        let member_of = |limit: &Limit| {
+            let is_derived = limit.source == LimitSource::Family;
+            limit.name.clone().filter(|_| is_derived)
+        };
+        let (mut last_member, mut phrases) = (member_of(own), Vec::new());
+        for Violation { limit, size, .. } in &self.exceeded {
+            let (gate, name) = (limit.gate, limit.name.as_deref().unwrap_or_default());
+            let setting = match limit.source {
+                LimitSource::Rule => format!("{} of \"{}\"", gate.limit_key(), message.name(name)),
+                LimitSource::Topic | LimitSource::Broker => {
+                    format!("the topic's {MAX_MESSAGE_BYTES}")
+                }
+                LimitSource::Segment => format!("the topic's {SEGMENT_BYTES}"),
+                LimitSource::Family if last_member == limit.name => {
+                    format!("that member's {gate} limit")
+                }
+                LimitSource::Family => format!(
+                    "the {gate} limit derived from family member \"{}\"",
+                    message.name(name)
+                ),
+            };
+            last_member = member_of(limit).or(last_member);
+            // `explain` reads these two sizes, which it cannot derive from the others.
+            let size = match gate {
+                Gate::Key => format!("; the key has {}", grouped(size.bytes())),
+                Gate::Headers => format!("; the headers have {}", grouped(size.bytes())),
+                _ => String::new(),
+            };
+            phrases.push(format!("{setting} ({}{size})", grouped(limit.value)));
+        }
+        let last = phrases.pop()?;
+        let and = if phrases.is_empty() { "" } else { " and " };
+        Some(format!(
+            "It also exceeds {}{and}{last}.",
+            phrases.join(", ")
+        ))
+    }
 }
 
-fn other_limits(
+/// Returns whether one change raises both limits. `sizegate align` raises the topics of all members.
+fn is_same_setting(first: &Limit, second: &Limit) -> bool {
+    let is_same_member_setting =
+        first.member_limit.is_none() || first.headroom_bytes == second.headroom_bytes;
+    (first.gate, first.source, &first.member_limit)
+        == (second.gate, second.source, &second.member_limit)
+        && is_same_member_setting
+}
+
+/// Returns the violations of `limits` that are certain, and only the first of each setting.
+fn exceeded(
     policy: &TopicPolicy,
-    (violation, facts): (&Violation, &BatchFacts),
-    learned: [Option<LearnedBatchLimit>; 2],
-) -> Vec<Limit> {
-    // Offloading changes the sizes that the other gates see.
-    if policy.offload.is_some() {
-        return Vec::new();
+    limits: &[Limit],
+    violation: &Violation,
+    facts: &BatchFacts,
+) -> Vec<Violation> {
+    let records = [violation.record, facts.largest.or(facts.seen)];
+    let sizes = records.map(|record| record.map(lower_bounds).unwrap_or_default());
+    let mut found: Vec<Violation> = Vec::new();
+    // Only a sample shows whether the data is exempt from a rule's codecs.
+    for limit in limits.iter().filter(|limit| limit.gate != Gate::Codec) {
+        if !found.iter().any(|it| is_same_setting(&it.limit, limit)) {
+            let violate = |sizes| policy.violations([limit], facts, (0, sizes)).next();
+            found.extend(sizes.iter().find_map(violate));
+        }
     }
-    let record = violation.record.or(facts.largest).or(facts.seen);
-    // Fewer records would fix a total, so only one record's size is worth mentioning.
+    found
+}
+
+/// Returns whether the batch exceeds a limit if all of its unknown sizes are as large as they can be.
+fn may_exceed(policy: &TopicPolicy, limit: &Limit, facts: &BatchFacts) -> bool {
+    let uncompressed_bytes = match (facts.codec, facts.uncompressed) {
+        (_, Some(Size::Exact(bytes))) => bytes,
+        (Some(Codec::None), _) => facts.wire_bytes,
+        _ => UNKNOWN_BYTES,
+    };
+    let sizes = upper_bounds(facts, uncompressed_bytes);
+    if let (Gate::Batch, LimitSource::Family, Some(codec)) = (limit.gate, limit.source, facts.codec)
+    {
+        return facts.wire_bytes > limit.value
+            && sizes.record_bytes > safe_alone_bytes(limit.value, codec);
+    }
     let facts = BatchFacts {
-        uncompressed: facts.uncompressed.filter(|_| facts.records == 1),
+        uncompressed: Some(Size::Exact(uncompressed_bytes)),
         ..*facts
     };
-    let learned: Vec<Limit> = learned
-        .into_iter()
-        .filter_map(|learned| policy.learned_limit(learned?))
-        .collect();
-    let others = policy.configured().chain(&learned).filter(|limit| {
-        (limit.gate, limit.source) != (violation.limit.gate, violation.limit.source)
-            && limit.gate != Gate::Ratio
-    });
-    let sizes = record.map(lower_bounds).unwrap_or_default();
-    let violations = policy.violations(others, &facts, (0, &sizes));
-    violations.map(|violation| violation.limit).collect()
+    let mut violations = policy.violations([limit], &facts, (0, &sizes));
+    violations.next().is_some()
+}
+
+/// Returns whether sizegate would refuse the change that raises a batch limit far enough, because the family's members or a
+/// `topic_config` must be raised first.
+fn is_raise_refused(policy: &TopicPolicy, limits: &[Limit], violation: &Violation) -> bool {
+    let batch_limits = limits.iter().filter(|limit| limit.gate == Gate::Batch);
+    let (members, topic): (Vec<&Limit>, Vec<&Limit>) =
+        batch_limits.partition(|limit| limit.source == LimitSource::Family);
+    let smallest = |limits: Vec<&Limit>| limits.iter().map(|limit| limit.value).min();
+    let (own, size_bytes) = (&violation.limit, violation.size.bytes());
+    match (own.gate, own.source) {
+        (Gate::Batch, LimitSource::Family) if own.member_limit.is_none() => {
+            // `sizegate align` raises the members to the topic's own limit.
+            let needed_bytes = smallest(topic).unwrap_or(size_bytes);
+            policy.max_topic_bytes.is_some_and(|max| max < needed_bytes)
+        }
+        (Gate::Batch, _) => {
+            let mut bounds = smallest(members).into_iter().chain(policy.max_topic_bytes);
+            bounds.any(|bytes| bytes < size_bytes)
+        }
+        _ => false,
+    }
 }
 
 /// Returns the smallest sizes that a record with this summary can have.
@@ -94,18 +207,18 @@ fn lower_bounds(record: RecordSummary) -> RecordSizes {
     }
 }
 
-fn setting(limit: &Limit) -> String {
-    let name = truncated(
-        limit.name.as_deref().unwrap_or_default().to_owned(),
-        MAX_NAME_BYTES,
-    );
-    match limit.source {
-        LimitSource::Rule => format!("{} of \"{name}\"", limit.gate.limit_key()),
-        LimitSource::Topic | LimitSource::Broker => format!("the topic's {MAX_MESSAGE_BYTES}"),
-        LimitSource::Segment => format!("the topic's {SEGMENT_BYTES}"),
-        LimitSource::Family => format!(
-            "the {} limit derived from family member \"{name}\"",
-            limit.gate
-        ),
+/// Returns the largest sizes that any record of a batch can have.
+fn upper_bounds(facts: &BatchFacts, uncompressed_bytes: u64) -> RecordSizes {
+    let all_bytes = uncompressed_bytes.saturating_sub(BATCH_HEADER_BYTES as u64);
+    let record_bytes = facts.largest.map_or(all_bytes, |it| it.record_bytes);
+    let only = facts.largest.filter(|_| facts.records == 1);
+    let rest_bytes = only.map_or(0, |it| it.key_bytes.saturating_add(it.headers_bytes));
+    RecordSizes {
+        record_bytes,
+        estimate_bytes: record_bytes.saturating_add(ESTIMATE_OVERHEAD_BYTES),
+        key_bytes: only.map_or(record_bytes, |it| it.key_bytes),
+        value_bytes: record_bytes.saturating_sub(rest_bytes),
+        headers_bytes: only.map_or(record_bytes, |it| it.headers_bytes),
+        timestamp_delta: 0,
     }
 }

@@ -1,227 +1,371 @@
-//! Writes the default remedy of a refusal message, using the setting names of the client's library and framework.
+//! Writes the remedy of a refusal message, using the setting names of the client's library and framework.
 
 use sizegate_protocol::vocabulary::{BATCHING_BYTES, Codec, Gate, LIMITS, LimitSource};
 
+use super::Enforcement;
+use super::builder::RefusalBuilder;
 use super::cause::{Cause, cause, fits_without_headers, is_inflated_by_codec};
-use super::{MAX_NAME_BYTES, truncated};
-use crate::large_values::{NOT_SHRINKABLE, Situation, needs, room_for_offloading};
-use crate::{BatchFacts, Framework, Library, Limit, MemberLimit, Size, Violation};
+use super::message::{Message, Role};
+use super::note::{MAKE_ROOM_TO_OFFLOAD, RefusalNote};
+use super::others::OtherLimits;
+use crate::large_values::{NOT_SHRINKABLE, Situation, needs};
+use crate::{
+    BatchFacts, CodecRule, Framework, Library, Limit, MemberLimit, Size, Violation,
+    producer_codec_setting,
+};
 
-/// Returns the remedy to use if the rule has none.
-pub(super) fn default_remedy(
-    violation: &Violation,
-    facts: Option<&BatchFacts>,
-    library: Option<Library>,
-) -> String {
-    if violation.unreadable.is_some() {
-        return "Use a codec and a client library whose output Kafka can decode.".to_owned();
+/// The text that replaces the remedy if values would be offloaded.
+const WOULD_OFFLOAD: &str =
+    "In enforce mode, large values would be moved to the object store and replaced with tickets.";
+
+/// The words that refer to `explain`, which recognises such a refusal by them.
+const RUN_EXPLAIN: &str = "run `sizegate explain --error` with this message.";
+
+const RAISE_SOURCE: &str =
+    "MirrorMaker 2 resets the topic's settings, so raise the limit of its source topic first.";
+
+/// Our advice for a batch that exceeds a size limit.
+struct Advice {
+    /// The things that the producer can do, each of which is enough.
+    options: Vec<String>,
+    /// The change that raises the limit, if the advice offers one.
+    raise: Option<String>,
+    /// Further sentences that belong to the options.
+    supplement: Option<&'static str>,
+    /// Whether smaller batches are enough, so that no limit has to rise.
+    is_for_batches: bool,
+}
+
+impl Advice {
+    fn of(option: impl Into<String>) -> Self {
+        Self {
+            options: vec![option.into()],
+            raise: None,
+            supplement: None,
+            is_for_batches: false,
+        }
     }
-    let limit = &violation.limit;
-    if let Some(remedy) = member_remedy(limit) {
-        return remedy;
+
+    fn or(mut self, option: impl Into<String>) -> Self {
+        self.options.push(option.into());
+        self
+    }
+
+    fn or_raise(self, raise: impl Into<String>) -> Self {
+        Self {
+            raise: Some(raise.into()),
+            ..self
+        }
+    }
+}
+
+/// Adds the rule's own remedy or ours.
+pub(super) fn write(refusal: &RefusalBuilder<'_>, others: &OtherLimits, message: &mut Message) {
+    if let Enforcement::WouldOffload | Enforcement::AlsoWouldOffload = refusal.enforcement {
+        return message.push(Role::Rewriting, WOULD_OFFLOAD);
+    }
+    let is_explained = write_offloading(refusal, message);
+    if let Some(own) = refusal.remedy {
+        message.push(Role::OwnRemedy, own);
+    } else if let Some(rule) = refusal.codecs {
+        message.push(Role::Remedy, codec_remedy(refusal, rule));
+    } else if !is_explained && !refusal.notes.contains(&RefusalNote::Exempt) {
+        write_default(refusal, others, message);
+    }
+}
+
+/// Adds what the producer can do, and then either the one limit to raise or the reference to `explain`.
+pub(super) fn write_default(
+    refusal: &RefusalBuilder<'_>,
+    others: &OtherLimits,
+    message: &mut Message,
+) {
+    let mut advice = match &refusal.facts {
+        Some(facts) if !others.exceeded.is_empty() => {
+            for_all_limits(refusal, facts, others, message)
+        }
+        _ => for_one_limit(refusal, others, message),
+    };
+    let needs_plan = !others.exceeded.is_empty() || others.needs_plan && advice.raise.is_some();
+    advice.options.extend(advice.raise.filter(|_| !needs_plan));
+    let last = advice.options.pop().unwrap_or_default();
+    let or = if advice.options.is_empty() {
+        ""
+    } else {
+        ", or "
+    };
+    let text = format!("{}{or}{last}.", advice.options.join(", "));
+    let framework = refusal.framework;
+    let location = framework.and_then(|framework| framework.settings_hint(&text));
+    let reset = resets_limit(&refusal.violation.limit, framework) && !needs_plan;
+    message.push(Role::Remedy, text);
+    let supplements = [
+        advice.supplement,
+        location.as_deref(),
+        reset.then_some(RAISE_SOURCE),
+    ];
+    for text in supplements.into_iter().flatten() {
+        message.push(Role::Supplement, text);
+    }
+    if needs_plan {
+        let purpose = if advice.is_for_batches {
+            "For the exact setting,"
+        } else {
+            "To allow this size, an administrator can"
+        };
+        message.push(Role::Pointer, format!("{purpose} {RUN_EXPLAIN}"));
+    }
+}
+
+fn for_one_limit(
+    refusal: &RefusalBuilder<'_>,
+    others: &OtherLimits,
+    message: &mut Message,
+) -> Advice {
+    let (violation, limit) = (&refusal.violation, &refusal.violation.limit);
+    if violation.unreadable.is_some() {
+        return Advice::of("Use a codec and a client library whose output Kafka can decode");
+    }
+    match &limit.member_limit {
+        Some(MemberLimit::Writer) => {
+            return Advice::of("Send smaller records").or_raise(
+                "raise both max.request.size in the producer that writes retries and dead letters and \
+                 families.members[].writer_max_request_size",
+            );
+        }
+        Some(MemberLimit::Rule(rule)) => {
+            let owner = match &**rule {
+                LIMITS => "the configuration's limits".to_owned(),
+                rule => format!("rule \"{}\"", message.name(rule)),
+            };
+            let key = limit.gate.limit_key();
+            let raise = format!("ask an administrator to raise {key} in {owner}");
+            return Advice::of("Send less data").or_raise(raise);
+        }
+        None => {}
     }
     let less = || match violation.record {
         // Headers do not count towards the value's size.
         Some(record) if limit.gate != Gate::Value && fits_without_headers(record, violation) => {
-            "Send fewer or shorter headers, send smaller records"
+            Advice::of("Send fewer or shorter headers, send smaller records")
         }
-        _ => "Send smaller records",
+        _ => Advice::of("Send smaller records"),
     };
-    match limit.gate {
-        Gate::Frame => frame_remedy(limit.source, library),
-        Gate::Batch | Gate::Uncompressed => match facts {
-            Some(facts) => batch_remedy(violation, facts, library, larger_limit(limit)),
-            None => format!("{}.", less()),
-        },
-        gate => gate.remedy().map_or_else(
-            || {
-                format!(
-                    "{}, or store the content elsewhere and send a reference.",
-                    less()
-                )
-            },
-            str::to_owned,
-        ),
+    match (limit.gate, &refusal.facts, limit.gate.remedy()) {
+        (Gate::Frame, ..) => frame_advice(limit.source, refusal.library),
+        (Gate::Batch | Gate::Uncompressed, Some(facts), _) => {
+            batch_advice(refusal, violation, facts, others, message)
+        }
+        (Gate::Batch | Gate::Uncompressed, None, _) => less(),
+        (_, _, Some(remedy)) => {
+            let remedy = remedy.trim_end_matches('.');
+            match remedy.split_once(", or ") {
+                Some((option, raise)) => Advice::of(option).or_raise(raise),
+                None => Advice::of(remedy),
+            }
+        }
+        (_, _, None) => less().or("store the content elsewhere and send a reference"),
     }
 }
 
-/// Returns the remedy for a batch that also exceeds the limits `others`. Each of its alternatives helps with all of them.
-pub(super) fn joint_remedy(
-    violation: &Violation,
-    others: &[Limit],
+/// Returns the advice for a batch that exceeds several limits. Each of its options helps with all of them.
+fn for_all_limits(
+    refusal: &RefusalBuilder<'_>,
     facts: &BatchFacts,
-    library: Option<Library>,
-) -> String {
-    let limits = || std::iter::once(&violation.limit).chain(others);
-    let mut settings: Vec<String> = Vec::new();
-    for setting in limits().map(setting_to_raise) {
-        if !settings.contains(&setting) {
-            settings.push(setting);
-        }
+    others: &OtherLimits,
+    message: &mut Message,
+) -> Advice {
+    let all = || std::iter::once(&refusal.violation).chain(&others.exceeded);
+    let is_of_batch = |it: &Violation| matches!(it.limit.gate, Gate::Batch | Gate::Uncompressed);
+    if all().all(is_of_batch) {
+        // The advice must hold for the lowest limit.
+        let mut strictest = refusal.violation.clone();
+        strictest.limit.value = all().map(|it| it.limit.value).min().unwrap_or(0);
+        return batch_advice(refusal, &strictest, facts, others, message);
     }
-    let larger = match settings.as_slice() {
-        [only] => format!("raise {only}"),
-        all => format!("raise all of these: {}", all.join("; ")),
-    };
-    let is_total = |limit: &Limit| matches!(limit.gate, Gate::Batch | Gate::Uncompressed);
-    if limits().all(is_total) {
-        // The advice must hold for the lowest limit, and compression helps only if every limit is on the wire size.
-        let mut strictest = violation.clone();
-        for other in others {
-            strictest.limit.value = strictest.limit.value.min(other.value);
-            if other.gate == Gate::Uncompressed {
-                strictest.limit.gate = other.gate;
-            }
-        }
-        return batch_remedy(&strictest, facts, library, &larger);
-    }
-    let part =
-        |(gate, words): (Gate, &'static str)| limits().any(|it| it.gate == gate).then_some(words);
+    let has = |gate| all().any(|it| it.limit.gate == gate);
     let parts = [
         (Gate::Key, " with a shorter key"),
         (Gate::Headers, " with fewer or shorter headers"),
         (Gate::Ratio, " with less compressible data"),
     ];
-    let parts = Vec::from_iter(parts.into_iter().filter_map(part)).join(" and");
-    let has_total = limits().any(|limit| is_total(limit) || limit.gate == Gate::Frame);
+    let parts = parts.into_iter().filter(|(gate, _)| has(*gate));
+    let parts = Vec::from_iter(parts.map(|(_, words)| words)).join(" and");
+    let has_total = has(Gate::Frame) || all().any(|it| is_of_batch(it) && it.record.is_none());
     let fewer = if has_total && facts.records > 1 {
         ", in smaller batches"
     } else {
         ""
     };
-    format!("Send smaller records{parts}{fewer}, or {larger}.")
+    Advice::of(format!("Send smaller records{parts}{fewer}"))
 }
 
-/// Names the setting that raises a limit.
-fn setting_to_raise(limit: &Limit) -> String {
-    let in_rule = |rule: &str| format!("{} in {}", limit.gate.limit_key(), owner(rule));
-    match (&limit.member_limit, limit.gate, limit.source) {
-        (Some(MemberLimit::Writer), ..) => {
-            "max.request.size in the producer that writes retries and dead letters, together with \
-             families.members[].writer_max_request_size"
-                .to_owned()
-        }
-        (Some(MemberLimit::Rule(rule)), ..) => in_rule(rule),
-        (None, Gate::Frame, LimitSource::Broker) => {
-            "socket.request.max.bytes on the brokers".to_owned()
-        }
-        (None, Gate::Frame, _) => "listener.frame_bytes".to_owned(),
-        (None, _, LimitSource::Rule) => in_rule(limit.name.as_deref().unwrap_or(LIMITS)),
-        (None, _, LimitSource::Topic | LimitSource::Broker) => {
-            "the topic's max.message.bytes".to_owned()
-        }
-        (None, _, LimitSource::Segment) => "the topic's segment.bytes".to_owned(),
-        (None, _, LimitSource::Family) => {
-            "the limits of the retry and dead-letter topics (sizegate align)".to_owned()
-        }
-    }
-}
-
-/// Names the part of the configuration that sets the limits of a rule.
-fn owner(rule: &str) -> String {
-    if rule == LIMITS {
-        "the configuration's limits".to_owned()
-    } else {
-        format!("rule \"{}\"", truncated(rule.to_owned(), MAX_NAME_BYTES))
-    }
-}
-
-/// Appends a sentence that says where the framework configures the settings that the remedy mentions, and one if it would
-/// undo a change of the limit.
-pub(super) fn with_framework_hint(
-    mut remedy: String,
-    limit: &Limit,
-    framework: Option<Framework>,
-) -> String {
-    if let Some(places) = framework.and_then(|framework| framework.settings_hint(&remedy)) {
-        remedy = format!("{remedy} {places}");
-    }
-    let is_topics_own = matches!(
-        limit.source,
-        LimitSource::Topic | LimitSource::Broker | LimitSource::Segment
-    );
-    if framework == Some(Framework::MirrorMaker) && limit.gate == Gate::Batch && is_topics_own {
-        remedy.push_str(" MirrorMaker 2 resets the topic's settings, so raise the limit of its source topic first.");
-    }
-    remedy
-}
-
-/// Returns the remedy for a family limit that comes from the configuration rather than from the broker.
-fn member_remedy(limit: &Limit) -> Option<String> {
-    match limit.member_limit.as_ref()? {
-        MemberLimit::Writer => Some(
-            "Send smaller records, or raise both max.request.size in the producer that writes retries and dead \
-             letters and families.members[].writer_max_request_size."
-                .to_owned(),
-        ),
-        MemberLimit::Rule(rule) => {
-            let (key, owner) = (limit.gate.limit_key(), owner(rule));
-            Some(format!("Send less data, or ask an administrator to raise {key} in {owner}."))
-        }
-    }
-}
-
-fn frame_remedy(source: LimitSource, library: Option<Library>) -> String {
+fn frame_advice(source: LimitSource, library: Option<Library>) -> Advice {
     let smaller = library.map_or(Library::SMALLER_REQUESTS_ANY, Library::smaller_requests);
-    let larger = match source {
+    let advice = Advice::of(format!(
+        "{smaller} so that each request stays within the limit, or send smaller records"
+    ));
+    match source {
         LimitSource::Broker => {
-            ", or raise socket.request.max.bytes in the brokers' server.properties"
+            advice.or_raise("raise socket.request.max.bytes in the brokers' server.properties")
         }
-        _ => "",
-    };
-    format!(
-        "{smaller} so that each request stays within the limit, or send smaller records{larger}."
-    )
+        _ => advice,
+    }
 }
 
-/// Returns the remedy for the gates that limit a whole batch. `larger` says which limits to raise.
-fn batch_remedy(
+/// Returns the advice for the gates that limit a whole batch.
+fn batch_advice(
+    refusal: &RefusalBuilder<'_>,
     violation: &Violation,
     facts: &BatchFacts,
-    library: Option<Library>,
-    larger: &str,
-) -> String {
-    let limit = &violation.limit;
-    let fewer = library.map_or(Library::FEWER_RECORDS_ANY, Library::fewer_records);
-    if is_inflated_by_codec(facts, limit) {
+    others: &OtherLimits,
+    message: &mut Message,
+) -> Advice {
+    let (limit, library) = (&violation.limit, refusal.library);
+    let helps_to_compress = limit.gate == Gate::Batch && !others.outlasts_compression;
+    if helps_to_compress && is_inflated_by_codec(facts, limit) {
         let plain = library.map_or(
             "Disable compression in the producer",
             Library::no_compression,
         );
-        return format!("{plain}, or {larger}.");
+        return Advice::of(plain).or_raise(larger_limit(limit));
     }
-    // Compression helps only with a limit on the wire size.
-    let compress = match (limit.gate, facts.codec) {
-        (Gate::Batch, Some(Codec::None)) => ", enable compression",
-        _ => "",
+    let may_compress = helps_to_compress && facts.codec == Some(Codec::None);
+    for note in refusal.notes.iter().filter(|_| may_compress) {
+        if let RefusalNote::MainTopicCompresses(main, codec) = note {
+            let advice = Advice::of(format!(
+                "Batches on its main topic \"{}\" are compressed with {codec}: use the same compression.type for this topic's \
+                 producer",
+                message.topic(main)
+            ));
+            return advice.or_raise(match limit.source {
+                LimitSource::Topic | LimitSource::Broker => "raise this topic's max.message.bytes",
+                _ => larger_limit(limit),
+            });
+        }
+    }
+    let fewer = library.map_or(Library::FEWER_RECORDS_ANY, Library::fewer_records);
+    let cause = match cause(facts, violation) {
+        Cause::Batch(_) if others.blames_largest => Cause::Unknown,
+        cause => cause,
     };
-    let cause = cause(facts, violation);
-    if matches!(cause, Cause::Batch(_) | Cause::Unknown)
-        && let Some(rule) = raising_rule_for(violation, facts, library)
-    {
-        let shrink = match cause {
-            Cause::Unknown => ", and shrink any record that is too large on its own",
-            _ => "",
-        };
-        return format!("{rule} {fewer} if it has no large records{shrink}.");
-    }
-    match cause {
-        Cause::Batch(_) => format!("{fewer}{compress}, or {larger}."),
-        Cause::Unknown if facts.records > 1 => format!(
-            "{fewer}, shrink any record that is too large on its own{compress}, or {larger}."
-        ),
-        Cause::Record(record) if fits_without_headers(record, violation) => {
-            format!("Send fewer or shorter headers, send smaller records{compress}, or {larger}.")
+    let is_for_batches = matches!(cause, Cause::Batch(_));
+    let supplement = raising_rule(violation, facts, library);
+    let advice = match (cause, supplement) {
+        (cause @ (Cause::Batch(_) | Cause::Unknown), Some(_)) => {
+            let shrink = match cause {
+                Cause::Unknown => ", and shrink any record that is too large on its own",
+                _ => "",
+            };
+            return Advice {
+                supplement,
+                is_for_batches,
+                ..Advice::of(format!("{fewer} if it has no large records{shrink}"))
+            };
         }
-        Cause::Record(_) | Cause::Unknown | Cause::OnlyRecord => {
-            format!("Send smaller records{compress}, or {larger}.")
+        (Cause::Batch(_), None) => Advice::of(fewer),
+        (Cause::Unknown, None) if facts.records > 1 => Advice::of(format!(
+            "{fewer}, shrink any record that is too large on its own"
+        )),
+        (Cause::Record(record), _) if fits_without_headers(record, violation) => {
+            Advice::of("Send fewer or shorter headers").or("send smaller records")
         }
+        (Cause::Record(_) | Cause::Unknown | Cause::OnlyRecord, _) => {
+            Advice::of("Send smaller records")
+        }
+    };
+    let mut advice = advice.or_raise(larger_limit(limit));
+    advice
+        .options
+        .extend(may_compress.then(|| "enable compression".to_owned()));
+    Advice {
+        is_for_batches,
+        ..advice
     }
+}
+
+/// Returns whether the framework would undo a change of this limit.
+fn resets_limit(limit: &Limit, framework: Option<Framework>) -> bool {
+    let is_topics_own = matches!(
+        limit.source,
+        LimitSource::Topic | LimitSource::Broker | LimitSource::Segment
+    );
+    framework == Some(Framework::MirrorMaker) && limit.gate == Gate::Batch && is_topics_own
+}
+
+/// Returns advice that names the compression setting as the client's library does.
+fn codec_remedy(refusal: &RefusalBuilder<'_>, rule: &CodecRule) -> String {
+    let software = refusal.notes.iter().find_map(|note| match note {
+        RefusalNote::Software(name) => Some(&**name),
+        _ => None,
+    });
+    let setting = producer_codec_setting(software.unwrap_or_default(), rule.proposed());
+    match software {
+        Some(_) => format!("Set {setting} in the producer."),
+        None => format!("Set {setting} (or the client library's equivalent) in the producer."),
+    }
+}
+
+/// Says why offloading did not help a refused batch, and what would. Returns `false` if the reason is not known.
+fn write_offloading(refusal: &RefusalBuilder<'_>, message: &mut Message) -> bool {
+    let (violation, notes) = (&refusal.violation, &refusal.notes);
+    let offloads = refusal.policy.is_some_and(|it| it.offload.is_some())
+        && refusal.enforcement == Enforcement::Refused
+        && refusal.codecs.is_none()
+        && !notes.contains(&RefusalNote::OldFormat);
+    let Some(facts) = refusal.facts.as_ref().filter(|_| offloads) else {
+        return false;
+    };
+    let is_too_large = |note: &RefusalNote| matches!(note, RefusalNote::TooLargeToOffload(_));
+    if notes.iter().any(is_too_large) {
+        message.push(Role::Remedy, MAKE_ROOM_TO_OFFLOAD);
+    } else if let Some(remedy) = for_small_records(violation, facts, refusal.library) {
+        message.push(Role::Rewriting, NOT_SHRINKABLE);
+        message.push(Role::Remedy, remedy);
+    } else if let Some(part) = part_besides_value(violation, facts) {
+        let text = format!(
+            "Only values are offloaded, and the record is too large because of its {part}."
+        );
+        message.push(Role::Rewriting, text);
+        message.push(Role::Remedy, "Move that data into the value.");
+    } else {
+        return false;
+    }
+    true
+}
+
+/// Returns `key` or `headers` if that part keeps a record above its limit even with a ticket.
+fn part_besides_value(violation: &Violation, facts: &BatchFacts) -> Option<&'static str> {
+    let only = facts.largest.filter(|_| facts.records == 1);
+    let record = violation.record.or(only)?;
+    let rest_bytes = record.key_bytes.saturating_add(record.headers_bytes);
+    let limit = &violation.limit;
+    let is_cause = rest_bytes > limit.value / 2 && limit.gate.is_reduced_by_offloading();
+    is_cause.then_some(if record.key_bytes >= record.headers_bytes {
+        "key"
+    } else {
+        "headers"
+    })
+}
+
+/// Returns the remedy for a batch of several records that is too large in total although its rule offloads.
+pub(super) fn for_small_records(
+    violation: &Violation,
+    facts: &BatchFacts,
+    library: Option<Library>,
+) -> Option<String> {
+    let situation = Situation {
+        offloads: true,
+        ..situation_of(violation, facts, library)?
+    };
+    let fewer = library.map_or(Library::FEWER_RECORDS_ANY, Library::fewer_records);
+    let rule = needs(situation).rule;
+    Some(rule.map_or_else(|| format!("{fewer}."), str::to_owned))
 }
 
 /// Returns the rule for raising a producer's limit, if a batch of several records shows that this limit is raised and
 /// sizes the batches.
-pub fn raising_rule_for(
+pub(super) fn raising_rule(
     violation: &Violation,
     facts: &BatchFacts,
     library: Option<Library>,
@@ -230,17 +374,6 @@ pub fn raising_rule_for(
     needs(situation)
         .rule
         .filter(|_| situation.batch_bytes > Some(BATCHING_BYTES))
-}
-
-/// Returns the remedy for a batch of several records that is too large in total although its rule offloads.
-pub fn offloading_remedy(
-    violation: &Violation,
-    facts: &BatchFacts,
-    library: Option<Library>,
-) -> Option<String> {
-    let batch_bytes = situation_of(violation, facts, library)?.batch_bytes?;
-    let fewer = library.map_or(Library::FEWER_RECORDS_ANY, Library::fewer_records);
-    room_for_offloading(library, batch_bytes).or_else(|| Some(format!("{NOT_SHRINKABLE} {fewer}.")))
 }
 
 /// Returns what a refusal shows about its producer, if it is about the total size of several records.

@@ -1,163 +1,221 @@
 //! Writes the first part of a refusal message: the size, the limit, the limit's source and the batch's content.
 
-use std::fmt::Write as _;
-
 use sizegate_protocol::text::{counted, grouped};
 use sizegate_protocol::vocabulary::{Codec, Gate, LIMITS, LimitSource};
 
+use super::builder::RefusalBuilder;
 use super::cause::{Cause, cause, fits_without_headers, is_inflated_by_codec};
-use super::{Enforcement, MAX_NAME_BYTES, MAX_TOPIC_NAME_BYTES, TopicPartition, truncated};
-use crate::{BatchFacts, Library, Limit, MemberLimit, RecordSummary, Size, Violation};
+use super::message::{Message, Role};
+use super::others::OtherLimits;
+use crate::{BatchFacts, CodecRule, Library, Limit, MemberLimit, RecordSummary, Size, Violation};
 
-/// Describes a violation.
-pub(super) fn sentence(
-    enforcement: Enforcement,
-    place: &TopicPartition,
+/// Describes the violation, and what in the batch causes it.
+pub(super) fn write(refusal: &RefusalBuilder<'_>, others: &OtherLimits, message: &mut Message) {
+    let (violation, facts) = (&refusal.violation, refusal.facts.as_ref());
+    let problem = match (refusal.codecs, violation.unreadable) {
+        (Some(rule), _) => describe_codec(rule, violation, facts, message),
+        (None, Some(why)) => describe_unreadable(why, &violation.limit, facts, message),
+        (None, None) => {
+            describe_content(refusal, others, message);
+            describe_excess(violation, facts, message)
+        }
+    };
+    let (verb, partition) = (refusal.enforcement.verb(), refusal.place.partition);
+    let topic = message.topic(&refusal.place.topic);
+    let text = format!("sizegate {verb} {topic}-{partition}: {problem}");
+    message.push(Role::Violation, text);
+}
+
+fn describe_excess(
     violation: &Violation,
     facts: Option<&BatchFacts>,
-    library: Option<Library>,
+    message: &mut Message,
 ) -> String {
-    let mut text = String::with_capacity(256);
-    let verb = enforcement.verb();
-    let topic = truncated(place.topic.to_string(), MAX_TOPIC_NAME_BYTES);
-    let _ = write!(text, "sizegate {verb} {topic}-{}: ", place.partition);
     let limit = &violation.limit;
-    if let Some(why) = violation.unreadable {
-        let codec = facts
-            .and_then(|facts| facts.codec)
-            .map_or("unknown", Codec::label);
-        let (batch, gate, value, limit_origin) = (
-            batch_phrase(facts),
-            limit.gate,
-            grouped(limit.value),
-            limit_origin(limit),
-        );
-        let problem = match why {
-            MEMORY_LIMIT => {
-                format!("needs a larger {codec} window than sizegate's memory.limit allows")
-            }
-            _ => format!("cannot be decoded (codec={codec}: {why})"),
-        };
-        let _ = write!(
-            text,
-            "{batch} {problem}, so it cannot be checked against the {gate} limit of \
-             {value}{limit_origin}."
-        );
-        return text;
-    }
-    let size = format_size(violation.size);
-    let is_alone = violation.record.is_some() && facts.is_some_and(|facts| facts.records > 1);
     let subject = match limit.gate {
         Gate::Frame => "the whole request".to_owned(),
         gate if gate.is_per_record() => record_phrase(violation, facts),
-        _ if is_alone => format!(
+        _ if is_alone(violation, facts) => format!(
             "{}, as a batch of its own,",
             record_phrase(violation, facts)
         ),
         _ => batch_phrase(facts),
     };
-    text.push_str(&limit.gate.describe(&subject, &size));
     let over = match violation.size {
         Size::Exact(bytes) => Size::Exact(bytes.saturating_sub(limit.value)),
         Size::AtLeast(bytes) => Size::AtLeast(bytes.saturating_sub(limit.value)),
     };
-    let (gate, value, limit_origin) = (limit.gate, grouped(limit.value), limit_origin(limit));
-    let _ = write!(
-        text,
-        ", {} more than the {gate} limit of {value}{limit_origin}.",
-        format_size(over)
-    );
-    match facts {
-        Some(facts) if !is_alone && matches!(limit.gate, Gate::Batch | Gate::Uncompressed) => {
-            text.push_str(&describe_content(facts, violation, library));
+    format!(
+        "{}, {} more than the {} limit of {}{}.",
+        limit.gate.describe(&subject, &format_size(violation.size)),
+        format_size(over),
+        limit.gate,
+        grouped(limit.value),
+        limit_origin(limit, message)
+    )
+}
+
+/// Returns whether the violation is about one of several records.
+fn is_alone(violation: &Violation, facts: Option<&BatchFacts>) -> bool {
+    violation.record.is_some() && facts.is_some_and(|facts| facts.records > 1)
+}
+
+fn describe_unreadable(
+    why: &str,
+    limit: &Limit,
+    facts: Option<&BatchFacts>,
+    message: &mut Message,
+) -> String {
+    let codec = codec_label(facts);
+    let problem = match why {
+        MEMORY_LIMIT => {
+            format!("needs a larger {codec} window than sizegate's memory.limit allows")
         }
-        _ => text.push_str(&describe_headers(violation.record, violation)),
+        _ => format!("cannot be decoded (codec={codec}: {why})"),
+    };
+    format!(
+        "{} {problem}, so it cannot be checked against the {} limit of {}{}.",
+        batch_phrase(facts),
+        limit.gate,
+        grouped(limit.value),
+        limit_origin(limit, message)
+    )
+}
+
+fn describe_codec(
+    rule: &CodecRule,
+    violation: &Violation,
+    facts: Option<&BatchFacts>,
+    message: &mut Message,
+) -> String {
+    let (batch, codec, above) = (
+        batch_phrase(facts),
+        codec_label(facts),
+        grouped(rule.above_bytes),
+    );
+    let name = message.name(violation.limit.name.as_deref().unwrap_or_default());
+    match violation.unreadable {
+        Some(why) => format!(
+            "{batch} cannot be decoded (codec={codec}: {why}), so rule \"{name}\" cannot check whether it exceeds {above} bytes \
+             uncompressed."
+        ),
+        None => format!(
+            "{batch} is {} bytes uncompressed and uses codec={codec}; above {above} bytes, rule \"{name}\" allows only these \
+             codecs: {}.",
+            format_size(violation.size),
+            rule.allowed_list()
+        ),
     }
-    // The violation names the first oversized record, but a new limit must allow the largest.
-    if let Some((first, facts)) = violation.record.zip(facts)
-        && let Some(largest) = facts.largest.or(facts.seen)
-        && largest.index > first.index
-        && largest.record_bytes > first.record_bytes
-        && limit.gate.is_reduced_by_offloading()
-    {
-        let _ = write!(
-            text,
-            " The largest measured is number {} of {} ({} bytes).",
-            grouped(u64::from(largest.index).saturating_add(1)),
-            grouped(facts.records.unsigned_abs().into()),
-            grouped(largest.record_bytes)
-        );
-    }
-    text
+}
+
+fn codec_label(facts: Option<&BatchFacts>) -> &'static str {
+    let codec = facts.and_then(|facts| facts.codec);
+    codec.map_or("unknown", Codec::label)
 }
 
 /// Describes the batch's content, so that nobody searches for a large record that does not exist.
-fn describe_content(facts: &BatchFacts, violation: &Violation, library: Option<Library>) -> String {
-    let limit = &violation.limit;
-    let mut text = describe_compression(facts, limit, library);
+fn describe_content(refusal: &RefusalBuilder<'_>, others: &OtherLimits, message: &mut Message) {
+    let (violation, limit) = (&refusal.violation, &refusal.violation.limit);
+    let Some(facts) = &refusal.facts else {
+        return describe_headers(violation.record, violation, message);
+    };
     let records = grouped(facts.records.max(0).unsigned_abs().into());
-    match cause(facts, violation) {
-        Cause::Batch(largest) => {
-            let _ = write!(
-                text,
-                " No single record is too large (the largest of {records} is {} bytes), but together they exceed the \
-                 limit.",
-                grouped(largest.record_bytes)
-            );
-        }
-        Cause::Record(record) if facts.records > 1 => {
+    if is_alone(violation, Some(facts)) || !matches!(limit.gate, Gate::Batch | Gate::Uncompressed) {
+        describe_headers(violation.record, violation, message);
+        return describe_largest(violation, facts, others, message);
+    }
+    if !others.outlasts_compression
+        && let Some(text) = describe_compression(facts, limit, refusal.library)
+    {
+        message.push(Role::Detail, text);
+    }
+    let largest = facts.largest.or(facts.seen);
+    let blamed = largest.filter(|_| others.blames_largest).map(Cause::Record);
+    let text = match blamed.unwrap_or_else(|| cause(facts, violation)) {
+        Cause::Batch(largest) => format!(
+            "No single record is too large (the largest of {records} is {} bytes), but together they exceed the limit.",
+            grouped(largest.record_bytes)
+        ),
+        Cause::Record(record) => {
+            describe_headers(Some(record), violation, message);
             let largest = match facts.largest {
                 Some(_) => "The largest record is",
                 None => "Not all records were measured; the largest measured is",
             };
-            let _ = write!(
-                text,
-                " {largest} number {} of {records} ({} bytes, including a {}-byte key).",
+            format!(
+                "{largest} number {} of {records} ({} bytes, including a {}-byte key).",
                 grouped(u64::from(record.index).saturating_add(1)),
                 grouped(record.record_bytes),
                 grouped(record.key_bytes)
-            );
-            text.push_str(&describe_headers(Some(record), violation));
+            )
         }
-        Cause::Record(record) => text.push_str(&describe_headers(Some(record), violation)),
-        Cause::Unknown if facts.records > 1 => {
-            text.push_str(" Not all records were measured.");
-        }
-        Cause::Unknown | Cause::OnlyRecord => {}
+        Cause::Unknown | Cause::OnlyRecord => "Not all records were measured.".to_owned(),
+    };
+    if facts.records > 1 {
+        message.push(Role::Cause, text);
     }
-    text
+}
+
+/// States the largest record's size if the violation does not. The violation names the first oversized record, and perhaps only
+/// its key or headers, but new limits must allow the largest.
+fn describe_largest(
+    violation: &Violation,
+    facts: &BatchFacts,
+    others: &OtherLimits,
+    message: &mut Message,
+) {
+    let Some((first, largest)) = violation.record.zip(facts.largest.or(facts.seen)) else {
+        return;
+    };
+    let gate = violation.limit.gate;
+    let is_larger = largest.index > first.index && largest.record_bytes > first.record_bytes;
+    let is_of_part = matches!(gate, Gate::Key | Gate::Value | Gate::Headers);
+    if is_larger && gate.is_reduced_by_offloading()
+        || is_of_part && facts.records > 1 && !others.exceeded.is_empty()
+    {
+        let text = format!(
+            "The largest measured is number {} of {} ({} bytes).",
+            grouped(u64::from(largest.index).saturating_add(1)),
+            grouped(facts.records.unsigned_abs().into()),
+            grouped(largest.record_bytes)
+        );
+        message.push(Role::Cause, text);
+    }
 }
 
 /// Describes the effect of compression on the violation.
-fn describe_compression(facts: &BatchFacts, limit: &Limit, library: Option<Library>) -> String {
-    match (facts.codec, facts.uncompressed) {
-        (Some(Codec::None), _) => match library.filter(|library| library.compresses_what_shrinks())
-        {
+fn describe_compression(
+    facts: &BatchFacts,
+    limit: &Limit,
+    library: Option<Library>,
+) -> Option<String> {
+    Some(match (facts.codec?, facts.uncompressed) {
+        (Codec::None, _) => match library.filter(|library| library.compresses_what_shrinks()) {
             Some(library) => format!(
-                " The batch is not compressed (codec=none): either compression is off, or {library} skipped it \
+                "The batch is not compressed (codec=none): either compression is off, or {library} skipped it \
                  because the data did not shrink."
             ),
-            None => " The batch is not compressed (codec=none).".to_owned(),
+            None => "The batch is not compressed (codec=none).".to_owned(),
         },
-        (Some(codec), _) if is_inflated_by_codec(facts, limit) => format!(
-            " Compression with {codec} made the batch larger: uncompressed, it is {} bytes and would fit.",
-            facts.uncompressed.map_or_else(String::new, format_size)
-        ),
-        (Some(codec), Some(size)) if limit.gate == Gate::Batch => format!(
-            " The batch is already compressed with {codec} ({} bytes uncompressed).",
+        (codec, Some(size)) if is_inflated_by_codec(facts, limit) => format!(
+            "Compression with {codec} made the batch larger: uncompressed, it is {} bytes and would fit.",
             format_size(size)
         ),
-        (Some(codec), None) if limit.gate == Gate::Batch => {
-            format!(" The batch is already compressed with {codec}.")
+        (codec, Some(size)) if limit.gate == Gate::Batch => format!(
+            "The batch is already compressed with {codec} ({} bytes uncompressed).",
+            format_size(size)
+        ),
+        (codec, None) if limit.gate == Gate::Batch => {
+            format!("The batch is already compressed with {codec}.")
         }
-        _ => String::new(),
-    }
+        _ => return None,
+    })
 }
 
 /// Mentions the record's headers if they exceed 2 % of it, or if it would fit without them.
-fn describe_headers(record: Option<RecordSummary>, violation: &Violation) -> String {
+fn describe_headers(record: Option<RecordSummary>, violation: &Violation, message: &mut Message) {
     let Some(record) = record.filter(|record| record.headers_bytes > 0) else {
-        return String::new();
+        return;
     };
     let is_large = record.headers_bytes.saturating_mul(50) > record.record_bytes;
     let includes_headers = matches!(
@@ -165,12 +223,9 @@ fn describe_headers(record: Option<RecordSummary>, violation: &Violation) -> Str
         Gate::Batch | Gate::Uncompressed | Gate::Record | Gate::Estimate
     );
     if includes_headers && (is_large || fits_without_headers(record, violation)) {
-        format!(
-            " The record's headers account for {} bytes.",
-            grouped(record.headers_bytes)
-        )
-    } else {
-        String::new()
+        let bytes = grouped(record.headers_bytes);
+        let text = format!("The record's headers account for {bytes} bytes.");
+        message.push(Role::Detail, text);
     }
 }
 
@@ -204,11 +259,8 @@ fn record_phrase(violation: &Violation, facts: Option<&BatchFacts>) -> String {
 pub const MEMORY_LIMIT: &str = "memory.limit";
 
 /// Returns the phrase that follows a limit and names its source.
-fn limit_origin(limit: &Limit) -> String {
-    let name = truncated(
-        limit.name.as_deref().unwrap_or_default().to_owned(),
-        MAX_NAME_BYTES,
-    );
+fn limit_origin(limit: &Limit, message: &mut Message) -> String {
+    let name = message.name(limit.name.as_deref().unwrap_or_default());
     match limit.source {
         LimitSource::Rule if limit.gate == Gate::Frame && name == MEMORY_LIMIT => {
             " that sizegate can buffer within its memory.limit".to_owned()
@@ -240,7 +292,7 @@ fn limit_origin(limit: &Limit) -> String {
         LimitSource::Family if limit.headroom_bytes == 0 => {
             format!(
                 " derived from family member \"{name}\"{}",
-                member_limit_origin(limit)
+                member_limit_origin(limit, message)
             )
         }
         LimitSource::Family => {
@@ -251,7 +303,7 @@ fn limit_origin(limit: &Limit) -> String {
             format!(
                 " derived from family member \"{name}\": {subject} of {}{} minus {} of headroom",
                 grouped(limit.value.saturating_add(limit.headroom_bytes)),
-                member_limit_origin(limit),
+                member_limit_origin(limit, message),
                 grouped(limit.headroom_bytes)
             )
         }
@@ -259,17 +311,12 @@ fn limit_origin(limit: &Limit) -> String {
 }
 
 /// Names the setting that limits a family member.
-fn member_limit_origin(limit: &Limit) -> String {
+fn member_limit_origin(limit: &Limit, message: &mut Message) -> String {
     match &limit.member_limit {
         Some(MemberLimit::Rule(rule)) if **rule == *LIMITS => {
             " (the configuration's limits)".to_owned()
         }
-        Some(MemberLimit::Rule(rule)) => {
-            format!(
-                " (rule \"{}\")",
-                truncated(rule.to_string(), MAX_NAME_BYTES)
-            )
-        }
+        Some(MemberLimit::Rule(rule)) => format!(" (rule \"{}\")", message.name(rule)),
         Some(MemberLimit::Writer) => " (max.request.size)".to_owned(),
         None => String::new(),
     }

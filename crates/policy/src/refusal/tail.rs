@@ -4,16 +4,21 @@ use std::fmt::Write as _;
 
 use sizegate_protocol::vocabulary::{Codec, LimitSource};
 
-use super::{MAX_NAME_BYTES, MAX_TOPIC_NAME_BYTES, TopicPartition, truncated};
-use crate::{BatchFacts, Size, Violation};
+use super::builder::RefusalBuilder;
+use super::note::RefusalNote;
+use super::{MAX_TOPIC_NAME_BYTES, truncated};
+use crate::{Size, Violation};
 
-/// Formats the tail for a refused batch or request.
-pub(super) fn tail(
-    id: &str,
-    place: &TopicPartition,
-    violation: &Violation,
-    facts: Option<&BatchFacts>,
-) -> String {
+/// Formats the tail for a refused batch or request. The topic's name is always whole, and other names have at most
+/// `max_name_bytes`.
+pub(super) fn tail(refusal: &RefusalBuilder<'_>, max_name_bytes: usize) -> String {
+    let RefusalBuilder {
+        id,
+        place,
+        violation,
+        facts,
+        ..
+    } = refusal;
     let limit = &violation.limit;
     let mut text = format!(
         "[gate={} {} limit_bytes={} source={}",
@@ -24,17 +29,20 @@ pub(super) fn tail(
     );
     match (limit.source, &limit.name) {
         (LimitSource::Rule, Some(name)) => {
-            let _ = write!(text, " rule={}", field_value(name, MAX_NAME_BYTES));
+            let _ = write!(text, " rule={}", field_value(name, max_name_bytes));
         }
         (LimitSource::Family, Some(name)) => {
             let _ = write!(
                 text,
                 " member={} headroom_bytes={}",
-                field_value(name, MAX_NAME_BYTES),
+                field_value(name, max_name_bytes),
                 limit.headroom_bytes
             );
         }
         _ => {}
+    }
+    if let Some(rule) = refusal.codecs {
+        let _ = write!(text, " allow={}", rule.allowed_list().replace(' ', ""));
     }
     let _ = write!(
         text,
@@ -44,7 +52,8 @@ pub(super) fn tail(
     );
     if let Some(facts) = facts {
         let _ = write!(text, " batch_bytes={}", facts.wire_bytes);
-        match facts.uncompressed {
+        // At the codec gate, the uncompressed size is the violation's own.
+        match facts.uncompressed.filter(|_| refusal.codecs.is_none()) {
             Some(Size::Exact(bytes)) => {
                 let _ = write!(text, " uncompressed_bytes={bytes}");
             }
@@ -68,8 +77,28 @@ pub(super) fn tail(
             record.key_bytes
         );
     }
+    let mut counts = Vec::from_iter(refusal.notes.iter().filter_map(count_field));
+    // The released order of these fields is the reverse of the alphabet.
+    counts.sort_unstable();
+    for (field, count) in counts.into_iter().rev() {
+        let _ = write!(text, " {field}={count}");
+    }
     let _ = write!(text, " id={id}]");
     text
+}
+
+/// Returns the field that a note adds, if any.
+const fn count_field(note: &RefusalNote) -> Option<(&'static str, u64)> {
+    match note {
+        RefusalNote::WaitingRecordsFail | RefusalNote::ProducerStops(_) => {
+            Some(("producer_stops", 1))
+        }
+        RefusalNote::BatchFails(records) | RefusalNote::LaterRecordsFail(records) => {
+            Some(("collateral_records", *records))
+        }
+        RefusalNote::Diverted(records @ 1..) => Some(("diverted_records", *records)),
+        _ => None,
+    }
 }
 
 fn size_field(violation: &Violation) -> String {

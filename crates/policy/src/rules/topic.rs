@@ -8,6 +8,7 @@
 use std::sync::Arc;
 
 use sizegate_protocol::batch::{BATCH_HEADER_BYTES, RecordSizes};
+use sizegate_protocol::count::total;
 use sizegate_protocol::inspect::{
     ContentLimits, RATIO_THRESHOLD_BYTES, SizeViolation, is_near, ratio_bytes, safe_alone_bytes,
     size_alone,
@@ -44,6 +45,10 @@ pub struct TopicPolicy {
     pub(super) inside_limits: Vec<Limit>,
     /// The configured limits of the `batch` and `uncompressed` gates that apply to a batch of several records.
     pub(crate) totals: Vec<Limit>,
+    /// The configured limits that a tighter one of the family hides. A refusal must not advise raising only the tighter one.
+    pub(crate) outranked: Vec<Limit>,
+    /// The largest batch limit that `topic_config` allows the topic, and its members after subtracting their headroom.
+    pub(crate) max_topic_bytes: Option<u64>,
     /// The topic that receives oversized records. Present if, and only if, the rule has a side topic and the
     /// topic is not exempt. If [`TopicPolicy::action`] is `observe`, nothing is diverted.
     pub side_topic: Option<Arc<str>>,
@@ -369,21 +374,24 @@ impl TopicPolicy {
     ) -> Option<Limit> {
         let learned = learned
             .filter(|learned| self.applies(learned))
-            .map(|learned| {
-                let member = learned.member.and_then(|index| self.members.get(index));
-                Limit {
-                    gate: Gate::Batch,
-                    value: learned.value,
-                    source: learned.source,
-                    name: member.map(|member| Arc::clone(&member.topic)),
-                    headroom_bytes: member.map_or(0, |member| member.headroom_bytes),
-                    member_limit: None,
-                }
-            });
+            .map(|learned| self.as_limit(learned));
         match (set, learned) {
             (Some(set), Some(learned)) if learned.value < set.value => Some(learned),
             (Some(set), _) => Some(set.clone()),
             (None, learned) => learned,
+        }
+    }
+
+    /// Returns a learned limit with its source, even if only the broker enforces it.
+    pub(crate) fn as_limit(&self, learned: LearnedBatchLimit) -> Limit {
+        let member = learned.member.and_then(|index| self.members.get(index));
+        Limit {
+            gate: Gate::Batch,
+            value: learned.value,
+            source: learned.source,
+            name: member.map(|member| Arc::clone(&member.topic)),
+            headroom_bytes: member.map_or(0, |member| member.headroom_bytes),
+            member_limit: None,
         }
     }
 
@@ -450,7 +458,7 @@ impl TopicPolicy {
         let members = self.members.iter();
         let members =
             members.map(|bound| size_of::<MemberBound>().saturating_add(bound.topic.len()));
-        let limits = self.inside_limits.len().saturating_add(self.totals.len());
+        let limits = total([&self.inside_limits, &self.totals, &self.outranked].map(Vec::len));
         let limits = limits.saturating_mul(size_of::<Limit>());
         limits
             .saturating_add(names.sum())

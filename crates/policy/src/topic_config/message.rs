@@ -1,6 +1,5 @@
 //! Builds the refusal messages of the `config` gate. The family and retention checks share the prefix and the tail.
 
-use std::fmt::Write as _;
 use std::sync::Arc;
 
 use sizegate_config::Rule;
@@ -9,7 +8,7 @@ use sizegate_protocol::vocabulary::{Gate, LimitSource};
 
 use super::breach::{Breach, BreachKind};
 use super::change::{ConfigChange, ConfigRequestKind, ConfigValue, GovernedKey};
-use crate::refusal::{MAX_NAME_BYTES, MAX_TOPIC_NAME_BYTES, field_value, truncated, with_tail};
+use crate::refusal::{MAX_NAME_BYTES, MAX_TOPIC_NAME_BYTES, Message, Role, field_value, truncated};
 use crate::{Enforcement, Limit, Refusal, Size, TopicPartition, Violation};
 
 /// The maximum length of a config value in a message.
@@ -24,18 +23,19 @@ pub fn refusal(
     rule: &Rule,
 ) -> Option<Refusal> {
     let first = breaches.first()?;
-    let mut text = message_prefix(enforcement, change);
-    for (index, breach) in breaches.iter().enumerate() {
-        if index > 0 {
-            text.push_str(" Also, ");
-        }
-        text.push_str(&sentence(change, breach, &rule.name));
+    let mut message = Message::default();
+    let name = message.name(&rule.name);
+    let sentences = Vec::from_iter(breaches.iter().map(|it| sentence(change, it, &name)));
+    state_violation(
+        &mut message,
+        enforcement,
+        change,
+        &sentences.join(" Also, "),
+    );
+    match &rule.remedy {
+        Some(remedy) => message.push(Role::OwnRemedy, remedy),
+        None => message.push(Role::Remedy, default_remedy(change, first)),
     }
-    let remedy = match &rule.remedy {
-        Some(remedy) => remedy.clone(),
-        None => default_remedy(change, first),
-    };
-    let _ = write!(text, " {remedy}");
     let limit_bytes = match first.fault {
         BreachKind::Below(bytes) | BreachKind::Above(bytes) => Some(bytes),
         BreachKind::NotAmong(_) | BreachKind::Unread | BreachKind::Illegible => None,
@@ -60,7 +60,7 @@ pub fn refusal(
     Some(finish_refusal(
         id,
         change,
-        text,
+        message,
         &fields,
         rule.name.as_str().into(),
     ))
@@ -76,29 +76,31 @@ pub(crate) struct TailFields<'a> {
     pub(crate) extra: String,
 }
 
-/// Returns the start of the message, such as `sizegate refused the configs of orders: `.
-pub(crate) fn message_prefix(enforcement: Enforcement, change: &ConfigChange) -> String {
+/// Adds the start of the message, such as `sizegate refused the configs of orders: `, followed by `problem`.
+pub(crate) fn state_violation(
+    message: &mut Message,
+    enforcement: Enforcement,
+    change: &ConfigChange,
+    problem: &str,
+) {
     let verb = enforcement.verb();
     let target = match (change.is_broker, change.manner, &*change.name) {
         (true, _, "") => "the configs of all brokers".to_owned(),
         (true, _, id) => format!("the configs of broker {}", truncated(id.to_owned(), 20)),
-        (false, ConfigRequestKind::Create, topic) => format!(
-            "to create {}",
-            truncated(topic.to_owned(), MAX_TOPIC_NAME_BYTES)
-        ),
-        (false, _, topic) => format!(
-            "the configs of {}",
-            truncated(topic.to_owned(), MAX_TOPIC_NAME_BYTES)
-        ),
+        (false, ConfigRequestKind::Create, topic) => format!("to create {}", message.topic(topic)),
+        (false, _, topic) => format!("the configs of {}", message.topic(topic)),
     };
-    format!("sizegate {verb} {target}: ")
+    message.push(
+        Role::Violation,
+        format!("sizegate {verb} {target}: {problem}"),
+    );
 }
 
-/// Appends the tail to `text` and builds the refusal, including the numbers for the log and the admin API.
+/// Renders `message` with its tail and builds the refusal, including the numbers for the log and the admin API.
 pub(crate) fn finish_refusal(
     id: String,
     change: &ConfigChange,
-    text: String,
+    message: Message,
     fields: &TailFields<'_>,
     name: Arc<str>,
 ) -> Refusal {
@@ -131,7 +133,7 @@ pub(crate) fn finish_refusal(
         fields.extra,
         field_value(of, MAX_TOPIC_NAME_BYTES),
     );
-    let text = with_tail(text, &tail);
+    let text = message.render(|_| tail.clone());
     Refusal {
         id,
         place: TopicPartition {

@@ -1,7 +1,8 @@
 //! Tests the wording of refusal messages. Where the wording depends on a size, the tests cover both sides of the threshold.
 
 use sizegate_policy::{
-    BatchFacts, Enforcement, Framework, Refusal, TopicPartition, Violation, is_diverting_advisable,
+    BatchFacts, Enforcement, Framework, Library, Refusal, RefusalBuilder, RefusalNote,
+    TopicPartition, Violation, is_diverting_advisable,
 };
 use sizegate_protocol::inspect::RecordSummary;
 use sizegate_protocol::vocabulary::{Codec, Gate, Limit, LimitSource, MemberLimit, Size};
@@ -48,27 +49,24 @@ const fn record(record_bytes: u64, headers_bytes: u64) -> RecordSummary {
     }
 }
 
-fn text(violation: Violation, facts: BatchFacts, remedy: Option<&str>) -> String {
-    let place = TopicPartition {
+fn place() -> TopicPartition {
+    TopicPartition {
         topic: "orders".into(),
         partition: 0,
-    };
-    let (id, refused) = ("1".to_owned(), Enforcement::Refused);
-    Refusal::new(
-        id,
-        refused,
-        place,
-        violation,
-        Some(facts),
-        remedy,
-        (None, None),
-    )
-    .text
+    }
+}
+
+fn builder(violation: Violation, facts: BatchFacts) -> RefusalBuilder<'static> {
+    RefusalBuilder::new("1".to_owned(), Enforcement::Refused, place(), violation).facts(facts)
+}
+
+fn text(violation: Violation, facts: BatchFacts) -> String {
+    builder(violation, facts).build().text
 }
 
 /// Returns the refusal message for a batch of 1,010 bytes at the batch gate.
 fn on_the_wire(facts: BatchFacts) -> String {
-    text(over(limit(Gate::Batch), 1_010), facts, None)
+    text(over(limit(Gate::Batch), 1_010), facts)
 }
 
 #[track_caller]
@@ -125,7 +123,7 @@ fn a_refusal_at_the_uncompressed_gate_does_not_mention_compression() {
             uncompressed,
             ..batch(Codec::Lz4, 1)
         };
-        let text = text(over(limit(Gate::Uncompressed), 5_000), facts, None);
+        let text = text(over(limit(Gate::Uncompressed), 5_000), facts);
         assert_says(&text, "already compressed", false);
         assert_says(
             &text,
@@ -148,7 +146,7 @@ fn headers_are_mentioned_above_2_percent_and_blamed_if_the_record_fits_without_t
             record: Some(record(bytes, headers_bytes)),
             ..over(limit(gate), bytes)
         };
-        let text = text(violation, batch(Codec::Gzip, 1), None);
+        let text = text(violation, batch(Codec::Gzip, 1));
         assert_says(&text, "The record's headers account for", is_named);
         assert_says(&text, "Send fewer or shorter headers", is_blamed);
     }
@@ -160,7 +158,7 @@ fn a_refusal_at_the_value_gate_does_not_mention_headers() {
         record: Some(record(1_120, 100)),
         ..over(limit(Gate::Value), 1_010)
     };
-    let text = text(violation, batch(Codec::Gzip, 1), None);
+    let text = text(violation, batch(Codec::Gzip, 1));
     assert_says(&text, "headers", false);
 }
 
@@ -172,25 +170,72 @@ fn a_key_limit_derived_from_a_family_member_does_not_mention_headroom() {
         member_limit: Some(MemberLimit::Rule("limits".into())),
         ..limit(Gate::Key)
     };
-    let text = text(over(kept, 1_010), batch(Codec::None, 1), None);
+    let text = text(over(kept, 1_010), batch(Codec::None, 1));
     let whose = "10 more than the key limit of 1,000 derived from family member \"orders-dlt\" \
                  (the configuration's limits).";
     assert_says(&text, whose, true);
 }
 
 #[test]
-fn a_message_is_truncated_to_1024_bytes_and_keeps_its_trailing_fields() {
+#[allow(deprecated)]
+fn a_long_remedy_is_shortened_so_that_the_message_has_1024_bytes_and_keeps_its_fields() {
     let with_remedy = |bytes: usize| {
-        let violation = over(limit(Gate::Batch), 1_010);
-        text(violation, batch(Codec::None, 1), Some(&"r".repeat(bytes)))
+        let violation = over(limit(Gate::Uncompressed), 1_010);
+        let (id, facts, remedy) = ("1".to_owned(), batch(Codec::Lz4, 1), "r".repeat(bytes));
+        Refusal::new(
+            id,
+            Enforcement::Refused,
+            place(),
+            violation,
+            Some(facts),
+            Some(&remedy),
+            (None, None),
+        )
+        .text
     };
     let room = 1_024 - with_remedy(0).len();
     for (bytes, is_cut) in [(room, false), (room + 1, true), (room + 500, true)] {
         let text = with_remedy(bytes);
         assert_eq!(text.len(), 1_024);
-        assert_says(&text, "r… [gate=batch", is_cut);
+        assert_says(&text, "r… [gate=uncompressed", is_cut);
         assert!(text.ends_with(" id=1]"), "{text}");
     }
+}
+
+#[test]
+#[allow(deprecated)]
+fn the_deprecated_functions_compose_the_same_sentences_and_fields() {
+    let violation = Violation {
+        record: Some(record(2_000, 0)),
+        ..over(limit(Gate::Record), 2_000)
+    };
+    let (facts, library) = (batch(Codec::Gzip, 3), Some(Library::Sarama));
+    let loss =
+        sizegate_policy::describe_loss(Enforcement::Refused, (&violation, &facts), 2, library);
+    assert_eq!(
+        loss,
+        "sarama fails the whole batch, including 2 other records."
+    );
+    let (id, refused) = ("1".to_owned(), Enforcement::Refused);
+    let old = Refusal::new(
+        id,
+        refused,
+        place(),
+        violation.clone(),
+        Some(facts),
+        None,
+        (library, None),
+    )
+    .with_note(&loss, ("collateral_records", 2))
+    .text;
+    let builder = builder(violation, facts).client(library, None);
+    let new = builder.notes([RefusalNote::BatchFails(2)]).build().text;
+    assert_says(&new, &format!("{loss} Send smaller records"), true);
+    assert_says(&old, &format!("{loss} [gate=record"), true);
+    assert_eq!(
+        old.replace(&format!(" {loss}"), ""),
+        new.replace(&format!(" {loss}"), "")
+    );
 }
 
 #[test]

@@ -568,6 +568,9 @@ impl Requests {
         // The consumer's next connection may arrive before this one is closed.
         link.handlers.fetch.on_disconnect(&link.ctx);
         self.trace_unstarted(link);
+        if let (Some(trace), Close::ByClient) = (&mut link.out.trace, &close) {
+            trace.on_client_close(link.ctx.now);
+        }
         if let State::Passing {
             frame: Passed::Opaque,
             ..

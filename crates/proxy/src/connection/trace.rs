@@ -36,6 +36,8 @@ pub(super) struct Trace {
     ended: Vec<(Traced, Ending, Duration)>,
     /// The position in the client's byte stream at which the next response starts.
     response_start: u64,
+    /// The time at which the client closed. Its requests still get their verdicts, but no later response counts as an answer.
+    client_closed: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -163,6 +165,11 @@ impl Trace {
         self.end_response(Some(correlation_id), sent_bytes);
     }
 
+    /// Records that the client has closed its side of the connection.
+    pub(super) const fn on_client_close(&mut self, now: Instant) {
+        self.client_closed = Some(now);
+    }
+
     /// Ends the remaining requests, because the connection closes.
     pub(super) fn close(&mut self) {
         while !self.open.is_empty() {
@@ -172,7 +179,13 @@ impl Trace {
 
     fn end(&mut self, at: usize, ending: Ending) {
         if let Some(traced) = self.open.remove(at) {
-            let duration = clock::since(traced.started);
+            let (ending, ended) = match (ending, self.client_closed) {
+                (Ending::Answered { .. } | Ending::Unanswered, Some(closed)) => {
+                    (Ending::Unanswered, closed)
+                }
+                _ => (ending, clock::now()),
+            };
+            let duration = ended.saturating_duration_since(traced.started);
             self.ended.push((traced, ending, duration));
         }
     }

@@ -4,9 +4,12 @@
 
 mod cost;
 mod counting;
+mod message;
 mod ordering;
 mod refuse;
 mod rewritten;
+#[cfg(test)]
+mod tests;
 mod verdict;
 
 pub(crate) use self::counting::may_linger;

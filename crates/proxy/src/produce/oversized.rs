@@ -4,7 +4,7 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use sizegate_policy::{Enforcement, Limit, Refusal, Size, TopicPartition, Violation};
+use sizegate_policy::{Enforcement, Limit, RefusalBuilder, Size, TopicPartition, Violation};
 use sizegate_protocol::batch::{BATCH_HEADER_BYTES, BatchHeader};
 use sizegate_protocol::count::Count as _;
 use sizegate_protocol::error_code::MESSAGE_TOO_LARGE;
@@ -228,15 +228,9 @@ pub(crate) fn refuse_oversized(
             topic: topic.into(),
             partition,
         };
-        let refusal = Refusal::new(
-            shared.next_refusal_id(),
-            enforcement,
-            place,
-            violation,
-            None,
-            None,
-            (client.library(), client.framework()),
-        );
+        let refusal = RefusalBuilder::new(shared.next_refusal_id(), enforcement, place, violation)
+            .client(client.library(), client.framework())
+            .build();
         shared.report(&refusal, error_code, false, None, client);
         let mut result = PartitionResult::refused(partition, error_code, refusal.text, Vec::new());
         client.fit(&mut result);

@@ -17,6 +17,7 @@ use sizegate_policy::explain::{
 use sizegate_policy::families::{Gap, gaps};
 use sizegate_protocol::error_code::{INVALID_RECORD, MESSAGE_TOO_LARGE, POLICY_VIOLATION};
 use sizegate_protocol::vocabulary::{Codec, LimitSource};
+use sizegate_test_support::fixtures::advice::merge;
 use sizegate_test_support::inspect::make::text;
 use sizegate_test_support::scripted::Broker;
 use sizegate_test_support::{Part, Random, Record, batch};
@@ -519,20 +520,6 @@ fn check_seeds<T: Send>(check: fn(Case, u64) -> T) -> Vec<T> {
         .collect();
     assert!(failed.is_empty(), "seeds {failed:?}");
     results.into_iter().flatten().collect()
-}
-
-/// Merges a YAML snippet from the advice into `section`.
-fn merge(section: &mut Value, yaml: &str) {
-    let mut path = Vec::new();
-    for line in yaml.lines() {
-        let (key, value) = line.split_once(':').unwrap();
-        path.truncate((key.len() - key.trim_start().len()) / 2);
-        path.push(key.trim());
-        if !value.is_empty() {
-            *path.iter().fold(&mut *section, |at, key| &mut at[*key]) =
-                serde_json::from_str(value).unwrap_or_else(|_| value.trim().into());
-        }
-    }
 }
 
 #[test]

@@ -46,7 +46,7 @@ groups:
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: "sizegate cannot route clients to broker {{ $labels.node_id }} ({{ $labels.reason }})"
+          summary: '{{ if eq $labels.reason "other_cluster" }}A bootstrap server of sizegate leads to another cluster{{ else }}sizegate cannot route clients to broker {{ $labels.node_id }} ({{ $labels.reason }}){{ end }}'
           description: "If the reason is outside_node_ids, add the broker to listener.node_ports.node_ids, or replace that key with count, and restart sizegate. If it is own_address, the broker's advertised.listeners points to sizegate itself. If it is other_cluster, a bootstrap server leads to another cluster, which a restarted or idle replica will follow."
           runbook: "docs/troubleshooting.md#connections"
 

@@ -384,21 +384,27 @@ impl Error<'_> {
             );
         } else if found.says(NOT_SHRINKABLE) {
             return self.not_shrinkable(&limit);
-        } else if let Some(record_bytes) = found.number(Fact::Many) {
+        }
+        let lowest_bytes = found.other_limit_values().fold(limit.value, u64::min);
+        if let Some(record_bytes) = found.number(Fact::Many) {
             return ours(
                 key,
                 "No single record is too large, but their batch is.",
-                Some(Cure::of_total(limit.value, record_bytes)),
+                Some(Cure::of_total(lowest_bytes, record_bytes)),
             );
         } else if let Some(record) = self
             .record
-            .filter(|record| found.is_total() && record.single_batch_bytes <= limit.value)
+            .filter(|record| found.is_total() && record.single_batch_bytes <= lowest_bytes)
         {
             return ours(
                 key,
                 "The batch is too large in total. Not all of its records were measured, so they are assumed to be of equal size.",
-                Some(Cure::of_total(limit.value, record.record_bytes)),
+                Some(Cure::of_total(lowest_bytes, record.record_bytes)),
             );
+        } else if found.needs_plan() {
+            let text = "Send smaller records. Allowing this size can take several changes in a certain order, which depend on \
+                        the configuration and the topics' settings.";
+            return ours(key, text, None);
         }
         let size_bytes = found
             .number(Fact::Size)

@@ -68,6 +68,7 @@ fn add_sizes(found: &Found, question: &mut Question) {
         return;
     }
     question.key_bytes = found.number(Fact::Key).filter(|bytes| *bytes > 0);
+    question.headers_bytes = found.headers_bytes();
     match gate {
         Some(Gate::Key) => question.key_bytes = size,
         Some(Gate::Headers) => question.headers_bytes = size,
@@ -78,9 +79,10 @@ fn add_sizes(found: &Found, question: &mut Question) {
         .text(Fact::Codec)
         .and_then(Codec::from_label)
         .is_some_and(|codec| codec != Codec::None);
-    // The sizes of a batch say nothing about one of its records.
-    let is_whole =
-        records == 1 || !found.has(Fact::Alone) && !gate.is_some_and(Gate::is_per_record);
+    // The sizes of a batch say nothing about one of its records, but new limits must allow them if they are too large as well.
+    let is_whole = records == 1
+        || !found.has(Fact::Alone) && !gate.is_some_and(Gate::is_per_record)
+        || found.other_limits().contains(Gate::Uncompressed.label());
     let batch = found.number(Fact::Batch).filter(|_| is_whole);
     let uncompressed = found
         .number(Fact::Uncompressed)

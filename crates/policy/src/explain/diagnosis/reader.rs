@@ -71,6 +71,11 @@ impl Found {
         self.refusal.contains(&normalise(words))
     }
 
+    /// Returns the part of sizegate's own message that follows these words.
+    pub(super) fn after(&self, words: &str) -> Option<&str> {
+        Some(self.refusal.split_once(&normalise(words))?.1)
+    }
+
     pub(super) fn text(&self, fact: Fact) -> Option<&str> {
         self.facts.get(&fact).map(String::as_str)
     }
@@ -121,13 +126,14 @@ impl Found {
             .filter(|software| !software.is_empty())
     }
 
-    /// Identifies the client. The client id and software that sizegate recorded take precedence over hints in the text.
+    /// Identifies the client. The client that sizegate recorded or named takes precedence over hints in the text.
     fn identify(&mut self, text: &[u8], libraries: &[Library], given_topic: &str) {
         let (client_id, software) = (
             self.text(Fact::ClientId).unwrap_or_default(),
             self.software(),
         );
         let libraries = library_of(client_id, software)
+            .or_else(|| self.named_library())
             .map_or_else(|| libraries.to_vec(), |library| vec![library]);
         let names = [
             Fact::Topic,

@@ -106,7 +106,8 @@ const FRANZ: &[Library] = &[FranzGo, OtelCollector];
 #[rustfmt::skip]
 pub(super) const TABLE: &[(&str, Means)] = &[
     // sizegate
-    (r"sizegate refused (?<topic>TOPIC)-#:", Error(&[Refusal], &[])),
+    // A long name ends with an ellipsis, and is whole only in the fields.
+    (r"sizegate refused ((?<topic>TOPIC)|TOPIC\xE2\x80\xA6)-#:", Error(&[Refusal], &[])),
     (r"sizegate forwarded a batch for (?<topic>TOPIC)-#, but the broker refused it(?<forwarded>)", Error(&[Refusal], &[])),
     (
         r"sizegate (refused|(?<observed>would refuse)) (the configs of|to create|this topic too)",
@@ -162,7 +163,10 @@ pub(super) const TABLE: &[(&str, Means)] = &[
              memory.budget at least as large.")], &[]),
     ),
     (
-        r"sizegate (?<observed>would (also)?)? (refuse|(?<offloaded>offload)|(?<diverted>divert(ed)? from)) (?<topic>TOPIC)-#:",
+        concat!(
+            r"sizegate (?<observed>would (also)?)? (refuse|(?<offloaded>offload)|(?<diverted>divert(ed)? from)) ",
+            r"((?<topic>TOPIC)|TOPIC\xE2\x80\xA6)-#:",
+        ),
         Error(&[Refusal], &[]),
     ),
     (r"gate=[a-z]+? ,? (size|at_least)_bytes=", Error(&[Refusal], &[])),
@@ -207,6 +211,7 @@ pub(super) const TABLE: &[(&str, Means)] = &[
     (r"uncompressed_bytes=(?<uncompressed>#)", Fields),
     (r"codec=(?<codec>none|gzip|snappy|lz4|zstd)", Fields),
     (r"[^_]records=(?<records>#)", Fields),
+    (r"the key has (?<key>#)", Fields),
     (r"key_bytes=(?<key>#)", Fields),
     (r"refused_by=broker ,? code=(?<code>#)", Fields),
     (r"client_id=(?<client_id>.{0,200}?) ,? (software=(?<software>.{0,200}?) ,?)? address=", Fields),

@@ -1,14 +1,17 @@
 //! Builds the refusal message for a config change that would open a gap, including the order of changes that works.
 
-use std::fmt::Write as _;
 use std::sync::Arc;
 
-use sizegate_protocol::text::grouped;
+use sizegate_protocol::text::{counted, grouped};
 use sizegate_protocol::vocabulary::LimitSource;
 
 use super::{GapKind, OpenedGap, TopicChange};
-use crate::topic_config::{TailFields, finish_refusal, key_name, message_prefix};
+use crate::refusal::{Message, Role};
+use crate::topic_config::{TailFields, finish_refusal, key_name, state_violation};
 use crate::{ConfigChange, ConfigValue, Enforcement, GovernedKey, Refusal};
+
+/// The number of members that a remedy names. A longer remedy might not fit into the message.
+const MAX_LISTED_MEMBERS: usize = 6;
 
 /// Builds the refusal for a change that would open gaps. Returns `None` if `opened` is empty.
 pub fn refusal(
@@ -20,14 +23,14 @@ pub fn refusal(
     headroom_bytes: u64,
 ) -> Option<Refusal> {
     let first = opened.first()?;
-    let mut text = message_prefix(enforcement, change);
+    let mut message = Message::default();
     let is_main = first.main == step.topic;
     let other = if is_main { &first.member } else { &first.main };
-    let (key, value, limit_bytes) = match &first.kind {
+    let (text, key, value, limit_bytes) = match &first.kind {
         GapKind::Codec { main, member } => {
-            codec_sentence(&mut text, first, is_main, main, member);
             let own = if is_main { main } else { member };
             (
+                codec_text(&message.topic(other), is_main, main, member),
                 GovernedKey::CompressionType,
                 ConfigValue::Word(own.clone()),
                 None,
@@ -51,17 +54,17 @@ pub fn refusal(
                 member_bytes: *member_bytes,
                 headroom_bytes,
             };
-            if is_main {
-                sentence.of_main(&mut text, opened);
+            let text = if is_main {
+                sentence.of_main(&message.topic(other), opened, &mut message)
             } else {
-                sentence.of_member(&mut text, first, *needed_bytes);
-            }
+                sentence.of_member(&message.topic(other), *needed_bytes)
+            };
             let (value, limit) = if is_main {
                 (*main_bytes, member_bytes.saturating_sub(headroom_bytes))
             } else {
                 (*member_bytes, *needed_bytes)
             };
-            (key, ConfigValue::Bytes(value), Some(limit))
+            (text, key, ConfigValue::Bytes(value), Some(limit))
         }
     };
     let fields = TailFields {
@@ -74,29 +77,43 @@ pub fn refusal(
             if is_main { "member" } else { "main" }
         ),
     };
-    Some(finish_refusal(id, change, text, &fields, Arc::clone(other)))
+    state_violation(&mut message, enforcement, change, &text.problem);
+    message.push(Role::Remedy, text.remedy);
+    Some(finish_refusal(
+        id,
+        change,
+        message,
+        &fields,
+        Arc::clone(other),
+    ))
 }
 
-fn codec_sentence(text: &mut String, opened: &OpenedGap, is_main: bool, main: &str, member: &str) {
-    let OpenedGap {
-        main: main_topic,
-        member: member_topic,
-        ..
-    } = opened;
-    let _ = if is_main {
-        write!(
-            text,
-            "compression.type={main} would differ from that of family member {member_topic} ({member}), so a record \
-             may fit one topic but not the other. Set compression.type={main} on {member_topic} next."
-        )
+/// The sentences about one kind of gap.
+struct GapText {
+    problem: String,
+    remedy: String,
+}
+
+/// Describes differing codecs. `other` is the topic that the request does not change.
+fn codec_text(other: &str, is_main: bool, main: &str, member: &str) -> GapText {
+    const EFFECT: &str = "so a record may fit one topic but not the other.";
+    if is_main {
+        GapText {
+            problem: format!(
+                "compression.type={main} would differ from that of family member {other} ({member}), {EFFECT}"
+            ),
+            remedy: format!("Set compression.type={main} on {other} next."),
+        }
     } else {
-        write!(
-            text,
-            "compression.type={member} would differ from that of its main topic {main_topic} ({main}), so a record \
-             may fit one topic but not the other. First set compression.type={member} on {main_topic}, then repeat \
-             this change; or use {main} for this topic."
-        )
-    };
+        GapText {
+            problem: format!(
+                "compression.type={member} would differ from that of its main topic {other} ({main}), {EFFECT}"
+            ),
+            remedy: format!(
+                "First set compression.type={member} on {other}, then repeat this change; or use {main} for this topic."
+            ),
+        }
+    }
 }
 
 struct Sentence {
@@ -107,57 +124,54 @@ struct Sentence {
 }
 
 impl Sentence {
-    fn of_main(&self, text: &mut String, opened: &[OpenedGap]) {
-        let Self {
-            key,
-            main_bytes,
-            member_bytes,
-            headroom_bytes,
-        } = *self;
-        let Some(first) = opened.first() else { return };
-        let _ = write!(
-            text,
-            "with {key}={}, the topic would accept batches that are too large for family member {}, which allows {} \
-             minus {} of headroom. First ",
-            grouped(main_bytes),
-            first.member,
-            grouped(member_bytes),
-            grouped(headroom_bytes),
-        );
-        let sizes = opened.iter().filter_map(|opened| match opened.kind {
-            GapKind::Size { needed_bytes, .. } => Some((&opened.member, needed_bytes)),
+    fn of_main(&self, member: &str, opened: &[OpenedGap], message: &mut Message) -> GapText {
+        let key = self.key;
+        let raises = opened.iter().filter_map(|opened| match opened.kind {
+            GapKind::Size { needed_bytes, .. } => {
+                let member = message.topic(&opened.member);
+                Some(format!("raise {key} of {member} to {needed_bytes}"))
+            }
             GapKind::Codec { .. } => None,
         });
-        for (index, (member, needed)) in sizes.enumerate() {
-            let and = if index == 0 { "" } else { ", " };
-            let _ = write!(text, "{and}raise {key} of {member} to {needed}");
+        let mut raises = Vec::from_iter(raises);
+        if let Some(more @ 1..) = raises.len().checked_sub(MAX_LISTED_MEMBERS) {
+            raises.truncate(MAX_LISTED_MEMBERS);
+            raises.push(format!(
+                "raise it likewise for {}",
+                counted(more as u64, "more member")
+            ));
         }
-        text.push_str(", then repeat this change (no `sizegate align` is needed afterwards).");
+        GapText {
+            problem: format!(
+                "with {key}={}, the topic would accept batches that are too large for family member {member}, which allows {} \
+                 minus {} of headroom.",
+                grouped(self.main_bytes),
+                grouped(self.member_bytes),
+                grouped(self.headroom_bytes),
+            ),
+            remedy: format!(
+                "First {}, then repeat this change (no `sizegate align` is needed afterwards).",
+                raises.join(", ")
+            ),
+        }
     }
 
-    fn of_member(&self, text: &mut String, opened: &OpenedGap, needed: u64) {
-        let Self {
-            key,
-            main_bytes,
-            member_bytes,
-            headroom_bytes,
-        } = *self;
-        let main = &opened.main;
-        let _ = write!(
-            text,
-            "{key}={} is too small for its main topic {main}, which requires {} plus {} of headroom.",
-            grouped(member_bytes),
-            grouped(main_bytes),
-            grouped(headroom_bytes),
-        );
-        let max_main_bytes = member_bytes.saturating_sub(headroom_bytes);
-        let _ = match max_main_bytes {
-            0 => write!(text, " Set {key} to at least {needed}."),
-            _ => write!(
-                text,
-                " Set {key} to at least {needed}; or first lower max.message.bytes of {main} to {max_main_bytes}, \
-                 then repeat this change."
+    fn of_member(&self, main: &str, needed: u64) -> GapText {
+        let key = self.key;
+        GapText {
+            problem: format!(
+                "{key}={} is too small for its main topic {main}, which requires {} plus {} of headroom.",
+                grouped(self.member_bytes),
+                grouped(self.main_bytes),
+                grouped(self.headroom_bytes),
             ),
-        };
+            remedy: match self.member_bytes.saturating_sub(self.headroom_bytes) {
+                0 => format!("Set {key} to at least {needed}."),
+                max_main_bytes => format!(
+                    "Set {key} to at least {needed}; or first lower max.message.bytes of {main} to {max_main_bytes}, \
+                     then repeat this change."
+                ),
+            },
+        }
     }
 }

@@ -4,8 +4,8 @@ use std::path::Path;
 
 use regex::Regex;
 use sizegate_policy::{
-    BatchFacts, Enforcement, Limit, MemberLimit, RecordSummary, Refusal, Size, TopicPartition,
-    Violation,
+    BatchFacts, Enforcement, Library, Limit, MemberLimit, RecordSummary, RefusalBuilder,
+    RefusalNote, Size, TopicPartition, Violation,
 };
 use sizegate_protocol::batch::RecordSizes;
 use sizegate_protocol::vocabulary::{Codec, Gate, LimitSource};
@@ -28,7 +28,12 @@ fn limit(gate: Gate, source: LimitSource, member_limit: Option<MemberLimit>) -> 
 
 /// Returns the refusal of an uncompressed batch whose records have the sizes in `records`. `size` is the size measured at
 /// the gate. A per-record gate blames the first record.
-fn refusal(enforcement: Enforcement, limit: Limit, size: u64, records: &[u64]) -> Refusal {
+fn refusal(
+    enforcement: Enforcement,
+    limit: Limit,
+    size: u64,
+    records: &[u64],
+) -> RefusalBuilder<'static> {
     let summaries = || {
         (0..).zip(records).map(|(index, bytes)| {
             RecordSummary::of(
@@ -61,18 +66,10 @@ fn refusal(enforcement: Enforcement, limit: Limit, size: u64, records: &[u64]) -
         topic: "orders".into(),
         partition: 3,
     };
-    Refusal::new(
-        "0f3a00".to_owned(),
-        enforcement,
-        place,
-        violation,
-        Some(facts),
-        None,
-        (None, None),
-    )
+    RefusalBuilder::new("0f3a00".to_owned(), enforcement, place, violation).facts(facts)
 }
 
-fn of_records(records: &[u64]) -> Refusal {
+fn of_records(records: &[u64]) -> RefusalBuilder<'static> {
     refusal(
         Enforcement::Refused,
         limit(Gate::Record, LimitSource::Rule, None),
@@ -155,7 +152,9 @@ fn every_verb_gate_and_source_is_read_back() {
         (Enforcement::WouldDivert, "would divert"),
     ] {
         for (limit, advice) in &limits {
-            let text = refusal(enforcement, limit.clone(), 2_000_000, &[2_000_000]).text;
+            let text = refusal(enforcement, limit.clone(), 2_000_000, &[2_000_000])
+                .build()
+                .text;
             assert_says(&text, verb);
             assert_says(
                 &text,
@@ -180,14 +179,14 @@ fn every_verb_gate_and_source_is_read_back() {
 
 #[test]
 fn the_largest_refusal_of_a_log_decides() {
-    let log = [1_300_000, 4_600_000, 2_200_000].map(|bytes| of_records(&[bytes]).text);
+    let log = [1_300_000, 4_600_000, 2_200_000].map(|bytes| of_records(&[bytes]).build().text);
     assert_says(&log.join("\n"), "record_bytes: 5MiB");
 }
 
 #[test]
 fn the_largest_record_of_a_batch_decides() {
     assert_says(
-        &of_records(&[1_300_000, 4_600_000]).text,
+        &of_records(&[1_300_000, 4_600_000]).build().text,
         "record_bytes: 5MiB",
     );
 }
@@ -200,6 +199,7 @@ fn a_request_of_small_batches_needs_smaller_requests() {
         1_600_000,
         &[200_000],
     )
+    .build()
     .text;
     assert!(
         !assert_says(&text, "request size to 900,000 bytes").contains("socket.request.max.bytes=")
@@ -259,7 +259,8 @@ fn a_failure_of_the_side_topic_or_of_memory_does_not_loosen_the_rule() {
             .replace("{topic}", "side")
             .replace("{needed_bytes}", "2000300");
         let text = of_records(&[2_000_000])
-            .with_note(&format!("Nothing was diverted, because {reason}."), ("", 0))
+            .notes([RefusalNote::NotDiverted(reason.clone())])
+            .build()
             .text;
         let words = match &reason {
             _ if reason.contains("memory") => "memory.limit",
@@ -274,7 +275,9 @@ fn a_failure_of_the_side_topic_or_of_memory_does_not_loosen_the_rule() {
 #[test]
 fn advice_that_names_a_client_does_not_identify_the_sender() {
     let limit = limit(Gate::Batch, LimitSource::Topic, None);
-    let text = refusal(Enforcement::Refused, limit, 2_000_061, &[200; 10_000]).text;
+    let text = refusal(Enforcement::Refused, limit, 2_000_061, &[200; 10_000])
+        .build()
+        .text;
     assert!(text.contains("such as kafka-go"), "{text}");
     let cut = &text[..text.find(" [gate=").unwrap()];
     for text in [&format!("message=\"{text}\" client_id=checkout"), cut] {
@@ -289,5 +292,41 @@ fn advice_that_names_a_client_does_not_identify_the_sender() {
     assert_eq!(
         diagnosed(&with_sign).question.client.as_deref(),
         Some("kafkajs")
+    );
+}
+
+#[test]
+fn the_library_that_a_refusal_names_as_its_client_identifies_the_sender() {
+    let notes = [
+        RefusalNote::BatchFails(5_000),
+        RefusalNote::LaterRecordsFail(1),
+        RefusalNote::WaitingRecordsFail,
+        RefusalNote::ProducerStops(false),
+    ];
+    let of_total = |library, enforcement, note: &RefusalNote| {
+        let limit = limit(Gate::Batch, LimitSource::Topic, None);
+        let builder = refusal(enforcement, limit, 10_000_061, &[2_000; 5_000]);
+        builder
+            .client(Some(library), None)
+            .notes([note.clone()])
+            .build()
+            .text
+    };
+    for (library, note) in Library::ALL
+        .iter()
+        .flat_map(|it| notes.iter().map(|note| (*it, note)))
+    {
+        for enforcement in [Enforcement::Refused, Enforcement::Observed] {
+            let text = of_total(library, enforcement, note);
+            assert_eq!(
+                diagnosed(&text).question.client.as_deref(),
+                Some(library.label()),
+                "{text}"
+            );
+        }
+    }
+    assert_says(
+        &of_total(Library::Sarama, Enforcement::Refused, &notes[0]),
+        "Flush.MaxMessages",
     );
 }

@@ -1,12 +1,9 @@
 //! Builds and reports the refusal of a batch, or the observation of one that is forwarded anyway.
 
-use std::sync::Arc;
 use std::time::Instant;
 
 use sizegate_policy::{
-    CodecRule, EXEMPT_MEMBER, Enforcement, LoopDetector, Refusal, RefusedCodec, ResendKey, Size,
-    TopicPartition, Violation, describe_other_limits, is_record_at_fault, java, offloading_remedy,
-    producer_codec_setting, remedy_for_all_limits, too_large_to_offload,
+    Enforcement, LoopDetector, RefusalNote, ResendKey, Size, Violation, is_record_at_fault, java,
 };
 use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::error_code::{INVALID_RECORD, NOT_ENOUGH_REPLICAS};
@@ -16,7 +13,8 @@ use sizegate_protocol::wire::produce_response::PartitionResult;
 use sizegate_store::Failure;
 use sizegate_ticket::{FailureClass, TICKET_HEADER, TicketVerifyError};
 
-use super::cost::NO_FIELD;
+use super::cost::Cost;
+use super::message::Subject;
 use crate::client::ClientInfo;
 use crate::cpu::{with_inline_allowance, with_scratch};
 use crate::produce::evaluate::divert_obstacle;
@@ -25,7 +23,7 @@ use crate::produce::inspect::MAX_SAMPLE_DECODED_BYTES;
 use crate::produce::state::{Attempt, DivertError, Measured, OffloadError};
 use crate::report::refusal_topic::format_key;
 use crate::report::{ReceivedBatch, Report};
-use crate::topics::TopicHandle;
+use crate::topics::{Learned, TopicHandle};
 
 /// The maximum length of `record_errors`. The record count comes from the peer and cannot be trusted.
 const MAX_FLAGGED_RECORDS: i32 = 65_536;
@@ -41,6 +39,7 @@ impl Evaluator {
         measured: &Measured,
         violation: Violation,
         batch: ReceivedBatch<'_>,
+        learned: Learned,
         now: Instant,
     ) -> PartitionResult {
         let Measured { topic, header, .. } = measured;
@@ -69,31 +68,28 @@ impl Evaluator {
         }
         metrics.violation(violation.limit.gate, violation.limit.source, Action::Reject);
         let key = self.key_of_record(measured, &violation, batch.bytes);
-        let learned = topic.learned();
-        let others = describe_other_limits(
-            &topic.policy,
-            (&violation, &measured.facts),
-            [learned.own, learned.family],
+        let cost = self.count_cost(
+            measured,
+            &violation,
+            Enforcement::Refused,
+            error_code,
+            client,
         );
-        let refusal = self.refusal(measured, violation, batch, Enforcement::Refused);
-        let refusal = refusal.with_note(&others, NO_FIELD);
-        let note = match (obstacle, measured.attempt.as_deref()) {
-            (Some(reason), _) => format!("Nothing was diverted, because {reason}."),
-            (None, Some(Attempt::TooLargeWithTickets)) => {
-                "That size includes the tickets for its large values, so nothing was offloaded."
-                    .to_owned()
-            }
-            (None, _) => String::new(),
-        };
-        let refusal = refusal.with_note(&note, NO_FIELD);
-        let (refusal, collateral) =
-            self.add_cost(refusal, measured, Enforcement::Refused, error_code, client);
+        let (id, subject) = (
+            self.shared.next_refusal_id(),
+            subject(measured, batch, learned),
+        );
+        let refusal = (self.message(id, Enforcement::Refused, violation, subject))
+            .notes(self.batch_notes(measured))
+            .notes(obstacle.map(|reason| RefusalNote::NotDiverted(reason.to_string())))
+            .notes(cost.notes)
+            .build();
         let report = Report {
             action: Action::Reject,
             error_code,
             is_loop,
             key,
-            collateral,
+            collateral: cost.collateral,
         };
         self.shared.report_batch(&refusal, report, client);
         PartitionResult::refused(partition, error_code, refusal.text, flagged)
@@ -106,48 +102,16 @@ impl Evaluator {
         violation: Violation,
         also: Vec<Violation>,
         batch: ReceivedBatch<'_>,
+        learned: Learned,
     ) {
         let (topic, client) = (&measured.topic, batch.client);
         let metrics = topic.refusal_metrics(&self.shared);
         metrics.observed.inc();
         let is_inherited = topic.policy.is_inherited(&violation);
-        let (would_divert, note) = match (obstacle(measured), measured.attempt.as_deref()) {
-            _ if is_inherited => (false, EXEMPT_MEMBER.to_owned()),
-            (
-                None,
-                Some(Attempt::Observed {
-                    has_placeholders: true,
-                    ..
-                }),
-            ) => (
-                true,
-                "Consumers would see a placeholder for each diverted record.".to_owned(),
-            ),
-            (
-                None,
-                Some(Attempt::Observed {
-                    has_copies: true, ..
-                }),
-            ) => (true, String::new()),
-            (
-                None,
-                Some(Attempt::Observed {
-                    has_copies: false, ..
-                }),
-            ) => (
-                true,
-                "No record is too large on its own, so all would be delivered in several batches."
-                    .to_owned(),
-            ),
-            (None, _) => (false, String::new()),
-            (Some(DivertError::Transient(_)), _) => (
-                is_record_at_fault(&violation, &measured.facts),
-                "The side topic could not be checked in time.".to_owned(),
-            ),
-            (Some(reason), _) => (
-                false,
-                format!("Nothing would be diverted, because {reason}."),
-            ),
+        let (would_divert, note) = if is_inherited {
+            (false, Some(RefusalNote::Exempt))
+        } else {
+            predict_diversion(measured, &violation)
         };
         let also = also.into_iter().map(|violation| (violation, true));
         for (violation, is_additional) in std::iter::once((violation, false)).chain(also) {
@@ -164,24 +128,31 @@ impl Evaluator {
             metrics.violation(limit.gate, limit.source, Action::Observe);
             let key = self.key_of_record(measured, &violation, batch.bytes);
             let error_code = error_code_of(measured, &violation, false, client);
-            let refusal = self.refusal(measured, violation, batch, enforcement);
+            let cost = match enforcement {
+                Enforcement::Observed if !is_inherited => {
+                    self.count_cost(measured, &violation, enforcement, error_code, client)
+                }
+                _ => Cost::default(),
+            };
+            let (id, subject) = (
+                self.shared.next_refusal_id(),
+                subject(measured, batch, learned),
+            );
+            let refusal = (self.message(id, enforcement, violation, subject))
+                .notes(self.batch_notes(measured))
+                .notes(note.clone().filter(|_| !is_additional))
+                .notes(cost.notes)
+                .build();
             if is_additional {
                 self.shared.report_additional(&refusal, key, client);
                 continue;
             }
-            let refusal = refusal.with_note(&note, NO_FIELD);
-            let (refusal, collateral) = match enforcement {
-                Enforcement::Observed if !is_inherited => {
-                    self.add_cost(refusal, measured, enforcement, error_code, client)
-                }
-                _ => (refusal, 0),
-            };
             let report = Report {
                 action: Action::Observe,
                 error_code: 0,
                 is_loop: false,
                 key,
-                collateral,
+                collateral: cost.collateral,
             };
             self.shared.report_batch(&refusal, report, client);
         }
@@ -241,92 +212,6 @@ impl Evaluator {
         }
     }
 
-    /// Builds the refusal of a measured batch for any gate.
-    fn refusal(
-        &self,
-        measured: &Measured,
-        violation: Violation,
-        batch: ReceivedBatch<'_>,
-        enforcement: Enforcement,
-    ) -> Refusal {
-        let Measured { topic, facts, .. } = measured;
-        let ReceivedBatch {
-            partition, client, ..
-        } = batch;
-        let rule = match &topic.policy.codecs {
-            Some(rule) if violation.limit.gate == Gate::Codec => rule,
-            _ => {
-                let shared = &self.shared;
-                let remedy = self
-                    .offload_remedy(measured, &violation, client)
-                    .filter(|_| enforcement == Enforcement::Refused)
-                    .map(|remedy| match &topic.policy.remedy {
-                        Some(own) => format!("{remedy} {own}"),
-                        None => remedy,
-                    });
-                let is_refusal =
-                    matches!(enforcement, Enforcement::Refused | Enforcement::Observed);
-                let joint = || joint_remedy(measured, &violation, client).filter(|_| is_refusal);
-                let remedy = remedy.or_else(joint);
-                return shared.refusal(topic, *facts, batch, violation, enforcement, remedy);
-            }
-        };
-        let place = TopicPartition {
-            topic: Arc::clone(&topic.name),
-            partition,
-        };
-        let remedy = topic
-            .policy
-            .remedy
-            .as_deref()
-            .map_or_else(|| codec_remedy(rule, client), str::to_owned);
-        let refused = RefusedCodec {
-            id: self.shared.next_refusal_id(),
-            enforcement,
-            place,
-            facts: *facts,
-            gain: measured.gain,
-            remedy: &remedy,
-        };
-        rule.refusal(violation, refused)
-    }
-
-    /// Returns the remedy for a batch that its rule would offload, if the reason why that did not help is known.
-    fn offload_remedy(
-        &self,
-        measured: &Measured,
-        violation: &Violation,
-        client: &ClientInfo,
-    ) -> Option<String> {
-        let offload = measured.topic.policy.offload.as_ref();
-        offload.filter(|_| measured.header.magic == 2)?;
-        if matches!(
-            measured.attempt.as_deref(),
-            Some(Attempt::TooLargeToOffload)
-        ) {
-            return Some(too_large_to_offload(
-                self.shared.claims.as_ref()?.max_offloaded_bytes(),
-            ));
-        }
-        if let Some(remedy) = offloading_remedy(violation, &measured.facts, client.library()) {
-            return Some(remedy);
-        }
-        let record = violation.record.or(measured
-            .facts
-            .largest
-            .filter(|_| measured.facts.records == 1))?;
-        let cause = if record.key_bytes >= record.headers_bytes {
-            "key"
-        } else {
-            "headers"
-        };
-        let is_cause =
-            record.key_bytes.saturating_add(record.headers_bytes) > violation.limit.value / 2;
-        (is_cause && violation.limit.gate.is_reduced_by_offloading()).then(|| format!(
-            "Only values are offloaded, and the record is too large because of its {cause}. Move that data into the value."
-        ))
-    }
-
     /// Returns the formatted key of the offending record, if the violation names one or the batch has only one.
     fn key_of_record(
         &self,
@@ -378,16 +263,36 @@ impl Evaluator {
     }
 }
 
-/// Returns the remedy for a batch that exceeds several limits, unless its rule has a remedy of its own.
-fn joint_remedy(measured: &Measured, violation: &Violation, client: &ClientInfo) -> Option<String> {
-    let (policy, learned) = (&measured.topic.policy, measured.topic.learned());
-    let remedy = remedy_for_all_limits(
-        policy,
-        (violation, &measured.facts),
-        [learned.own, learned.family],
-        (client.library(), client.framework()),
-    );
-    remedy.filter(|_| policy.remedy.is_none())
+fn subject<'a>(measured: &'a Measured, batch: ReceivedBatch<'a>, learned: Learned) -> Subject<'a> {
+    Subject {
+        topic: &measured.topic,
+        partition: batch.partition,
+        facts: measured.facts,
+        learned,
+        client: batch.client,
+    }
+}
+
+/// Returns whether enforcing would divert or divide an observed batch, and the note that explains the result.
+fn predict_diversion(measured: &Measured, violation: &Violation) -> (bool, Option<RefusalNote>) {
+    match (obstacle(measured), measured.attempt.as_deref()) {
+        (
+            None,
+            Some(Attempt::Observed {
+                has_placeholders: true,
+                ..
+            }),
+        ) => (true, Some(RefusalNote::Placeholders)),
+        (None, Some(Attempt::Observed { has_copies, .. })) => {
+            (true, (!has_copies).then_some(RefusalNote::WouldDivide))
+        }
+        (None, _) => (false, None),
+        (Some(DivertError::Transient(_)), _) => (
+            is_record_at_fault(violation, &measured.facts),
+            Some(RefusalNote::SideTopicUnchecked),
+        ),
+        (Some(reason), _) => (false, Some(RefusalNote::NotDiverted(reason.to_string()))),
+    }
 }
 
 fn error_code_of(
@@ -457,16 +362,6 @@ pub(super) fn measure_for_message(measured: &mut Measured, batch: &[u8]) {
     };
     measured.facts.largest = measured.facts.largest.or(largest);
     measured.facts.seen = measured.facts.seen.or(seen);
-}
-
-/// Returns advice that names the compression setting as the client's library does.
-fn codec_remedy(rule: &CodecRule, client: &ClientInfo) -> String {
-    let name = client.software.as_ref().map(|software| &*software.name);
-    let setting = producer_codec_setting(name.unwrap_or_default(), rule.proposed());
-    match name {
-        Some(_) => format!("Set {setting} in the producer."),
-        None => format!("Set {setting} (or the client library's equivalent) in the producer."),
-    }
 }
 
 /// Returns the indexes for `record_errors`. Only INVALID_RECORD (87) gets any: with MESSAGE_TOO_LARGE (10) or

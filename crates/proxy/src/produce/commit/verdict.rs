@@ -135,7 +135,7 @@ impl Evaluator {
                 partition,
                 now,
             };
-            match self.commit_outcome(outcome, &at, batch, &mut totals, client) {
+            match self.commit_outcome(outcome, &at, batch, progress, &mut totals, client) {
                 Fate::Answer(mut result) => {
                     self.record_failure(
                         frame,
@@ -212,6 +212,7 @@ impl Evaluator {
         outcome: Outcome,
         at: &Place<'_>,
         batch: &[u8],
+        progress: &Progress,
         totals: &mut Totals,
         client: &ClientInfo,
     ) -> Fate {
@@ -268,13 +269,15 @@ impl Evaluator {
                     self.count(&mut measured, batch, now);
                     measure_for_message(&mut measured, batch);
                     let also = std::mem::take(&mut measured.also);
-                    self.observe(&measured, violation, also, received);
+                    let learned = progress.learned(&measured.topic);
+                    self.observe(&measured, violation, also, received, learned);
                     totals.verdict.sent.push(measured.sent(partition));
                     Fate::Forward(None)
                 }
                 Action::Reject | Action::Offload | Action::Redeem | Action::Divert => {
                     measure_for_message(&mut measured, batch);
-                    Fate::Answer(self.refuse(&measured, violation, received, now))
+                    let learned = progress.learned(&measured.topic);
+                    Fate::Answer(self.refuse(&measured, violation, received, learned, now))
                 }
             },
             Outcome::OffloadError(topic, error) => {

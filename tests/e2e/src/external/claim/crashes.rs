@@ -21,9 +21,7 @@ use sizegate_test_support::{
     Connection, Kafka, LATEST_KAFKA, Part, Record, Sizegate, Topic, batch, env_number, eventually,
 };
 
-use crate::external::claim::redeem::{
-    Ask, Folder, consume, fallen, sha256, value, with_fallback,
-};
+use crate::external::claim::redeem::{Ask, Folder, consume, fallen, sha256, value, with_fallback};
 
 const SECRET: &str = "a secret of thirty-two bytes, yes";
 const HANG_TIMEOUT: Duration = Duration::from_secs(120);

@@ -258,3 +258,32 @@ fn the_guides_reload_switches_the_level_for_an_open_connection() {
     assert_eq!(ids[1] - ids[0], 2);
     assert!(logged.iter().all(|line| line["api"] == "Metadata"));
 }
+
+#[test]
+fn a_request_whose_client_gives_up_is_unanswered_although_the_broker_responds_later() {
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    let topic = kafka.topic("idle", 1, &[]);
+    let proxy = Sizegate::builder(&kafka.bootstrap()).yaml(TRACE).start();
+    let mut connection = Connection::open(proxy.node(1));
+    let client = address(&connection);
+    let fetch = Ask::at(12, 0).request(&topic);
+    let fetch = fetch.with_max_wait_ms(3_000).with_min_bytes(1);
+    connection.send_bytes(&frame(&fetch, 12, 1, None));
+    drop(connection);
+    let line = &requests(&proxy, &client, 1)[0];
+    assert_eq!(line["outcome"], "unanswered", "{line}");
+    assert!(line["response_bytes"].is_null(), "{line}");
+}
+
+#[test]
+fn a_reload_says_that_the_variable_overrides_a_new_level() {
+    let config = Sizegate::builder(&Kafka::shared(LATEST_KAFKA).bootstrap())
+        .env("SIZEGATE_LOG", "info")
+        .yaml("telemetry: {log_level: info}\n");
+    let mut proxy = config.start();
+    let file = proxy.process().dir().join("sizegate.yaml");
+    let yaml = fs::read_to_string(&file).unwrap();
+    fs::write(&file, yaml.replace("log_level: info", "log_level: trace")).unwrap();
+    proxy.process().signal("HUP");
+    proxy.log_line(&["SIZEGATE_LOG overrides telemetry.log_level"]);
+}

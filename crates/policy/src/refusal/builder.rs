@@ -1,0 +1,120 @@
+//! Collects the facts of a refused or observed batch, and has the other modules write its message.
+
+use super::message::{Message, Role};
+use super::note::RefusalNote;
+use super::others::OtherLimits;
+use super::{Enforcement, Refusal, TopicPartition, note, remedy, sentence, tail};
+use crate::{BatchFacts, CodecRule, Framework, LearnedBatchLimit, Library, TopicPolicy, Violation};
+
+/// A builder of the [`Refusal`] for one partition. The order of the calls does not affect the message.
+#[derive(Debug, Clone)]
+#[must_use]
+pub struct RefusalBuilder<'a> {
+    pub(super) id: String,
+    pub(super) enforcement: Enforcement,
+    pub(super) place: TopicPartition,
+    pub(super) violation: Violation,
+    pub(super) facts: Option<BatchFacts>,
+    pub(super) library: Option<Library>,
+    pub(super) framework: Option<Framework>,
+    pub(super) policy: Option<&'a TopicPolicy>,
+    learned: Vec<LearnedBatchLimit>,
+    /// The rule's own remedy.
+    pub(super) remedy: Option<&'a str>,
+    /// The rule's codecs, if they are what the batch violates.
+    pub(super) codecs: Option<&'a CodecRule>,
+    pub(super) notes: Vec<RefusalNote>,
+}
+
+impl<'a> RefusalBuilder<'a> {
+    /// Starts the refusal with this id.
+    pub const fn new(
+        id: String,
+        enforcement: Enforcement,
+        place: TopicPartition,
+        violation: Violation,
+    ) -> Self {
+        Self {
+            id,
+            enforcement,
+            place,
+            violation,
+            facts: None,
+            library: None,
+            framework: None,
+            policy: None,
+            learned: Vec::new(),
+            remedy: None,
+            codecs: None,
+            notes: Vec::new(),
+        }
+    }
+
+    /// Sets the batch's sizes and codec.
+    pub const fn facts(mut self, facts: BatchFacts) -> Self {
+        self.facts = Some(facts);
+        self
+    }
+
+    /// Sets the client's library and framework, as far as they were recognised.
+    pub const fn client(mut self, library: Option<Library>, framework: Option<Framework>) -> Self {
+        (self.library, self.framework) = (library, framework);
+        self
+    }
+
+    /// Sets the topic's policy and its limits from the cluster: the topic's own, and the tightest of its family. Without them, the
+    /// violated limit is taken for the only one.
+    pub fn policy(
+        mut self,
+        policy: &'a TopicPolicy,
+        learned: impl IntoIterator<Item = LearnedBatchLimit>,
+    ) -> Self {
+        let codecs = policy.codecs.as_deref();
+        self.codecs = codecs.filter(|rule| rule.limit().gate == self.violation.limit.gate);
+        self.remedy = policy.remedy.as_deref();
+        self.policy = Some(policy);
+        self.learned = learned.into_iter().collect();
+        self
+    }
+
+    /// Adds facts about the producer, or about what happened to the batch.
+    pub fn notes(mut self, notes: impl IntoIterator<Item = RefusalNote>) -> Self {
+        self.notes.extend(notes);
+        self
+    }
+
+    /// Writes the message.
+    pub fn build(mut self) -> Refusal {
+        let others = self.other_limits();
+        if self.codecs.is_none() {
+            self.facts = self.facts.map(BatchFacts::without_weak_bound);
+        }
+        let mut message = Message::default();
+        sentence::write(&self, &others, &mut message);
+        // The batch's first report has named all of its limits.
+        if self.enforcement != Enforcement::AlsoObserved
+            && let Some(sentence) = others.describe(&self.violation.limit, &mut message)
+        {
+            message.push(Role::OtherLimits, sentence);
+        }
+        note::write(&self, &mut message);
+        remedy::write(&self, &others, &mut message);
+        Refusal {
+            text: message.render(|max_name_bytes| tail::tail(&self, max_name_bytes)),
+            id: self.id,
+            place: self.place,
+            violation: self.violation,
+            facts: self.facts,
+        }
+    }
+
+    /// Compares the batch with the policy's other limits, unless the topic only reports those.
+    fn other_limits(&self) -> OtherLimits {
+        match self.policy.zip(self.facts.as_ref()) {
+            Some((policy, facts)) if !self.notes.contains(&RefusalNote::Exempt) => {
+                OtherLimits::of(policy, &self.learned, &self.violation, facts)
+            }
+            _ => OtherLimits::default(),
+        }
+    }
+}

@@ -1,0 +1,212 @@
+//! Puts the sentences of a refusal in order, and fits them into [`MAX_TEXT_BYTES`].
+//!
+//! Invariants:
+//!
+//! * A sentence of ours is whole or left out. Only users' text, which is a name or a rule's remedy, is shortened.
+//! * The violation, the other limits, the consequences and the tail always stay, even in the rare message that they make too long.
+
+use super::{MAX_NAME_BYTES, MAX_TEXT_BYTES, MAX_TOPIC_NAME_BYTES, truncated};
+
+/// The length below which users' text is not shortened.
+const MIN_USER_TEXT_BYTES: usize = 12;
+
+/// The purpose of one or more sentences that belong together, in the order of the message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Role {
+    /// The size and the limit.
+    Violation,
+    /// The batch's compression or a record's headers.
+    Detail,
+    /// The record that makes the batch too large, or the lack of one.
+    Cause,
+    OtherLimits,
+    LostRecords,
+    /// The effect on the producer.
+    Producer,
+    /// The reason why nothing was diverted or offloaded, or the result if something was.
+    Rewriting,
+    /// The rule's own remedy.
+    OwnRemedy,
+    /// The first advice of ours.
+    Remedy,
+    /// Advice that completes the remedy, such as where a framework has its settings.
+    Supplement,
+    /// The reference to `explain`.
+    Pointer,
+    /// Advice on keeping the other records.
+    Protection,
+    /// A second way to keep them.
+    Alternative,
+}
+
+/// The roles that are left out, least useful first, before any name is shortened.
+const SECONDARY: [Role; 3] = [Role::Alternative, Role::Protection, Role::Supplement];
+/// The roles that are left out, least useful first, if even the shortest names leave no room for them.
+const LAST_RESORT: [Role; 3] = [Role::Detail, Role::Pointer, Role::Remedy];
+
+/// The sentences of one refusal.
+#[derive(Debug, Default)]
+pub(crate) struct Message {
+    sentences: Vec<(Role, String)>,
+    /// The users' names that occur in the sentences.
+    names: Vec<String>,
+}
+
+impl Message {
+    pub(crate) fn push(&mut self, role: Role, text: impl Into<String>) {
+        self.sentences.push((role, text.into()));
+    }
+
+    /// Returns a topic's name for use in a sentence, and allows it to be shortened.
+    pub(crate) fn topic(&mut self, name: &str) -> String {
+        self.user_text(name, MAX_TOPIC_NAME_BYTES)
+    }
+
+    /// Like [`Message::topic`], for the name of a rule or a family member.
+    pub(crate) fn name(&mut self, name: &str) -> String {
+        self.user_text(name, MAX_NAME_BYTES)
+    }
+
+    fn user_text(&mut self, text: &str, max_bytes: usize) -> String {
+        let text = truncated(text.to_owned(), max_bytes);
+        if text.len() > MIN_USER_TEXT_BYTES {
+            self.names.push(text.clone());
+        }
+        text
+    }
+
+    /// Returns the sentences and the tail, within the maximum length if that is possible. `tail` writes the fields with the name
+    /// of a rule or a family member shortened to the given length.
+    pub(crate) fn render(mut self, tail: impl Fn(usize) -> String) -> String {
+        // One name can contain another, as a dead-letter topic's contains its main topic's.
+        self.names.sort_by_key(|name| std::cmp::Reverse(name.len()));
+        let room = |tail: &str| MAX_TEXT_BYTES.saturating_sub(tail.len()).saturating_sub(1);
+        let mut fields = tail(MAX_NAME_BYTES);
+        // All of our advice gives way to the rule's own.
+        let has_own = self.position(&[Role::OwnRemedy]).is_some();
+        let ours = [Role::Remedy].into_iter().filter(|_| has_own);
+        let secondary = Vec::from_iter(SECONDARY.into_iter().chain(ours));
+        self.leave_out(&secondary, usize::MAX, room(&fields));
+        self.leave_out(&LAST_RESORT, MIN_USER_TEXT_BYTES, room(&fields));
+        if self.text(MIN_USER_TEXT_BYTES).len() > room(&fields) {
+            fields = tail(MIN_USER_TEXT_BYTES);
+            self.leave_out(&[Role::Cause], MIN_USER_TEXT_BYTES, room(&fields));
+        }
+        format!("{} {fields}", self.longest_within(room(&fields)))
+    }
+
+    /// Returns the sentences in full.
+    pub(super) fn into_text(mut self) -> String {
+        self.text(usize::MAX)
+    }
+
+    /// Leaves out sentences with these roles, in that order, until the text fits with users' text of `user_bytes`.
+    fn leave_out(&mut self, roles: &[Role], user_bytes: usize, max_bytes: usize) {
+        while self.text(user_bytes).len() > max_bytes
+            && let Some(position) = self.position(roles)
+        {
+            self.sentences.remove(position);
+        }
+    }
+
+    /// Returns the position of the last sentence with the first of these roles that any sentence has.
+    fn position(&self, roles: &[Role]) -> Option<usize> {
+        let last = |role: &Role| self.sentences.iter().rposition(|(own, _)| own == role);
+        roles.iter().find_map(last)
+    }
+
+    /// Returns the text with users' text shortened as little as necessary, the longest first.
+    fn longest_within(&mut self, max_bytes: usize) -> String {
+        let whole = self.text(usize::MAX);
+        if whole.len() <= max_bytes {
+            return whole;
+        }
+        let (mut fitting, mut too_long) = (MIN_USER_TEXT_BYTES, whole.len());
+        while too_long.abs_diff(fitting) > 1 {
+            let middle = fitting.midpoint(too_long);
+            if self.text(middle).len() <= max_bytes {
+                fitting = middle;
+            } else {
+                too_long = middle;
+            }
+        }
+        self.text(fitting)
+    }
+
+    /// Joins the sentences in order, with each text of a user at most `user_bytes` long.
+    fn text(&mut self, user_bytes: usize) -> String {
+        self.sentences.sort_by_key(|(role, _)| *role);
+        let shorten = |(role, text): &(Role, String)| {
+            if *role == Role::OwnRemedy {
+                return truncated(text.clone(), user_bytes);
+            }
+            let names = self.names.iter().filter(|name| name.len() > user_bytes);
+            names.fold(text.clone(), |text, name| {
+                text.replace(name, &truncated(name.clone(), user_bytes))
+            })
+        };
+        Vec::from_iter(self.sentences.iter().map(shorten)).join(" ")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TAIL: &str = "[gate=batch]";
+
+    /// Renders a violation of `bytes` bytes, followed by these sentences.
+    fn after_violation(bytes: usize, sentences: &[(Role, &str)]) -> String {
+        let mut message = Message::default();
+        for (role, text) in sentences {
+            message.push(*role, *text);
+        }
+        message.push(Role::Violation, "v".repeat(bytes));
+        message.render(|_| TAIL.to_owned()).split_off(bytes + 1)
+    }
+
+    #[test]
+    fn sentences_are_ordered_by_role_and_the_least_useful_is_left_out_first() {
+        let sentences = [
+            (Role::Alternative, "Or."),
+            (Role::Protection, "Keep."),
+            (Role::Remedy, "Fix."),
+            (Role::LostRecords, "Lost."),
+        ];
+        let room = MAX_TEXT_BYTES - " Lost. Fix. Keep. Or. [gate=batch]".len();
+        for (more, expected) in [
+            (0, "Lost. Fix. Keep. Or. [gate=batch]"),
+            (1, "Lost. Fix. Keep. [gate=batch]"),
+            (5, "Lost. Fix. [gate=batch]"),
+            (11, "Lost. [gate=batch]"),
+            (100, "Lost. [gate=batch]"),
+        ] {
+            assert_eq!(after_violation(room + more, &sentences), expected);
+        }
+    }
+
+    #[test]
+    fn our_advice_is_left_out_before_the_rules_own_is_shortened() {
+        let own = "o".repeat(100);
+        let sentences = [(Role::Remedy, "Fix."), (Role::OwnRemedy, &*own)];
+        let room = MAX_TEXT_BYTES - own.len() - "  [gate=batch]".len();
+        assert_eq!(after_violation(room, &sentences), format!("{own} {TAIL}"));
+        let shortened = format!("{}… {TAIL}", &own[4..]);
+        assert_eq!(after_violation(room + 1, &sentences), shortened);
+    }
+
+    #[test]
+    fn long_names_are_shortened_to_keep_the_remedy() {
+        let mut message = Message::default();
+        let main = message.topic(&"m".repeat(240));
+        let member = message.topic(&format!("{main}-dlt"));
+        message.push(Role::Violation, format!("{main} exceeds {member}."));
+        message.push(Role::Remedy, "Fix.");
+        let tail = "t".repeat(MAX_TEXT_BYTES - 116);
+        let name = format!("{}…", "m".repeat(47));
+        assert_eq!(
+            message.render(|_| tail.clone()),
+            format!("{name} exceeds {name}. Fix. {tail}")
+        );
+    }
+}

@@ -1,0 +1,294 @@
+//! Tests on seeded random cases that a refusal is complete, and that following its advice or `explain`'s gets the batch accepted.
+//! `REFUSAL_SEEDS` sets the number of cases.
+
+#![allow(clippy::disallowed_types, clippy::disallowed_methods)]
+
+mod world;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::LazyLock;
+
+use regex::Regex;
+use serde_json::{Value, json};
+use sizegate_policy::explain::{Change, Question, diagnose};
+use sizegate_protocol::vocabulary::{Codec, LimitSource};
+use sizegate_test_support::fixtures::advice::merge;
+use sizegate_test_support::{Random, env_number};
+
+use self::world::{HEADROOM_BYTES, Names, Refused, World};
+
+/// A limit that every generated batch meets.
+const AMPLE_BYTES: u64 = 500_000;
+
+/// The kinds of case that the generator must reach.
+const KINDS: [&str; 10] = [
+    "two limits",
+    "three limits",
+    "a family",
+    "advice left out",
+    "a shortened name",
+    "lost records",
+    "one limit to raise",
+    "compression",
+    "a reference to explain",
+    "several steps",
+];
+
+#[test]
+fn every_refusal_is_complete_and_its_advice_gets_the_batch_accepted() {
+    let mut reached = BTreeMap::<&str, u64>::new();
+    let mut failures = Vec::new();
+    for seed in 0..env_number("REFUSAL_SEEDS", 600) {
+        let random = &mut Random(!seed);
+        let names = Names::of_lengths(|| random.choose(&[6, 6, 36, 120, 249]));
+        let world = World::random(&mut Random(seed), names);
+        let Some(refused) = world.load().ok().and_then(|_| world.send()) else {
+            continue;
+        };
+        let twin = World::random(&mut Random(seed), Names::of_lengths(|| 1));
+        let mut case = Case {
+            world,
+            refused,
+            kinds: Vec::new(),
+        };
+        if let Err(problem) = case.check(&twin) {
+            let World {
+                config,
+                topics,
+                client,
+                ..
+            } = &case.world;
+            let text = &case.refused.record.text;
+            failures.push(format!(
+                "seed {seed}: {problem}\n{text}\n{config}\n{topics:?} {client:?}"
+            ));
+        }
+        for kind in case.kinds {
+            *reached.entry(kind).or_default() += 1;
+        }
+    }
+    assert!(
+        failures.is_empty(),
+        "{} failures:\n{}",
+        failures.len(),
+        failures.join("\n\n")
+    );
+    assert!(
+        KINDS.iter().all(|kind| reached.get(kind) >= Some(&3)),
+        "{reached:?}"
+    );
+    println!("{reached:?}");
+}
+
+struct Case {
+    world: World,
+    refused: Refused,
+    kinds: Vec<&'static str>,
+}
+
+type Outcome = Result<(), String>;
+
+fn require(condition: bool, problem: &str) -> Outcome {
+    condition.then_some(()).ok_or_else(|| problem.to_owned())
+}
+
+fn require_accepted(world: &World, after: &str) -> Outcome {
+    world
+        .load()
+        .map_err(|mistakes| format!("after {after}: {mistakes}"))?;
+    match world.send() {
+        Some(again) => Err(format!("after {after}: {}", again.record.text)),
+        None => Ok(()),
+    }
+}
+
+impl Case {
+    /// Checks every property. `twin` is the same case with names of one letter.
+    fn check(&mut self, twin: &World) -> Outcome {
+        self.check_sentences(&twin.send().unwrap().record.text)?;
+        self.check_lost_records()?;
+        self.check_raise()?;
+        self.check_compression()?;
+        self.check_steps()
+    }
+
+    fn says(&self, words: &str) -> bool {
+        self.refused.record.text.contains(words)
+    }
+
+    fn reach(&mut self, kind: &'static str, is_reached: bool) {
+        self.kinds.extend(is_reached.then_some(kind));
+    }
+
+    /// Checks that every sentence is one of the twin's, and that only advice and details are missing.
+    fn check_sentences(&mut self, twin: &str) -> Outcome {
+        let text = self.refused.record.text.clone();
+        let (own, all) = (sentences(&text), sentences(twin));
+        require(own.is_subset(&all), "a sentence is cut")?;
+        let facts = [
+            "sizegate refused",
+            "It also exceeds",
+            " fails ",
+            " stops",
+            "because",
+        ];
+        let is_fact = |sentence: &String| facts.iter().any(|words| sentence.contains(words));
+        let mut missing = all
+            .difference(&own)
+            .filter(|it| !it.contains("not compressed"));
+        require(!missing.any(is_fact), "a fact is left out")?;
+        require(
+            text.ends_with(&format!(" id={}]", self.refused.record.id)),
+            "the fields are cut",
+        )?;
+        require(
+            text.len() <= 1_024 || own.iter().all(|it| is_fact(it) || it.starts_with('N')),
+            "too long",
+        )?;
+        let others = own.iter().find(|it| it.starts_with("It also exceeds"));
+        let limits = 1 + others.map_or(0, |it| it.matches('(').count());
+        self.reach("two limits", limits == 2);
+        self.reach("three limits", limits >= 3);
+        self.reach("a family", self.says("family member"));
+        self.reach("advice left out", own.len() < all.len());
+        self.reach("a shortened name", self.says("…"));
+        self.reach("a reference to explain", self.says("explain --error"));
+        Ok(())
+    }
+
+    fn check_lost_records(&mut self) -> Outcome {
+        let World {
+            client, records, ..
+        } = &self.world;
+        let may_split = ["apache-kafka-java", "kafka-python"].contains(&client.0);
+        let has_lost = self.refused.lost_records > 0;
+        require(
+            has_lost || may_split || records.len() == 1,
+            "lost records are not counted",
+        )?;
+        let is_mentioned = self.says("fails the whole batch") || self.says("behind this one");
+        self.reach("lost records", has_lost);
+        require(is_mentioned == has_lost, "the lost records are misreported")
+    }
+
+    /// Raises the one limit that the advice names, if there is one.
+    fn check_raise(&mut self) -> Outcome {
+        static KEY: LazyLock<Regex> =
+            LazyLock::new(|| Regex::new("administrator to raise ([a-z_]+)").unwrap());
+        let (mut world, record) = (self.world.clone(), &self.refused.record);
+        let Names { topic, member, .. } = world.names.clone();
+        if let Some(groups) = KEY.captures(&record.text) {
+            let is_global = self.says("the configuration's limits");
+            let owner = match record.source {
+                _ if is_global => &mut world.config,
+                LimitSource::Family => &mut world.config["rules"][1],
+                _ => &mut world.config["rules"][0],
+            };
+            let headroom_bytes = if record.member.is_some() {
+                HEADROOM_BYTES
+            } else {
+                0
+            };
+            let bytes = if record.at_least {
+                AMPLE_BYTES
+            } else {
+                record.size_bytes + headroom_bytes
+            };
+            owner["limits"][&groups[1]] = json!(bytes);
+        } else if self.says("raise the topic's max.message.bytes") {
+            world.raise_topic(&topic, record.size_bytes)?;
+        } else if self.says("(sizegate align)") {
+            world.raise_topic(&member, world.topics[&topic] + HEADROOM_BYTES)?;
+        } else if self.says("raise both max.request.size") {
+            world.config["families"]["members"][0]["writer_max_request_size"] =
+                json!(record.size_bytes + HEADROOM_BYTES);
+        } else {
+            return require(!self.says("raise "), "the test cannot follow this advice");
+        }
+        self.reach("one limit to raise", true);
+        require_accepted(&world, "raising the limit")
+    }
+
+    fn check_compression(&mut self) -> Outcome {
+        let mut world = self.world.clone();
+        if self.says("enable compression") && world.is_compressible {
+            world.codec = Codec::Zstd;
+            self.reach("compression", true);
+        } else if self.says("Disable compression") || self.says("compression.type=none") {
+            world.codec = Codec::None;
+        } else {
+            return Ok(());
+        }
+        require_accepted(&world, "changing the codec")
+    }
+
+    /// Pastes the message into `explain`, and follows the steps in their order.
+    fn check_steps(&mut self) -> Outcome {
+        let diagnosis =
+            diagnose(&self.refused.record.text, &Question::default()).ok_or("not recognised")?;
+        require(diagnosis.is_answerable, "explain cannot answer")?;
+        // `explain` then asks for `--value-bytes`.
+        if diagnosis.missing.contains(&"exact size") {
+            return Ok(());
+        }
+        let (mut world, changes) = (self.world.clone(), self.world.explain(&diagnosis).changes);
+        let steps = Vec::from_iter(changes.iter().map(|change| &*change.paste)).join("\n");
+        for change in &changes {
+            apply(&mut world, change).map_err(|problem| format!("{problem}\n{steps}"))?;
+        }
+        self.reach("several steps", changes.len() > 2);
+        require_accepted(&world, &format!("the steps of explain:\n{steps}\n"))
+    }
+}
+
+/// Returns the sentences before the fields, with `N` for each text of a user.
+fn sentences(text: &str) -> BTreeSet<String> {
+    static USER_TEXT: LazyLock<Regex> = LazyLock::new(|| Regex::new("(Q+|Z+|X+|Y+)…?").unwrap());
+    static REMEDY: LazyLock<Regex> = LazyLock::new(|| Regex::new("V+[.…]").unwrap());
+    let text = REMEDY.replace(text.rsplit_once("[gate=").unwrap().0, "N.");
+    let text = USER_TEXT.replace_all(&text, "N");
+    text.split_inclusive(". ").map(str::to_owned).collect()
+}
+
+/// Makes one of `explain`'s changes, as a user would. Fails if sizegate refuses it.
+fn apply(world: &mut World, change: &Change) -> Outcome {
+    static NUMBER: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"[0-9][0-9,]*").unwrap());
+    let (paste, name) = (&*change.paste, change.name.clone().unwrap_or_default());
+    // A client whose settings are not known gets its instruction in words.
+    let number = || -> Result<u64, String> {
+        let last = |text| NUMBER.find_iter(text).last();
+        let digits = last(paste)
+            .or(last(&change.text))
+            .ok_or(format!("{change:?}"))?;
+        Ok(digits.as_str().replace(',', "").parse().unwrap())
+    };
+    let rules = world.config["rules"].as_array_mut().unwrap();
+    match change.kind {
+        "topic" => world.raise_topic(&name, number()?)?,
+        "source_topic" => world.raise_topic(&world.names.topic.clone(), number()?)?,
+        "rule" => merge(
+            rules.iter_mut().find(|rule| rule["name"] == name).unwrap(),
+            paste,
+        ),
+        "new_rule" => {
+            let mut rule = Value::Null;
+            merge(&mut rule, &paste[2..].replace("\n  ", "\n"));
+            rules.push(rule);
+        }
+        "config" => merge(&mut world.config, paste),
+        "family" => merge(&mut world.config["families"]["members"][0], paste),
+        "producer" => {
+            // The setting is a number of records or of bytes, and a record has 1,000 bytes.
+            let limit = number()?;
+            let max_bytes = if limit < 1_000 { limit * 1_000 } else { limit };
+            while world.records.len() > 1 && world.batch().uncompressed_bytes() as u64 > max_bytes {
+                let smallest =
+                    (0..world.records.len()).min_by_key(|index| world.records[*index][1]);
+                world.records.remove(smallest.unwrap());
+            }
+        }
+        "member_producer" | "members" | "consumer" => {}
+        kind => return Err(format!("unexpected step {kind}")),
+    }
+    world.load().map(drop)
+}
