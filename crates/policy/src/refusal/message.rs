@@ -25,10 +25,10 @@ pub(crate) enum Role {
     Producer,
     /// The reason why nothing was diverted or offloaded, or the result if something was.
     Rewriting,
-    /// The rule's own remedy.
-    OwnRemedy,
     /// The first advice of ours.
     Remedy,
+    /// The rule's own remedy.
+    OwnRemedy,
     /// Advice that completes the remedy, such as where a framework has its settings.
     Supplement,
     /// The reference to `explain`.
@@ -50,6 +50,8 @@ pub(crate) struct Message {
     sentences: Vec<(Role, String)>,
     /// The users' names that occur in the sentences.
     names: Vec<String>,
+    /// The reference to `explain` that replaces a supplement for which there is no room.
+    pub(super) short_supplement: Option<String>,
 }
 
 impl Message {
@@ -105,7 +107,11 @@ impl Message {
         while self.text(user_bytes).len() > max_bytes
             && let Some(position) = self.position(roles)
         {
-            self.sentences.remove(position);
+            if self.sentences.remove(position).0 == Role::Supplement {
+                let pointer = self.short_supplement.take();
+                self.sentences
+                    .extend(pointer.map(|text| (Role::Pointer, text)));
+            }
         }
     }
 

@@ -114,6 +114,8 @@ pub(super) fn write_default(
             "To allow this size, an administrator can"
         };
         message.push(Role::Pointer, format!("{purpose} {RUN_EXPLAIN}"));
+    } else if advice.supplement.is_some() {
+        message.short_supplement = Some(format!("Otherwise, {RUN_EXPLAIN}"));
     }
 }
 

@@ -77,7 +77,55 @@ fn every_refusal_is_complete_and_its_advice_gets_the_batch_accepted() {
         KINDS.iter().all(|kind| reached.get(kind) >= Some(&3)),
         "{reached:?}"
     );
-    println!("{reached:?}");
+}
+
+/// Returns the refusal of these values for a topic with a name of 36 characters. It and its member have Kafka's default limit.
+fn refusal_of(values: &[(usize, usize)], client: &'static str, limits: &Value) -> String {
+    let names = Names::of_lengths(|| 36);
+    let rule = json!({"name": "r", "topics": [names.topic], "limits": limits});
+    let family = json!({"main": names.topic, "dead_letter": [names.member]});
+    let sizes = values
+        .iter()
+        .flat_map(|(count, bytes)| vec![[0, *bytes, 0]; *count]);
+    let world = World {
+        config: json!({"rules": [rule], "families": {"members": [family]}}),
+        topics: [&names.topic, &names.member]
+            .map(|name| (name.clone(), 1_048_588))
+            .into(),
+        names,
+        client: (client, "1.0.0", client),
+        is_idempotent: false,
+        codec: Codec::None,
+        is_compressible: true,
+        records: sizes.collect(),
+    };
+    world.send().unwrap().record.text.clone()
+}
+
+#[test]
+fn a_batch_above_two_totals_is_told_of_both_and_to_be_smaller() {
+    let limits = json!({"batch_bytes": "64KiB", "uncompressed_bytes": "128KiB"});
+    let text = refusal_of(&[(100, 2_000)], "unknown", &limits);
+    let expected = "It also exceeds uncompressed_bytes of \"r\" (131,072). The client fails the whole batch. Lower the producer's \
+                    batch size.";
+    assert!(text.contains(expected), "{text}");
+    assert!(
+        !text.contains("enable compression") && !text.contains("raise"),
+        "{text}"
+    );
+}
+
+#[test]
+fn the_lost_records_and_the_producers_remedy_are_whole_in_a_default_family() {
+    let text = refusal_of(&[(10, 100), (1, 1_000_000)], "unknown", &json!({}));
+    assert!(
+        text.contains("fails the whole batch, including 10 other records."),
+        "{text}"
+    );
+    let text = refusal_of(&[(5_000, 2_000)], "kgo", &json!({}));
+    let remedy = "lower bound. Lower the producer's ProducerBatchMaxBytes for this topic (ProducerBatchMaxBytesFn) if it has no \
+                  large records.";
+    assert!(text.contains(remedy) && text.len() <= 1_024, "{text}");
 }
 
 struct Case {

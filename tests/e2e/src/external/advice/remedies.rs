@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::kafka::{PLAIN_USER, SCRAM_256_USER};
 use sizegate_test_support::{
-    Connection, Kafka, KafkaOptions, LATEST_KAFKA, Part, Program, Record, Sizegate, Topic, batch,
-    command, eventually, http,
+    Connection, Kafka, KafkaOptions, LATEST_KAFKA, Part, Program, Record, Sizegate, Topic, admin,
+    batch, command, eventually, http,
 };
 
 const HANG_TIMEOUT: Duration = Duration::from_secs(120);
@@ -503,39 +503,51 @@ fn following_a_refusals_remedy_gets_the_record_accepted() {
     assert_eq!(kafkajs("0:6000,0:6000"), 0);
 }
 
-/// Sends a record that exceeds both a dead-letter topic's limit and the limit of that topic's writer.
+/// Sends a record that exceeds the limits of a topic, of its dead-letter topic and of that topic's writer. Then follows the message:
+/// gives it to `explain`, and makes the changes in their order, each through sizegate.
 #[test]
-fn each_remedy_for_two_exceeded_limits_gets_the_record_accepted() {
+fn following_a_refusal_in_a_default_family_gets_the_record_accepted() {
     let kafka = Kafka::shared(LATEST_KAFKA);
     let main = kafka.topic("payments", 1, &[]).name;
     let dead_letters = kafka.create_topic(&format!("{main}-dlt"), 1, 1, &[]).name;
     let family = |writer: &str| {
-        format!("families: {{members: [{{main: {main}, dead_letter: [{dead_letters}]{writer}}}]}}")
+        format!(
+            "families: {{members: [{{main: {main}, dead_letter: [{dead_letters}], {writer}}}]}}"
+        )
     };
-    let send = |yaml: &str, bytes: usize, codec: &str| {
-        let case = format!("{main}|{bytes}|||1|hex|compression.type={codec}");
-        java(&Sizegate::start(kafka, yaml), &[case])
-            .only("case", 0)
-            .clone()
+    let send = |sizegate: &Sizegate, bytes: usize| {
+        let case = format!("{main}|{bytes}|||1|random|max.request.size=3000000");
+        java(sizegate, &[case]).only("case", 0).clone()
     };
-    let refused = send(&family(""), 1_000_000, "none");
+    let mut sizegate = Sizegate::start(kafka, &family(""));
+    assert_eq!(send(&sizegate, 950_000)["ok"], true);
+    let refused = send(&sizegate, 2_000_000);
     let text = refused["text"].as_str().unwrap();
-    let remedy = "Send smaller records, or raise all of these: the limits of the retry and dead-letter topics (sizegate align); \
-                  max.request.size in the producer that writes retries and dead letters, together with \
-                  families.members[].writer_max_request_size. It also exceeds the estimate limit";
-    assert!(text.contains(remedy), "{text}");
-    assert_eq!(send(&family(""), 950_000, "none")["ok"], true);
-    // Neither compression nor one of the two raises is enough, so the refusal is right not to offer them.
-    assert_eq!(send(&family(""), 1_000_000, "gzip")["ok"], false);
+    let advice = "Send smaller records. To allow this size, an administrator can run `sizegate explain --error` with this message.";
+    assert!(text.contains(advice) && !text.contains("raise"), "{text}");
+
     let cluster = format!(
         "cluster: {{bootstrap_servers: ['{}']}}\n",
         kafka.bootstrap()
     );
-    let aligned = command::sizegate(&["align", "--apply"], &(cluster + &family("")));
-    assert!(aligned.out.contains(&dead_letters), "{aligned:?}");
-    assert_eq!(send(&family(""), 1_000_000, "none")["ok"], false);
-    let raised = family(", writer_max_request_size: 2MiB");
-    assert_eq!(send(&raised, 1_000_000, "none")["ok"], true);
+    let arguments = ["explain", "--error", text, "--output", "json"];
+    let answer = command::sizegate(&arguments, &(cluster + &family(""))).json();
+    for change in answer["changes"].as_array().unwrap() {
+        let paste = change["paste"].as_str().unwrap();
+        match change["kind"].as_str().unwrap() {
+            "topic" => {
+                let (_, bytes) = paste.split_once("max.message.bytes=").unwrap();
+                let topic = change["name"].as_str().unwrap();
+                let configs = [("max.message.bytes", Some(bytes))];
+                admin::alter_topic_config(&sizegate.bootstrap(), topic, &configs);
+            }
+            "family" => sizegate = Sizegate::start(kafka, &family(paste)),
+            kind => assert!(["member_producer", "members"].contains(&kind), "{change}"),
+        }
+    }
+    // The broker processes metadata changes in order, so it enforces the new limits once this topic exists.
+    kafka.topic("next", 1, &[]);
+    assert_eq!(send(&sizegate, 2_000_000)["ok"], true, "{answer:#}");
 }
 
 /// Returns the response of the explain API, or `None` if the proxy does not know the topic yet.

@@ -364,9 +364,9 @@ fn a_refusal_at_the_main_topic_names_the_member_rule_that_caused_it() {
     let refused = produce(&mut connection, 13, &main, 250_000);
     let said = text(&refused);
     assert!(
-        said.contains(
-            "raise all of these: batch_bytes in rule \"dead\"; record_bytes in rule \"dead\"."
-        ) && !said.contains("align"),
+        said.contains("It also exceeds that member's record limit (36,864).")
+            && said.contains("sizegate explain --error")
+            && !said.contains("raise"),
         "{said}"
     );
     drop(sizegate);

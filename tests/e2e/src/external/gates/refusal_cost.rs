@@ -53,7 +53,8 @@ fn librdkafka() -> Program {
 
 #[test]
 fn observe_mode_predicts_the_records_that_a_refusal_costs() {
-    let advice = "the whole batch, including 4 other records. To protect the other records, use action: divert. \
+    let advice = "the whole batch, including 4 other records. Send smaller records, or store the content elsewhere and send a \
+                  reference. To protect the other records, use action: divert. \
                   Consumers do not see a diverted record until it is redriven. Or set message.max.bytes=32768 in the producer, \
                   but only if the application skips a record that its library rejects";
     for (mode, failed, verb) in [("observe", 0, "would fail"), ("enforce", 5, "fails")] {

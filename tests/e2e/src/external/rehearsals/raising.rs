@@ -172,12 +172,24 @@ fn the_rule_in_a_refusal_delivers_large_values_and_every_small_record() {
             refusals.as_array().filter(|all| !all.is_empty()).cloned()
         });
         for refusal in refusals {
-            for words in [
-                &format!("{subject} also sizes batches"),
+            let rule = [
+                &*format!("{subject} also sizes batches"),
                 "give the topic with large records a producer of its own",
                 "Raise that topic's max.message.bytes to the same size",
                 "uncompressed_bytes too, in a copy of the rule for that topic alone.",
-            ] {
+            ]
+            .map(str::to_owned);
+            // The warning about franz-go's other records leaves no room for the rule, which `explain` then states.
+            let reference = [
+                "franz-go also fails the records that wait behind this batch",
+                "(ProducerBatchMaxBytesFn) if it has no large records. Otherwise, run `sizegate explain --error` with this",
+            ]
+            .map(str::to_owned);
+            for words in if client == Client::FranzGo {
+                &reference[..]
+            } else {
+                &rule
+            } {
                 assert!(
                     refusal["text"].to_string().contains(words),
                     "{words}: {refusal:#}"

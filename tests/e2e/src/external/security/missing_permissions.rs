@@ -218,8 +218,11 @@ fn every_command_names_the_permission_that_it_lacks_and_fails_only_if_it_skipped
             };
             if !is_right {
                 faults.push(format!(
-                    "Without {denied}, {} exits with {}:\n{}",
-                    names[at], output.code, output.text
+                    "Without {denied}, {} exits with {}:\n{}\nWith every permission:\n{}",
+                    names[at],
+                    output.code,
+                    output.text,
+                    complete.get(at).map_or("", |it| &it.text)
                 ));
             }
         }

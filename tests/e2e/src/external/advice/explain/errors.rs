@@ -56,7 +56,7 @@ fn explain_derives_every_required_change_from_a_refusal_that_names_every_limit()
         .text
         .unwrap();
     assert!(
-        refusal.contains("max.message.bytes")
+        refusal.contains("the broker's message.max.bytes")
             && refusal.contains("record_bytes of \"small\" (262,144)"),
         "{refusal}"
     );
@@ -65,7 +65,11 @@ fn explain_derives_every_required_change_from_a_refusal_that_names_every_limit()
     assert_says(
         explain(&["--error", "-"], &refusal),
         1,
-        &["sizegate refused the record", raise_topic, "--proxy"],
+        &[
+            "sizegate refused the record",
+            "To list the steps",
+            "--proxy",
+        ],
     );
     let proxy = format!("http://{}", sizegate.admin());
     let line = sizegate.log_line(&["sizegate refused", &topic.name]);

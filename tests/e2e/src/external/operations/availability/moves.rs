@@ -235,7 +235,8 @@ fn the_guide_moves_the_clients_and_keeps_mirrored_tickets_redeemable() {
                 world.assert_redeems(&second, moved);
             }
             "Moving all clients at once" => {
-                step.expect("Stop all clients, and then every replica");
+                step.expect("Stop the producers");
+                step.expect("Stop the consumers when they have caught up, and then every replica");
                 assert_eq!(first.take().unwrap().terminate(), 0);
                 world.name.point_at(&new.bootstrap());
                 let restarted = world.replica(&world.name.bootstrap(), &trust);
