@@ -12,6 +12,8 @@ use sizegate_config::HostPort;
 
 /// The time for which a return must stay uncontradicted. It exceeds the default interval between refreshes.
 const SETTLE_TIME: Duration = Duration::from_secs(45);
+/// The number of earlier addresses that are kept. Sessions close soon after their address is left.
+const MAX_LEFT_ADDRESSES: usize = 4;
 /// The number of brokers at which the history is cleared, because broker ids may keep growing.
 const MAX_BROKERS: usize = 4096;
 
@@ -23,6 +25,10 @@ pub(crate) struct AddressHistory(Mutex<BTreeMap<i32, Addresses>>);
 struct Addresses {
     settled: HostPort,
     previous: Option<HostPort>,
+    /// The last addresses that were settled before, oldest first.
+    left: Vec<HostPort>,
+    /// Whether a client has been told of another address since this one was settled.
+    is_questioned: bool,
     /// The time since which all lists have named the previous address.
     returned_at: Option<Instant>,
     /// Whether a return has been contradicted before.
@@ -35,6 +41,8 @@ struct Addresses {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Listing {
     Unchanged,
+    /// A client has been told of a new address, which the control plane should check.
+    Questioned,
     /// The broker is still listed at its previous address.
     StillDoubtful,
     /// The broker is listed at its previous address again, so the list may be stale.
@@ -51,14 +59,14 @@ impl AddressHistory {
             if brokers.len() >= MAX_BROKERS {
                 brokers.clear();
             }
-            brokers.insert(node_id, Addresses::new(address, None));
+            brokers.insert(node_id, Addresses::new(address));
             return Listing::Unchanged;
         };
         if known.settled == *address {
             return known.confirm(now);
         }
         if known.previous.as_ref() != Some(address) {
-            *known = Addresses::new(address, Some(known.settled.clone()));
+            known.previous = Some(known.settle(address));
             return Listing::Changed;
         }
         match known.returned_at {
@@ -69,18 +77,34 @@ impl AddressHistory {
             Some(at) if now.saturating_duration_since(at) < SETTLE_TIME => Listing::StillDoubtful,
             Some(_) => {
                 // If the lists were stale after all, the newer address must count at once.
-                *known = Addresses::new(address, None);
+                known.settle(address);
                 Listing::Changed
             }
         }
     }
 
-    /// Returns whether the broker is known to be at another address.
+    /// Records that a client was told `address`, although only the control plane's lists count. A broker is questioned once for
+    /// each of its addresses, because a cluster may tell every client another one.
+    pub(crate) fn question(&self, node_id: i32, address: &HostPort) -> Listing {
+        let mut brokers = self.0.lock();
+        let is_new = |known: &&mut Addresses| {
+            known.settled != *address && known.previous.as_ref() != Some(address)
+        };
+        match brokers.get_mut(&node_id).filter(is_new) {
+            Some(known) if !known.is_questioned => {
+                known.is_questioned = true;
+                Listing::Questioned
+            }
+            _ => Listing::Unchanged,
+        }
+    }
+
+    /// Returns whether the broker is known to have left this address.
     pub(crate) fn has_left(&self, node_id: i32, address: &HostPort) -> bool {
         let brokers = self.0.lock();
         let known = brokers.get(&node_id);
         known.is_some_and(|known| {
-            known.returned_at.or(known.disputed_at).is_none() && known.settled != *address
+            known.returned_at.or(known.disputed_at).is_none() && known.left.contains(address)
         })
     }
 
@@ -90,14 +114,27 @@ impl AddressHistory {
 }
 
 impl Addresses {
-    fn new(settled: &HostPort, previous: Option<HostPort>) -> Self {
+    fn new(settled: &HostPort) -> Self {
         Self {
             settled: settled.clone(),
-            previous,
+            previous: None,
+            left: Vec::new(),
+            is_questioned: false,
             returned_at: None,
             has_alternated: false,
             disputed_at: None,
         }
+    }
+
+    /// Starts again at another address, and returns the one that it replaces.
+    fn settle(&mut self, address: &HostPort) -> HostPort {
+        let Self {
+            settled, mut left, ..
+        } = std::mem::replace(self, Self::new(address));
+        left.retain(|earlier| earlier != address);
+        left.push(settled.clone());
+        self.left = left.split_off(left.len().saturating_sub(MAX_LEFT_ADDRESSES));
+        settled
     }
 
     /// Records that a list names the settled address.

@@ -66,7 +66,10 @@ impl Cluster {
         let control_plane = &self.0.control_plane;
         let now = clock::now();
         control_plane.health.broker_named_at.set(now);
-        let listing = control_plane.address_history.record(node_id, &address, now);
+        let listing = control_plane.record_address(Source::Session, node_id, &address);
+        if listing == Listing::Questioned {
+            control_plane.refresh_now.notify_one();
+        }
         let has_moved = match &control_plane.client_listener {
             Some(listener) => listener.learn_node(node_id, &address),
             None => control_plane.registry.learn_node(node_id, address),
@@ -89,6 +92,10 @@ impl ControlPlane {
         if matches!(listing, Listing::Doubtful | Listing::StillDoubtful) {
             self.client_ranking().demote(&report.server);
         }
+        if listing == Listing::Questioned {
+            self.ranking.confirm(&report.server);
+            self.refresh_now.notify_one();
+        }
         if listing == Listing::Doubtful && report.source == Source::ControlPlane {
             self.refresh_now.notify_one();
         }
@@ -106,7 +113,7 @@ impl ControlPlane {
         }
         let for_clients = all.iter().filter(|_| self.is_clients_listener(source));
         let listing = for_clients
-            .map(|(node_id, address)| self.address_history.record(*node_id, address, now))
+            .map(|(node_id, address)| self.record_address(source, *node_id, address))
             .fold(Listing::Unchanged, Listing::max);
         let ids = all.iter().map(|(node_id, _)| *node_id).collect();
         let has_moved = match (source, &self.client_listener) {
@@ -123,6 +130,15 @@ impl ControlPlane {
             self.brokers_changed();
         }
         listing
+    }
+
+    /// Adds an address on the clients' listener to the history. A cluster can tell each client another address, so only the
+    /// control plane's lists count while it is up on that listener.
+    fn record_address(&self, source: Source, node_id: i32, address: &HostPort) -> Listing {
+        if source == Source::Session && self.client_listener.is_none() && self.status.is_up() {
+            return self.address_history.question(node_id, address);
+        }
+        self.address_history.record(node_id, address, clock::now())
     }
 
     /// Forgets all brokers and their addresses, because they belong to another cluster.

@@ -1,5 +1,6 @@
 //! The state that the control plane's tasks share: the metadata cache, the status, and the means to reach a broker.
 
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, RandomState};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
@@ -52,6 +53,7 @@ pub(crate) struct ControlPlane {
     connects_like_clients: bool,
     pub(crate) anonymous_broker: AnonymousBroker,
     pub(crate) rejections: Arc<Rejections>,
+    seed: u64,
 }
 
 impl ControlPlane {
@@ -81,6 +83,7 @@ impl ControlPlane {
                 && own.tls == config.cluster.tls,
             anonymous_broker: AnonymousBroker::default(),
             rejections: Arc::default(),
+            seed: random_seed(),
         }
     }
 
@@ -119,12 +122,20 @@ impl ControlPlane {
 
     /// Returns the bootstrap servers and the known brokers' addresses for connections of this kind.
     pub(crate) fn addresses(&self, source: Source) -> (&[HostPort], Vec<HostPort>) {
-        match (source, &self.client_listener) {
+        let (servers, mut known) = match (source, &self.client_listener) {
             (Source::Session, Some(listener)) => {
                 (&listener.bootstrap_servers, listener.addresses())
             }
             _ => (&self.bootstrap_servers, self.registry.addresses()),
-        }
+        };
+        self.shuffle(&mut known);
+        (servers, known)
+    }
+
+    /// Puts brokers into this replica's own order, so that the replicas do not all choose the same one.
+    pub(crate) fn shuffle(&self, brokers: &mut [HostPort]) {
+        let hasher = BuildHasherDefault::<DefaultHasher>::default();
+        brokers.sort_by_cached_key(|address| hasher.hash_one((self.seed, address)));
     }
 
     /// Lists where the control plane may find a broker: the last good addresses, the bootstrap servers in order, then the
@@ -357,4 +368,13 @@ impl ControlPlane {
             None => self.registry.negative_answer(node_id, key),
         }
     }
+}
+
+/// Returns a random number, except in a simulation, which must be reproducible.
+fn random_seed() -> u64 {
+    #[cfg(feature = "simulation")]
+    if sizegate_net::simulation::is_active() {
+        return 0;
+    }
+    RandomState::new().hash_one(())
 }

@@ -127,13 +127,14 @@ impl Cluster {
     pub fn learn_cluster_id(&self, id: &str) {
         let control_plane = &self.0.control_plane;
         let (bootstrap_servers, known) = control_plane.addresses(Source::Session);
+        let address_of = |node_id| Some((node_id, self.node_address(node_id)?));
         if let Some(server) = known.first().or(bootstrap_servers.first()) {
             let report = Report {
                 source: Source::Session,
                 server: server.clone(),
                 generation: control_plane.identity.generation(),
                 id: (!id.is_empty()).then(|| id.to_owned()),
-                brokers: Vec::new(),
+                brokers: Vec::from_iter(self.node_ids().into_iter().filter_map(address_of)),
             };
             let _ = control_plane.admit(&report, || {});
         }

@@ -221,9 +221,10 @@ impl ControlPlane {
             return Err(HealthError::OutsideNodeIds(node_ids));
         }
         let addressable = node_ids.iter().filter(|id| self.status.has_address(**id));
-        let addresses: Vec<HostPort> = addressable
+        let mut addresses: Vec<HostPort> = addressable
             .filter_map(|id| self.client_address(*id))
             .collect();
+        self.shuffle(&mut addresses);
         // A refresh confirms the ids, but not the addresses of another listener.
         let is_current = was_named || self.client_listener.is_none();
         Ok((is_current && !addresses.is_empty()).then_some(addresses))

@@ -129,9 +129,9 @@ impl ControlPlane {
             (Some(id), None) => self.identity.set(id),
             (Some(id), Some(current)) if id == &*current => {}
             (Some(_), Some(_)) if is_obsolete => return Err(self.other_cluster(report)),
-            (Some(id), Some(current)) => {
+            (Some(id), Some(_)) => {
                 let evidence = self.evidence(&state, report);
-                match rule::judge(evidence, &mut state.rebuilds, &current, id, clock::now()) {
+                match rule::judge(evidence, &mut state.rebuilds, clock::now()) {
                     Verdict::Move => self.move_to(&mut state, report, evidence.has_same_addresses),
                     Verdict::Rename => self.rename(id),
                     Verdict::Tolerate => {}

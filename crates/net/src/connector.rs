@@ -10,6 +10,7 @@ use sizegate_config::{Cluster, Config, HostPort, TlsOverrides};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::deadline::{deadline_in, time_per_attempt, timed_out};
+use crate::distance::DistanceCheck;
 use crate::loop_detection::SelfConnectionGuard;
 use crate::read_ahead::ReadAhead;
 use crate::stream::Stream;
@@ -40,6 +41,7 @@ pub struct Connector {
     has_overrides: bool,
     /// The size of each socket's receive buffer. `None` leaves it to the kernel.
     socket_buffer_bytes: Option<u64>,
+    distance: Option<Arc<DistanceCheck>>,
 }
 
 impl Connector {
@@ -57,6 +59,7 @@ impl Connector {
             peer_certificate: None,
             has_overrides: false,
             socket_buffer_bytes: None,
+            distance: None,
         })
     }
 
@@ -88,6 +91,14 @@ impl Connector {
     pub fn with_socket_buffer(self, socket_buffer_bytes: Option<u64>) -> Self {
         Self {
             socket_buffer_bytes,
+            ..self
+        }
+    }
+
+    /// Makes the connector warn once if its peers are so far away that its bounded buffers limit their rate.
+    pub fn with_distance_warning(self, is_enabled: bool) -> Self {
+        Self {
+            distance: is_enabled.then(Arc::default),
             ..self
         }
     }
@@ -153,7 +164,7 @@ impl Connector {
     async fn open(&self, to: &HostPort, handshake_timeout: Option<Duration>) -> io::Result<Stream> {
         let deadline = deadline_in(CONNECT_TIMEOUT);
         let reachable = self.reachable_address(to);
-        let tcp = connect_tcp(reachable, deadline, &self.own, self.socket_buffer_bytes)
+        let (tcp, duration) = connect_tcp(reachable, deadline, &self.own, self.socket_buffer_bytes)
             .await
             .map_err(|error| {
                 if reachable == to {
@@ -166,6 +177,10 @@ impl Connector {
                     )
                 }
             })?;
+        if let Some((distance, buffer_bytes)) = self.distance.as_ref().zip(self.socket_buffer_bytes)
+        {
+            distance.record(duration, buffer_bytes);
+        }
         let registration = self.own.opened(tcp.local_addr()?, tcp.peer_addr()?);
         let Some(tls) = &self.tls else {
             return Ok(Stream::Plain(tcp, Some(registration)));
@@ -218,13 +233,13 @@ impl fmt::Debug for Connector {
 }
 
 /// Tries each address of the host in turn, skipping the proxy's own. Each gets an equal share of the remaining time, so
-/// that one dead address does not starve the next.
+/// that one dead address does not starve the next. Also returns the duration of the successful TCP handshake.
 async fn connect_tcp(
     to: &HostPort,
     deadline: Instant,
     own: &SelfConnectionGuard,
     buffer_bytes: Option<u64>,
-) -> io::Result<TcpStream> {
+) -> io::Result<(TcpStream, Duration)> {
     if let Some(key) = own.key_of(to) {
         return Err(own_address_error(key));
     }
@@ -238,7 +253,8 @@ async fn connect_tcp(
         "the host name resolves to no address",
     );
     for (address, untried) in addresses.iter().zip((1..=addresses.len()).rev()) {
-        let share = time_per_attempt(deadline.saturating_duration_since(Instant::now()), untried);
+        let started = Instant::now();
+        let share = time_per_attempt(deadline.saturating_duration_since(started), untried);
         if let Some(key) = own.key_of_socket(*address) {
             last_error = own_address_error(key);
             continue;
@@ -247,7 +263,7 @@ async fn connect_tcp(
             Ok(Ok(tcp)) => {
                 tcp.set_nodelay(true)?;
                 keepalive::enable(&tcp);
-                return Ok(tcp);
+                return Ok((tcp, started.elapsed()));
             }
             Ok(Err(error)) => last_error = error,
             Err(_) => last_error = timed_out(),

@@ -23,6 +23,7 @@ mod certificate_files;
 mod compat;
 mod connector;
 mod deadline;
+mod distance;
 mod expiry;
 pub mod http;
 mod keepalive;

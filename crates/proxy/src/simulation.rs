@@ -18,6 +18,7 @@
 mod broker;
 mod checks;
 mod client;
+mod distance;
 mod generated;
 mod generator;
 mod history;

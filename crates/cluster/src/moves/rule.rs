@@ -39,24 +39,18 @@ pub(super) enum Verdict {
 #[derive(Debug, Default)]
 pub(super) struct Rebuilds {
     moved_at: Option<Instant>,
-    /// The ids that were replaced at that time or since.
-    replaced: Vec<String>,
+    /// The number of ids that were adopted at that time or since.
+    adopted_ids: usize,
     has_warned: bool,
 }
 
-/// Judges a response with the id `reported` while the replica serves the cluster `current`.
-pub(super) fn judge(
-    evidence: Evidence,
-    rebuilds: &mut Rebuilds,
-    current: &str,
-    reported: &str,
-    now: Instant,
-) -> Verdict {
+/// Judges a response with another id.
+pub(super) fn judge(evidence: Evidence, rebuilds: &mut Rebuilds, now: Instant) -> Verdict {
     let follows = evidence.bootstraps_client && !evidence.is_busy;
     if evidence.overrules_admin_listener {
         Verdict::Move
     } else if evidence.has_same_addresses && (evidence.is_from_known_broker || follows) {
-        rebuilds.follow(current, reported, now)
+        rebuilds.follow(now)
     } else if follows {
         Verdict::Move
     } else {
@@ -65,20 +59,18 @@ pub(super) fn judge(
 }
 
 impl Rebuilds {
-    fn follow(&mut self, current: &str, reported: &str, now: Instant) -> Verdict {
+    fn follow(&mut self, now: Instant) -> Verdict {
         let is_recent = |at: Instant| now.saturating_duration_since(at) < MIN_REBUILD_INTERVAL;
         if !self.moved_at.is_some_and(is_recent) {
             *self = Self {
                 moved_at: Some(now),
-                replaced: vec![current.to_owned()],
+                adopted_ids: 1,
                 has_warned: false,
             };
             return Verdict::Move;
         }
-        if self.replaced.len() < MAX_IDS_PER_INTERVAL
-            && self.replaced.iter().all(|id| id != reported)
-        {
-            self.replaced.push(current.to_owned());
+        if self.adopted_ids < MAX_IDS_PER_INTERVAL {
+            self.adopted_ids = self.adopted_ids.saturating_add(1);
             return Verdict::Rename;
         }
         if !std::mem::replace(&mut self.has_warned, true) {
@@ -116,33 +108,20 @@ mod tests {
                 is_busy,
                 ..Evidence::default()
             };
-            let verdict = judge(evidence, &mut Rebuilds::default(), "a", "b", Instant::now());
+            let verdict = judge(evidence, &mut Rebuilds::default(), Instant::now());
             assert_eq!(verdict, expected, "{evidence:?}");
         }
     }
 
     #[test]
-    fn alternating_ids_cause_one_move_a_minute() {
+    fn changing_ids_cause_one_move_and_three_renames_a_minute() {
+        use Verdict::{Move, Rename, Tolerate};
         let (mut rebuilds, start) = (Rebuilds::default(), Instant::now());
-        let mut after = |ms, current, reported| {
-            let now = start + Duration::from_millis(ms);
-            judge(REBUILT, &mut rebuilds, current, reported, now)
-        };
-        assert_eq!(after(0, "a", "b"), Verdict::Move);
-        assert_eq!(after(59_999, "b", "a"), Verdict::Tolerate);
-        assert_eq!(after(60_000, "b", "a"), Verdict::Move);
-        assert_eq!(after(60_001, "a", "b"), Verdict::Tolerate);
-    }
-
-    #[test]
-    fn ever_new_ids_empty_the_cache_only_a_few_times_a_minute() {
-        let (mut rebuilds, now) = (Rebuilds::default(), Instant::now());
-        let verdicts = [("a", "b"), ("b", "c"), ("c", "d"), ("d", "e"), ("e", "f")]
-            .map(|(current, reported)| judge(REBUILT, &mut rebuilds, current, reported, now));
-        let (moves, renames) = (Verdict::Move, Verdict::Rename);
+        let verdicts = [0, 1, 2, 3, 4, 59_999, 60_000]
+            .map(|ms| judge(REBUILT, &mut rebuilds, start + Duration::from_millis(ms)));
         assert_eq!(
             verdicts,
-            [moves, renames, renames, renames, Verdict::Tolerate]
+            [Move, Rename, Rename, Rename, Tolerate, Tolerate, Move]
         );
     }
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use arc_swap::ArcSwap;
 use sizegate_cluster::Cluster;
-use sizegate_config::{Config, OwnAddresses};
+use sizegate_config::{Config, OwnAddresses, SocketBuffer};
 use sizegate_net::{Acceptor, Connector, SelfConnectionGuard};
 use sizegate_policy::findings::Commands;
 use sizegate_policy::{Policy, StuckConsumerTracker};
@@ -64,6 +64,7 @@ pub fn build_with(
     let connector = Connector::new(&config.cluster)
         .map_err(|e| config_error(&e))?
         .with_socket_buffer(memory.socket_buffer_bytes)
+        .with_distance_warning(config.socket_buffer == SocketBuffer::Auto)
         .with_own(own);
     let acceptor = Acceptor::new(config.listener.tls.as_ref())
         .map_err(|e| config_error(&e))?

@@ -53,7 +53,12 @@ impl Network {
 
     /// Makes the proxy on the current thread open its sockets on this network.
     pub(super) fn install(self: &Arc<Self>) {
-        simulation::install(Arc::new(ProxyHost(Arc::clone(self))));
+        self.install_with(Path::LOCAL);
+    }
+
+    /// Like [`Network::install`], with this path from the proxy to the brokers.
+    pub(super) fn install_with(self: &Arc<Self>, path: Path) {
+        simulation::install(Arc::new(ProxyHost(Arc::clone(self), path)));
     }
 
     pub(super) fn listen(&self, address: SocketAddr, host: Host) -> Listener {
@@ -147,8 +152,8 @@ impl simulation::Listener for Listener {
     }
 }
 
-/// The network as the proxy sees it.
-struct ProxyHost(Arc<Network>);
+/// The network as the proxy sees it, and the path of the connections that it opens.
+struct ProxyHost(Arc<Network>, Path);
 
 impl simulation::Network for ProxyHost {
     fn listen(
@@ -164,11 +169,9 @@ impl simulation::Network for ProxyHost {
         address: SocketAddr,
         limits: Option<BufferLimits>,
     ) -> BoxFuture<'static, io::Result<Box<dyn Socket>>> {
-        let network = Arc::clone(&self.0);
+        let (network, path) = (Arc::clone(&self.0), self.1);
         Box::pin(async move {
-            let endpoint = network
-                .connect(Host::proxy(limits), address, Path::LOCAL)
-                .await?;
+            let endpoint = network.connect(Host::proxy(limits), address, path).await?;
             Ok(Box::new(endpoint) as _)
         })
     }

@@ -1,9 +1,9 @@
 //! Tests brokers that change their addresses, and a broker that keeps answering with stale metadata.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use kafka_protocol::messages::{ApiKey, BrokerId};
@@ -13,8 +13,8 @@ use sizegate_test_support::scripted::{Broker, Cluster, Request, Step, produce_re
 use sizegate_test_support::{Connection, Part, Record, Sizegate, batch, eventually};
 use tokio_util::sync::CancellationToken;
 
-use super::RARELY;
 use super::site::{Site, TOPICS, cluster_at, connect, proxy};
+use super::{OFTEN, RARELY};
 use crate::availability::HANG_TIMEOUT;
 
 const NOT_LEADER_OR_FOLLOWER: i16 = 6;
@@ -77,6 +77,40 @@ fn a_session_to_a_brokers_old_address_closes_if_nothing_answers_there() {
     let old = slow_broker(&CancellationToken::new());
     let (_sizegate, mut client) = swap_during_a_request(&old, &Broker::healthy(&TOPICS));
     assert!(client.is_closed_within(HANG_TIMEOUT));
+}
+
+#[test]
+fn nothing_closes_if_the_cluster_tells_each_client_another_host_of_the_same_broker() {
+    let hosts = Arc::new(OnceLock::<[SocketAddr; 4]>::new());
+    let brokers = [0; 4].map(|_| {
+        let hosts = Arc::clone(&hosts);
+        let script = move |request: &Request, cluster: &Cluster| {
+            let id = request.body.windows(6).find(|id| id.starts_with(b"host-"));
+            let host = hosts.get()?[id.map_or(0, |id| usize::from(id[5] - b'0'))];
+            (request.api_key == ApiKey::Metadata as i16).then(|| {
+                let mut metadata = cluster.metadata(&request.decode());
+                metadata.brokers[0].port = host.port().into();
+                vec![Step::Send(request.response(&metadata))]
+            })
+        };
+        Broker::start_with_control_script(&TOPICS, script.clone(), script)
+    });
+    hosts.get_or_init(|| brokers.each_ref().map(|broker| broker.cluster.address));
+    let sizegate = proxy(&brokers[0].bootstrap(), OFTEN);
+    let mut clients = Vec::new();
+    for choice in [1, 2, 3].repeat(4) {
+        let mut client = Connection::open(sizegate.node(1));
+        client.client_id = Some(format!("host-{choice}"));
+        assert!(cluster_at(&mut client).is_some(), "{}", sizegate.log());
+        clients.push(client);
+    }
+    // This is time for several refreshes, and for a drain to end.
+    assert!(!clients[0].is_closed_within(Duration::from_secs(5)));
+    assert!(
+        clients
+            .iter_mut()
+            .all(|client| cluster_at(client).is_some())
+    );
 }
 
 /// Starts a broker that follows the controller until the flag is set. From then on it names itself, broker 3, as the leader of

@@ -48,6 +48,18 @@ fn a_busy_replica_follows_a_cluster_that_is_rebuilt_at_the_same_addresses_at_onc
 }
 
 #[test]
+fn tickets_name_a_cluster_that_returns_to_its_id_right_after_a_start_with_an_empty_volume() {
+    let (a, _b, _name, sizegate) = start(RARELY);
+    drop(connect(&sizegate));
+    for id in ["empty", "a"] {
+        a.broker.update(|cluster| cluster.id = Some(id.into()));
+        assert_eq!(bootstrap(sizegate.bootstrap()), id);
+    }
+    produce(&mut connect(&sizegate), &a);
+    a.assert_has_rounds(1);
+}
+
+#[test]
 fn a_rebuilt_cluster_is_followed_at_once_without_a_login() {
     let (a, _b, _name, sizegate, mut old) = start_without_login();
     a.broker.update(|cluster| cluster.id = Some("new".into()));

@@ -1,0 +1,40 @@
+//! Warns once if the brokers are so far away that a bounded receive buffer limits each consumer's rate.
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+/// The number of TCP connects that are timed. The fastest counts, because a busy machine or a lost packet delays single ones.
+const SAMPLES: usize = 3;
+/// The round trip from which the warning is given. Availability zones of one region are about 2 ms apart.
+const MIN_ROUND_TRIP: Duration = Duration::from_millis(10);
+/// The part of a receive buffer that one round trip carries, as measured in `benches/README.md`.
+const WINDOW_SHARE: f64 = 0.85;
+
+/// The durations of a connector's first TCP connects, each of which takes one round trip.
+#[derive(Debug, Default)]
+pub(crate) struct DistanceCheck(Mutex<Vec<Duration>>);
+
+impl DistanceCheck {
+    /// Records a successful connect of a socket whose receive buffer has `buffer_bytes`.
+    pub(crate) fn record(&self, duration: Duration, buffer_bytes: u64) {
+        let mut samples = self.0.lock();
+        if samples.len() == SAMPLES {
+            return;
+        }
+        samples.push(duration);
+        let round_trip = samples.iter().copied().fold(duration, Duration::min);
+        if samples.len() == SAMPLES && round_trip >= MIN_ROUND_TRIP {
+            let window_bytes =
+                f64::from(u32::try_from(buffer_bytes).unwrap_or(u32::MAX)) * WINDOW_SHARE;
+            tracing::warn!(
+                target: "sizegate::net::socket_buffers",
+                "a round trip to the brokers takes {} ms, so one consumer connection can reach only about {:.1} MB/s with the \
+                 socket buffers that the memory limit bounds; for more, set memory.socket_buffer (see \
+                 docs/performance.md#socket-buffers)",
+                round_trip.as_millis(),
+                window_bytes / round_trip.as_secs_f64() / 1e6
+            );
+        }
+    }
+}
