@@ -15,9 +15,10 @@ use sizegate_protocol::error_code::{CLUSTER_AUTHORIZATION_FAILED, TOPIC_AUTHORIZ
 
 use crate::call_error::CallError;
 use crate::handle::Cluster;
-use crate::health::connect_anonymously;
+use crate::link::Link;
 use crate::responses::METADATA_WITH_PERMISSIONS;
 use crate::timeouts::{OPEN_TIMEOUT, REQUEST_TIMEOUT};
+use crate::topology::Source;
 
 /// `ANY` in `ResourceType`, `PatternType`, `AclOperation` and `AclPermissionType`.
 const ANY: i8 = 1;
@@ -30,7 +31,8 @@ impl Cluster {
     /// Asks each bootstrap server for its cluster id, and any broker for its ACLs. Leaves out servers that do not
     /// answer, and ACLs that sizegate's principal may not describe. Works without [`Cluster::run`].
     pub async fn survey_access(&self) -> AccessFacts {
-        let servers = self.0.control_plane.bootstrap_servers.iter();
+        let servers = self.0.control_plane.bootstrap_servers(Source::ControlPlane);
+        let servers = servers.iter();
         let ids = servers.map(async |server| Some((server.clone(), self.id_at(server).await?)));
         let (ids, acls) = tokio::join!(join_all(ids), self.host_acls());
         AccessFacts {
@@ -86,8 +88,8 @@ impl Cluster {
     pub async fn client_connection_error(&self, connector: Connector) -> Option<String> {
         let control_plane = &self.0.control_plane;
         let connector = connector.with_own(Arc::clone(control_plane.connector.own()));
-        let answered = race(control_plane.client_candidates(), |to| {
-            connect_anonymously(&connector, to)
+        let answered = race(control_plane.candidates(Source::Session), |to| {
+            Link::open_anonymously(&connector, to)
         })
         .await;
         Some(CallError::combine(answered.err()?).to_string())
@@ -96,10 +98,15 @@ impl Cluster {
     /// Asks each bootstrap server of the clients' listener for its cluster id through `connector`, the one that
     /// sessions use, if the control plane uses another listener. Leaves out servers that require a login.
     pub async fn client_cluster_ids(&self, connector: &Connector) -> Vec<(HostPort, String)> {
-        let listener = self.0.control_plane.client_listener.iter();
-        let servers = listener.flat_map(|listener| &listener.bootstrap_servers);
+        let control_plane = &self.0.control_plane;
+        let servers = control_plane.bootstrap_servers(Source::Session);
+        let servers = servers
+            .iter()
+            .filter(|_| control_plane.topology.has_own_listener);
         let ids = servers.map(async |server| {
-            let mut link = connect_anonymously(connector, server.clone()).await.ok()?;
+            let mut link = Link::open_anonymously(connector, server.clone())
+                .await
+                .ok()?;
             let metadata = link.brokers(deadline_in(OPEN_TIMEOUT)).await.ok()?;
             Some((server.clone(), metadata.cluster_id()?.to_owned()))
         });

@@ -1,16 +1,16 @@
 //! Decides when a broker has left an address, so that its sessions to that address must close.
 //!
-//! A broker that has lost its controller keeps listing the others at their previous addresses. A return to the previous
-//! address therefore counts only once no list has contradicted it for [`SETTLE_TIME`]. Any other address counts at once.
-//! While the lists keep alternating, either may be the stale one, so neither counts.
+//! A new address counts at once. A return to the previous address counts only after every list has named it for [`SETTLE_TIME`],
+//! because a broker that has lost its controller keeps listing the others at their previous addresses. While the lists keep
+//! alternating between two addresses, either may be the stale one, so the broker has left neither.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
 use sizegate_config::HostPort;
 
-/// The time for which a return must stay uncontradicted. It exceeds the default interval between refreshes.
+/// How long every broker list must name a broker's previous address before sizegate accepts that the broker has returned to it.
+/// It exceeds the default interval between refreshes.
 const SETTLE_TIME: Duration = Duration::from_secs(45);
 /// The number of earlier addresses that are kept. Sessions close soon after their address is left.
 const MAX_LEFT_ADDRESSES: usize = 4;
@@ -19,7 +19,7 @@ const MAX_BROKERS: usize = 4096;
 
 /// The recent addresses at which clients' connections reach each broker.
 #[derive(Debug, Default)]
-pub(crate) struct AddressHistory(Mutex<BTreeMap<i32, Addresses>>);
+pub(crate) struct AddressHistory(BTreeMap<i32, Addresses>);
 
 #[derive(Debug)]
 struct Addresses {
@@ -31,9 +31,9 @@ struct Addresses {
     is_questioned: bool,
     /// The time since which all lists have named the previous address.
     returned_at: Option<Instant>,
-    /// Whether a return has been contradicted before.
+    /// Whether a list has named the settled address again after another had named the previous one.
     has_alternated: bool,
-    /// The time at which that happened again, until the lists have agreed for [`SETTLE_TIME`].
+    /// The last time at which the lists alternated again. It is cleared after they have agreed for [`SETTLE_TIME`].
     disputed_at: Option<Instant>,
 }
 
@@ -47,14 +47,14 @@ pub(crate) enum Listing {
     StillDoubtful,
     /// The broker is listed at its previous address again, so the list may be stale.
     Doubtful,
-    /// The broker's sessions to any other address must close.
+    /// The broker has left an address, so its sessions to that address must close.
     Changed,
 }
 
 impl AddressHistory {
     /// Records that a list names a broker at `address`.
-    pub(crate) fn record(&self, node_id: i32, address: &HostPort, now: Instant) -> Listing {
-        let mut brokers = self.0.lock();
+    pub(crate) fn record(&mut self, node_id: i32, address: &HostPort, now: Instant) -> Listing {
+        let brokers = &mut self.0;
         let Some(known) = brokers.get_mut(&node_id) else {
             if brokers.len() >= MAX_BROKERS {
                 brokers.clear();
@@ -76,7 +76,7 @@ impl AddressHistory {
             }
             Some(at) if now.saturating_duration_since(at) < SETTLE_TIME => Listing::StillDoubtful,
             Some(_) => {
-                // If the lists were stale after all, the newer address must count at once.
+                // There is no previous address now: if these lists were stale, the other address must count again at once.
                 known.settle(address);
                 Listing::Changed
             }
@@ -85,8 +85,8 @@ impl AddressHistory {
 
     /// Records that a client was told `address`, although only the control plane's lists count. A broker is questioned once for
     /// each of its addresses, because a cluster may tell every client another one.
-    pub(crate) fn question(&self, node_id: i32, address: &HostPort) -> Listing {
-        let mut brokers = self.0.lock();
+    pub(crate) fn question(&mut self, node_id: i32, address: &HostPort) -> Listing {
+        let brokers = &mut self.0;
         let is_new = |known: &&mut Addresses| {
             known.settled != *address && known.previous.as_ref() != Some(address)
         };
@@ -101,15 +101,14 @@ impl AddressHistory {
 
     /// Returns whether the broker is known to have left this address.
     pub(crate) fn has_left(&self, node_id: i32, address: &HostPort) -> bool {
-        let brokers = self.0.lock();
-        let known = brokers.get(&node_id);
+        let known = self.0.get(&node_id);
         known.is_some_and(|known| {
             known.returned_at.or(known.disputed_at).is_none() && known.left.contains(address)
         })
     }
 
-    pub(crate) fn clear(&self) {
-        self.0.lock().clear();
+    pub(crate) fn clear(&mut self) {
+        self.0.clear();
     }
 }
 
@@ -165,7 +164,7 @@ mod tests {
 
     /// Records broker 1 at each port after that many milliseconds. Returns the ports 1 and 2 that it has left by then.
     fn left_after(lists: &[(u64, u16)]) -> Vec<u16> {
-        let (history, start) = (AddressHistory::default(), Instant::now());
+        let (mut history, start) = (AddressHistory::default(), Instant::now());
         for (ms, port) in lists {
             history.record(1, &at(*port), start + Duration::from_millis(*ms));
         }

@@ -11,10 +11,10 @@ use kafka_protocol::protocol::StrBytes;
 use sizegate_net::deadline_in;
 
 use crate::call_error::CallError;
+use crate::describe::RESOURCE_TOPIC;
 use crate::describe::TOPICS_PER_REQUEST;
 use crate::handle::Cluster;
 use crate::responses::{AUTHORIZATION_ERRORS, failure_name};
-use crate::survey::RESOURCE_TOPIC;
 use crate::timeouts::{OPEN_TIMEOUT, REQUEST_TIMEOUT};
 
 /// `AlterConfigOp.OpType.SET`

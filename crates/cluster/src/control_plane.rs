@@ -1,89 +1,74 @@
 //! The state that the control plane's tasks share: the metadata cache, the status, and the means to reach a broker.
 
-use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, RandomState};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwapOption;
+use parking_lot::{MappedMutexGuard, MutexGuard};
 use sizegate_config::{Config, HostPort, Sasl};
 use sizegate_net::{Connector, deadline_in, race};
 use tokio::sync::Notify;
 
-use crate::address_history::AddressHistory;
 use crate::anonymous::AnonymousBroker;
 use crate::call_error::CallError;
-use crate::client_listener::ClientListener;
 use crate::degradation::DegradationCause;
+use crate::events::{SharedTopology, report_of};
 use crate::health_state::Health;
 use crate::identity::ClusterIdentity;
 use crate::link::Link;
-use crate::live_brokers::LiveBrokers;
-use crate::moves::{Moves, Report, Source};
 use crate::ranking::Ranking;
 use crate::registry::{LookupKey, LookupStatus, Registry};
 use crate::rejections::Rejections;
 use crate::responses::Metadata;
 use crate::status::{OwnNode, StatusTracker, reached_a_broker};
+use crate::topology::{Event, Source};
 
 /// The timeout for resolving a name, and for re-testing an address that looped back.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The state shared by the control plane's tasks.
 pub(crate) struct ControlPlane {
+    pub(crate) topology: SharedTopology,
+    pub(crate) identity: Arc<ClusterIdentity>,
     pub(crate) registry: Registry,
     pub(crate) status: StatusTracker,
+    pub(crate) health: Health,
     pub(crate) connector: Connector,
-    /// The bootstrap servers of the control plane's own connections.
-    pub(crate) bootstrap_servers: Vec<HostPort>,
-    /// The clients' listener, unless the control plane uses the same one.
-    pub(crate) client_listener: Option<ClientListener>,
-    pub(crate) live_brokers: LiveBrokers,
     pub(crate) sasl: Arc<ArcSwapOption<Sasl>>,
     pub(crate) refresh_interval: Duration,
-    pub(crate) ranking: Ranking,
-    pub(crate) identity: Arc<ClusterIdentity>,
-    pub(crate) moves: Moves,
-    pub(crate) address_history: AddressHistory,
     /// Starts the next refresh early, on a new connection.
     pub(crate) refresh_now: Notify,
-    pub(crate) health: Health,
     /// Whether the control plane uses the same listener and TLS settings as the sessions.
     connects_like_clients: bool,
+    /// Whether the last client that received metadata did so without a login.
+    pub(crate) are_clients_anonymous: AtomicBool,
     pub(crate) anonymous_broker: AnonymousBroker,
     pub(crate) rejections: Arc<Rejections>,
-    seed: u64,
 }
 
 impl ControlPlane {
     pub(crate) fn new(config: &Config, connector: Connector) -> Self {
-        let own = config.control_plane();
-        let has_own_listener = !config.control_plane_servers.is_empty();
-        let client_servers = &config.cluster.bootstrap_servers;
+        let topology = SharedTopology::new(config);
         Self {
+            connects_like_clients: !topology.has_own_listener
+                && config.control_plane_tls.is_none()
+                && config.control_plane().tls == config.cluster.tls,
+            topology,
+            identity: Arc::default(),
             registry: Registry::default(),
             status: StatusTracker::new(config),
+            health: Health::default(),
             connector,
-            bootstrap_servers: own.bootstrap_servers,
-            client_listener: has_own_listener.then(|| ClientListener::new(client_servers.clone())),
-            live_brokers: LiveBrokers::default(),
             sasl: Arc::new(ArcSwapOption::from_pointee(
                 config.cluster.admin_sasl.clone(),
             )),
             refresh_interval: config.cluster.refresh_interval,
-            ranking: Ranking::default(),
-            identity: Arc::default(),
-            moves: Moves::default(),
-            address_history: AddressHistory::default(),
             refresh_now: Notify::new(),
-            health: Health::default(),
-            connects_like_clients: !has_own_listener
-                && config.control_plane_tls.is_none()
-                && own.tls == config.cluster.tls,
+            are_clients_anonymous: AtomicBool::new(false),
             anonymous_broker: AnonymousBroker::default(),
             rejections: Arc::default(),
-            seed: random_seed(),
         }
     }
 
@@ -120,66 +105,25 @@ impl ControlPlane {
             .with_generation(generation))
     }
 
-    /// Returns the bootstrap servers and the known brokers' addresses for connections of this kind.
-    pub(crate) fn addresses(&self, source: Source) -> (&[HostPort], Vec<HostPort>) {
-        let (servers, mut known) = match (source, &self.client_listener) {
-            (Source::Session, Some(listener)) => {
-                (&listener.bootstrap_servers, listener.addresses())
-            }
-            _ => (&self.bootstrap_servers, self.registry.addresses()),
-        };
-        self.shuffle(&mut known);
-        (servers, known)
+    /// Returns the bootstrap servers for connections of this kind.
+    pub(crate) fn bootstrap_servers(&self, source: Source) -> Vec<HostPort> {
+        self.topology
+            .lock()
+            .listener(source)
+            .bootstrap_servers
+            .clone()
     }
 
-    /// Puts brokers into this replica's own order, so that the replicas do not all choose the same one.
-    pub(crate) fn shuffle(&self, brokers: &mut [HostPort]) {
-        let hasher = BuildHasherDefault::<DefaultHasher>::default();
-        brokers.sort_by_cached_key(|address| hasher.hash_one((self.seed, address)));
+    /// Lists where a connection of this kind may find a broker, best first.
+    pub(crate) fn candidates(&self, source: Source) -> Vec<HostPort> {
+        self.topology.lock().candidates(source)
     }
 
-    /// Lists where the control plane may find a broker: the last good addresses, the bootstrap servers in order, then the
-    /// known brokers. Demoted addresses come last.
-    pub(crate) fn candidates(&self) -> Vec<HostPort> {
-        let (bootstrap_servers, known) = self.addresses(Source::ControlPlane);
-        let all = [bootstrap_servers, &known].concat();
-        self.ranking.retain(&all);
-        self.ranking.order(&all, &[])
-    }
-
-    /// Lists where a client's connection may find a broker, best first. A busy replica prefers the known brokers, as
-    /// Kafka's clients do (KIP-899), and an idle one prefers the bootstrap servers.
-    pub(crate) fn client_candidates(&self) -> Vec<HostPort> {
-        let (bootstrap_servers, known) = self.addresses(Source::Session);
-        let ranking = self.client_ranking();
-        let candidates = if self.moves.is_busy() {
-            ranking.order(&known, bootstrap_servers)
-        } else {
-            ranking.order(bootstrap_servers, &known)
-        };
-        ranking.retain(&candidates);
-        candidates
-    }
-
-    /// Returns the ranking of [`ControlPlane::client_candidates`].
-    pub(crate) fn client_ranking(&self) -> &Ranking {
-        self.ranking_for(Source::Session)
-    }
-
-    /// Returns the ranking of the addresses for connections of this kind.
-    pub(crate) fn ranking_for(&self, source: Source) -> &Ranking {
-        match (source, &self.client_listener) {
-            (Source::Session, Some(listener)) => &listener.ranking,
-            _ => &self.ranking,
-        }
-    }
-
-    /// Returns the cached address at which clients' connections reach a broker.
-    pub(crate) fn client_address(&self, node_id: i32) -> Option<HostPort> {
-        match &self.client_listener {
-            Some(listener) => listener.address(node_id),
-            None => Some(self.registry.node(node_id)?.address.clone()),
-        }
+    /// Locks the ranking of the addresses for connections of this kind.
+    pub(crate) fn ranking(&self, source: Source) -> MappedMutexGuard<'_, Ranking> {
+        MutexGuard::map(self.topology.lock(), |topology| {
+            &mut topology.listener_mut(source).ranking
+        })
     }
 
     /// Returns the cause of a failed refresh, if it affects only the control plane and not the clients.
@@ -218,9 +162,10 @@ impl ControlPlane {
         F: Future<Output = Result<T, CallError>>,
     {
         let needs_login = &AtomicBool::new(false);
+        let bootstrap_servers = self.bootstrap_servers(Source::ControlPlane);
         let attempts = race(candidates.clone(), |to| {
             // A cluster that requires a login would otherwise count a failed one on every broker, every few seconds.
-            let is_skipped = needs_login.load(Relaxed) && !self.bootstrap_servers.contains(&to);
+            let is_skipped = needs_login.load(Relaxed) && !bootstrap_servers.contains(&to);
             let started = (!is_skipped).then(|| attempt(to.clone()));
             async move {
                 let found = started.ok_or(None)?.await.inspect_err(|error| {
@@ -231,10 +176,11 @@ impl ControlPlane {
         });
         match attempts.await {
             Ok((winner, found)) => {
+                let mut ranking = self.ranking(Source::ControlPlane);
                 for loser in candidates.iter().take_while(|to| **to != winner) {
-                    self.ranking.demote(loser);
+                    ranking.demote(loser);
                 }
-                self.ranking.confirm(&winner);
+                ranking.confirm(&winner);
                 Ok(found)
             }
             Err(errors) => Err(errors.into_iter().flatten().collect()),
@@ -244,7 +190,8 @@ impl ControlPlane {
     /// Opens a link to whichever of [`ControlPlane::candidates`] serves Metadata for this replica's cluster first. The
     /// error lists why each one failed.
     pub(crate) async fn open_any(&self, deadline: tokio::time::Instant) -> Result<Link, CallError> {
-        self.open_best(self.candidates(), deadline).await
+        self.open_best(self.candidates(Source::ControlPlane), deadline)
+            .await
     }
 
     /// Like [`ControlPlane::open_any`], with these candidates.
@@ -271,7 +218,8 @@ impl ControlPlane {
     ) -> Result<Link, CallError> {
         let mut link = self.open(&to, deadline).await?;
         let metadata = link.brokers(deadline).await?;
-        let generation = self.admit(&Report::of(&link, &metadata), || {})?;
+        let report = report_of(Source::ControlPlane, &link, &metadata);
+        let generation = self.handle(Event::Handshake(&report)).admission?;
         Ok(link.with_generation(generation))
     }
 
@@ -287,25 +235,10 @@ impl ControlPlane {
         }
     }
 
-    /// Records the cluster id and the live brokers, which every Metadata response lists. Call it before using the rest of
-    /// the response, and use nothing if it fails: the response then belongs to another cluster.
-    pub(crate) fn learn_nodes(&self, link: &Link, metadata: &Metadata) -> Result<(), CallError> {
-        let report = Report::of(link, metadata);
-        self.admit(&report, || self.learn_brokers(&report))
-            .map(drop)
-    }
-
-    /// Reacts to a broker that joined, left or changed its address.
-    pub(crate) fn brokers_changed(&self) {
-        self.status.nodes(&self.live_brokers.ids());
-        self.live_brokers.changed.send_replace(());
-        self.health.check_now.notify_one();
-    }
-
     /// Records that a broker served a new connection of the control plane. If the control plane has no listener and no
     /// credentials of its own, the broker would have served any client.
     pub(crate) fn served(&self, address: &HostPort, metadata: &Metadata) {
-        self.ranking.confirm(address);
+        self.ranking(Source::ControlPlane).confirm(address);
         if self.connects_like_clients && self.sasl.load().is_none() {
             self.anonymous_broker.record(address, metadata);
         }
@@ -368,13 +301,4 @@ impl ControlPlane {
             None => self.registry.negative_answer(node_id, key),
         }
     }
-}
-
-/// Returns a random number, except in a simulation, which must be reproducible.
-fn random_seed() -> u64 {
-    #[cfg(feature = "simulation")]
-    if sizegate_net::simulation::is_active() {
-        return 0;
-    }
-    RandomState::new().hash_one(())
 }

@@ -32,7 +32,8 @@ use crate::topic_configs::TopicConfigs;
 pub(crate) const TOPICS_PER_REQUEST: usize = 500;
 
 /// `ConfigResource.Type.TOPIC`
-const RESOURCE_TOPIC: i8 = 2;
+pub(crate) const RESOURCE_TOPIC: i8 = 2;
+pub(crate) const RESOURCE_BROKER: i8 = 4;
 
 /// `DescribeConfigsResponse.ConfigSource.TOPIC_CONFIG`
 const SOURCE_TOPIC: i8 = 1;
@@ -63,7 +64,7 @@ pub(crate) async fn describe(
     let sent_at = crate::clock::now();
     let request = DescribeConfigsRequest::default()
         .with_include_synonyms(true)
-        .with_resources(topics.iter().map(|topic| resource(topic)).collect());
+        .with_resources(topics.iter().map(|topic| limits_of(topic)).collect());
     let response = match link.call(&request, deadline).await {
         Err(CallError::Unsupported { .. }) => {
             return Ok(vec![DescribeOutcome::NotOffered; topics.len()]);
@@ -103,7 +104,7 @@ pub(crate) async fn describe(
     Ok(outcomes)
 }
 
-fn resource(topic: &Topic) -> DescribeConfigsResource {
+fn limits_of(topic: &Topic) -> DescribeConfigsResource {
     let keys = [
         MAX_MESSAGE_BYTES,
         SEGMENT_BYTES,
@@ -111,10 +112,7 @@ fn resource(topic: &Topic) -> DescribeConfigsResource {
         MAX_DECOMPRESSED_MESSAGE_BYTES,
         CLEANUP_POLICY,
     ];
-    DescribeConfigsResource::default()
-        .with_resource_type(RESOURCE_TOPIC)
-        .with_resource_name(StrBytes::from_string(topic.name.to_string()))
-        .with_configuration_keys(Some(keys.map(StrBytes::from_static_str).to_vec()))
+    resource(RESOURCE_TOPIC, &topic.name, &keys)
 }
 
 fn outcome(result: &DescribeConfigsResult) -> DescribeOutcome {
@@ -178,4 +176,13 @@ fn set(configs: &mut TopicConfigs, config: &str, value: Option<&str>, origin: Or
         }
         _ => {}
     }
+}
+
+/// Returns the part of a request that asks for these configs of one topic or broker.
+pub(crate) fn resource(kind: i8, name: &str, keys: &[&'static str]) -> DescribeConfigsResource {
+    let keys = keys.iter().map(|key| StrBytes::from_static_str(key));
+    DescribeConfigsResource::default()
+        .with_resource_type(kind)
+        .with_resource_name(StrBytes::from_string(name.to_owned()))
+        .with_configuration_keys(Some(keys.collect()))
 }

@@ -8,14 +8,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use kafka_protocol::messages::DescribeConfigsRequest;
 use sizegate_net::deadline_in;
 use sizegate_policy::findings::{BrokerFacts, Setting, SettingSource};
+use sizegate_protocol::vocabulary::SOCKET_REQUEST_MAX_BYTES;
 use tokio::time::sleep;
 
+use crate::call_error::CallError;
 use crate::clock;
 use crate::control_plane::ControlPlane;
+use crate::describe::{RESOURCE_BROKER, resource};
 use crate::handle::Cluster;
-use crate::survey;
 use crate::timeouts::LOOKUP_TIMEOUT;
 
 /// The interval between checks for brokers whose limit is due to be read.
@@ -55,7 +58,19 @@ async fn read(control_plane: &ControlPlane, node_id: i32) -> Option<u64> {
     let deadline = deadline_in(LOOKUP_TIMEOUT);
     let request = async {
         let mut link = control_plane.open(&node.address, deadline).await?;
-        survey::read_socket_limit(&mut link, node_id, deadline).await
+        let wanted = resource(
+            RESOURCE_BROKER,
+            &node_id.to_string(),
+            &[SOCKET_REQUEST_MAX_BYTES],
+        );
+        let request = DescribeConfigsRequest::default().with_resources(vec![wanted]);
+        let results = link.call(&request, deadline).await?.results;
+        let mut configs = results
+            .iter()
+            .filter(|result| result.error_code == 0)
+            .flat_map(|result| &result.configs);
+        let config = configs.find(|config| config.name.as_str() == SOCKET_REQUEST_MAX_BYTES);
+        Ok::<Option<u64>, CallError>(config.and_then(|config| config.value.as_ref()?.parse().ok()))
     };
     let Ok(bytes) = request.await else {
         if node.frame.is_due() {

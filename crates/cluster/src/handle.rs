@@ -16,12 +16,12 @@ use crate::clock;
 use crate::control_plane::ControlPlane;
 use crate::degradation::Degradation;
 use crate::lookup_queue::{QUEUE_CAPACITY, Query};
-use crate::moves::{Report, Source};
 use crate::node::Node;
 use crate::producer::{Producer, QueuedRecord};
-use crate::registry::TopicMetadata;
+use crate::responses::TopicMetadata;
 use crate::status::Status;
 use crate::topic::Topic;
+use crate::topology::{Event, Report, Source};
 
 /// The maximum number of topics that wait for their limits to be read again. Further ones are dropped until their next
 /// refusal.
@@ -111,7 +111,7 @@ impl Cluster {
     pub fn status(&self) -> Status {
         let control_plane = &self.0.control_plane;
         control_plane.status.status(
-            control_plane.live_brokers.ids().len(),
+            control_plane.topology.node_ids.load().len(),
             control_plane.registry.topics_count(),
             control_plane.connector.own().loops(),
         )
@@ -119,36 +119,41 @@ impl Cluster {
 
     /// Returns the cluster's current id, once a broker has reported it. Takes no lock.
     pub fn cluster_id(&self) -> Option<Arc<str>> {
-        self.0.control_plane.identity.current()
+        self.0.control_plane.identity.id()
     }
 
     /// Records an id that the known brokers have reported to a client. Sessions use
     /// [`ClusterSession::learn`](crate::ClusterSession::learn), which also knows the response's origin.
     pub fn learn_cluster_id(&self, id: &str) {
         let control_plane = &self.0.control_plane;
-        let (bootstrap_servers, known) = control_plane.addresses(Source::Session);
-        let address_of = |node_id| Some((node_id, self.node_address(node_id)?));
-        if let Some(server) = known.first().or(bootstrap_servers.first()) {
-            let report = Report {
+        let brokers = control_plane
+            .topology
+            .lock()
+            .listener(Source::Session)
+            .brokers();
+        let known = brokers.first().map(|(_, address)| address.clone());
+        if let Some(server) =
+            known.or_else(|| control_plane.bootstrap_servers(Source::Session).pop())
+        {
+            control_plane.handle(Event::Handshake(&Report {
                 source: Source::Session,
-                server: server.clone(),
+                server,
                 generation: control_plane.identity.generation(),
-                id: (!id.is_empty()).then(|| id.to_owned()),
-                brokers: Vec::from_iter(self.node_ids().into_iter().filter_map(address_of)),
-            };
-            let _ = control_plane.admit(&report, || {});
+                id: Some(id.to_owned()),
+                brokers,
+            }));
         }
     }
 
     /// Describes a bootstrap server that belongs to another cluster than the one that this replica stays with. Needs
     /// [`Cluster::watch_health`].
     pub fn bootstrap_disagreement(&self) -> Option<String> {
-        self.0.control_plane.moves.disagreement()
+        self.0.control_plane.topology.lock().disagreement()
     }
 
     /// Describes the last change of the cluster's id; `None` if it has not changed since the start.
     pub fn id_change(&self) -> Option<String> {
-        self.0.control_plane.identity.describe_change()
+        self.0.control_plane.topology.lock().describe_change()
     }
 
     /// Returns a cached broker.

@@ -12,12 +12,14 @@ use sizegate_net::{Connector, deadline_in, race};
 use tokio::time::{sleep, timeout};
 
 use crate::call_error::CallError;
+use crate::clock;
 use crate::control_plane::ControlPlane;
 use crate::handle::Cluster;
 use crate::health_state::HealthError;
 use crate::link::Link;
 use crate::responses::{METADATA_VERSIONS, METADATA_WITH_PERMISSIONS};
-use crate::{clock, moves};
+use crate::timeouts::CHECK_TIMEOUT;
+use crate::topology::Source;
 
 /// The interval between checks while a broker is usable.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -25,35 +27,26 @@ const INTERVAL: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The minimum interval between checks, however often one is requested.
 const MIN_INTERVAL: Duration = Duration::from_millis(200);
-/// The time that a broker has to accept a connection and answer. Clients allow 10 s
-/// (`socket.connection.setup.timeout.ms`).
-const CHECK_TIMEOUT: Duration = Duration::from_secs(8);
 /// The lifetime of a broker list that only responses to clients confirm. A replica that is not ready gets no clients,
 /// so it could never learn that such a list is obsolete.
 const BROKER_LIST_TTL: Duration = Duration::from_secs(60);
 
+/// Checks the brokers periodically. `connector` is the one that sessions use. Never returns.
+pub(crate) async fn run(control_plane: &ControlPlane, connector: &Connector) {
+    loop {
+        let result = check(control_plane, connector).await;
+        let interval = if result.is_ok() {
+            INTERVAL
+        } else {
+            RETRY_INTERVAL
+        };
+        record(control_plane, result);
+        sleep(MIN_INTERVAL).await;
+        let _ = timeout(interval, control_plane.health.check_now.notified()).await;
+    }
+}
+
 impl Cluster {
-    /// Checks the brokers and the bootstrap servers periodically. `connector` is the one that sessions use. Never returns.
-    pub async fn watch_health(&self, connector: &Connector) {
-        let bootstrap_servers = moves::watch::run(&self.0.control_plane, connector);
-        tokio::join!(self.watch_brokers(connector), bootstrap_servers);
-    }
-
-    async fn watch_brokers(&self, connector: &Connector) {
-        let control_plane = &self.0.control_plane;
-        loop {
-            let result = control_plane.check_health(connector).await;
-            let interval = if result.is_ok() {
-                INTERVAL
-            } else {
-                RETRY_INTERVAL
-            };
-            control_plane.record_health(result);
-            sleep(MIN_INTERVAL).await;
-            let _ = timeout(interval, control_plane.health.check_now.notified()).await;
-        }
-    }
-
     /// Returns why no broker is usable, or `None` if one is. Needs [`Cluster::watch_health`].
     pub fn health_error(&self) -> Option<HealthError> {
         let control_plane = &self.0.control_plane;
@@ -61,7 +54,7 @@ impl Cluster {
         let result = last.unwrap_or(Err(HealthError::Unchecked));
         // The brokers may have become known since the last check.
         result
-            .and_then(|()| control_plane.addressable_brokers())
+            .and_then(|()| addressable_brokers(control_plane))
             .err()
     }
 
@@ -69,7 +62,7 @@ impl Cluster {
     pub fn is_catching_up(&self) -> bool {
         let control_plane = &self.0.control_plane;
         // An outage of the clients' listener says nothing about another listener.
-        control_plane.client_listener.is_none()
+        !control_plane.topology.has_own_listener
             && !control_plane.status.is_reached()
             && control_plane.health.recovered_at.get() > control_plane.status.failed_at.get()
     }
@@ -86,13 +79,16 @@ impl Cluster {
 
     /// Lists the addresses for a bootstrap connection, best first.
     pub fn bootstrap_candidates(&self) -> Vec<HostPort> {
-        self.0.control_plane.client_candidates()
+        self.0.control_plane.candidates(Source::Session)
     }
 
     /// Records that this address answered a session's ApiVersions, so that the next session tries it first. An early
     /// health check tests whether it also serves Metadata.
     pub fn note_good_address(&self, address: &HostPort) {
-        self.0.control_plane.client_ranking().prefer(address);
+        self.0
+            .control_plane
+            .ranking(Source::Session)
+            .prefer(address);
         self.0.control_plane.health.check_now.notify_one();
     }
 
@@ -102,151 +98,171 @@ impl Cluster {
     }
 }
 
-/// Connects without a login, and checks that the server answers ApiVersions as a broker does.
-pub(crate) async fn connect_anonymously(
-    connector: &Connector,
-    to: HostPort,
-) -> Result<Link, CallError> {
-    let link = Link::open(connector, &to, None, deadline_in(CHECK_TIMEOUT)).await?;
-    link.require_metadata()
+async fn check(control_plane: &ControlPlane, connector: &Connector) -> Result<(), HealthError> {
+    let text = |errors| CallError::combine(errors).to_string();
+    // If the control plane has credentials or a listener of its own, the clients' listener is assumed to require a
+    // login.
+    let found = if control_plane.sasl.load().is_some() || control_plane.topology.has_own_listener {
+        find_before_login(control_plane, connector).await
+    } else {
+        find_anonymously(control_plane, connector).await
+    };
+    // Only a broker that is still being tested stays trusted.
+    control_plane
+        .anonymous_broker
+        .forget_if(|trusted| found.as_ref().ok() != Some(trusted));
+    let found = found.map_err(|errors| HealthError::Unreachable(text(errors)))?;
+    match addressable_brokers(control_plane)? {
+        Some(addresses) if !addresses.contains(&found) => {
+            let answered = race(addresses, |to| Link::open_anonymously(connector, to)).await;
+            answered
+                .map(drop)
+                .map_err(|errors| HealthError::NotAsAdvertised(text(errors)))
+        }
+        _ => Ok(()),
+    }
 }
 
-impl ControlPlane {
-    async fn check_health(&self, connector: &Connector) -> Result<(), HealthError> {
-        let text = |errors| CallError::combine(errors).to_string();
-        // If the control plane has credentials or a listener of its own, the clients' listener is assumed to require a
-        // login.
-        let found = if self.sasl.load().is_some() || self.client_listener.is_some() {
-            self.find_before_login(connector).await
-        } else {
-            self.find_anonymously(connector).await
+/// Finds a broker that answers ApiVersions. If it is not known to serve Metadata, the control plane logs in to rank
+/// the candidates.
+async fn find_before_login(
+    control_plane: &ControlPlane,
+    connector: &Connector,
+) -> Result<HostPort, Vec<CallError>> {
+    let link = race(control_plane.candidates(Source::Session), |to| {
+        Link::open_anonymously(connector, to)
+    })
+    .await?;
+    let found = link.peer().clone();
+    note_versions(control_plane, &link);
+    control_plane.ranking(Source::Session).prefer(&found);
+    if !control_plane.topology.has_own_listener
+        && control_plane.status.is_up()
+        && !control_plane
+            .ranking(Source::ControlPlane)
+            .is_confirmed(&found)
+    {
+        // The next refresh reports a failure.
+        let ranked = control_plane.open_best(
+            control_plane.candidates(Source::Session),
+            deadline_in(CHECK_TIMEOUT),
+        );
+        let _ = ranked.await;
+    }
+    Ok(found)
+}
+
+/// Finds a broker that serves Metadata without a login, or else one that answers ApiVersions. A request that
+/// is paused counts as a close, so it never keeps a broker trusted.
+async fn find_anonymously(
+    control_plane: &ControlPlane,
+    connector: &Connector,
+) -> Result<HostPort, Vec<CallError>> {
+    let request_metadata = async |to: HostPort| {
+        let deadline = deadline_in(CHECK_TIMEOUT);
+        let request = async {
+            let mut link = control_plane
+                .open_without_login(connector, &to, deadline)
+                .await?;
+            note_versions(control_plane, &link);
+            let metadata = link.brokers(deadline).await?;
+            control_plane
+                .learn_nodes(&link, &metadata)
+                .map(|()| metadata)
         };
-        // Only a broker that is still being tested stays trusted.
-        self.anonymous_broker
-            .forget_if(|trusted| found.as_ref().ok() != Some(trusted));
-        let found = found.map_err(|errors| HealthError::Unreachable(text(errors)))?;
-        match self.addressable_brokers()? {
-            Some(addresses) if !addresses.contains(&found) => {
-                let answered = race(addresses, |to| connect_anonymously(connector, to)).await;
-                answered
-                    .map(drop)
-                    .map_err(|errors| HealthError::NotAsAdvertised(text(errors)))
+        let metadata = request.await.inspect_err(|error| {
+            // A slow or unusual answer says nothing about logins.
+            if error.failed_at_metadata().is_none() {
+                control_plane
+                    .anonymous_broker
+                    .forget_if(|trusted| *trusted == to);
             }
-            _ => Ok(()),
+        })?;
+        Ok((to, metadata))
+    };
+    // A listener that requires a login logs each request as a failed one, so no further address is tried.
+    let candidates = if control_plane.status.is_degraded() {
+        control_plane.candidates(Source::ControlPlane)
+    } else {
+        control_plane.candidates(Source::Session)
+    };
+    let errors = match control_plane
+        .find_serving(candidates, request_metadata)
+        .await
+    {
+        Ok((found, metadata)) => {
+            control_plane.anonymous_broker.record(&found, &metadata);
+            return Ok(found);
         }
-    }
+        Err(errors) => errors,
+    };
+    // A server that closes the connection may still serve clients that log in. One that hangs serves no client.
+    let closed = errors.iter().find_map(CallError::closed_at_metadata);
+    let mut failed = errors.iter().filter_map(CallError::failed_at_metadata);
+    let Some(found) = closed.or_else(|| failed.next()).cloned() else {
+        return Err(errors);
+    };
+    control_plane
+        .ranking(Source::ControlPlane)
+        .fall_back_to(&found);
+    Ok(found)
+}
 
-    /// Finds a broker that answers ApiVersions. If it is not known to serve Metadata, the control plane logs in to rank
-    /// the candidates.
-    async fn find_before_login(&self, connector: &Connector) -> Result<HostPort, Vec<CallError>> {
-        let link = race(self.client_candidates(), |to| {
-            connect_anonymously(connector, to)
-        })
-        .await?;
-        let found = link.peer().clone();
-        self.note_versions(&link);
-        self.client_ranking().prefer(&found);
-        if self.client_listener.is_none()
-            && self.status.is_up()
-            && !self.ranking.is_confirmed(&found)
-        {
-            // The next refresh reports a failure.
-            let ranked = self.open_best(self.client_candidates(), deadline_in(CHECK_TIMEOUT));
-            let _ = ranked.await;
-        }
-        Ok(found)
-    }
+/// Records which requests sizegate may send on clients' connections.
+fn note_versions(control_plane: &ControlPlane, link: &Link) {
+    let (oldest, _) = METADATA_VERSIONS;
+    let offers = |version| link.supports(ApiKey::Metadata, version);
+    let hides_permissions = offers(oldest) && !offers(METADATA_WITH_PERMISSIONS);
+    control_plane
+        .health
+        .hides_permissions
+        .store(hides_permissions, Relaxed);
+}
 
-    /// Finds a broker that serves Metadata without a login, or else one that answers ApiVersions. A request that
-    /// is paused counts as a close, so it never keeps a broker trusted.
-    async fn find_anonymously(&self, connector: &Connector) -> Result<HostPort, Vec<CallError>> {
-        let request_metadata = async |to: HostPort| {
-            let deadline = deadline_in(CHECK_TIMEOUT);
-            let request = async {
-                let mut link = self.open_without_login(connector, &to, deadline).await?;
-                self.note_versions(&link);
-                let metadata = link.brokers(deadline).await?;
-                self.learn_nodes(&link, &metadata).map(|()| metadata)
-            };
-            let metadata = request.await.inspect_err(|error| {
-                // A slow or unusual answer says nothing about logins.
-                if error.failed_at_metadata().is_none() {
-                    self.anonymous_broker.forget_if(|trusted| *trusted == to);
-                }
-            })?;
-            Ok((to, metadata))
-        };
-        // A listener that requires a login logs each request as a failed one, so no further address is tried.
-        let candidates = if self.status.is_degraded() {
-            self.candidates()
-        } else {
-            self.client_candidates()
-        };
-        let errors = match self.find_serving(candidates, request_metadata).await {
-            Ok((found, metadata)) => {
-                self.anonymous_broker.record(&found, &metadata);
-                return Ok(found);
-            }
-            Err(errors) => errors,
-        };
-        // A server that closes the connection may still serve clients that log in. One that hangs serves no client.
-        let closed = errors.iter().find_map(CallError::closed_at_metadata);
-        let mut failed = errors.iter().filter_map(CallError::failed_at_metadata);
-        let Some(found) = closed.or_else(|| failed.next()).cloned() else {
-            return Err(errors);
-        };
-        self.ranking.fall_back_to(&found);
-        Ok(found)
+/// Returns the addresses of the brokers that clients can be sent to, or `None` if no current list is known.
+fn addressable_brokers(control_plane: &ControlPlane) -> Result<Option<Vec<HostPort>>, HealthError> {
+    let (named_at, node_ids, brokers) = {
+        let topology = control_plane.topology.lock();
+        (
+            topology.named_at(),
+            topology.node_ids().to_vec(),
+            topology.listener(Source::Session).brokers(),
+        )
+    };
+    let was_named = named_at.is_some_and(|at| clock::since(at) < BROKER_LIST_TTL);
+    if !(was_named || control_plane.status.is_up()) || node_ids.is_empty() {
+        return Ok(None);
     }
+    if !node_ids
+        .iter()
+        .any(|id| control_plane.status.has_address(*id))
+    {
+        return Err(HealthError::OutsideNodeIds(node_ids));
+    }
+    let is_addressable = |id: &i32| node_ids.contains(id) && control_plane.status.has_address(*id);
+    let addressable = brokers.into_iter().filter(|(id, _)| is_addressable(id));
+    let addresses = Vec::from_iter(addressable.map(|(_, address)| address));
+    // A refresh confirms the ids, but not the addresses of another listener.
+    let is_current = was_named || !control_plane.topology.has_own_listener;
+    Ok((is_current && !addresses.is_empty()).then_some(addresses))
+}
 
-    /// Records which requests sizegate may send on clients' connections.
-    fn note_versions(&self, link: &Link) {
-        let (oldest, _) = METADATA_VERSIONS;
-        let offers = |version| link.supports(ApiKey::Metadata, version);
-        let hides_permissions = offers(oldest) && !offers(METADATA_WITH_PERMISSIONS);
-        self.health
-            .hides_permissions
-            .store(hides_permissions, Relaxed);
+fn record(control_plane: &ControlPlane, result: Result<(), HealthError>) {
+    if result.is_ok() && matches!(*control_plane.health.lock(), Some(Err(_))) {
+        control_plane.health.recovered_at.set(clock::now());
     }
-
-    /// Returns the addresses of the brokers that clients can be sent to, or `None` if no current list is known.
-    fn addressable_brokers(&self) -> Result<Option<Vec<HostPort>>, HealthError> {
-        let named_at = self.health.broker_named_at.get();
-        let was_named = named_at.is_some_and(|at| clock::since(at) < BROKER_LIST_TTL);
-        let node_ids = self.live_brokers.ids();
-        if !(was_named || self.status.is_up()) || node_ids.is_empty() {
-            return Ok(None);
+    let before = control_plane.health.lock().replace(result.clone());
+    match (before, result) {
+        (Some(Err(_)), Ok(())) => {
+            tracing::info!(target: "sizegate::cluster::health", "a broker is usable again")
         }
-        if !node_ids.iter().any(|id| self.status.has_address(*id)) {
-            return Err(HealthError::OutsideNodeIds(node_ids));
+        (Some(Ok(())), Err(reason)) | (None, Err(reason @ HealthError::NotAsAdvertised(_))) => {
+            tracing::error!(target: "sizegate::cluster::health", "not ready: {reason}")
         }
-        let addressable = node_ids.iter().filter(|id| self.status.has_address(**id));
-        let mut addresses: Vec<HostPort> = addressable
-            .filter_map(|id| self.client_address(*id))
-            .collect();
-        self.shuffle(&mut addresses);
-        // A refresh confirms the ids, but not the addresses of another listener.
-        let is_current = was_named || self.client_listener.is_none();
-        Ok((is_current && !addresses.is_empty()).then_some(addresses))
+        // With credentials only a refresh can tell that the brokers have changed.
+        (_, Err(HealthError::OutsideNodeIds(_) | HealthError::NotAsAdvertised(_)))
+            if control_plane.status.is_older_than(INTERVAL) => {}
+        _ => return,
     }
-
-    fn record_health(&self, result: Result<(), HealthError>) {
-        if result.is_ok() && matches!(*self.health.lock(), Some(Err(_))) {
-            self.health.recovered_at.set(clock::now());
-        }
-        let before = self.health.lock().replace(result.clone());
-        match (before, result) {
-            (Some(Err(_)), Ok(())) => {
-                tracing::info!(target: "sizegate::cluster::health", "a broker is usable again")
-            }
-            (Some(Ok(())), Err(reason)) | (None, Err(reason @ HealthError::NotAsAdvertised(_))) => {
-                tracing::error!(target: "sizegate::cluster::health", "not ready: {reason}")
-            }
-            // With credentials only a refresh can tell that the brokers have changed.
-            (_, Err(HealthError::OutsideNodeIds(_) | HealthError::NotAsAdvertised(_)))
-                if self.status.is_older_than(INTERVAL) => {}
-            _ => return,
-        }
-        self.refresh_now.notify_one();
-    }
+    control_plane.refresh_now.notify_one();
 }

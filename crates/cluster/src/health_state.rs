@@ -12,8 +12,6 @@ use crate::atomic_instant::AtomicInstant;
 pub(crate) struct Health {
     /// `None` before the first check.
     last: Mutex<Option<Result<(), HealthError>>>,
-    /// The time at which a response to a client last named a broker.
-    pub(crate) broker_named_at: AtomicInstant,
     /// The time at which a check last passed after a failed one.
     pub(crate) recovered_at: AtomicInstant,
     /// Whether the last broker that was checked is too old to report a client's permissions.

@@ -10,15 +10,16 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::Request;
 use sizegate_config::{HostPort, Sasl, trim_secret};
-use sizegate_net::Connector;
+use sizegate_net::{Connector, deadline_in};
 use sizegate_protocol::wire::Malformed;
 use tokio::time::Instant;
 
 use crate::call_error::CallError;
 use crate::connection::{Connection, ResponseSize};
-use crate::identity::Generation;
+use crate::generation::Generation;
 use crate::rejections::Rejections;
 use crate::responses::{self, Metadata};
+use crate::timeouts::CHECK_TIMEOUT;
 use crate::{clock, sasl};
 
 /// The maximum size of a Metadata response. A million partitions take about 45 MB. It is read in place, not decoded.
@@ -63,6 +64,18 @@ impl Link {
             }
             opened => opened,
         }
+    }
+
+    /// Connects without a login, and checks that the server answers ApiVersions as a broker does. A KRaft controller does not offer
+    /// Metadata.
+    pub(crate) async fn open_anonymously(
+        connector: &Connector,
+        to: HostPort,
+    ) -> Result<Self, CallError> {
+        let link = Self::open(connector, &to, None, deadline_in(CHECK_TIMEOUT)).await?;
+        link.connection
+            .version(ApiKey::Metadata, responses::METADATA_VERSIONS)?;
+        Ok(link)
     }
 
     async fn open_once(
@@ -183,13 +196,6 @@ impl Link {
             .with_topics(Some(Vec::new()))
             .with_allow_auto_topic_creation(false);
         self.metadata(&request, deadline).await
-    }
-
-    /// Fails if the server does not offer Metadata. A KRaft controller does not.
-    pub(crate) fn require_metadata(self) -> Result<Self, CallError> {
-        self.connection
-            .version(ApiKey::Metadata, responses::METADATA_VERSIONS)?;
-        Ok(self)
     }
 
     /// Sends a Fetch request in exactly `version`, and reads the response in place with `parse`.

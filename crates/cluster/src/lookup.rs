@@ -240,7 +240,8 @@ impl Cluster {
         node_id: Option<i32>,
         max_age: Duration,
     ) -> Option<Arc<str>> {
-        if self.0.control_plane.identity.is_older_than(max_age) {
+        let confirmed_at = self.0.control_plane.topology.lock().confirmed_at();
+        if confirmed_at.is_none_or(|at| clock::since(at) > max_age) {
             let since = Some(since(max_age));
             let _ = self.find(LookupKey::Node(NO_NODE), node_id, since).await;
         }

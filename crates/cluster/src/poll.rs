@@ -22,6 +22,7 @@ use crate::link::Link;
 use crate::responses::METADATA_BY_ID;
 use crate::timeouts::REQUEST_TIMEOUT;
 use crate::topic::Topic;
+use crate::topology::Source;
 
 /// The first delay after a failed refresh, and the minimum interval between early refreshes.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(200);
@@ -55,7 +56,9 @@ pub(crate) async fn run(control_plane: Arc<ControlPlane>) {
                     control_plane.registry.remove_expired_client_topics(started);
                 }
                 if let Some(failed) = link.take() {
-                    control_plane.ranking.demote(failed.peer());
+                    control_plane
+                        .ranking(Source::ControlPlane)
+                        .demote(failed.peer());
                 }
                 control_plane.health.check_now.notify_one();
                 with_jitter(backoff.next_delay())

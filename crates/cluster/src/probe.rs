@@ -20,11 +20,11 @@ use sizegate_protocol::error_code::{
 use tokio::time::sleep;
 
 use crate::call_error::CallError;
+use crate::describe::RESOURCE_TOPIC;
 use crate::handle::Cluster;
 use crate::link::Link;
 use crate::lookup::{LimitsError, Lookup};
 use crate::responses::failure_name;
-use crate::survey::RESOURCE_TOPIC;
 use crate::timeouts::{OPEN_TIMEOUT, REQUEST_TIMEOUT};
 
 /// The maximum number of attempts while a new topic propagates: not every broker knows it yet, and its leader may not

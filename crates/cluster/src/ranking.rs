@@ -2,19 +2,14 @@
 
 use std::collections::HashSet;
 
-use parking_lot::Mutex;
 use sizegate_config::HostPort;
 
 /// The last position of the best alternative address. A client's connection tries only six candidates.
 const LAST_ALTERNATIVE_POSITION: usize = 5;
 
-/// The order in which addresses are tried.
+/// The results of earlier connections, which decide the order in which addresses are tried.
 #[derive(Debug, Default)]
-pub(crate) struct Ranking(Mutex<History>);
-
-/// The results of earlier connections to the addresses.
-#[derive(Debug, Default)]
-struct History {
+pub(crate) struct Ranking {
     /// Addresses that have answered and not failed since, the latest first.
     good: Vec<Good>,
     /// Addresses that failed and have not answered Metadata since, the oldest failure first.
@@ -32,13 +27,12 @@ impl Ranking {
     /// Returns `preferred` and then `alternatives`, without duplicates. In each of the two groups, the last good address
     /// comes first and demoted addresses come last.
     pub(crate) fn order(&self, preferred: &[HostPort], alternatives: &[HostPort]) -> Vec<HostPort> {
-        let history = self.0.lock();
         let mut seen = HashSet::new();
         let all = preferred.iter().chain(alternatives);
         let mut all: Vec<HostPort> = all.filter(|to| seen.insert(*to)).cloned().collect();
         all.sort_by_cached_key(|to| {
-            let good = history.good.iter().position(|good| good.address == *to);
-            let demoted = history.demoted.iter().position(|demoted| demoted == to);
+            let good = self.good.iter().position(|good| good.address == *to);
+            let demoted = self.demoted.iter().position(|demoted| demoted == to);
             (!preferred.contains(to), demoted, good.unwrap_or(usize::MAX))
         });
         if let Some(best) = all.iter().position(|to| !preferred.contains(to))
@@ -51,50 +45,46 @@ impl Ranking {
     }
 
     /// Forgets the addresses that are not in `all`.
-    pub(crate) fn retain(&self, all: &[HostPort]) {
-        let mut history = self.0.lock();
-        history.good.retain(|good| all.contains(&good.address));
-        history.demoted.retain(|to| all.contains(to));
+    pub(crate) fn retain(&mut self, all: &[HostPort]) {
+        self.good.retain(|good| all.contains(&good.address));
+        self.demoted.retain(|to| all.contains(to));
     }
 
     /// Makes an address that has answered Metadata the first of its group.
-    pub(crate) fn confirm(&self, address: &HostPort) {
-        self.0.lock().put_first(address, true);
+    pub(crate) fn confirm(&mut self, address: &HostPort) {
+        self.put_first(address, true);
     }
 
     /// Makes an address that has answered only ApiVersions the first of its group, unless it is demoted.
-    pub(crate) fn prefer(&self, address: &HostPort) {
-        let mut history = self.0.lock();
-        if !history.demoted.contains(address) {
-            let is_confirmed = history.is_confirmed(address);
-            history.put_first(address, is_confirmed);
+    pub(crate) fn prefer(&mut self, address: &HostPort) {
+        if !self.demoted.contains(address) {
+            let is_confirmed = self.is_confirmed(address);
+            self.put_first(address, is_confirmed);
         }
     }
 
     /// Makes an address the first of its group although it has answered only ApiVersions, because none did better.
-    pub(crate) fn fall_back_to(&self, address: &HostPort) {
-        self.0.lock().put_first(address, false);
+    pub(crate) fn fall_back_to(&mut self, address: &HostPort) {
+        self.put_first(address, false);
     }
 
     /// Ends the demotion of an address that has answered Metadata again.
-    pub(crate) fn restore(&self, address: &HostPort) {
-        self.0.lock().demoted.retain(|to| to != address);
+    pub(crate) fn restore(&mut self, address: &HostPort) {
+        self.demoted.retain(|to| to != address);
     }
 
     /// Makes an address the last of its group.
-    pub(crate) fn demote(&self, address: &HostPort) {
-        let mut history = self.0.lock();
-        history.remove(address);
-        history.demoted.push(address.clone());
+    pub(crate) fn demote(&mut self, address: &HostPort) {
+        self.remove(address);
+        self.demoted.push(address.clone());
     }
 
     /// Returns whether this is the last good address and has answered Metadata.
     pub(crate) fn is_confirmed(&self, address: &HostPort) -> bool {
-        self.0.lock().is_confirmed(address)
+        let last_good = self.good.first();
+        last_good.is_some_and(|good| good.is_confirmed && good.address == *address)
     }
-}
 
-impl History {
     fn remove(&mut self, address: &HostPort) {
         self.good.retain(|good| good.address != *address);
         self.demoted.retain(|to| to != address);
@@ -107,11 +97,6 @@ impl History {
             is_confirmed,
         };
         self.good.insert(0, good);
-    }
-
-    fn is_confirmed(&self, address: &HostPort) -> bool {
-        let last_good = self.good.first();
-        last_good.is_some_and(|good| good.is_confirmed && good.address == *address)
     }
 }
 
@@ -129,7 +114,7 @@ mod tests {
 
     #[test]
     fn earlier_results_order_each_group_but_not_the_groups() {
-        let ranking = Ranking::default();
+        let mut ranking = Ranking::default();
         ranking.demote(&at(&[1])[0]);
         ranking.confirm(&at(&[4])[0]);
         assert_eq!(ranking.order(&at(&[1, 2]), &at(&[3, 4])), at(&[2, 1, 4, 3]));

@@ -19,6 +19,7 @@ use uuid::Uuid;
 use crate::clock;
 use crate::limits::TopicLimit;
 use crate::node::Node;
+use crate::responses::TopicMetadata;
 use crate::topic::Topic;
 use crate::topic_configs::TopicConfigs;
 
@@ -132,16 +133,6 @@ impl PartialEq for ById {
 
 impl Eq for ByName {}
 impl Eq for ById {}
-
-/// A topic as a Metadata response describes it.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct TopicMetadata<'a> {
-    pub(crate) name: &'a str,
-    pub(crate) id: Uuid,
-    pub(crate) is_internal: bool,
-    /// The partition count, or `None` if the response does not give it.
-    pub(crate) partitions: Option<i32>,
-}
 
 impl Registry {
     pub(crate) fn topic(&self, name: &str) -> Option<Arc<Topic>> {
@@ -296,11 +287,6 @@ impl Registry {
             .cloned()
     }
 
-    pub(crate) fn addresses(&self) -> Vec<HostPort> {
-        let nodes = self.nodes.read();
-        nodes.values().map(|node| node.address.clone()).collect()
-    }
-
     pub(crate) fn node_ids(&self) -> Vec<i32> {
         self.nodes.read().keys().copied().collect()
     }
@@ -324,38 +310,25 @@ impl Registry {
         self.min_frame_limit.store(word, Relaxed);
     }
 
-    /// Records a broker's address. Returns whether it is new or changed.
-    pub(crate) fn learn_node(&self, node_id: i32, address: HostPort) -> bool {
-        let known = self.node(node_id);
-        if known.is_some_and(|node| node.address == address) {
-            return false;
-        }
-        let before = self
-            .nodes
-            .write()
-            .insert(node_id, Arc::new(Node::at(address)));
-        if let Some(before) = before {
-            before.retire();
-        }
-        true
-    }
-
-    /// Replaces the set of brokers. Returns whether anything changed.
-    pub(crate) fn learn_nodes(&self, all: Vec<(i32, HostPort)>) -> bool {
-        let before = self.node_ids();
-        self.nodes.write().retain(|id, node| {
-            let is_listed = all.iter().any(|(known, _)| known == id);
+    /// Replaces the set of brokers. A broker that keeps its address keeps the settings that were read from it.
+    pub(crate) fn learn_nodes(&self, all: Vec<(i32, HostPort)>) {
+        let mut nodes = self.nodes.write();
+        nodes.retain(|node_id, node| {
+            let is_listed = all
+                .iter()
+                .any(|(id, at)| id == node_id && *at == node.address);
             if !is_listed {
                 node.retire();
             }
             is_listed
         });
-        let mut has_changed = before.len() != self.nodes.read().len();
         for (node_id, address) in all {
-            has_changed |= self.learn_node(node_id, address);
+            nodes
+                .entry(node_id)
+                .or_insert_with(|| Arc::new(Node::at(address)));
         }
+        drop(nodes);
         self.update_min_frame_limit();
-        has_changed
     }
 
     /// Returns a topic's limits at a broker (`None` for the one that was read last), if they were read at or after

@@ -14,8 +14,6 @@ use sizegate_protocol::wire::probe::WriteAccess;
 use sizegate_protocol::wire::{Malformed, MalformedReason, Reader};
 use uuid::Uuid;
 
-use crate::registry::TopicMetadata;
-
 /// The errors that mean a missing permission. Others, such as `ClusterConfigNotAllowed`, are reported as they are.
 pub(crate) const AUTHORIZATION_ERRORS: [i16; 2] =
     [TOPIC_AUTHORIZATION_FAILED, CLUSTER_AUTHORIZATION_FAILED];
@@ -68,6 +66,16 @@ pub(crate) fn read_api_versions(body: &[u8], version: i16) -> Result<(i16, Versi
         versions.insert(key, range);
     }
     Ok((error_code, versions))
+}
+
+/// A topic as a Metadata response describes it.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct TopicMetadata<'a> {
+    pub(crate) name: &'a str,
+    pub(crate) id: Uuid,
+    pub(crate) is_internal: bool,
+    /// The partition count, or `None` if the response does not give it.
+    pub(crate) partitions: Option<i32>,
 }
 
 /// A Metadata response that has been validated, so that reading it again cannot fail.

@@ -23,14 +23,12 @@ use sizegate_policy::findings::{
 use sizegate_protocol::error_code::{
     TOPIC_AUTHORIZATION_FAILED, UNKNOWN_TOPIC_OR_PARTITION, UNSUPPORTED_VERSION,
 };
-use sizegate_protocol::vocabulary::SOCKET_REQUEST_MAX_BYTES;
 use tokio::task::JoinSet;
-use tokio::time::Instant;
 
 use self::settings::{BROKER, TOPIC};
 use crate::call_error::CallError;
 use crate::control_plane::ControlPlane;
-use crate::describe::TOPICS_PER_REQUEST;
+use crate::describe::{RESOURCE_BROKER, RESOURCE_TOPIC, TOPICS_PER_REQUEST, resource};
 use crate::handle::Cluster;
 use crate::link::Link;
 use crate::responses::{AUTHORIZATION_ERRORS, Metadata, NOT_OFFERED_ERRORS, failure_name};
@@ -38,8 +36,6 @@ use crate::timeouts::{OPEN_TIMEOUT, REQUEST_TIMEOUT};
 use crate::topic::Topic;
 
 /// `ConfigResource.Type`
-pub(crate) const RESOURCE_TOPIC: i8 = 2;
-const RESOURCE_BROKER: i8 = 4;
 
 /// The topics that a survey reads.
 #[derive(Debug, Clone, Copy)]
@@ -445,35 +441,6 @@ async fn describe_brokers(
             grant: Some(commands.allow(&["DescribeConfigs"], AclResource::Cluster)),
         });
     }
-}
-
-/// Reads a broker's `socket.request.max.bytes` from that broker. Returns `None` if it does not report the value.
-pub(crate) async fn read_socket_limit(
-    link: &mut Link,
-    node_id: i32,
-    deadline: Instant,
-) -> Result<Option<u64>, CallError> {
-    let keys = [SOCKET_REQUEST_MAX_BYTES];
-    let wanted = resource(RESOURCE_BROKER, &node_id.to_string(), &keys);
-    let request = DescribeConfigsRequest::default().with_resources(vec![wanted]);
-    let response = link.call(&request, deadline).await?;
-    let mut broker = BrokerFacts::default();
-    let read = response
-        .results
-        .iter()
-        .filter(|result| result.error_code == 0);
-    read.for_each(|result| BROKER.fill(&mut broker, &result.configs));
-    Ok(broker
-        .socket_request_max_bytes
-        .map(|setting| setting.value()))
-}
-
-fn resource(kind: i8, name: &str, keys: &[&'static str]) -> DescribeConfigsResource {
-    let keys = keys.iter().map(|key| StrBytes::from_static_str(key));
-    DescribeConfigsResource::default()
-        .with_resource_type(kind)
-        .with_resource_name(StrBytes::from_string(name.to_owned()))
-        .with_configuration_keys(Some(keys.collect()))
 }
 
 async fn describe(

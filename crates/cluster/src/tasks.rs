@@ -2,12 +2,22 @@
 
 use std::sync::Arc;
 
+use sizegate_net::Connector;
 use tokio_util::sync::CancellationToken;
 
 use crate::handle::Cluster;
-use crate::{frame_limit, lookup_queue, poll, producer};
+use crate::{bootstrap_probe, frame_limit, health, lookup_queue, poll, producer};
 
 impl Cluster {
+    /// Checks the brokers and the bootstrap servers periodically. `connector` is the one that sessions use. Never returns.
+    pub async fn watch_health(&self, connector: &Connector) {
+        let control_plane = &self.0.control_plane;
+        tokio::join!(
+            health::run(control_plane, connector),
+            bootstrap_probe::run(control_plane, connector)
+        );
+    }
+
     /// Polls the cluster and serves lookups until `shutdown`. Call it once; lookups wait until it runs.
     ///
     /// If Kafka is down, the failure is logged once and retried with backoff (0.2 to 5 s, with jitter). Decoding a

@@ -11,3 +11,7 @@ pub(crate) const OPEN_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The timeout of one request. Listing a million partitions takes seconds.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The time that a broker has to accept a connection and answer a health check. Clients allow 10 s
+/// (`socket.connection.setup.timeout.ms`).
+pub(crate) const CHECK_TIMEOUT: Duration = Duration::from_secs(8);

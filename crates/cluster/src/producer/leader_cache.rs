@@ -20,6 +20,7 @@ use crate::call_error::CallError;
 use crate::control_plane::ControlPlane;
 use crate::link::Link;
 use crate::responses::{Metadata, failure_name};
+use crate::topology::Source;
 
 /// The timeout of one Metadata lookup, including the connection.
 const METADATA_TIMEOUT: Duration = Duration::from_secs(10);
@@ -100,11 +101,14 @@ impl LeaderCache {
     /// Replaces the link with one to another known broker, if one answers. `last_leader` is the last choice.
     async fn change_broker(&self, link: &mut Option<Link>, last_leader: Option<&HostPort>) {
         let control_plane = &self.control_plane;
-        let known = control_plane.registry.addresses();
-        if known.len() < 2 {
+        let mut others = control_plane
+            .topology
+            .lock()
+            .listener(Source::ControlPlane)
+            .ranked_brokers();
+        if others.len() < 2 {
             return;
         }
-        let mut others = control_plane.ranking.order(&known, &[]);
         others.retain(|to| link.as_ref().is_none_or(|link| link.peer() != to));
         others.sort_by_key(|to| Some(to) == last_leader);
         let deadline = deadline_in(CHANGE_TIMEOUT);

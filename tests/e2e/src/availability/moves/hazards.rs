@@ -24,15 +24,19 @@ fn log_in(address: &str) -> Option<(Connection, String)> {
     Some((connection, id))
 }
 
+/// Waits for this many failed logins in all. After five at one address, the replica sends no further one there for five minutes.
+fn wait_for_failed_logins(site: &Site, count: usize) {
+    eventually(HANG_TIMEOUT, &format!("{count} failed logins"), || {
+        (site.failed_logins.load(SeqCst) >= count).then_some(())
+    });
+}
+
 /// Starts two clusters that require a login, and a replica that has none. Also returns a client of broker 1 in cluster `a`.
 fn start_without_login() -> (Site, Site, Name, Sizegate, Connection) {
     let (a, b) = (Site::start_with("a", true), Site::start_with("b", true));
     let name = Name::of(&a.broker.bootstrap());
     let sizegate = proxy(&name.bootstrap(), OFTEN);
-    // After five failed logins, the replica sends no further one for five minutes.
-    eventually(HANG_TIMEOUT, "five failed logins", || {
-        (a.failed_logins.load(SeqCst) >= 5).then_some(())
-    });
+    wait_for_failed_logins(&a, 5);
     assert_eq!(log_in(&sizegate.bootstrap()).unwrap().1, "a");
     let (client, _) = log_in(&sizegate.node(1)).unwrap();
     (a, b, name, sizegate, client)
@@ -70,6 +74,12 @@ fn a_rebuilt_cluster_is_followed_at_once_without_a_login() {
 #[test]
 fn without_a_login_a_busy_replica_stays_and_an_idle_one_follows_and_no_further_login_fails() {
     let (a, b, name, sizegate, mut client) = start_without_login();
+    // The broker's own address has five attempts too, which the replica makes if the name is slow or down. An outage of the name
+    // starts its count again.
+    name.remove();
+    wait_for_failed_logins(&a, 10);
+    name.point_at(&a.broker.bootstrap());
+    wait_for_failed_logins(&a, 15);
     let checks = || a.broker.control_requests(ApiKey::ApiVersions);
     let (failed_before, checks_before) = (a.failed_logins.load(SeqCst), checks());
     name.point_at(&b.broker.bootstrap());
