@@ -1,5 +1,21 @@
 //! The state that the control plane's tasks share: the metadata cache, the status, and the means to reach a broker.
 
+pub(crate) mod bootstrap_probe;
+pub(crate) mod brokers;
+pub(crate) mod cluster_session;
+pub(crate) mod credentials;
+pub(crate) mod degradation;
+pub(crate) mod describe;
+pub(crate) mod events;
+pub(crate) mod frame_limit;
+pub(crate) mod health;
+pub(crate) mod health_state;
+pub(crate) mod identity;
+pub(crate) mod lookup;
+pub(crate) mod lookup_queue;
+pub(crate) mod poll;
+pub(crate) mod status;
+
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
@@ -11,18 +27,18 @@ use sizegate_config::{Config, HostPort, Sasl};
 use sizegate_net::{Connector, deadline_in, race};
 use tokio::sync::Notify;
 
-use crate::anonymous::AnonymousBroker;
-use crate::call_error::CallError;
-use crate::degradation::DegradationCause;
-use crate::events::{SharedTopology, report_of};
-use crate::health_state::Health;
-use crate::identity::ClusterIdentity;
-use crate::link::Link;
-use crate::ranking::Ranking;
-use crate::registry::{LookupKey, LookupStatus, Registry};
-use crate::rejections::Rejections;
-use crate::responses::Metadata;
-use crate::status::{OwnNode, StatusTracker, reached_a_broker};
+use crate::cache::registry::{LookupKey, LookupStatus, Registry};
+use crate::client::anonymous::AnonymousBroker;
+use crate::client::call_error::CallError;
+use crate::client::link::Link;
+use crate::client::rejections::Rejections;
+use crate::client::responses::Metadata;
+use crate::control_plane::degradation::DegradationCause;
+use crate::control_plane::events::{SharedTopology, report_of};
+use crate::control_plane::health_state::Health;
+use crate::control_plane::identity::ClusterIdentity;
+use crate::control_plane::status::{OwnNode, StatusTracker, reached_a_broker};
+use crate::topology::ranking::Ranking;
 use crate::topology::{Event, Source};
 
 /// The timeout for resolving a name, and for re-testing an address that looped back.

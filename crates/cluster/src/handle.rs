@@ -12,15 +12,15 @@ use tokio::sync::mpsc;
 use uuid::Uuid;
 
 use crate::atomic_instant::start_clock;
+use crate::cache::node::Node;
+use crate::cache::topic::Topic;
+use crate::client::responses::TopicMetadata;
 use crate::clock;
 use crate::control_plane::ControlPlane;
-use crate::degradation::Degradation;
-use crate::lookup_queue::{QUEUE_CAPACITY, Query};
-use crate::node::Node;
+use crate::control_plane::degradation::Degradation;
+use crate::control_plane::lookup_queue::{QUEUE_CAPACITY, Query};
+use crate::control_plane::status::Status;
 use crate::producer::{Producer, QueuedRecord};
-use crate::responses::TopicMetadata;
-use crate::status::Status;
-use crate::topic::Topic;
 use crate::topology::{Event, Report, Source};
 
 /// The maximum number of topics that wait for their limits to be read again. Further ones are dropped until their next

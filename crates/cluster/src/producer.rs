@@ -27,8 +27,8 @@ pub(crate) use self::record::QueuedRecord;
 use self::record::{DELIVERY_TIMEOUT, Placement};
 pub use self::record::{NewRecord, RecordLocation, WriteError};
 use crate::control_plane::ControlPlane;
+use crate::control_plane::identity::ClusterIdentity;
 use crate::generation::Generation;
-use crate::identity::ClusterIdentity;
 
 /// A producer with its own buffer, so that one whose writes fail cannot use up another's space. Clones share the
 /// buffer.

@@ -40,12 +40,12 @@ pub use self::batch::StoredBatch;
 pub use self::error::ReadError;
 use self::response::{FETCH_VERSIONS, FetchedPartition};
 pub use self::scan::{ScannedBatch, TopicScan};
-use crate::call_error::CallError;
-use crate::connection::ResponseSize;
+use crate::client::call_error::CallError;
+use crate::client::connection::ResponseSize;
+use crate::client::link::Link;
+use crate::client::responses::failure_name;
 use crate::control_plane::ControlPlane;
 use crate::handle::Cluster;
-use crate::link::Link;
-use crate::responses::failure_name;
 use crate::timeouts::{OPEN_TIMEOUT, REQUEST_TIMEOUT};
 
 /// The default size of a fetch. A larger batch is returned whole, on its own.

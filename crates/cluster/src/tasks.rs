@@ -5,8 +5,9 @@ use std::sync::Arc;
 use sizegate_net::Connector;
 use tokio_util::sync::CancellationToken;
 
+use crate::control_plane::{bootstrap_probe, frame_limit, health, lookup_queue, poll};
 use crate::handle::Cluster;
-use crate::{bootstrap_probe, frame_limit, health, lookup_queue, poll, producer};
+use crate::producer;
 
 impl Cluster {
     /// Checks the brokers and the bootstrap servers periodically. `connector` is the one that sessions use. Never returns.

@@ -23,7 +23,7 @@ use self::setup::{
     address_of, config_for, config_with, put_topic, start_broker, start_scripted, start_serving,
     when,
 };
-use crate::link::Link;
+use crate::client::link::Link;
 use crate::{Cluster, LimitsError, Lookup, Origin};
 
 const NOW: Duration = Duration::ZERO;
@@ -217,7 +217,7 @@ async fn a_failed_topic_or_node_lookup_is_cached_until_the_negative_ttl_expires(
             assert_eq!(cluster.find_node(5).await, None);
         }
         let received = broker.control_requests(ApiKey::Metadata) - before;
-        let was_in_time = began.elapsed() < crate::registry::NEGATIVE_CACHE_TTL;
+        let was_in_time = began.elapsed() < crate::cache::registry::NEGATIVE_CACHE_TTL;
         assert!(
             received <= 3 || !was_in_time,
             "the broker received {received} Metadata requests"
@@ -231,7 +231,8 @@ async fn a_failed_topic_or_node_lookup_is_cached_until_the_negative_ttl_expires(
             .expect("at least one attempt should finish in time");
     }
     put_topic(&broker, "late", 8, None);
-    tokio::time::sleep(crate::registry::NEGATIVE_CACHE_TTL + Duration::from_millis(50)).await;
+    tokio::time::sleep(crate::cache::registry::NEGATIVE_CACHE_TTL + Duration::from_millis(50))
+        .await;
     assert!(matches!(cluster.find_topic("late").await, Lookup::Found(_)));
 }
 

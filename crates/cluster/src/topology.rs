@@ -6,8 +6,10 @@
 //!
 //! Invariant: nothing is learned from a response of another cluster, and no client receives one.
 
+mod address_history;
 mod brokers;
 mod listener;
+pub(crate) mod ranking;
 mod rule;
 mod session;
 #[cfg(test)]
@@ -22,8 +24,8 @@ use sizegate_config::HostPort;
 pub(crate) use self::listener::Listener;
 use self::rule::Rebuilds;
 pub(crate) use self::session::Session;
-use crate::address_history::AddressHistory;
 use crate::generation::Generation;
+use crate::topology::address_history::AddressHistory;
 
 /// The kind of connection that received a response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

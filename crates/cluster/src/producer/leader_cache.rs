@@ -16,10 +16,10 @@ use sizegate_protocol::error_code::{INVALID_TOPIC_EXCEPTION, TOPIC_AUTHORIZATION
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
 
-use crate::call_error::CallError;
+use crate::client::call_error::CallError;
+use crate::client::link::Link;
+use crate::client::responses::{Metadata, failure_name};
 use crate::control_plane::ControlPlane;
-use crate::link::Link;
-use crate::responses::{Metadata, failure_name};
 use crate::topology::Source;
 
 /// The timeout of one Metadata lookup, including the connection.

@@ -25,8 +25,8 @@ use tokio::time::{Instant, sleep};
 use super::encode::{ProducerIdentity, encode, with_identity};
 use super::leader_cache::{LeaderCache, LeaderError};
 use super::record::{QueuedRecord, RecordLocation, WriteError};
-use crate::link::Link;
-use crate::responses::failure_name;
+use crate::client::link::Link;
+use crate::client::responses::failure_name;
 
 /// The backoff between retries.
 pub(super) const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));

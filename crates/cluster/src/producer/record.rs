@@ -7,8 +7,8 @@ use bytes::Bytes;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
+use crate::control_plane::identity::ClusterIdentity;
 use crate::generation::Generation;
-use crate::identity::ClusterIdentity;
 
 /// The time for which a record is retried. A broker restart or a late topic creation takes seconds.
 pub(super) const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);

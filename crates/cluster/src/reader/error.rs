@@ -1,6 +1,6 @@
 //! The errors of a topic reader.
 
-use crate::call_error::CallError;
+use crate::client::call_error::CallError;
 
 /// The reason why stored records cannot be read.
 #[derive(Debug, thiserror::Error)]

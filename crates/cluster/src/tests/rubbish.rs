@@ -9,8 +9,8 @@ use sizegate_test_support::scripted::{Request, Step};
 
 use super::run;
 use super::setup::{cluster_with, config_for, put_topic, start_scripted, when};
-use crate::responses::Metadata;
-use crate::shape::check_shape;
+use crate::client::responses::Metadata;
+use crate::client::shape::check_shape;
 
 /// Runs the control plane against a broker that follows `script`, and returns the first error.
 async fn first_error(

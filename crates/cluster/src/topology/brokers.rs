@@ -8,7 +8,7 @@ use std::time::Instant;
 use sizegate_config::HostPort;
 
 use super::{Action, Moment, Report, Source, Topology};
-use crate::address_history::Listing;
+use crate::topology::address_history::Listing;
 
 impl Topology {
     /// Returns the ids of the live brokers in ascending order.

@@ -6,7 +6,7 @@ use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use sizegate_config::HostPort;
 
 use super::Report;
-use crate::ranking::Ranking;
+use crate::topology::ranking::Ranking;
 
 /// The addresses of one listener.
 #[derive(Debug, Default)]

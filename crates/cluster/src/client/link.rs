@@ -1,0 +1,272 @@
+//! An authenticated connection to a broker, which logs in again before its SASL session expires.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwapOption;
+use bytes::Bytes;
+use kafka_protocol::messages::{
+    ApiKey, FetchRequest, MetadataRequest, ProduceRequest, ProduceResponse,
+};
+use kafka_protocol::protocol::Request;
+use sizegate_config::{HostPort, Sasl, trim_secret};
+use sizegate_net::{Connector, deadline_in};
+use sizegate_protocol::wire::Malformed;
+use tokio::time::Instant;
+
+use crate::client::call_error::CallError;
+use crate::client::connection::{Connection, ResponseSize};
+use crate::client::rejections::Rejections;
+use crate::client::responses::{self, Metadata};
+use crate::client::sasl;
+use crate::clock;
+use crate::generation::Generation;
+use crate::timeouts::CHECK_TIMEOUT;
+
+/// The maximum size of a Metadata response. A million partitions take about 45 MB. It is read in place, not decoded.
+const MAX_METADATA_BYTES: u32 = 256 << 20;
+
+/// The fraction of a SASL session's lifetime after which the link re-authenticates. Java clients use 85 to 95 %.
+const REAUTHENTICATE_AFTER: f64 = 0.85;
+
+/// The minimum interval between logins with a token. Sessions shrink as a token that cannot be renewed nears its expiry,
+/// and Kafka refuses more than one re-authentication per second.
+const MIN_TOKEN_LOGIN_INTERVAL: Duration = Duration::from_secs(1);
+
+/// An authenticated connection to one broker, with one request in flight at a time.
+#[derive(Debug)]
+pub struct Link {
+    connector: Connector,
+    connection: Connection,
+    /// Whether the broker accepts the password without its byte order mark and line ends; see [`Link::open`].
+    trims_password: bool,
+    reauthenticate_at: Option<Instant>,
+    /// The record of closes at Metadata, if the control plane has opened this link without a login.
+    rejections: Option<Arc<Rejections>>,
+    /// The generation in which the control plane began to open this link.
+    pub(crate) generation: Generation,
+}
+
+impl Link {
+    /// Connects, negotiates versions and authenticates, all before `deadline`.
+    ///
+    /// A byte order mark or a trailing line end in the password is usually an accident, so the password is tried without
+    /// them first. It is tried as written next, because the account may have been created from the same file.
+    pub async fn open(
+        connector: &Connector,
+        to: &HostPort,
+        sasl: Option<&Sasl>,
+        deadline: Instant,
+    ) -> Result<Self, CallError> {
+        let is_padded = sasl.is_some_and(|sasl| trim_secret(&sasl.password) != sasl.password);
+        match Self::open_once(connector, to, sasl, true, deadline).await {
+            Err(CallError::Authentication { .. }) if is_padded => {
+                Self::open_once(connector, to, sasl, false, deadline).await
+            }
+            opened => opened,
+        }
+    }
+
+    /// Connects without a login, and checks that the server answers ApiVersions as a broker does. A KRaft controller does not offer
+    /// Metadata.
+    pub(crate) async fn open_anonymously(
+        connector: &Connector,
+        to: HostPort,
+    ) -> Result<Self, CallError> {
+        let link = Self::open(connector, &to, None, deadline_in(CHECK_TIMEOUT)).await?;
+        link.connection
+            .version(ApiKey::Metadata, responses::METADATA_VERSIONS)?;
+        Ok(link)
+    }
+
+    async fn open_once(
+        connector: &Connector,
+        to: &HostPort,
+        sasl: Option<&Sasl>,
+        trims_password: bool,
+        deadline: Instant,
+    ) -> Result<Self, CallError> {
+        let mut link = Self {
+            connector: connector.clone(),
+            connection: Connection::open(connector, to, sasl, deadline).await?,
+            trims_password,
+            reauthenticate_at: None,
+            rejections: None,
+            generation: Generation::default(),
+        };
+        link.authenticate(deadline).await?;
+        Ok(link)
+    }
+
+    /// Makes later logins on this connection use whatever `credentials` holds by then.
+    pub(crate) fn with_credentials(mut self, credentials: &Arc<ArcSwapOption<Sasl>>) -> Self {
+        self.connection.sasl = Arc::clone(credentials);
+        self
+    }
+
+    /// Records the results of Metadata requests in `rejections`, and sends none while the address is paused.
+    pub(crate) fn with_rejections(mut self, rejections: &Arc<Rejections>) -> Self {
+        self.rejections = Some(Arc::clone(rejections));
+        self
+    }
+
+    /// Records the generation in which the link was opened.
+    pub(crate) const fn with_generation(mut self, generation: Generation) -> Self {
+        self.generation = generation;
+        self
+    }
+
+    /// Returns the address that this link connected to.
+    pub const fn peer(&self) -> &HostPort {
+        &self.connection.peer
+    }
+
+    /// Returns the versions that the broker offers.
+    pub(crate) const fn versions(&self) -> &crate::client::responses::Versions {
+        self.connection.versions()
+    }
+
+    /// Returns whether the broker supports this version of an API.
+    pub(crate) fn supports(&self, api: ApiKey, version: i16) -> bool {
+        self.connection.supports(api, version)
+    }
+
+    /// Sends a request and waits for its response until `deadline`. The caller must check the error codes in the
+    /// response.
+    ///
+    /// Only APIs whose responses can be validated are supported: SaslHandshake, SaslAuthenticate, DescribeConfigs,
+    /// DescribeAcls, IncrementalAlterConfigs, ListOffsets, InitProducerId, Produce, CreateTopics and DeleteTopics.
+    pub async fn call<R: Request>(
+        &mut self,
+        request: &R,
+        deadline: Instant,
+    ) -> Result<R::Response, CallError> {
+        self.reauthenticate_when_due(deadline).await?;
+        self.connection.call_decoded(request, deadline).await
+    }
+
+    /// Sends a Produce request for one partition, with `records` in place of its empty ones. They are not copied.
+    pub(crate) async fn produce(
+        &mut self,
+        request: &ProduceRequest,
+        records: &[Bytes],
+        deadline: Instant,
+    ) -> Result<ProduceResponse, CallError> {
+        self.reauthenticate_when_due(deadline).await?;
+        self.connection
+            .call_with_records(request, records, deadline)
+            .await
+    }
+
+    /// Sends a Metadata request and validates the response, which is then read in place. While the address is paused,
+    /// this sends nothing and fails as the last request did.
+    pub(crate) async fn metadata(
+        &mut self,
+        request: &MetadataRequest,
+        deadline: Instant,
+    ) -> Result<Metadata, CallError> {
+        self.reauthenticate_when_due(deadline).await?;
+        let api = ApiKey::Metadata;
+        let version = self.connection.version(api, responses::METADATA_VERSIONS)?;
+        let (connection, rejections) = (&mut self.connection, self.rejections.as_deref());
+        if rejections.is_some_and(|known| known.is_paused(&connection.peer, clock::now())) {
+            return Err(connection.closed_at(api));
+        }
+        let size = ResponseSize::up_to(MAX_METADATA_BYTES);
+        let body = connection
+            .exchange(request, api, version, size, deadline)
+            .await;
+        match (rejections, &body) {
+            (Some(rejections), Ok(_)) => rejections.record_answer(&connection.peer),
+            (Some(rejections), Err(error)) if error.closed_at_metadata().is_some() => {
+                rejections.record_close(&connection.peer, clock::now());
+            }
+            _ => {}
+        }
+        let metadata = Metadata::check(body?, version)
+            .map_err(|what| self.connection.malformed(api, what, ""))?;
+        match responses::failure_name(metadata.error_code()) {
+            None => Ok(metadata),
+            Some(error) => Err(self.connection.refused(api, error)),
+        }
+    }
+
+    /// Sends a Metadata request without topics, which lists the brokers.
+    pub(crate) async fn brokers(&mut self, deadline: Instant) -> Result<Metadata, CallError> {
+        let request = MetadataRequest::default()
+            .with_topics(Some(Vec::new()))
+            .with_allow_auto_topic_creation(false);
+        self.metadata(&request, deadline).await
+    }
+
+    /// Sends a Fetch request in exactly `version`, and reads the response in place with `parse`.
+    pub(crate) async fn fetch<T>(
+        &mut self,
+        request: &FetchRequest,
+        version: i16,
+        size: ResponseSize,
+        parse: impl FnOnce(&Bytes) -> Result<T, Malformed>,
+        deadline: Instant,
+    ) -> Result<T, CallError> {
+        self.reauthenticate_when_due(deadline).await?;
+        let api = ApiKey::Fetch;
+        let connection = &mut self.connection;
+        let version = connection.version(api, (version, version))?;
+        let body = connection
+            .exchange(request, api, version, size, deadline)
+            .await?;
+        parse(&body).map_err(|what| connection.malformed(api, what, ""))
+    }
+
+    /// Returns whether the listener requires SASL. The link must not have logged in.
+    pub async fn requires_sasl(mut self, deadline: Instant) -> Result<bool, CallError> {
+        sasl::is_required(&mut self.connection, deadline).await
+    }
+
+    async fn reauthenticate_when_due(&mut self, deadline: Instant) -> Result<(), CallError> {
+        if self.reauthenticate_at.is_none_or(|at| at > Instant::now()) {
+            return Ok(());
+        }
+        let result = self.authenticate(deadline).await;
+        // A connection cannot change its principal, but a new token may have another subject.
+        if !matches!(result, Err(CallError::Authentication { .. })) {
+            return result;
+        }
+        let sasl = Arc::clone(&self.connection.sasl);
+        let (peer, credentials) = (self.connection.peer.clone(), sasl.load_full());
+        let link = Box::pin(Self::open(
+            &self.connector,
+            &peer,
+            credentials.as_deref(),
+            deadline,
+        ))
+        .await?;
+        *self = link
+            .with_credentials(&sasl)
+            .with_generation(self.generation);
+        Ok(())
+    }
+
+    /// Runs the SASL exchange, which is the same for re-authentication (KIP-368).
+    async fn authenticate(&mut self, deadline: Instant) -> Result<(), CallError> {
+        let Some(mut credentials) = self.connection.sasl.load().as_deref().cloned() else {
+            return Ok(());
+        };
+        if self.trims_password {
+            credentials.password = trim_secret(&credentials.password).to_owned();
+        }
+        let lifetime_ms = sasl::authenticate(&mut self.connection, &credentials, deadline).await?;
+        let min_interval = match credentials.bearer {
+            Some(_) => MIN_TOKEN_LOGIN_INTERVAL,
+            None => Duration::ZERO,
+        };
+        self.reauthenticate_at = match u64::try_from(lifetime_ms) {
+            Ok(lifetime_ms) if lifetime_ms > 0 => {
+                let interval = Duration::from_millis(lifetime_ms).mul_f64(REAUTHENTICATE_AFTER);
+                Instant::now().checked_add(interval.max(min_interval))
+            }
+            _ => None,
+        };
+        Ok(())
+    }
+}

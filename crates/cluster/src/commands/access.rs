@@ -1,0 +1,160 @@
+//! Collects the facts that `check --cluster` needs to tell whether clients reach the right brokers with the right
+//! permissions.
+
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
+use kafka_protocol::messages::{
+    ApiKey, DescribeAclsRequest, DescribeAclsResponse, MetadataRequest, TopicName,
+};
+use sizegate_config::HostPort;
+use sizegate_net::{Connector, deadline_in, race};
+use sizegate_policy::findings::access::{AccessFacts, HostAcl};
+use sizegate_protocol::error_code::{CLUSTER_AUTHORIZATION_FAILED, TOPIC_AUTHORIZATION_FAILED};
+
+use crate::client::call_error::CallError;
+use crate::client::link::Link;
+use crate::client::responses::METADATA_WITH_PERMISSIONS;
+use crate::handle::Cluster;
+use crate::timeouts::{OPEN_TIMEOUT, REQUEST_TIMEOUT};
+use crate::topology::Source;
+
+/// `ANY` in `ResourceType`, `PatternType`, `AclOperation` and `AclPermissionType`.
+const ANY: i8 = 1;
+/// `AclPermissionType.DENY`
+const DENY: i8 = 2;
+/// The host of an ACL that applies to every address.
+const EVERY_HOST: &str = "*";
+
+impl Cluster {
+    /// Asks each bootstrap server for its cluster id, and any broker for its ACLs. Leaves out servers that do not
+    /// answer, and ACLs that sizegate's principal may not describe. Works without [`Cluster::run`].
+    pub async fn survey_access(&self) -> AccessFacts {
+        let servers = self.0.control_plane.bootstrap_servers(Source::ControlPlane);
+        let servers = servers.iter();
+        let ids = servers.map(async |server| Some((server.clone(), self.id_at(server).await?)));
+        let (ids, acls) = tokio::join!(join_all(ids), self.host_acls());
+        AccessFacts {
+            cluster_ids: ids.into_iter().flatten().collect(),
+            host_acls: acls.unwrap_or_default(),
+            client_connection_error: None,
+            unwritable: Vec::new(),
+        }
+    }
+
+    /// Returns whether the broker refuses to list its ACLs to sizegate's principal.
+    pub async fn are_acls_hidden(&self) -> bool {
+        // The filter only keeps the response small.
+        let response = self.describe_acls(Some("sizegate")).await;
+        response.is_ok_and(|response| response.error_code == CLUSTER_AUTHORIZATION_FAILED)
+    }
+
+    /// Returns those of `topics` to which the broker says that sizegate's principal may not write.
+    ///
+    /// # Errors
+    /// No broker answered.
+    pub async fn unwritable(&self, topics: &[String]) -> Result<Vec<String>, CallError> {
+        let mut denied = Vec::new();
+        if topics.is_empty() {
+            return Ok(denied);
+        }
+        let mut link = self
+            .0
+            .control_plane
+            .open_any(deadline_in(OPEN_TIMEOUT))
+            .await?;
+        let named = |topic: &String| {
+            MetadataRequestTopic::default().with_name(Some(TopicName(topic.clone().into())))
+        };
+        let request = MetadataRequest::default()
+            .with_topics(Some(topics.iter().map(named).collect()))
+            .with_allow_auto_topic_creation(false)
+            .with_include_topic_authorized_operations(
+                link.supports(ApiKey::Metadata, METADATA_WITH_PERMISSIONS),
+            );
+        let metadata = link
+            .metadata(&request, deadline_in(REQUEST_TIMEOUT))
+            .await?;
+        metadata.for_each_topic(|entry| {
+            if entry.is_write_denied || entry.error_code == TOPIC_AUTHORIZATION_FAILED {
+                denied.extend(entry.name.map(str::to_owned));
+            }
+        });
+        Ok(denied)
+    }
+
+    /// Sends ApiVersions through `connector`, the one that sessions use. Returns the error if no broker answers.
+    pub async fn client_connection_error(&self, connector: Connector) -> Option<String> {
+        let control_plane = &self.0.control_plane;
+        let connector = connector.with_own(Arc::clone(control_plane.connector.own()));
+        let answered = race(control_plane.candidates(Source::Session), |to| {
+            Link::open_anonymously(&connector, to)
+        })
+        .await;
+        Some(CallError::combine(answered.err()?).to_string())
+    }
+
+    /// Asks each bootstrap server of the clients' listener for its cluster id through `connector`, the one that
+    /// sessions use, if the control plane uses another listener. Leaves out servers that require a login.
+    pub async fn client_cluster_ids(&self, connector: &Connector) -> Vec<(HostPort, String)> {
+        let control_plane = &self.0.control_plane;
+        let servers = control_plane.bootstrap_servers(Source::Session);
+        let servers = servers
+            .iter()
+            .filter(|_| control_plane.topology.has_own_listener);
+        let ids = servers.map(async |server| {
+            let mut link = Link::open_anonymously(connector, server.clone())
+                .await
+                .ok()?;
+            let metadata = link.brokers(deadline_in(OPEN_TIMEOUT)).await.ok()?;
+            Some((server.clone(), metadata.cluster_id()?.to_owned()))
+        });
+        join_all(ids).await.into_iter().flatten().collect()
+    }
+
+    async fn id_at(&self, server: &HostPort) -> Option<String> {
+        let deadline = deadline_in(OPEN_TIMEOUT);
+        let mut link = self.0.control_plane.open(server, deadline).await.ok()?;
+        let metadata = link.brokers(deadline).await.ok()?;
+        metadata.cluster_id().map(str::to_owned)
+    }
+
+    /// Requests the ACLs of the resources with this name, or of all resources.
+    async fn describe_acls(
+        &self,
+        resource: Option<&'static str>,
+    ) -> Result<DescribeAclsResponse, CallError> {
+        let mut link = self
+            .0
+            .control_plane
+            .open_any(deadline_in(OPEN_TIMEOUT))
+            .await?;
+        let request = DescribeAclsRequest::default()
+            .with_resource_type_filter(ANY)
+            .with_resource_name_filter(resource.map(Into::into))
+            .with_pattern_type_filter(ANY)
+            .with_principal_filter(None)
+            .with_host_filter(None)
+            .with_operation(ANY)
+            .with_permission_type(ANY);
+        link.call(&request, deadline_in(REQUEST_TIMEOUT)).await
+    }
+
+    /// Lists the ACLs that name a host. A broker without an authorizer, or one that denies the request, lists none.
+    async fn host_acls(&self) -> Result<Vec<HostAcl>, CallError> {
+        let response = self.describe_acls(None).await?;
+        let resources = response.resources.iter();
+        let acls = resources.flat_map(|resource| {
+            let by_host = resource.acls.iter();
+            let by_host = by_host.filter(|acl| acl.host.as_str() != EVERY_HOST);
+            by_host.map(|acl| HostAcl {
+                principal: acl.principal.to_string(),
+                host: acl.host.to_string(),
+                resource: resource.resource_name.to_string(),
+                denies: acl.permission_type == DENY,
+            })
+        });
+        Ok(acls.collect())
+    }
+}
