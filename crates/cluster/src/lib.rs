@@ -5,6 +5,17 @@
 //! stored batches ([`TopicReader`]), writes sizegate's own records ([`Producer`]), and sends the one-off requests of
 //! commands such as `check --cluster`, `align` and `probe`.
 //!
+//! | Folder | Job |
+//! |---|---|
+//! | `client` | Talk to one broker |
+//! | `topology` | Know the cluster's id and its brokers' addresses, without I/O |
+//! | `cache` | Hold the topics and their limits, without I/O |
+//! | `control_plane` | Keep those two current, and report the status |
+//! | `producer`, `reader`, `commands` | Serve the proxy and the commands |
+//!
+//! A folder imports only those in the rows above it. `handle`, `tasks` and `compat` may import every folder, and the last two
+//! rows add methods to `handle`'s [`Cluster`]. The other files at the root import no folder.
+//!
 //! Invariants: nothing in this crate refuses a client or delays it for longer than [`LOOKUP_TIMEOUT`], and every cached
 //! value carries the time at which its request was sent.
 

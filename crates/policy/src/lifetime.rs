@@ -151,7 +151,8 @@ impl RetentionChange<'_> {
             self.after.compacts() && !self.before.is_some_and(|before| before.compacts());
         if let Some(rule) = fallback_rule(policy, &change.name).filter(|_| starts_compacting) {
             let mut message = Message::default();
-            let problem = "it is a fallback topic of the claim check, and compaction would keep only one lost record for each key.";
+            let problem = "it is a fallback topic of the claim check, and compaction would keep only one lost record \
+                           for each key.";
             state_violation(&mut message, enforcement, change, problem);
             message.push(Role::Remedy, "Use cleanup.policy=delete.");
             let (rule, fields) = expiring.map_or((rule, String::new()), |(rule, kept)| {

@@ -67,8 +67,8 @@ impl Link {
         }
     }
 
-    /// Connects without a login, and checks that the server answers ApiVersions as a broker does. A KRaft controller does not offer
-    /// Metadata.
+    /// Connects without a login, and checks that the server answers ApiVersions as a broker does. A KRaft controller does not
+    /// offer Metadata.
     pub(crate) async fn open_anonymously(
         connector: &Connector,
         to: HostPort,

@@ -37,8 +37,6 @@ use crate::control_plane::describe::{
 use crate::handle::Cluster;
 use crate::timeouts::{OPEN_TIMEOUT, REQUEST_TIMEOUT};
 
-/// `ConfigResource.Type`
-
 /// The topics that a survey reads.
 #[derive(Debug, Clone, Copy)]
 pub enum TopicSelection<'a> {

@@ -31,7 +31,7 @@ use crate::client::responses::failure_name;
 /// The maximum number of topics in one request, which keeps the response under 1 MiB.
 pub(crate) const TOPICS_PER_REQUEST: usize = 500;
 
-/// `ConfigResource.Type.TOPIC`
+/// `ConfigResource.Type`
 pub(crate) const RESOURCE_TOPIC: i8 = 2;
 pub(crate) const RESOURCE_BROKER: i8 = 4;
 

@@ -1,7 +1,7 @@
 //! Decides which cluster the replica serves. [`Topology::judge`] is the whole rule.
 //!
-//! A busy replica stays with its cluster while a known broker answers for it, and any other replica follows the bootstrap servers.
-//! A missing id and a bootstrap server that does not answer are no evidence of a move.
+//! A busy replica stays with its cluster while a known broker answers for it, and any other replica follows the bootstrap
+//! servers. A missing id and a bootstrap server that does not answer are no evidence of a move.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -142,8 +142,8 @@ impl Topology {
         self.disagreement = note;
     }
 
-    /// Returns whether a report can cause a move. Once a client's connection has reported the cluster's id, reports from the admin
-    /// listener cannot.
+    /// Returns whether a report can cause a move. Once a client's connection has reported the cluster's id, reports from the
+    /// admin listener cannot.
     const fn can_decide(&self, report: &Report) -> bool {
         self.is_clients_listener(report.source) || !self.is_from_clients
     }
@@ -182,8 +182,8 @@ impl Topology {
         self.outcome.actions.push(Action::Adopt(id));
     }
 
-    /// Avoids the addresses that a rejected response shows to belong to another cluster, and asks for a probe if the replica might
-    /// have to move to that cluster.
+    /// Avoids the addresses that a rejected response shows to belong to another cluster, and asks for a probe if the replica
+    /// might have to move to that cluster.
     fn record_rejection(&mut self, report: &Report) {
         let listener = self.listener(report.source);
         let claimed = Vec::from_iter(report.addresses().filter(|at| listener.has_broker_at(at)));

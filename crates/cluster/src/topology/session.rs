@@ -79,8 +79,8 @@ impl Topology {
             && (!session.is_bootstrap || self.own.bootstraps_at_known_brokers())
     }
 
-    /// Returns whether a session must close because of a move. A session that is just starting may stay, because its connection may
-    /// already lead to the new cluster: such sessions often cause the move.
+    /// Returns whether a session must close because of a move. A session that is just starting may stay, because its connection
+    /// may already lead to the new cluster: such sessions often cause the move.
     pub(crate) fn is_obsolete(&self, session: &mut Session, now: Instant) -> bool {
         let is_starting =
             !session.is_admitted && now.saturating_duration_since(session.opened_at) < STARTUP_TIME;

@@ -1,5 +1,5 @@
-//! Drives the state machine with seeded random histories, as the tasks and the sessions would, and checks the documented rule after
-//! every event. `TOPOLOGY_SEEDS` sets the number of histories.
+//! Drives the state machine with seeded random histories, as the tasks and the sessions would, and checks the documented rule
+//! after every event. `TOPOLOGY_SEEDS` sets the number of histories.
 
 mod world;
 

@@ -62,8 +62,8 @@ impl<'a> RefusalBuilder<'a> {
         self
     }
 
-    /// Sets the topic's policy and its limits from the cluster: the topic's own, and the tightest of its family. Without them, the
-    /// violated limit is taken for the only one.
+    /// Sets the topic's policy and its limits from the cluster: the topic's own, and the tightest of its family. Without them,
+    /// the violated limit is taken for the only one.
     pub fn policy(
         mut self,
         policy: &'a TopicPolicy,

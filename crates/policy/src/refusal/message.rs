@@ -3,7 +3,8 @@
 //! Invariants:
 //!
 //! * A sentence of ours is whole or left out. Only users' text, which is a name or a rule's remedy, is shortened.
-//! * The violation, the other limits, the consequences and the tail always stay, even in the rare message that they make too long.
+//! * The violation, the other limits, the consequences and the tail always stay, even in the rare message that they make too
+//!   long.
 
 use super::{MAX_NAME_BYTES, MAX_TEXT_BYTES, MAX_TOPIC_NAME_BYTES, truncated};
 

@@ -150,7 +150,8 @@ fn protection(measured: &Measured, error_code: i16, client: &ClientInfo) -> Opti
     (!has_action).then_some(RefusalNote::Unprotected(action))
 }
 
-/// Returns the note for a producer that fails its later records after a refusal. sizegate never sees them, so it cannot count them.
+/// Returns the note for a producer that fails its later records after a refusal. sizegate never sees them, so it cannot count
+/// them.
 fn producer_stop(
     Measured { header, topic, .. }: &Measured,
     client: &ClientInfo,

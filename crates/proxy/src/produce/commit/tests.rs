@@ -106,8 +106,8 @@ fn refusal_of(values: &[(usize, usize)], client: &'static str, limits: &Value) -
 fn a_batch_above_two_totals_is_told_of_both_and_to_be_smaller() {
     let limits = json!({"batch_bytes": "64KiB", "uncompressed_bytes": "128KiB"});
     let text = refusal_of(&[(100, 2_000)], "unknown", &limits);
-    let expected = "It also exceeds uncompressed_bytes of \"r\" (131,072). The client fails the whole batch. Lower the producer's \
-                    batch size.";
+    let expected = "It also exceeds uncompressed_bytes of \"r\" (131,072). The client fails the whole batch. Lower the \
+                    producer's batch size.";
     assert!(text.contains(expected), "{text}");
     assert!(
         !text.contains("enable compression") && !text.contains("raise"),

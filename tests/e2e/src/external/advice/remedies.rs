@@ -503,8 +503,8 @@ fn following_a_refusals_remedy_gets_the_record_accepted() {
     assert_eq!(kafkajs("0:6000,0:6000"), 0);
 }
 
-/// Sends a record that exceeds the limits of a topic, of its dead-letter topic and of that topic's writer. Then follows the message:
-/// gives it to `explain`, and makes the changes in their order, each through sizegate.
+/// Sends a record that exceeds the limits of a topic, of its dead-letter topic and of that topic's writer. Then follows the
+/// message: gives it to `explain`, and makes the changes in their order, each through sizegate.
 #[test]
 fn following_a_refusal_in_a_default_family_gets_the_record_accepted() {
     let kafka = Kafka::shared(LATEST_KAFKA);

@@ -1,4 +1,5 @@
-//! Reads every shape that redeeming can give a partition with ten default clients and a stand-in for brod, all at once through one proxy.
+//! Reads every shape that redeeming can give a partition with ten default clients and a stand-in for brod, all at once through
+//! one proxy.
 
 mod log;
 
