@@ -82,6 +82,9 @@ def fill(port: int) -> None:
         admin.create_topics([NewTopic(backlog.topic, backlog.partitions, 1)])[backlog.topic].result()
         for number in range(backlog.values):
             producer.produce(backlog.topic, os.urandom(backlog.value_bytes), partition=number % backlog.partitions, on_delivery=check_delivery)
+            # A whole backlog exceeds the producer's queue of 1 GiB.
+            if number % 200 == 0:
+                flush(producer)
         flush(producer)
 
 

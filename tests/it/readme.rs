@@ -445,18 +445,20 @@ fn shown_output_may_differ_only_by_an_ellipsis_and_white_space() {
 #[test]
 fn the_readmes_ratios_follow_from_the_benchmarks_table() {
     let benchmarks = document("benches/README.md").text;
-    // The table of throughput is the first with these cases, and has four routes for each direction.
+    // The table of throughput is the first with these cases, and has five routes for each direction: direct, two HAProxies
+    // and two sizegates.
     let rows = benchmarks
         .lines()
         .filter(|line| line.contains(" | none | plaintext | "));
     let rates = rows.take(4).map(|row| {
-        let cells = row.split('|').skip(5).take(8);
+        let cells = row.split('|').skip(5).take(10);
         Vec::from_iter(cells.map(|cell| cell.trim().replace(',', "").parse::<f64>().unwrap()))
     });
     let rates = Vec::from_iter(rates);
-    for (direction, first) in [("Producing", 0), ("Consuming", 4)] {
-        let [direct, haproxy] = [first, first + 1].map(|control| {
-            let mut ratios = Vec::from_iter(rates.iter().map(|row| row[first + 2] / row[control]));
+    for (direction, first) in [("Producing", 0), ("Consuming", 5)] {
+        let [direct, haproxy] = [[0, 0], [1, 2]].map(|[one, other]| {
+            let ratio = |row: &Vec<f64>| row[first + 3] / row[first + one].max(row[first + other]);
+            let mut ratios = Vec::from_iter(rates.iter().map(ratio));
             ratios.sort_by(f64::total_cmp);
             format!(
                 "{:.2} ({:.2})",
