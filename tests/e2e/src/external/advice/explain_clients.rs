@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use sizegate_test_support::programs::repo;
 use sizegate_test_support::{
     Kafka, KafkaOptions, LATEST_KAFKA, Program, SharedResource, Sizegate, command, http, unique,
 };
@@ -582,13 +583,15 @@ fn explain_quotes_the_error_that_each_client_shows_when_the_broker_disconnects()
     // Use two sizes, because the client's error can depend on the size. The smaller request may fit into the socket
     // buffers. With the larger one, the client is still writing when the broker disconnects.
     let (size, long) = (SOCKET + 100_000, 20 * MIB);
-    let java = Program::java("SendSizes", LATEST_KAFKA)
-        .arg("values", size)
-        .arg("p.max.request.size", 8 * MIB)
-        // The client reports a different error if it times out before the broker disconnects. The timeouts are long
-        // because the first attempt can take seconds on a busy machine.
-        .arg("p.delivery.timeout.ms", 15_000)
-        .arg("p.request.timeout.ms", 5_000);
+    let java = || {
+        Program::java("SendSizes", LATEST_KAFKA)
+            .arg("values", size)
+            .arg("p.max.request.size", 8 * MIB)
+            // The client reports a different error if it times out before the broker disconnects. The timeouts are long
+            // because the first attempt can take seconds on a busy machine.
+            .arg("p.delivery.timeout.ms", 15_000)
+            .arg("p.request.timeout.ms", 5_000)
+    };
     let librdkafka = Program::python("produce.py")
         .arg("client", "confluent")
         .arg("values", size)
@@ -599,14 +602,7 @@ fn explain_quotes_the_error_that_each_client_shows_when_the_broker_disconnects()
             .arg("max", 2 * long)
     };
     let kafkajs = |size| Program::node("kafkajs.js").arg("sends", format!("0:{size}"));
-    for (client, size, program) in [
-        ("java", size, java),
-        ("librdkafka", size, librdkafka),
-        ("sarama", size, sarama(size)),
-        ("sarama", long, sarama(long)),
-        ("kafkajs", size, kafkajs(size)),
-        ("kafkajs", long, kafkajs(long)),
-    ] {
+    let explain = |client: &str, size: usize| {
         let value = format!("--value-bytes={size}");
         let client_of = format!("--client={client}");
         let arguments = [
@@ -619,12 +615,35 @@ fn explain_quotes_the_error_that_each_client_shows_when_the_broker_disconnects()
         ];
         let response = command::sizegate(&arguments, &yaml).json();
         assert_eq!(response["refused_by"], "broker", "{response:#}");
+        response
+    };
+    for (client, size, program) in [
+        ("java", size, java()),
+        // The disconnection then ends the last attempt, as it does if it coincides with the delivery timeout.
+        ("java", size, java().arg("p.retries", 1)),
+        ("librdkafka", size, librdkafka),
+        ("sarama", size, sarama(size)),
+        ("sarama", long, sarama(long)),
+        ("kafkajs", size, kafkajs(size)),
+        ("kafkajs", long, kafkajs(long)),
+    ] {
         let sent = program
             .arg("bootstrap", ground.kafka.bootstrap())
             .arg("topic", &topic)
             .run();
         let refused = sent.lines_where("ok", false);
-        shows(&response, refused[0], client);
+        shows(&explain(client, size), refused[0], client);
+    }
+    // The other clients are compared with their recorded errors.
+    for (client, version) in [
+        ("aiokafka", "0-14-0"),
+        ("kafka-python", "3-0-12"),
+        ("kafka-go", "0-4-51"),
+        ("platformatic", "2-12-1"),
+    ] {
+        let path = repo().join(format!("tests/data/errors/{client}-{version}.socket.txt"));
+        let recorded = json!({"text": std::fs::read_to_string(path).unwrap()});
+        shows(&explain(client, size), &recorded, client);
     }
 }
 
