@@ -1,8 +1,8 @@
 // Sends small records with a client's default settings and prints how many were delivered.
 //
-// client=franz|sarama|kafkago bootstrap= topic= records= bytes= [large=INDEX large_bytes=]
+// client=franz|sarama|kafkago bootstrap= topic= records= bytes= [large=INDEX large_bytes=] [together=true]
 //
-// Each value starts with its index in eight digits.
+// Each value starts with its index in eight digits. With together, franz-go sends nothing until it has batched every record.
 package main
 
 import (
@@ -14,6 +14,7 @@ import (
 	"os"
 	"strconv"
 	"strings"
+	"sync"
 
 	"github.com/IBM/sarama"
 	"github.com/segmentio/kafka-go"
@@ -32,6 +33,35 @@ func withFranz(bootstrap, topic string, values [][]byte) (failed int) {
 	}
 	for _, result := range client.ProduceSync(context.Background(), records...) {
 		if result.Err != nil {
+			failed++
+		}
+	}
+	return failed
+}
+
+// unbatched counts the records that franz-go has not yet added to a batch.
+type unbatched struct{ sync.WaitGroup }
+
+func (u *unbatched) OnProduceRecordPartitioned(*kgo.Record, int32) { u.Done() }
+
+func withFranzTogether(bootstrap, topic string, values [][]byte) (failed int) {
+	var pending unbatched
+	pending.Add(len(values))
+	client, err := kgo.NewClient(kgo.SeedBrokers(bootstrap), kgo.ManualFlushing(), kgo.WithHooks(&pending))
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer client.Close()
+	results := make(chan error, len(values))
+	for _, value := range values {
+		client.Produce(context.Background(), &kgo.Record{Topic: topic, Value: value}, func(_ *kgo.Record, err error) { results <- err })
+	}
+	pending.Wait()
+	if err := client.Flush(context.Background()); err != nil {
+		log.Fatal(err)
+	}
+	for range values {
+		if <-results != nil {
 			failed++
 		}
 	}
@@ -88,5 +118,8 @@ func main() {
 		copy(values[i], fmt.Sprintf("%08d", i))
 	}
 	send := map[string]func(string, string, [][]byte) int{"franz": withFranz, "sarama": withSarama, "kafkago": withKafkaGo}[options["client"]]
+	if options["client"] == "franz" && options["together"] == "true" {
+		send = withFranzTogether
+	}
 	fmt.Printf("{\"failed\": %d}\n", send(options["bootstrap"], options["topic"], values))
 }

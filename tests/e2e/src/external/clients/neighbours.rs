@@ -167,7 +167,8 @@ impl Outcome {
             "Stored" => missing.is_empty(),
             "Diverted" | "Fails alone" => *missing == [large] && placeholders.is_empty(),
             "Replaced" => *missing == [large] && *placeholders == [large],
-            // These outcomes are the same here: all records fit into one franz-go batch, so no other batch is waiting.
+            // These outcomes are the same here: with `together`, franz-go has one batch, so no other is waiting. Without it,
+            // the linger can end that batch early on a busy machine.
             "Its batch fails" | "Its batch and those waiting fail" => {
                 lacks_its_batch() && *failed == missing.len()
             }
@@ -201,7 +202,8 @@ fn the_manuals_table_holds_for_every_client_and_action() {
     for row in rows {
         let cells: Vec<&str> = row.split('|').skip(1).map(str::trim).collect();
         for (action, cell) in ACTIONS.iter().zip(&cells[1..]) {
-            let outcome = send_in_any_order(&sizegate, program(cells[0]), action, &[POSITIONS[1]]);
+            let program = program(cells[0]).arg("together", cell.contains("those waiting"));
+            let outcome = send_in_any_order(&sizegate, program, action, &[POSITIONS[1]]);
             assert!(
                 outcome.is_in_order || cells[0].ends_with("(may reorder)"),
                 "{row}"
@@ -245,7 +247,9 @@ fn clients_that_give_up_on_a_batch_continue_after_it() {
     let sizegate = proxy(&store);
     for client in ["Java 3.9", "librdkafka", "franz-go"] {
         for large in POSITIONS {
-            let program = program(client).arg("idempotent", true);
+            let program = program(client)
+                .arg("idempotent", true)
+                .arg("together", true);
             send(&sizegate, program, "reject", &[large]).assert_is(
                 "Its batch fails",
                 large,
