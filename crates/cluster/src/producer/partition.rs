@@ -19,6 +19,7 @@ use sizegate_net::deadline_in;
 use sizegate_protocol::backoff::Backoff;
 use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::error_code as code;
+use sizegate_protocol::text::printable;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
@@ -345,16 +346,8 @@ impl PartitionWriter {
         let Some(error) = failure_name(found.error_code) else {
             return Ok(Some(found.base_offset));
         };
-        let message = found
-            .error_message
-            .as_ref()
-            .map(|message| format!(": {message}"));
-        let reason = format!(
-            "{}-{}: {error}{}",
-            self.leader_cache.topic,
-            self.partition,
-            message.unwrap_or_default()
-        );
+        let error = with_message(&error, found.error_message.as_deref());
+        let reason = format!("{}-{}: {error}", self.leader_cache.topic, self.partition);
         match found.error_code {
             code::DUPLICATE_SEQUENCE_NUMBER => Ok(None),
             code::MESSAGE_TOO_LARGE | code::RECORD_LIST_TOO_LARGE => {
@@ -373,6 +366,12 @@ impl PartitionWriter {
     }
 }
 
+/// Appends the start of the broker's message to an error's name. A refusal quotes the result in full, so it must be short.
+fn with_message(error: &str, message: Option<&str>) -> String {
+    let message = message.map(|message| format!(": {}", printable(message.as_bytes())));
+    format!("{error}{}", message.unwrap_or_default())
+}
+
 fn retriable(reason: impl ToString, may_be_stored: bool) -> AttemptError {
     AttemptError::Retriable {
         reason: reason.to_string(),
@@ -385,4 +384,18 @@ fn now_ms() -> i64 {
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default();
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::with_message;
+
+    #[test]
+    fn a_brokers_message_is_quoted_up_to_256_characters() {
+        assert_eq!(with_message("ERROR", None), "ERROR");
+        for (sent, quoted) in [(255, 255), (256, 256), (257, 256), (30_000, 256)] {
+            let text = with_message("ERROR", Some(&"é".repeat(sent)));
+            assert_eq!(text, format!("ERROR: {}", "é".repeat(quoted)));
+        }
+    }
 }
