@@ -45,7 +45,7 @@ pub(crate) use tail::field_value;
 
 use crate::{BatchFacts, Size, Violation};
 
-/// The maximum length of an `error_message`.
+/// The length into which an `error_message` is fitted. Only the parts that always stay can make it longer.
 pub(crate) const MAX_TEXT_BYTES: usize = 1024;
 
 /// The maximum length of a topic name in a message, which is Kafka's limit. A client may send a longer name.

@@ -7,8 +7,9 @@ use serde::{Serialize, Serializer};
 use sizegate_protocol::text::{as_rfc3339, first_bytes};
 use sizegate_protocol::vocabulary::{Action, Codec, Gate, LimitSource};
 
-/// The maximum length of a refusal's text, the same as in the response to the client.
-const MAX_TEXT_BYTES: usize = 1_024;
+/// The maximum length of a stored text, which only bounds the memory. A refusal normally fits into 1,024 bytes, but it always
+/// keeps its limits, consequences and fields. This leaves room for about 40 exceeded limits.
+const MAX_TEXT_BYTES: usize = 4_096;
 /// The maximum length of every other string. A client id can be 32,767 bytes long.
 const MAX_FIELD_BYTES: usize = 256;
 

@@ -157,7 +157,7 @@ mod tests {
             (&by[1]["gate"], &by[0]["gate"]),
             (&"batch".into(), &serde_json::Value::Null)
         );
-        assert_eq!(by[0]["text"].as_str().unwrap().len(), 1_024);
+        assert_eq!(by[0]["text"].as_str().unwrap().len(), 4_096);
         assert_eq!(by[0]["principal"].as_str().unwrap().len(), 256);
         let of_batch = RefusalQuery {
             gate: Some(Gate::Batch),
@@ -237,7 +237,7 @@ mod tests {
         }));
         let kept = &ours(&refusals, RefusalQuery::default())[0];
         assert!(kept.is_bounded());
-        assert_eq!((kept.text.len(), kept.client_id.len()), (1_024, 256));
+        assert_eq!((kept.text.len(), kept.client_id.len()), (4_096, 256));
         let mut kept = RefusalRecord::clone(kept);
         assert!(kept.fields().iter().all(|field| field.capacity() <= 256));
     }

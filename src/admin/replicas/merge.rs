@@ -12,7 +12,7 @@ use sizegate_protocol::text::first_chars;
 const MAX_ROWS: usize = 20_000;
 /// The maximum number of entries in any other array or map.
 const MAX_ENTRIES: usize = 1_000;
-/// The maximum length of a string. A refusal's text has up to 1,024 bytes, and configuration errors may be longer.
+/// The maximum length of a string. A refusal's text has up to 4,096 bytes, and configuration errors may be longer.
 const MAX_TEXT_CHARS: usize = 8_192;
 
 /// The fields of an object. A missing field counts as null.

@@ -3,8 +3,8 @@
 //! Invariants:
 //!
 //! * A sentence of ours is whole or left out. Only users' text, which is a name or a rule's remedy, is shortened.
-//! * The violation, the other limits, the consequences and the tail always stay, even in the rare message that they make too
-//!   long.
+//! * The violation, its cause, the other limits, the consequences and the tail always stay, even in the rare message that they
+//!   make too long.
 
 use super::{MAX_NAME_BYTES, MAX_TEXT_BYTES, MAX_TOPIC_NAME_BYTES, truncated};
 
@@ -18,7 +18,7 @@ pub(crate) enum Role {
     Violation,
     /// The batch's compression or a record's headers.
     Detail,
-    /// The record that makes the batch too large, or the lack of one.
+    /// The record that makes the batch too large, or the lack of one. `explain` reads the record's size from it.
     Cause,
     OtherLimits,
     LostRecords,
@@ -93,7 +93,6 @@ impl Message {
         self.leave_out(&LAST_RESORT, MIN_USER_TEXT_BYTES, room(&fields));
         if self.text(MIN_USER_TEXT_BYTES).len() > room(&fields) {
             fields = tail(MIN_USER_TEXT_BYTES);
-            self.leave_out(&[Role::Cause], MIN_USER_TEXT_BYTES, room(&fields));
         }
         format!("{} {fields}", self.longest_within(room(&fields)))
     }

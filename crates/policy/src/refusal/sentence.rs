@@ -170,8 +170,9 @@ fn describe_largest(
     let gate = violation.limit.gate;
     let is_larger = largest.index > first.index && largest.record_bytes > first.record_bytes;
     let is_of_part = matches!(gate, Gate::Key | Gate::Value | Gate::Headers);
+    let may_exceed_others = others.needs_plan || !others.exceeded.is_empty();
     if is_larger && gate.is_reduced_by_offloading()
-        || is_of_part && facts.records > 1 && !others.exceeded.is_empty()
+        || is_of_part && facts.records > 1 && may_exceed_others
     {
         let text = format!(
             "The largest measured is number {} of {} ({} bytes).",

@@ -79,15 +79,19 @@ fn every_refusal_is_complete_and_its_advice_gets_the_batch_accepted() {
     );
 }
 
-/// Returns the refusal of these values for a topic with a name of 36 characters. It and its member have Kafka's default limit.
-fn refusal_of(values: &[(usize, usize)], client: &'static str, limits: &Value) -> String {
-    let names = Names::of_lengths(|| 36);
+/// Returns a batch of these values for a topic that has Kafka's default limit, like its member.
+fn world_of(
+    names: Names,
+    values: &[(usize, usize)],
+    client: &'static str,
+    limits: &Value,
+) -> World {
     let rule = json!({"name": "r", "topics": [names.topic], "limits": limits});
     let family = json!({"main": names.topic, "dead_letter": [names.member]});
     let sizes = values
         .iter()
         .flat_map(|(count, bytes)| vec![[0, *bytes, 0]; *count]);
-    let world = World {
+    World {
         config: json!({"rules": [rule], "families": {"members": [family]}}),
         topics: [&names.topic, &names.member]
             .map(|name| (name.clone(), 1_048_588))
@@ -98,8 +102,50 @@ fn refusal_of(values: &[(usize, usize)], client: &'static str, limits: &Value) -
         codec: Codec::None,
         is_compressible: true,
         records: sizes.collect(),
-    };
+    }
+}
+
+/// Returns the refusal of these values for a topic with a name of 36 characters.
+fn refusal_of(values: &[(usize, usize)], client: &'static str, limits: &Value) -> String {
+    let world = world_of(Names::of_lengths(|| 36), values, client, limits);
     world.send().unwrap().record.text.clone()
+}
+
+#[test]
+fn a_refusal_whose_facts_exceed_1024_bytes_is_recorded_whole_and_explained() {
+    let limits = json!({
+        "batch_bytes": 50_000, "uncompressed_bytes": 60_000, "record_bytes": 40_000, "estimate_bytes": 41_000,
+        "value_bytes": 30_000,
+    });
+    let values = [(10, 100), (1, 2_000_000)];
+    let [world, twin] =
+        [249, 1].map(|bytes| world_of(Names::of_lengths(|| bytes), &values, "kgo", &limits));
+    let refused = world.send().unwrap();
+    let text = refused.record.text.clone();
+    assert!(text.len() > 1_024, "{text}");
+    let mut case = Case {
+        world,
+        refused,
+        kinds: Vec::new(),
+    };
+    assert_eq!(case.check(&twin), Ok(()), "{text}");
+    assert!(case.kinds.contains(&"several steps"), "{text}");
+}
+
+#[test]
+fn the_steps_for_a_long_key_also_allow_a_value_at_its_limit() {
+    for value_bytes in [29_999, 30_000, 30_001] {
+        let limits = json!({"key_bytes": 2_000, "value_bytes": 30_000});
+        let mut world = world_of(Names::of_lengths(|| 6), &[(3, 100)], "unknown", &limits);
+        world.records.push([3_000, value_bytes, 0]);
+        let mut case = Case {
+            refused: world.send().unwrap(),
+            world,
+            kinds: Vec::new(),
+        };
+        assert!(case.says("[gate=key size_bytes=3000 "));
+        assert_eq!(case.check_steps(), Ok(()), "{value_bytes}");
+    }
 }
 
 #[test]
@@ -175,9 +221,11 @@ impl Case {
         require(own.is_subset(&all), "a sentence is cut")?;
         let facts = [
             "sizegate refused",
+            " largest ",
             "It also exceeds",
             " fails ",
             " stops",
+            "flush() can return",
             "because",
         ];
         let is_fact = |sentence: &String| facts.iter().any(|words| sentence.contains(words));
