@@ -8,7 +8,7 @@ use sizegate_protocol::inspect::{RATIO_THRESHOLD_BYTES, safe_alone_bytes};
 use sizegate_protocol::text::grouped;
 use sizegate_protocol::vocabulary::{Codec, Gate, LimitSource, MAX_MESSAGE_BYTES, SEGMENT_BYTES};
 
-use super::cause::{Cause, cause};
+use super::cause::{Cause, cause, is_inflated_by_codec};
 use super::message::Message;
 use crate::{BatchFacts, LearnedBatchLimit, Limit, RecordSummary, Size, TopicPolicy, Violation};
 
@@ -27,7 +27,7 @@ pub(super) struct OtherLimits {
     pub exceeded: Vec<Violation>,
     /// Whether raising the violated limit may not be enough, or would itself be refused.
     pub needs_plan: bool,
-    /// Whether a limit that compression does not help with may be exceeded.
+    /// Whether a limit that changing the codec does not help with may be exceeded.
     pub outlasts_compression: bool,
     /// Whether the largest record may exceed one of these limits even in a batch of its own.
     pub blames_largest: bool,
@@ -61,15 +61,21 @@ impl OtherLimits {
         let mut exceeded = exceeded(policy, &limits, violation, facts);
         exceeded.retain(|_| is_final);
         let is_of_record = |it: &Violation| matches!(cause(facts, it), Cause::Record(_));
-        let limits_value =
-            |it: &&Limit| it.gate.is_per_record() && it.gate.is_reduced_by_offloading();
+        // A member's batch limit applies to each record as a batch of its own.
+        let limits_each = |it: &&Limit| {
+            facts.records > 1 && (it.gate, it.source) == (Gate::Batch, LimitSource::Family)
+        };
+        let limits_value = |it: &&Limit| {
+            it.gate.is_per_record() && it.gate.is_reduced_by_offloading() || limits_each(it)
+        };
         Self {
             blames_largest: exceeded.iter().any(is_of_record)
                 || is_final && facts.largest.is_some() && possible.iter().any(limits_value),
             exceeded,
             needs_plan: !possible.is_empty() || is_raise_refused(policy, &limits, violation),
             outlasts_compression: forbids_compression
-                || possible.iter().any(|limit| limit.gate != Gate::Batch),
+                || possible.iter().any(|limit| limit.gate != Gate::Batch)
+                || is_inflated_by_codec(facts, own) && possible.iter().any(limits_each),
         }
     }
 

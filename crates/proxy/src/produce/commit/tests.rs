@@ -20,6 +20,9 @@ use self::world::{HEADROOM_BYTES, Names, Refused, World};
 /// A limit that every generated batch meets.
 const AMPLE_BYTES: u64 = 500_000;
 
+/// The seeds of compressed batches that exceed their topic's limit, and whose largest record exceeds only the family's.
+const RARE_SEEDS: [u64; 3] = [15_745, 22_787, 39_908];
+
 /// The kinds of case that the generator must reach.
 const KINDS: [&str; 10] = [
     "two limits",
@@ -38,7 +41,7 @@ const KINDS: [&str; 10] = [
 fn every_refusal_is_complete_and_its_advice_gets_the_batch_accepted() {
     let mut reached = BTreeMap::<&str, u64>::new();
     let mut failures = Vec::new();
-    for seed in 0..env_number("REFUSAL_SEEDS", 600) {
+    for seed in (0..env_number("REFUSAL_SEEDS", 600)).chain(RARE_SEEDS) {
         let random = &mut Random(!seed);
         let names = Names::of_lengths(|| random.choose(&[6, 6, 36, 120, 249]));
         let world = World::random(&mut Random(seed), names);
@@ -226,6 +229,7 @@ impl Case {
             " fails ",
             " stops",
             "flush() can return",
+            "cannot split",
             "because",
         ];
         let is_fact = |sentence: &String| facts.iter().any(|words| sentence.contains(words));
