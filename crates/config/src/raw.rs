@@ -157,7 +157,7 @@ section! {
         offload: Field<RawOffload>,
         divert: Field<RawDivert>,
         error_code: Key<ErrorCode>,
-        // A refusal is at most 1,024 bytes, and sizegate's own text needs half of that.
+        // A refusal should fit into 1,024 bytes, and sizegate's own text needs half of that.
         remedy: Key<OneLine<512>>,
     }
     RawDivert {
