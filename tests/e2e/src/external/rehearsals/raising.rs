@@ -243,7 +243,8 @@ fn a_producer_of_several_topics_loses_nothing_if_each_of_them_is_raised() {
 
 #[test]
 fn the_guides_timeouts_outlast_an_upload_that_the_clients_defaults_do_not() {
-    const VALUE_BYTES: usize = 1_200_000;
+    /// A size for which sizegate's own stall timeout is 24 seconds. That of a much smaller value would end the upload early.
+    const VALUE_BYTES: usize = LARGE_BYTES;
     /// The upload duration. It exceeds the clients' default timeouts, which are at most ten seconds.
     const UPLOAD_SECONDS: usize = 13;
     let (kafka, bucket) = (Kafka::shared(LATEST_KAFKA), Bucket::new(Server::S3sFs));
@@ -259,28 +260,33 @@ fn the_guides_timeouts_outlast_an_upload_that_the_clients_defaults_do_not() {
     link.set(Condition::Throttled(
         (GO_CLIENTS.len() * VALUE_BYTES / UPLOAD_SECONDS) as u64,
     ));
-    std::thread::scope(|scope| {
-        for (seed, ((client, name), words)) in
-            (0..).zip(
-                GO_CLIENTS
-                    .into_iter()
-                    .zip(["kgo.", "config.Producer", "writer."]),
-            )
-        {
-            // The value is incompressible binary data, so it goes into the hexadecimal `PREFIX` field of the backlog line.
-            let value = sizegate_test_support::batch::random(VALUE_BYTES, seed);
-            let prefix = String::from_iter(value.iter().map(|byte| format!("{byte:02x}")));
+    for (seed, (_, name)) in (0..).zip(GO_CLIENTS) {
+        // The value is incompressible binary data, so it goes into the hexadecimal `PREFIX` field of the backlog line.
+        let value = sizegate_test_support::batch::random(VALUE_BYTES, seed);
+        let prefix = String::from_iter(value.iter().map(|byte| format!("{byte:02x}")));
+        fs::write(dir.join(name), format!("{topic} 0 {prefix} {name}:\n")).unwrap();
+    }
+    // The clients start together, because an upload takes the full time only while it shares the link with the others.
+    let failed = std::thread::scope(|scope| {
+        let clients = GO_CLIENTS
+            .into_iter()
+            .zip(["kgo.", "config.Producer", "writer."]);
+        let running = Vec::from_iter(clients.map(|((client, name), words)| {
             let (file, to) = (dir.join(name), endpoint(&sizegate));
-            fs::write(&file, format!("{topic} 0 {prefix} {name}:\n")).unwrap();
             scope.spawn(move || {
-                assert!(
-                    client.send(&to, &guide().block(words), &file).is_empty(),
-                    "{name}"
-                )
-            });
-        }
+                (!client.send(&to, &guide().block(words), &file).is_empty()).then_some(name)
+            })
+        }));
+        Vec::from_iter(
+            running
+                .into_iter()
+                .filter_map(|client| client.join().unwrap()),
+        )
     });
+    assert!(failed.is_empty(), "{failed:?}\n{}", sizegate.log());
     assert_eq!(kafka.latest_offset(&topic, 0), 3);
+    let uploads = link.traffic_bytes().0 as usize / VALUE_BYTES;
+    assert_eq!(uploads, GO_CLIENTS.len(), "{}", sizegate.log());
     let refused = sizegate
         .metrics()
         .sum("produce_batches_total", &[("verdict", "refused")]);
