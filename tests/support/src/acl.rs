@@ -98,10 +98,7 @@ impl Acl {
 
     /// Creates the ACL on a single-broker cluster, and waits until the broker applies it.
     pub fn create(&self, kafka: &Kafka) {
-        let request = CreateAclsRequest::default().with_creations(vec![self.creation()]);
-        let response = Connection::open(kafka.bootstrap()).ask(&request, 3);
-        assert_eq!(response.results[0].error_code, 0, "{response:?}");
-        self.wait(kafka, true);
+        create(&kafka.bootstrap(), &self.creation());
     }
 
     /// Deletes the ACL from a single-broker cluster, and waits until the broker no longer applies it.
@@ -118,7 +115,7 @@ impl Acl {
         let request = DeleteAclsRequest::default().with_filters(vec![filter]);
         let response = Connection::open(kafka.bootstrap()).ask(&request, 3);
         assert_eq!(response.filter_results[0].error_code, 0, "{response:?}");
-        self.wait(kafka, false);
+        wait(&kafka.bootstrap(), &self.creation(), false);
     }
 
     fn creation(&self) -> AclCreation {
@@ -138,24 +135,31 @@ impl Acl {
             .with_operation(operation.unwrap() as i8)
             .with_permission_type(if self.allows { ALLOW } else { DENY })
     }
+}
 
-    fn wait(&self, kafka: &Kafka, exists: bool) {
-        let acl = self.creation();
-        let request = DescribeAclsRequest::default()
-            .with_resource_type_filter(acl.resource_type)
-            .with_resource_name_filter(Some(acl.resource_name))
-            .with_pattern_type_filter(acl.resource_pattern_type)
-            .with_principal_filter(Some(acl.principal))
-            .with_host_filter(Some(acl.host))
-            .with_operation(acl.operation)
-            .with_permission_type(acl.permission_type);
-        eventually(
-            Duration::from_secs(60),
-            &format!("the broker applies {self:?}"),
-            || {
-                let response = Connection::open(kafka.bootstrap()).ask(&request, 3);
-                (response.resources.is_empty() != exists).then_some(())
-            },
-        );
-    }
+/// Creates an ACL, and waits until the broker at `address` applies it. The response to CreateAcls may arrive earlier.
+pub(crate) fn create(address: &str, acl: &AclCreation) {
+    let request = CreateAclsRequest::default().with_creations(vec![acl.clone()]);
+    let response = Connection::open(address).ask(&request, 3);
+    assert_eq!(response.results[0].error_code, 0, "{response:?}");
+    wait(address, acl, true);
+}
+
+fn wait(address: &str, acl: &AclCreation, exists: bool) {
+    let request = DescribeAclsRequest::default()
+        .with_resource_type_filter(acl.resource_type)
+        .with_resource_name_filter(Some(acl.resource_name.clone()))
+        .with_pattern_type_filter(acl.resource_pattern_type)
+        .with_principal_filter(Some(acl.principal.clone()))
+        .with_host_filter(Some(acl.host.clone()))
+        .with_operation(acl.operation)
+        .with_permission_type(acl.permission_type);
+    eventually(
+        Duration::from_secs(60),
+        &format!("the broker applies {acl:?}"),
+        || {
+            let response = Connection::open(address).ask(&request, 3);
+            (response.resources.is_empty() != exists).then_some(())
+        },
+    );
 }

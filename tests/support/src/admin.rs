@@ -6,7 +6,7 @@ use bytes::Bytes;
 use kafka_protocol::messages::alter_partition_reassignments_request::{
     AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
 };
-use kafka_protocol::messages::create_acls_request::{AclCreation, CreateAclsRequest};
+use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::create_partitions_request::{
     CreatePartitionsRequest, CreatePartitionsTopic,
 };
@@ -302,7 +302,7 @@ impl TopicAcl<'_> {
         if self.allows { 3 } else { 2 }
     }
 
-    /// Adds the ACL to the cluster.
+    /// Adds the ACL to the cluster, and waits until this broker applies it.
     pub fn create(self, address: &str) {
         let acl = AclCreation::default()
             .with_resource_type(TOPIC)
@@ -312,9 +312,7 @@ impl TopicAcl<'_> {
             .with_host(text("*"))
             .with_operation(self.operation)
             .with_permission_type(self.permission());
-        let request = CreateAclsRequest::default().with_creations(vec![acl]);
-        let response = Connection::open(address).ask(&request, 3);
-        assert_eq!(response.results[0].error_code, 0, "{response:?}");
+        super::acl::create(address, &acl);
     }
 
     /// Removes the ACL from the cluster.

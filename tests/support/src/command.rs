@@ -12,7 +12,7 @@ pub struct CommandOutput {
     pub code: i32,
     /// The standard output.
     pub out: String,
-    /// The standard error.
+    /// The standard error, without the notice that sizegate prints whenever the cluster is slow to respond.
     pub err: String,
 }
 
@@ -24,10 +24,14 @@ impl CommandOutput {
 
     fn run(mut command: Command) -> Self {
         let output = command.output().unwrap();
+        let err = String::from_utf8_lossy(&output.stderr);
+        let lines = err.split_inclusive('\n');
         Self {
             code: output.status.code().unwrap_or(-1),
             out: String::from_utf8_lossy(&output.stdout).into_owned(),
-            err: String::from_utf8_lossy(&output.stderr).into_owned(),
+            err: String::from_iter(
+                lines.filter(|line| !line.starts_with("sizegate: waiting for ")),
+            ),
         }
     }
 }

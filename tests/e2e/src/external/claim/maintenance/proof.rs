@@ -200,14 +200,11 @@ fn gc_does_not_treat_a_topic_hidden_by_acls_as_deleted() {
     };
     acl(&other.name, READ, true);
     acl(&format!("{}.claim.missing", other.name), DESCRIBE, true);
-    // ACLs take effect asynchronously, so retry until `gc` reports the hidden topic.
     let stops_for = |variant: &Deployment, hidden: &str| {
         let cause = format!("sizegate: topic {hidden} may hold tickets");
-        let ran = eventually(HANG_TIMEOUT, "gc names the hidden topic", || {
-            let ran = variant.claim(&["gc", "--gone-topics", "--apply"]);
-            assert_eq!(deployment.objects(), 2, "{ran:?}");
-            ran.err.starts_with(&cause).then_some(ran)
-        });
+        let ran = variant.claim(&["gc", "--gone-topics", "--apply"]);
+        assert_eq!(deployment.objects(), 2, "{ran:?}");
+        assert!(ran.err.starts_with(&cause), "{ran:?}");
         assert_stops(&ran, "kafka-acls.sh");
         assert_stops(
             &variant.claim(&["orphans"]),
@@ -221,9 +218,8 @@ fn gc_does_not_treat_a_topic_hidden_by_acls_as_deleted() {
     acl(name, READ, true);
     acl(&format!("{name}.claim.missing"), DESCRIBE, true);
     let copies = restricted.with_rules(&rule(name, "action: offload, offload: {redeem: false}"));
-    eventually(HANG_TIMEOUT, "the topic is visible", || {
-        (copies.claim(&["verify", name]).code == 0).then_some(())
-    });
+    let ran = copies.claim(&["verify", name]);
+    assert_eq!(ran.code, 0, "{ran:?}");
     let declared = format!(
         "{}\nfamilies: {{detect: false, members: [{{main: {name}, dead_letter: ['{{main}}-dl?']}}]}}",
         copies.rules
@@ -237,9 +233,7 @@ fn gc_does_not_treat_a_topic_hidden_by_acls_as_deleted() {
     stops_for(&exact, &dead_letters.name);
 
     acl(&dead_letters.name, READ, true);
-    let ran = eventually(HANG_TIMEOUT, "everything can be read", || {
-        Some(exact.claim(&["gc", "--apply", "--output", "json"])).filter(|ran| ran.code == 0)
-    });
+    let ran = exact.json(&["gc", "--apply"], 0);
     // `gc` collects the first object, because the record with its ticket was deleted.
     assert_eq!(deployment.objects(), 1, "{ran:?}");
 }
