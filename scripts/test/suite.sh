@@ -140,6 +140,13 @@ if [ -e "$results/misplaced" ]; then sort -u "$results/misplaced" && status=1; f
 test_times "$results"/*.log >"$results/times.tsv"
 printf '\nSlowest tests (all times are in %s):\n' "${results#"$PWD"/}/times.tsv"
 awk -F '\t' 'NR <= 5 { printf "%7.1f s  %s\n", $1, $4 }' "$results/times.tsv"
+# A CI service may show only the end of the output, and the backtraces and logs above are long.
+if [ -e "$results/failed" ]; then
+  printf '\nFailed assertions:\n'
+  while read -r log; do
+    matching -a -A 3 "^thread .* panicked at " "$log" | cut -c 1-400
+  done <"$results/failed"
+fi
 counts=$(awk '/^test result: / { passed += $4; failed += $6 } END { printf "%d passed, %d failed", passed, failed }' "$results"/*.log)
 if [ $status -eq 0 ]; then verdict=OK; else verdict=FAILED; fi
 printf '\n%s: %s. Building took %d s, and testing %d s.\n' $verdict "$counts" $build_seconds $((SECONDS - build_seconds))
