@@ -13,9 +13,11 @@ case ${1:-} in
   moto) python_venv stores/moto tests/stores/moto/requirements.txt ;;
   azurite) npm_modules stores/azurite tests/stores/azurite ;;
   s3s-fs)
-    # Optimising it takes minutes, and tests ask little of it. The benches ask for more.
+    # Optimising all of it takes minutes, so only the benchmarks do. The hash functions are always optimised, because they
+    # otherwise take most of an upload's CPU time, and uploads time out on a busy machine.
     level=${S3S_FS_OPT_LEVEL:-0}
-    root=$PWD/.cache/stores/s3s-fs-$s3s_fs-O$level
+    root=$PWD/.cache/stores/s3s-fs-$s3s_fs-O$level-fast-hashes
+    hashes=("--config=profile.dev.package."{md-5,sha2,crc-fast}".opt-level=3")
     if ! [ -x "$root/bin/s3s-fs" ]; then
       mkdir -p .cache/stores
       exec 9>.cache/stores/.lock-s3s-fs
@@ -23,7 +25,8 @@ case ${1:-} in
       if ! [ -x "$root/bin/s3s-fs" ]; then
         need_rust
         CARGO_PROFILE_DEV_OPT_LEVEL=$level CARGO_PROFILE_DEV_DEBUG=0 CARGO_INCREMENTAL=0 \
-          cargo install s3s-fs --version "$s3s_fs" --features binary --locked --debug --quiet --root "$root" >&2 </dev/null
+          cargo install s3s-fs --version "$s3s_fs" --features binary --locked --debug --quiet "${hashes[@]}" \
+          --root "$root" >&2 </dev/null
       fi
     fi
     echo "$root/bin/s3s-fs"

@@ -10,6 +10,9 @@ use std::time::{Duration, Instant};
 
 use super::{lock, tcp};
 
+/// The maximum delay of its own threads that a throttled link makes up for.
+const MAX_CATCH_UP: Duration = Duration::from_secs(2);
+
 /// The way in which the link treats traffic.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Condition {
@@ -22,7 +25,7 @@ pub enum Condition {
     Stalled,
     /// The link itself responds with this HTTP status line and body, as an unrelated web server would.
     Responds(&'static str, &'static str),
-    /// The link carries at most this many bytes per second, across all connections.
+    /// The link carries this many bytes per second on average, across all connections.
     Throttled(u64),
 }
 
@@ -86,6 +89,7 @@ impl Drop for StoreLink {
 impl State {
     fn copy(&self, mut from: &TcpStream, mut to: &TcpStream, is_request: bool) -> io::Result<()> {
         let mut buffer = vec![0; 32 * 1024];
+        let mut has_backlog = false;
         loop {
             let bytes = from.read(&mut buffer)?;
             while *lock(&self.condition) == Condition::Stalled {
@@ -101,7 +105,7 @@ impl State {
                     let response = format!("HTTP/1.1 {status}\r\n{head}\r\n\r\n{body}");
                     return from.write_all(response.as_bytes());
                 }
-                Condition::Throttled(rate) => self.wait_for_link(bytes, rate),
+                Condition::Throttled(rate) => self.wait_for_link(bytes, rate, has_backlog),
                 Condition::Up | Condition::Stalled | Condition::Responds(..) => {}
             }
             let counter = if is_request {
@@ -111,16 +115,20 @@ impl State {
             };
             counter.fetch_add(bytes as u64, Relaxed);
             to.write_all(&buffer[..bytes])?;
+            has_backlog = bytes == buffer.len();
         }
     }
 
-    fn wait_for_link(&self, bytes: usize, rate: u64) {
+    /// Waits until the link has carried `bytes`. Data from a backlog follows the previous data without a gap, so that the rate
+    /// does not fall when a busy machine wakes this thread late.
+    fn wait_for_link(&self, bytes: usize, rate: u64, has_backlog: bool) {
         let now = Instant::now();
+        let earliest = now.checked_sub(MAX_CATCH_UP).filter(|_| has_backlog);
         let until = {
             let mut free_at = lock(&self.free_at);
-            let start = free_at.map_or(now, |at| at.max(now));
+            let start = free_at.map_or(now, |at| at.max(earliest.unwrap_or(now)));
             *free_at.insert(start + Duration::from_secs_f64(bytes as f64 / rate as f64))
         };
-        std::thread::sleep(until - now);
+        std::thread::sleep(until.saturating_duration_since(now));
     }
 }

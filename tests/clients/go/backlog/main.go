@@ -127,6 +127,7 @@ func withKafkaGo(to target) send {
 	to.apply(map[string]func(int){
 		"writer.BatchBytes = N":                  func(n int) { writer.BatchBytes = int64(n) },
 		"writer.BatchSize = N":                   func(n int) { writer.BatchSize = n },
+		"writer.BatchTimeout = N * time.Second":  func(n int) { writer.BatchTimeout = seconds(n) },
 		"writer.WriteTimeout = N * time.Second":  func(n int) { writer.WriteTimeout = seconds(n) },
 		"writer.RequiredAcks = kafka.RequireAll": func(int) { writer.RequiredAcks = kafka.RequireAll },
 	})

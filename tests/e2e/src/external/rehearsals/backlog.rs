@@ -8,6 +8,7 @@ use std::fmt::Write as _;
 use std::sync::LazyLock;
 
 use base64::Engine as _;
+use data_encoding::HEXLOWER;
 use sizegate_test_support::batch::{put_varint, random};
 
 use super::clients::Client;
@@ -132,5 +133,5 @@ fn prefix(format: Format, text_bytes: usize) -> String {
         // Avro and Kafka encode lengths in the same way.
         put_varint(&mut bytes, text_bytes as i64);
     }
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    HEXLOWER.encode(&bytes)
 }

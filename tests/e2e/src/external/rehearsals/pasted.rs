@@ -5,6 +5,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use data_encoding::HEXLOWER;
 use serde_json::{Value, json};
 use sizegate_test_support::batch::random;
 use sizegate_test_support::command::{self, kafka_tool};
@@ -23,18 +24,21 @@ const SMALL_RECORDS: usize = 15_000;
 const LARGE_BYTES: usize = 5_000_000;
 const UPLOAD: Duration = Duration::from_secs(12);
 
-/// Returns producer settings that raise the client's own size limit and let the client fill its batches.
+/// Returns producer settings that raise the client's own size limit and let the client fill its batches. The linger
+/// must outlast the reading of the backlog on a busy machine. librdkafka ends its linger when the program flushes.
 fn raised(client: Client) -> &'static str {
     match client {
         Client::FranzGo => {
-            "kgo.ProducerBatchMaxBytes(10000000),\nkgo.ProducerLinger(2 * time.Second),\n"
+            "kgo.ProducerBatchMaxBytes(10000000),\nkgo.ProducerLinger(5 * time.Second),\n"
         }
         Client::Sarama => {
-            "config.Producer.MaxMessageBytes = 10000000\nconfig.Producer.Flush.Frequency = 2 * time.Second\n"
+            "config.Producer.MaxMessageBytes = 10000000\nconfig.Producer.Flush.Frequency = 5 * time.Second\n"
         }
-        Client::KafkaGo => "writer.BatchBytes = 10000000\nwriter.BatchSize = 100000\n",
+        Client::KafkaGo => {
+            "writer.BatchBytes = 10000000\nwriter.BatchSize = 100000\nwriter.BatchTimeout = 5 * time.Second\n"
+        }
         Client::Librdkafka => {
-            "message.max.bytes=10000000\nbatch.size=10000000\nbatch.num.messages=100000\nlinger.ms=2000\n"
+            "message.max.bytes=10000000\nbatch.size=10000000\nbatch.num.messages=100000\nlinger.ms=120000\n"
         }
         Client::Java => unreachable!("the Java client's size limit does not set its batch size"),
     }
@@ -65,11 +69,13 @@ impl Case {
         let small = Vec::from_iter((0..SMALL_RECORDS).map(|index| random(200, index as u64)));
         let mut backlog = String::new();
         for value in large.into_iter().chain(small.iter().map(Vec::as_slice)) {
-            write!(backlog, "{} 0 ", self.topic.name).unwrap();
-            value
-                .iter()
-                .for_each(|byte| write!(backlog, "{byte:02x}").unwrap());
-            backlog.push_str(" :\n");
+            writeln!(
+                backlog,
+                "{} 0 {} :",
+                self.topic.name,
+                HEXLOWER.encode(value)
+            )
+            .unwrap();
         }
         let file = self.dir.join("backlog");
         fs::write(&file, backlog).unwrap();
@@ -160,7 +166,12 @@ fn follow_the_answer(client: Client) {
 
     link.set(Condition::Up);
     let digests = read(&sizegate, &case.topic, first as usize + SMALL_RECORDS + 1);
-    assert_eq!(digests[&first], sha256(&[&large[..], b":"].concat()));
+    assert_eq!(
+        digests[&first],
+        sha256(&[&large[..], b":"].concat()),
+        "{client:?}\n{}",
+        sizegate.log()
+    );
 }
 
 #[test]

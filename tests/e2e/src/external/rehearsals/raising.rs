@@ -263,7 +263,7 @@ fn the_guides_timeouts_outlast_an_upload_that_the_clients_defaults_do_not() {
     for (seed, (_, name)) in (0..).zip(GO_CLIENTS) {
         // The value is incompressible binary data, so it goes into the hexadecimal `PREFIX` field of the backlog line.
         let value = sizegate_test_support::batch::random(VALUE_BYTES, seed);
-        let prefix = String::from_iter(value.iter().map(|byte| format!("{byte:02x}")));
+        let prefix = data_encoding::HEXLOWER.encode(&value);
         fs::write(dir.join(name), format!("{topic} 0 {prefix} {name}:\n")).unwrap();
     }
     // The clients start together, because an upload takes the full time only while it shares the link with the others.
