@@ -13,11 +13,11 @@ cd "$(dirname "$0")/.."
 # shellcheck source=scripts/test/test-lib.sh
 . scripts/test/test-lib.sh
 need_rust
+need_open_files
 # shellcheck disable=SC2119 # The arguments select tests, not the build.
 build_dev_binary
 
-# Tests wait for brokers and clients more than they compute, so about four threads per core keep the machine busy.
-export RUST_TEST_THREADS=${RUST_TEST_THREADS:-$((cores * 4))}
+export RUST_TEST_THREADS=${RUST_TEST_THREADS:-$external_threads}
 case " $* " in
   *" -p"* | *" --package"* | *" --workspace "*) set -- --locked "$@" ;;
   *) set -- "${whole_workspace[@]}" "$@" ;;

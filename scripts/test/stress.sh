@@ -2,7 +2,8 @@
 # stress.sh   runs the long randomised tests. Every step runs even if an earlier one fails, and a summary follows.
 #
 # Environment: SIZEGATE_SIMULATION_RUNS (2000), SIZEGATE_STRESS_SECONDS (120) and SIZEGATE_MODEL_ROUNDS (12) set the lengths.
-# SIZEGATE_SIMULATION_SEED, SIZEGATE_STRESS_SEED and SIZEGATE_MODEL_SEED repeat a run; they default to the current time.
+# PROPTEST_RNG_SEED, SIZEGATE_SIMULATION_SEED, SIZEGATE_STRESS_SEED and SIZEGATE_MODEL_SEED repeat a run; they default to the
+# current time.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 # shellcheck source=scripts/lib.sh
@@ -12,6 +13,7 @@ scripts/install/setup-tests.sh
 cargo test "${whole_workspace[@]}" --no-run
 
 now=$(date +%s)
+export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-$now}
 export SIZEGATE_SIMULATION_SEED=${SIZEGATE_SIMULATION_SEED:-$now} SIZEGATE_SIMULATION_RUNS=${SIZEGATE_SIMULATION_RUNS:-2000}
 export SIZEGATE_STRESS_SEED=${SIZEGATE_STRESS_SEED:-$now} SIZEGATE_STRESS_SECONDS=${SIZEGATE_STRESS_SECONDS:-120}
 export SIZEGATE_MODEL_SEED=${SIZEGATE_MODEL_SEED:-$now} SIZEGATE_MODEL_ROUNDS=${SIZEGATE_MODEL_ROUNDS:-12}
@@ -25,6 +27,8 @@ step() {
   summary+=("$(printf '%-7s %5d s  %s' $verdict $((SECONDS - started)) "$1")")
 }
 
+# Property tests have no common name, so this step runs every test that starts no broker or client, except for the simulation.
+step "property tests, seed $PROPTEST_RNG_SEED" --tests -- --skip external:: --skip simulation::
 step "simulation, seed $SIZEGATE_SIMULATION_SEED" --lib -- --nocapture simulation::generated::
 REFUSAL_SEEDS=10000 step "refusals and their advice" --lib -- --nocapture produce::commit::tests::
 TOPOLOGY_SEEDS=40000 step "the rule for a changing cluster" --lib -- topology::tests::

@@ -11,6 +11,7 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 # shellcheck source=scripts/lib.sh
 . scripts/lib.sh
+need_linux
 # shellcheck source=scripts/test/test-lib.sh
 . scripts/test/test-lib.sh
 
@@ -20,11 +21,12 @@ case $suite in
   *) sed -n '2,7s/^# \?//p' "$0" >&2 && exit 64 ;;
 esac
 core_list=tests/core-tests.txt
+exclusive_list=tests/exclusive-tests.txt
 results=${CARGO_TARGET_DIR:-target}/test-results/$suite
 
 # The tests never change the system. A missing toolchain is reported instead of installed.
 export NO_SYSTEM_PACKAGES=1
-need_linux
+need_open_files
 need_rust
 need_test_toolchains "$suite"
 
@@ -49,7 +51,7 @@ all_tests=$(list_tests <<<"$binaries")
 if grep -q external_tests_are_omitted <<<"$all_tests"; then
   echo "A package was built without its external tests. It needs the feature external-tests." >&2 && exit 1
 fi
-check_core_list $core_list <<<"$all_tests"
+for list in $core_list $exclusive_list; do check_names "$list" <<<"$all_tests"; done
 tests=$(list_tests "$@" <<<"$binaries" | select_tests "$suite" $core_list)
 [ -n "$tests" ] || { echo "No test of the $suite suite matches: $*" >&2 && exit 1; }
 rm -rf "$results"
@@ -70,30 +72,41 @@ forbid() {
 other_tools=(cc gcc go kcat node npm openssl prometheus promtool python python3 rclone rsyslogd syslog-ng)
 e2e='/tests/e2e'$'\t'
 
-# wait_all PID...   waits for all of these processes, and fails if one of them failed.
-wait_all() {
+# run_exclusive_after LIST PID...   waits for these processes, and then runs the list's exclusive tests one at a time. Fails if a
+# process or a test fails.
+run_exclusive_after() {
   local pid status=0
-  for pid; do wait "$pid" || status=1; done
+  for pid in "${@:2}"; do wait "$pid" || status=1; done
+  listed yes $exclusive_list <<<"$1" | run_tests "$results/exclusive" 1 --show-output || status=1
   return $status
 }
 
-# run_rust_only LIST
+# run_doc_tests [FILTER...]
+run_doc_tests() {
+  cargo test "${whole_workspace[@]}" --no-fail-fast --doc "${settings[@]}" -- "$@" >"$results/doc.log" 2>&1 </dev/null && return 0
+  echo "$results/doc.log" >>"$results/failed"
+  return 1
+}
+
+# run_rust_only LIST [FILTER...]
 run_rust_only() (
+  run_doc_tests "${@:2}" &
+  local runs=($!) concurrent group
   export RUST_ONLY_TESTS=1
   forbid "it belongs in a module named external" java javac mvn "${other_tools[@]}"
   # The tests of crates without I/O only compute, so they share one thread per core. The others often wait for timeouts,
   # and run in three groups of similar duration. With many more threads, tests starve each other and time out.
-  local pure='/crates/(config|policy|protocol|telemetry|ticket)'$'\t' proxy='/crates/proxy'$'\t' runs group
+  local pure='/crates/(config|policy|protocol|telemetry|ticket)'$'\t' proxy='/crates/proxy'$'\t'
   local threads=${RUST_TEST_THREADS:-$((cores * 2))}
-  matching "$pure" <<<"$1" | run_tests "$results/rust" "${RUST_TEST_THREADS:-$cores}" &
-  runs=($!)
+  concurrent=$(listed no $exclusive_list <<<"$1")
+  matching "$pure" <<<"$concurrent" | run_tests "$results/rust" "${RUST_TEST_THREADS:-$cores}" &
+  runs+=($!)
   for group in "$proxy" "$e2e"; do
-    matching "$group" <<<"$1" | run_tests "$results/rust" "$threads" &
+    matching "$group" <<<"$concurrent" | run_tests "$results/rust" "$threads" &
     runs+=($!)
   done
-  matching -v "$pure|$proxy|$e2e" <<<"$1" | run_tests "$results/rust" "$threads" &
-  runs+=($!)
-  wait_all "${runs[@]}"
+  matching -v "$pure|$proxy|$e2e" <<<"$concurrent" | run_tests "$results/rust" "$threads" &
+  run_exclusive_after "$1" "${runs[@]}" $!
 )
 
 # run_external LIST
@@ -102,26 +115,18 @@ run_external() (
     export CORE_TESTS=1
     forbid "it must not be listed in $core_list" "${other_tools[@]}"
   fi
-  # The memory stress tests saturate the CPU and require responses within a client's timeout, so each runs alone.
-  local exclusive=memory::stress:: runs status=0
-  # The other tests mostly wait for brokers and clients, so it takes several threads per core to keep the machine busy.
-  matching -v $exclusive <<<"$1" | matching "$e2e" | run_tests "$results/external" "${RUST_TEST_THREADS:-$((cores * 4))}" &
-  runs=($!)
-  matching -v "$exclusive|$e2e" <<<"$1" | run_tests "$results/external" "${RUST_TEST_THREADS:-$((cores + 1))}" &
-  wait_all "${runs[@]}" $! || status=1
-  matching $exclusive <<<"$1" | run_tests "$results/exclusive" 1 --show-output || status=1
-  return $status
+  local concurrent first
+  concurrent=$(listed no $exclusive_list <<<"$1")
+  matching "$e2e" <<<"$concurrent" | run_tests "$results/external" "${RUST_TEST_THREADS:-$external_threads}" &
+  first=$!
+  matching -v "$e2e" <<<"$concurrent" | run_tests "$results/external" "${RUST_TEST_THREADS:-$((external_threads / 4 + 1))}" &
+  run_exclusive_after "$1" $first $!
 )
 
 status=0
 if [ "$suite" != extended ]; then
   echo "Running the tests without brokers and clients"
-  run_rust_only "$(select_tests fast $core_list <<<"$tests")" &
-  if ! cargo test "${whole_workspace[@]}" --no-fail-fast --doc "${settings[@]}" -- "$@" >"$results/doc.log" 2>&1 </dev/null; then
-    echo "$results/doc.log" >>"$results/failed"
-    status=1
-  fi
-  wait $! || status=1
+  run_rust_only "$(select_tests fast $core_list <<<"$tests")" "$@" || status=1
 fi
 if [ "$suite" != fast ]; then
   echo "Running the tests with real brokers and clients"

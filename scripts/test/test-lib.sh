@@ -3,8 +3,38 @@
 #
 # A test list has one line per test: "PACKAGE_DIRECTORY<tab>BINARY<tab>TEST".
 
+# usable_cpus [CGROUP_MOUNT]   prints the number of CPUs that this process may use, by its affinity and its cgroups' quotas.
+# shellcheck disable=SC2120 # Only a test names another mount.
+usable_cpus() {
+  local mount=${1:-/sys/fs/cgroup} cpus path quota period
+  cpus=$(env -u OMP_NUM_THREADS -u OMP_THREAD_LIMIT nproc)
+  while read -r path; do
+    # The quotas of the enclosing cgroups apply too, and a container may see its own cgroup at the root.
+    while [ -n "$path" ]; do
+      path=${path%/*}
+      read -r quota period < <(cat "$mount$path/cpu.max" "$mount/cpu$path"/cpu.cfs_{quota,period}_us 2>/dev/null | paste -s) || continue
+      if [[ $quota =~ ^[0-9]+$ ]] && ((quota < cpus * period)); then cpus=$(((quota + period - 1) / period)); fi
+    done
+  done < <(sed -nE 's/^[0-9]+:(|([^:]*,)?cpu(,[^:]*)?):(.*)/\4\//p' /proc/self/cgroup)
+  echo "$cpus"
+}
+
+# The number of concurrent tests follows the number of cores. The caps keep the tests and their JVMs within a laptop's 16 GB.
+cores=$(usable_cpus)
+cores=$((cores < 4 ? cores : 4))
+# Tests with brokers and clients mostly wait, so it takes several threads per core to keep the machine busy.
 # shellcheck disable=SC2034 # Used by the scripts that source this file.
-cores=$(getconf _NPROCESSORS_ONLN)
+external_threads=$((cores < 2 ? 4 : 8))
+
+# need_open_files   exits unless the tests can raise their limit on open files far enough.
+need_open_files() {
+  local needed=4096 hard
+  hard=$(ulimit -Hn)
+  [ "$hard" != unlimited ] && [ "$hard" -lt $needed ] || return 0
+  echo "The tests need $needed open files, but the hard limit is $hard (ulimit -Hn). Raise nofile in /etc/security/limits.conf" >&2
+  echo "and log in again, or start the container with --ulimit nofile=$needed." >&2
+  exit 2
+}
 
 # build_tests [CARGO ARGUMENTS]   builds sizegate and every test, and prints "PACKAGE_DIRECTORY<tab>BINARY" for each test binary.
 build_tests() {
@@ -22,17 +52,17 @@ list_tests() {
   done
 }
 
-# check_core_list FILE   reads a test list, and fails unless each name in FILE is an external test in that list.
-check_core_list() {
+# check_names FILE   reads a test list, and fails unless each name in FILE is a test in that list.
+check_names() {
   awk -F '\t' -v file="$1" '
-    $3 ~ /(^|::)external::/ { exists[$3] }
+    { exists[$3] }
     END {
       while ((getline name < file) > 0) {
         line++
         if (name ~ /^(#|$)/) continue
         names++
         if (!(name in exists)) {
-          print file ":" line ": no external test is named " name ". Update or remove this line."
+          print file ":" line ": no test is named " name ". Update or remove this line."
           failed = 1
         }
       }
@@ -49,13 +79,16 @@ select_tests() {
     suite == "all" || suite == "fast" && is_fast || suite == "core" && is_core || suite == "extended" && !is_core'
 }
 
+# listed yes|no FILE   reads a test list, and prints the tests that FILE names, or those that it does not name.
+listed() { awk -F '\t' -v wanted="$1" 'NR == FNR { names[$0]; next } ($3 in names) == (wanted == "yes")' "$2" -; }
+
 # matching [GREP OPTIONS] PATTERN   filters standard input, and succeeds even if no line matches.
 matching() { grep -E "$@" || [ $? -eq 1 ]; }
 
 # run_tests LOG_PREFIX THREADS [ARGUMENTS]   reads a test list and runs its binaries one after another, each in its package's
 # directory. Prints the progress of external tests and each binary's result; the logs have the full output.
 run_tests() {
-  local tests package binary title log names status=0
+  local tests package binary title log names status=0 isolate=$PWD/scripts/test/isolate.sh
   tests=$(cat)
   [ -n "$tests" ] || return 0
   while IFS=$'\t' read -r package binary; do
@@ -63,7 +96,7 @@ run_tests() {
     title=${package##*/}.$(basename "${binary%-*}")
     log=$1.$title.log
     # RUSTC_BOOTSTRAP makes the test harness of a stable toolchain accept --report-time.
-    if ! (cd "$package" && RUSTC_BOOTSTRAP=1 "$binary" -Zunstable-options --report-time --test-threads "$2" "${@:3}" \
+    if ! (cd "$package" && RUSTC_BOOTSTRAP=1 "$isolate" "$binary" -Zunstable-options --report-time --test-threads "$2" "${@:3}" \
       --exact "${names[@]}" 2>&1 </dev/null) | tee -a "$log" |
       sed -nuE -e "/^test result: /{s/ [0-9]+ measured; [0-9]+ filtered out;//; s|\$| (${title//[^[:alnum:]._-]/_})|p}" \
         -e '/^test .*(external::| has been running)/p'; then

@@ -46,6 +46,7 @@ mod secrets;
 mod soak;
 mod suggest;
 mod support_works;
+mod test_environment;
 mod trust;
 
 #[cfg(not(feature = "external-tests"))]

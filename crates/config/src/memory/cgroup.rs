@@ -13,7 +13,10 @@ const MAX_SHARED_LIMIT_BYTES: u64 = 1280 * 1024 * 1024;
 /// Returns the limit, or `None` if there is none or it cannot be read.
 pub(super) fn limit_bytes() -> Option<u64> {
     let memberships = fs::read_to_string("/proc/self/cgroup").ok()?;
-    limit_below(Path::new("/sys/fs/cgroup"), &memberships)
+    // The tests must not depend on the container that they run in (`scripts/test/isolate.sh`).
+    let mount = std::env::var_os("TEST_CGROUP_MOUNT").filter(|_| cfg!(debug_assertions));
+    let mount = mount.unwrap_or_else(|| "/sys/fs/cgroup".into());
+    limit_below(Path::new(&mount), &memberships)
 }
 
 fn limit_below(mount: &Path, memberships: &str) -> Option<u64> {

@@ -1,7 +1,6 @@
 //! Property tests of the limits that a member inherits from its main topic. They never refuse a record or lower another limit.
 
 use proptest::prelude::*;
-use proptest::test_runner::RngSeed;
 use sizegate_protocol::vocabulary::{Action, Gate, LimitSource};
 
 use super::{KIB, limit, policy};
@@ -59,7 +58,7 @@ fn for_client(policy: &Policy, topic: &str, client_id: &str) -> TopicPolicy {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 128, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig::with_cases(128))]
 
     #[test]
     fn inherited_limits_are_only_reported_and_leave_the_main_topics_unchanged(top_level in limits(), rules in rules()) {

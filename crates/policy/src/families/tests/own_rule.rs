@@ -1,7 +1,6 @@
 //! Property tests: the limits are the same however equivalent rules and families are written.
 
 use proptest::prelude::*;
-use proptest::test_runner::RngSeed;
 use sizegate_protocol::vocabulary::Gate;
 
 use super::{KIB, limit, policy, reported};
@@ -54,7 +53,7 @@ fn a_final_rule_for_all_topics_does_not_lower_a_familys_limit() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 64, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
     fn neither_a_members_spelling_nor_a_final_rule_in_place_of_limits_changes_a_limit(
