@@ -1,4 +1,4 @@
-# Runs .ci/run and builds the image on every pull request. Runs on main fill the caches that pull requests restore.
+# Runs the stages of .ci/run in parallel and builds the image on every pull request. Runs on main fill the caches that pull requests restore.
 name: ci
 
 on:
@@ -15,13 +15,18 @@ concurrency:
 
 jobs:
   ci:
+    strategy:
+      fail-fast: false
+      matrix:
+        stage: [lint, test, extended]
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     # As root on Debian, the scripts install the system packages that they need. The speed gate's baseline also
     # assumes this Rust version and C library. --init reaps the processes that tests leave to exit on their own.
+    # The memory limit checks that no test depends on it.
     container:
       image: rust:1.95-bookworm
-      options: --init --shm-size 1g
+      options: --init --shm-size 1g --memory 14g
     env:
       CARGO_INCREMENTAL: "0"
     steps:
@@ -49,15 +54,15 @@ jobs:
           init-shell: none
       - uses: Swatinem/rust-cache@v2
         with:
-          shared-key: ci
+          shared-key: ci-${{ matrix.stage }}
           save-if: ${{ github.event_name == 'push' }}
       - name: Cache brokers, clients and tools
         uses: actions/cache@v4
         with:
           path: .cache
-          key: tools-${{ runner.arch }}-${{ hashFiles('scripts/**', 'tests/**/go.sum', 'tests/**/package-lock.json', 'tests/**/*.txt') }}
-          restore-keys: tools-${{ runner.arch }}-
-      - run: .ci/run
+          key: tools-${{ matrix.stage }}-${{ runner.arch }}-${{ hashFiles('scripts/**', 'tests/**/go.sum', 'tests/**/package-lock.json', 'tests/**/*.txt') }}
+          restore-keys: tools-${{ matrix.stage }}-${{ runner.arch }}-
+      - run: .ci/run ${{ matrix.stage }}
 
   image:
     runs-on: ubuntu-24.04

@@ -51,12 +51,12 @@ jobs:
           node-version: 20
       - uses: Swatinem/rust-cache@v2
         with:
-          shared-key: ci
+          shared-key: ci-extended
           save-if: false
       - name: Cache brokers, clients and tools
         uses: actions/cache/restore@v4
         with:
           path: .cache
-          key: tools-${{ runner.arch }}-${{ hashFiles('scripts/**', 'tests/**/go.sum', 'tests/**/package-lock.json', 'tests/**/*.txt') }}
-          restore-keys: tools-${{ runner.arch }}-
+          key: tools-extended-${{ runner.arch }}-${{ hashFiles('scripts/**', 'tests/**/go.sum', 'tests/**/package-lock.json', 'tests/**/*.txt') }}
+          restore-keys: tools-extended-${{ runner.arch }}-
       - run: make stress
