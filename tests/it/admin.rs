@@ -17,6 +17,8 @@ use sizegate_policy::explain::BadQuestion;
 use sizegate_policy::families::LimitOwner;
 use sizegate_protocol::vocabulary::{Action, Codec, Gate, Histograms, LimitSource};
 use sizegate_telemetry::{LastSizes, Metrics, RefusalRecord, Refusals};
+use sizegate_test_support::clock::StoppedClock;
+use sizegate_test_support::ports::free_ports;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::task::JoinHandle;
@@ -589,10 +591,7 @@ async fn failing_peers_are_reported_and_data_from_the_others_is_returned() {
         "refused_by": "sizegate", "is_observed": false, "last_ten_minutes": 3, "last_hour": 3, "by_minute": [3],
         "first_at": "2026-01-01T00:00:00Z", "last_at": "2026-01-01T00:00:00Z", "last_id": "7", "innerHTML": "x"}]}"#;
     let honest = peer_that_says(http_response(hostile)).await;
-    let refused = {
-        let gone = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        gone.local_addr().unwrap()
-    };
+    let refused = SocketAddr::from(([127, 0, 0, 1], free_ports(1)));
     let own = Arc::new(OnceLock::new());
     let known = Arc::clone(&own);
     let peers = move || {
@@ -848,12 +847,11 @@ async fn an_incomplete_request_times_out() {
     );
 }
 
-/// Opens `silent` connections that send incomplete requests. Returns whether the server answers other requests before those
-/// connections time out after 5 s. Makes up to five attempts, because the machine may be busy.
-async fn is_served_beside(silent: usize) -> bool {
-    for _ in 0..5 {
+#[tokio::test]
+async fn connections_with_incomplete_requests_do_not_delay_others() {
+    let _clock = StoppedClock::stop();
+    for silent in [16, 64, 200] {
         let server = Server::ready().await;
-        let begun = Instant::now();
         let mut peers = Vec::new();
         for _ in 0..silent {
             let mut stream = server.connect().await;
@@ -863,25 +861,14 @@ async fn is_served_beside(silent: usize) -> bool {
         for path in ["/livez", "/readyz", "/api/v1/topics"] {
             assert_eq!(server.get(path).await.status, 200, "{path}");
         }
-        if begun.elapsed() < Duration::from_secs(4) {
-            return true;
-        }
-    }
-    false
-}
-
-#[tokio::test]
-async fn connections_with_incomplete_requests_do_not_delay_others() {
-    for silent in [16, 64, 200] {
-        assert!(is_served_beside(silent).await, "{silent}");
     }
 }
 
 #[tokio::test]
 async fn peers_that_do_not_read_their_responses_delay_no_health_check() {
+    let _clock = StoppedClock::stop();
     let mut state = state(Readiness::default());
-    // The response must exceed the socket buffers, so that sending it stalls. It must also be small enough that all 16
-    // responses start before the first one times out.
+    // The response must exceed the socket buffers, so that sending it stalls.
     state.config = Arc::new(|| json!("x".repeat(3 << 20)));
     let server = Server::start(state).await;
     let mut stalled = Vec::new();
@@ -900,8 +887,10 @@ async fn peers_that_do_not_read_their_responses_delay_no_health_check() {
     }
     // A request other than a health check waits for a permit, and gets one when a stalled peer disconnects.
     let mut waiting = Box::pin(server.get("/api/v1/clients"));
-    let crowded = tokio::time::timeout(Duration::from_millis(300), &mut waiting).await;
-    assert!(crowded.is_err());
+    tokio::select! {
+        response = &mut waiting => panic!("a seventeenth response started: {response:?}"),
+        _ = tokio::task::spawn_blocking(|| std::thread::sleep(Duration::from_millis(300))) => {}
+    }
     stalled.truncate(15);
     assert_eq!(waiting.await.status, 200);
 }
@@ -928,6 +917,7 @@ async fn a_bind_failure_names_the_address_and_the_config_key() {
 
 #[tokio::test]
 async fn shutdown_completes_in_flight_requests_and_refuses_new_connections() {
+    let _clock = StoppedClock::stop();
     let mut state = state(Readiness::default());
     let (started, mut begun) = tokio::sync::mpsc::channel(1);
     let (release, released) = std::sync::mpsc::channel::<()>();
@@ -937,11 +927,8 @@ async fn shutdown_completes_in_flight_requests_and_refuses_new_connections() {
         released.lock().unwrap().recv_timeout(HANG_TIMEOUT).unwrap();
         vec![view("orders")]
     });
-    // Bind a second socket without listening on it, so that no other test can take the port after the server has released it.
-    let kept = TcpSocket::new_v4().unwrap();
-    kept.set_reuseaddr(true).unwrap();
-    kept.bind(([127, 0, 0, 1], 0).into()).unwrap();
-    let address = kept.local_addr().unwrap();
+    // No other test can take this port after the server has released it.
+    let address = SocketAddr::from(([127, 0, 0, 1], free_ports(1)));
     let server = Server::start_at(address, state).await;
     let mut stream = server.connect().await;
     stream

@@ -11,7 +11,8 @@ import org.apache.kafka.common.serialization.ByteArraySerializer;
  * begins with its number and a space. Record {@code hold_at} waits for the file {@code hold}: then there is load left
  * whatever else takes how long. One line with {@code started} when the first record is acknowledged, one with
  * {@code progress} each thousand, then {@code acked} (numbers), {@code failed} (number and why) and
- * {@code reauthenticated}: how often connections authenticated anew.
+ * {@code reauthenticated}: how often connections authenticated anew. With {@code until_reauthenticated=N}, the load ends once
+ * that has happened and N records are sent, and {@code sent} is their number.
  */
 public final class IdempotentLoad {
     public static void main(String[] args) throws Exception {
@@ -20,6 +21,7 @@ public final class IdempotentLoad {
         int bytes = cli.getInt("bytes", 1000);
         int partitions = cli.getInt("partitions", 3);
         int holdAt = cli.getInt("hold_at", -1);
+        int minRecords = cli.getInt("until_reauthenticated", records);
         double reauthenticated;
         long nanosEach = 1_000_000_000L / cli.getInt("per_second", 4000);
         boolean[] acked = new boolean[records];
@@ -33,6 +35,10 @@ public final class IdempotentLoad {
             producer.partitionsFor(cli.get("topic"));
             long start = System.nanoTime();
             for (int i = 0; i < records; i++) {
+                if (i >= minRecords && reauthentications(producer) > 0) {
+                    records = i;
+                    break;
+                }
                 while (i == holdAt && !java.nio.file.Files.exists(java.nio.file.Path.of(cli.get("hold")))) {
                     Thread.sleep(20);
                 }
@@ -60,9 +66,7 @@ public final class IdempotentLoad {
                 });
             }
             producer.flush();
-            reauthenticated = producer.metrics().values().stream()
-                .filter(metric -> metric.metricName().name().equals("successful-reauthentication-total"))
-                .mapToDouble(metric -> (Double) metric.metricValue()).sum();
+            reauthenticated = reauthentications(producer);
         }
         var numbers = new java.util.ArrayList<Object>();
         for (int i = 0; i < records; i++) {
@@ -70,6 +74,12 @@ public final class IdempotentLoad {
                 numbers.add(i);
             }
         }
-        Cli.line("acked", numbers, "failed", failed, "reauthenticated", reauthenticated);
+        Cli.line("acked", numbers, "failed", failed, "reauthenticated", reauthenticated, "sent", records);
+    }
+
+    private static double reauthentications(KafkaProducer<?, ?> producer) {
+        return producer.metrics().values().stream()
+            .filter(metric -> metric.metricName().name().equals("successful-reauthentication-total"))
+            .mapToDouble(metric -> (Double) metric.metricValue()).sum();
     }
 }

@@ -1,18 +1,19 @@
 """Sends records of given value sizes with one of three Python clients and says what became of each.
 
 client=confluent|kafka-python|aiokafka bootstrap= topic= values=100,1000,100 [partition=0] [codec=none]
-[acks=all] [idempotent=false] [together=true] [linger=300] [first=100] [then=100] [max=16777216]
+[acks=all] [idempotent=false] [together=true] [linger=20000] [first=100] [then=100] [max=16777216]
 [c.NAME=VALUE] [hosts=NAME,NAME] [keyed=false, confluent only]
 
 c.NAME is the client's own option NAME, such as c.security.protocol or c.security_protocol. hosts are names that
 mean 127.0.0.1 (kafka-python only: librdkafka asks the system itself).
 
-together sends all before it waits, with a linger and a batch size that put them into one batch. first and then
+together sends all before it waits, with a linger (ended by a flush) and a batch size that put them into one batch. first and then
 are sent with the same producer before and afterwards, each waited for: whether it still works. One JSON line a
 record, numbered in the order first, values, then.
 """
 
 import asyncio
+import contextlib
 import json
 import logging
 import random
@@ -33,7 +34,7 @@ SIZES = [int(size) for size in OPTIONS["values"].split(",")]
 FIRST = [int(size) for size in OPTIONS["first"].split(",")] if "first" in OPTIONS else []
 THEN = [int(size) for size in OPTIONS["then"].split(",")] if "then" in OPTIONS else []
 MORE = {key[2:]: value for key, value in OPTIONS.items() if key.startswith("c.")}
-LINGER_MS = int(OPTIONS.get("linger", "300")) if TOGETHER else 0
+LINGER_MS = int(OPTIONS.get("linger", "20000")) if TOGETHER else 0
 
 
 def value(size, seed):
@@ -107,7 +108,7 @@ def by_kafka_python():
         linger_ms=LINGER_MS,
         batch_size=1 << 20 if TOGETHER else 16384,
         max_request_size=MAX,
-        delivery_timeout_ms=30000,
+        delivery_timeout_ms=30000 + LINGER_MS,
         request_timeout_ms=20000,
         **MORE,
     )
@@ -123,6 +124,9 @@ def by_kafka_python():
     def wait(record, size, future):
         if future is None:
             return
+        # The flush raises the error of any record, and the future only its own.
+        with contextlib.suppress(KafkaError):
+            producer.flush(timeout=60)
         try:
             report(record, size, future.get(timeout=60).offset)
         except KafkaError as error:
@@ -150,7 +154,7 @@ async def by_aiokafka():
         compression_type=None if CODEC == "none" else CODEC,
         acks=ACKS if ACKS == "all" else int(ACKS),
         enable_idempotence=IDEMPOTENT,
-        linger_ms=LINGER_MS,
+        # No linger is needed: the sender is a task of this thread, and runs only once the program waits.
         max_batch_size=1 << 20 if TOGETHER else 16384,
         max_request_size=MAX,
         request_timeout_ms=30000,

@@ -25,6 +25,7 @@ pub mod batch;
 pub mod certs;
 pub mod claims;
 pub mod client;
+pub mod clock;
 pub mod command;
 pub mod firewall;
 pub mod fixtures;
@@ -79,18 +80,6 @@ pub fn eventually<T>(limit: Duration, what: &str, mut probe: impl FnMut() -> Opt
         // Back off during long waits, because polling takes CPU time from the processes that the test is waiting for.
         let pause = start.elapsed() / 10;
         std::thread::sleep(pause.clamp(Duration::from_millis(10), Duration::from_millis(100)));
-    }
-}
-
-/// Runs a timing-dependent check up to five times, and panics if every attempt fails. A real defect fails every attempt,
-/// whereas a busy machine fails only some.
-pub fn retry_if_timing_fails(attempt: impl Fn() -> Result<(), String>) {
-    const ATTEMPTS: usize = 5;
-    let mut failures = Vec::new();
-    while let Err(failure) = attempt() {
-        println!("{failure}");
-        failures.push(failure);
-        assert!(failures.len() < ATTEMPTS, "{failures:#?}");
     }
 }
 

@@ -11,6 +11,8 @@ use std::net::TcpListener;
 use std::ops::Range;
 use std::sync::Mutex;
 
+use tokio::net::TcpSocket;
+
 /// The ports that tests use. The demo's scripts use higher ones (`scripts/lib.sh`).
 const RANGE: Range<u16> = 20_000..30_976;
 /// The number of ports in a block. The first port is the lock, and the others are allocated to tests.
@@ -35,9 +37,7 @@ pub fn free_ports(count: u16) -> u16 {
             while block.ports.len() >= usize::from(count) {
                 let first = block.ports.start;
                 let wanted = first..first + count;
-                let bound = wanted
-                    .clone()
-                    .find(|port| TcpListener::bind(("127.0.0.1", *port)).is_err());
+                let bound = wanted.clone().find(|port| !is_free(*port));
                 // Continue after the allocated ports, or after the port that is already in use.
                 block.ports.start = bound.map_or(wanted.end, |port| port + 1);
                 if bound.is_none() {
@@ -48,6 +48,16 @@ pub fn free_ports(count: u16) -> u16 {
         let found = (0..MAX_ATTEMPTS).find_map(|_| try_lock_block());
         blocks.push(found.expect("a free block of ports"));
     }
+}
+
+/// Returns whether a server can listen on this port.
+///
+/// A child process that another test is starting holds a copy of every socket until it calls `exec`. This socket therefore
+/// never listens, so that such a copy cannot keep the server from binding the port.
+fn is_free(port: u16) -> bool {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.set_reuseaddr(true).unwrap();
+    socket.bind(([127, 0, 0, 1], port).into()).is_ok()
 }
 
 /// Locks a random block, or returns `None` if it is already taken.

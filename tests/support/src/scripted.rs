@@ -104,8 +104,7 @@ impl Broker {
         script: impl Fn(&Request, &Cluster) -> Option<Vec<Step>> + Send + Sync + 'static,
         control: impl Fn(&Request, &Cluster) -> Option<Vec<Step>> + Send + Sync + 'static,
     ) -> Self {
-        // Retry, because `free_ports` tests the port by binding it, and a child process that another test is spawning can
-        // briefly inherit that socket.
+        // The broker that had this address may still be closing its socket.
         let listener = super::eventually(Duration::from_secs(60), "the port is free", || {
             std::net::TcpListener::bind(cluster.address).ok()
         });

@@ -13,26 +13,19 @@ const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 async fn start() -> RunningServer {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("sizegate.yaml");
-    // Retry, because another process may take a free port before the server binds it.
-    for _ in 0..10 {
-        let probes = [(); 2].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
-        let [bootstrap, node] = probes.map(|probe| probe.local_addr().unwrap().port());
-        let yaml = format!(
-            "cluster: {{bootstrap_servers: [\"127.0.0.1:1\"]}}\nlistener: {{bind: \"127.0.0.1:{bootstrap}\", \
-             advertised_host: h, node_ports: {{first: {node}, node_ids: 1-1}}}}\n"
-        );
-        std::fs::write(&file, yaml).unwrap();
-        let (overrides, env) = Default::default();
-        let config =
-            sizegate_config::load(Some(&file), &overrides, &env, sizegate_store::has_option)
-                .unwrap_or_else(|errors| panic!("{errors}"));
-        if let Ok(server) = Server::bind(&config, Some(2)).await {
-            let ports: Vec<u16> = server.addresses().iter().map(SocketAddr::port).collect();
-            assert_eq!(ports, [bootstrap, node]);
-            return server.start(StartOptions::new(&config)).unwrap();
-        }
-    }
-    panic!("no free ports");
+    let [bootstrap, node] = [1; 2].map(sizegate_test_support::ports::free_ports);
+    let yaml = format!(
+        "cluster: {{bootstrap_servers: [\"127.0.0.1:1\"]}}\nlistener: {{bind: \"127.0.0.1:{bootstrap}\", \
+         advertised_host: h, node_ports: {{first: {node}, node_ids: 1-1}}}}\n"
+    );
+    std::fs::write(&file, yaml).unwrap();
+    let (overrides, env) = Default::default();
+    let config = sizegate_config::load(Some(&file), &overrides, &env, sizegate_store::has_option)
+        .unwrap_or_else(|errors| panic!("{errors}"));
+    let server = Server::bind(&config, Some(2)).await.unwrap();
+    let ports: Vec<u16> = server.addresses().iter().map(SocketAddr::port).collect();
+    assert_eq!(ports, [bootstrap, node]);
+    server.start(StartOptions::new(&config)).unwrap()
 }
 
 /// Spawns one endless task on each worker. Returns a tracker that becomes empty once the workers have dropped these tasks.

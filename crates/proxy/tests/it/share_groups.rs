@@ -18,6 +18,9 @@ use sizegate_test_support::{Connection, batch, eventually};
 use crate::claim_elsewhere::redeems;
 use crate::inside::Inside;
 
+/// The duration of an acquisition lock, which must not expire during a test.
+const LOCK_MS: i32 = 3_600_000;
+
 /// A consumer that has acquired one ticket, whose object cannot be read.
 struct Blocked {
     issued: TicketFixture,
@@ -43,6 +46,7 @@ impl Blocked {
                 (request.api_key == ApiKey::ShareFetch as i16).then(|| request.decode())?;
             let mut response =
                 share_fetch_response(&cluster.topics[0].topic, records.clone(), delivery_count);
+            response.acquisition_lock_timeout_ms = LOCK_MS;
             response.responses.retain(|_| !asked.topics.is_empty());
             Some(vec![Step::Send(request.response(&response))])
         });
@@ -80,10 +84,8 @@ impl Blocked {
 #[test]
 fn a_redelivered_ticket_is_copied_at_its_first_failed_read() {
     let blocked = Blocked::start(2);
-    // The ticket must be copied at once. A first delivery would wait for half of the acquisition lock's duration, which is
-    // 15 s, so the timeout is shorter than that.
-    let limit = std::time::Duration::from_secs(14);
-    eventually(limit, "the ticket is copied", || {
+    // A first delivery would wait for half of the acquisition lock's duration, which is 30 minutes.
+    eventually(HANG_TIMEOUT, "the ticket is copied", || {
         (blocked.proxy.metric("claim_fallback_records_total", &[]) > 0.0).then_some(())
     });
 }
@@ -106,7 +108,7 @@ fn a_withheld_record_arrives_with_the_time_that_remains_of_its_lock() {
     });
     assert_eq!(values(&records), [&blocked.issued.value[..]]);
     assert!(
-        (1..=30_000 - withheld_ms.max(1)).contains(&lock_ms),
+        (1..=LOCK_MS - withheld_ms.max(1)).contains(&lock_ms),
         "{lock_ms}"
     );
     assert_eq!(

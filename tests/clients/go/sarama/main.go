@@ -44,7 +44,8 @@ func main() {
 	config.Producer.MaxMessageBytes = most
 	if options["together"] == "true" {
 		config.Producer.Flush.Messages = len(sizes)
-		config.Producer.Flush.Frequency = 2 * time.Second
+		// The count ends the batch. The timer only sends what follows it.
+		config.Producer.Flush.Frequency = 20 * time.Second
 	}
 	producer, err := sarama.NewAsyncProducer(strings.Split(options["bootstrap"], ","), config)
 	if err != nil {

@@ -587,9 +587,10 @@ fn explain_quotes_the_error_that_each_client_shows_when_the_broker_disconnects()
         Program::java("SendSizes", LATEST_KAFKA)
             .arg("values", size)
             .arg("p.max.request.size", 8 * MIB)
-            // The client reports a different error if it times out before the broker disconnects. The timeouts are long
-            // because the first attempt can take seconds on a busy machine.
+            // The client reports a different error if it times out before the broker disconnects. The request therefore
+            // gets all of the delivery time.
             .arg("p.delivery.timeout.ms", 15_000)
+            .arg("p.request.timeout.ms", 15_000)
             .arg("p.request.timeout.ms", 5_000)
     };
     let librdkafka = Program::python("produce.py")

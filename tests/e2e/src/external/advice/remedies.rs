@@ -468,9 +468,7 @@ fn following_a_refusals_remedy_gets_the_record_accepted() {
             .arg("bootstrap", sizegate.bootstrap())
             .arg("topic", &many.name)
             .arg("values", ["1000"; 15].join(","))
-            .arg("together", true)
-            // The long linger time keeps all records in one batch, which the final flush sends.
-            .arg("linger", 20_000);
+            .arg("together", true);
         for (key, value) in more {
             program = program.arg(key, value);
         }

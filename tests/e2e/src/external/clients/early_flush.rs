@@ -45,11 +45,10 @@ const LIMIT: &str = "limits: {record_bytes: 256KiB}";
 /// Settings under which the producer can save the other records by splitting the refused batch. `batch.size` has its default
 /// value, and the oversized record comes near the end. By then, the producer has learned how well the records compress, so it
 /// puts other records into the same batch. The small buffer makes the producer start sending before it has all records.
-const SPLIT_HELPS: [(&str, &str); 8] = [
+const SPLIT_HELPS: [(&str, &str); 7] = [
     ("content", "a"),
     ("p.batch.size", "16384"),
     ("p.buffer.memory", "200000"),
-    ("p.linger.ms", "100"),
     ("p.compression.type", "lz4"),
     ("records", "3000"),
     ("large", "2990"),

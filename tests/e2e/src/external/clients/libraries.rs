@@ -55,13 +55,12 @@ fn python(client: &str, idempotent: bool, topic: &Topic, values: &str) -> Output
     let program = Program::python("produce.py")
         .arg("client", client)
         .arg("idempotent", idempotent)
-        .arg("linger", 2_000)
         .arg("first", 100)
         .arg("then", "100,100");
     run(program, topic, values)
 }
 
-/// Runs `hold` on all cases in parallel, because a Python client spends most of its time lingering before each record.
+/// Runs `hold` on all cases in parallel.
 fn at_once<T: Sync>(cases: &[T], hold: impl Fn(&T) + Sync) {
     std::thread::scope(|scope| {
         for case in cases {

@@ -267,6 +267,7 @@ fn the_count_of_franz_gos_lost_records_is_marked_as_a_lower_bound() {
         .arg("bootstrap", sizegate.bootstrap())
         .arg("topic", &topic);
     let output = program
+        .arg("together", true)
         .arg("records", 9_021)
         .arg("bytes", 1_000)
         .arg("large", 20)

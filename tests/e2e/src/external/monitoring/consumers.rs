@@ -476,7 +476,7 @@ fn a_java_consumer_evicted_from_its_group_at_a_large_record_is_reported_as_stuck
         .arg("bootstrap", sizegate.bootstrap())
         .arg("topic", &topic.name)
         .arg("modes", "slow")
-        .arg("p.max.poll.interval.ms", 1_000)
+        .arg("p.max.poll.interval.ms", 3_000)
         .run();
     assert_eq!(found(&sizegate, &topic), [stuck_at("slow", 0)]);
 }

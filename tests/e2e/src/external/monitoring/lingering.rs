@@ -1,14 +1,11 @@
 //! Tests that sizegate detects lingering records (KAFKA-21068) of a real producer, without false positives.
 
-use std::cell::Cell;
 use std::sync::{Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use serde_json::Value;
 use sizegate_test_support::programs::Output;
-use sizegate_test_support::{
-    Kafka, LATEST_KAFKA, Program, Sizegate, Topic, eventually, lock, retry_if_timing_fails,
-};
+use sizegate_test_support::{Kafka, LATEST_KAFKA, Program, Sizegate, Topic, eventually, lock};
 
 const VERSION: &str = LATEST_KAFKA;
 /// The number of partitions of each topic in the mixed-traffic test.
@@ -50,13 +47,6 @@ fn acknowledged(output: &Output) -> u64 {
     output.lines.last().unwrap()["acknowledged"]
         .as_u64()
         .unwrap()
-}
-
-/// Returns an error that describes `seen`, unless `is_so` is true.
-fn holds(is_so: bool, what: &str, seen: impl std::fmt::Debug) -> Result<(), String> {
-    is_so
-        .then_some(())
-        .ok_or_else(|| format!("{what}: {seen:?}"))
 }
 
 /// The maximum time to wait until a producer is reported. The producer keeps sending until then.
@@ -165,17 +155,12 @@ fn records_with_old_application_timestamps_are_not_reported_as_lingering() {
 #[test]
 fn ten_thousand_mixed_batches_of_three_producers_raise_no_alarm_under_any_skew() {
     let _alone = alone();
-    let batches = Cell::new(0.0);
+    let mut batches = 0.0;
     for shift_ms in [0, 300_000, -300_000] {
-        // Retry, because a busy machine can delay records enough to cause a false report.
-        retry_if_timing_fails(|| {
-            let (sent, suspects) = mixed(shift_ms);
-            holds(suspects.is_empty(), "suspects", (shift_ms, &suspects))?;
-            batches.set(batches.get() + sent);
-            Ok(())
-        });
+        let (sent, suspects) = mixed(shift_ms);
+        assert!(suspects.is_empty(), "{shift_ms} ms: {suspects:?}");
+        batches += sent;
     }
-    let batches = batches.get();
     assert!(batches >= 10_000.0, "only {batches} batches");
 }
 

@@ -7,8 +7,7 @@ use std::time::Duration;
 use serde_json::Value;
 use sizegate_test_support::kafka::{PLAIN_USER, SCRAM_256_USER, SCRAM_512_USER};
 use sizegate_test_support::{
-    Connection, KAFKA_VERSIONS, Kafka, KafkaOptions, Part, Program, Sizegate, Topic,
-    batch_of_bytes, retry_if_timing_fails,
+    Connection, KAFKA_VERSIONS, Kafka, KafkaOptions, Part, Program, Sizegate, Topic, batch_of_bytes,
 };
 
 /// The user name and password for OAUTHBEARER logins. The name is the subject of an unsigned token, so the password is empty.
@@ -193,28 +192,32 @@ fn a_login_that_the_broker_rejects_fails_and_records_no_refusal() {
 #[test]
 fn producers_reauthenticate_through_sizegate_without_losing_records() {
     let seconds = 3 * REAUTHENTICATE.as_secs();
-    // Returns an error if no connection reauthenticated. On a busy machine, a session can expire first, and the client then
-    // reconnects instead. No record may be lost in either case.
+    // On a busy machine, a session can expire first, and the client then reconnects instead. The producer therefore continues
+    // until a connection has reauthenticated. No record may be lost in either case.
     let produce = |mechanism, user| {
         let topic = guarded().topic("anew", 1, &[]);
         let output = java("IdempotentLoad", sizegate(), &topic, mechanism, user)
             .arg("partitions", 1)
-            .arg("records", seconds * 100)
+            .arg("records", 5 * seconds * 100)
+            .arg("until_reauthenticated", seconds * 100)
             .arg("per_second", 100)
             .run();
         let end = output.lines.last().unwrap();
         let acked = end["acked"].as_array().unwrap().len() as u64;
-        assert_eq!(acked, seconds * 100, "{mechanism}: {:?}", end["failed"]);
+        let sent = end["sent"].as_u64().unwrap();
+        assert!(sent >= seconds * 100, "{mechanism}: {sent}");
+        assert_eq!(acked, sent, "{mechanism}: {:?}", end["failed"]);
         let stored = guarded().latest_offset(&topic.name, 0) as u64;
-        assert_eq!(stored, seconds * 100, "{mechanism}");
+        assert_eq!(stored, sent, "{mechanism}");
         let has_reauthenticated = end["reauthenticated"].as_f64().unwrap() >= 1.0;
-        has_reauthenticated
-            .then_some(())
-            .ok_or(format!("{mechanism}: no connection reauthenticated"))
+        assert!(
+            has_reauthenticated,
+            "{mechanism}: no connection reauthenticated"
+        );
     };
     std::thread::scope(|scope| {
-        scope.spawn(|| retry_if_timing_fails(|| produce("SCRAM-SHA-256", SCRAM_256_USER)));
-        scope.spawn(|| retry_if_timing_fails(|| produce("OAUTHBEARER", DORA)));
+        scope.spawn(|| produce("SCRAM-SHA-256", SCRAM_256_USER));
+        scope.spawn(|| produce("OAUTHBEARER", DORA));
     });
 }
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 use sizegate_test_support::oauth::{self, Client};
 use sizegate_test_support::process::new_dir;
 use sizegate_test_support::sizegate::Builder;
-use sizegate_test_support::{Sizegate, eventually, retry_if_timing_fails};
+use sizegate_test_support::{Sizegate, eventually};
 
 use self::tap::Tap;
 
@@ -75,30 +75,28 @@ fn one_token_serves_the_control_plane_while_a_real_client_is_refused_and_offload
 #[test]
 fn a_connection_logs_in_again_with_each_renewed_token_and_its_extensions() {
     let kafka = oauth::kafka();
-    retry_if_timing_fails(|| {
-        let client = Client::unique("gate");
-        client.set_lifetime_seconds(6);
-        let tap = Tap::before(kafka.sasl_bootstrap());
-        let extensions = "{extensions: {logicalCluster: lkc-1, identityPoolId: pool-2}, ";
-        let sasl = client.sasl_yaml().replacen('{', extensions, 1);
-        let sizegate = proxy(&tap.address, &sasl).start();
-        let issued = eventually(HANG_TIMEOUT, "four tokens", || {
-            Some(client.issued_tokens()).filter(|tokens| tokens.len() >= 4)
-        });
-        let sent: HashSet<String> = tap.longest_exchange().into_iter().collect();
-        let is_sent = |token: &String| {
-            sent.contains(&format!(
-                "n,,\x01auth=Bearer {token}\x01identityPoolId=pool-2\x01logicalCluster=lkc-1\x01\x01"
-            ))
-        };
-        let failures =
-            lines_with(&sizegate, "control plane is down") + lines_with(&sizegate, "cannot log in");
-        if issued[..3].iter().all(is_sent) && failures == 0 {
-            Ok(())
-        } else {
-            Err(format!("{sent:?}\n{}", sizegate.log()))
-        }
+    let client = Client::unique("gate");
+    client.set_lifetime_seconds(12);
+    let tap = Tap::before(kafka.sasl_bootstrap());
+    let extensions = "{extensions: {logicalCluster: lkc-1, identityPoolId: pool-2}, ";
+    let sasl = client.sasl_yaml().replacen('{', extensions, 1);
+    let sizegate = proxy(&tap.address, &sasl).start();
+    let issued = eventually(HANG_TIMEOUT, "four tokens", || {
+        Some(client.issued_tokens()).filter(|tokens| tokens.len() >= 4)
     });
+    let sent: HashSet<String> = tap.longest_exchange().into_iter().collect();
+    let is_sent = |token: &String| {
+        sent.contains(&format!(
+            "n,,\x01auth=Bearer {token}\x01identityPoolId=pool-2\x01logicalCluster=lkc-1\x01\x01"
+        ))
+    };
+    let failures =
+        lines_with(&sizegate, "control plane is down") + lines_with(&sizegate, "cannot log in");
+    assert!(
+        issued[..3].iter().all(is_sent) && failures == 0,
+        "{sent:?}\n{}",
+        sizegate.log()
+    );
 }
 
 #[test]

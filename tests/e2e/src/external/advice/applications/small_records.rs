@@ -53,10 +53,11 @@ pub fn rsyslog_with_lines(
     let folder = dir.display();
     std::fs::write(dir.join("input.log"), lines.join("\n") + "\n").unwrap();
     // `batch.num.messages` makes librdkafka send the batch as soon as it has every line, so the batch's contents do not
-    // depend on timing.
+    // depend on timing. Only if `settings` make the batches smaller does the last one wait for the linger.
+    let linger_ms = if settings.is_empty() { 60_000 } else { 3_000 };
     let mut settings = settings.to_vec();
     settings.extend([
-        "linger.ms=3000".to_owned(),
+        format!("linger.ms={linger_ms}"),
         format!("batch.num.messages={}", lines.len()),
     ]);
     let config = format!(

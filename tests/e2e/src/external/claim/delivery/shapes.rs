@@ -84,7 +84,7 @@ const CLIENTS: [&str; 11] = [
 const DELIVERS_MARKERS_AND_ABORTED_RECORDS: &str = "kafka-go";
 const CANNOT_PARSE_MARKERS: &str = "rskafka";
 
-/// The time for which the Fetch requests of waiting consumers are counted.
+/// The minimum time for which the Fetch requests of waiting consumers are counted.
 const QUIET_TIME: Duration = Duration::from_secs(3);
 /// No client waits less than 250 ms for a response by default.
 const MAX_FETCHES_PER_SECOND: f64 = 6.0;
@@ -187,20 +187,22 @@ fn await_records(consumers: &[Consumers], cases: &[Case]) {
 fn assert_quiet(site: &Site<'_>, consumers: &[Consumers], cases: &[Case]) {
     let (started, seen) = (Instant::now(), site.proxy.log().lines().count());
     std::thread::sleep(QUIET_TIME);
-    let (log, mut fetches) = (site.proxy.log(), HashMap::new());
-    let limit = (started.elapsed().as_secs_f64() + 1.0) * MAX_FETCHES_PER_SECOND;
-    for line in log
-        .lines()
-        .skip(seen)
-        .filter_map(|line| serde_json::from_str::<Json>(line).ok())
-    {
-        if line["api"] == "Fetch" {
-            *fetches
-                .entry(format!("{} at {}", line["client_id"], line["client"]))
-                .or_insert(0.0) += 1.0;
+    let mut fetches = eventually(HANG_TIMEOUT, "every consumer has fetched", || {
+        let (log, mut fetches) = (site.proxy.log(), HashMap::new());
+        for line in log
+            .lines()
+            .skip(seen)
+            .filter_map(|line| serde_json::from_str::<Json>(line).ok())
+        {
+            if line["api"] == "Fetch" {
+                *fetches
+                    .entry(format!("{} at {}", line["client_id"], line["client"]))
+                    .or_insert(0.0) += 1.0;
+            }
         }
-    }
-    assert!(fetches.len() >= cases.len(), "{fetches:?}");
+        (fetches.len() >= cases.len()).then_some(fetches)
+    });
+    let limit = (started.elapsed().as_secs_f64() + 1.0) * MAX_FETCHES_PER_SECOND;
     fetches.retain(|_, count| *count > limit);
     assert!(fetches.is_empty(), "{fetches:?}");
     assert!(consumers.iter().all(|it| it.have_all(cases, true)));

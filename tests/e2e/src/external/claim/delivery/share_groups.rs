@@ -21,7 +21,7 @@ use super::{Digests, HANG_TIMEOUT, Replica, claim_check, offloading, produce, ru
 use crate::external::claim::redeem::{fallen, sha256, with_fallback};
 
 /// The duration of an acquisition lock on [`broker_with_short_locks`].
-const LOCK: Duration = Duration::from_secs(3);
+const LOCK: Duration = Duration::from_secs(6);
 /// The number of lock periods after which the broker would have delivered an unacknowledged record five times and archived it.
 const LOCKS_UNTIL_ARCHIVED: u32 = 6;
 

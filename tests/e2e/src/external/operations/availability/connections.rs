@@ -6,7 +6,6 @@ use std::time::Duration;
 use sizegate_test_support::client::{frame, produce_request};
 use sizegate_test_support::{
     Connection, KAFKA_VERSIONS, Kafka, Part, Record, Sizegate, batch, batch_of_bytes,
-    retry_if_timing_fails,
 };
 
 use crate::availability::HANG_TIMEOUT;
@@ -35,10 +34,6 @@ fn a_producer_without_acks_loses_no_more_records_than_with_the_broker_alone() {
     let direct = written_after_refusal(&kafka.bootstrap(), &oversized);
     // In observe mode, the broker refuses the batch and closes the connection.
     let sizegate = Sizegate::start(kafka, "mode: observe");
-    retry_if_timing_fails(
-        || match written_after_refusal(&sizegate.node(1), &oversized) {
-            lost if lost <= direct => Ok(()),
-            lost => Err(format!("{lost} lost, directly {direct}")),
-        },
-    );
+    let lost = written_after_refusal(&sizegate.node(1), &oversized);
+    assert!(lost <= direct, "{lost} lost, directly {direct}");
 }

@@ -183,14 +183,7 @@ fn a_certificate_shared_with_anonymous_clients_is_a_warning_and_an_error_finding
     // Occupy the ports, so that `run` exits after its warnings and never listens on a public address.
     let port = ports::free_ports(2);
     let node_port = port + 1;
-    // Retry, because a starting child process can briefly inherit the socket that `free_ports` used to test the port.
-    let _taken = [port, node_port].map(|port| {
-        sizegate_test_support::eventually(
-            std::time::Duration::from_secs(60),
-            "the port is free",
-            || TcpListener::bind(("127.0.0.1", port)).ok(),
-        )
-    });
+    let _taken = [port, node_port].map(|port| TcpListener::bind(("127.0.0.1", port)).unwrap());
     let cluster = |kafka: &Kafka, address: String, more: &str| {
         let (ca, identity) = (ca(kafka), identity(kafka, "client"));
         format!(
