@@ -222,12 +222,5 @@ fn stored_batches_are_read_with_our_credentials_once_read_is_granted() {
     allow(kafka, "User:dave", &topic.name, DESCRIBE);
     assert!(forbidden(&read()), "{:?}", read());
     allow(kafka, "User:dave", &topic.name, READ);
-    let bytes = eventually(HANG_TIMEOUT, "dave may read", || match read() {
-        Ok(bytes) => bytes,
-        error => {
-            assert!(forbidden(&error), "{error:?}");
-            None
-        }
-    });
-    assert_eq!(bytes, sent.len());
+    assert_eq!(read().unwrap(), Some(sent.len()));
 }

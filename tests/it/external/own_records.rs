@@ -10,10 +10,10 @@ use kafka_protocol::records::{Record, RecordBatchDecoder};
 use sizegate_cluster::{NewRecord, PendingWrite, Producer, RecordLocation, WriteError};
 use sizegate_test_support::fixtures::secured::{WRITE, allow, secured_kafka};
 use sizegate_test_support::kafka::PLAIN_USER;
-use sizegate_test_support::{KAFKA_VERSIONS, Kafka, KafkaOptions, admin, eventually, unique};
+use sizegate_test_support::{KAFKA_VERSIONS, Kafka, KafkaOptions, admin, unique};
 
 use crate::external::cluster_security::sasl;
-use crate::external::control_plane::{HANG_TIMEOUT, Running};
+use crate::external::control_plane::Running;
 
 const ROOM: u32 = 1 << 20;
 const ALL: i32 = 64 << 20;
@@ -201,10 +201,7 @@ fn writes_fail_with_topic_authorization_failed_until_write_is_granted() {
     };
     assert!(why.contains("TOPIC_AUTHORIZATION_FAILED"), "{why}");
     allow(kafka, "User:alice", &topic, WRITE);
-    // The broker may not apply the ACL immediately after CreateAcls.
-    let written = eventually(HANG_TIMEOUT, "alice may write", || {
-        running.wait(producer.write(numbered(&topic, 1))).ok()
-    });
+    let written = running.wait(producer.write(numbered(&topic, 1))).unwrap();
     assert_eq!(written.offset, Some(0));
 }
 

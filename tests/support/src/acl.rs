@@ -1,15 +1,14 @@
 //! Grants and revokes permissions on a real broker, and parses the permissions that the manual lists.
 
 use std::sync::LazyLock;
-use std::time::Duration;
 
-use kafka_protocol::messages::DescribeAclsRequest;
 use kafka_protocol::messages::create_acls_request::{AclCreation, CreateAclsRequest};
 use kafka_protocol::messages::delete_acls_request::{DeleteAclsFilter, DeleteAclsRequest};
 use regex::Regex;
 
+use crate::admin::wait_for_changes;
 use crate::client::text;
-use crate::{Connection, Kafka, KafkaOptions, eventually};
+use crate::{Connection, Kafka, KafkaOptions};
 
 /// The names of Kafka's `AclOperation`, in the order of their codes.
 const OPERATIONS: [&str; 12] = [
@@ -103,19 +102,7 @@ impl Acl {
 
     /// Deletes the ACL from a single-broker cluster, and waits until the broker no longer applies it.
     pub fn delete(&self, kafka: &Kafka) {
-        let acl = self.creation();
-        let filter = DeleteAclsFilter::default()
-            .with_resource_type_filter(acl.resource_type)
-            .with_resource_name_filter(Some(acl.resource_name))
-            .with_pattern_type_filter(acl.resource_pattern_type)
-            .with_principal_filter(Some(acl.principal))
-            .with_host_filter(Some(acl.host))
-            .with_operation(acl.operation)
-            .with_permission_type(acl.permission_type);
-        let request = DeleteAclsRequest::default().with_filters(vec![filter]);
-        let response = Connection::open(kafka.bootstrap()).ask(&request, 3);
-        assert_eq!(response.filter_results[0].error_code, 0, "{response:?}");
-        wait(&kafka.bootstrap(), &self.creation(), false);
+        delete(&kafka.bootstrap(), &self.creation());
     }
 
     fn creation(&self) -> AclCreation {
@@ -138,15 +125,16 @@ impl Acl {
 }
 
 /// Creates an ACL, and waits until the broker at `address` applies it. The response to CreateAcls may arrive earlier.
-pub(crate) fn create(address: &str, acl: &AclCreation) {
+pub fn create(address: &str, acl: &AclCreation) {
     let request = CreateAclsRequest::default().with_creations(vec![acl.clone()]);
     let response = Connection::open(address).ask(&request, 3);
     assert_eq!(response.results[0].error_code, 0, "{response:?}");
-    wait(address, acl, true);
+    wait_for_changes(address);
 }
 
-fn wait(address: &str, acl: &AclCreation, exists: bool) {
-    let request = DescribeAclsRequest::default()
+/// Deletes an ACL, and waits until the broker at `address` no longer applies it.
+pub(crate) fn delete(address: &str, acl: &AclCreation) {
+    let filter = DeleteAclsFilter::default()
         .with_resource_type_filter(acl.resource_type)
         .with_resource_name_filter(Some(acl.resource_name.clone()))
         .with_pattern_type_filter(acl.resource_pattern_type)
@@ -154,12 +142,8 @@ fn wait(address: &str, acl: &AclCreation, exists: bool) {
         .with_host_filter(Some(acl.host.clone()))
         .with_operation(acl.operation)
         .with_permission_type(acl.permission_type);
-    eventually(
-        Duration::from_secs(60),
-        &format!("the broker applies {acl:?}"),
-        || {
-            let response = Connection::open(address).ask(&request, 3);
-            (response.resources.is_empty() != exists).then_some(())
-        },
-    );
+    let request = DeleteAclsRequest::default().with_filters(vec![filter]);
+    let response = Connection::open(address).ask(&request, 3);
+    assert_eq!(response.filter_results[0].error_code, 0, "{response:?}");
+    wait_for_changes(address);
 }

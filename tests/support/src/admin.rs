@@ -1,4 +1,6 @@
 //! Sends admin and read requests: manages topics and their configuration, and reads offsets and stored batches.
+//!
+//! A broker acknowledges a change before it applies it. These functions return only once the addressed broker has applied theirs.
 
 use std::time::Duration;
 
@@ -13,11 +15,13 @@ use kafka_protocol::messages::create_partitions_request::{
 use kafka_protocol::messages::create_topics_request::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
 };
-use kafka_protocol::messages::delete_acls_request::{DeleteAclsFilter, DeleteAclsRequest};
 use kafka_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
 use kafka_protocol::messages::delete_topics_request::{DeleteTopicState, DeleteTopicsRequest};
+use kafka_protocol::messages::describe_client_quotas_request::{
+    ComponentData, DescribeClientQuotasRequest,
+};
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use kafka_protocol::messages::incremental_alter_configs_request::{
@@ -33,7 +37,7 @@ use kafka_protocol::messages::{
 };
 
 use super::client::{Connection, Topic, text};
-use super::eventually;
+use super::{eventually, unique};
 
 const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 /// The codes of `ConfigResource.Type`.
@@ -179,20 +183,9 @@ pub fn fetch_stored(address: &str, topic: &str, partition: i32, max_bytes: i32) 
     part.records.clone().unwrap_or_default()
 }
 
-/// Sets (`Some`) or unsets (`None`) keys of a topic's configuration. Then waits until the broker reports the new values,
-/// because a broker acknowledges a change before it applies it.
+/// Sets (`Some`) or unsets (`None`) keys of a topic's configuration.
 pub fn alter_topic_config(address: &str, topic: &str, changes: &[(&str, Option<&str>)]) {
     alter_config(address, TOPIC, topic, changes);
-    for (key, value) in changes {
-        eventually(
-            HANG_TIMEOUT,
-            &format!("{topic} has {key}={value:?}"),
-            || {
-                let (told, is_own) = topic_config(address, topic, key);
-                (is_own.then_some(told.as_str()) == *value).then_some(())
-            },
-        );
-    }
 }
 
 /// Returns the value of a topic's config, and whether the topic overrides it.
@@ -234,10 +227,17 @@ fn alter_config(address: &str, kind: i8, name: &str, changes: &[(&str, Option<&s
         "IncrementalAlterConfigs {name}: {:?}",
         result.error_message
     );
+    wait_for_changes(address);
 }
 
 /// Increases a topic's partition count to `count`.
 pub fn create_partitions(address: &str, topic: &str, count: i32) {
+    request_partitions(address, topic, count);
+    wait_for_changes(address);
+}
+
+/// Adds partitions like [`create_partitions`] without waiting, for a test of the time before the brokers know them.
+pub fn request_partitions(address: &str, topic: &str, count: i32) {
     let entry = CreatePartitionsTopic::default()
         .with_name(TopicName(text(topic)))
         .with_count(count)
@@ -298,36 +298,25 @@ pub struct TopicAcl<'a> {
 impl TopicAcl<'_> {
     const LITERAL: i8 = 3;
 
-    const fn permission(self) -> i8 {
-        if self.allows { 3 } else { 2 }
+    /// Adds the ACL to the cluster.
+    pub fn create(self, address: &str) {
+        super::acl::create(address, &self.creation());
     }
 
-    /// Adds the ACL to the cluster, and waits until this broker applies it.
-    pub fn create(self, address: &str) {
-        let acl = AclCreation::default()
+    /// Removes the ACL from the cluster.
+    pub fn delete(self, address: &str) {
+        super::acl::delete(address, &self.creation());
+    }
+
+    fn creation(self) -> AclCreation {
+        AclCreation::default()
             .with_resource_type(TOPIC)
             .with_resource_name(text(self.topic))
             .with_resource_pattern_type(Self::LITERAL)
             .with_principal(text(self.principal))
             .with_host(text("*"))
             .with_operation(self.operation)
-            .with_permission_type(self.permission());
-        super::acl::create(address, &acl);
-    }
-
-    /// Removes the ACL from the cluster.
-    pub fn delete(self, address: &str) {
-        let filter = DeleteAclsFilter::default()
-            .with_resource_type_filter(TOPIC)
-            .with_resource_name_filter(Some(text(self.topic)))
-            .with_pattern_type_filter(Self::LITERAL)
-            .with_principal_filter(Some(text(self.principal)))
-            .with_host_filter(Some(text("*")))
-            .with_operation(self.operation)
-            .with_permission_type(self.permission());
-        let request = DeleteAclsRequest::default().with_filters(vec![filter]);
-        let response = Connection::open(address).ask(&request, 3);
-        assert_eq!(response.filter_results[0].error_code, 0, "{response:?}");
+            .with_permission_type(if self.allows { 3 } else { 2 })
     }
 }
 
@@ -342,9 +331,10 @@ pub fn delete_topic(address: &str, topic: &str) {
         "DeleteTopics {topic}: {:?}",
         response.responses[0].error_message
     );
+    wait_for_changes(address);
 }
 
-/// Deletes these topics, ignoring any that no longer exist.
+/// Deletes these topics, ignoring any that no longer exist. Does not wait for the broker.
 pub fn delete_if_exists(address: &str, topics: &[Topic]) {
     let by_id = |topic: &Topic| {
         DeleteTopicState::default()
@@ -386,6 +376,34 @@ pub fn delete_records(address: &str, topic: &str, below: i64) {
 
 /// Sets a quota, such as `producer_byte_rate`, for a client id.
 pub fn set_quota(address: &str, client_id: &str, key: &str, bytes_per_second: f64) {
+    request_quota(address, client_id, key, bytes_per_second);
+    wait_for_changes(address);
+}
+
+/// Waits until each broker in a bootstrap list has applied every change that the controller has acknowledged.
+///
+/// A broker applies the changes in order, so this function makes one more and waits for that: a quota for an unused client id. It
+/// does so twice, because a broker reports a group of changes before its logs, listeners and authorizer have seen them.
+pub fn wait_for_changes(bootstrap: &str) {
+    let brokers = Vec::from_iter(bootstrap.split(','));
+    for client_id in ["marker"; 2].map(unique) {
+        request_quota(brokers[0], &client_id, "controller_mutation_rate", 1.0);
+        let marker = ComponentData::default()
+            .with_entity_type(text("client-id"))
+            .with_match(Some(text(&client_id)));
+        let request = DescribeClientQuotasRequest::default().with_components(vec![marker]);
+        for broker in &brokers {
+            let mut connection = Connection::open(broker);
+            eventually(
+                HANG_TIMEOUT,
+                &format!("{broker} applies the changes"),
+                || connection.ask(&request, 1).entries?.pop(),
+            );
+        }
+    }
+}
+
+fn request_quota(address: &str, client_id: &str, key: &str, value: f64) {
     use kafka_protocol::messages::alter_client_quotas_request::{
         AlterClientQuotasRequest, EntityData, EntryData, OpData,
     };
@@ -393,9 +411,7 @@ pub fn set_quota(address: &str, client_id: &str, key: &str, bytes_per_second: f6
     let entity = EntityData::default()
         .with_entity_type(text("client-id"))
         .with_entity_name(Some(text(client_id)));
-    let rate = OpData::default()
-        .with_key(text(key))
-        .with_value(bytes_per_second);
+    let rate = OpData::default().with_key(text(key)).with_value(value);
     let entry = EntryData::default()
         .with_entity(vec![entity])
         .with_ops(vec![rate]);

@@ -64,7 +64,8 @@ fn run(mut command: Command, arguments: &[&str], yaml: &str) -> CommandOutput {
 }
 
 /// Runs a shell command line that calls `kafka-configs.sh`, `kafka-acls.sh` or `kafka-topics.sh` of the latest Kafka
-/// release. Bash only records the arguments of each call, and a single JVM then runs all of the calls.
+/// release. Bash only records the arguments of each call, and a single JVM then runs all of the calls. Returns once the bootstrap
+/// servers have applied the changes.
 pub fn kafka_tool(line: &str) -> CommandOutput {
     let dir = new_dir("tool");
     let script = format!(
@@ -81,6 +82,10 @@ pub fn kafka_tool(line: &str) -> CommandOutput {
     command.args(["-c", &script]).current_dir(&dir);
     let ran = CommandOutput::run(command);
     assert_eq!(ran.code, 0, "{line}: {ran:?}");
+    let calls = std::fs::read_to_string(dir.join("commands")).unwrap();
+    let words = Vec::from_iter(calls.split(['\x1f', '\n']));
+    let option = words.iter().rposition(|word| *word == "--bootstrap-server");
+    super::admin::wait_for_changes(words[option.unwrap() + 1]);
     let _ = std::fs::remove_dir_all(&dir);
     ran
 }

@@ -7,7 +7,7 @@ mod many_topics;
 use serde_json::Value;
 use sizegate_test_support::command::{CommandOutput, kafka_tool};
 use sizegate_test_support::{
-    Connection, Kafka, KafkaOptions, LATEST_KAFKA, Part, Record, Sizegate, admin, batch, command,
+    Connection, Kafka, KafkaOptions, LATEST_KAFKA, Part, Record, Sizegate, batch, command,
 };
 
 use crate::check_cluster::EXIT_FAILED;
@@ -291,15 +291,6 @@ fn check_finds_misconfigured_topics_and_its_commands_fix_them() {
     })
     .collect();
     kafka_tool(&format!("{pasted} && {}", commands.join(" && ")));
-    // The broker acknowledges a change before applying it. Changes are applied in order, so waiting for the last one is enough.
-    sizegate_test_support::eventually(
-        std::time::Duration::from_secs(60),
-        "the broker reports the last change",
-        || {
-            let (bytes, _) = admin::topic_config(&kafka.bootstrap(), "wide", "max.message.bytes");
-            (bytes != "4194304").then_some(())
-        },
-    );
     let ran = check(&kafka, config, &["--output", "json"]);
     let after = findings(&ran);
     for (rule, topic) in [
@@ -642,14 +633,7 @@ fn check_reports_misconfigured_inconsistent_and_unreachable_brokers() {
     );
 
     kafka.alter_broker_config("1", &[("message.max.bytes", Some("2000000"))]);
-    let found = sizegate_test_support::eventually(
-        std::time::Duration::from_secs(60),
-        "check reports that the brokers differ",
-        || {
-            let found = findings(&check(&kafka, "", &["--output", "json"]));
-            (!of(&found, "brokers_differ", "").is_empty()).then_some(found)
-        },
-    );
+    let found = findings(&check(&kafka, "", &["--output", "json"]));
     let differ = only(&found, "brokers_differ", "");
     assert_eq!(
         value(differ, "broker 1", "message.max.bytes")["source"],

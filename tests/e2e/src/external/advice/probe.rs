@@ -171,10 +171,8 @@ fn probe_asks_for_an_existing_topic_if_it_lacks_permission_to_create_one() {
     // and tests only the rule's limits.
     let topic = kafka.topic("guarded-probe", 1, &[]).name;
     allow(kafka, &format!("User:{user}"), &topic, WRITE);
-    let ran = eventually(HANG_TIMEOUT, "the Write permission takes effect", || {
-        let ran = probe(&kafka.sasl_bootstrap(), &sizegate, &sasl, &[&topic]);
-        (ran.code == 0).then_some(ran)
-    });
+    let ran = probe(&kafka.sasl_bootstrap(), &sizegate, &sasl, &[&topic]);
+    assert_eq!(ran.code, 0, "{ran:?}");
     let json = ran.json();
     let rungs = json["rungs"].as_array().unwrap();
     assert!(

@@ -533,11 +533,7 @@ fn the_command_that_explain_prints_aligns(kafka: &Kafka) {
     let line = advice["command"].as_str().unwrap();
     assert!(line.contains("name bills_dead_letter_queue "), "{line}");
     sizegate_test_support::command::kafka_tool(line);
-    eventually(
-        std::time::Duration::from_secs(60),
-        "explain finds the member's limit large enough",
-        || (explain(&arguments)["state"] == "fine").then_some(()),
-    );
+    assert_eq!(explain(&arguments)["state"], "fine");
 }
 
 #[test]

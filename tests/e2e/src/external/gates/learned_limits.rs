@@ -332,12 +332,7 @@ fn a_recreated_topic_gets_its_new_limit() {
             );
         }
         kafka.delete_topic(&first.name);
-        let second = eventually(HANG_TIMEOUT, "the topic is created again", || {
-            std::panic::catch_unwind(|| {
-                kafka.create_topic(&first.name, 1, 1, &[("max.message.bytes", "5000")])
-            })
-            .ok()
-        });
+        let second = kafka.create_topic(&first.name, 1, 1, &[("max.message.bytes", "5000")]);
         assert_ne!(first.id, second.id);
         // A broker reports the new topic in its metadata before it has replaced the old topic's log.
         applies(kafka, &second, 5_000);

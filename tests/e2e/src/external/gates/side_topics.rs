@@ -1,12 +1,10 @@
 //! Tests the advice of `check --cluster` about side topics. A side topic that follows the advice must accept large
 //! records and retain them long enough.
 
-use std::time::Duration;
-
 use serde_json::Value;
 use sizegate_test_support::{
     Connection, Kafka, KafkaOptions, LATEST_KAFKA, Part, Program, Record, Sizegate, Topic, admin,
-    batch, command, eventually,
+    batch, command,
 };
 
 const ORIGIN: [(&str, &str); 2] = [
@@ -30,7 +28,7 @@ fn check(kafka: &Kafka, main: &Topic) -> Value {
     command::sizegate(&["check", "--cluster", "--output=json"], &yaml).json()
 }
 
-/// Expects exactly one finding about `main` or its side topic, runs the suggested fix, and waits until the finding is
+/// Expects exactly one finding about `main` or its side topic, runs the suggested fix, and asserts that the finding is
 /// gone. Returns that finding.
 fn follow_advice(kafka: &Kafka, main: &Topic) -> Value {
     let findings = || {
@@ -40,9 +38,7 @@ fn follow_advice(kafka: &Kafka, main: &Topic) -> Value {
     };
     let [finding] = findings().try_into().unwrap();
     command::kafka_tool(finding["fix"].as_str().unwrap());
-    eventually(Duration::from_secs(60), "no finding is left", || {
-        findings().is_empty().then_some(())
-    });
+    assert_eq!(findings(), [Value::Null; 0]);
     finding
 }
 
@@ -156,7 +152,5 @@ fn a_side_topic_gets_append_time_and_its_origins_replicas_or_advice_that_changes
     for line in advice() {
         command::kafka_tool(line.split_once("Run: ").unwrap().1);
     }
-    eventually(Duration::from_secs(60), "no advice is left", || {
-        advice().is_empty().then_some(())
-    });
+    assert_eq!(advice(), [""; 0]);
 }

@@ -11,8 +11,6 @@ use sizegate_test_support::{Connection, Part, Record, Sizegate, batch, eventuall
 /// A timeout that keeps a failing test from hanging.
 const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 
-const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
-
 /// Checks that the missing permission is reported everywhere that the README and the operations guide promise.
 /// The control plane logs in as `carol`.
 #[test]
@@ -53,15 +51,12 @@ fn without_describe_configs_rules_still_apply_and_the_missing_permission_is_repo
     allow(kafka, "User:alice", &topic.name, WRITE);
     let send = |values: &[usize]| {
         let records = batch(values.iter().map(|bytes| Record::filled(*bytes))).build();
-        // Retry, because the broker may not apply an ACL immediately after CreateAcls.
-        eventually(HANG_TIMEOUT, "alice may write", || {
-            // Use a new connection for each attempt, because the broker closes one whose SASL session has expired.
-            let mut connection = Connection::open(sizegate.bootstrap());
-            connection.sasl_plain(PLAIN_USER.0, PLAIN_USER.1);
-            let sent = [Part::new(&topic, records.clone())];
-            let response = connection.produce(9, -1, &sent).remove(0);
-            (response.code != TOPIC_AUTHORIZATION_FAILED).then_some(response)
-        })
+        // Use a new connection for each request, because the broker closes one whose SASL session has expired.
+        let mut connection = Connection::open(sizegate.bootstrap());
+        connection.sasl_plain(PLAIN_USER.0, PLAIN_USER.1);
+        connection
+            .produce(9, -1, &[Part::new(&topic, records)])
+            .remove(0)
     };
     assert_eq!(send(&[1_500]).code, 0);
     let refused = send(&[1_500, 2_001]);

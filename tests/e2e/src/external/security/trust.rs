@@ -9,14 +9,12 @@ mod uploads;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use kafka_protocol::messages::CreateAclsRequest;
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use sizegate_test_support::admin::TopicAcl;
 use sizegate_test_support::client::text;
 use sizegate_test_support::stores::Store;
 use sizegate_test_support::{
     Connection, KAFKA_VERSIONS, Kafka, KafkaOptions, Part, Record, Sizegate, Topic, batch, command,
-    eventually,
 };
 
 use crate::trust::claim_check;
@@ -89,9 +87,7 @@ fn set_write_access(topic: &Topic, is_granted: bool) {
     }
     let mut direct = logged_in(&kafka.sasl_bootstrap(), UNAUTHORIZED);
     let small = [Part::new(topic, batch([Record::value("x")]).build())];
-    eventually(HANG_TIMEOUT, "the broker applies the ACL", || {
-        ((direct.produce(9, 1, &small)[0].code == 0) == is_granted).then_some(())
-    });
+    assert_eq!(direct.produce(9, 1, &small)[0].code == 0, is_granted);
 }
 
 #[test]
@@ -120,12 +116,8 @@ fn check_warns_about_an_acl_for_one_host() {
         .with_host(text("127.0.0.2"))
         .with_operation(4)
         .with_permission_type(2);
-    let request = CreateAclsRequest::default().with_creations(vec![deny]);
-    assert_eq!(
-        Connection::open(kafka.bootstrap()).ask(&request, 3).results[0].error_code,
-        0
-    );
-    let finding = eventually(HANG_TIMEOUT, "the ACL is found", finding);
+    sizegate_test_support::acl::create(&kafka.bootstrap(), &deny);
+    let finding = finding().unwrap();
     assert_eq!(finding["severity"], "warning");
     let listed = serde_json::json!([
         {"of": "User:guest", "key": "host", "value": "127.0.0.2", "source": format!("deny on {}", topic.name)}

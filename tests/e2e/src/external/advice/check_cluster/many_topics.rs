@@ -1,10 +1,8 @@
 //! Tests that `check` reports a single finding when many topics have the same problem, and that the printed fix
 //! corrects all of them.
 
-use std::time::Duration;
-
 use sizegate_test_support::command::kafka_tool;
-use sizegate_test_support::{Kafka, LATEST_KAFKA, eventually, unique};
+use sizegate_test_support::{Kafka, LATEST_KAFKA, unique};
 
 use super::{check, findings, of};
 
@@ -31,13 +29,13 @@ fn many_small_dead_letter_topics_are_one_finding_whose_printed_loop_raises_them(
     kafka_tool(fix.split_once("\n  also ").unwrap().0);
 
     // After the fix, only the dead-letter producer's limit is too small. `check` also reports that as a single finding.
-    let found = eventually(Duration::from_secs(60), "no member is too small", || {
-        let found = findings(&check(kafka, &config, &["--output=json"]));
-        let is_fixed = found
+    let found = findings(&check(kafka, &config, &["--output=json"]));
+    assert!(
+        found
             .iter()
-            .all(|finding| finding["rule"] != "family_member_too_small");
-        is_fixed.then_some(found)
-    });
+            .all(|finding| finding["rule"] != "family_member_too_small"),
+        "{found:?}"
+    );
     let [writer] = of(&found, "family_writer_too_small", &members[0])
         .try_into()
         .unwrap();

@@ -174,11 +174,7 @@ fn the_fix_for_a_rule_above_its_topic_leaves_no_finding() {
     let found = findings();
     assert_eq!(found[0]["rule"], "rule_above_topic");
     command::kafka_tool(found[0]["fix"].as_str().unwrap());
-    sizegate_test_support::eventually(
-        std::time::Duration::from_secs(60),
-        "no finding remains",
-        || findings().is_empty().then_some(()),
-    );
+    assert!(findings().is_empty(), "{:?}", findings());
 }
 
 #[test]

@@ -9,9 +9,9 @@ use sizegate_test_support::command::CommandOutput;
 use sizegate_test_support::fixtures::secured::secured_kafka;
 use sizegate_test_support::kafka::ACL_TEST_USER;
 use sizegate_test_support::stores::{Server, Store};
-use sizegate_test_support::{Record, Topic, eventually};
+use sizegate_test_support::{Record, Topic};
 
-use super::{HANG_TIMEOUT, deploy, deploy_on, gateway, rule, send};
+use super::{deploy, deploy_on, gateway, rule, send};
 use crate::external::claim::deployment::{Deployment, WEEK, cluster_at, folder_of};
 
 /// `AclOperation.READ`, which implies DESCRIBE.
@@ -165,10 +165,8 @@ fn side_topics_protect_objects_after_the_rule_or_the_topic_is_gone() {
     renamed.options += "  fallback: {topic: lost-claims}\n";
     collects(&renamed, &[name]);
     deployment.kafka.delete_topic(name);
-    eventually(HANG_TIMEOUT, "the topic is gone", || {
-        let ran = without_rule.claim(&["gc", name]);
-        ran.err.contains("add --gone-topics").then_some(())
-    });
+    let ran = without_rule.claim(&["gc", name]);
+    assert!(ran.err.contains("add --gone-topics"), "{ran:?}");
     collects(&without_rule, &["--gone-topics"]);
 }
 

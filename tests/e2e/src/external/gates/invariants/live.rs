@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use kafka_protocol::messages::DescribeAclsRequest;
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::admin::TopicAcl;
 use sizegate_test_support::batch::compress;
@@ -54,29 +53,8 @@ pub fn guarded(nodes: i32) -> Kafka {
             acl.create(&kafka.node(1));
         }
     }
-    // The controller acknowledges an ACL before the nodes enforce it, so wait for each node. The six entries above
-    // create five ACLs, because carol's Describe is listed twice.
-    for id in kafka.node_ids() {
-        eventually(HANG_TIMEOUT, &format!("node {id} has all ACLs"), || {
-            (acls_at(&kafka.node(id)) == 5).then_some(())
-        });
-    }
+    admin::wait_for_changes(&kafka.bootstrap());
     kafka
-}
-
-/// Returns the number of ACLs that the broker at this address knows.
-fn acls_at(address: &str) -> usize {
-    const ANY: i8 = 1;
-    let request = DescribeAclsRequest::default()
-        .with_resource_type_filter(ANY)
-        .with_resource_name_filter(None)
-        .with_pattern_type_filter(ANY)
-        .with_principal_filter(None)
-        .with_host_filter(None)
-        .with_operation(ANY)
-        .with_permission_type(ANY);
-    let resources = Connection::open(address).ask(&request, 3).resources;
-    resources.iter().map(|resource| resource.acls.len()).sum()
 }
 
 /// Starts a proxy with these rules in front of a [`guarded`] cluster. The proxy's control plane logs in as carol.
@@ -147,7 +125,7 @@ fn a_rule_applies_to_added_partitions_from_their_first_batch() {
             );
         }
         for count in 2..=4 {
-            admin::create_partitions(&kafka.bootstrap(), &topic.name, count);
+            admin::request_partitions(&kafka.bootstrap(), &topic.name, count);
             for (version, connection) in &mut sessions {
                 eventually(
                     HANG_TIMEOUT,
@@ -201,16 +179,13 @@ fn a_rule_applies_to_open_connections_while_describe_is_revoked_and_restored() {
     };
     settle(0);
     deny_describe(&kafka, true);
-    eventually(HANG_TIMEOUT, "the broker has the denial", || {
-        (acls_at(&kafka.node(1)) == 6).then_some(())
-    });
     // No client uses this topic, so only the control plane can learn of it. Five refreshes would have shown it.
     let unused = kafka.topic("unused", 1, &[]);
     let sees_unused = || sizegate.get("/api/v1/topics").1.contains(&unused.name);
     std::thread::sleep(Duration::from_secs(1));
     assert!(!sees_unused());
     settle(0);
-    admin::create_partitions(&kafka.node(1), &topic.name, 2);
+    admin::request_partitions(&kafka.node(1), &topic.name, 2);
     settle(1);
     deny_describe(&kafka, false);
     settle(1);
@@ -219,7 +194,7 @@ fn a_rule_applies_to_open_connections_while_describe_is_revoked_and_restored() {
         "the control plane can read the topics again",
         || sees_unused().then_some(()),
     );
-    admin::create_partitions(&kafka.node(1), &topic.name, 3);
+    admin::request_partitions(&kafka.node(1), &topic.name, 3);
     settle(2);
     for partition in 0..3 {
         let stored = admin::fetch_stored(&kafka.node(1), &topic.name, partition, 1 << 20);

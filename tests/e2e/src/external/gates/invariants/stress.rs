@@ -187,7 +187,7 @@ impl World {
                     }
                 }
                 Some(life) if life.partitions < MAX_PARTITIONS => {
-                    admin::create_partitions(&self.kafka.node(1), &name, life.partitions + 1);
+                    admin::request_partitions(&self.kafka.node(1), &name, life.partitions + 1);
                     add(&self.counts.grown);
                     if let Some(life) = lock(&self.lives).get_mut(&name) {
                         life.partitions += 1;

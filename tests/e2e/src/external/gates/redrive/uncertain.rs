@@ -1,9 +1,7 @@
 //! Tests copies that may already have been redriven. If retention or topic deletion may have removed the redriven
 //! record, `redrive` cannot rule out a duplicate, so it sends the copy only on request.
 
-use std::time::Duration;
-
-use sizegate_test_support::{Record, admin, eventually};
+use sizegate_test_support::{Record, admin};
 
 use super::{HIGH, Topics, kafka, large, now_ms};
 
@@ -84,11 +82,6 @@ fn copies_are_withheld_from_a_later_topic_of_the_same_name() {
     topics.divert((0..5).map(large));
     assert_eq!(topics.run("redrive --apply", HIGH, 0)["back"], 5);
     kafka().delete_topic(&topics.main.name);
-    eventually(Duration::from_secs(60), "the topic is deleted", || {
-        let mut connection = sizegate_test_support::Connection::open(kafka().bootstrap());
-        (admin::metadata(&mut connection, &[&topics.main.name]).topics[0].error_code != 0)
-            .then_some(())
-    });
     topics.main = kafka().create_topic(&topics.main.name, 2, 1, &[]);
     topics.divert([large("new")]);
     assert_eq!(topics.run("redrive --apply", HIGH, 1)["back"], 1);

@@ -12,11 +12,10 @@ use sizegate_test_support::client::text;
 use sizegate_test_support::fixtures::secured::{WRITE, allow};
 use sizegate_test_support::kafka::{PLAIN_USER, SCRAM_256_USER};
 use sizegate_test_support::{
-    Connection, Kafka, KafkaOptions, LATEST_KAFKA, Part, Sizegate, batch_of_bytes, eventually,
+    Connection, Kafka, KafkaOptions, LATEST_KAFKA, Part, Sizegate, batch_of_bytes,
 };
 
 use super::refusal;
-use crate::external::security::without_login::HANG_TIMEOUT;
 
 /// A login in progress. `version` is the SaslAuthenticate version. `None` means SaslHandshake v0, after which the client sends
 /// raw tokens instead of SaslAuthenticate requests.
@@ -176,11 +175,8 @@ fn every_accepted_login_has_the_brokers_principal_or_is_counted() {
         topic
     };
     let write = |connection: &mut Connection, topic: &sizegate_test_support::Topic| {
-        eventually(HANG_TIMEOUT, "the broker accepts a write", || {
-            (connection.produce(9, -1, &[Part::new(topic, batch_of_bytes(200).build())])[0].code
-                == 0)
-                .then_some(())
-        });
+        let parts = [Part::new(topic, batch_of_bytes(200).build())];
+        assert_eq!(connection.produce(9, -1, &parts)[0].code, 0);
     };
     for (mechanism, user, message) in forms() {
         let topic = topic_of(user);

@@ -150,9 +150,7 @@ fn nothing_is_diverted_for_an_anonymous_client_without_write_permission() {
     let is_denied = |connection: &mut Connection| {
         connection.produce(9, -1, &parts)[0].code == TOPIC_AUTHORIZATION_FAILED
     };
-    eventually(HANG_TIMEOUT, "the broker applies the ACL", || {
-        is_denied(&mut Connection::open(kafka.bootstrap())).then_some(())
-    });
+    assert!(is_denied(&mut Connection::open(kafka.bootstrap())));
     let sizegate = Sizegate::start(&kafka, &rule(&topic, "divert"));
     let mut connection = Connection::open(sizegate.node(1));
     assert!((0..100).all(|_| is_denied(&mut connection)));

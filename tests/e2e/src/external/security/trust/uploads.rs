@@ -3,7 +3,7 @@
 use sizegate_test_support::admin::TopicAcl;
 use sizegate_test_support::client::produce_request;
 use sizegate_test_support::stores::Store;
-use sizegate_test_support::{Part, Record, Sizegate, Topic, batch, eventually};
+use sizegate_test_support::{Part, Record, Sizegate, Topic, batch};
 
 use super::{HANG_TIMEOUT, UNAUTHORIZED, logged_in, secured, secured_proxy, set_write_access};
 use crate::trust::uploads::{orphans, produce_large};
@@ -29,11 +29,8 @@ fn nothing_is_uploaded_for_a_user_without_write_permission() {
                 allows: true,
             };
             acl.create(&secured().bootstrap());
-            eventually(HANG_TIMEOUT, "the topic is visible", || {
-                let metadata =
-                    sizegate_test_support::admin::metadata(&mut connection, &[&topic.name]);
-                (metadata.topics[0].error_code == 0).then_some(())
-            });
+            let metadata = sizegate_test_support::admin::metadata(&mut connection, &[&topic.name]);
+            assert_eq!(metadata.topics[0].error_code, 0);
         }
         for seed in 0..10 {
             connection.send_produce(9, 1, &[large(&topic, seed)]);
