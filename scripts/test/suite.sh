@@ -69,7 +69,7 @@ forbid() {
   done
   PATH=$stubs:$PATH
 }
-other_tools=(cc gcc go kcat node npm openssl prometheus promtool python python3 rclone rsyslogd syslog-ng)
+other_tools=(cc gcc go jq kcat node npm openssl prometheus promtool python python3 rclone rsyslogd syslog-ng)
 e2e='/tests/e2e'$'\t'
 
 # run_exclusive_after LIST PID...   waits for these processes, and then runs the list's exclusive tests one at a time. Fails if a

@@ -2,6 +2,8 @@
 //!
 //! The test performs a safety measure only if the guide's text asks for it.
 
+mod erasures;
+
 use std::fs;
 use std::time::Duration;
 
@@ -27,6 +29,10 @@ const SLOWLY: [(&str, &str); 4] = [
     ("RCLONE_TPSLIMIT", "1"),
 ];
 
+fn guide() -> Guide {
+    Guide::read("docs/claim-operations.md").part("Backup and restore")
+}
+
 struct Site {
     topic: Topic,
     replicas: [Replica; 2],
@@ -41,10 +47,16 @@ impl Site {
         kafka.create_topic(&format!("{}.claim.missing", topic.name), 1, 1, &[]);
         let (yaml, dir) = (offloading(&bucket.yaml()), new_dir("restoring"));
         fs::write(dir.join("sizegate.yaml"), cluster(kafka) + &yaml).unwrap();
-        let rclone = programs::script("install/debian.sh", &["rclone"]);
+        let tool = |name| {
+            format!(
+                "'{}' ",
+                programs::script("install/debian.sh", &[name]).display()
+            )
+        };
         let terminal = Terminal {
             replacements: vec![
-                ("rclone ", format!("'{}' ", rclone.display())),
+                ("rclone ", tool("rclone")),
+                ("| jq ", format!("| {}", tool("jq"))),
                 ("BUCKET/FOLDER", format!("{}/all", bucket.name)),
                 ("scans 0 1234", format!("scans 0 {ERASED}")),
                 ("scans", topic.name.clone()),
@@ -60,15 +72,13 @@ impl Site {
         }
     }
 
-    /// Erases a value, and adds it to the list in the format that the step shows.
-    fn erase(&self, step: &mut Step) {
+    /// Erases a value, and adds it to the list in the format of the line `shown`.
+    fn erase(&self, shown: &str) {
         let command = Guide::read("docs/claim-operations.md").block("sizegate claim erase scans");
         let (command, _) = command.split_once('#').unwrap();
         let output = self.terminal.run(&format!("{command} --apply"), 0);
-        step.expect("in `erased.txt`");
-        step.expect("prints below `FOLDER`");
         let key = output.lines().find_map(|line| line.split_once("/all/"));
-        let shown = self.terminal.local(&step.take("text"));
+        let shown = self.terminal.local(shown);
         let (record, _) = shown.rsplit_once(' ').unwrap();
         let line = format!("{record} {}\n", key.unwrap().1);
         fs::write(self.terminal.dir.join("erased.txt"), line).unwrap();
@@ -137,12 +147,13 @@ fn a_restore_under_running_consumers_loses_only_the_values_that_the_backup_lacks
     let mut expected = produce(&site.replicas[0], &site.topic, 0, old);
     expected.remove(&ERASED);
     let mut consumers = Vec::new();
-    let guide = Guide::read("docs/claim-operations.md").part("Backup and restore");
-    for mut step in guide.steps() {
+    for mut step in guide().steps() {
         match step.title.as_str() {
             "Backup and restore" => {
                 site.terminal.run(&step.take("sh"), 0);
-                site.erase(&mut step);
+                step.expect("in `erased.txt`");
+                step.expect("prints below `FOLDER`");
+                site.erase(&step.take("text"));
                 produce(&site.replicas[1], &site.topic, 0, later);
                 expected.extend(produce(
                     &site.replicas[1],
