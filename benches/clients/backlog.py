@@ -91,7 +91,7 @@ def fill(port: int) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(prog="scripts/bench.sh backlog", description=__doc__)
     parser.add_argument("--rounds", type=int, default=3, help="the number of rounds (default: 3)")
-    parser.add_argument("--before", metavar="PATH", help="another sizegate binary, which reads a quarter of each backlog once")
+    parser.add_argument("--before", metavar="PATH", help="another sizegate binary, which reads the same backlogs in each round")
     for internal in ("--sizegate", "--jars", "--directory", "--broker", "--store", "--first-port"):
         parser.add_argument(internal, required=True, help=argparse.SUPPRESS)
     args = parser.parse_args()
@@ -112,8 +112,9 @@ def main() -> None:
     rows = []
     try:
         for backlog, client in product(BACKLOGS, drivers):
-            rates = [median(measure(args.sizegate, drivers[client], backlog) for _ in range(args.rounds))]
-            rates += [measure(args.before, drivers[client], backlog._replace(values=backlog.values // 4))] if args.before else []
+            programs = [args.sizegate, *([args.before] if args.before else [])]
+            rounds = [[measure(program, drivers[client], backlog) for program in programs] for _ in range(args.rounds)]
+            rates = [median(column) for column in zip(*rounds)]
             rows.append([backlog.name, client, *(f"{rate:.0f}" for rate in rates)])
     finally:
         for driver in drivers.values():

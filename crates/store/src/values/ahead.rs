@@ -5,7 +5,7 @@
 //! * Reading ahead never waits. It takes only free memory, and at most a quarter of the pool.
 //! * A needed read takes that memory back at once, by evicting the value or cancelling its read.
 //! * A failed attempt is forgotten, unless a consumer has asked for the value meanwhile. It then continues as a needed read.
-//! * Reading ahead pauses after a cancellation, and after an attempt that the store has failed or throttled.
+//! * After an attempt that the store has failed or throttled, nothing is read ahead until a needed read succeeds.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -17,10 +17,10 @@ use tokio::task::AbortHandle;
 
 use super::ValueReader;
 use super::progress::ReadState;
-use super::reader::{Reader, is_of_store};
+use super::reader::Reader;
 use super::wanted::{ValueKey, WantedValue};
 
-/// The length of a pause. Values that were read ahead meanwhile would probably have to be read twice.
+/// The time for which nothing is read ahead after a needed read has lacked memory. More would be read twice.
 const PAUSE: Duration = Duration::from_secs(10);
 
 /// A read's memory, which a cancellation releases without waiting for the read's task.
@@ -32,7 +32,7 @@ pub(super) struct Unclaimed {
     reads: LruCache<ValueKey, UnclaimedRead>,
     bytes: u64,
     max_bytes: u64,
-    paused_at: Option<Instant>,
+    cancelled_at: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -48,7 +48,7 @@ impl Unclaimed {
             reads: LruCache::unbounded(),
             bytes: 0,
             max_bytes,
-            paused_at: None,
+            cancelled_at: None,
         }
     }
 
@@ -65,7 +65,7 @@ impl Unclaimed {
     }
 
     fn is_paused(&self) -> bool {
-        self.paused_at.is_some_and(|at| at.elapsed() < PAUSE)
+        self.cancelled_at.is_some_and(|at| at.elapsed() < PAUSE)
     }
 
     /// Stops tracking a value, and lets its read continue. Returns whether it was unclaimed.
@@ -79,7 +79,7 @@ impl Unclaimed {
     pub(super) fn cancel_newest(&mut self) -> Option<ValueKey> {
         let (key, read) = self.reads.pop_mru()?;
         self.bytes = self.bytes.saturating_sub(read.bytes);
-        self.paused_at = Some(Instant::now());
+        self.cancelled_at = Some(Instant::now());
         read.task.abort();
         read.memory.lock().take();
         Some(key)
@@ -87,7 +87,7 @@ impl Unclaimed {
 }
 
 impl ValueReader {
-    /// Returns whether reading ahead is paused, because it has recently used too much memory or failed at the store.
+    /// Returns whether reading ahead is paused, because a needed read has recently lacked memory.
     pub fn is_reading_ahead_paused(&self) -> bool {
         self.reader.lock().unclaimed.is_paused()
     }
@@ -133,18 +133,15 @@ impl Reader {
             let Some(memory) = memory.lock().take() else {
                 return;
             };
-            if value.as_ref().is_err_and(is_of_store) {
-                cache.unclaimed.paused_at = Some(Instant::now());
-            }
-            if value.is_err() && cache.unclaimed.remove(&key) {
+            if value.is_none() && cache.unclaimed.remove(&key) {
                 cache.remove_pending(&key, &read);
                 return;
             }
             memory
         };
         match value {
-            Ok(value) => self.publish(&wanted, &key, &read, value, memory),
-            Err(_) => self.run(&wanted, key, &read, Some(memory)).await,
+            Some(value) => self.publish(&wanted, &key, &read, value, memory),
+            None => self.run(&wanted, key, &read, Some(memory)).await,
         }
     }
 }

@@ -41,7 +41,7 @@ struct Source {
     topics: Arc<TicketTopics>,
     requests: Semaphore,
     circuit_breaker: CircuitBreaker,
-    /// Whether the latest needed read has failed because of the store.
+    /// Whether a read has failed because of the store, and no needed read has succeeded since.
     is_failing: AtomicBool,
 }
 
@@ -301,17 +301,24 @@ impl Reader {
     }
 
     /// Makes one attempt to read a value that no consumer needs yet. A failure is not counted, so it causes no alert.
-    pub(super) async fn fetch_once(&self, wanted: &WantedValue) -> Result<Bytes, Failure> {
-        let source = self.sources.get(wanted.store)?;
-        let _permit = source.requests.acquire().await;
+    pub(super) async fn fetch_once(&self, wanted: &WantedValue) -> Option<Bytes> {
+        let source = self.sources.get(wanted.store).ok()?;
+        let _permit = source.requests.try_acquire().ok()?;
         let (store, started) = (source.topics.store(), Instant::now());
         let store = store.clone().with_retry_policy(RetryPolicy {
             attempts: 1,
             ..store.retry_policy
         });
-        let value = store.value(&wanted.ticket, &wanted.place).await?;
-        self.metrics.store_request("get", "ok", started.elapsed());
-        Ok(value)
+        match store.value(&wanted.ticket, &wanted.place).await {
+            Ok(value) => {
+                self.metrics.store_request("get", "ok", started.elapsed());
+                Some(value)
+            }
+            Err(failure) => {
+                source.is_failing.fetch_or(is_of_store(&failure), Relaxed);
+                None
+            }
+        }
     }
 
     async fn check_unverified(
@@ -360,7 +367,7 @@ impl Reader {
 }
 
 /// Returns whether a failure may affect other objects too.
-pub(super) fn is_of_store(failure: &Failure) -> bool {
+fn is_of_store(failure: &Failure) -> bool {
     matches!(
         failure.class,
         FailureClass::Transient | FailureClass::Config

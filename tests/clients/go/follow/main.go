@@ -1,6 +1,6 @@
 // Follows partition 0 of each topic from its beginning, with one default consumer per topic, until it is stopped.
 //
-// client=franz-go|kafka-go|sarama bootstrap= topics=a,b:read_committed
+// client=franz-go|kafka-go|kafka-go-fetch|sarama bootstrap= topics=a,b:read_committed
 //
 // A topic may name an isolation level. Each of these clients defaults to read_uncommitted. Prints a line for each record.
 package main
@@ -11,6 +11,7 @@ import (
 	"log"
 	"os"
 	"strings"
+	"time"
 
 	"github.com/IBM/sarama"
 	kafkago "github.com/segmentio/kafka-go"
@@ -50,6 +51,29 @@ func followWithKafkaGo(brokers []string, topic string, committed bool) error {
 	}
 }
 
+// followWithFetch calls kafka-go's Client.Fetch every five seconds, and advances only by the records that it receives.
+func followWithFetch(brokers []string, topic string, _ bool) error {
+	client := kafkago.Client{Addr: kafkago.TCP(brokers...), Transport: &kafkago.Transport{DialTimeout: time.Minute}}
+	request := kafkago.FetchRequest{Topic: topic, MinBytes: 1, MaxBytes: 1 << 20, MaxWait: 10 * time.Second}
+	for {
+		response, err := client.Fetch(context.Background(), &request)
+		if err != nil {
+			return err
+		}
+		for record, end := response.Records.ReadRecord(); end == nil; record, end = response.Records.ReadRecord() {
+			value, err := kafkago.ReadAll(record.Value)
+			if err != nil {
+				return err
+			}
+			if record.Offset >= request.Offset {
+				report(topic, record.Offset, value)
+				request.Offset = record.Offset + 1
+			}
+		}
+		time.Sleep(5 * time.Second)
+	}
+}
+
 func followWithSarama(brokers []string, topic string, committed bool) error {
 	config := sarama.NewConfig()
 	if committed {
@@ -76,7 +100,7 @@ func main() {
 		options[key] = value
 	}
 	follow := map[string]func([]string, string, bool) error{
-		"franz-go": followWithFranz, "kafka-go": followWithKafkaGo, "sarama": followWithSarama,
+		"franz-go": followWithFranz, "kafka-go": followWithKafkaGo, "kafka-go-fetch": followWithFetch, "sarama": followWithSarama,
 	}[options["client"]]
 	failures := make(chan error)
 	for _, entry := range strings.Split(options["topics"], ",") {

@@ -92,7 +92,7 @@ impl ReadAhead {
                 .retain(|it| it.partition != *key || Some(it.offset) > last);
         }
         if claims.handle().values().is_reading_ahead_paused() {
-            // The allowance starts from zero after the pause. A full window would overload the store or the memory again.
+            // The allowance starts from zero after the pause. A full window would exhaust the memory again.
             self.received_bytes = [0, 0];
         }
         let started_bytes = self.started.iter().map(|it| it.bytes).sum();

@@ -2,18 +2,12 @@
 
 use std::collections::HashMap;
 use std::ops::Range;
-use std::time::{Duration, Instant};
 
 use sizegate_protocol::count::Count as _;
 use sizegate_store::ValuePin;
 
 use super::ahead::ReadAhead;
-use crate::clock;
 use crate::topics::OwnedKey;
-
-/// How long skipped offsets are remembered. A client that asks for them again does so at once. Later, they may belong to a new
-/// topic with the same name.
-const SKIPPED_TTL: Duration = Duration::from_secs(3);
 
 /// The partitions that returned tickets in the latest response, and the order in which they are served.
 ///
@@ -22,8 +16,6 @@ const SKIPPED_TTL: Duration = Duration::from_secs(3);
 #[derive(Debug, Default)]
 pub(super) struct PartitionQueue {
     round: u64,
-    /// The time of the latest response, if it had tickets.
-    served_at: Option<Instant>,
     partitions: HashMap<(OwnedKey, i32), Queued>,
     /// The first value that the latest response left without. A slow consumer's next request must still find it cached.
     pub pinned: Option<ValuePin>,
@@ -64,12 +56,6 @@ impl PartitionQueue {
         self.partitions.get(partition).map(|queued| &queued.served)
     }
 
-    /// Returns whether the offsets that the latest response skipped are still valid.
-    pub(super) fn is_recent(&self) -> bool {
-        self.served_at
-            .is_some_and(|at| clock::since(at) < SKIPPED_TTL)
-    }
-
     /// Records the partitions that had tickets in a response.
     pub(super) fn record(&mut self, partitions: impl Iterator<Item = ((OwnedKey, i32), Served)>) {
         // A partition that is new in the next response goes before those that were just served.
@@ -82,7 +68,6 @@ impl PartitionQueue {
             (partition, Queued { rank, served })
         });
         self.partitions = ranked.collect();
-        self.served_at = (!self.is_empty()).then(clock::now);
         self.round.increment();
     }
 }

@@ -173,7 +173,6 @@ impl TrackedFetch {
                 // A fetch session would keep the changed offset for later requests.
                 if let Some(skipped) = served.skipped.as_ref().filter(|_| layout.session_epoch < 0)
                     && skipped.contains(&partition.fetch_offset)
-                    && queue.is_recent()
                 {
                     partition.set_fetch_offset(frame, skipped.end);
                 }

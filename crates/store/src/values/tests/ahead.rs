@@ -113,7 +113,7 @@ async fn a_failed_read_ahead_continues_for_a_consumer_that_has_asked_meanwhile()
 }
 
 #[tokio::test]
-async fn reading_ahead_pauses_after_a_failure_of_the_store_even_if_a_needed_read_succeeds() {
+async fn reading_ahead_stops_after_a_failure_of_the_store_until_a_needed_read_succeeds() {
     let fixture = Fixture::with_memory(4 * MIB);
     let values = stored(&fixture, 3, 1024).await;
     let unreadable = fixture.folder.path().join(values[0].place.key());
@@ -124,5 +124,5 @@ async fn reading_ahead_pauses_after_a_failure_of_the_store_even_if_a_needed_read
     assert!(!fixture.values.read_ahead(&values[1]));
     let mut pending = fixture.values.begin(&values[2], false).unwrap();
     pending.outcome().await.unwrap();
-    assert!(fixture.values.is_reading_ahead_paused() && !fixture.values.read_ahead(&values[1]));
+    assert!(fixture.values.read_ahead(&values[1]));
 }

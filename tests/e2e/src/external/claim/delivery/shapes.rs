@@ -12,7 +12,7 @@ use sizegate_test_support::{Kafka, KafkaOptions, LATEST_KAFKA, Program, admin, e
 
 use self::log::Entry::{self, Aborted, Committed, Emptied, Gap, Plain};
 use self::log::Kind::{Erased, Held, Lost, Passed, Small, Value};
-use self::log::{Delivered, Log, Site};
+use self::log::{Delivered, HOUR_MS, Log, Site};
 use super::HANG_TIMEOUT;
 
 const SMALL: Entry = Plain(&[Small]);
@@ -293,5 +293,19 @@ fn java_passes_skipped_values_before_and_after_each_change_of_leader() {
     change_leader(&log);
     log.append(&site, SMALL, 0);
     consumer.line("the later record", |line| line["offset"] == 3);
+    assert_eq!(received(&consumer.lines(), &log), log.records);
+}
+
+#[test]
+fn a_slow_consumer_that_advances_only_by_records_passes_an_erased_value_at_the_end_of_a_segment() {
+    let site = Site::start(Kafka::shared(LATEST_KAFKA));
+    let mut log = Log::write(&site, "segments", &[]);
+    // The last batch starts a new segment, and a response has the batches of only one.
+    for (entry, age_ms) in [(SMALL, 2 * HOUR_MS), (ERASED, 2 * HOUR_MS), (SMALL, 0)] {
+        log.append(&site, entry, age_ms);
+    }
+    let topics = std::slice::from_ref(&log.topic.name);
+    let consumer = follow("kafka-go-fetch", &site.proxy.bootstrap(), topics).spawn();
+    consumer.line("the last record", |line| line["offset"] == 2);
     assert_eq!(received(&consumer.lines(), &log), log.records);
 }

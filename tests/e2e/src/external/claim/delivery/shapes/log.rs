@@ -23,7 +23,7 @@ const VALUE_BYTES: usize = 600_000;
 const SKIPPED_BYTES: usize = 2_000_000;
 const SMALL_BYTES: usize = 10;
 const GAP_RECORDS: usize = 200;
-const HOUR_MS: i64 = 3_600_000;
+pub(super) const HOUR_MS: i64 = 3_600_000;
 
 /// One record of a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
