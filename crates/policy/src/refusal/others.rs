@@ -4,7 +4,7 @@
 //! met only if the largest possible size does not.
 
 use sizegate_protocol::batch::{BATCH_HEADER_BYTES, RecordSizes};
-use sizegate_protocol::inspect::{RATIO_THRESHOLD_BYTES, safe_alone_bytes};
+use sizegate_protocol::inspect::safe_alone_bytes;
 use sizegate_protocol::text::grouped;
 use sizegate_protocol::vocabulary::{Codec, Gate, LimitSource, MAX_MESSAGE_BYTES, SEGMENT_BYTES};
 
@@ -52,10 +52,8 @@ impl OtherLimits {
         limits.retain(|limit| !is_same_setting(limit, own));
         limits.sort_by_key(|limit| (limit.gate, limit.value));
         let possible = Vec::from_iter(limits.iter().filter(|it| may_exceed(policy, it, facts)));
-        // Compressing a large batch can violate a ratio or the codecs that it meets now.
-        let forbids_compression = policy.inside.ratio.is_some()
-            && facts.wire_bytes > RATIO_THRESHOLD_BYTES
-            || (policy.codecs.as_ref()).is_some_and(|rule| rule.fastest().is_none());
+        let forbids_compression =
+            (policy.codecs.as_ref()).is_some_and(|rule| rule.fastest().is_none());
         // Offloading changes the sizes that the other gates see.
         let is_final = policy.offload.is_none();
         let mut exceeded = exceeded(policy, &limits, violation, facts);
@@ -74,9 +72,16 @@ impl OtherLimits {
             exceeded,
             needs_plan: !possible.is_empty() || is_raise_refused(policy, &limits, violation),
             outlasts_compression: forbids_compression
-                || possible.iter().any(|limit| limit.gate != Gate::Batch)
+                || possible
+                    .iter()
+                    .any(|limit| !matches!(limit.gate, Gate::Batch | Gate::Codec))
                 || is_inflated_by_codec(facts, own) && possible.iter().any(limits_each),
         }
+    }
+
+    /// Returns whether enabling compression can be enough for a batch that exceeds the limit `own`.
+    pub(super) fn allow_compressing(&self, own: &Limit, facts: &BatchFacts) -> bool {
+        own.gate == Gate::Batch && facts.codec == Some(Codec::None) && !self.outlasts_compression
     }
 
     /// Returns the sentence that names the exceeded limits, if there are any. The message has already named the limit `own`.

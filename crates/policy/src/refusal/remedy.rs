@@ -1,6 +1,6 @@
 //! Writes the remedy of a refusal message, using the setting names of the client's library and framework.
 
-use sizegate_protocol::vocabulary::{BATCHING_BYTES, Codec, Gate, LIMITS, LimitSource};
+use sizegate_protocol::vocabulary::{BATCHING_BYTES, Gate, LIMITS, LimitSource};
 
 use super::Enforcement;
 use super::builder::RefusalBuilder;
@@ -18,8 +18,9 @@ use crate::{
 const WOULD_OFFLOAD: &str =
     "In enforce mode, large values would be moved to the object store and replaced with tickets.";
 
-/// The words that refer to `explain`, which recognises such a refusal by them.
-const RUN_EXPLAIN: &str = "run `sizegate explain --error` with this message.";
+/// The words that refer to `explain`, which recognises such a refusal by them. Users paste a refusal into a shell between
+/// double quotes, so our text must have no backtick, `$` or `!`.
+const RUN_EXPLAIN: &str = "run sizegate explain --error with this message.";
 
 const RAISE_SOURCE: &str =
     "MirrorMaker 2 resets the topic's settings, so raise the limit of its source topic first.";
@@ -48,6 +49,12 @@ impl Advice {
 
     fn or(mut self, option: impl Into<String>) -> Self {
         self.options.push(option.into());
+        self
+    }
+
+    fn or_compress(mut self, helps: bool) -> Self {
+        self.options
+            .extend(helps.then(|| "enable compression".to_owned()));
         self
     }
 
@@ -142,7 +149,12 @@ fn for_one_limit(
             };
             let key = limit.gate.limit_key();
             let raise = format!("ask an administrator to raise {key} in {owner}");
-            return Advice::of("Send less data").or_raise(raise);
+            let may_compress = refusal
+                .facts
+                .is_some_and(|facts| others.allow_compressing(limit, &facts));
+            return Advice::of("Send less data")
+                .or_compress(may_compress)
+                .or_raise(raise);
         }
         None => {}
     }
@@ -232,7 +244,7 @@ fn batch_advice(
         );
         return Advice::of(plain).or_raise(larger_limit(limit));
     }
-    let may_compress = helps_to_compress && facts.codec == Some(Codec::None);
+    let may_compress = others.allow_compressing(limit, facts);
     for note in refusal.notes.iter().filter(|_| may_compress) {
         if let RefusalNote::MainTopicCompresses(main, codec) = note {
             let advice = Advice::of(format!(
@@ -276,13 +288,11 @@ fn batch_advice(
             Advice::of("Send smaller records")
         }
     };
-    let mut advice = advice.or_raise(larger_limit(limit));
-    advice
-        .options
-        .extend(may_compress.then(|| "enable compression".to_owned()));
     Advice {
         is_for_batches,
         ..advice
+            .or_compress(may_compress)
+            .or_raise(larger_limit(limit))
     }
 }
 

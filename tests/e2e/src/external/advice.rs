@@ -8,6 +8,7 @@ pub(crate) mod frameworks;
 pub(crate) mod limits;
 pub(crate) mod observe_mode;
 pub(crate) mod probe;
+mod refusal_text;
 pub(crate) mod remedies;
 pub(crate) mod rollout;
 pub(crate) mod scan;

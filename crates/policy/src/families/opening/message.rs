@@ -150,7 +150,7 @@ impl Sentence {
                 grouped(self.headroom_bytes),
             ),
             remedy: format!(
-                "First {}, then repeat this change (no `sizegate align` is needed afterwards).",
+                "First {}, then repeat this change (no sizegate align is needed afterwards).",
                 raises.join(", ")
             ),
         }

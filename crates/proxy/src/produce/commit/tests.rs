@@ -11,7 +11,7 @@ use std::sync::LazyLock;
 use regex::Regex;
 use serde_json::{Value, json};
 use sizegate_policy::explain::{Change, Question, diagnose};
-use sizegate_protocol::vocabulary::{Codec, LimitSource};
+use sizegate_protocol::vocabulary::{Codec, Gate, LimitSource};
 use sizegate_test_support::fixtures::advice::merge;
 use sizegate_test_support::{Random, env_number};
 
@@ -24,7 +24,7 @@ const AMPLE_BYTES: u64 = 500_000;
 const RARE_SEEDS: [u64; 3] = [15_745, 22_787, 39_908];
 
 /// The kinds of case that the generator must reach.
-const KINDS: [&str; 10] = [
+const KINDS: [&str; 13] = [
     "two limits",
     "three limits",
     "a family",
@@ -33,6 +33,9 @@ const KINDS: [&str; 10] = [
     "lost records",
     "one limit to raise",
     "compression",
+    "compression is enough",
+    "compression is enough with a codec rule",
+    "compression is enough with a ratio",
     "a reference to explain",
     "several steps",
 ];
@@ -202,7 +205,9 @@ fn require_accepted(world: &World, after: &str) -> Outcome {
 impl Case {
     /// Checks every property. `twin` is the same case with names of one letter.
     fn check(&mut self, twin: &World) -> Outcome {
-        self.check_sentences(&twin.send().unwrap().record.text)?;
+        let whole = twin.send().unwrap().record;
+        self.check_sentences(&whole.text)?;
+        self.check_compression_is_advised(&whole.text)?;
         self.check_lost_records()?;
         self.check_raise()?;
         self.check_compression()?;
@@ -222,6 +227,10 @@ impl Case {
         let text = self.refused.record.text.clone();
         let (own, all) = (sentences(&text), sentences(twin));
         require(own.is_subset(&all), "a sentence is cut")?;
+        require(
+            !text.contains(['`', '$', '!']),
+            "a shell would expand the text",
+        )?;
         let facts = [
             "sizegate refused",
             " largest ",
@@ -262,8 +271,10 @@ impl Case {
         } = &self.world;
         let may_split = ["apache-kafka-java", "kafka-python"].contains(&client.0);
         let has_lost = self.refused.lost_records > 0;
+        // All records of a batch share its codec, so none of them fails because of another.
+        let is_of_codec = self.refused.record.gate == Gate::Codec;
         require(
-            has_lost || may_split || records.len() == 1,
+            has_lost || may_split || is_of_codec || records.len() == 1,
             "lost records are not counted",
         )?;
         let is_mentioned = self.says("fails the whole batch") || self.says("behind this one");
@@ -309,11 +320,49 @@ impl Case {
         require_accepted(&world, "raising the limit")
     }
 
+    /// Checks that a single uncompressed record is told to compress if that is enough. `whole` is the uncut message.
+    ///
+    /// sizegate withholds this advice on purpose in two cases. A rule's own remedy replaces it. And a record within 100 bytes of
+    /// another limit may count as exceeding it, because only bounds of its sizes are known.
+    fn check_compression_is_advised(&mut self, whole: &str) -> Outcome {
+        let rule = self.world.config["rules"][0].clone();
+        let applies = (self.world.records.len(), self.world.codec) == (1, Codec::None)
+            && self.refused.record.gate == Gate::Batch
+            && self.world.is_compressible
+            && rule["remedy"].is_null();
+        let Some(mut compressed) = self.world.compressed().filter(|_| applies) else {
+            return Ok(());
+        };
+        compressed.records[0][1] += 100;
+        if compressed.send().is_some() {
+            return Ok(());
+        }
+        self.reach("compression is enough", true);
+        self.reach(
+            "compression is enough with a codec rule",
+            rule["codecs"].is_object(),
+        );
+        self.reach(
+            "compression is enough with a ratio",
+            rule["limits"]["ratio"].is_number(),
+        );
+        require(
+            whole.contains("enable compression"),
+            "compression is not advised",
+        )
+    }
+
     fn check_compression(&mut self) -> Outcome {
         let mut world = self.world.clone();
         if self.says("enable compression") && world.is_compressible {
-            world.codec = Codec::Zstd;
+            world = world.compressed().ok_or("no codec is allowed")?;
             self.reach("compression", true);
+        } else if self.refused.record.gate == Gate::Codec && self.says(" Set ") {
+            world.codec = codec_in(self.refused.record.text.split_once(" Set ").unwrap().1)
+                .ok_or("no codec is named")?;
+            // This advice is only about the codec rule, and the other codec can make the batch larger.
+            let gate = world.send().map(|again| again.record.gate);
+            return require(gate != Some(Gate::Codec), "the advised codec is refused");
         } else if self.says("Disable compression") || self.says("compression.type=none") {
             world.codec = Codec::None;
         } else {
@@ -323,12 +372,18 @@ impl Case {
     }
 
     /// Pastes the message into `explain`, and follows the steps in their order.
+    ///
+    /// `explain` cannot know the size of a batch in another codec, so the steps are checked without the codec rule.
     fn check_steps(&mut self) -> Outcome {
+        self.world.config["rules"][0]
+            .as_object_mut()
+            .unwrap()
+            .remove("codecs");
         let diagnosis =
             diagnose(&self.refused.record.text, &Question::default()).ok_or("not recognised")?;
         require(diagnosis.is_answerable, "explain cannot answer")?;
-        // `explain` then asks for `--value-bytes`.
-        if diagnosis.missing.contains(&"exact size") {
+        // Without the exact size, `explain` asks for `--value-bytes`.
+        if diagnosis.missing.contains(&"exact size") || self.refused.record.gate == Gate::Codec {
             return Ok(());
         }
         let (mut world, changes) = (self.world.clone(), self.world.explain(&diagnosis).changes);
@@ -348,6 +403,14 @@ fn sentences(text: &str) -> BTreeSet<String> {
     let text = REMEDY.replace(text.rsplit_once("[gate=").unwrap().0, "N.");
     let text = USER_TEXT.replace_all(&text, "N");
     text.split_inclusive(". ").map(str::to_owned).collect()
+}
+
+/// Returns the codec that the first compression setting in a text selects, in the syntax of any client.
+fn codec_in(text: &str) -> Option<Codec> {
+    static CODEC: LazyLock<Regex> =
+        LazyLock::new(|| Regex::new("compression.*?(zstd|lz4|none|nocompression)").unwrap());
+    let text = text.to_lowercase();
+    Some(Codec::from_label(&CODEC.captures(&text)?[1]).unwrap_or(Codec::None))
 }
 
 /// Makes one of `explain`'s changes, as a user would. Fails if sizegate refuses it.
@@ -377,6 +440,7 @@ fn apply(world: &mut World, change: &Change) -> Outcome {
         }
         "config" => merge(&mut world.config, paste),
         "family" => merge(&mut world.config["families"]["members"][0], paste),
+
         "producer" => {
             // The setting is a number of records or of bytes, and a record has 1,000 bytes.
             let limit = number()?;

@@ -521,7 +521,7 @@ fn following_a_refusal_in_a_default_family_gets_the_record_accepted() {
     assert_eq!(send(&sizegate, 950_000)["ok"], true);
     let refused = send(&sizegate, 2_000_000);
     let text = refused["text"].as_str().unwrap();
-    let advice = "Send smaller records. To allow this size, an administrator can run `sizegate explain --error` with this message.";
+    let advice = "Send smaller records. To allow this size, an administrator can run sizegate explain --error with this message.";
     assert!(text.contains(advice) && !text.contains("raise"), "{text}");
 
     let cluster = format!(

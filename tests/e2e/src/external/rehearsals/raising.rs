@@ -182,7 +182,7 @@ fn the_rule_in_a_refusal_delivers_large_values_and_every_small_record() {
             // The warning about franz-go's other records leaves no room for the rule, which `explain` then states.
             let reference = [
                 "franz-go also fails the records that wait behind this batch",
-                "(ProducerBatchMaxBytesFn) if it has no large records. Otherwise, run `sizegate explain --error` with this",
+                "(ProducerBatchMaxBytesFn) if it has no large records. Otherwise, run sizegate explain --error with this",
             ]
             .map(str::to_owned);
             for words in if client == Client::FranzGo {

@@ -114,7 +114,37 @@ impl World {
         let position = random.index(world.records.len() + 1);
         world.records.insert(position, large);
         world.add_limits(random, large);
+        world.restrict_compression(random);
         world
+    }
+
+    /// Sometimes adds a `codecs` rule, or a `ratio` limit. The batch meets every ratio, because it is smaller than 1 MiB.
+    fn restrict_compression(&mut self, random: &mut Random) {
+        let rule = &mut self.config["rules"][0];
+        if random.one_in(4) {
+            let allow = random.choose::<&[&str]>(&[
+                &["zstd", "gzip"],
+                &["lz4"],
+                &["none", "zstd"],
+                &["none"],
+            ]);
+            rule["codecs"] =
+                json!({"allow": allow, "above": random.choose(&[10_000, 10_000, 200_000])});
+        }
+        if random.one_in(4) {
+            rule["limits"]["ratio"] = json!(100);
+        }
+    }
+
+    /// Returns the same case with a codec that compresses and that the rule allows, if there is one.
+    pub(super) fn compressed(&self) -> Option<Self> {
+        let allow = self.config["rules"][0]["codecs"]["allow"].as_array();
+        let is_allowed = |codec: &Codec| allow.is_none_or(|all| all.contains(&json!(codec)));
+        let codec = [Codec::Zstd, Codec::Lz4].into_iter().find(is_allowed)?;
+        Some(Self {
+            codec,
+            ..self.clone()
+        })
     }
 
     /// Sets limits around the sizes of the batch and of its `largest` record.
