@@ -391,12 +391,20 @@ impl<'a> BatchEvaluator<'a> {
             measured.facts.records = 0;
         }
         let judge = |facts: &BatchFacts| learned.judge(&topic.policy, facts);
-        match judge(&measured.facts).or_else(|| judge(&alone?)) {
+        let mut outcome = match judge(&measured.facts).or_else(|| judge(&alone?)) {
             Some(violation) => {
                 self.over_batch(measured, violation, partition_entry, records, bytes)
             }
             None => self.evaluate_contents(measured, partition_entry, records, bytes),
+        };
+        // A forwarded set is counted, and the broker's refusal of it is explained, with the size that the broker checks.
+        if !outcome.is_refused()
+            && let Outcome::Within(Measured { facts, .. })
+            | Outcome::Over(Measured { facts, .. }, _) = &mut outcome
+        {
+            facts.wire_bytes = facts.wire_bytes.max(stored_bytes);
         }
+        outcome
     }
 
     /// Handles a batch that exceeds the `batch` gate. An observed batch is inspected anyway: an operator who enforces

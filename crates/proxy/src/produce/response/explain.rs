@@ -19,6 +19,9 @@ use crate::client::ClientInfo;
 use crate::shared::Shared;
 use crate::topics::TopicHandle;
 
+/// The words by which `explain` recognises a message set.
+const OLD_FORMAT: &str = "the record format from before Kafka 0.11";
+
 /// The connection whose responses are explained.
 pub(crate) struct Explainer<'a> {
     pub shared: &'a Shared,
@@ -164,14 +167,19 @@ impl Explainer<'_> {
                 format!(" uncompressed_at_least_bytes={bytes}"),
             ),
         };
+        let (batch, bytes) = (describe_batch(*records), grouped(*wire_bytes));
+        let measured = match (sent.is_old_format, sent.codec) {
+            (false, _) => format!("{batch} is {bytes} bytes on the wire"),
+            (true, Some(Codec::None)) => {
+                format!("{batch} is {bytes} bytes after conversion from {OLD_FORMAT}")
+            }
+            (true, _) => format!("its largest message is {bytes} bytes in {OLD_FORMAT}"),
+        };
         Some(format!(
-            "sizegate forwarded a batch for {}-{partition}, but the broker refused it: {} is {} bytes on the wire \
+            "sizegate forwarded a batch for {}-{partition}, but the broker refused it: {measured} \
              (codec={codec}{size}); {cause}. {remedy} [refused_by=broker code={error_code} topic={} \
              partition={partition} batch_bytes={wire_bytes}{size_tail} codec={codec} records={records}]",
-            topic.name,
-            describe_batch(*records),
-            grouped(*wire_bytes),
-            topic.name,
+            topic.name, topic.name,
         ))
     }
 
@@ -244,6 +252,12 @@ fn cause(
         _ if !topic.policy.inherits => no_limit(),
         Some(limit) if was_over => format!(
             "the broker's limit is now {} (source={})",
+            grouped(limit.value),
+            limit.source
+        ),
+        Some(limit) if sent.is_old_format && sent.codec != Some(Codec::None) => format!(
+            "the broker recompresses such messages into one batch, whose size sizegate does not know, and the limit was last \
+             read as {} (source={})",
             grouped(limit.value),
             limit.source
         ),

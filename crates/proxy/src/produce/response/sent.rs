@@ -28,6 +28,8 @@ pub(crate) struct SentBatch {
     pub wire_bytes: u64,
     /// The compression codec.
     pub codec: Option<Codec>,
+    /// Whether this is a message set, which the broker converts to a batch.
+    pub is_old_format: bool,
     /// The declared number of records.
     pub records: i32,
     /// The uncompressed size including the 61-byte header, if it is known.
@@ -63,6 +65,7 @@ impl Measured {
     pub(crate) fn sent(self, partition: i32) -> SentBatch {
         let Measured {
             topic,
+            header,
             facts,
             sample,
             uncompressed_bytes,
@@ -84,7 +87,7 @@ impl Measured {
             records,
             uncompressed,
             objects: 0,
-
+            is_old_format: header.magic < 2,
             sample,
             uncompressed_bytes,
             largest_record_bytes: largest.map(|record| record.record_bytes),

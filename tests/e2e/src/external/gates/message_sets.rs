@@ -3,7 +3,7 @@
 //! versions.
 
 use sizegate_protocol::vocabulary::Codec;
-use sizegate_test_support::batch::compress;
+use sizegate_test_support::batch::{compress, random};
 use sizegate_test_support::fixtures::message_sets::{
     COMPRESSED, message, message_of_bytes, wrapper,
 };
@@ -453,5 +453,47 @@ fn no_action_is_advised_for_a_message_set() {
                 "{text}"
             );
         }
+    }
+}
+
+#[test]
+fn the_brokers_refusal_of_a_message_set_is_explained_with_its_true_size_and_cause() {
+    let kafka = Kafka::shared(KAFKA);
+    let [small, lowered] =
+        ["350", "100000"].map(|limit| kafka.topic("old", 1, &[("max.message.bytes", limit)]).name);
+    let builder = Sizegate::builder(&kafka.bootstrap());
+    let sizegate = builder.cluster("admin: {refresh_interval: 1h}").start();
+    let mut connection = Connection::open(sizegate.bootstrap());
+    let plain = message(0, Codec::None, None, &[b'A'; 200]).repeat(100);
+    assert_eq!(
+        produce(&mut connection, 2, &lowered, std::slice::from_ref(&plain)),
+        [0]
+    );
+    let stored_bytes = admin::fetch_stored(&kafka.bootstrap(), &lowered, 0, 1 << 20).len();
+    kafka.alter_topic_config(&lowered, &[("max.message.bytes", Some("350"))]);
+    // This wrapper is within the limit, but the batch that the broker makes of it has a larger header.
+    let inner = message(0, Codec::None, None, &random(270, 1));
+    let gzip = wrapper(0, Codec::Gzip, &[inner]);
+    for (topic, set, bytes, cause) in [
+        (
+            &small,
+            &plain,
+            stored_bytes,
+            "the broker's limit is now 350",
+        ),
+        (&small, &gzip, gzip.len(), "the broker recompresses"),
+        (&lowered, &plain, stored_bytes, "just been lowered"),
+    ] {
+        assert_eq!(
+            produce(&mut connection, 2, topic, std::slice::from_ref(set)),
+            [10],
+            "{cause}"
+        );
+        let refusal = &sizegate.json("/api/v1/refusals")["refusals"][0];
+        assert_eq!(refusal["size_bytes"], bytes, "{refusal}");
+        assert!(
+            refusal["text"].as_str().unwrap().contains(cause),
+            "{refusal}"
+        );
     }
 }
