@@ -1,6 +1,7 @@
 //! Tests the warning about distant brokers, whose distance a loopback socket cannot have.
 
 use std::io::Read as _;
+use std::time::Duration;
 
 use sizegate_config::HostPort;
 
@@ -8,8 +9,13 @@ use super::network::{Host, Network, Path};
 use super::time::Clock;
 use crate::testing::shared;
 
-/// Connects to a broker once for each round trip, in milliseconds. Returns the warnings about socket buffers.
+/// Connects to a broker once for each round trip, in milliseconds, with a pause of a second after each.
 async fn warnings(memory: &str, round_trips_ms: &[u64]) -> Vec<String> {
+    warnings_with_pause(memory, round_trips_ms, Duration::from_secs(1)).await
+}
+
+/// Connects like [`warnings`] with another pause. Returns the warnings about socket buffers.
+async fn warnings_with_pause(memory: &str, round_trips_ms: &[u64], pause: Duration) -> Vec<String> {
     let log = tempfile::NamedTempFile::new().unwrap();
     let subscriber = tracing_subscriber::fmt().with_writer(log.reopen().unwrap());
     let _guard = tracing::subscriber::set_default(subscriber.finish());
@@ -28,6 +34,7 @@ async fn warnings(memory: &str, round_trips_ms: &[u64]) -> Vec<String> {
             ..Path::LOCAL
         });
         shared.connector.connect(&broker).await.unwrap();
+        tokio::time::sleep(pause).await;
     }
     let mut text = String::new();
     log.as_file().read_to_string(&mut text).unwrap();
@@ -55,5 +62,17 @@ async fn distant_brokers_cause_one_warning_if_the_memory_limit_has_bounded_the_s
         ("limit: none", [30; 3]),
     ] {
         assert_eq!(warnings(memory, &round_trips_ms).await, [""; 0], "{memory}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_burst_of_slow_connects_counts_once_and_a_fast_one_always_counts() {
+    for (round_trips_ms, expected) in [
+        (vec![40; 20], 0),
+        ([vec![40, 2], vec![40; 60]].concat(), 0),
+        (vec![40; 60], 1),
+    ] {
+        let found = warnings_with_pause("limit: 128MiB", &round_trips_ms, Duration::ZERO).await;
+        assert_eq!(found.len(), expected, "{round_trips_ms:?}");
     }
 }
