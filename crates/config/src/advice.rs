@@ -8,10 +8,12 @@ use sizegate_protocol::vocabulary::{Action, BATCHING_BYTES};
 use url::{Host, Url};
 
 use self::redundant_limits::redundant_limits;
-use crate::{
-    Advertise, BatchLimit, ClaimCheck, Clients, Config, Mode, NamePattern, Redeem, Rule,
-    SaslMechanism, TokenSource, TopicPattern, size_text, trim_secret,
-};
+use crate::claim::{ClaimCheck, Redeem};
+use crate::clients::Clients;
+use crate::patterns::{NamePattern, TopicPattern};
+use crate::secret::trim_secret;
+use crate::types::sizes::size_text;
+use crate::types::{Advertise, BatchLimit, Config, Mode, Rule, SaslMechanism, TokenSource};
 
 /// The smallest value worth offloading. Smaller values are cheaper to keep in Kafka.
 const MIN_USEFUL_OFFLOAD_BYTES: u64 = 16 * 1024;

@@ -6,7 +6,8 @@ use std::time::Duration;
 use sizegate_protocol::vocabulary::{Action, labelled};
 use sizegate_ticket::{KeyError, KeyLayout, Keys, SigningKey, StoreUri};
 
-use crate::{Clients, Mirror, TrustedOrigin};
+use crate::clients::Clients;
+use crate::origins::{Mirror, TrustedOrigin};
 
 /// The maximum of [`ClaimCheck::renew_after`].
 const MAX_RENEW_AFTER: Duration = Duration::from_secs(86_400);
@@ -197,7 +198,7 @@ pub struct Offload {
     pub redeem: Redeem,
 }
 
-impl crate::Rule {
+impl crate::types::Rule {
     /// Returns the settings with which this rule offloads new values. A rule with `action: redeem` has none.
     pub fn offloading(&self) -> Option<&Offload> {
         self.offload

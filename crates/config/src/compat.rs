@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use crate::Limits;
 use crate::families::Families;
+use crate::types::Limits;
 
 #[doc(hidden)]
 impl Families {

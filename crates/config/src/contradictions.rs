@@ -15,10 +15,11 @@ use sizegate_protocol::vocabulary::Codec;
 use self::rule_index::{RuleIndex, clients_key};
 use crate::mistakes::{Report, child_path};
 use crate::own_addresses::OwnAddresses;
-use crate::scalars::size_text;
-use crate::{
-    Advertise, BatchLimit, Bounds, Config, ConfiguredLimit, Decode, HostPort, Limits, Rule,
-    TopicPattern,
+use crate::patterns::TopicPattern;
+use crate::restrictions::Bounds;
+use crate::types::sizes::size_text;
+use crate::types::{
+    Advertise, BatchLimit, Config, ConfiguredLimit, Decode, HostPort, Limits, Rule,
 };
 
 /// Reports every contradiction in `config`.

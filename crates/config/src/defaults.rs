@@ -6,11 +6,13 @@
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::time::Duration;
 
-use sizegate_protocol::vocabulary::{Action, ErrorCode};
+use sizegate_protocol::vocabulary::{
+    Action, ErrorCode, Histograms, LogFormat, LogLevel, RecordKey,
+};
 use sizegate_ticket::KeyLayout;
 
 use crate::claim::{StoreFailureAction, UnredeemedAction};
-use crate::{Decode, Histograms, LogFormat, LogLevel, Mode, RecordKey};
+use crate::types::{Decode, Mode};
 
 const KIB: u64 = 1024;
 const MIB: u64 = 1024 * KIB;
@@ -77,5 +79,5 @@ pub(crate) const ON_CORRUPT: UnredeemedAction = UnredeemedAction::Fallback;
 
 /// `admin.metrics_require_token`: scrapers keep working when a token is added.
 pub(crate) const METRICS_REQUIRE_TOKEN: bool = false;
-pub(crate) const LIFETIME: crate::Lifetime = crate::Lifetime::Age;
+pub(crate) const LIFETIME: crate::claim::Lifetime = crate::claim::Lifetime::Age;
 pub(crate) const TRUST_TICKETS: bool = false;

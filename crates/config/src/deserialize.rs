@@ -12,9 +12,9 @@ use serde::de::{DeserializeSeed, Deserializer, Expected, MapAccess, SeqAccess, V
 
 use crate::interpolate::{interpolate, interpolate_secret};
 use crate::layers::Env;
-use crate::mistakes::{Report, child_path, quoted};
+use crate::mistakes::{Report, child_path};
 use crate::raw;
-use crate::redact::{is_secret_key, may_be_part_of_secret, without_credentials};
+use crate::redact::{is_secret_key, may_be_part_of_secret, quoted, without_credentials};
 use crate::scalars::split_list;
 use crate::suggestions::{nearest, unknown_key_message};
 

@@ -4,11 +4,10 @@
 
 use std::path::Path;
 
-use crate::Secret;
 use crate::layers::Env;
-use crate::mistakes::{Report, quoted};
-use crate::redact::is_variable_name;
-use crate::secret::UNREAD_SECRET;
+use crate::mistakes::Report;
+use crate::redact::{is_variable_name, quoted};
+use crate::secret::{Secret, UNREAD_SECRET};
 
 /// Replaces every `${VAR}` and `${VAR:-DEFAULT}`; `$${` stands for `${`.
 pub(crate) fn interpolate(raw: &str, env: &Env) -> Result<String, String> {

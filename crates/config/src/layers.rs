@@ -8,10 +8,11 @@ use std::path::Path;
 
 use ::config::{ConfigError, Map, Source, Value, ValueKind};
 
+use crate::files;
 use crate::mistakes::{Report, child_path};
 use crate::raw::known_keys;
 use crate::suggestions::unknown_key_message;
-use crate::{files, yaml};
+use crate::yaml;
 
 /// Environment variables by name.
 pub type Env = BTreeMap<String, String>;

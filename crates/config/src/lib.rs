@@ -75,7 +75,7 @@ pub use claim::{
 };
 pub use clients::Clients;
 pub use defaults::{OFFLOAD_ABOVE_BYTES, PLACEHOLDER_HEADER, SIDE_TOPIC};
-pub use ignore::{Ignore, parse_ignore};
+pub use ignore::Ignore;
 pub use layers::{ENV_PREFIX, Env, Overrides, process_env};
 pub use memory::{MemoryLimit, MemoryPlan, MemoryPools, SocketBuffer};
 pub use mistakes::{ConfigErrors, Mistake};
@@ -90,9 +90,10 @@ pub use redact::quoted_path;
 pub use reload::{Reload, reload};
 pub use render::format_ranges;
 pub use restrictions::{Bounds, Codecs, Compression, TopicConfig};
-pub use scalars::{duration_text, parse_duration, parse_size, parse_size_or_zero, size_text};
+pub use scalars::{duration_text, parse_duration, parse_ignore, parse_size, parse_size_or_zero};
 pub use secret::{AdminToken, Secret, trim_secret};
 pub use sizegate_protocol::vocabulary::{Histograms, LogFormat, LogLevel, RecordKey};
+pub use types::sizes::size_text;
 pub use types::{
     Advertise, BatchLimit, Bearer, ClientCredentials, ClientTls, Cluster, Config, ConfigOrigin,
     ConfiguredLimit, ControlPlaneTls, Decode, FamiliesConfig, FamilyConfig, HostPort, Identity,

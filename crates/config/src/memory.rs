@@ -7,7 +7,9 @@ use std::sync::LazyLock;
 
 pub use self::pools::MemoryPools;
 
-use crate::{Config, defaults, size_text};
+use crate::defaults;
+use crate::types::Config;
+use crate::types::sizes::size_text;
 
 const MIB: u64 = 1024 * 1024;
 

@@ -9,7 +9,7 @@ use std::{fmt, mem};
 
 use ::config::{Value, ValueKind};
 
-use crate::WatchedFile;
+use crate::watched_file::WatchedFile;
 
 /// The maximum number of mistakes listed. Further ones appear once the first are fixed.
 const MAX_MISTAKES: usize = 50;
@@ -273,26 +273,6 @@ pub(crate) fn child_path(path: &str, key: &str) -> String {
     } else {
         format!("{path}.{key}")
     }
-}
-
-/// Formats a value for an error message: escaped to one line, truncated and in backquotes.
-pub(crate) fn quoted(value: &str) -> String {
-    const MAX_CHARS: usize = 60;
-    let mut short: String = value
-        .chars()
-        .take(MAX_CHARS)
-        .flat_map(char::escape_debug)
-        .collect();
-    if value.chars().nth(MAX_CHARS).is_some() {
-        short.push('…');
-    }
-    format!(
-        "`{}`",
-        short
-            .replace("\\\"", "\"")
-            .replace("\\'", "'")
-            .replace("\\\\", "\\")
-    )
 }
 
 #[cfg(test)]

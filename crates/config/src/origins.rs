@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use regex::Regex;
 
-use crate::TopicPattern;
+use crate::patterns::TopicPattern;
 
 /// The placeholder for the original topic's name in `copied_to`.
 pub(crate) const TOPIC: &str = "{topic}";

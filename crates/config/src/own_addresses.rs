@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, UdpSocket};
 
-use crate::{Advertise, Config, HostPort};
+use crate::types::{Advertise, Config, HostPort};
 
 /// The addresses that a configuration listens on and advertises to clients.
 #[derive(Debug, Clone)]

@@ -14,23 +14,26 @@ use std::path::PathBuf;
 use ipnet::IpNet;
 use serde::Deserialize;
 use serde::de::{Deserializer, Error, MapAccess, Visitor};
-use sizegate_protocol::vocabulary::{Action, Codec, ErrorCode, FindingRule};
+use sizegate_protocol::vocabulary::{
+    Action, Codec, ErrorCode, FindingRule, Histograms, LogFormat, LogLevel, RecordKey,
+};
 use sizegate_ticket::{KeyLayout, StoreUri};
 
 pub(crate) use self::field::{Field, Key, List, Text};
 pub use self::key_table::{AcceptedValue, KnownKey, key_table, known_keys};
 pub(crate) use self::limits::RawLimits;
 use crate::claim::{Lifetime, StoreFailureAction, UnredeemedAction};
+use crate::memory::MemoryLimit;
+use crate::patterns::{NamePattern, TopicPattern};
+use crate::restrictions::Compression;
 use crate::scalars::{
     AlignmentSetting, AwsRegion, BootstrapServer, CommaList, CopyName, Count, HostName, HttpUrl,
     Interval, KeyId, NodeIds, NodeName, OneLine, OrNone, PlaceholderText, RefusalTopicName,
     RuleName, Scalar, Share, Size, TopicTemplate,
 };
+use crate::secret::Secret;
 use crate::topics::MemberPattern;
-use crate::{
-    Compression, Decode, Histograms, HostPort, LogFormat, LogLevel, MemoryLimit, Mode, NamePattern,
-    RecordKey, SaslMechanism, Secret, TopicPattern,
-};
+use crate::types::{Decode, HostPort, Mode, SaslMechanism};
 
 /// Declares sections: structs in which every field is optional.
 macro_rules! section {
@@ -252,7 +255,7 @@ section! {
     RawMemory {
         limit: Key<MemoryLimit>,
         budget: Key<Size<1_048_576>>,
-        socket_buffer: Key<crate::SocketBuffer>,
+        socket_buffer: Key<crate::memory::SocketBuffer>,
     }
     RawInspection {
         decode: Key<Decode>,

@@ -2,8 +2,6 @@
 
 use std::path::{Component, Path};
 
-use crate::mistakes::quoted;
-
 /// The replacement for text that may be a secret.
 pub(crate) const HIDDEN: &str = "(hidden)";
 
@@ -82,6 +80,26 @@ pub(crate) fn without_credentials(text: &str) -> String {
         Some((address, _)) if !scheme.is_empty() => format!("{scheme}{address}?{HIDDEN}"),
         _ => format!("{scheme}{rest}"),
     }
+}
+
+/// Formats a value for an error message: escaped to one line, truncated and in backquotes.
+pub(crate) fn quoted(value: &str) -> String {
+    const MAX_CHARS: usize = 60;
+    let mut short: String = value
+        .chars()
+        .take(MAX_CHARS)
+        .flat_map(char::escape_debug)
+        .collect();
+    if value.chars().nth(MAX_CHARS).is_some() {
+        short.push('…');
+    }
+    format!(
+        "`{}`",
+        short
+            .replace("\\\"", "\"")
+            .replace("\\'", "'")
+            .replace("\\\\", "\\")
+    )
 }
 
 #[cfg(test)]

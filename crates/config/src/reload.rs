@@ -5,8 +5,10 @@
 use serde_json::Value;
 use sizegate_ticket::StoreUri;
 
+use crate::claim::{ClaimCheck, StoreOption};
 use crate::mistakes::child_path;
-use crate::{ClaimCheck, Config, Sasl, Secret, StoreOption, Telemetry, TokenSource};
+use crate::secret::Secret;
+use crate::types::{Config, Sasl, Telemetry, TokenSource};
 
 /// The result of comparing the running configuration with a new one.
 #[derive(Debug, Clone, PartialEq)]

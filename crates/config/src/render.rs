@@ -6,15 +6,20 @@
 
 mod claim;
 mod network;
+mod restrictions;
 
 use serde_json::{Map, Value, json};
 use sizegate_protocol::vocabulary::Gate;
 
-use crate::scalars::size_text;
-use crate::{
-    BatchLimit, Clients, Codecs, Config, ConfiguredLimit, FamiliesConfig, FamilyConfig, Ignore,
-    Limits, MemoryLimit, NamePattern, Offload, Redeem, Rule, SocketBuffer, TopicConfig,
-    TopicPattern,
+use crate::claim::{Offload, Redeem};
+use crate::clients::Clients;
+use crate::ignore::Ignore;
+use crate::memory::{MemoryLimit, SocketBuffer};
+use crate::patterns::{NamePattern, TopicPattern};
+use crate::restrictions::{Codecs, TopicConfig};
+use crate::types::sizes::size_text;
+use crate::types::{
+    BatchLimit, Config, ConfiguredLimit, FamiliesConfig, FamilyConfig, Limits, Rule,
 };
 
 impl Config {

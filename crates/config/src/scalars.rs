@@ -5,19 +5,24 @@
 
 mod addresses;
 mod amounts;
+mod clients;
+mod ignore;
 
 use std::path::PathBuf;
 
 pub(crate) use addresses::{AwsRegion, BootstrapServer, HostName, HttpUrl, NodeIds, NodeName};
 pub(crate) use amounts::{Count, Interval, OrNone, Ratio, Share, Size};
-pub use amounts::{duration_text, parse_duration, parse_size, parse_size_or_zero, size_text};
-use sizegate_protocol::vocabulary::{Action, Codec, ErrorCode, FindingRule, LIMITS};
+pub use amounts::{duration_text, parse_duration, parse_size, parse_size_or_zero};
+pub use ignore::parse_ignore;
+use sizegate_protocol::vocabulary::{
+    Action, Codec, ErrorCode, FindingRule, Histograms, LIMITS, LogFormat, LogLevel, RecordKey,
+};
 use sizegate_ticket::{KeyLayout, StoreUri};
 
 use crate::claim::{Lifetime, StoreFailureAction, UnredeemedAction};
-use crate::{
-    Compression, Decode, Histograms, LogFormat, LogLevel, Mode, RecordKey, SaslMechanism, Secret,
-};
+use crate::restrictions::Compression;
+use crate::secret::Secret;
+use crate::types::{Decode, Mode, SaslMechanism};
 
 /// A value that is written as one string.
 pub(crate) trait Scalar: Sized {

@@ -3,6 +3,7 @@
 mod limits;
 mod network;
 mod sasl;
+pub(crate) mod sizes;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -19,10 +20,16 @@ pub use self::network::{
     ServerTls, TlsOverrides,
 };
 pub use self::sasl::{Bearer, ClientCredentials, Sasl, SaslMechanism, TokenSource};
-use crate::{
-    AdminToken, ClaimCheck, Clients, Codecs, ConfigErrors, Ignore, Offload, TopicConfig,
-    TopicPattern, WatchedFile, families, mistakes,
-};
+use crate::claim::{ClaimCheck, Offload};
+use crate::clients::Clients;
+use crate::families;
+use crate::ignore::Ignore;
+use crate::mistakes;
+use crate::mistakes::ConfigErrors;
+use crate::patterns::TopicPattern;
+use crate::restrictions::{Codecs, TopicConfig};
+use crate::secret::AdminToken;
+use crate::watched_file::WatchedFile;
 
 /// The complete, validated configuration of one process.
 #[derive(Debug, Clone, PartialEq)]
@@ -57,9 +64,9 @@ pub struct Config {
     /// Whether the configuration sets `memory.budget`.
     pub is_memory_budget_set: bool,
     /// The total memory for the process.
-    pub memory_limit: crate::MemoryLimit,
+    pub memory_limit: crate::memory::MemoryLimit,
     /// `memory.socket_buffer`
-    pub socket_buffer: crate::SocketBuffer,
+    pub socket_buffer: crate::memory::SocketBuffer,
     /// The policy for decoding batches.
     pub decode: Decode,
     /// The admin HTTP server's address; its port is not 0.

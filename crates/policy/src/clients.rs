@@ -148,7 +148,8 @@ fn principal_regex(pattern: &NamePattern) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Policy, testing};
+    use crate::rules::Policy;
+    use crate::testing;
 
     fn policy(rules: &str) -> Policy {
         testing::policy(&format!("rules:\n{rules}"))

@@ -9,9 +9,9 @@
 use std::sync::Arc;
 
 use sizegate_config::{Codecs, Rule};
-use sizegate_protocol::vocabulary::{Codec, Gate, LimitSource};
+use sizegate_protocol::vocabulary::{Codec, Gate, Limit, LimitSource, Size};
 
-use crate::{BatchFacts, Enforcement, Limit, Size, TopicPartition, Violation};
+use crate::violation::{BatchFacts, Enforcement, TopicPartition, Violation};
 
 /// Codecs by compression speed at their fastest level, fastest first.
 const BY_SPEED: [Codec; 4] = [Codec::Lz4, Codec::Snappy, Codec::Zstd, Codec::Gzip];

@@ -3,10 +3,14 @@
 use std::sync::Arc;
 
 use sizegate_config::families::{Family, Member};
+use sizegate_protocol::vocabulary::Limit;
 
+use crate::codecs::CodecRule;
 use crate::families::{MemberRecords, ReachableMember};
 use crate::findings::Comparison;
-use crate::{CodecRule, Framework, Library, Limit, Policy, TopicPolicy};
+use crate::framework::Framework;
+use crate::library::Library;
+use crate::rules::{Policy, TopicPolicy};
 
 #[doc(hidden)]
 impl Policy {

@@ -34,7 +34,7 @@ mod text;
 
 pub use answer::{Answer, answer, answer_for};
 pub use case::Producer;
-pub use changes::{Change, with_margin};
+pub use changes::Change;
 pub use checks::{Check, CheckOutcome, LIBRDKAFKA_RECEIVE_BYTES, Party};
 pub use diagnosis::{Cause, Diagnosis, NOT_RECOGNISED, diagnose};
 pub use limits::{Candidate, CandidateRole, GateLimit};
@@ -46,7 +46,10 @@ use sizegate_protocol::vocabulary::Action;
 pub use sizegate_protocol::vocabulary::DEFAULT_MAX_REQUEST_SIZE;
 
 use crate::findings::{BrokerFacts, Setting, SettingSource, TopicFacts, UnreadFact};
-use crate::{Framework, Library, Policy};
+use crate::framework::Framework;
+use crate::library::Library;
+pub use crate::margin::with_margin;
+use crate::rules::Policy;
 
 /// A request to explain a topic and, optionally, a record of given sizes. Without sizes, only the limits are explained.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, Serialize)]

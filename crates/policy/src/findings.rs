@@ -37,18 +37,18 @@ pub use facts::{
     BrokerFacts, Cleanup, ClusterFacts, MaxRecordAge, Setting, SettingSource, Synonym, TopicFacts,
     TopicRetention, UnreadFact,
 };
-pub use internal_topics::{InternalTopicOwner, internal_topic_owner};
 use serde::Serialize;
 use sizegate_config::Config;
 use sizegate_protocol::vocabulary::{
-    CLEANUP_POLICY, COMPRESSION_TYPE, FindingRule, MAX_DECOMPRESSED_MESSAGE_BYTES,
+    CLEANUP_POLICY, COMPRESSION_TYPE, FindingRule, Limit, MAX_DECOMPRESSED_MESSAGE_BYTES,
     MAX_MESSAGE_BYTES, MESSAGE_MAX_BYTES, RETENTION_MS, SEGMENT_BYTES, SOCKET_REQUEST_MAX_BYTES,
     labelled,
 };
 
 use self::causes::{Occurrence, by_cause};
 use self::fix::Fix;
-use crate::{LearnedBatchLimit, Limit, Policy, TopicPolicy};
+pub use crate::internal_topics::{InternalTopicOwner, internal_topic_owner};
+use crate::rules::{LearnedBatchLimit, Policy, TopicPolicy};
 
 labelled! {
     /// The severity of a finding.

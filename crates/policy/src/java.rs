@@ -2,7 +2,8 @@
 
 use sizegate_protocol::vocabulary::{Codec, Gate, LimitSource};
 
-use crate::{BatchFacts, Violation, is_record_at_fault};
+use crate::violation::cause::is_record_at_fault;
+use crate::violation::{BatchFacts, Violation};
 
 /// The software name of the Java client (KIP-511).
 pub(crate) const SOFTWARE_NAME: &str = "apache-kafka-java";

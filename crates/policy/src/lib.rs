@@ -42,12 +42,14 @@ pub mod explain;
 pub mod families;
 pub mod findings;
 mod framework;
+mod internal_topics;
 pub mod java;
 mod large_values;
 mod library;
 pub mod lifetime;
 mod linger;
 mod loops;
+mod margin;
 mod refusal;
 mod rules;
 mod scratch;
@@ -67,9 +69,8 @@ pub use library::Library;
 pub use linger::{LingerDetector, LingerSuspect, RequestArrival, SentBatch};
 pub use loops::{LoopDetector, ResendKey};
 pub use refusal::{
-    Enforcement, MEMORY_LIMIT, PLACEHOLDER_CONDITION, Refusal, RefusalBuilder, RefusalNote,
-    TopicPartition, collateral_records, describe_batch, is_diverting_advisable, is_record_at_fault,
-    too_large_to_offload,
+    EXEMPT_MEMBER, MEMORY_LIMIT, PLACEHOLDER_CONDITION, Refusal, RefusalBuilder, RefusalNote,
+    collateral_records, describe_batch, is_diverting_advisable, too_large_to_offload,
 };
 #[allow(deprecated)]
 pub use refusal::{
@@ -86,8 +87,5 @@ pub use stuck::{
     BatchVisits, ConsumerId, ReadPass, ServedLargeBatch, StuckConsumerTracker, TRACKED_BATCH_BYTES,
 };
 pub use topic_config::{ConfigChange, ConfigOp, ConfigRequestKind, ConfigValue, GovernedKey};
-pub use violation::{BatchFacts, Violation};
-
-/// The explanation for a batch that exceeds only a limit which its topic inherits.
-pub const EXEMPT_MEMBER: &str =
-    "A family member accepts records above the limits that it inherits, so no change is needed.";
+pub use violation::cause::is_record_at_fault;
+pub use violation::{BatchFacts, Enforcement, TopicPartition, Violation};

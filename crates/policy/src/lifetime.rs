@@ -12,9 +12,13 @@ use sizegate_config::Rule;
 use sizegate_protocol::vocabulary::{LimitSource, labelled};
 use sizegate_ticket::{RetentionCoverage, RetentionRequirement};
 
-use crate::refusal::{MAX_NAME_BYTES, Message, Role, field_value};
-use crate::topic_config::{TailFields, finish_refusal, state_violation};
-use crate::{ConfigChange, ConfigOp, ConfigRequestKind, ConfigValue, Enforcement, Policy, Refusal};
+use crate::refusal::{MAX_NAME_BYTES, Message, Refusal, Role, field_value};
+use crate::rules::Policy;
+use crate::topic_config::{
+    ConfigChange, ConfigOp, ConfigRequestKind, ConfigValue, TailFields, finish_refusal,
+    state_violation,
+};
+use crate::violation::Enforcement;
 
 labelled! {
     /// A config that determines how long a topic retains records.

@@ -14,7 +14,6 @@
 //! job of [`crate::explain`].
 
 mod builder;
-mod cause;
 mod compat;
 mod cost;
 mod message;
@@ -33,17 +32,16 @@ pub use compat::{
     remedy_for_all_limits,
 };
 pub(crate) use cost::UNTIL_REDRIVEN;
-pub use cost::{
-    PLACEHOLDER_CONDITION, collateral_records, is_diverting_advisable, is_record_at_fault,
-};
+pub use cost::{PLACEHOLDER_CONDITION, collateral_records, is_diverting_advisable};
 pub(crate) use message::{Message, Role};
-pub use note::{RefusalNote, too_large_to_offload};
+pub use note::{EXEMPT_MEMBER, RefusalNote, too_large_to_offload};
 pub use sentence::MEMORY_LIMIT;
 pub use sentence::describe_batch;
 use sizegate_protocol::text::first_bytes;
+use sizegate_protocol::vocabulary::Size;
 pub(crate) use tail::field_value;
 
-use crate::{BatchFacts, Size, Violation};
+use crate::violation::{BatchFacts, Enforcement, TopicPartition, Violation};
 
 /// The length into which an `error_message` is fitted. Only the parts that always stay can make it longer.
 pub(crate) const MAX_TEXT_BYTES: usize = 1024;
@@ -52,34 +50,6 @@ pub(crate) const MAX_TEXT_BYTES: usize = 1024;
 pub(crate) const MAX_TOPIC_NAME_BYTES: usize = 249;
 /// The maximum length of a rule or family member name in a message.
 pub(crate) const MAX_NAME_BYTES: usize = 100;
-
-/// The partition that a refusal applies to.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TopicPartition {
-    /// The topic's name, or its id if the name is unknown.
-    pub topic: Arc<str>,
-    /// The partition index.
-    pub partition: i32,
-}
-
-/// The way in which a violation is enforced.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Enforcement {
-    /// The batch is refused.
-    Refused,
-    /// The batch would be refused, but the violation is only observed.
-    Observed,
-    /// Like `Observed`, for a batch that already has a reported violation.
-    AlsoObserved,
-    /// Values would be offloaded, but the violation is only observed.
-    WouldOffload,
-    /// Like `WouldOffload`, for a batch that already has a reported violation.
-    AlsoWouldOffload,
-    /// The oversized records went to a side topic.
-    Diverted,
-    /// The oversized records would go to a side topic, but the violation is only observed.
-    WouldDivert,
-}
 
 impl Enforcement {
     /// Returns the verb that opens the message.

@@ -18,13 +18,12 @@ pub use claims::{ClaimRules, OffloadPolicy, TicketRule};
 use sizegate_config::families::Families;
 use sizegate_config::{BatchLimit, Config, ConfiguredLimit, Decode, Limits, Mode, Rule};
 use sizegate_protocol::inspect::ContentLimits;
-use sizegate_protocol::vocabulary::{Action, ErrorCode, Gate, LIMITS, LimitSource};
+use sizegate_protocol::vocabulary::{Action, ErrorCode, Gate, LIMITS, Limit, LimitSource};
 pub use topic::{LearnedBatchLimit, MemberBound, TopicPolicy};
 
 use self::matcher::TopicMatcher;
 use self::template::TopicTemplate;
 use self::topic::to_deep_limits;
-use crate::Limit;
 use crate::clients::{Client, ClientMatchers, ClientRules};
 use crate::codecs::CodecRule;
 use crate::scratch::policy_name;

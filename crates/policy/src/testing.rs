@@ -2,7 +2,7 @@
 
 use sizegate_config::{Config, Env, Overrides};
 
-use crate::Policy;
+use crate::rules::Policy;
 
 /// Loads a configuration from YAML, adding the mandatory `cluster` section.
 pub(crate) fn config(yaml: &str) -> Config {

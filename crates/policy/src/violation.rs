@@ -1,4 +1,8 @@
-//! Data types for an exceeded limit and for the batch that exceeded it.
+//! Data types for an exceeded limit, the batch that exceeded it and its enforcement.
+
+pub(crate) mod cause;
+
+use std::sync::Arc;
 
 use sizegate_protocol::inspect::RecordSummary;
 use sizegate_protocol::vocabulary::{Codec, Limit, Size};
@@ -32,4 +36,32 @@ pub struct Violation {
     pub record: Option<RecordSummary>,
     /// The reason why the size could not be measured. An unreadable batch never passes a limit.
     pub unreadable: Option<&'static str>,
+}
+
+/// The partition that a refusal applies to.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TopicPartition {
+    /// The topic's name, or its id if the name is unknown.
+    pub topic: Arc<str>,
+    /// The partition index.
+    pub partition: i32,
+}
+
+/// The way in which a violation is enforced.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Enforcement {
+    /// The batch is refused.
+    Refused,
+    /// The batch would be refused, but the violation is only observed.
+    Observed,
+    /// Like `Observed`, for a batch that already has a reported violation.
+    AlsoObserved,
+    /// Values would be offloaded, but the violation is only observed.
+    WouldOffload,
+    /// Like `WouldOffload`, for a batch that already has a reported violation.
+    AlsoWouldOffload,
+    /// The oversized records went to a side topic.
+    Diverted,
+    /// The oversized records would go to a side topic, but the violation is only observed.
+    WouldDivert,
 }

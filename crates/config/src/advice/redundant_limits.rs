@@ -4,7 +4,8 @@ use sizegate_protocol::batch::{BATCH_HEADER_BYTES, ESTIMATE_OVERHEAD_BYTES, esti
 use sizegate_protocol::inspect::ratio_bytes;
 use sizegate_protocol::vocabulary::Gate;
 
-use crate::{BatchLimit, Limits, size_text};
+use crate::types::sizes::size_text;
+use crate::types::{BatchLimit, Limits};
 
 /// The minimum and maximum bytes that a magic-2 record adds to its key, value and headers: length, attributes,
 /// timestamp delta and offset delta (Kafka's `DefaultRecord`).
@@ -138,8 +139,8 @@ mod tests {
         let file = tempfile(&yaml);
         let config = crate::load(
             Some(&file),
-            &crate::Overrides::default(),
-            &crate::Env::new(),
+            &crate::layers::Overrides::default(),
+            &crate::layers::Env::new(),
             |_, _| true,
         );
         let _ = std::fs::remove_file(&file);

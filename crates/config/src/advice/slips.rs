@@ -3,7 +3,8 @@
 use sizegate_protocol::vocabulary::Gate;
 
 use super::client_lists;
-use crate::{Config, Limits, NamePattern, Rule};
+use crate::patterns::NamePattern;
+use crate::types::{Config, Limits, Rule};
 
 /// The quotes that word processors and chats substitute for YAML's.
 const TYPOGRAPHIC_QUOTES: [char; 7] = ['“', '”', '„', '‘', '’', '«', '»'];

@@ -2,8 +2,10 @@
 
 use sizegate_ticket::StoreUri;
 
+use crate::claim::{ClaimCheck, Lifetime};
 use crate::mistakes::{Report, child_path};
-use crate::{ClaimCheck, Config, Decode, Lifetime, TopicPattern};
+use crate::patterns::TopicPattern;
+use crate::types::{Config, Decode};
 
 const REFERENCE_STORE: &str = "claim_check.reference_store";
 

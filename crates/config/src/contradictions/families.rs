@@ -5,8 +5,8 @@ use std::collections::HashMap;
 use super::rule_index::kind_and_text;
 use crate::families::{first_declaring, named_topics};
 use crate::mistakes::{Report, child_path};
-use crate::scalars::size_text;
-use crate::{Config, Decode, FamilyConfig};
+use crate::types::sizes::size_text;
+use crate::types::{Config, Decode, FamilyConfig};
 
 /// Reports cycles, duplicate main topics, topics that are their own members, and writers that the headroom uses up.
 pub(super) fn find(config: &Config, report: &mut Report) {

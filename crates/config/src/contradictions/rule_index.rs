@@ -5,8 +5,8 @@ use std::collections::HashMap;
 use globset::{GlobSet, GlobSetBuilder};
 use regex::RegexSet;
 
-use crate::patterns::parse_glob;
-use crate::{Rule, TopicPattern};
+use crate::patterns::{TopicPattern, parse_glob};
+use crate::types::Rule;
 
 /// An index of the rules' topic patterns. It avoids a pairwise comparison, which is too slow for ten thousand rules.
 pub(super) struct RuleIndex<'a> {

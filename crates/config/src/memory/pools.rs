@@ -1,7 +1,7 @@
 //! The sizes of the proxy's memory pools, and the largest work that fits into them.
 
 use super::MIB;
-use crate::size_text;
+use crate::types::sizes::size_text;
 
 /// The largest zstd window that Kafka accepts, with its decoder's own memory.
 const MAX_WINDOW_BYTES: u64 = 130 * MIB;

@@ -4,7 +4,7 @@ use serde::Deserialize;
 
 use super::Key;
 use crate::scalars::{OrNone, Ratio, Size};
-use crate::{BatchLimit, ConfiguredLimit, Limits};
+use crate::types::{BatchLimit, ConfiguredLimit, Limits};
 
 #[derive(Default, Deserialize)]
 #[serde(default)]

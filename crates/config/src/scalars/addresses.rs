@@ -8,7 +8,7 @@ use ipnet::IpNet;
 use url::Url;
 
 use super::Scalar;
-use crate::HostPort;
+use crate::types::HostPort;
 
 /// An address to listen on. Port 0 (any port) is rejected, because clients could not know which one was chosen.
 impl Scalar for SocketAddr {

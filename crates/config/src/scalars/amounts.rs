@@ -5,21 +5,13 @@ use std::time::Duration;
 use sizegate_protocol::text::grouped;
 
 use super::Scalar;
-use crate::{BatchLimit, ConfiguredLimit, MemoryLimit, SocketBuffer};
+use crate::memory::{MemoryLimit, SocketBuffer};
+use crate::types::sizes::SIZE_UNITS;
+use crate::types::{BatchLimit, ConfiguredLimit};
 
 /// A size of `MIN` to `MAX` bytes.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Size<const MIN: u64, const MAX: u64 = { u64::MAX }>(pub(crate) u64);
-
-const SIZE_UNITS: [(&str, u64); 7] = [
-    ("GiB", 1 << 30),
-    ("GB", 1_000_000_000),
-    ("MiB", 1 << 20),
-    ("MB", 1_000_000),
-    ("KiB", 1 << 10),
-    ("KB", 1_000),
-    ("B", 1),
-];
 
 impl<const MIN: u64, const MAX: u64> Scalar for Size<MIN, MAX> {
     fn allowed() -> String {
@@ -66,17 +58,6 @@ fn size_unit(unit: &str, text: &str) -> Result<u64, String> {
         short @ ("KI" | "MI" | "GI") => find(&format!("{short}B")).ok_or_else(String::new),
         _ => find(unit).ok_or_else(String::new),
     }
-}
-
-/// Formats a size exactly, as the configuration file would write it: `64KiB`, `1MB` or plain bytes.
-pub fn size_text(bytes: u64) -> String {
-    SIZE_UNITS
-        .iter()
-        .find(|(_, unit)| bytes >= *unit && bytes.is_multiple_of(*unit) && *unit > 1)
-        .map_or_else(
-            || bytes.to_string(),
-            |(name, unit)| format!("{}{name}", bytes.checked_div(*unit).unwrap_or(bytes)),
-        )
 }
 
 /// A duration between `MIN_MS` milliseconds and one year.
@@ -337,6 +318,7 @@ impl Scalar for Share {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::types::sizes::size_text;
 
     #[test]
     fn sizes_are_parsed_exactly_and_round_trip() {

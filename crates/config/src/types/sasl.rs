@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use sizegate_protocol::vocabulary::labelled;
 
-use crate::Secret;
+use crate::secret::Secret;
 
 /// SASL credentials of the control plane.
 #[derive(Clone, PartialEq)]

@@ -6,7 +6,10 @@ use sizegate_protocol::vocabulary::Action;
 use sizegate_ticket::{KeyError, Keys, SigningKey, StoreUri};
 
 use super::{entries, origins};
-use crate::claim::{ClaimCheck, ClaimKey, Fallback, Offload, Redeem, ReferenceStore, StoreOption};
+use crate::claim::{
+    ClaimCheck, ClaimKey, Fallback, Offload, Redeem, ReferenceStore, StoreOption, StoreOptionCheck,
+};
+use crate::defaults;
 use crate::interpolate::read_secret_file;
 use crate::mistakes::{Report, child_path};
 use crate::raw::{
@@ -14,7 +17,7 @@ use crate::raw::{
     RawRedeemSection,
 };
 use crate::scalars::{Interval, Size, TopicTemplate};
-use crate::{Secret, StoreOptionCheck, defaults, trim_secret};
+use crate::secret::{Secret, trim_secret};
 
 const SECTION: &str = "claim_check";
 const KEYS: &str = "claim_check.keys";

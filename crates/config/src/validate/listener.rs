@@ -3,10 +3,11 @@
 use std::net::SocketAddr;
 
 use super::{credentials, number};
+use crate::defaults;
 use crate::mistakes::{Report, child_path};
 use crate::raw::{Field, RawListener, RawNodePorts, RawProxyProtocol, RawSni};
 use crate::scalars::{Count, HostName, Interval, Size};
-use crate::{Advertise, Listener, ProxyProtocol, defaults};
+use crate::types::{Advertise, Listener, ProxyProtocol};
 
 pub(super) fn section(raw: RawListener, report: &mut Report) -> Listener {
     let bind = raw.bind.or(defaults::BIND);

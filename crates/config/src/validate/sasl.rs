@@ -9,7 +9,8 @@ use crate::interpolate::read_secret_file;
 use crate::mistakes::{Report, child_path};
 use crate::raw::{Field, Key, RawMskIam, RawOAuth, RawOptions, RawSasl};
 use crate::redact::may_be_secret;
-use crate::{Bearer, ClientCredentials, Sasl, SaslMechanism, Secret, TokenSource, trim_secret};
+use crate::secret::{Secret, trim_secret};
+use crate::types::{Bearer, ClientCredentials, Sasl, SaslMechanism, TokenSource};
 
 const SECTION: &str = "cluster.admin.sasl";
 

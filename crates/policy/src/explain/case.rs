@@ -5,9 +5,11 @@ use sizegate_config::Rule;
 use sizegate_protocol::vocabulary::Codec;
 
 use super::{EstimatedRecord, ExplainInputs, Question};
+use crate::clients::{Client, ClientRules};
 use crate::findings::{Setting, TopicFacts};
+use crate::framework::Framework;
 use crate::large_values::{Needs, Situation, needs};
-use crate::{Client, ClientRules, Framework, LearnedBatchLimit, TopicPolicy};
+use crate::rules::{LearnedBatchLimit, TopicPolicy};
 
 /// The identity and settings of the producer that a [`Question`] is about, as far as they are known.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, Serialize)]

@@ -10,17 +10,15 @@ mod plan;
 mod producer;
 
 use serde::Serialize;
-use sizegate_protocol::vocabulary::{Codec, Gate, LIMITS, LimitSource, labelled};
+use sizegate_protocol::vocabulary::{
+    Codec, Gate, LIMITS, Limit, LimitSource, MemberLimit, labelled,
+};
 
 pub(super) use self::plan::Plan;
 use super::memory::Ceiling;
-use crate::{Limit, MemberLimit};
 
 /// The allowance for the rest of a request: a different client id, a transactional id, or batches of other partitions.
 pub(super) const REQUEST_MARGIN_BYTES: u64 = 1024;
-
-/// The largest value of Kafka's size limits, which are INT32s like its length fields.
-pub(super) const MAX_LIMIT_BYTES: u64 = i32::MAX as u64;
 
 /// One change to make.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -174,15 +172,4 @@ impl Cure {
 impl Target {
     pub(super) const SOCKET: Self =
         Self::Brokers(sizegate_protocol::vocabulary::SOCKET_REQUEST_MAX_BYTES);
-}
-
-/// Returns a limit that allows at least 10% more than `bytes`. It is rounded up, so that sizes which differ only by some
-/// overhead usually get the same limit.
-pub fn with_margin(bytes: u64) -> u64 {
-    let least = bytes.saturating_add(bytes / 10);
-    let step = least
-        .checked_next_power_of_two()
-        .map_or(1, |power| (power / 16).max(1));
-    let rounded = least.checked_next_multiple_of(step).unwrap_or(least);
-    rounded.min(MAX_LIMIT_BYTES).max(bytes)
 }

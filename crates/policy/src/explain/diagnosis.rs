@@ -18,7 +18,8 @@ use sizegate_protocol::vocabulary::{Gate, labelled};
 use self::reader::{Fact, Found};
 use self::table::Suspect;
 use super::{Change, Producer, Question, clients, divert};
-use crate::{Library, is_diverting_advisable};
+use crate::library::Library;
+use crate::refusal::is_diverting_advisable;
 
 labelled! {
     /// The party that causes an error.

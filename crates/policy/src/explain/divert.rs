@@ -5,8 +5,8 @@ use sizegate_protocol::vocabulary::Gate;
 
 use super::case::Case;
 use super::checks::{Party, Prediction};
-use crate::refusal::UNTIL_REDRIVEN;
-use crate::{Library, PLACEHOLDER_CONDITION, is_diverting_advisable};
+use crate::library::Library;
+use crate::refusal::{PLACEHOLDER_CONDITION, UNTIL_REDRIVEN, is_diverting_advisable};
 
 /// Returns the advice for a predicted refusal, if diverting would prevent it.
 pub(super) fn for_prediction(case: &Case<'_>, prediction: &Prediction) -> Option<String> {

@@ -4,10 +4,11 @@ use sizegate_protocol::text::grouped;
 use sizegate_protocol::vocabulary::Gate;
 
 use super::case::Case;
-use super::changes::{Cure, Target, with_margin};
+use super::changes::{Cure, Target};
 use super::checks::{CheckOutcome, Party, Prediction, Row, predict};
 use super::record::smallest;
 use super::{EstimatedRecord, Question, text};
+use crate::margin::with_margin;
 
 /// A batch of small records that is as large as the producer's limit.
 pub(super) struct FullBatch {

@@ -5,7 +5,7 @@
 use sizegate_protocol::inspect::{SizeViolation, ratio_bytes, safe_alone_bytes};
 use sizegate_protocol::text::grouped;
 use sizegate_protocol::vocabulary::trailer::MAX_TRAILER_BYTES;
-use sizegate_protocol::vocabulary::{Action, Codec, ErrorCode, Gate, LimitSource};
+use sizegate_protocol::vocabulary::{Action, Codec, ErrorCode, Gate, Limit, LimitSource, Size};
 
 use super::case::Case;
 use super::changes::{Cure, Target, TopicKey};
@@ -16,8 +16,10 @@ use super::checks::{Party, Prediction, Row, compare, compare_request};
 use super::memory::Ceiling;
 use super::record::BATCH_HEADER_BYTES;
 use super::{EstimatedRecord, GateLimit, offloaded};
+use crate::error_code;
 use crate::findings::TopicFacts;
-use crate::{Limit, Size, TopicPolicy, Violation, error_code};
+use crate::rules::TopicPolicy;
+use crate::violation::Violation;
 
 /// The least and the most that sizegate's headers add to a diverted record.
 const TRAILER_BYTES: std::ops::RangeInclusive<u64> = 128..=MAX_TRAILER_BYTES;
@@ -67,7 +69,7 @@ pub(super) fn predict(case: &Case<'_>, prediction: &mut Prediction) {
     observed.retain(|row| !is_enforced(row) && !row.is(Unknown));
     observed.iter_mut().for_each(|row| row.resolve(Observes));
     if observed.iter().any(|row| row.is(Observes)) {
-        prediction.remark = Some(crate::EXEMPT_MEMBER.to_owned());
+        prediction.remark = Some(crate::refusal::EXEMPT_MEMBER.to_owned());
     }
     prediction.rows.extend(observed);
 }
@@ -300,7 +302,7 @@ fn too_large_to_open(case: &Case<'_>, record: &EstimatedRecord) -> Option<(u64, 
 fn offload(case: &Case<'_>, prediction: &mut Prediction, mut rows: Vec<Row>) -> Vec<Row> {
     let record = prediction.record;
     if let Some((max_bytes, cure)) = too_large_to_open(case, &record) {
-        prediction.remark = Some(crate::too_large_to_offload(max_bytes));
+        prediction.remark = Some(crate::refusal::too_large_to_offload(max_bytes));
         let rows = limit_rows(case, &record).into_iter();
         let is_cured = |row: &Row| row.gate.is_some_and(Gate::is_reduced_by_offloading);
         return rows
@@ -442,7 +444,7 @@ fn sequenced_reason(case: &Case<'_>) -> String {
     ) {
         (None, ..) => &format!(
             "the rule has no divert.placeholder, which is safe {}",
-            crate::PLACEHOLDER_CONDITION
+            crate::refusal::PLACEHOLDER_CONDITION
         ),
         (_, Some(_), _) => "its batch cannot be divided",
         (.., Some(_)) => "a compacted topic gets no placeholder",

@@ -4,13 +4,12 @@ use serde::Serialize;
 use sizegate_config::ConfiguredLimit;
 use sizegate_protocol::text::grouped;
 use sizegate_protocol::vocabulary::{
-    Gate, LIMITS, LimitSource, MAX_MESSAGE_BYTES, MESSAGE_MAX_BYTES, SEGMENT_BYTES,
-    SOCKET_REQUEST_MAX_BYTES, labelled,
+    Gate, LIMITS, Limit, LimitSource, MAX_MESSAGE_BYTES, MESSAGE_MAX_BYTES, MemberLimit,
+    SEGMENT_BYTES, SOCKET_REQUEST_MAX_BYTES, labelled,
 };
 
 use super::case::Case;
 use crate::findings::{Setting, SettingSource};
-use crate::{Limit, MemberLimit};
 
 labelled! {
     /// The role of a candidate in choosing a limit.

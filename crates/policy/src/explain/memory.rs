@@ -9,7 +9,8 @@ use super::EstimatedRecord;
 use super::case::Case;
 use super::changes::Cure;
 use super::checks::{Party, Row};
-use crate::{MEMORY_LIMIT, TicketRule};
+use crate::refusal::MEMORY_LIMIT;
+use crate::rules::TicketRule;
 
 /// A size that sizegate's memory bounds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -2,11 +2,12 @@
 
 use serde::Serialize;
 use sizegate_protocol::batch::{RecordSizes, estimate, varint_bytes};
-use sizegate_protocol::vocabulary::{Codec, Gate};
+use sizegate_protocol::inspect::RecordSummary;
+use sizegate_protocol::vocabulary::{Codec, Gate, Size};
 
 use super::Question;
 use super::clients::request_overhead_bytes;
-use crate::{BatchFacts, RecordSummary, Size};
+use crate::violation::BatchFacts;
 
 /// The size of a record batch's header.
 pub(super) const BATCH_HEADER_BYTES: u64 = sizegate_protocol::batch::BATCH_HEADER_BYTES as u64;

@@ -1,10 +1,10 @@
 //! Measures how far a family member's limits fall short of what its main topic's records need.
 
 use sizegate_protocol::batch::{BATCH_HEADER_BYTES, estimate, varint_bytes};
-use sizegate_protocol::vocabulary::{Gate, labelled};
+use sizegate_protocol::vocabulary::{Gate, Limit, labelled};
 
 use super::MemberRecords;
-use crate::{LearnedBatchLimit, Limit, Policy, TopicPolicy};
+use crate::rules::{LearnedBatchLimit, Policy, TopicPolicy};
 
 /// The minimum overhead of a record: one byte each for its attributes, timestamp delta and offset delta.
 const MIN_RECORD_OVERHEAD_BYTES: u64 = 3;

@@ -11,10 +11,10 @@ use std::sync::Arc;
 
 use sizegate_config::Rule;
 use sizegate_config::families::{Family, Member};
-use sizegate_protocol::vocabulary::{Action, Gate, LIMITS, LimitSource};
+use sizegate_protocol::vocabulary::{Action, Gate, LIMITS, Limit, LimitSource, MemberLimit};
 
 use crate::clients::ClientRules;
-use crate::{Limit, MemberBound, MemberLimit, Policy, TopicPolicy};
+use crate::rules::{MemberBound, Policy, TopicPolicy};
 
 /// A topic that a main topic's records can reach, directly or through other members.
 #[derive(Debug, Clone, Copy)]

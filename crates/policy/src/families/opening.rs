@@ -17,7 +17,7 @@ use sizegate_config::families::{Alignment, Family, Member, Membership};
 use sizegate_protocol::vocabulary::{Gate, LimitSource};
 
 use super::gaps;
-use crate::{LearnedBatchLimit, Policy};
+use crate::rules::{LearnedBatchLimit, Policy};
 
 /// The effective batch settings of a topic, as far as they are known.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -4,7 +4,7 @@ use sizegate_config::{Offload, Redeem};
 use sizegate_protocol::batch::BATCH_HEADER_BYTES;
 use sizegate_protocol::vocabulary::Gate;
 
-use crate::{Policy, TopicPolicy};
+use crate::rules::{Policy, TopicPolicy};
 
 /// The maximum overhead of a record: its length, attributes and deltas, and the lengths of its key, value and headers.
 const MAX_RECORD_OVERHEAD_BYTES: u64 = 5 + 1 + 10 + 5 + 5 + 5 + 5;

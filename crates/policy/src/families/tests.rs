@@ -6,11 +6,12 @@ mod own_rule;
 use std::sync::Arc;
 
 use sizegate_config::families::*;
-use sizegate_protocol::vocabulary::{Action, Gate, LimitSource};
+use sizegate_protocol::vocabulary::{Action, Gate, Limit, LimitSource};
 
 use crate::families::{Gap, LimitOwner, MemberRecords, gaps};
-use crate::testing::{self, config};
-use crate::{LearnedBatchLimit, Limit, Policy, TopicPolicy};
+use crate::rules::{LearnedBatchLimit, Policy, TopicPolicy};
+use crate::testing;
+use crate::testing::config;
 
 const KIB: u64 = 1024;
 
@@ -480,7 +481,10 @@ fn writer_max_request_size_minus_headroom_caps_the_main_topics_estimate() {
         );
         limit.map(|limit| {
             assert_eq!(limit.source, LimitSource::Family);
-            assert_eq!(limit.member_limit, Some(crate::MemberLimit::Writer));
+            assert_eq!(
+                limit.member_limit,
+                Some(sizegate_protocol::vocabulary::MemberLimit::Writer)
+            );
             assert!(
                 policy.is_configured(&limit),
                 "the limit should need no confirmation from the broker"

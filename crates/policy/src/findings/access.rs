@@ -7,7 +7,7 @@ use sizegate_config::{Advertise, HostPort};
 use sizegate_protocol::text::{counted, printable};
 
 use super::{ComparedValue, Comparison, Finding, FindingRule, Severity};
-use crate::BrokerPorts;
+use crate::broker_ports::BrokerPorts;
 
 /// The maximum number of ACLs that a finding lists. The rest are only counted.
 const MAX_LISTED_ACLS: usize = 10;

@@ -3,13 +3,12 @@
 use std::collections::BTreeMap;
 
 use sizegate_protocol::text::grouped;
-use sizegate_protocol::vocabulary::{Action, LimitSource};
+use sizegate_protocol::vocabulary::{Action, Limit, LimitSource};
 
 use super::{
     BrokerFacts, ComparedValue, Comparison, Finding, FindingRule, MAX_MESSAGE_BYTES,
     MESSAGE_MAX_BYTES, SEGMENT_BYTES, SOCKET_REQUEST_MAX_BYTES, Setting, Severity, prerequisites,
 };
-use crate::Limit;
 
 /// The allowance for a Produce request's header, names and counts. A topic name has at most 249 bytes, and a client id
 /// is rarely longer.

@@ -11,7 +11,7 @@ use super::topics::small_batch_warning;
 use super::{
     ComparedValue, Comparison, Finding, FindingRule, MAX_MESSAGE_BYTES, Severity, prerequisites,
 };
-use crate::Policy;
+use crate::rules::Policy;
 
 pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
     let config = comparison.config;

@@ -10,10 +10,9 @@ use super::{
 };
 use crate::families::opening::{BatchSettings, TopicChange};
 use crate::topic_config::{
-    Breach, BreachKind, ConfigOp, KnownConfigs, KnownValue, ValueAfterChange, breaches,
-    value_after_change,
+    Breach, BreachKind, ConfigChange, ConfigOp, ConfigRequestKind, ConfigValue, GovernedKey,
+    KnownConfigs, KnownValue, ValueAfterChange, breaches, value_after_change,
 };
-use crate::{ConfigChange, ConfigRequestKind, ConfigValue, GovernedKey};
 
 /// Finds topics whose configs violate their rule, because they predate it or were set bypassing sizegate.
 pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Occurrence>) {

@@ -1,16 +1,17 @@
-//! Recognises the internal topics of Kafka and its ecosystem by name, and finds limits that would refuse their records.
+//! Finds limits that would refuse the records of an internal topic of Kafka or its ecosystem.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use sizegate_config::{Config, Lifetime, Rule};
-use sizegate_protocol::vocabulary::{Action, Gate, LIMITS};
+use sizegate_protocol::vocabulary::{Action, Gate, LIMITS, Limit};
 use sizegate_ticket::StoreKind;
 
 use super::{
     ComparedValue, Comparison, Finding, FindingRule, MAX_MESSAGE_BYTES, Severity, TopicFacts,
     prerequisites,
 };
-use crate::{Framework, Limit, Policy, TopicPolicy};
+use crate::internal_topics::{InternalTopicOwner, internal_topic_owner};
+use crate::rules::{Policy, TopicPolicy};
 
 /// A topic, and the limits in force that are below what its broker accepts.
 type LimitedTopic<'a> = (&'a TopicFacts, Vec<Limit>);
@@ -184,36 +185,7 @@ fn exemption_rule(config: &Config, topics: &[String], gates: &BTreeSet<Gate>) ->
     )
 }
 
-/// The system that owns an internal topic.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum InternalTopicOwner {
-    /// Kafka.
-    Kafka,
-    /// Kafka Streams.
-    Streams,
-    /// Kafka Connect.
-    Connect,
-    /// MirrorMaker 2.
-    MirrorMaker,
-    /// A schema registry.
-    Registry,
-    /// Debezium.
-    Debezium,
-}
-
 impl InternalTopicOwner {
-    /// Returns the owner's name in the possessive form.
-    pub const fn label(self) -> &'static str {
-        match self {
-            Self::Kafka => "Kafka's own",
-            Self::Streams => "Kafka Streams'",
-            Self::Connect => "Kafka Connect's",
-            Self::MirrorMaker => "MirrorMaker's",
-            Self::Registry => "a schema registry's",
-            Self::Debezium => "Debezium's",
-        }
-    }
-
     const fn why(self) -> &'static str {
         match self {
             Self::Kafka => {
@@ -238,116 +210,6 @@ impl InternalTopicOwner {
                 "Debezium stores database schemas in these topics. A refusal stops the connector, which cannot skip a \
                  schema change."
             }
-        }
-    }
-}
-
-/// Returns the system that owns a topic of this name; `None` if the name is not recognised.
-pub fn internal_topic_owner(name: &str, is_internal: bool) -> Option<InternalTopicOwner> {
-    const KAFKA: [&str; 5] = [
-        "__consumer_offsets",
-        "__transaction_state",
-        "__share_group_state",
-        "__remote_log_metadata",
-        "__cluster_metadata",
-    ];
-    // Other names with two leading underscores, such as `__GROUP__retry`, belong to applications.
-    if is_internal || KAFKA.contains(&name) {
-        return Some(InternalTopicOwner::Kafka);
-    }
-    let joins = name.contains("-KTABLE-FK-JOIN-SUBSCRIPTION-") && name.ends_with("-topic");
-    if name.ends_with("-changelog") || name.ends_with("-repartition") || joins {
-        return Some(InternalTopicOwner::Streams);
-    }
-    let mirrors = name == "heartbeats"
-        || name.ends_with(".heartbeats")
-        || name.ends_with(".checkpoints.internal")
-        || name.starts_with("mm2-") && name.ends_with(".internal");
-    if mirrors {
-        return Some(InternalTopicOwner::MirrorMaker);
-    }
-    if Framework::is_schema_history(name) {
-        return Some(InternalTopicOwner::Debezium);
-    }
-    if name == "_schemas" || name.starts_with("_schemas_") || name.starts_with("_schemas-") {
-        return Some(InternalTopicOwner::Registry);
-    }
-    is_connect_topic(name).then_some(InternalTopicOwner::Connect)
-}
-
-/// Recognises names such as `connect-configs`, `my-connect-offsets`, `connect-cluster-status` and `connect_statuses`:
-/// the last part names the content, and an earlier part is `connect`.
-fn is_connect_topic(name: &str) -> bool {
-    let parts: Vec<&str> = name.split(['-', '_', '.']).collect();
-    let Some((last, before)) = parts.split_last() else {
-        return false;
-    };
-    let contents = [
-        "configs", "config", "offsets", "offset", "status", "statuses",
-    ];
-    contents.contains(last) && before.contains(&"connect")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_owner_of_an_internal_topic_is_recognized_by_the_topic_name() {
-        for (name, internal, owner) in [
-            ("__consumer_offsets", true, Some(InternalTopicOwner::Kafka)),
-            ("__consumer_offsets", false, Some(InternalTopicOwner::Kafka)),
-            ("__billing__retry", false, None),
-            (
-                "app-KSTREAM-AGGREGATE-STATE-STORE-0000000003-changelog",
-                false,
-                Some(InternalTopicOwner::Streams),
-            ),
-            (
-                "app-KSTREAM-KEY-SELECT-0000000002-repartition",
-                false,
-                Some(InternalTopicOwner::Streams),
-            ),
-            ("changelog", false, None),
-            ("connect-configs", false, Some(InternalTopicOwner::Connect)),
-            (
-                "docker-connect-offsets",
-                false,
-                Some(InternalTopicOwner::Connect),
-            ),
-            (
-                "connect-cluster-status",
-                false,
-                Some(InternalTopicOwner::Connect),
-            ),
-            (
-                "my_connect_statuses",
-                false,
-                Some(InternalTopicOwner::Connect),
-            ),
-            ("connected-status", false, None),
-            ("connect", false, None),
-            ("heartbeats", false, Some(InternalTopicOwner::MirrorMaker)),
-            (
-                "east.checkpoints.internal",
-                false,
-                Some(InternalTopicOwner::MirrorMaker),
-            ),
-            (
-                "mm2-offset-syncs.west.internal",
-                false,
-                Some(InternalTopicOwner::MirrorMaker),
-            ),
-            ("_schemas", false, Some(InternalTopicOwner::Registry)),
-            ("_schemas_europe", false, Some(InternalTopicOwner::Registry)),
-            (
-                "app-KTABLE-FK-JOIN-SUBSCRIPTION-REGISTRATION-0000000014-topic",
-                false,
-                Some(InternalTopicOwner::Streams),
-            ),
-            ("orders", false, None),
-        ] {
-            assert_eq!(internal_topic_owner(name, internal), owner, "{name}");
         }
     }
 }

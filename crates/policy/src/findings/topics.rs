@@ -1,7 +1,9 @@
 //! Compares a topic's settings with each other and with sizegate's limits.
 
 use sizegate_protocol::text::grouped;
-use sizegate_protocol::vocabulary::{Action, BATCHING_BYTES, Codec, Gate, LIMITS, LimitSource};
+use sizegate_protocol::vocabulary::{
+    Action, BATCHING_BYTES, Codec, Gate, LIMITS, Limit, LimitSource,
+};
 
 use super::brokers::REQUEST_OVERHEAD_BYTES;
 use super::{
@@ -9,8 +11,8 @@ use super::{
     MAX_MESSAGE_BYTES, MESSAGE_MAX_BYTES, Occurrence, SEGMENT_BYTES, Severity, TopicFacts,
     prerequisites,
 };
-use crate::explain::with_margin;
-use crate::{Limit, TopicPolicy};
+use crate::margin::with_margin;
+use crate::rules::TopicPolicy;
 
 /// The topic limit that accepts every batch that clients build by default. It equals Kafka's default.
 const BATCHING_LIMIT_BYTES: u64 = BATCHING_BYTES + 12;

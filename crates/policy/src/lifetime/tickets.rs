@@ -7,8 +7,7 @@ use std::time::Duration;
 use sizegate_config::{Lifetime, Redeem, Rule, TopicPattern, TrustedOrigin};
 use sizegate_ticket::Origin;
 
-use crate::Policy;
-use crate::rules::TicketRule;
+use crate::rules::{Policy, TicketRule};
 
 /// The placeholder in the names of fallback topics and copies.
 const TOPIC: &str = "{topic}";

@@ -3,8 +3,12 @@
 use super::message::{Message, Role};
 use super::note::RefusalNote;
 use super::others::OtherLimits;
-use super::{Enforcement, Refusal, TopicPartition, note, remedy, sentence, tail};
-use crate::{BatchFacts, CodecRule, Framework, LearnedBatchLimit, Library, TopicPolicy, Violation};
+use super::{Refusal, note, remedy, sentence, tail};
+use crate::codecs::CodecRule;
+use crate::framework::Framework;
+use crate::library::Library;
+use crate::rules::{LearnedBatchLimit, TopicPolicy};
+use crate::violation::{BatchFacts, Enforcement, TopicPartition, Violation};
 
 /// A builder of the [`Refusal`] for one partition. The order of the calls does not affect the message.
 #[derive(Debug, Clone)]

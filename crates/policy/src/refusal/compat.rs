@@ -6,12 +6,13 @@ use super::builder::RefusalBuilder;
 use super::message::{Message, Role};
 use super::note::RefusalNote;
 use super::others::OtherLimits;
-use super::{Enforcement, Refusal, TopicPartition, note, remedy};
+use super::{Refusal, note, remedy};
+use crate::codecs::{CodecRule, RefusedCodec};
+use crate::framework::Framework;
 use crate::large_values::NOT_SHRINKABLE;
-use crate::{
-    BatchFacts, CodecRule, Framework, LearnedBatchLimit, Library, RefusedCodec, TopicPolicy,
-    Violation,
-};
+use crate::library::Library;
+use crate::rules::{LearnedBatchLimit, TopicPolicy};
+use crate::violation::{BatchFacts, Enforcement, TopicPartition, Violation};
 
 #[doc(hidden)]
 impl Refusal {

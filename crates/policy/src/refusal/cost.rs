@@ -3,10 +3,11 @@
 use sizegate_config::SIDE_TOPIC;
 use sizegate_protocol::vocabulary::Gate;
 
-use super::cause::{Cause, cause};
-use crate::findings::internal_topic_owner;
+use crate::framework::Framework;
+use crate::internal_topics::internal_topic_owner;
 use crate::rules::side_topic;
-use crate::{BatchFacts, Framework, Violation};
+use crate::violation::cause::{Cause, cause};
+use crate::violation::{BatchFacts, Violation};
 
 /// The price of diverting, which all advice to divert states.
 pub(crate) const UNTIL_REDRIVEN: &str =
@@ -29,19 +30,6 @@ pub fn is_diverting_advisable(
         && framework.is_none()
         && internal_topic_owner(topic, false).is_none()
         && side_topic(SIDE_TOPIC, topic).is_some()
-}
-
-/// Returns whether a single record is known to exceed the limit.
-pub fn is_record_at_fault(violation: &Violation, facts: &BatchFacts) -> bool {
-    match violation.limit.gate {
-        _ if violation.unreadable.is_some() => false,
-        Gate::Frame | Gate::Codec | Gate::Config => false,
-        Gate::Ratio => violation.record.is_some() || facts.records == 1,
-        _ => matches!(
-            cause(facts, violation),
-            Cause::Record(_) | Cause::OnlyRecord
-        ),
-    }
 }
 
 /// Returns how many records fail with a refused batch, other than the first that is too large, if the client does not

@@ -5,11 +5,17 @@ use std::sync::Arc;
 use sizegate_protocol::text::{counted, grouped};
 use sizegate_protocol::vocabulary::{Action, Codec, Gate};
 
-use super::Enforcement;
 use super::builder::RefusalBuilder;
-use super::cost::{PLACEHOLDER_CONDITION, UNTIL_REDRIVEN, is_record_at_fault};
+use super::cost::{PLACEHOLDER_CONDITION, UNTIL_REDRIVEN};
 use super::message::{Message, Role};
-use crate::{EXEMPT_MEMBER, Library, java};
+use crate::java;
+use crate::library::Library;
+use crate::violation::Enforcement;
+use crate::violation::cause::is_record_at_fault;
+
+/// The explanation for a batch that exceeds only a limit which its topic inherits.
+pub const EXEMPT_MEMBER: &str =
+    "A family member accepts records above the limits that it inherits, so no change is needed.";
 
 /// The smallest `message.max.bytes` that librdkafka accepts.
 const MIN_CLIENT_LIMIT_BYTES: u64 = 1_000;

@@ -4,13 +4,16 @@
 //! met only if the largest possible size does not.
 
 use sizegate_protocol::batch::{BATCH_HEADER_BYTES, RecordSizes};
-use sizegate_protocol::inspect::safe_alone_bytes;
+use sizegate_protocol::inspect::{RecordSummary, safe_alone_bytes};
 use sizegate_protocol::text::grouped;
-use sizegate_protocol::vocabulary::{Codec, Gate, LimitSource, MAX_MESSAGE_BYTES, SEGMENT_BYTES};
+use sizegate_protocol::vocabulary::{
+    Codec, Gate, Limit, LimitSource, MAX_MESSAGE_BYTES, SEGMENT_BYTES, Size,
+};
 
-use super::cause::{Cause, cause, is_inflated_by_codec};
 use super::message::Message;
-use crate::{BatchFacts, LearnedBatchLimit, Limit, RecordSummary, Size, TopicPolicy, Violation};
+use crate::rules::{LearnedBatchLimit, TopicPolicy};
+use crate::violation::cause::{Cause, cause, is_inflated_by_codec};
+use crate::violation::{BatchFacts, Violation};
 
 /// The most that the encoding adds to a record's key, value and headers, if it has few headers.
 const RECORD_OVERHEAD_BYTES: u64 = 64;

@@ -1,18 +1,19 @@
 //! Writes the remedy of a refusal message, using the setting names of the client's library and framework.
 
-use sizegate_protocol::vocabulary::{BATCHING_BYTES, Gate, LIMITS, LimitSource};
+use sizegate_protocol::vocabulary::{
+    BATCHING_BYTES, Gate, LIMITS, Limit, LimitSource, MemberLimit, Size,
+};
 
-use super::Enforcement;
 use super::builder::RefusalBuilder;
-use super::cause::{Cause, cause, fits_without_headers, is_inflated_by_codec};
 use super::message::{Message, Role};
 use super::note::{MAKE_ROOM_TO_OFFLOAD, RefusalNote};
 use super::others::OtherLimits;
+use crate::codecs::{CodecRule, producer_codec_setting};
+use crate::framework::Framework;
 use crate::large_values::{NOT_SHRINKABLE, Situation, needs};
-use crate::{
-    BatchFacts, CodecRule, Framework, Library, Limit, MemberLimit, Size, Violation,
-    producer_codec_setting,
-};
+use crate::library::Library;
+use crate::violation::cause::{Cause, cause, fits_without_headers, is_inflated_by_codec};
+use crate::violation::{BatchFacts, Enforcement, Violation};
 
 /// The text that replaces the remedy if values would be offloaded.
 const WOULD_OFFLOAD: &str =

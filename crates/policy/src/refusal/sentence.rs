@@ -1,13 +1,16 @@
 //! Writes the first part of a refusal message: the size, the limit, the limit's source and the batch's content.
 
+use sizegate_protocol::inspect::RecordSummary;
 use sizegate_protocol::text::{counted, grouped};
-use sizegate_protocol::vocabulary::{Codec, Gate, LIMITS, LimitSource};
+use sizegate_protocol::vocabulary::{Codec, Gate, LIMITS, Limit, LimitSource, MemberLimit, Size};
 
 use super::builder::RefusalBuilder;
-use super::cause::{Cause, cause, fits_without_headers, is_inflated_by_codec};
 use super::message::{Message, Role};
 use super::others::OtherLimits;
-use crate::{BatchFacts, CodecRule, Library, Limit, MemberLimit, RecordSummary, Size, Violation};
+use crate::codecs::CodecRule;
+use crate::library::Library;
+use crate::violation::cause::{Cause, cause, fits_without_headers, is_inflated_by_codec};
+use crate::violation::{BatchFacts, Violation};
 
 /// Describes the violation, and what in the batch causes it.
 pub(super) fn write(refusal: &RefusalBuilder<'_>, others: &OtherLimits, message: &mut Message) {

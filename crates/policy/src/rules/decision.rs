@@ -3,11 +3,12 @@
 //! Invariant: the proxy and `explain` both call these functions, and neither has a copy of them.
 
 use sizegate_protocol::batch::{BATCH_HEADER_BYTES, RecordSizes};
-use sizegate_protocol::inspect::{ratio_bytes, safe_alone_bytes};
-use sizegate_protocol::vocabulary::{Action, Codec, Gate, LimitSource};
+use sizegate_protocol::inspect::{RecordSummary, ratio_bytes, safe_alone_bytes};
+use sizegate_protocol::vocabulary::{Action, Codec, Gate, Limit, LimitSource, Size};
 use sizegate_ticket::OffloadLimits;
 
-use crate::{BatchFacts, LearnedBatchLimit, Limit, RecordSummary, Size, TopicPolicy, Violation};
+use crate::rules::{LearnedBatchLimit, TopicPolicy};
+use crate::violation::{BatchFacts, Violation};
 
 impl TopicPolicy {
     /// Checks a batch's wire size. `own` is the topic's limit at the broker, and `tightest` also covers its family.

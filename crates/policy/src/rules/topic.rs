@@ -10,14 +10,14 @@ use std::sync::Arc;
 use sizegate_protocol::batch::{BATCH_HEADER_BYTES, RecordSizes};
 use sizegate_protocol::count::total;
 use sizegate_protocol::inspect::{
-    ContentLimits, RATIO_THRESHOLD_BYTES, SizeViolation, is_near, ratio_bytes, safe_alone_bytes,
-    size_alone,
+    ContentLimits, RATIO_THRESHOLD_BYTES, RecordSummary, SizeViolation, is_near, ratio_bytes,
+    safe_alone_bytes, size_alone,
 };
-use sizegate_protocol::vocabulary::{Action, Codec, ErrorCode, Gate, LimitSource};
+use sizegate_protocol::vocabulary::{Action, Codec, ErrorCode, Gate, Limit, LimitSource, Size};
 
 use super::claims::{ClaimRules, OffloadPolicy, TicketPolicy};
 use crate::codecs::CodecRule;
-use crate::{BatchFacts, Limit, RecordSummary, Size, Violation};
+use crate::violation::{BatchFacts, Violation};
 
 /// The resolved policy of one topic.
 #[derive(Debug, Clone)]

@@ -4,12 +4,14 @@ use std::sync::Arc;
 
 use sizegate_config::Rule;
 use sizegate_protocol::text::grouped;
-use sizegate_protocol::vocabulary::{Gate, LimitSource};
+use sizegate_protocol::vocabulary::{Gate, Limit, LimitSource, Size};
 
 use super::breach::{Breach, BreachKind};
 use super::change::{ConfigChange, ConfigRequestKind, ConfigValue, GovernedKey};
-use crate::refusal::{MAX_NAME_BYTES, MAX_TOPIC_NAME_BYTES, Message, Role, field_value, truncated};
-use crate::{Enforcement, Limit, Refusal, Size, TopicPartition, Violation};
+use crate::refusal::{
+    MAX_NAME_BYTES, MAX_TOPIC_NAME_BYTES, Message, Refusal, Role, field_value, truncated,
+};
+use crate::violation::{Enforcement, TopicPartition, Violation};
 
 /// The maximum length of a config value in a message.
 const MAX_VALUE_BYTES: usize = 64;

@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use sizegate_config::size_text;
 use sizegate_protocol::vocabulary::{Codec, Gate};
 
-use super::{Change, Cure, MAX_LIMIT_BYTES, RuleKey, Step, Target, TopicKey, with_margin};
-use crate::Framework;
+use super::{Change, Cure, RuleKey, Step, Target, TopicKey};
 use crate::explain::Question;
 use crate::findings::Commands;
+use crate::framework::Framework;
 use crate::large_values::Needs;
+use crate::margin::{MAX_LIMIT_BYTES, with_margin};
 
 /// The settings that must change.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -4,18 +4,21 @@
 
 use sizegate_protocol::error_code::{INVALID_RECORD, RECORD_LIST_TOO_LARGE};
 use sizegate_protocol::text::grouped;
-use sizegate_protocol::vocabulary::{Codec, Gate, LimitSource, SOCKET_REQUEST_MAX_BYTES};
+use sizegate_protocol::vocabulary::{
+    Codec, Gate, Limit, LimitSource, MemberLimit, SOCKET_REQUEST_MAX_BYTES,
+};
 use sizegate_protocol::wire::api::foreign_protocol;
 
 use super::reader::{Fact, Found};
 use super::table::{MEMORY, Suspect};
 use super::{By, Cause};
-use crate::explain::changes::{Cure, MAX_LIMIT_BYTES, Plan, Target, TopicKey};
+use crate::explain::changes::{Cure, Plan, Target, TopicKey};
 use crate::explain::clients::{buffer_bytes, client_limit, name_in};
 use crate::explain::{EstimatedRecord, Question};
 use crate::findings::Commands;
 use crate::large_values::{NOT_SHRINKABLE, Needs, Situation, needs};
-use crate::{Library, Limit, MemberLimit};
+use crate::library::Library;
+use crate::margin::MAX_LIMIT_BYTES;
 
 const SASL_LIMIT: &str = "sasl.server.max.receive.size";
 

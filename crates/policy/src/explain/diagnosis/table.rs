@@ -8,10 +8,11 @@ use self::Suspect::{
     Socket, Topic,
 };
 use super::By;
-use crate::Library::{
-    self, Aiokafka, FranzGo, Java, KafkaPython, Librdkafka, OtelCollector, Rskafka, Sarama,
-};
 use crate::explain::changes::TopicKey;
+use crate::library::Library;
+use crate::library::Library::{
+    Aiokafka, FranzGo, Java, KafkaPython, Librdkafka, OtelCollector, Rskafka, Sarama,
+};
 
 /// Something that can produce an error message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -6,9 +6,11 @@ use sizegate_protocol::text::{counted, grouped};
 use sizegate_protocol::vocabulary::LimitSource;
 
 use super::{GapKind, OpenedGap, TopicChange};
-use crate::refusal::{Message, Role};
-use crate::topic_config::{TailFields, finish_refusal, key_name, state_violation};
-use crate::{ConfigChange, ConfigValue, Enforcement, GovernedKey, Refusal};
+use crate::refusal::{Message, Refusal, Role};
+use crate::topic_config::{
+    ConfigChange, ConfigValue, GovernedKey, TailFields, finish_refusal, key_name, state_violation,
+};
+use crate::violation::Enforcement;
 
 /// The number of members that a remedy names. A longer remedy might not fit into the message.
 const MAX_LISTED_MEMBERS: usize = 6;

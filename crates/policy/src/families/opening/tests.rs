@@ -1,7 +1,9 @@
 //! Tests requests that change one, two or three topics of a family.
 
 use super::*;
-use crate::{ConfigChange, ConfigRequestKind, Enforcement, testing};
+use crate::testing;
+use crate::topic_config::{ConfigChange, ConfigRequestKind};
+use crate::violation::Enforcement;
 
 /// The main topic's limit, unless a test says otherwise.
 const MAIN: u64 = 1_000_000;

@@ -1,10 +1,11 @@
 //! Property tests of the limits that a member inherits from its main topic. They never refuse a record or lower another limit.
 
 use proptest::prelude::*;
-use sizegate_protocol::vocabulary::{Action, Gate, LimitSource};
+use sizegate_protocol::vocabulary::{Action, Gate, LimitSource, MemberLimit};
 
 use super::{KIB, limit, policy};
-use crate::{Client, MemberLimit, Policy, TopicPolicy};
+use crate::clients::Client;
+use crate::rules::{Policy, TopicPolicy};
 
 const GATES: [Gate; 7] = [
     Gate::Batch,

@@ -4,9 +4,10 @@ use sizegate_config::Decode;
 use sizegate_config::families::{Family, Member, MemberKind, Membership};
 use sizegate_protocol::batch::BATCH_HEADER_BYTES;
 use sizegate_protocol::text::grouped;
-use sizegate_protocol::vocabulary::{Action, DEFAULT_MAX_REQUEST_SIZE, Gate, LIMITS, LimitSource};
+use sizegate_protocol::vocabulary::{
+    Action, DEFAULT_MAX_REQUEST_SIZE, Gate, LIMITS, Limit, LimitSource,
+};
 
-use crate::Limit;
 use crate::families::{Gap, LimitOwner, MemberRecords, gaps, own_limits};
 use crate::findings::{
     ComparedValue, Comparison, FindingRule, Fix, MAX_DECOMPRESSED_MESSAGE_BYTES, MAX_MESSAGE_BYTES,

@@ -6,9 +6,8 @@
 use sizegate_config::families::{Family, Member};
 use sizegate_protocol::batch::BATCH_HEADER_BYTES;
 use sizegate_protocol::text::grouped;
-use sizegate_protocol::vocabulary::Codec;
+use sizegate_protocol::vocabulary::{Codec, Limit};
 
-use crate::Limit;
 use crate::families::MemberRecords;
 use crate::findings::{
     ComparedValue, Comparison, FindingRule, Fix, Occurrence, Severity, prerequisites,

@@ -1,12 +1,13 @@
-//! Determines why a batch is too large. The sentence and the remedy both use this, so they always agree.
+//! Determines why a batch is too large. A refusal's sentence and remedy both use this, so they always agree.
 
 use sizegate_protocol::batch::BATCH_HEADER_BYTES;
-use sizegate_protocol::vocabulary::{Codec, Gate};
+use sizegate_protocol::inspect::RecordSummary;
+use sizegate_protocol::vocabulary::{Codec, Gate, Limit, Size};
 
-use crate::{BatchFacts, Limit, RecordSummary, Size, Violation};
+use crate::violation::{BatchFacts, Violation};
 
 /// The reason why a batch is too large.
-pub(super) enum Cause {
+pub(crate) enum Cause {
     /// This record is too large on its own.
     Record(RecordSummary),
     /// The batch has too many records, none of which is too large. Holds the largest.
@@ -18,7 +19,7 @@ pub(super) enum Cause {
 }
 
 /// Returns the reason why a batch exceeds a limit.
-pub(super) fn cause(facts: &BatchFacts, violation: &Violation) -> Cause {
+pub(crate) fn cause(facts: &BatchFacts, violation: &Violation) -> Cause {
     if let Some(record) = violation.record {
         return Cause::Record(record);
     }
@@ -42,7 +43,7 @@ pub(super) fn cause(facts: &BatchFacts, violation: &Violation) -> Cause {
 }
 
 /// Returns whether the batch would fit without compression, which makes incompressible data larger.
-pub(super) fn is_inflated_by_codec(facts: &BatchFacts, limit: &Limit) -> bool {
+pub(crate) fn is_inflated_by_codec(facts: &BatchFacts, limit: &Limit) -> bool {
     limit.gate == Gate::Batch
         && facts.codec.is_some_and(|codec| codec != Codec::None)
         && matches!(facts.uncompressed, Some(Size::Exact(bytes)) if bytes <= limit.value)
@@ -50,9 +51,22 @@ pub(super) fn is_inflated_by_codec(facts: &BatchFacts, limit: &Limit) -> bool {
 
 /// Returns whether the size minus this record's headers is within the limit. For a compressed batch, the headers' share
 /// of the wire size is unknown.
-pub(super) fn fits_without_headers(record: RecordSummary, violation: &Violation) -> bool {
+pub(crate) fn fits_without_headers(record: RecordSummary, violation: &Violation) -> bool {
     let bytes = violation.size.bytes();
     record.headers_bytes > 0
         && bytes > violation.limit.value
         && bytes.saturating_sub(record.headers_bytes) <= violation.limit.value
+}
+
+/// Returns whether a single record is known to exceed the limit.
+pub fn is_record_at_fault(violation: &Violation, facts: &BatchFacts) -> bool {
+    match violation.limit.gate {
+        _ if violation.unreadable.is_some() => false,
+        Gate::Frame | Gate::Codec | Gate::Config => false,
+        Gate::Ratio => violation.record.is_some() || facts.records == 1,
+        _ => matches!(
+            cause(facts, violation),
+            Cause::Record(_) | Cause::OnlyRecord
+        ),
+    }
 }
