@@ -8,10 +8,10 @@ use sizegate_protocol::vocabulary::{Action, BATCHING_BYTES};
 use url::{Host, Url};
 
 use self::redundant_limits::redundant_limits;
-use crate::claim::{ClaimCheck, Redeem};
-use crate::clients::Clients;
+use crate::files::secret::trim_secret;
 use crate::patterns::{NamePattern, TopicPattern};
-use crate::secret::trim_secret;
+use crate::types::claim::{ClaimCheck, Redeem};
+use crate::types::clients::Clients;
 use crate::types::sizes::size_text;
 use crate::types::{Advertise, BatchLimit, Config, Mode, Rule, SaslMechanism, TokenSource};
 

@@ -1,10 +1,15 @@
 //! Reads the files that a configuration consists of or names.
 
+pub(crate) mod pem;
+pub(crate) mod redact;
+pub(crate) mod secret;
+pub(crate) mod watched_file;
+
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-use crate::redact::{may_be_secret, quoted_path};
+use self::redact::{may_be_secret, quoted_path};
 
 /// Ten thousand rules take one to two MB, and a system's CA bundle 200 kB. The bound stops a path such as
 /// `/dev/urandom` from exhausting memory.

@@ -34,65 +34,48 @@
 )]
 
 mod advice;
-mod claim;
-mod clients;
 mod compat;
-mod contradictions;
-mod defaults;
-mod deserialize;
 pub mod families;
 mod files;
-mod ignore;
-mod interpolate;
-mod kafka_keys;
-mod layers;
-mod memory;
 mod mistakes;
-mod origins;
-mod own_addresses;
 pub mod patterns;
-mod pem;
 mod raw;
-mod redact;
 mod reload;
 mod render;
-mod restrictions;
-mod scalars;
-mod secret;
-mod suggestions;
-mod topics;
+mod sources;
 mod types;
-mod unknown_variables;
 mod validate;
-mod watched_file;
-mod yaml;
 
 use std::path::Path;
 
-pub use claim::{
+pub use files::pem::{
+    follows_byte_order_mark, read_certificates, read_private_key, starts_with_byte_order_mark,
+};
+pub use files::redact::quoted_path;
+pub use files::secret::{AdminToken, Secret, trim_secret};
+pub use files::watched_file::WatchedFile;
+pub use mistakes::{ConfigErrors, Mistake};
+pub use patterns::{MAIN, NamePattern, TopicPattern};
+pub use raw::scalars::{
+    duration_text, parse_duration, parse_ignore, parse_size, parse_size_or_zero,
+};
+pub use raw::{AcceptedValue, KnownKey, key_table, known_keys};
+pub use reload::{Reload, reload};
+pub use render::format_ranges;
+pub use sizegate_protocol::vocabulary::{Histograms, LogFormat, LogLevel, RecordKey};
+pub use sources::layers::{ENV_PREFIX, Env, Overrides, process_env};
+pub use sources::unknown_variables::unknown_variables;
+pub use types::claim::{
     ClaimCheck, ClaimKey, Fallback, Lifetime, Offload, Redeem, ReferenceStore, StoreFailureAction,
     StoreOption, StoreOptionCheck, UnredeemedAction,
 };
-pub use clients::Clients;
-pub use defaults::{OFFLOAD_ABOVE_BYTES, PLACEHOLDER_HEADER, SIDE_TOPIC};
-pub use ignore::Ignore;
-pub use layers::{ENV_PREFIX, Env, Overrides, process_env};
-pub use memory::{MemoryLimit, MemoryPlan, MemoryPools, SocketBuffer};
-pub use mistakes::{ConfigErrors, Mistake};
-pub use origins::{Mirror, TrustedOrigin};
-pub use own_addresses::OwnAddresses;
-pub use patterns::{MAIN, NamePattern, TopicPattern};
-pub use pem::{
-    follows_byte_order_mark, read_certificates, read_private_key, starts_with_byte_order_mark,
-};
-pub use raw::{AcceptedValue, KnownKey, key_table, known_keys};
-pub use redact::quoted_path;
-pub use reload::{Reload, reload};
-pub use render::format_ranges;
-pub use restrictions::{Bounds, Codecs, Compression, TopicConfig};
-pub use scalars::{duration_text, parse_duration, parse_ignore, parse_size, parse_size_or_zero};
-pub use secret::{AdminToken, Secret, trim_secret};
-pub use sizegate_protocol::vocabulary::{Histograms, LogFormat, LogLevel, RecordKey};
+pub use types::clients::Clients;
+pub use types::defaults::{OFFLOAD_ABOVE_BYTES, PLACEHOLDER_HEADER, SIDE_TOPIC};
+pub use types::ignore::Ignore;
+pub use types::memory::{MemoryLimit, MemoryPlan, MemoryPools, SocketBuffer};
+pub use types::origins::{Mirror, TrustedOrigin};
+pub use types::own_addresses::OwnAddresses;
+pub use types::restrictions::{Bounds, Codecs, Compression, TopicConfig};
 pub use types::sizes::size_text;
 pub use types::{
     Advertise, BatchLimit, Bearer, ClientCredentials, ClientTls, Cluster, Config, ConfigOrigin,
@@ -100,8 +83,6 @@ pub use types::{
     Limits, Listener, Mode, ProxyProtocol, RefusalsConfig, Rule, Sasl, SaslMechanism, ServerTls,
     Telemetry, TlsOverrides, TokenSource,
 };
-pub use unknown_variables::unknown_variables;
-pub use watched_file::WatchedFile;
 
 /// Loads the configuration. In increasing order of precedence, the sources are the defaults, the file at `path` (if
 /// any), the environment (`SIZEGATE__LISTENER__BIND`; lists are comma-separated) and the command line.
@@ -145,11 +126,11 @@ fn load_into(
     is_store_option: StoreOptionCheck,
 ) -> Result<Config, ConfigErrors> {
     report.lacks_file = path.is_none();
-    let Some(merged) = layers::merge(path, overrides, env, &mut report) else {
+    let Some(merged) = sources::layers::merge(path, overrides, env, &mut report) else {
         return Err(report.into_errors());
     };
     report.record_locations(&merged);
-    let (raw, mut report) = deserialize::raw_config(&merged, env, report);
+    let (raw, mut report) = sources::deserialize::raw_config(&merged, env, report);
     let mut config = validate::config(raw, is_store_option, &mut report);
     config.origin = ConfigOrigin {
         file: path.map(Path::to_path_buf),
@@ -157,7 +138,7 @@ fn load_into(
         locations: report.locations_outside_lists(),
         secret_files: report.take_watched(),
     };
-    contradictions::find(&config, &mut report);
+    validate::contradictions::find(&config, &mut report);
     if report.is_empty() {
         Ok(config)
     } else {

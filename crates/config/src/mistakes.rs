@@ -3,13 +3,16 @@
 //! Invariant: no message contains a secret, and an invalid value is shown as it was written, before `${VAR}` is
 //! replaced.
 
+pub(crate) mod kafka_keys;
+pub(crate) mod suggestions;
+
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::{fmt, mem};
 
 use ::config::{Value, ValueKind};
 
-use crate::watched_file::WatchedFile;
+use crate::files::watched_file::WatchedFile;
 
 /// The maximum number of mistakes listed. Further ones appear once the first are fixed.
 const MAX_MISTAKES: usize = 50;

@@ -6,6 +6,8 @@
 mod field;
 mod key_table;
 mod limits;
+pub(crate) mod scalars;
+pub(crate) mod topics;
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -22,17 +24,17 @@ use sizegate_ticket::{KeyLayout, StoreUri};
 pub(crate) use self::field::{Field, Key, List, Text};
 pub use self::key_table::{AcceptedValue, KnownKey, key_table, known_keys};
 pub(crate) use self::limits::RawLimits;
-use crate::claim::{Lifetime, StoreFailureAction, UnredeemedAction};
-use crate::memory::MemoryLimit;
-use crate::patterns::{NamePattern, TopicPattern};
-use crate::restrictions::Compression;
-use crate::scalars::{
+use self::scalars::{
     AlignmentSetting, AwsRegion, BootstrapServer, CommaList, CopyName, Count, HostName, HttpUrl,
     Interval, KeyId, NodeIds, NodeName, OneLine, OrNone, PlaceholderText, RefusalTopicName,
     RuleName, Scalar, Share, Size, TopicTemplate,
 };
-use crate::secret::Secret;
-use crate::topics::MemberPattern;
+use self::topics::MemberPattern;
+use crate::files::secret::Secret;
+use crate::patterns::{NamePattern, TopicPattern};
+use crate::types::claim::{Lifetime, StoreFailureAction, UnredeemedAction};
+use crate::types::memory::MemoryLimit;
+use crate::types::restrictions::Compression;
 use crate::types::{Decode, HostPort, Mode, SaslMechanism};
 
 /// Declares sections: structs in which every field is optional.
@@ -255,7 +257,7 @@ section! {
     RawMemory {
         limit: Key<MemoryLimit>,
         budget: Key<Size<1_048_576>>,
-        socket_buffer: Key<crate::memory::SocketBuffer>,
+        socket_buffer: Key<crate::types::memory::SocketBuffer>,
     }
     RawInspection {
         decode: Key<Decode>,

@@ -5,9 +5,9 @@
 use serde_json::Value;
 use sizegate_ticket::StoreUri;
 
-use crate::claim::{ClaimCheck, StoreOption};
+use crate::files::secret::Secret;
 use crate::mistakes::child_path;
-use crate::secret::Secret;
+use crate::types::claim::{ClaimCheck, StoreOption};
 use crate::types::{Config, Sasl, Telemetry, TokenSource};
 
 /// The result of comparing the running configuration with a new one.

@@ -11,12 +11,12 @@ mod restrictions;
 use serde_json::{Map, Value, json};
 use sizegate_protocol::vocabulary::Gate;
 
-use crate::claim::{Offload, Redeem};
-use crate::clients::Clients;
-use crate::ignore::Ignore;
-use crate::memory::{MemoryLimit, SocketBuffer};
 use crate::patterns::{NamePattern, TopicPattern};
-use crate::restrictions::{Codecs, TopicConfig};
+use crate::types::claim::{Offload, Redeem};
+use crate::types::clients::Clients;
+use crate::types::ignore::Ignore;
+use crate::types::memory::{MemoryLimit, SocketBuffer};
+use crate::types::restrictions::{Codecs, TopicConfig};
 use crate::types::sizes::size_text;
 use crate::types::{
     BatchLimit, Config, ConfiguredLimit, FamiliesConfig, FamilyConfig, Limits, Rule,

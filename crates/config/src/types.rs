@@ -1,7 +1,15 @@
 //! The validated configuration: [`Config`] and its sections.
 
+pub(crate) mod claim;
+pub(crate) mod clients;
+pub(crate) mod defaults;
+pub(crate) mod ignore;
 mod limits;
+pub(crate) mod memory;
 mod network;
+pub(crate) mod origins;
+pub(crate) mod own_addresses;
+pub(crate) mod restrictions;
 mod sasl;
 pub(crate) mod sizes;
 
@@ -14,22 +22,22 @@ use sizegate_protocol::vocabulary::{
     Action, ErrorCode, Histograms, LogFormat, LogLevel, RecordKey, labelled,
 };
 
+use self::claim::{ClaimCheck, Offload};
+use self::clients::Clients;
+use self::ignore::Ignore;
 pub use self::limits::{BatchLimit, ConfiguredLimit, Limits};
 pub use self::network::{
     Advertise, ClientTls, Cluster, ControlPlaneTls, HostPort, Identity, Listener, ProxyProtocol,
     ServerTls, TlsOverrides,
 };
+use self::restrictions::{Codecs, TopicConfig};
 pub use self::sasl::{Bearer, ClientCredentials, Sasl, SaslMechanism, TokenSource};
-use crate::claim::{ClaimCheck, Offload};
-use crate::clients::Clients;
 use crate::families;
-use crate::ignore::Ignore;
+use crate::files::secret::AdminToken;
+use crate::files::watched_file::WatchedFile;
 use crate::mistakes;
 use crate::mistakes::ConfigErrors;
 use crate::patterns::TopicPattern;
-use crate::restrictions::{Codecs, TopicConfig};
-use crate::secret::AdminToken;
-use crate::watched_file::WatchedFile;
 
 /// The complete, validated configuration of one process.
 #[derive(Debug, Clone, PartialEq)]
@@ -64,9 +72,9 @@ pub struct Config {
     /// Whether the configuration sets `memory.budget`.
     pub is_memory_budget_set: bool,
     /// The total memory for the process.
-    pub memory_limit: crate::memory::MemoryLimit,
+    pub memory_limit: crate::types::memory::MemoryLimit,
     /// `memory.socket_buffer`
-    pub socket_buffer: crate::memory::SocketBuffer,
+    pub socket_buffer: crate::types::memory::SocketBuffer,
     /// The policy for decoding batches.
     pub decode: Decode,
     /// The admin HTTP server's address; its port is not 0.

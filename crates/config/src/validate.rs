@@ -4,6 +4,7 @@
 //! Invariant: every constant default is defined in `defaults` and applied here.
 
 mod claim;
+pub(crate) mod contradictions;
 mod credentials;
 mod listener;
 mod origins;
@@ -13,25 +14,24 @@ mod servers;
 
 use sizegate_protocol::vocabulary::{Action, DEFAULT_MAX_REQUEST_SIZE, FindingRule};
 
-use crate::clients::Clients;
-use crate::defaults;
-use crate::ignore::Ignore;
 use crate::mistakes::{Report, child_path};
 use crate::patterns::{NamePattern, TopicPattern};
+use crate::raw::scalars::{AlignmentSetting, Count, Interval, OrNone, Share, Size, TopicTemplate};
+use crate::raw::topics::MemberPattern;
 use crate::raw::{
     Field, List, RawClients, RawCluster, RawConfig, RawDivert, RawFamily, RawIgnore, RawRule, Text,
 };
-use crate::scalars::{AlignmentSetting, Count, Interval, OrNone, Share, Size, TopicTemplate};
-use crate::topics::MemberPattern;
+use crate::types::clients::Clients;
+use crate::types::ignore::Ignore;
 use crate::types::{
     BatchLimit, Cluster, Config, ConfigOrigin, ConfiguredLimit, ControlPlaneTls, FamiliesConfig,
-    FamilyConfig, HostPort, RefusalsConfig, Rule, Telemetry, TlsOverrides,
+    FamilyConfig, HostPort, RefusalsConfig, Rule, Telemetry, TlsOverrides, defaults,
 };
 
 /// Builds the configuration. The result is usable only if `report` is empty afterwards.
 pub(crate) fn config(
     raw: RawConfig,
-    is_store_option: crate::claim::StoreOptionCheck,
+    is_store_option: crate::types::claim::StoreOptionCheck,
     report: &mut Report,
 ) -> Config {
     let families = raw.families.section();
@@ -68,8 +68,12 @@ pub(crate) fn config(
         near_limit: raw.near_limit.or(Share(defaults::NEAR_LIMIT)).0,
         is_memory_budget_set: !memory.budget.is_absent(),
         memory_budget_bytes: memory.budget.or(Size(defaults::MEMORY_BUDGET_BYTES)).0,
-        memory_limit: memory.limit.or(crate::memory::MemoryLimit::Container),
-        socket_buffer: memory.socket_buffer.or(crate::memory::SocketBuffer::Auto),
+        memory_limit: memory
+            .limit
+            .or(crate::types::memory::MemoryLimit::Container),
+        socket_buffer: memory
+            .socket_buffer
+            .or(crate::types::memory::SocketBuffer::Auto),
         decode: raw.inspection.section().decode.or(defaults::DECODE),
         admin_bind: admin.bind.or(defaults::ADMIN_BIND),
         admin_peers: admin.peers.flattened(),

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use sizegate_config::families::{Family, Member};
 use sizegate_protocol::vocabulary::Limit;
 
-use crate::codecs::CodecRule;
 use crate::families::{MemberRecords, ReachableMember};
 use crate::findings::Comparison;
-use crate::framework::Framework;
-use crate::library::Library;
+use crate::libraries::framework::Framework;
+use crate::libraries::library::Library;
+use crate::rules::codecs::CodecRule;
 use crate::rules::{Policy, TopicPolicy};
 
 #[doc(hidden)]

@@ -46,9 +46,9 @@ use sizegate_protocol::vocabulary::Action;
 pub use sizegate_protocol::vocabulary::DEFAULT_MAX_REQUEST_SIZE;
 
 use crate::findings::{BrokerFacts, Setting, SettingSource, TopicFacts, UnreadFact};
-use crate::framework::Framework;
-use crate::library::Library;
-pub use crate::margin::with_margin;
+use crate::libraries::framework::Framework;
+use crate::libraries::library::Library;
+pub use crate::libraries::margin::with_margin;
 use crate::rules::Policy;
 
 /// A request to explain a topic and, optionally, a record of given sizes. Without sizes, only the limits are explained.

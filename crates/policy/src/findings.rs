@@ -47,7 +47,7 @@ use sizegate_protocol::vocabulary::{
 
 use self::causes::{Occurrence, by_cause};
 use self::fix::Fix;
-pub use crate::internal_topics::{InternalTopicOwner, internal_topic_owner};
+pub use crate::libraries::internal_topics::{InternalTopicOwner, internal_topic_owner};
 use crate::rules::{LearnedBatchLimit, Policy, TopicPolicy};
 
 labelled! {

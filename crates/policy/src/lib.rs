@@ -34,40 +34,31 @@
 )]
 
 mod broker_ports;
-mod clients;
-mod codecs;
 mod compat;
-mod error_code;
+mod detectors;
 pub mod explain;
 pub mod families;
 pub mod findings;
-mod framework;
-mod internal_topics;
-pub mod java;
-mod large_values;
-mod library;
+mod libraries;
 pub mod lifetime;
-mod linger;
-mod loops;
-mod margin;
 mod refusal;
 mod rules;
-mod scratch;
-mod stuck;
 #[cfg(test)]
 mod testing;
 pub mod topic_config;
 mod violation;
 
 pub use broker_ports::{BrokerPorts, PortConflict};
-pub use clients::{Client, ClientRules};
-pub use codecs::{CodecRule, RefusedCodec, producer_codec_setting};
-pub use error_code::error_code;
-pub use framework::Framework;
-pub use large_values::{MAX_REWRITE_TIME, room_for_offloading};
-pub use library::Library;
-pub use linger::{LingerDetector, LingerSuspect, RequestArrival, SentBatch};
-pub use loops::{LoopDetector, ResendKey};
+pub use detectors::linger::{LingerDetector, LingerSuspect, RequestArrival, SentBatch};
+pub use detectors::loops::{LoopDetector, ResendKey};
+pub use detectors::stuck::{
+    BatchVisits, ConsumerId, ReadPass, ServedLargeBatch, StuckConsumerTracker, TRACKED_BATCH_BYTES,
+};
+pub use libraries::framework::Framework;
+pub use libraries::java;
+pub use libraries::large_values::{MAX_REWRITE_TIME, room_for_offloading};
+pub use libraries::library::Library;
+pub use refusal::error_code::error_code;
 pub use refusal::{
     EXEMPT_MEMBER, MEMORY_LIMIT, PLACEHOLDER_CONDITION, Refusal, RefusalBuilder, RefusalNote,
     collateral_records, describe_batch, is_diverting_advisable, too_large_to_offload,
@@ -77,15 +68,14 @@ pub use refusal::{
     describe_cost, describe_loss, describe_other_limits, offloading_remedy, raising_rule_for,
     remedy_for_all_limits,
 };
+pub use rules::clients::{Client, ClientRules};
+pub use rules::codecs::{CodecRule, RefusedCodec, producer_codec_setting};
+pub use rules::scratch::scratch_topic;
 pub use rules::{
     ClaimRules, LearnedBatchLimit, MemberBound, OffloadPolicy, Policy, TicketRule, TopicPolicy,
 };
-pub use scratch::scratch_topic;
 pub use sizegate_protocol::inspect::RecordSummary;
 pub use sizegate_protocol::vocabulary::{Limit, MemberLimit, Size};
-pub use stuck::{
-    BatchVisits, ConsumerId, ReadPass, ServedLargeBatch, StuckConsumerTracker, TRACKED_BATCH_BYTES,
-};
 pub use topic_config::{ConfigChange, ConfigOp, ConfigRequestKind, ConfigValue, GovernedKey};
 pub use violation::cause::is_record_at_fault;
 pub use violation::{BatchFacts, Enforcement, TopicPartition, Violation};

@@ -16,14 +16,13 @@
 mod builder;
 mod compat;
 mod cost;
+pub(crate) mod error_code;
 mod message;
 mod note;
 mod others;
 mod remedy;
 mod sentence;
 mod tail;
-
-use std::sync::Arc;
 
 pub use builder::RefusalBuilder;
 #[allow(deprecated)]

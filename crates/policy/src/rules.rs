@@ -5,9 +5,12 @@
 //! settings, `topic` holds the result and checks batches against it, and `decision` chooses what happens to a violation.
 
 mod claims;
+pub(crate) mod clients;
+pub(crate) mod codecs;
 mod decision;
 mod matcher;
 mod own_topics;
+pub(crate) mod scratch;
 mod template;
 mod topic;
 
@@ -21,12 +24,12 @@ use sizegate_protocol::inspect::ContentLimits;
 use sizegate_protocol::vocabulary::{Action, ErrorCode, Gate, LIMITS, Limit, LimitSource};
 pub use topic::{LearnedBatchLimit, MemberBound, TopicPolicy};
 
+use self::clients::{Client, ClientMatchers, ClientRules};
+use self::codecs::CodecRule;
 use self::matcher::TopicMatcher;
+use self::scratch::policy_name;
 use self::template::TopicTemplate;
 use self::topic::to_deep_limits;
-use crate::clients::{Client, ClientMatchers, ClientRules};
-use crate::codecs::CodecRule;
-use crate::scratch::policy_name;
 
 /// The compiled rules of a configuration. Each session resolves a topic once, not per request.
 #[derive(Debug, Clone)]

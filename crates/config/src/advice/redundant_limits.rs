@@ -139,8 +139,8 @@ mod tests {
         let file = tempfile(&yaml);
         let config = crate::load(
             Some(&file),
-            &crate::layers::Overrides::default(),
-            &crate::layers::Env::new(),
+            &crate::sources::layers::Overrides::default(),
+            &crate::sources::layers::Env::new(),
             |_, _| true,
         );
         let _ = std::fs::remove_file(&file);

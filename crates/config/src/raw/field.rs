@@ -6,7 +6,7 @@ use std::marker::PhantomData;
 use serde::Deserialize;
 use serde::de::{Deserializer, Error, Visitor};
 
-use crate::scalars::{CommaList, Scalar};
+use crate::raw::scalars::{CommaList, Scalar};
 
 /// The state of a key after parsing.
 #[derive(Default)]

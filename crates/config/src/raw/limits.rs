@@ -3,7 +3,7 @@
 use serde::Deserialize;
 
 use super::Key;
-use crate::scalars::{OrNone, Ratio, Size};
+use crate::raw::scalars::{OrNone, Ratio, Size};
 use crate::types::{BatchLimit, ConfiguredLimit, Limits};
 
 #[derive(Default, Deserialize)]

@@ -3,10 +3,10 @@
 use serde_json::{Value, json};
 
 use super::{path, patterns, section, texts};
-use crate::claim::{ClaimCheck, ClaimKey, StoreOption};
-use crate::origins::{Mirror, TrustedOrigin};
-use crate::redact::{HIDDEN, without_credentials};
-use crate::scalars::duration_text;
+use crate::files::redact::{HIDDEN, without_credentials};
+use crate::raw::scalars::duration_text;
+use crate::types::claim::{ClaimCheck, ClaimKey, StoreOption};
+use crate::types::origins::{Mirror, TrustedOrigin};
 
 /// The store options that are not secret.
 const SHOWN_OPTIONS: [&str; 4] = [

@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 
 use super::{format_ranges, path, section, texts};
-use crate::redact::{HIDDEN, without_credentials};
-use crate::scalars::duration_text;
+use crate::files::redact::{HIDDEN, without_credentials};
+use crate::raw::scalars::duration_text;
 use crate::types::sizes::size_text;
 use crate::types::{
     Advertise, Bearer, ClientTls, Config, Identity, Listener, Sasl, ServerTls, TlsOverrides,

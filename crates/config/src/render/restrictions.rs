@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value, json};
 
-use crate::restrictions::{Bounds, Codecs, TopicConfig};
+use crate::types::restrictions::{Bounds, Codecs, TopicConfig};
 use crate::types::sizes::size_text;
 
 impl Bounds {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use sizegate_protocol::vocabulary::labelled;
 
-use crate::secret::Secret;
+use crate::files::secret::Secret;
 
 /// SASL credentials of the control plane.
 #[derive(Clone, PartialEq)]

@@ -6,18 +6,18 @@ use sizegate_protocol::vocabulary::Action;
 use sizegate_ticket::{KeyError, Keys, SigningKey, StoreUri};
 
 use super::{entries, origins};
-use crate::claim::{
-    ClaimCheck, ClaimKey, Fallback, Offload, Redeem, ReferenceStore, StoreOption, StoreOptionCheck,
-};
-use crate::defaults;
-use crate::interpolate::read_secret_file;
+use crate::files::secret::{Secret, trim_secret};
 use crate::mistakes::{Report, child_path};
+use crate::raw::scalars::{Interval, Size, TopicTemplate};
 use crate::raw::{
     Field, Key, RawClaimCheck, RawClaimKey, RawFallback, RawOffload, RawOptions, RawRedeem,
     RawRedeemSection,
 };
-use crate::scalars::{Interval, Size, TopicTemplate};
-use crate::secret::{Secret, trim_secret};
+use crate::sources::interpolate::read_secret_file;
+use crate::types::claim::{
+    ClaimCheck, ClaimKey, Fallback, Offload, Redeem, ReferenceStore, StoreOption, StoreOptionCheck,
+};
+use crate::types::defaults;
 
 const SECTION: &str = "claim_check";
 const KEYS: &str = "claim_check.keys";

@@ -5,10 +5,10 @@
 
 use std::path::PathBuf;
 
+use crate::files::pem::{read_certificates, read_private_key};
+use crate::files::secret::{AdminToken, Secret, UNREAD_SECRET};
 use crate::mistakes::{Report, child_path};
-use crate::pem::{read_certificates, read_private_key};
 use crate::raw::{Key, RawClientTls, RawControlPlaneTls, RawServerTls};
-use crate::secret::{AdminToken, Secret, UNREAD_SECRET};
 use crate::types::{ClientTls, ControlPlaneTls, Identity, ServerTls, TlsOverrides};
 
 pub(super) fn client_tls(raw: RawClientTls, report: &mut Report) -> ClientTls {

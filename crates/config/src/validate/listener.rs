@@ -3,11 +3,10 @@
 use std::net::SocketAddr;
 
 use super::{credentials, number};
-use crate::defaults;
 use crate::mistakes::{Report, child_path};
+use crate::raw::scalars::{Count, HostName, Interval, Size};
 use crate::raw::{Field, RawListener, RawNodePorts, RawProxyProtocol, RawSni};
-use crate::scalars::{Count, HostName, Interval, Size};
-use crate::types::{Advertise, Listener, ProxyProtocol};
+use crate::types::{Advertise, Listener, ProxyProtocol, defaults};
 
 pub(super) fn section(raw: RawListener, report: &mut Report) -> Listener {
     let bind = raw.bind.or(defaults::BIND);

@@ -1,9 +1,9 @@
 //! Validates `claim_check.trusted_origins` and `claim_check.mirrors`.
 
 use crate::mistakes::{Report, child_path};
-use crate::origins::{Mirror, TOPIC, TrustedOrigin};
+use crate::raw::scalars::CopyName;
 use crate::raw::{Field, RawMirror, RawTrustedOrigin};
-use crate::scalars::CopyName;
+use crate::types::origins::{Mirror, TOPIC, TrustedOrigin};
 
 pub(super) fn trusted_origin(
     raw: RawTrustedOrigin,

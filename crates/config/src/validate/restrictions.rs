@@ -4,11 +4,11 @@
 
 use sizegate_protocol::vocabulary::Codec;
 
-use crate::defaults;
 use crate::mistakes::{Report, child_path};
+use crate::raw::scalars::Size;
 use crate::raw::{Field, RawBounds, RawCodecs, RawTopicConfig};
-use crate::restrictions::{Bounds, Codecs, TopicConfig};
-use crate::scalars::Size;
+use crate::types::defaults;
+use crate::types::restrictions::{Bounds, Codecs, TopicConfig};
 use crate::types::sizes::size_text;
 
 pub(super) fn topic_config(raw: RawTopicConfig, path: &str, report: &mut Report) -> TopicConfig {

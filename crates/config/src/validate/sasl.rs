@@ -5,11 +5,11 @@
 use std::path::PathBuf;
 
 use super::credentials::certificates;
-use crate::interpolate::read_secret_file;
+use crate::files::redact::may_be_secret;
+use crate::files::secret::{Secret, trim_secret};
 use crate::mistakes::{Report, child_path};
 use crate::raw::{Field, Key, RawMskIam, RawOAuth, RawOptions, RawSasl};
-use crate::redact::may_be_secret;
-use crate::secret::{Secret, trim_secret};
+use crate::sources::interpolate::read_secret_file;
 use crate::types::{Bearer, ClientCredentials, Sasl, SaslMechanism, TokenSource};
 
 const SECTION: &str = "cluster.admin.sasl";

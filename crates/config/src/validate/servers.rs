@@ -1,8 +1,8 @@
 //! Validates the brokers' addresses, including the security protocol that a bootstrap server may name.
 
 use crate::mistakes::Report;
+use crate::raw::scalars::{BootstrapServer, CommaList};
 use crate::raw::{Field, List, RawBrokerAddress, Text};
-use crate::scalars::{BootstrapServer, CommaList};
 use crate::types::HostPort;
 
 const KEY: &str = "cluster.bootstrap_servers";

@@ -11,8 +11,8 @@ use super::checks::{CheckOutcome, Party, predict};
 use super::full_batch::{FullBatch, predict_refused_batch};
 use super::{BadQuestion, ExplainInputs, Explanation, Question, divert, limits, remedy, text};
 use crate::findings::TopicFacts;
-use crate::framework::Framework;
-use crate::large_values::describe_upload;
+use crate::libraries::framework::Framework;
+use crate::libraries::large_values::describe_upload;
 
 /// An [`Explanation`] and everything that must change.
 #[derive(Debug, Clone, PartialEq, Serialize)]

@@ -5,10 +5,10 @@ use sizegate_config::Rule;
 use sizegate_protocol::vocabulary::Codec;
 
 use super::{EstimatedRecord, ExplainInputs, Question};
-use crate::clients::{Client, ClientRules};
 use crate::findings::{Setting, TopicFacts};
-use crate::framework::Framework;
-use crate::large_values::{Needs, Situation, needs};
+use crate::libraries::framework::Framework;
+use crate::libraries::large_values::{Needs, Situation, needs};
+use crate::rules::clients::{Client, ClientRules};
 use crate::rules::{LearnedBatchLimit, TopicPolicy};
 
 /// The identity and settings of the producer that a [`Question`] is about, as far as they are known.

@@ -142,7 +142,7 @@ impl Row {
     }
 
     /// Marks a limit on a whole batch. If one record is within it, smaller batches are a cure, and so is
-    /// [`Row::raise`]. [`Needs`](crate::large_values::Needs) chooses between them.
+    /// [`Row::raise`]. [`Needs`](crate::libraries::large_values::Needs) chooses between them.
     pub(super) fn of_total(mut self, record: &EstimatedRecord, gate: Gate) -> Self {
         self.gate = Some(gate);
         let overhead_bytes = record.request_bytes.saturating_sub(record.batch_bytes);

@@ -7,8 +7,8 @@ mod profiles;
 
 pub(super) use self::profiles::{JAVA, PROFILES, Profile, name_in};
 use super::{EstimatedRecord, Question};
-use crate::framework::Framework;
-use crate::library::Library;
+use crate::libraries::framework::Framework;
+use crate::libraries::library::Library;
 
 /// Other names of clients, as the compatibility table and Kafka's documentation write them.
 const ALIASES: [(&str, &str); 8] = [

@@ -18,7 +18,7 @@ use sizegate_protocol::vocabulary::{Gate, labelled};
 use self::reader::{Fact, Found};
 use self::table::Suspect;
 use super::{Change, Producer, Question, clients, divert};
-use crate::library::Library;
+use crate::libraries::library::Library;
 use crate::refusal::is_diverting_advisable;
 
 labelled! {

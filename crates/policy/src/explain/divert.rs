@@ -5,7 +5,7 @@ use sizegate_protocol::vocabulary::Gate;
 
 use super::case::Case;
 use super::checks::{Party, Prediction};
-use crate::library::Library;
+use crate::libraries::library::Library;
 use crate::refusal::{PLACEHOLDER_CONDITION, UNTIL_REDRIVEN, is_diverting_advisable};
 
 /// Returns the advice for a predicted refusal, if diverting would prevent it.

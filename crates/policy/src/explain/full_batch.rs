@@ -8,7 +8,7 @@ use super::changes::{Cure, Target};
 use super::checks::{CheckOutcome, Party, Prediction, Row, predict};
 use super::record::smallest;
 use super::{EstimatedRecord, Question, text};
-use crate::margin::with_margin;
+use crate::libraries::margin::with_margin;
 
 /// A batch of small records that is as large as the producer's limit.
 pub(super) struct FullBatch {

@@ -9,10 +9,10 @@ use super::case::Case;
 use super::changes::{Cure, Target};
 use super::checks::Prediction;
 use super::limits::setting_name;
-use crate::clients::ClientRules;
 use crate::families::{Gap, LimitOwner, MemberRecords, gaps, own_limits};
 use crate::findings::Commands;
 use crate::rules::LearnedBatchLimit;
+use crate::rules::clients::ClientRules;
 
 /// The ways in which a record does not fit the members of its family.
 #[derive(Default)]

@@ -11,7 +11,7 @@ use super::case::Case;
 use super::changes::{Change, Cure, Step};
 use super::checks::{CheckOutcome, Party, Prediction, Row};
 use super::symptom;
-use crate::internal_topics::internal_topic_owner;
+use crate::libraries::internal_topics::internal_topic_owner;
 
 labelled! {
     /// The action that a step calls for.

@@ -5,7 +5,7 @@ use sizegate_protocol::error_code::{INVALID_RECORD, POLICY_VIOLATION, RECORD_LIS
 use super::case::Case;
 use super::changes::{Cure, Target};
 use super::checks::{Party, Prediction, Row};
-use crate::library::Library;
+use crate::libraries::library::Library;
 
 /// Describes what the producer reports, and which party that comes from.
 pub(super) fn describe(case: &Case<'_>, prediction: &Prediction) -> String {

@@ -9,7 +9,7 @@ use super::changes::{Cure, Step};
 use super::checks::{Check, CheckOutcome, Party, Prediction, Row};
 use super::full_batch::FullBatch;
 use super::{AdviceState, EstimatedRecord, Explanation};
-use crate::large_values::NOT_SHRINKABLE;
+use crate::libraries::large_values::NOT_SHRINKABLE;
 
 /// Summarises the result in a few sentences.
 pub(super) fn verdict(case: &Case<'_>, prediction: &Prediction) -> String {

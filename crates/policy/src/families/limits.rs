@@ -13,7 +13,7 @@ use sizegate_config::Rule;
 use sizegate_config::families::{Family, Member};
 use sizegate_protocol::vocabulary::{Action, Gate, LIMITS, Limit, LimitSource, MemberLimit};
 
-use crate::clients::ClientRules;
+use crate::rules::clients::ClientRules;
 use crate::rules::{MemberBound, Policy, TopicPolicy};
 
 /// A topic that a main topic's records can reach, directly or through other members.

@@ -10,7 +10,7 @@ use super::{
     ComparedValue, Comparison, Finding, FindingRule, MAX_MESSAGE_BYTES, Severity, TopicFacts,
     prerequisites,
 };
-use crate::internal_topics::{InternalTopicOwner, internal_topic_owner};
+use crate::libraries::internal_topics::{InternalTopicOwner, internal_topic_owner};
 use crate::rules::{Policy, TopicPolicy};
 
 /// A topic, and the limits in force that are below what its broker accepts.

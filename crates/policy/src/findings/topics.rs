@@ -11,7 +11,7 @@ use super::{
     MAX_MESSAGE_BYTES, MESSAGE_MAX_BYTES, Occurrence, SEGMENT_BYTES, Severity, TopicFacts,
     prerequisites,
 };
-use crate::margin::with_margin;
+use crate::libraries::margin::with_margin;
 use crate::rules::TopicPolicy;
 
 /// The topic limit that accepts every batch that clients build by default. It equals Kafka's default.

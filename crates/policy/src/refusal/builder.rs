@@ -4,9 +4,9 @@ use super::message::{Message, Role};
 use super::note::RefusalNote;
 use super::others::OtherLimits;
 use super::{Refusal, note, remedy, sentence, tail};
-use crate::codecs::CodecRule;
-use crate::framework::Framework;
-use crate::library::Library;
+use crate::libraries::framework::Framework;
+use crate::libraries::library::Library;
+use crate::rules::codecs::CodecRule;
 use crate::rules::{LearnedBatchLimit, TopicPolicy};
 use crate::violation::{BatchFacts, Enforcement, TopicPartition, Violation};
 

@@ -7,10 +7,10 @@ use super::message::{Message, Role};
 use super::note::RefusalNote;
 use super::others::OtherLimits;
 use super::{Refusal, note, remedy};
-use crate::codecs::{CodecRule, RefusedCodec};
-use crate::framework::Framework;
-use crate::large_values::NOT_SHRINKABLE;
-use crate::library::Library;
+use crate::libraries::framework::Framework;
+use crate::libraries::large_values::NOT_SHRINKABLE;
+use crate::libraries::library::Library;
+use crate::rules::codecs::{CodecRule, RefusedCodec};
 use crate::rules::{LearnedBatchLimit, TopicPolicy};
 use crate::violation::{BatchFacts, Enforcement, TopicPartition, Violation};
 

@@ -3,8 +3,8 @@
 use sizegate_config::SIDE_TOPIC;
 use sizegate_protocol::vocabulary::Gate;
 
-use crate::framework::Framework;
-use crate::internal_topics::internal_topic_owner;
+use crate::libraries::framework::Framework;
+use crate::libraries::internal_topics::internal_topic_owner;
 use crate::rules::side_topic;
 use crate::violation::cause::{Cause, cause};
 use crate::violation::{BatchFacts, Violation};

@@ -8,8 +8,8 @@ use sizegate_protocol::vocabulary::{Action, Codec, Gate};
 use super::builder::RefusalBuilder;
 use super::cost::{PLACEHOLDER_CONDITION, UNTIL_REDRIVEN};
 use super::message::{Message, Role};
-use crate::java;
-use crate::library::Library;
+use crate::libraries::java;
+use crate::libraries::library::Library;
 use crate::violation::Enforcement;
 use crate::violation::cause::is_record_at_fault;
 

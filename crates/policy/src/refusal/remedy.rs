@@ -8,10 +8,10 @@ use super::builder::RefusalBuilder;
 use super::message::{Message, Role};
 use super::note::{MAKE_ROOM_TO_OFFLOAD, RefusalNote};
 use super::others::OtherLimits;
-use crate::codecs::{CodecRule, producer_codec_setting};
-use crate::framework::Framework;
-use crate::large_values::{NOT_SHRINKABLE, Situation, needs};
-use crate::library::Library;
+use crate::libraries::framework::Framework;
+use crate::libraries::large_values::{NOT_SHRINKABLE, Situation, needs};
+use crate::libraries::library::Library;
+use crate::rules::codecs::{CodecRule, producer_codec_setting};
 use crate::violation::cause::{Cause, cause, fits_without_headers, is_inflated_by_codec};
 use crate::violation::{BatchFacts, Enforcement, Violation};
 

@@ -7,8 +7,8 @@ use sizegate_protocol::vocabulary::{Codec, Gate, LIMITS, Limit, LimitSource, Mem
 use super::builder::RefusalBuilder;
 use super::message::{Message, Role};
 use super::others::OtherLimits;
-use crate::codecs::CodecRule;
-use crate::library::Library;
+use crate::libraries::library::Library;
+use crate::rules::codecs::CodecRule;
 use crate::violation::cause::{Cause, cause, fits_without_headers, is_inflated_by_codec};
 use crate::violation::{BatchFacts, Violation};
 

@@ -15,7 +15,7 @@ use sizegate_ticket::{FailureClass, KeyLayout, Keys, StoreKind, Verifier};
 use self::trust::Trust;
 use super::Policy;
 use super::template::TopicTemplate;
-use crate::clients::ClientRules;
+use crate::rules::clients::ClientRules;
 
 /// The claim check settings that all offloading rules share.
 #[derive(Debug)]

@@ -6,7 +6,7 @@ use globset::{GlobBuilder, GlobSet, GlobSetBuilder};
 use regex::RegexSet;
 use sizegate_config::{Rule, TopicPattern};
 
-use crate::scratch::policy_name;
+use crate::rules::scratch::policy_name;
 
 /// The compiled topic patterns of all rules.
 #[derive(Debug, Clone)]

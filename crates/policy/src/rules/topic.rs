@@ -16,7 +16,7 @@ use sizegate_protocol::inspect::{
 use sizegate_protocol::vocabulary::{Action, Codec, ErrorCode, Gate, Limit, LimitSource, Size};
 
 use super::claims::{ClaimRules, OffloadPolicy, TicketPolicy};
-use crate::codecs::CodecRule;
+use crate::rules::codecs::CodecRule;
 use crate::violation::{BatchFacts, Violation};
 
 /// The resolved policy of one topic.

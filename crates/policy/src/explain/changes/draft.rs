@@ -13,15 +13,15 @@ use sizegate_protocol::vocabulary::{Action, Codec, ErrorCode, Gate, LIMITS};
 
 use super::plan::NewRule;
 use super::{Change, Cure, Plan, REQUEST_MARGIN_BYTES, RuleKey, Step, Target, TopicKey};
-use crate::clients::ClientRules;
 use crate::explain::case::{Case, Producer};
 use crate::explain::checks::CheckOutcome::{Diverts, MayRefuse, Offloads, Refuses, Unknown};
 use crate::explain::checks::{Party, Prediction, predict};
 use crate::explain::full_batch::FullBatch;
 use crate::explain::{EstimatedRecord, ExplainInputs, Question, members, text};
 use crate::findings::{Commands, Setting, SettingSource, TopicFacts};
-use crate::margin::with_margin;
+use crate::libraries::margin::with_margin;
 use crate::rules::Policy;
+use crate::rules::clients::ClientRules;
 
 /// The maximum number of limits to raise. A family of ten topics with every gate needs fewer.
 const MAX_ROUNDS: usize = 128;

@@ -8,9 +8,9 @@ use sizegate_protocol::vocabulary::{Codec, Gate};
 use super::{Change, Cure, RuleKey, Step, Target, TopicKey};
 use crate::explain::Question;
 use crate::findings::Commands;
-use crate::framework::Framework;
-use crate::large_values::Needs;
-use crate::margin::{MAX_LIMIT_BYTES, with_margin};
+use crate::libraries::framework::Framework;
+use crate::libraries::large_values::Needs;
+use crate::libraries::margin::{MAX_LIMIT_BYTES, with_margin};
 
 /// The settings that must change.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -3,11 +3,11 @@
 use sizegate_protocol::text::grouped;
 
 use super::{Change, Plan, Step, Target};
-use crate::codecs::producer_codec_setting;
 use crate::explain::Question;
-use crate::framework::Framework;
-use crate::large_values::{describe_upload, raising_rule};
-use crate::library::Library;
+use crate::libraries::framework::Framework;
+use crate::libraries::large_values::{describe_upload, raising_rule};
+use crate::libraries::library::Library;
+use crate::rules::codecs::producer_codec_setting;
 
 /// The default limit of franz-go and sarama for a whole request.
 const GO_REQUEST_BYTES: u64 = 100 << 20;

@@ -1,7 +1,7 @@
 //! The size settings of each client library and log shipper, in its own syntax.
 
-use crate::large_values::{Needs, raising_rule};
-use crate::library::Library;
+use crate::libraries::large_values::{Needs, raising_rule};
+use crate::libraries::library::Library;
 
 /// The settings of one client. In a template, `$B` stands for bytes, `$R` for records and `$C` for a codec. A template is empty
 /// if the client has no such setting.

@@ -16,9 +16,9 @@ use crate::explain::changes::{Cure, Plan, Target, TopicKey};
 use crate::explain::clients::{buffer_bytes, client_limit, name_in};
 use crate::explain::{EstimatedRecord, Question};
 use crate::findings::Commands;
-use crate::large_values::{NOT_SHRINKABLE, Needs, Situation, needs};
-use crate::library::Library;
-use crate::margin::MAX_LIMIT_BYTES;
+use crate::libraries::large_values::{NOT_SHRINKABLE, Needs, Situation, needs};
+use crate::libraries::library::Library;
+use crate::libraries::margin::MAX_LIMIT_BYTES;
 
 const SASL_LIMIT: &str = "sasl.server.max.receive.size";
 

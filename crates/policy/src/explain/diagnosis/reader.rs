@@ -13,7 +13,7 @@ use sizegate_protocol::vocabulary::{Gate, labelled};
 use super::table::{Means, Suspect, TABLE};
 use crate::explain::Question;
 use crate::explain::clients::{library_of, program_of};
-use crate::library::Library;
+use crate::libraries::library::Library;
 use crate::refusal::{MAX_TEXT_BYTES, MAX_TOPIC_NAME_BYTES};
 
 /// The maximum length of a message with its log fields.

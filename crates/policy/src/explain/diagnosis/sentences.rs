@@ -1,7 +1,7 @@
 //! Reads the facts that only the sentences of sizegate's own message have, and not its fields.
 
 use super::reader::Found;
-use crate::library::Library;
+use crate::libraries::library::Library;
 
 /// The sentences that name a library, in place of `{}`, as the refused client. Advice names libraries only as examples.
 const CLIENT_SENTENCES: [&str; 7] = [

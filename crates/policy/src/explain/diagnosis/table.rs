@@ -9,8 +9,8 @@ use self::Suspect::{
 };
 use super::By;
 use crate::explain::changes::TopicKey;
-use crate::library::Library;
-use crate::library::Library::{
+use crate::libraries::library::Library;
+use crate::libraries::library::Library::{
     Aiokafka, FranzGo, Java, KafkaPython, Librdkafka, OtelCollector, Rskafka, Sarama,
 };
 

@@ -4,7 +4,7 @@ use proptest::prelude::*;
 use sizegate_protocol::vocabulary::{Action, Gate, LimitSource, MemberLimit};
 
 use super::{KIB, limit, policy};
-use crate::clients::Client;
+use crate::rules::clients::Client;
 use crate::rules::{Policy, TopicPolicy};
 
 const GATES: [Gate; 7] = [

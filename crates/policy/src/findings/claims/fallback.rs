@@ -9,7 +9,7 @@ use super::holding::{HolderRole, TicketHolder, redeem_settings};
 use crate::findings::{
     CLEANUP_POLICY, ComparedValue, Comparison, FindingRule, Fix, Occurrence, RETENTION_MS, Severity,
 };
-use crate::internal_topics::{InternalTopicOwner, internal_topic_owner};
+use crate::libraries::internal_topics::{InternalTopicOwner, internal_topic_owner};
 use crate::lifetime::RetentionKey;
 
 /// The proposed retention of a fallback topic, unless the objects of its tickets expire sooner.

@@ -9,7 +9,7 @@ use sizegate_config::{ClaimCheck, Lifetime, Offload, Redeem};
 use sizegate_ticket::{RetentionCoverage, RetentionRequirement};
 
 use crate::findings::{Comparison, MaxRecordAge, TopicFacts, TopicRetention};
-use crate::internal_topics::{InternalTopicOwner, internal_topic_owner};
+use crate::libraries::internal_topics::{InternalTopicOwner, internal_topic_owner};
 
 /// The relation of a topic that holds tickets to the topic whose values were offloaded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -8,7 +8,7 @@ use rustls::pki_types::pem::{Error, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use crate::files;
-use crate::redact::quoted_path;
+use crate::files::redact::quoted_path;
 
 const BEGIN: &str = "-----BEGIN ";
 

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use sizegate_protocol::vocabulary::BATCHING_BYTES;
 
-use crate::library::Library;
-use crate::margin::with_margin;
+use crate::libraries::library::Library;
+use crate::libraries::margin::with_margin;
 
 /// The maximum time for which a request waits for its uploads or copies. It is below the 30 s request timeout of most clients.
 pub const MAX_REWRITE_TIME: Duration = Duration::from_secs(24);

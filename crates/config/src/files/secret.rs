@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use sha2::{Digest, Sha256};
 
 use crate::files;
-use crate::redact::quoted_path;
+use crate::files::redact::quoted_path;
 
 /// The text that replaces a secret that is not read. It is long enough for a signing key.
 pub(crate) const UNREAD_SECRET: &str = "placeholder-for-a-secret-that-was-not-read";

@@ -3,8 +3,8 @@
 use sizegate_protocol::vocabulary::FindingRule;
 
 use super::Scalar;
-use crate::ignore::Ignore;
 use crate::patterns::TopicPattern;
+use crate::types::ignore::Ignore;
 
 /// Parses the argument of `check --ignore`: `FINDING` or `FINDING:TOPIC`.
 ///

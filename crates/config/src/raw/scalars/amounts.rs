@@ -5,7 +5,7 @@ use std::time::Duration;
 use sizegate_protocol::text::grouped;
 
 use super::Scalar;
-use crate::memory::{MemoryLimit, SocketBuffer};
+use crate::types::memory::{MemoryLimit, SocketBuffer};
 use crate::types::sizes::SIZE_UNITS;
 use crate::types::{BatchLimit, ConfiguredLimit};
 

@@ -8,7 +8,7 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use crate::java::{SOFTWARE_NAME, apache_version};
+use crate::libraries::java::{SOFTWARE_NAME, apache_version};
 
 /// The identity of a batch, used to recognise a resend.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -10,8 +10,8 @@ use saphyr_parser::{Event, Parser, ScalarStyle, ScanError, Span, StrInput};
 use sizegate_protocol::text::grouped;
 
 use self::anchors::{AnchorError, Anchors, MAX_COPIED_VALUES};
+use crate::files::redact::{is_secret_key, is_variable_name};
 use crate::mistakes::{Report, child_path};
-use crate::redact::{is_secret_key, is_variable_name};
 
 /// The maximum nesting depth, which bounds the recursion. No valid key is this deep.
 const MAX_DEPTH: usize = 32;

@@ -4,10 +4,10 @@
 
 use std::path::Path;
 
-use crate::layers::Env;
+use crate::files::redact::{is_variable_name, quoted};
+use crate::files::secret::{Secret, UNREAD_SECRET};
 use crate::mistakes::Report;
-use crate::redact::{is_variable_name, quoted};
-use crate::secret::{Secret, UNREAD_SECRET};
+use crate::sources::layers::Env;
 
 /// Replaces every `${VAR}` and `${VAR:-DEFAULT}`; `$${` stands for `${`.
 pub(crate) fn interpolate(raw: &str, env: &Env) -> Result<String, String> {

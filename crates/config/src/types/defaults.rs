@@ -11,7 +11,7 @@ use sizegate_protocol::vocabulary::{
 };
 use sizegate_ticket::KeyLayout;
 
-use crate::claim::{StoreFailureAction, UnredeemedAction};
+use crate::types::claim::{StoreFailureAction, UnredeemedAction};
 use crate::types::{Decode, Mode};
 
 const KIB: u64 = 1024;
@@ -79,5 +79,5 @@ pub(crate) const ON_CORRUPT: UnredeemedAction = UnredeemedAction::Fallback;
 
 /// `admin.metrics_require_token`: scrapers keep working when a token is added.
 pub(crate) const METRICS_REQUIRE_TOKEN: bool = false;
-pub(crate) const LIFETIME: crate::claim::Lifetime = crate::claim::Lifetime::Age;
+pub(crate) const LIFETIME: crate::types::claim::Lifetime = crate::types::claim::Lifetime::Age;
 pub(crate) const TRUST_TICKETS: bool = false;

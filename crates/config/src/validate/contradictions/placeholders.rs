@@ -3,9 +3,9 @@
 use sizegate_protocol::batch::{BATCH_HEADER_BYTES, estimate, varint_bytes};
 use sizegate_protocol::vocabulary::Gate;
 
-use crate::defaults::PLACEHOLDER_HEADER;
 use crate::mistakes::Report;
 use crate::patterns::TopicPattern;
+use crate::types::defaults::PLACEHOLDER_HEADER;
 use crate::types::{BatchLimit, Config, Rule};
 
 pub(super) fn find(config: &Config, report: &mut Report) {

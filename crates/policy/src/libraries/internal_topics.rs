@@ -1,6 +1,6 @@
 //! Recognises the internal topics of Kafka and its ecosystem by name.
 
-use crate::framework::Framework;
+use crate::libraries::framework::Framework;
 
 /// The system that owns an internal topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -3,7 +3,7 @@
 //! Invariant: every [`TopicPattern`] in a [`Config`](crate::Config) compiles.
 
 use crate::patterns::TopicPattern;
-use crate::scalars::Scalar;
+use crate::raw::scalars::Scalar;
 
 impl Scalar for TopicPattern {
     fn allowed() -> String {
@@ -18,7 +18,7 @@ impl Scalar for TopicPattern {
 
 /// The pattern of a family member, which may contain [`MAIN`](crate::MAIN).
 #[derive(Debug, Clone)]
-pub(crate) struct MemberPattern(pub(super) TopicPattern);
+pub(crate) struct MemberPattern(pub(crate) TopicPattern);
 
 impl Scalar for MemberPattern {
     fn allowed() -> String {

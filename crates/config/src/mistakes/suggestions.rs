@@ -2,7 +2,7 @@
 
 use strsim::osa_distance;
 
-use crate::kafka_keys::equivalent;
+use crate::mistakes::kafka_keys::equivalent;
 
 /// Returns the entry of `known` that is closest to `word`, provided that at most a third of the letters differ.
 pub(crate) fn nearest<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {

@@ -2,9 +2,9 @@
 
 use sizegate_ticket::StoreUri;
 
-use crate::claim::{ClaimCheck, Lifetime};
 use crate::mistakes::{Report, child_path};
 use crate::patterns::TopicPattern;
+use crate::types::claim::{ClaimCheck, Lifetime};
 use crate::types::{Config, Decode};
 
 const REFERENCE_STORE: &str = "claim_check.reference_store";

@@ -14,9 +14,9 @@ use sizegate_protocol::vocabulary::Codec;
 
 use self::rule_index::{RuleIndex, clients_key};
 use crate::mistakes::{Report, child_path};
-use crate::own_addresses::OwnAddresses;
 use crate::patterns::TopicPattern;
-use crate::restrictions::Bounds;
+use crate::types::own_addresses::OwnAddresses;
+use crate::types::restrictions::Bounds;
 use crate::types::sizes::size_text;
 use crate::types::{
     Advertise, BatchLimit, Config, ConfiguredLimit, Decode, HostPort, Limits, Rule,

@@ -6,8 +6,8 @@ use std::time::Duration;
 use sizegate_protocol::vocabulary::{Action, labelled};
 use sizegate_ticket::{KeyError, KeyLayout, Keys, SigningKey, StoreUri};
 
-use crate::clients::Clients;
-use crate::origins::{Mirror, TrustedOrigin};
+use crate::types::clients::Clients;
+use crate::types::origins::{Mirror, TrustedOrigin};
 
 /// The maximum of [`ClaimCheck::renew_after`].
 const MAX_RENEW_AFTER: Duration = Duration::from_secs(86_400);

@@ -5,7 +5,7 @@
 
 use sizegate_protocol::vocabulary::labelled;
 
-use crate::large_values::raising_rule;
+use crate::libraries::large_values::raising_rule;
 
 labelled! {
     /// A client library whose behaviour is known.

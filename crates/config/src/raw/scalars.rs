@@ -19,9 +19,9 @@ use sizegate_protocol::vocabulary::{
 };
 use sizegate_ticket::{KeyLayout, StoreUri};
 
-use crate::claim::{Lifetime, StoreFailureAction, UnredeemedAction};
-use crate::restrictions::Compression;
-use crate::secret::Secret;
+use crate::files::secret::Secret;
+use crate::types::claim::{Lifetime, StoreFailureAction, UnredeemedAction};
+use crate::types::restrictions::Compression;
 use crate::types::{Decode, Mode, SaslMechanism};
 
 /// A value that is written as one string.
@@ -48,7 +48,7 @@ impl Scalar for bool {
 }
 
 /// Comma-separated values in one entry of a list.
-pub(crate) struct CommaList<T>(pub(super) Vec<T>);
+pub(crate) struct CommaList<T>(pub(crate) Vec<T>);
 
 impl<T: Scalar> Scalar for CommaList<T> {
     fn allowed() -> String {
@@ -133,7 +133,7 @@ impl Scalar for StoreUri {
 
 /// The id of a ticket signing key. Every ticket carries it.
 #[derive(Debug, Clone)]
-pub(crate) struct KeyId(pub(super) String);
+pub(crate) struct KeyId(pub(crate) String);
 
 impl Scalar for KeyId {
     fn allowed() -> String {
@@ -152,7 +152,7 @@ impl Scalar for KeyId {
 
 /// A topic name in which `{topic}` may stand for the record's topic.
 #[derive(Debug, Clone)]
-pub(crate) struct TopicTemplate(pub(super) String);
+pub(crate) struct TopicTemplate(pub(crate) String);
 
 impl Scalar for TopicTemplate {
     fn allowed() -> String {
@@ -173,7 +173,7 @@ impl Scalar for TopicTemplate {
 
 /// The value of a placeholder, or `None` if placeholders are turned off.
 #[derive(Debug, Clone)]
-pub(crate) struct PlaceholderText(pub(super) Option<String>);
+pub(crate) struct PlaceholderText(pub(crate) Option<String>);
 
 impl PlaceholderText {
     const MAX_BYTES: usize = 256;
@@ -201,7 +201,7 @@ impl Scalar for PlaceholderText {
 
 /// The name of a topic's copy, in which `{topic}` may stand for the original's name.
 #[derive(Debug, Clone)]
-pub(crate) struct CopyName(pub(super) String);
+pub(crate) struct CopyName(pub(crate) String);
 
 impl Scalar for CopyName {
     fn allowed() -> String {
@@ -219,7 +219,7 @@ impl Scalar for CopyName {
 
 /// The name of the topic that receives refusals.
 #[derive(Debug, Clone)]
-pub(crate) struct RefusalTopicName(pub(super) String);
+pub(crate) struct RefusalTopicName(pub(crate) String);
 
 impl Scalar for RefusalTopicName {
     fn allowed() -> String {
@@ -268,7 +268,7 @@ pub(crate) fn one_of<'a>(words: impl IntoIterator<Item = &'a str>) -> String {
 
 /// A non-blank line of text of at most `MAX` bytes.
 #[derive(Debug, Clone)]
-pub(crate) struct OneLine<const MAX: usize>(pub(super) String);
+pub(crate) struct OneLine<const MAX: usize>(pub(crate) String);
 
 impl<const MAX: usize> Scalar for OneLine<MAX> {
     fn allowed() -> String {
@@ -285,7 +285,7 @@ impl<const MAX: usize> Scalar for OneLine<MAX> {
 
 /// The name of a rule. It is a single word because it appears in metric labels and in the `rule=` field of a refusal.
 #[derive(Debug, Clone)]
-pub(crate) struct RuleName(pub(super) String);
+pub(crate) struct RuleName(pub(crate) String);
 
 impl Scalar for RuleName {
     fn allowed() -> String {

@@ -10,13 +10,13 @@ use std::fmt;
 use ::config::{Value, ValueKind};
 use serde::de::{DeserializeSeed, Deserializer, Expected, MapAccess, SeqAccess, Visitor};
 
-use crate::interpolate::{interpolate, interpolate_secret};
-use crate::layers::Env;
+use crate::files::redact::{is_secret_key, may_be_part_of_secret, quoted, without_credentials};
+use crate::mistakes::suggestions::{nearest, unknown_key_message};
 use crate::mistakes::{Report, child_path};
 use crate::raw;
-use crate::redact::{is_secret_key, may_be_part_of_secret, quoted, without_credentials};
-use crate::scalars::split_list;
-use crate::suggestions::{nearest, unknown_key_message};
+use crate::raw::scalars::split_list;
+use crate::sources::interpolate::{interpolate, interpolate_secret};
+use crate::sources::layers::Env;
 
 /// The state that is shared while deserialising.
 pub(crate) struct ReadContext<'a> {

@@ -7,9 +7,8 @@ use std::sync::LazyLock;
 
 pub use self::pools::MemoryPools;
 
-use crate::defaults;
-use crate::types::Config;
 use crate::types::sizes::size_text;
+use crate::types::{Config, defaults};
 
 const MIB: u64 = 1024 * 1024;
 

@@ -1,8 +1,8 @@
 //! Reports `SIZEGATE_` environment variables that have no effect. The usual cause is one underscore instead of two.
 
-use crate::layers::{ENV_PREFIX, Env};
+use crate::mistakes::suggestions::nearest;
 use crate::raw::known_keys;
-use crate::suggestions::nearest;
+use crate::sources::layers::{ENV_PREFIX, Env};
 
 /// The prefix of all of sizegate's variables.
 const PREFIX: &str = "SIZEGATE_";

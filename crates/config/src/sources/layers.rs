@@ -9,10 +9,10 @@ use std::path::Path;
 use ::config::{ConfigError, Map, Source, Value, ValueKind};
 
 use crate::files;
+use crate::mistakes::suggestions::unknown_key_message;
 use crate::mistakes::{Report, child_path};
 use crate::raw::known_keys;
-use crate::suggestions::unknown_key_message;
-use crate::yaml;
+use crate::sources::yaml;
 
 /// Environment variables by name.
 pub type Env = BTreeMap<String, String>;
