@@ -13,13 +13,15 @@ use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 
 use crate::deadline::timed_out;
-use crate::proxy_protocol::{self, ProxyHeaderError};
-use crate::read_ahead::ReadAhead;
+use crate::keepalive;
+use crate::proxy_protocol;
+use crate::proxy_protocol::ProxyHeaderError;
 use crate::stream::Stream;
 use crate::tcp::TcpStream;
+use crate::tls;
 use crate::tls::TlsConfigError;
-use crate::tls_errors::{TlsPeer, tls_reason};
-use crate::{keepalive, tls};
+use crate::tls::errors::{TlsPeer, tls_reason};
+use crate::tls::read_ahead::ReadAhead;
 
 /// The timeout for a PROXY protocol header or a TLS handshake, which bounds how long a silent peer can hold a connection slot.
 const ACCEPT_TIMEOUT: Duration = Duration::from_secs(10);

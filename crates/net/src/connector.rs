@@ -11,13 +11,15 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::deadline::{deadline_in, time_per_attempt, timed_out};
 use crate::distance::DistanceCheck;
+use crate::keepalive;
 use crate::loop_detection::SelfConnectionGuard;
-use crate::read_ahead::ReadAhead;
+use crate::socket_buffers;
 use crate::stream::Stream;
 use crate::tcp::TcpStream;
+use crate::tls;
+use crate::tls::errors::{CertificateNames, TlsPeer, explain_tls_error_with_key};
+use crate::tls::read_ahead::ReadAhead;
 use crate::tls::{BrokerTls, TlsConfigError};
-use crate::tls_errors::{CertificateNames, TlsPeer, explain_tls_error_with_key};
-use crate::{keepalive, socket_buffers, tls};
 
 /// The timeout for name resolution and TCP together. The Java client allows a broker 10 s
 /// (`socket.connection.setup.timeout.ms`), and a client must see the proxy's failure before its own timeout.

@@ -19,34 +19,28 @@
 )]
 
 mod acceptor;
-mod certificate_files;
 mod compat;
 mod connector;
 mod deadline;
 mod distance;
-mod expiry;
 pub mod http;
 mod keepalive;
 mod loop_detection;
 mod pipe;
 mod proxy_protocol;
 mod race;
-mod read_ahead;
 #[cfg(feature = "simulation")]
 #[doc(hidden)]
 pub mod simulation;
 mod socket_buffers;
 mod socket_state;
 mod stream;
-mod subject;
 mod tcp;
 #[cfg(test)]
 mod tests;
 mod tls;
-mod tls_errors;
 
 pub use acceptor::{AcceptError, Acceptor};
-pub use certificate_files::{certificate_expiries, expired_certificates};
 pub use connector::Connector;
 pub use deadline::{deadline_in, time_per_attempt};
 pub use loop_detection::SelfConnectionGuard;
@@ -59,4 +53,5 @@ pub use stream::Stream;
 #[doc(hidden)]
 pub use tcp::{TcpListener, TcpStream};
 pub use tls::TlsConfigError;
-pub use tls_errors::{TlsPeer, explain_tls_error, explain_tls_error_with_key, tls_reason};
+pub use tls::certificate_files::{certificate_expiries, expired_certificates};
+pub use tls::errors::{TlsPeer, explain_tls_error, explain_tls_error_with_key, tls_reason};

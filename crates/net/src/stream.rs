@@ -10,9 +10,10 @@ use tokio_rustls::{client, server};
 use crate::loop_detection::OwnConnection;
 #[cfg(target_os = "linux")]
 use crate::pipe;
-use crate::read_ahead::ReadAhead;
-use crate::subject::subject;
-use crate::tcp::{self, TcpStream};
+use crate::tcp;
+use crate::tcp::TcpStream;
+use crate::tls::read_ahead::ReadAhead;
+use crate::tls::subject::subject;
 
 /// A connection over plain TCP or TLS.
 ///

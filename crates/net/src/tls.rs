@@ -3,7 +3,12 @@
 //! Invariant: every error names the configuration key and the file.
 
 mod broker;
+pub(crate) mod certificate_files;
+pub(crate) mod errors;
+pub(crate) mod expiry;
 mod key_updates;
+pub(crate) mod read_ahead;
+pub(crate) mod subject;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -19,7 +24,7 @@ use sizegate_config::{
 };
 
 pub(crate) use self::broker::BrokerTls;
-use crate::tls_errors::unusable_certificate;
+use self::errors::unusable_certificate;
 
 /// The locations of the system's CA bundle on Debian and Alpine, Fedora and RHEL, SUSE, and macOS and the BSDs.
 const PLATFORM_CA_FILES: [&str; 4] = [

@@ -5,7 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use sizegate_config::{Config, TlsOverrides, quoted_path};
 
-use crate::expiry::expires_at;
+use crate::tls::expiry::expires_at;
 
 /// Returns the earliest expiry in each configured certificate file, in seconds since the Unix epoch, with the file's
 /// configuration key. Unreadable files are skipped; they are reported when TLS is set up.
