@@ -24,6 +24,7 @@ mod control_plane;
 #[cfg(feature = "external-tests")]
 mod external;
 mod fetch;
+mod layers;
 mod readme;
 mod reference;
 mod surface;

@@ -1,7 +1,6 @@
 //! Tests of the control plane against scripted brokers: shared requests, negative caching, and brokers that differ or fail.
 
 mod last_value;
-mod layers;
 mod learning;
 mod rejections;
 mod rubbish;

@@ -3,20 +3,23 @@
 //! [`load`] returns either a [`Config`] that is valid by construction or one line for each mistake:
 //!
 //! ```text
-//! file, environment, flags ─ layers ─ deserialize ─ raw ─ validate ─ contradictions ─ Config
+//! file, environment, flags ─ sources ─ raw ─ validate ─ Config
 //! ```
 //!
 //! | Module | Job |
 //! |---|---|
-//! | `yaml`, `layers` | Parse the file and merge it with the environment and the flags |
-//! | `deserialize`, `interpolate` | Read the merged tree into `raw` and replace `${VAR}` |
-//! | `raw`, `scalars` | Declare every key and the values that it accepts |
-//! | `validate`, `defaults` | Apply defaults, read secret files and check each section |
-//! | `contradictions` | Check keys against each other |
-//! | `mistakes`, `suggestions`, `redact` | Collect errors with their locations, without quoting secrets |
-//! | `types` | Define [`Config`] and its sections |
-//! | `advice`, `render`, `reload` | Warn about a valid configuration, write it as JSON, compare two |
-//! | [`patterns`], [`families`] | Match topic and client names, and group topics into families |
+//! | `files` | Read files and secrets without revealing them |
+//! | `mistakes` | Collect errors with their locations, and suggest the intended key |
+//! | [`patterns`] | Match topic and client names |
+//! | [`families`] | Group topics into families |
+//! | `types` | Define [`Config`], its sections and their defaults |
+//! | `raw` | Declare every key and the values that it accepts |
+//! | `sources` | Merge the file, the environment and the flags, replace `${VAR}`, and read the result into `raw` |
+//! | `validate` | Turn raw values into types, and check the keys against each other |
+//! | `render` | Write a valid configuration as JSON |
+//! | `advice`, `reload` | Warn about a valid configuration, and compare two |
+//!
+//! A module imports only those in the rows above it, and takes each item from its own module.
 
 #![cfg_attr(
     test,

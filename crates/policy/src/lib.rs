@@ -7,16 +7,19 @@
 //! above a limit is a [`Violation`], and a [`Refusal`] adds the message that the client, the log and the admin API
 //! share.
 //!
-//! | Job | Modules |
+//! | Module | Job |
 //! |---|---|
-//! | Resolve a topic's limits | `rules`, `clients`, `scratch`, [`families`] |
-//! | Check a batch | `rules::topic`, `codecs`, `violation` |
-//! | Check a config change | [`topic_config`], [`lifetime`], [`families::opening`] |
-//! | Report a refusal | `refusal`, `error_code`, `library`, `framework` |
-//! | Advise on large values | `large_values` |
-//! | Detect client problems | `loops` (endless resends), `linger` (delayed records), `stuck` (blocked consumers) |
-//! | Compare the configuration with a cluster | [`findings`] |
-//! | Predict who refuses a record | [`explain`] |
+//! | `violation`, `broker_ports` | Define an exceeded limit and its cause; assign ports to brokers |
+//! | `libraries` | Describe what each client library and framework does |
+//! | `rules` | Resolve a topic's limits, and check a batch against them |
+//! | `refusal` | Report a refusal |
+//! | `detectors` | Notice endless resends, delayed records and blocked consumers |
+//! | [`topic_config`] | Check a config change against a rule |
+//! | [`lifetime`], [`families`] | Keep a topic's config consistent with its objects and with its family |
+//! | [`findings`] | Compare the configuration with a cluster |
+//! | [`explain`] | Predict who refuses a record |
+//!
+//! A module imports only those in the rows above it, and takes each item from its own module.
 
 #![cfg_attr(
     test,
