@@ -16,7 +16,8 @@
 #   scripts/bench.sh claims      what offloading and redeeming cost, beside plain PUTs and GETs of the same bytes
 #
 # SIZEGATE_BIN=… measures that program instead of building one. BENCH_PROFILE=dev counts in the build that the tests use,
-# which is there already. LOOPBACK_BIN=… uses that build of benches/loopback. Other arguments go to the rig: `… --help`.
+# which is there already. LOOPBACK_BIN=… uses that build of benches/loopback. Other arguments are passed to that program,
+# and `--help` lists them.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/lib.sh
@@ -72,14 +73,14 @@ if [[ $command == run ]]; then
     idle=2000
     if [[ $(ulimit -n) != unlimited ]] && (($(ulimit -n) < 10000)); then
         idle=$((($(ulimit -n) - 500) / 5))
-        echo "only $(ulimit -n) file descriptors: memory is weighed with $idle connections" >&2
+        echo "only $(ulimit -n) file descriptors: memory use is measured with $idle connections" >&2
     fi
     arguments+=(--idle-connections "$idle")
 fi
 BENCH_COMMIT=$(git describe --always --dirty 2>/dev/null || echo unknown)
 export BENCH_COMMIT
 
-# `timeout` puts the rig and its proxies into a process group and ends them together, also when we are ended.
+# `timeout` puts the load generator and its proxies into one process group, so that they also stop if this script is killed.
 timeout --kill-after=5 540 "$LOOPBACK_BIN" "$command" "${arguments[@]}" "$@" &
 rig=$!
 trap 'kill -TERM "$rig" 2>/dev/null || true; wait "$rig" || true; exit 130' INT TERM

@@ -17,7 +17,7 @@ install_packages() {
   } >&2 </dev/null
 }
 
-# need TOOL PACKAGE...   makes sure that a tool is there: installs it, else says exactly what to install and ends.
+# need TOOL PACKAGE...   installs a missing tool. If that is not possible, it prints what to install and exits.
 need() {
   local tool=$1
   shift
@@ -114,9 +114,8 @@ build_dev_binary() {
   cargo build "${whole_workspace[@]}" --bin sizegate --examples "$@" </dev/null
 }
 
-# free_ports N   prints the first of N ports in a row on which nobody listens on 127.0.0.1. They lie below the
-# range the kernel gives to outgoing connections, so that no client can sit on one between now and its use, and
-# above those that tests take.
+# free_ports N   prints the first of N consecutive free ports on 127.0.0.1. The ports are below the kernel's ephemeral range,
+# so that no outgoing connection can take one before it is used, and above the range of the tests.
 free_ports() {
   local count=$1 first port free
   while true; do
