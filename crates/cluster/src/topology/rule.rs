@@ -83,7 +83,7 @@ impl Topology {
     pub(super) fn admit(&mut self, report: &Report, at: Moment) {
         let is_current = report.generation == self.generation;
         let is_admitted = match (report.id(), self.id.as_deref()) {
-            (None, _) => is_current,
+            (None, _) => is_current && !self.is_from_stranger(report),
             (Some(id), None) => {
                 self.adopt(id);
                 true
@@ -106,6 +106,17 @@ impl Topology {
             self.is_from_clients |= self.is_clients_listener(report.source);
             self.taken_over.remove(&report.server);
         }
+    }
+
+    /// Returns whether a response without an id would replace all brokers of a busy replica whose cluster has one. A client's
+    /// response does not count, because old versions of Metadata have no id.
+    fn is_from_stranger(&self, report: &Report) -> bool {
+        let mut addresses = report.addresses().chain([&report.server]);
+        report.source == Source::ControlPlane
+            && self.id.is_some()
+            && self.is_busy()
+            && !self.own.brokers.is_empty()
+            && !addresses.any(|at| self.own.has_broker_at(at))
     }
 
     /// Judges the bootstrap servers' reports and the last rejected response.

@@ -52,6 +52,38 @@ fn every_history_follows_the_documented_rule() {
     );
 }
 
+/// A health check reaches the name if it began while the replica was idle, or if the known brokers take over a second to answer.
+#[test]
+fn a_response_without_an_id_does_not_replace_the_brokers_of_a_busy_replica() {
+    for (is_busy, listed, expected) in [(true, "b0", "a0"), (true, "a0", "a0"), (false, "b0", "b0")]
+    {
+        let mut topology = Topology::new(Listener::new(vec![address(NAME, 9092)], 0), None);
+        let at = Moment {
+            now: Instant::now(),
+            is_up: true,
+        };
+        let report = |id: Option<&str>, host| Report {
+            source: Source::ControlPlane,
+            server: address(NAME, 9092),
+            generation: Generation::default(),
+            id: id.map(str::to_owned),
+            brokers: vec![(0, address(host, 9092))],
+        };
+        topology.handle(Event::Response(&report(Some("a"), "a0")), at);
+        let mut session = Session::new(Generation::default(), !is_busy, at.now);
+        topology.handle(
+            Event::SessionConnected(&mut session, &address("a0", 9092)),
+            at,
+        );
+        let outcome = topology.handle(Event::Response(&report(None, listed)), at);
+        assert_eq!(outcome.rejection.is_none(), listed == expected);
+        assert_eq!(
+            topology.listener(Source::Session).known(),
+            [address(expected, 9092)]
+        );
+    }
+}
+
 struct Client {
     session: Session,
     /// The broker that the client has addressed, unless it bootstraps.
