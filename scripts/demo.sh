@@ -35,7 +35,7 @@ prepare() {
   say "Fetching Kafka $version (first run only)"
   start_download fetch
   if [ -z "${SIZEGATE_BIN:-}" ]; then
-    say "Building sizegate (up to 15 minutes on the first run; 'make test' reuses this build)"
+    say "Building sizegate (up to 15 minutes on the first run)"
     build_dev_binary --config scripts/test-fast.toml
   fi
   finish_download

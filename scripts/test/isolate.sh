@@ -38,6 +38,6 @@ export no_proxy NO_PROXY="$no_proxy"
 
 # A debug build reads its container's memory limit below this path, so it finds none.
 export TEST_CGROUP_MOUNT=/dev/null
-export PROPTEST_RNG_SEED="${PROPTEST_RNG_SEED:-1}"
+export PROPTEST_RNG_SEED="${PROPTEST_RNG_SEED:-0}"
 
 exec "$@"

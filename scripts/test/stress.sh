@@ -30,8 +30,8 @@ step() {
 # Property tests have no common name, so this step runs every test that starts no broker or client, except for the simulation.
 step "property tests, seed $PROPTEST_RNG_SEED" --tests -- --skip external:: --skip simulation::
 step "simulation, seed $SIZEGATE_SIMULATION_SEED" --lib -- --nocapture simulation::generated::
-REFUSAL_SEEDS=10000 step "refusals and their advice" --lib -- --nocapture produce::commit::tests::
-TOPOLOGY_SEEDS=40000 step "the rule for a changing cluster" --lib -- topology::tests::
+REFUSAL_SEEDS=10000 step "refusals and their advice, seed $PROPTEST_RNG_SEED" --lib -- --nocapture produce::commit::tests::
+TOPOLOGY_SEEDS=40000 step "the rule for a changing cluster, seed $PROPTEST_RNG_SEED" --lib -- topology::tests::
 step "rules under concurrent changes" --test e2e -- --nocapture invariants::stress::
 for workers in 0 64; do
   SIZEGATE_STRESS_WORKERS=$workers step "memory limits, ${workers/#0/default} workers, seed $SIZEGATE_STRESS_SEED" \

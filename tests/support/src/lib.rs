@@ -122,6 +122,12 @@ pub fn env_number(variable: &str, default: u64) -> u64 {
     })
 }
 
+/// Returns the seeds of a property test that has its own generator. `variable` overrides their number.
+pub fn seeds(variable: &str, default_count: u64) -> std::ops::Range<u64> {
+    let first = env_number("PROPTEST_RNG_SEED", 0);
+    first..first + env_number(variable, default_count)
+}
+
 /// Returns a name that no other test uses: `stem-xxxxxxxx`.
 pub fn unique(stem: &str) -> String {
     let id = uuid::Uuid::new_v4().simple().to_string();

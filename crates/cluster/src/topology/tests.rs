@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use sizegate_config::HostPort;
-use sizegate_test_support::{Random, env_number};
+use sizegate_test_support::{Random, seeds};
 
 use self::world::{NAME, World, address};
 use super::{
@@ -35,7 +35,7 @@ const CASES: [&str; 10] = [
 #[test]
 fn every_history_follows_the_documented_rule() {
     let mut reached = BTreeMap::<&str, u64>::new();
-    for seed in 0..env_number("TOPOLOGY_SEEDS", 1_000) {
+    for seed in seeds("TOPOLOGY_SEEDS", 1_000) {
         let mut replica = Replica::start(seed);
         // The cluster does not change at first.
         let quiet_steps = replica.random.between(10, 60);

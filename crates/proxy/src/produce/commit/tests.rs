@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use sizegate_policy::explain::{Change, Question, diagnose};
 use sizegate_protocol::vocabulary::{Codec, Gate, LimitSource};
 use sizegate_test_support::fixtures::advice::merge;
-use sizegate_test_support::{Random, env_number};
+use sizegate_test_support::{Random, seeds};
 
 use self::world::{HEADROOM_BYTES, Names, Refused, World};
 
@@ -44,7 +44,7 @@ const KINDS: [&str; 13] = [
 fn every_refusal_is_complete_and_its_advice_gets_the_batch_accepted() {
     let mut reached = BTreeMap::<&str, u64>::new();
     let mut failures = Vec::new();
-    for seed in (0..env_number("REFUSAL_SEEDS", 600)).chain(RARE_SEEDS) {
+    for seed in seeds("REFUSAL_SEEDS", 600).chain(RARE_SEEDS) {
         let random = &mut Random(!seed);
         let names = Names::of_lengths(|| random.choose(&[6, 6, 36, 120, 249]));
         let world = World::random(&mut Random(seed), names);
