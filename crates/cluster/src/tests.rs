@@ -109,6 +109,23 @@ async fn a_refresh_learns_topics_limits_and_nodes() {
 }
 
 #[tokio::test]
+async fn a_lookup_is_answered_although_the_ending_tasks_of_a_move_have_taken_it() {
+    let broker = start_broker();
+    let config = config_for(&broker);
+    let cluster = Cluster::new(&config, Connector::new(&config.cluster).unwrap());
+    let tasks = async {
+        let mut queues = cluster.0.queues.lock().take().unwrap();
+        drop(queues.queries.recv().await);
+        *cluster.0.queues.lock() = Some(queues);
+        cluster.run(CancellationToken::new()).await;
+    };
+    tokio::select! {
+        () = tasks => panic!("the control plane has stopped"),
+        found = cluster.find_node(1) => assert_eq!(found, Some(address_of(&broker))),
+    }
+}
+
+#[tokio::test]
 async fn concurrent_reads_of_a_stale_limit_share_one_request() {
     let broker = start_broker();
     put_topic(&broker, "orders", 1, None);

@@ -286,15 +286,21 @@ impl Cluster {
         }
     }
 
-    async fn ask<T>(&self, ask: impl FnOnce(Reply<T>) -> Query) -> Result<T, LookupError> {
+    async fn ask<T>(&self, ask: impl Fn(Reply<T>) -> Query) -> Result<T, LookupError> {
         // Every lookup would wait for another failed login. The refresh finds out when logins succeed again.
         if self.is_degraded() {
             return Err(LookupError::Unreachable);
         }
-        let (reply, response) = oneshot::channel();
         let exchange = async {
-            self.0.queries.send(ask(reply)).await.ok()?;
-            response.await.ok()
+            // Just after a move, the old cluster's tasks can still take the query, and drop it as they end.
+            for _ in 0..2 {
+                let (reply, response) = oneshot::channel();
+                self.0.queries.send(ask(reply)).await.ok()?;
+                if let Ok(result) = response.await {
+                    return Some(result);
+                }
+            }
+            None
         };
         match tokio::time::timeout(LOOKUP_TIMEOUT, exchange).await {
             Ok(Some(result)) => result,

@@ -2,9 +2,11 @@
 
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use kafka_protocol::messages::ApiKey;
 use sizegate_test_support::client::text;
+use sizegate_test_support::eventually;
 use sizegate_test_support::fixtures::bootstrap::{TOPICS, bootstrap, hanging, with_metadata};
 use sizegate_test_support::scripted::Broker;
 
@@ -43,8 +45,12 @@ fn a_new_cluster_id_is_adopted_once_a_client_sees_it_or_it_is_confirmed() {
     assert_eq!(cluster.cluster_id().as_deref(), Some("second"));
     assert!(topic.is_retired() && node.is_retired());
 
+    // A response to the refresh that follows the move would otherwise bring the second id back.
+    eventually(Duration::from_secs(60), "the refresh has finished", || {
+        cluster.topic("orders")?.batch_limit()
+    });
     *id.lock().unwrap() = "third";
     let confirmed =
-        proxy.workers()[0].block_on(cluster.confirm_cluster_id(Some(1), std::time::Duration::ZERO));
+        proxy.workers()[0].block_on(cluster.confirm_cluster_id(Some(1), Duration::ZERO));
     assert_eq!(confirmed.as_deref(), Some("third"));
 }
