@@ -15,6 +15,7 @@ use kafka_protocol::messages::ApiKey;
 use sizegate_config::{Config, HostPort, Sasl, SaslMechanism};
 use sizegate_net::{Connector, deadline_in};
 use sizegate_protocol::vocabulary::LimitSource;
+use sizegate_test_support::clock::StoppedClock;
 use sizegate_test_support::scripted::Step;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
@@ -31,8 +32,6 @@ const NOW: Duration = Duration::ZERO;
 const ANY_AGE: Duration = Duration::from_secs(60);
 /// The timeout that keeps a failing test from hanging.
 const TEST_TIMEOUT: Duration = Duration::from_secs(60);
-/// The maximum number of attempts at a timing-dependent check. The check is repeated if the machine was too slow.
-const ATTEMPTS: usize = 50;
 
 /// A control plane that runs until dropped.
 struct Running {
@@ -225,28 +224,17 @@ async fn a_failed_topic_or_node_lookup_is_cached_until_the_negative_ttl_expires(
     let running = run(&config_for(&broker));
     running.until_up().await;
     let cluster = &running.cluster;
-    let is_cached = async || {
-        let (began, before) = (Instant::now(), broker.control_requests(ApiKey::Metadata));
-        for _ in 0..5 {
-            assert!(matches!(cluster.find_topic("late").await, Lookup::Absent));
-            let by_id = cluster.find_topic_by_id(Uuid::from_u128(8)).await;
-            assert!(matches!(by_id, Lookup::Absent));
-            assert_eq!(cluster.find_node(5).await, None);
-        }
-        let received = broker.control_requests(ApiKey::Metadata) - before;
-        let was_in_time = began.elapsed() < crate::cache::registry::NEGATIVE_CACHE_TTL;
-        assert!(
-            received <= 3 || !was_in_time,
-            "the broker received {received} Metadata requests"
-        );
-        was_in_time && received == 3
-    };
-    let mut attempts = 0..ATTEMPTS;
-    while !is_cached().await {
-        attempts
-            .next()
-            .expect("at least one attempt should finish in time");
+    let clock = StoppedClock::stop();
+    let before = broker.control_requests(ApiKey::Metadata);
+    for _ in 0..5 {
+        assert!(matches!(cluster.find_topic("late").await, Lookup::Absent));
+        let by_id = cluster.find_topic_by_id(Uuid::from_u128(8)).await;
+        assert!(matches!(by_id, Lookup::Absent));
+        assert_eq!(cluster.find_node(5).await, None);
     }
+    let received = broker.control_requests(ApiKey::Metadata) - before;
+    assert_eq!(received, 3);
+    drop(clock);
     put_topic(&broker, "late", 8, None);
     tokio::time::sleep(crate::cache::registry::NEGATIVE_CACHE_TTL + Duration::from_millis(50))
         .await;
@@ -496,17 +484,6 @@ async fn a_broker_that_closes_the_connection_at_metadata_counts_as_reached_but_n
 
 #[tokio::test]
 async fn an_expired_sasl_session_is_reauthenticated_on_the_same_connection() {
-    let mut attempts = 0..ATTEMPTS;
-    while !authenticates_again().await {
-        attempts
-            .next()
-            .expect("at least one attempt should finish in time");
-    }
-}
-
-/// Asserts that an expired SASL session is reauthenticated. Returns `false` if the attempt was inconclusive, because the
-/// first two reads took more than half of the session's lifetime.
-async fn authenticates_again() -> bool {
     const LIFETIME: Duration = Duration::from_millis(400);
     let broker = start_broker();
     put_topic(&broker, "orders", 1, None);
@@ -516,15 +493,14 @@ async fn authenticates_again() -> bool {
     let running = run(&config);
     running.until_quiet().await;
     let topic = running.cluster.topic("orders").unwrap();
-    let read = || running.cluster.read_limits(&topic, Some(1), NOW);
-    let began = Instant::now();
+    let read = async || {
+        let _clock = StoppedClock::stop();
+        running.cluster.read_limits(&topic, Some(1), NOW).await
+    };
     read().await.unwrap();
     let before = broker.control_requests(ApiKey::SaslAuthenticate);
     read().await.unwrap();
     let still = broker.control_requests(ApiKey::SaslAuthenticate);
-    if began.elapsed() > LIFETIME / 2 {
-        return false;
-    }
     assert_eq!(still, before);
     tokio::time::sleep(LIFETIME).await;
     read().await.unwrap();
@@ -534,7 +510,6 @@ async fn authenticates_again() -> bool {
     );
     // The connection is the same, so there is no new ApiVersions request.
     assert_eq!(broker.control_requests(ApiKey::ApiVersions), 3);
-    true
 }
 
 #[test]
