@@ -34,6 +34,7 @@ step ./kafka-libs.sh 3.9.1 client
 # This client uses version 1 of ShareFetch.
 step ./kafka-libs.sh 4.1.1 client
 step ./kafka-libs.sh 4.3.0 streams
+step ./kafka-libs.sh "$latest_kafka" streams
 step ./kafka-libs.sh 4.3.0 connect
 step ./kafka-libs.sh 4.3.0 mirror
 step ./kafka-libs.sh "$latest_kafka" tools
