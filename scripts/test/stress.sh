@@ -27,8 +27,9 @@ step() {
   summary+=("$(printf '%-7s %5d s  %s' $verdict $((SECONDS - started)) "$1")")
 }
 
-# Property tests have no common name, so this step runs every test that starts no broker or client, except for the simulation.
-step "property tests, seed $PROPTEST_RNG_SEED" --tests -- --skip external:: --skip simulation::
+# Property tests have no common name, so this step runs every test that starts no broker or client, except those of the
+# next two steps.
+step "property tests, seed $PROPTEST_RNG_SEED" --tests -- --skip external:: --skip simulation:: --skip produce::commit::tests::
 step "simulation, seed $SIZEGATE_SIMULATION_SEED" --lib -- --nocapture simulation::generated::
 REFUSAL_SEEDS=10000 step "refusals and their advice, seed $PROPTEST_RNG_SEED" --lib -- --nocapture produce::commit::tests::
 TOPOLOGY_SEEDS=40000 step "the rule for a changing cluster, seed $PROPTEST_RNG_SEED" --lib -- topology::tests::

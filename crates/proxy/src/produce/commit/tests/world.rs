@@ -120,8 +120,11 @@ impl World {
 
     /// Sometimes adds a `codecs` rule, or a `ratio` limit. The batch meets every ratio, because it is smaller than 1 MiB.
     fn restrict_compression(&mut self, random: &mut Random) {
+        // The advice to compress is required only for a single uncompressed record, so most of those get a restriction.
+        let is_single = (self.records.len(), self.codec) == (1, Codec::None);
+        let quarters = if is_single { 3 } else { 1 };
         let rule = &mut self.config["rules"][0];
-        if random.one_in(4) {
+        if random.below(4) < quarters {
             let allow = random.choose::<&[&str]>(&[
                 &["zstd", "gzip"],
                 &["lz4"],
@@ -131,7 +134,7 @@ impl World {
             rule["codecs"] =
                 json!({"allow": allow, "above": random.choose(&[10_000, 10_000, 200_000])});
         }
-        if random.one_in(4) {
+        if random.below(4) < quarters {
             rule["limits"]["ratio"] = json!(100);
         }
     }
