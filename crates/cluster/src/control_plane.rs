@@ -177,6 +177,7 @@ impl ControlPlane {
     where
         F: Future<Output = Result<T, CallError>>,
     {
+        let promotions = self.ranking(Source::ControlPlane).promotions();
         let needs_login = &AtomicBool::new(false);
         let bootstrap_servers = self.bootstrap_servers(Source::ControlPlane);
         let attempts = race(candidates.clone(), |to| {
@@ -196,7 +197,10 @@ impl ControlPlane {
                 for loser in candidates.iter().take_while(|to| **to != winner) {
                     ranking.demote(loser);
                 }
-                ranking.confirm(&winner);
+                // A broker that was promoted during the race stays first, because the winner's metadata may be stale.
+                if ranking.promotions() == promotions {
+                    ranking.confirm(&winner);
+                }
                 Ok(found)
             }
             Err(errors) => Err(errors.into_iter().flatten().collect()),

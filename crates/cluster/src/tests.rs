@@ -25,6 +25,7 @@ use self::setup::{
     when,
 };
 use crate::client::link::Link;
+use crate::topology::Source;
 use crate::{Cluster, LimitsError, Lookup, Origin};
 
 const NOW: Duration = Duration::ZERO;
@@ -122,6 +123,24 @@ async fn a_lookup_is_answered_although_the_ending_tasks_of_a_move_have_taken_it(
         () = tasks => panic!("the control plane has stopped"),
         found = cluster.find_node(1) => assert_eq!(found, Some(address_of(&broker))),
     }
+}
+
+#[tokio::test]
+async fn a_broker_that_tells_a_client_a_new_address_during_a_health_check_is_asked_next() {
+    let brokers = [start_broker(), start_broker()];
+    let [stale, current] = brokers.each_ref().map(address_of);
+    let running = run(&config_for(&brokers[0]));
+    running.until_up().await;
+    let control_plane = &running.cluster.0.control_plane;
+    let check = control_plane.find_serving(vec![stale.clone()], |_| async {
+        let mut session = running.cluster.open_session(false);
+        session.learn(&current, None, vec![(1, current.clone())], true)
+    });
+    check.await.unwrap();
+    assert_eq!(
+        control_plane.candidates(Source::ControlPlane),
+        [current, stale]
+    );
 }
 
 #[tokio::test]

@@ -78,7 +78,7 @@ impl Topology {
             (Some(server), Listing::Doubtful | Listing::StillDoubtful) => {
                 listener.ranking.demote(server)
             }
-            (Some(server), Listing::Questioned) => listener.ranking.confirm(server),
+            (Some(server), Listing::Questioned) => listener.ranking.promote(server),
             _ => {}
         }
         let has_changed = has_moved || node_ids != self.node_ids;

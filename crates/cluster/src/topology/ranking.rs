@@ -14,6 +14,7 @@ pub(crate) struct Ranking {
     good: Vec<Good>,
     /// Addresses that failed and have not answered Metadata since, the oldest failure first.
     demoted: Vec<HostPort>,
+    promotions: u64,
 }
 
 #[derive(Debug)]
@@ -53,6 +54,17 @@ impl Ranking {
     /// Makes an address that has answered Metadata the first of its group.
     pub(crate) fn confirm(&mut self, address: &HostPort) {
         self.put_first(address, true);
+    }
+
+    /// Makes a broker the first of its group, because it has newer metadata than the others may have.
+    pub(crate) fn promote(&mut self, address: &HostPort) {
+        self.confirm(address);
+        self.promotions = self.promotions.wrapping_add(1);
+    }
+
+    /// Returns the number of calls of [`Ranking::promote`].
+    pub(crate) const fn promotions(&self) -> u64 {
+        self.promotions
     }
 
     /// Makes an address that has answered only ApiVersions the first of its group, unless it is demoted.
