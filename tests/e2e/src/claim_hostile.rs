@@ -33,6 +33,13 @@ pub fn sizegate(bootstrap: &str, folder: &std::path::Path) -> Sizegate {
         .start()
 }
 
+#[track_caller]
+fn assert_no_panic_and_bounded_memory(sizegate: &mut Sizegate) {
+    assert_eq!(sizegate.log().matches("panicked").count(), 0);
+    let peak = sizegate.process().peak_rss_bytes();
+    assert!(peak <= 2 * budget(), "peak RSS is {} MiB", peak >> 20);
+}
+
 #[test]
 fn a_forged_or_inconsistent_ticket_is_never_redeemed_and_memory_stays_bounded() {
     let issued = TicketFixture::new();
@@ -108,11 +115,6 @@ fn a_forged_or_inconsistent_ticket_is_never_redeemed_and_memory_stays_bounded() 
         assert_eq!(ask(sent), Bytes::new(), "{at}");
     }
 
-    // A decompression bomb contains no offloaded value, so it is delivered unchanged.
-    let bomb = batch([Record::filled(200_000_000)])
-        .codec(Codec::Zstd)
-        .build();
-    assert_eq!(ask(bomb.clone()), bomb);
     // The batch is truncated before the unredeemable ticket, and the preceding record is delivered.
     let both = batch([Record::value("small"), issued.record(&huge(1 << 40, None))]).build();
     assert_eq!(values(&ask(both)), ["small"]);
@@ -121,9 +123,24 @@ fn a_forged_or_inconsistent_ticket_is_never_redeemed_and_memory_stays_bounded() 
     // be written to the fallback topic.
     let later = batch([issued.record(&sound)]).base_offset(1).build();
     assert!(values(&ask(later)) == [&issued.value[..]]);
-    assert_eq!(sizegate.log().matches("panicked").count(), 0);
-    let peak = sizegate.process().peak_rss_bytes();
-    assert!(peak <= 2 * budget(), "peak RSS is {} MiB", peak >> 20);
+    assert_no_panic_and_bounded_memory(&mut sizegate);
+}
+
+#[test]
+fn a_decompression_bomb_without_tickets_is_delivered_unchanged_and_memory_stays_bounded() {
+    let issued = TicketFixture::new();
+    let bomb = batch([Record::filled(200_000_000)])
+        .codec(Codec::Zstd)
+        .build();
+    let answer = Arc::new(Mutex::new(response(bomb.clone())));
+    let broker = broker(&answer);
+    let mut sizegate = sizegate(&broker.bootstrap(), &issued.folder);
+    assert_eq!(fetch(&sizegate.bootstrap()), Some(bomb));
+
+    *answer.lock().unwrap() = response(batch([issued.record(&issued.ticket())]).build());
+    let records = fetch(&sizegate.bootstrap()).expect("a response");
+    assert!(values(&records) == [&issued.value[..]]);
+    assert_no_panic_and_bounded_memory(&mut sizegate);
 }
 
 #[test]
@@ -165,9 +182,7 @@ fn a_corrupted_fetch_response_causes_no_panic_and_memory_stays_bounded() {
     let records = fetch(&sizegate.bootstrap()).expect("a response");
     let expected: [&[u8]; 4] = [b"small", &issued.value, &issued.value, b"small"];
     assert!(values(&records) == expected);
-    assert_eq!(sizegate.log().matches("panicked").count(), 0);
-    let peak = sizegate.process().peak_rss_bytes();
-    assert!(peak <= 2 * budget(), "peak RSS is {} MiB", peak >> 20);
+    assert_no_panic_and_bounded_memory(&mut sizegate);
 }
 
 /// Before the proxy writes to the fallback topic, it asks the cluster whether the record's topic is compacted. That lookup may
