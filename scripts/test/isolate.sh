@@ -38,6 +38,8 @@ export no_proxy NO_PROXY="$no_proxy"
 
 # A debug build reads its container's memory limit below this path, so it finds none.
 export TEST_CGROUP_MOUNT=/dev/null
+# A debug build starts threads for this many cores. Without a memory limit, each thread has its own buffers and decoders.
+export TEST_CORES=2
 export PROPTEST_RNG_SEED="${PROPTEST_RNG_SEED:-0}"
 
 exec "$@"

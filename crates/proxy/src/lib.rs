@@ -82,5 +82,12 @@ fn cores() -> usize {
     if simulation::seam::is_active() {
         return simulation::seam::CORES;
     }
-    std::thread::available_parallelism().map_or(1, usize::from)
+    // The tests must not depend on the machine that they run on (`scripts/test/isolate.sh`).
+    let of_test = std::env::var("TEST_CORES")
+        .ok()
+        .filter(|_| cfg!(debug_assertions));
+    of_test
+        .and_then(|count| count.parse().ok())
+        .or_else(|| std::thread::available_parallelism().ok())
+        .map_or(1, usize::from)
 }

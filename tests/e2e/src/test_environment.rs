@@ -5,9 +5,11 @@ use std::os::unix::fs::symlink;
 use std::path::PathBuf;
 use std::process::{Command, Output};
 
+use sizegate_test_support::Sizegate;
 use sizegate_test_support::fixtures::cli::{err, out, sizegate};
 use sizegate_test_support::process::new_dir;
 use sizegate_test_support::programs::repo;
+use sizegate_test_support::scripted::Broker;
 
 fn bash(script: &str, argument: PathBuf) -> Output {
     let mut bash = Command::new("bash");
@@ -65,6 +67,17 @@ fn sizegate_has_a_containers_memory_limit_only_if_the_test_gives_it_one() {
         "{limited}"
     );
     assert!(unlimited.contains("no limit, with a budget"), "{unlimited}");
+}
+
+#[test]
+fn sizegate_has_two_cores_unless_the_test_gives_it_more() {
+    let broker = Broker::healthy(&[]);
+    let builder = || Sizegate::builder(&broker.bootstrap());
+    builder().start().log_line(&["workers=2 "]);
+    builder()
+        .env("TEST_CORES", "5")
+        .start()
+        .log_line(&["workers=5 "]);
 }
 
 #[test]

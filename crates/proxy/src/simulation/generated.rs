@@ -111,7 +111,11 @@ fn check_seeds(generate: fn(u64) -> Scenario, fixed: impl Iterator<Item = u64>, 
         }
     };
     std::thread::scope(|scope| {
-        for _ in 0..crate::cores().min(MAX_THREADS) {
+        for _ in 0..std::thread::available_parallelism()
+            .unwrap()
+            .get()
+            .min(MAX_THREADS)
+        {
             scope.spawn(run_seeds);
         }
     });
