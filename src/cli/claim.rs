@@ -21,7 +21,7 @@ mod references;
 mod retention;
 mod samples;
 mod sources;
-mod tickets;
+pub(super) mod tickets;
 mod topic_scan;
 mod verify;
 

@@ -10,6 +10,7 @@ mod pool;
 mod sketch;
 mod table;
 mod tally;
+mod tickets;
 
 use std::collections::BTreeMap;
 use std::io::IsTerminal;

@@ -245,7 +245,7 @@ pub(super) async fn find(
 }
 
 /// Returns the value of a record's `x-claim-check` header.
-pub(super) fn mark_of<'a>(batch: &'a OpenBatch, parts: &RecordParts) -> Option<&'a [u8]> {
+pub(in crate::cli) fn mark_of<'a>(batch: &'a OpenBatch, parts: &RecordParts) -> Option<&'a [u8]> {
     let headers = Headers::of(parts, batch.records());
     let bytes = headers.clone();
     let mut marks = headers.filter(|header| bytes.bytes(&header.name) == TICKET_HEADER.as_bytes());

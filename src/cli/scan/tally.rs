@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
+use bytes::Bytes;
 use serde_json::{Value, json};
 use sizegate_policy::{Size, Violation};
 use sizegate_protocol::batch::{BATCH_HEADER_BYTES, BatchHeader, RecordSizes, RecordStream};
@@ -12,8 +13,10 @@ use sizegate_protocol::count::Count as _;
 use sizegate_protocol::inspect::BatchMaxima;
 use sizegate_protocol::vocabulary::{Codec, Gate, LimitSource};
 use sizegate_proxy::{DryRunResult, PredictedVerdict};
+use sizegate_ticket::{Searcher, has_header_name};
 
 use super::sketch::Sketch;
+use super::tickets::has_ticket;
 use crate::cli::suggest::{Histogram, MeasuredTopic, Unmeasured};
 
 /// The maximum number of uncompressed bytes measured per batch.
@@ -103,6 +106,7 @@ pub(super) struct TopicTally {
     pub(super) sample: u64,
     /// An upper bound on the uncompressed size of the batches that `sample` skipped; infinite if one was compressed.
     skipped_max_bytes: f64,
+    has_tickets: bool,
     max_examples: usize,
 }
 
@@ -119,7 +123,7 @@ impl TopicTally {
     pub(super) fn measure(
         &mut self,
         header: &BatchHeader,
-        batch: &[u8],
+        batch: &Bytes,
         nth: u64,
         decoders: &mut Decoders,
     ) -> Option<BatchMaxima> {
@@ -138,6 +142,9 @@ impl TopicTally {
                 _ => f64::INFINITY,
             };
             self.skipped_max_bytes = self.skipped_max_bytes.max(bound);
+            if codec == Codec::None && has_header_name(batch) {
+                self.look_for_tickets(batch, decoders);
+            }
             return None;
         }
         let payload = batch.get(BATCH_HEADER_BYTES..).unwrap_or_default();
@@ -146,6 +153,7 @@ impl TopicTally {
             decoded: 0,
             is_broken: false,
             measures: BatchMaxima::default(),
+            searcher: Searcher::default(),
             tally: self,
         };
         if codec == Codec::None {
@@ -162,6 +170,9 @@ impl TopicTally {
             uncompressed_bytes: meter.decoded.saturating_add(BATCH_HEADER_BYTES as u64),
             ..meter.measures
         };
+        if meter.searcher.is_found() {
+            self.look_for_tickets(batch, decoders);
+        }
         self.records.increase_by(records);
         if !is_whole {
             self.unmeasured_batches.increment();
@@ -169,6 +180,10 @@ impl TopicTally {
         }
         self.sketch(Gate::Uncompressed, measures.uncompressed_bytes);
         Some(measures)
+    }
+
+    fn look_for_tickets(&mut self, batch: &Bytes, decoders: &mut Decoders) {
+        self.has_tickets = self.has_tickets || has_ticket(batch, decoders);
     }
 
     fn sketch(&mut self, gate: Gate, bytes: u64) {
@@ -201,6 +216,7 @@ impl TopicTally {
             ours.increase_by(theirs);
         }
         self.skipped_max_bytes = self.skipped_max_bytes.max(other.skipped_max_bytes);
+        self.has_tickets |= other.has_tickets;
         for (label, count) in other.verdicts {
             self.verdicts.entry(label).or_default().increase_by(count);
         }
@@ -343,6 +359,7 @@ impl TopicTally {
             unmeasured: Unmeasured {
                 record: self.skipped_max_bytes,
                 uncompressed: self.skipped_max_bytes,
+                is_offloaded: self.has_tickets,
                 ..Unmeasured::default()
             },
             ..MeasuredTopic::default()
@@ -426,12 +443,14 @@ struct RecordMeter<'a> {
     decoded: u64,
     is_broken: bool,
     measures: BatchMaxima,
+    searcher: Searcher,
     tally: &'a mut TopicTally,
 }
 
 impl DecodeSink for RecordMeter<'_> {
     fn piece(&mut self, bytes: &[u8]) -> ControlFlow<()> {
         self.decoded.increase_by(bytes.len() as u64);
+        let _ = self.searcher.piece(bytes);
         let [_, _, sketches @ ..] = &mut self.tally.sizes;
         let measures = &mut self.measures;
         let fed = self.stream.feed(bytes, |sizes: &RecordSizes| {
