@@ -37,4 +37,15 @@ await run({
     await refusals.first().waitFor();
     assert.deepEqual((await refusals.allInnerTexts()).map((head) => head.includes(refusing)), [true]);
   },
+
+  "a refusal whose lower bound is within every limit is not called accepted": async (open) => {
+    const page = await open({ hash: "#/explain" });
+    await page.getByLabel("Error message").fill(`sizegate forwarded a batch for ${main}-0, but the broker refused it: `
+      + `[refused_by=broker code=10 topic=${main} partition=0 batch_bytes=900 uncompressed_at_least_bytes=524350 codec=zstd records=900]`);
+    await page.getByRole("button", { name: "Explain" }).click();
+    await page.getByRole("heading", { name: "Size checks" }).waitFor();
+    const text = await page.locator(".result").innerText();
+    assert.match(text, /cannot tell without the exact size whether the record fits/);
+    assert.doesNotMatch(text, /accepts the/);
+  },
 });

@@ -1,5 +1,6 @@
 //! Data types for an exceeded limit, the batch that exceeded it and its enforcement.
 
+mod best_size;
 pub(crate) mod cause;
 
 use std::sync::Arc;

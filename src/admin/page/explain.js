@@ -63,13 +63,19 @@ export function toolbar(params, choose) {
 /** Returns the message for a failed request. The server answers 404 for a topic that does not exist. */
 const failure = (error, topic) => el("p", { class: "outcome over" }, error instanceof Missing ? `The cluster has no topic ${topic}.` : prose(error.message));
 
-const answer = (question, query = "") => ask.post(`/api/v1/explain${query}`, question).then(explained, (error) => failure(error, question.topic));
+const answer = (question, query = "", render = explained) => ask.post(`/api/v1/explain${query}`, question).then(render, (error) => failure(error, question.topic));
+
+const UNDECIDED = "sizegate cannot tell without the exact size whether the record fits. The message gives only a lower bound, which no known limit refuses.";
+
+/** Renders the answer for a lower bound on a refused size, which cannot show that the record passes. */
+const explainedBound = (explanation) => explained(explanation.passes ? { ...explanation, verdict: UNDECIDED } : explanation);
 
 /** Shows the meaning of an error message and, if it has enough facts, the complete answer. */
 async function diagnose(error, question) {
   const found = await ask.post("/api/v1/diagnose", { error, question }).catch((failed) => failed);
   if (found instanceof Error) return failure(found, question.topic);
   const { topic } = found.question;
+  const render = found.refused_by && found.missing.includes("exact size") ? explainedBound : explained;
   const isOpen = !found.refused_by && found.causes.some((cause) => cause.by === "sizegate");
   return [
     el("div", { class: "outcome over" },
@@ -79,7 +85,7 @@ async function diagnose(error, question) {
       found.causes.length > 1 ? el("p", {}, el("strong", {}, "Possible causes:")) : null,
       el("ul", { class: found.causes.length > 1 ? "" : "plain" }, found.causes.map(({ text, change }) => el("li", {}, el("p", {}, prose(text)), change && (!found.is_answerable || (found.refused_by === "client" && !found.question.max_request_size)) ? pasted(change) : null))),
       found.missing.length ? el("p", {}, `The message does not give the ${found.missing.join(" or the ")}. Add what you know above.`) : null),
-    found.is_answerable ? await answer(found.question, `?producer=${encodeURIComponent(JSON.stringify(found.producer))}`) : null,
+    found.is_answerable ? await answer(found.question, `?producer=${encodeURIComponent(JSON.stringify(found.producer))}`, render) : null,
   ];
 }
 

@@ -15,6 +15,9 @@ use crate::cli::{FAILED, FINDINGS};
 const MAX_INPUT_BYTES: u64 = 16 << 20;
 const TRUNCATED: &str =
     "only the first 16 MiB of the input were read; select the error with grep or tail";
+/// The verdict if no limit refuses the lower bound on a refused size.
+const UNDECIDED: &str = "sizegate cannot tell without the exact size whether the record fits. The message gives only a \
+                         lower bound, which no known limit refuses.";
 
 pub(super) fn run(args: &ExplainArgs, error: &str, given: &Question) -> Result<Reply, Failure> {
     let mut bytes = Vec::from(error);
@@ -91,7 +94,10 @@ pub(super) fn run(args: &ExplainArgs, error: &str, given: &Question) -> Result<R
     });
     let (text, mut json, code) = match reply {
         Ok(None) => (diagnosis.text(), json!({}), FINDINGS),
-        Ok(Some(reply)) => {
+        Ok(Some(mut reply)) => {
+            if diagnosis.refused_by.is_some() && lacks_exact_size(&diagnosis) {
+                withhold_acceptance(&mut reply);
+            }
             // The answer knows the topic and its rule, so it decides whether to advise diverting.
             diagnosis.safest = None;
             // Otherwise, the settings have changed since, or the error depends on something that the question lacks.
@@ -119,6 +125,26 @@ pub(super) fn run(args: &ExplainArgs, error: &str, given: &Question) -> Result<R
     }
     let text = text + &note + &diagnosis.next_step(has_cluster);
     Ok(Reply { text, json, code })
+}
+
+fn lacks_exact_size(diagnosis: &Diagnosis) -> bool {
+    diagnosis.missing.contains(&"exact size")
+}
+
+/// Replaces a verdict that the record passes, because that holds only for the lower bound that was asked about.
+fn withhold_acceptance(reply: &mut Reply) {
+    if let Value::Object(fields) = &mut reply.json
+        && fields.get("passes") == Some(&Value::Bool(true))
+    {
+        fields.insert("passes".to_owned(), Value::Null);
+        fields.insert("verdict".to_owned(), json!(UNDECIDED));
+        // The verdict is the first paragraph.
+        let rest = reply
+            .text
+            .split_once("\n\n")
+            .map(|(_, rest)| format!("\n{rest}"));
+        reply.text = paragraph("", UNDECIDED) + &rest.unwrap_or_default();
+    }
 }
 
 /// The result of asking the proxy for a topic's latest refusal.
@@ -167,8 +193,17 @@ fn latest_refusal(
             client_id: Some(client_id.clone()),
             ..Question::default()
         };
-        let mut found =
-            diagnose(&field("text")?, &question).filter(|found| found.refused_by.is_some())?;
+        let text = field("text")?;
+        let mut found = diagnose(&text, &question).filter(|found| found.refused_by.is_some())?;
+        // The user's sizes replace only a bound.
+        if lacks_exact_size(&found) && given.value_bytes.is_some() {
+            let sized = Question {
+                client: question.client,
+                client_id: question.client_id,
+                ..given.clone()
+            };
+            found = diagnose(&text, &sized)?;
+        }
         (found.producer.principal, found.producer.software) = (field("principal"), software);
         found.verdict = format!(
             "The latest refusal for {topic} was at {}, for client {client_id}; check that it is yours. {}",

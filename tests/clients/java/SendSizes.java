@@ -1,4 +1,7 @@
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.util.ArrayList;
+import java.util.Arrays;
 import java.util.List;
 import java.util.concurrent.Future;
 import org.apache.kafka.clients.producer.KafkaProducer;
@@ -13,7 +16,7 @@ import org.apache.kafka.common.serialization.ByteArraySerializer;
  * together sends all before it waits, with a linger (ended by a flush) and a batch size that put them into one
  * batch; otherwise each is waited for. One line a record; then one with the producer's splits of batches. {@code then} sends more records
  * with the same producer afterwards, each waited for: whether it still works. {@code keys=} and {@code headers=} list the
- * sizes of each record's key, and of the value of its header {@code h}.
+ * sizes of each record's key, and of the value of its header {@code h}. With {@code file=}, each value is the start of that file.
  */
 public final class SendSizes {
     public static void main(String[] args) throws Exception {
@@ -31,7 +34,9 @@ public final class SendSizes {
             // Metadata first: the linger of a batch begins when its first record is appended.
             producer.partitionsFor(cli.get("topic"));
             for (int i = 0; i < sizes.length; i++) {
-                byte[] value = Cli.value(cli.get("content", "random"), Integer.parseInt(sizes[i]), i);
+                byte[] value = cli.get("file", "").isEmpty()
+                    ? Cli.value(cli.get("content", "random"), Integer.parseInt(sizes[i]), i)
+                    : Arrays.copyOf(Files.readAllBytes(Path.of(cli.get("file"))), Integer.parseInt(sizes[i]));
                 var record = new ProducerRecord<>(cli.get("topic"), cli.getInt("partition", 0) + i % cli.getInt("spread", 1), part(cli, "keys", i), value);
                 byte[] header = part(cli, "headers", i);
                 if (header != null) {

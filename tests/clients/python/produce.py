@@ -2,7 +2,7 @@
 
 client=confluent|kafka-python|aiokafka bootstrap= topic= values=100,1000,100 [partition=0] [codec=none]
 [acks=all] [idempotent=false] [together=true] [linger=20000] [first=100] [then=100] [max=16777216]
-[c.NAME=VALUE] [hosts=NAME,NAME] [keyed=false, confluent only]
+[c.NAME=VALUE] [hosts=NAME,NAME] [keyed=false, confluent only] [file=PATH, whose start is each value]
 
 c.NAME is the client's own option NAME, such as c.security.protocol or c.security_protocol. hosts are names that
 mean 127.0.0.1 (kafka-python only: librdkafka asks the system itself).
@@ -38,6 +38,9 @@ LINGER_MS = int(OPTIONS.get("linger", "20000")) if TOGETHER else 0
 
 
 def value(size, seed):
+    if "file" in OPTIONS:
+        with open(OPTIONS["file"], "rb") as file:
+            return file.read(size)
     return random.Random(seed).randbytes(size)
 
 

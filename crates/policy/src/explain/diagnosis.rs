@@ -100,14 +100,7 @@ pub fn diagnose(text: &str, given: &Question) -> Option<Diagnosis> {
             found.suspects,
             [Suspect::Fixed(..) | Suspect::Sasl | Suspect::Requests]
         );
-    // sizegate stops decoding at the first oversized record, and does not decode a batch that is too large on the wire.
-    let is_unmeasured = found.has(Fact::Batch)
-        && !found.has(Fact::Uncompressed)
-        && (found.number(Fact::Records) > Some(1)
-            || question.compressed_bytes.is_some()
-                && matches!(found.gate(), None | Some(Gate::Batch)));
-    let is_inexact =
-        (found.has(Fact::AtLeast) || is_unmeasured) && question.has_sizes() && !given.has_sizes();
+    let is_inexact = found.is_inexact() && question.has_sizes() && !given.has_sizes();
     let parts = [
         question.topic.is_empty().then_some(("topic", "the topic")),
         (!question.has_sizes()).then_some(("size", "--value-bytes SIZE")),
@@ -226,6 +219,11 @@ fn verdict(found: &Found, party: Option<By>) -> String {
         found.number(Fact::Limit).map(grouped),
     ) {
         _ if found.gate() == Some(Gate::Codec) => format!("{start} because of its codec."),
+        (_, Some(limit))
+            if found.has(Fact::AtLeast) && found.size() == found.bound_from_limit() =>
+        {
+            format!("{start}: it exceeds the limit of {limit} bytes.")
+        }
         (Some(size), Some(limit)) => {
             format!("{start}: it is {at_least}{size} bytes, and the limit is {limit}.")
         }

@@ -90,10 +90,10 @@ fn refusal(case: &Case<'_>, prediction: &Prediction, first: &Row, what: &str) ->
     let _ = match first.cure {
         Some(Cure::Codec(_)) => write!(text, " The size is allowed, but {}.", first.check.note),
         _ if prediction.is_of_small_records => write!(text, " {NOT_SHRINKABLE}"),
-        // The sizes come from an error about a whole batch, which does not show that its records are alike.
+        // An error about a whole batch may give only a bound, and does not show that its records are alike.
         Some(Cure::Batches(..)) if !first.has_ticket && case.producer.skips_own_limits => write!(
             text,
-            " This assumes {} bytes for each record, which is their average. A single one may be much larger.",
+            " This assumes {} bytes for each record, but the real ones may be much larger.",
             grouped(record.record_bytes)
         ),
         Some(Cure::Batches(..)) if !first.has_ticket => write!(

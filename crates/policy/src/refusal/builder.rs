@@ -89,6 +89,9 @@ impl<'a> RefusalBuilder<'a> {
 
     /// Writes the message.
     pub fn build(mut self) -> Refusal {
+        if let Some(facts) = &mut self.facts {
+            facts.use_best_sizes(Some(&mut self.violation));
+        }
         let others = self.other_limits();
         if self.codecs.is_none() {
             self.facts = self.facts.map(BatchFacts::without_weak_bound);

@@ -162,7 +162,7 @@ fn for_one_limit(
     let less = || match violation.record {
         // Headers do not count towards the value's size.
         Some(record) if limit.gate != Gate::Value && fits_without_headers(record, violation) => {
-            Advice::of("Send fewer or shorter headers, send smaller records")
+            Advice::of("Send fewer or shorter headers").or("send smaller records")
         }
         _ => Advice::of("Send smaller records"),
     };
@@ -279,9 +279,9 @@ fn batch_advice(
             };
         }
         (Cause::Batch(_), None) => Advice::of(fewer),
-        (Cause::Unknown, None) if facts.records > 1 => Advice::of(format!(
-            "{fewer}, shrink any record that is too large on its own"
-        )),
+        (Cause::Unknown, None) if facts.records > 1 => {
+            Advice::of(fewer).or("shrink any record that is too large on its own")
+        }
         (Cause::Record(record), _) if fits_without_headers(record, violation) => {
             Advice::of("Send fewer or shorter headers").or("send smaller records")
         }

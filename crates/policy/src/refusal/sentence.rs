@@ -48,13 +48,20 @@ fn describe_excess(
         Size::Exact(bytes) => Size::Exact(bytes.saturating_sub(limit.value)),
         Size::AtLeast(bytes) => Size::AtLeast(bytes.saturating_sub(limit.value)),
     };
-    format!(
-        "{}, {} more than the {} limit of {}{}.",
-        limit.gate.describe(&subject, &format_size(violation.size)),
-        format_size(over),
+    let exceeded = format!(
+        "the {} limit of {}{}",
         limit.gate,
         grouped(limit.value),
         limit_origin(limit, message)
+    );
+    // Decoding stops at the first byte above a batch's limit, so this bound says nothing about the excess.
+    if over == Size::AtLeast(1) && violation.record.is_none() {
+        return format!("{subject} exceeds {exceeded}, and measuring stopped there.");
+    }
+    format!(
+        "{}, {} more than {exceeded}.",
+        limit.gate.describe(&subject, &format_size(violation.size)),
+        format_size(over)
     )
 }
 
@@ -127,7 +134,10 @@ fn describe_content(refusal: &RefusalBuilder<'_>, others: &OtherLimits, message:
         describe_headers(violation.record, violation, message);
         return describe_largest(violation, facts, others, message);
     }
-    if !others.outlasts_compression
+    // No other sentence states the size that compression hides in a batch of one record.
+    let hides_size =
+        facts.records == 1 && facts.uncompressed.map(Size::bytes) > Some(facts.wire_bytes);
+    if (hides_size || !others.outlasts_compression)
         && let Some(text) = describe_compression(facts, limit, refusal.library)
     {
         message.push(Role::Detail, text);

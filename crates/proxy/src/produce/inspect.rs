@@ -9,7 +9,7 @@ use sizegate_protocol::inspect::{
     ContentLimits, InspectOptions, InspectVerdict, Inspection, Proof, Scratch, SizeViolation,
     Sizes, inspect, inspect_alone, inspect_message_set, inspect_with_observer, key_of,
 };
-use sizegate_protocol::vocabulary::{Codec, Gate, RecordKey};
+use sizegate_protocol::vocabulary::{Codec, RecordKey};
 use sizegate_ticket::Searcher;
 
 use crate::clock;
@@ -315,20 +315,13 @@ fn inspect_compressed(
     if scope.samples {
         effort = effort.with_sizes_if_decoded();
     }
-    let (mut inspection, is_ticket_free) = if scope.searches {
+    let (inspection, is_ticket_free) = if scope.searches {
         let searcher = &mut Searcher::default();
         let found = inspect_with_observer(header, records, limits, effort, scratch, searcher);
         (found, found.records.is_some() && !searcher.is_found())
     } else {
         (inspect(header, records, limits, effort, scratch), false)
     };
-    // An observed violation is reported as its refusal would be, although the check of all gates reads further.
-    if let InspectVerdict::Over(over) = inspection.finding
-        && scope.all_gates
-        && matches!(over.gate, Gate::Uncompressed | Gate::Ratio)
-    {
-        inspection.uncompressed = Some(over.size);
-    }
     Contents {
         inspection,
         overs: scratch.violations().to_vec(),

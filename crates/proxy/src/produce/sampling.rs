@@ -180,7 +180,9 @@ pub(super) fn sample(
     if let Some(sample) = &measured.sample {
         let cost = RECORD_SAMPLING_TIME.saturating_mul(sample.sizes.record_bytes.count());
         account(measured.facts.codec, cost, sample.elapsed, metrics);
-        measured.uncompressed_bytes = measured.facts.uncompressed.map(Size::bytes);
+        if let Some(Size::Exact(bytes)) = measured.facts.uncompressed {
+            measured.uncompressed_bytes = Some(bytes);
+        }
         return;
     }
     if was_decoded(measured) {
@@ -225,11 +227,11 @@ pub(super) fn sample(
     });
     let elapsed = clock::since(started);
     account(measured.facts.codec, elapsed, elapsed, metrics);
-    // If the broker refuses the batch, the explanation uses these sizes.
     if let Some(Size::Exact(bytes)) = inspection.uncompressed {
         measured.uncompressed_bytes = Some(bytes);
     }
-    measured.facts.uncompressed = measured.facts.uncompressed.or(inspection.uncompressed);
+    // If the broker refuses the batch, the explanation uses these sizes.
+    measured.add_sizes(&inspection);
 }
 
 /// Returns whether the batch was decompressed for its verdict, or to find out which limits it is near.

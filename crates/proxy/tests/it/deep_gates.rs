@@ -92,15 +92,8 @@ fn every_content_gate_passes_at_its_limit_and_refuses_one_byte_more_with_the_siz
                 "deep",
                 sizegate_test_support::inspect::make::batch(codec, &over),
             );
-            // Decompression stops one byte above the limit, so the message reports only a lower bound.
-            let is_exact = gate != "uncompressed" || codec == Codec::None;
-            let size = if is_exact {
-                "size_bytes"
-            } else {
-                "at_least_bytes"
-            };
             let numbers = format!(
-                "[gate={gate} {size}={} limit_bytes={limit} source=rule",
+                "[gate={gate} size_bytes={} limit_bytes={limit} source=rule",
                 limit + 1
             );
             assert_refused(&response, &numbers);

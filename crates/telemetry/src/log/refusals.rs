@@ -156,6 +156,7 @@ macro_rules! at_level_of {
 fn write(refusal: &RefusalRecord) {
     let size = (!refusal.at_least).then_some(refusal.size_bytes);
     let at_least = refusal.at_least.then_some(refusal.size_bytes);
+    let bound_bytes = refusal.suffix_count("uncompressed_at_least_bytes");
     at_level_of!(
         refusal.action,
         gate = refusal.gate.label(),
@@ -172,6 +173,7 @@ fn write(refusal: &RefusalRecord) {
         partition = refusal.partition,
         batch_bytes = refusal.batch_bytes,
         uncompressed_bytes = refusal.uncompressed_bytes,
+        uncompressed_at_least_bytes = (bound_bytes > 0).then_some(bound_bytes),
         codec = refusal.codec.map(|codec| codec.label()),
         records = refusal.records,
         record = refusal.record,

@@ -5,6 +5,7 @@ pub(crate) mod check_cluster;
 pub(crate) mod explain;
 pub(crate) mod explain_clients;
 pub(crate) mod frameworks;
+mod large_records;
 pub(crate) mod limits;
 pub(crate) mod observe_mode;
 pub(crate) mod probe;

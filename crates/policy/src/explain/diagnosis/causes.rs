@@ -49,10 +49,7 @@ pub(super) fn list(found: &Found, question: &Question) -> Vec<Cause> {
     let causes = found.suspects.iter().filter(is_possible);
     let mut causes: Vec<Cause> = causes.map(|suspect| error.describe(*suspect)).collect();
     // A higher limit would hold this batch, but not the producer's next one.
-    if found.has(Fact::Forwarded)
-        && found.is_total()
-        && found.number(Fact::Code) != u64::try_from(INVALID_RECORD).ok()
-    {
+    if found.has(Fact::Forwarded) && found.is_total() && !found.is_of_unnamed_record() {
         causes.insert(0, error.describe(Suspect::Batch));
     }
     if found.gate() == Some(Gate::Frame) && error.record.is_none() {
@@ -252,7 +249,13 @@ impl Error<'_> {
                 )
             }
             Suspect::Topic(key) => {
-                let uncompressed = self.found.number(Fact::Uncompressed);
+                // A value from a bound below the limit would lower that limit.
+                let limit_bytes = self.found.number(Fact::Limit).unwrap_or(u64::MAX);
+                let bound = self
+                    .found
+                    .number(Fact::UncompressedBound)
+                    .filter(|bytes| *bytes > limit_bytes);
+                let uncompressed = self.found.number(Fact::Uncompressed).or(bound);
                 let (size_bytes, default_bytes) = match key {
                     TopicKey::Decompressed => (uncompressed, u64::MAX),
                     TopicKey::Message if self.found.has(Fact::Stored) => (uncompressed, 1_048_588),

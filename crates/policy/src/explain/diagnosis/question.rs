@@ -2,7 +2,7 @@
 //!
 //! Each party reports the size that it measures, so the record's value is the one that has this size by that measure.
 
-use sizegate_protocol::vocabulary::{Codec, Gate};
+use sizegate_protocol::vocabulary::Gate;
 
 use super::reader::{Fact, Found};
 use super::table::Suspect;
@@ -26,6 +26,12 @@ pub(super) fn derive(found: &Found, given: &Question) -> (Question, Producer) {
     question.client_id = given.client_id.clone().or_else(|| text(Fact::ClientId));
     if !given.has_sizes() {
         add_sizes(found, &mut question);
+    }
+    // Sizes that the user adds to a bound describe the same batch. Otherwise, they may be those of another record.
+    if question.has_sizes() && (!given.has_sizes() || found.is_inexact()) {
+        question.compressed_bytes = question
+            .compressed_bytes
+            .or(max_compressed_bytes(found, &question));
     }
     let is_suspect = found.suspects.contains(&Suspect::Producer);
     question.max_request_size = given
@@ -55,8 +61,15 @@ fn is_idempotent(found: &Found) -> Option<bool> {
     (found.has(Fact::Sequenced) || is_unsequenced).then(|| found.has(Fact::Sequenced))
 }
 
+/// Returns the wire size of a compressed batch, if that is a better estimate for one of its records than no compression at all.
+fn max_compressed_bytes(found: &Found, question: &Question) -> Option<u64> {
+    let useful = BATCH_HEADER_BYTES..EstimatedRecord::of(question).uncompressed_bytes;
+    let wire_bytes = found.number(Fact::Batch);
+    wire_bytes.filter(|bytes| found.is_compressed() && useful.contains(bytes))
+}
+
 fn add_sizes(found: &Found, question: &mut Question) {
-    let (size, gate) = (found.number(Fact::Size), found.gate());
+    let (size, gate) = (found.size(), found.gate());
     // A request or a response holds any number of batches.
     let is_shared = found
         .number(Fact::Batch)
@@ -75,20 +88,24 @@ fn add_sizes(found: &Found, question: &mut Question) {
         _ => {}
     }
     let records = found.number(Fact::Records).unwrap_or(1);
-    let is_compressed = found
-        .text(Fact::Codec)
-        .and_then(Codec::from_label)
-        .is_some_and(|codec| codec != Codec::None);
+    let is_compressed = found.is_compressed();
     // The sizes of a batch say nothing about one of its records, but new limits must allow them if they are too large as well.
     let is_whole = records == 1
         || !found.has(Fact::Alone) && !gate.is_some_and(Gate::is_per_record)
         || found.other_limits().contains(Gate::Uncompressed.label());
     let batch = found.number(Fact::Batch).filter(|_| is_whole);
+    // A bound on the batch says less than the size of a record that the message names among several.
+    let bound = found
+        .number(Fact::UncompressedBound)
+        .filter(|_| records == 1 || found.is_total());
     let uncompressed = found
         .number(Fact::Uncompressed)
+        .or(bound)
         .filter(|_| is_whole)
         .or(batch.filter(|_| !is_compressed));
-    if found.is_total() || gate == Some(Gate::Codec) {
+    // A sample's bound grows with the length that one record declares, and an average would hide that record.
+    let is_of_one = bound.is_some() && found.is_of_unnamed_record();
+    if found.is_total() && !is_of_one || gate == Some(Gate::Codec) {
         question.records = u32::try_from(records).ok().filter(|records| *records > 1);
     }
     let fit = |bytes: Option<u64>, measure: &dyn Fn(&EstimatedRecord) -> u64| {

@@ -8,7 +8,8 @@ use std::ops::Range;
 use std::sync::LazyLock;
 
 use regex::bytes::{Captures, Regex};
-use sizegate_protocol::vocabulary::{Gate, labelled};
+use sizegate_protocol::error_code::INVALID_RECORD;
+use sizegate_protocol::vocabulary::{Codec, Gate, labelled};
 
 use super::table::{Means, Suspect, TABLE};
 use crate::explain::Question;
@@ -22,12 +23,13 @@ const MAX_MESSAGE_BYTES: usize = 2048;
 labelled! {
     /// A named group of the table. The groups of the last three lines are flags.
     #[allow(unreachable_pub, reason = "the macro declares it")]
+    #[non_exhaustive]
     Fact {
         Topic = "topic", ClientId = "client_id", Software = "software", Code = "code", Codec = "codec", Allow = "allow",
         Gate = "gate", Source = "source", Rule = "rule", Member = "member", MemberRule = "member_rule", Side = "side",
         Size = "size", Limit = "limit", Headroom = "headroom", SideBytes = "side_bytes", Many = "many", Largest = "largest",
         Batch = "batch", Uncompressed = "uncompressed", Compressed = "compressed", Records = "records",
-        Record = "record", Key = "key", Value = "value",
+        Record = "record", Key = "key", Value = "value", UncompressedBound = "uncompressed_bound",
         Observed = "observed", Diverted = "diverted", Offloaded = "offloaded", Forwarded = "forwarded",
         Delivered = "delivered", AtLeast = "at_least",
         Alone = "alone", Stored = "stored", Unreadable = "unreadable", Memory = "memory", SideFailed = "side_failed",
@@ -90,6 +92,18 @@ impl Found {
         u64::try_from(number).ok()
     }
 
+    /// Returns the size that was refused, or its lower bound. A sentence may say only that it exceeds the limit.
+    pub(super) fn size(&self) -> Option<u64> {
+        self.number(Fact::Size).or(self.bound_from_limit())
+    }
+
+    /// Returns the smallest size above the limit, if measuring stopped early.
+    pub(super) fn bound_from_limit(&self) -> Option<u64> {
+        let limit_bytes = self.number(Fact::Limit)?;
+        self.has(Fact::AtLeast)
+            .then(|| limit_bytes.saturating_add(1))
+    }
+
     pub(super) fn gate(&self) -> Option<Gate> {
         self.text(Fact::Gate).and_then(Gate::from_label)
     }
@@ -115,9 +129,31 @@ impl Found {
             Fact::Unreadable,
             Fact::Memory,
         ];
-        let sizes = [Fact::Size, Fact::Batch, Fact::Uncompressed].map(|fact| self.number(fact));
-        let bytes = sizes.into_iter().max()?;
+        let sizes = [Fact::Batch, Fact::Uncompressed, Fact::UncompressedBound]
+            .map(|fact| self.number(fact));
+        let bytes = sizes.into_iter().fold(self.size(), Option::max);
         bytes.filter(|_| self.is_of_several() && !is_other.into_iter().any(|fact| self.has(fact)))
+    }
+
+    /// Returns whether the message says that the batch is compressed.
+    pub(super) fn is_compressed(&self) -> bool {
+        let codec = self.text(Fact::Codec).and_then(Codec::from_label);
+        codec.is_some_and(|codec| codec != Codec::None)
+    }
+
+    /// Returns whether the message gives only a lower bound on the size of the records. sizegate stops decoding soon after a
+    /// limit, and decodes only the start of a batch that is too large on the wire.
+    pub(super) fn is_inexact(&self) -> bool {
+        let is_unmeasured = self.has(Fact::Batch)
+            && !self.has(Fact::Uncompressed)
+            && (self.number(Fact::Records) > Some(1)
+                || self.is_compressed() && matches!(self.gate(), None | Some(Gate::Batch)));
+        self.has(Fact::AtLeast) || is_unmeasured || self.is_of_unnamed_record()
+    }
+
+    /// Returns whether the broker has refused one of several records for its decompressed size. It does not say which.
+    pub(super) fn is_of_unnamed_record(&self) -> bool {
+        self.is_total() && self.number(Fact::Code) == u64::try_from(INVALID_RECORD).ok()
     }
 
     /// Returns the client's software, if sizegate has recorded it.

@@ -187,7 +187,8 @@ pub(super) const TABLE: &[(&str, Means)] = &[
         ),
         Fields,
     ),
-    (r"(limit_bytes=|its max.message.bytes of) (?<limit>#)", Fields),
+    (r"(of (?<records>#) records?)? exceeds the (?<gate>uncompressed|ratio) limit of (?<limit>#)(?<at_least>)", Fields),
+    (r"(limit_bytes=|its max.message.bytes of|than max.decompressed.message.bytes \() (?<limit>#)", Fields),
     (r"source=(?<source>rule|topic|broker|segment|family)", Fields),
     (
         concat!(
@@ -210,6 +211,9 @@ pub(super) const TABLE: &[(&str, Means)] = &[
     (r"topic=(?<topic>TOPIC) ,? partition=", Fields),
     (r"batch_bytes=(?<batch>#)", Fields),
     (r"uncompressed_bytes=(?<uncompressed>#)", Fields),
+    (r"uncompressed_at_least_bytes=(?<uncompressed_bound>#)", Fields),
+    // A record of the refusals topic has this bound only in its sentence.
+    (r"\(at least (?<uncompressed_bound>#) bytes uncompressed\).*batch_bytes=", Fields),
     (r"codec=(?<codec>none|gzip|snappy|lz4|zstd)", Fields),
     (r"[^_]records=(?<records>#)", Fields),
     (r"the key has (?<key>#)", Fields),

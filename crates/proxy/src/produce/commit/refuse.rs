@@ -7,7 +7,7 @@ use sizegate_policy::{
 };
 use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::error_code::{INVALID_RECORD, NOT_ENOUGH_REPLICAS};
-use sizegate_protocol::inspect::{ContentLimits, InspectOptions, Inspection, inspect, key_of};
+use sizegate_protocol::inspect::{ContentLimits, InspectOptions, inspect, key_of};
 use sizegate_protocol::vocabulary::{Action, ErrorCode, Gate, RecordKey};
 use sizegate_protocol::wire::produce_response::PartitionResult;
 use sizegate_store::Failure;
@@ -267,7 +267,7 @@ fn subject<'a>(measured: &'a Measured, batch: ReceivedBatch<'a>, learned: Learne
     Subject {
         topic: &measured.topic,
         partition: batch.partition,
-        facts: measured.facts,
+        facts: measured.facts_for_report(),
         learned,
         client: batch.client,
     }
@@ -339,12 +339,7 @@ pub(super) fn measure_for_message(measured: &mut Measured, batch: &[u8]) {
         return;
     }
     let effort = InspectOptions::MEASURES.decode_at_most(max_bytes);
-    let Inspection {
-        uncompressed,
-        largest,
-        seen,
-        ..
-    } = with_scratch(|scratch| {
+    let inspection = with_scratch(|scratch| {
         inspect(
             &measured.header,
             batch,
@@ -353,15 +348,7 @@ pub(super) fn measure_for_message(measured: &mut Measured, batch: &[u8]) {
             scratch,
         )
     });
-    measured.facts.uncompressed = match (measured.facts.uncompressed, uncompressed) {
-        (Some(known @ Size::Exact(_)), _) | (Some(known), None) => Some(known),
-        (Some(Size::AtLeast(known)), Some(Size::AtLeast(new))) => {
-            Some(Size::AtLeast(known.max(new)))
-        }
-        (_, new) => new,
-    };
-    measured.facts.largest = measured.facts.largest.or(largest);
-    measured.facts.seen = measured.facts.seen.or(seen);
+    measured.add_sizes(&inspection);
 }
 
 /// Returns the indexes for `record_errors`. Only INVALID_RECORD (87) gets any: with MESSAGE_TOO_LARGE (10) or

@@ -3,6 +3,7 @@
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 
+mod large;
 mod world;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -382,7 +383,7 @@ impl Case {
         let diagnosis =
             diagnose(&self.refused.record.text, &Question::default()).ok_or("not recognised")?;
         require(diagnosis.is_answerable, "explain cannot answer")?;
-        // Without the exact size, `explain` asks for `--value-bytes`.
+        // Without the exact size, `explain` asks for `--value-bytes`. The cases in `large` follow the steps for a bound.
         if diagnosis.missing.contains(&"exact size") || self.refused.record.gate == Gate::Codec {
             return Ok(());
         }

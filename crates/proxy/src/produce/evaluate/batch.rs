@@ -212,10 +212,7 @@ impl<'a> BatchEvaluator<'a> {
         let key = Self::decode_key(partition_entry, SAMPLE_PASS);
         if let Some(contents) = self.inspector.earlier_result(key, &limits) {
             measured.sample.clone_from(&contents.sample);
-            measured.facts.uncompressed = contents
-                .inspection
-                .uncompressed
-                .or(measured.facts.uncompressed);
+            measured.add_sizes(&contents.inspection);
         } else if !self.inspector.is_decode_exhausted() {
             let scope = InspectScope {
                 samples: true,

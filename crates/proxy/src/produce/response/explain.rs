@@ -322,6 +322,7 @@ fn too_large_decompressed(sent: &SentBatch, limit: u64) -> Option<String> {
 
 /// Describes a refusal by a topic that recompresses batches and checks their stored size.
 fn stored_too_large(codec: Codec, sent: &SentBatch, limit: Option<u64>) -> String {
+    let limit_bytes = limit.unwrap_or(u64::MAX);
     let limit = match limit {
         Some(limit) => format!("max.message.bytes of {}", grouped(limit)),
         None => "max.message.bytes".to_owned(),
@@ -334,6 +335,9 @@ fn stored_too_large(codec: Codec, sent: &SentBatch, limit: Option<u64>) -> Strin
     }
     let size = match sent.uncompressed {
         Some(Size::Exact(bytes)) => format!(": that is {} bytes, more than", grouped(bytes)),
+        Some(Size::AtLeast(bytes)) if bytes > limit_bytes => {
+            format!(": that is at least {} bytes, more than", grouped(bytes))
+        }
         _ => ", which is most likely more than".to_owned(),
     };
     format!(

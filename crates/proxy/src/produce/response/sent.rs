@@ -32,7 +32,7 @@ pub(crate) struct SentBatch {
     pub is_old_format: bool,
     /// The declared number of records.
     pub records: i32,
-    /// The uncompressed size including the 61-byte header, if it is known.
+    /// The uncompressed size including the 61-byte header, if it is known. A lower bound serves only to explain a refusal.
     pub uncompressed: Option<Size>,
     /// The number of objects that were created for the batch's tickets.
     pub objects: u64,
@@ -66,11 +66,12 @@ impl Measured {
         let Measured {
             topic,
             header,
-            facts,
+            mut facts,
             sample,
             uncompressed_bytes,
             ..
         } = self;
+        facts.use_best_sizes(None);
         let BatchFacts {
             wire_bytes,
             codec,

@@ -70,6 +70,8 @@ pub(crate) struct Measured {
     pub attempt: Option<Box<Attempt>>,
     /// The records could not be measured, for lack of memory.
     pub is_unmeasured: bool,
+    /// The batch was decoded to its end, and does not hold the records that it declares.
+    pub has_false_lengths: bool,
     /// The key of the offending record, if a background decode has found it.
     pub key: Option<Box<FoundKey>>,
 }
@@ -186,6 +188,7 @@ impl Measured {
             gain: None,
             attempt: None,
             is_unmeasured: false,
+            has_false_lengths: false,
             key: None,
         }
     }
@@ -197,6 +200,33 @@ impl Measured {
         self.facts.largest = inspection.largest;
         self.facts.seen = inspection.seen;
         self.near = inspection.near;
+        self.has_false_lengths = has_false_lengths(inspection);
+    }
+
+    /// Adds the sizes from an inspection that decides no verdict.
+    pub(crate) fn add_sizes(&mut self, inspection: &Inspection) {
+        let facts = &mut self.facts;
+        facts.uncompressed = match (facts.uncompressed, inspection.uncompressed) {
+            (Some(known @ Size::Exact(_)), _) | (Some(known), None) => Some(known),
+            (Some(Size::AtLeast(known)), Some(Size::AtLeast(new))) => {
+                Some(Size::AtLeast(known.max(new)))
+            }
+            (_, new) => new,
+        };
+        facts.largest = facts.largest.or(inspection.largest);
+        // A record keeps its first summary, which differs from that in its violation only by the rest of one field.
+        if inspection.seen.map(|it| it.index) > facts.seen.map(|it| it.index) {
+            facts.seen = inspection.seen;
+        }
+        self.has_false_lengths |= has_false_lengths(inspection);
+    }
+
+    /// Returns the facts without a declared length that the data has disproved.
+    pub(crate) fn facts_for_report(&self) -> BatchFacts {
+        BatchFacts {
+            seen: self.facts.seen.filter(|_| !self.has_false_lengths),
+            ..self.facts
+        }
     }
 
     /// Records the violations at gates other than that of `first`.
@@ -221,6 +251,15 @@ impl Measured {
             .into_iter()
             .chain(self.near.gates().filter(is_limit))
     }
+}
+
+/// Returns whether an inspection decoded all of a batch's data without finding all of its records.
+#[inline]
+const fn has_false_lengths(inspection: &Inspection) -> bool {
+    inspection.decoded_bytes > 0
+        && !inspection.is_cut
+        && inspection.records.is_none()
+        && matches!(inspection.uncompressed, Some(Size::Exact(_)))
 }
 
 /// Returns the facts that the header alone provides.

@@ -231,7 +231,8 @@ fn observed(sizegate: &Sizegate, live: &str, _stored: &str, _kafka: &Kafka) -> O
     over
 }
 
-/// Parses the gate and the size from the fields at the end of a refusal message.
+/// Parses the gate and the size from the fields at the end of a refusal message. The size is capped at the bytes that were
+/// decoded for the verdict, because `scan` lists only those.
 fn tail(text: &str) -> (String, Value) {
     let field = |name: &str| {
         let (_, rest) = text.split_once(&format!("{name}="))?;
@@ -240,10 +241,15 @@ fn tail(text: &str) -> (String, Value) {
     let size = field(" size_bytes")
         .or_else(|| field("at_least_bytes"))
         .unwrap();
-    (
-        field("[gate").unwrap(),
-        Value::from(size.parse::<u64>().unwrap()),
-    )
+    let gate = field("[gate").unwrap();
+    // Decoding stops one byte above the `uncompressed_bytes` of the rule "deep", which includes the 61-byte header.
+    let decoded_bytes = match &*gate {
+        _ if text.contains(" codec=none ") => u64::MAX,
+        "uncompressed" => 100_001,
+        "record" => 100_001 - 61,
+        _ => u64::MAX,
+    };
+    (gate, size.parse::<u64>().unwrap().min(decoded_bytes).into())
 }
 
 #[test]

@@ -96,13 +96,7 @@ fn each_size_gate_accepts_its_limit_and_refuses_and_counts_one_byte_more() {
         let producer = producer(&proxy, &topic, &[10; 3])
             .arg(part, list(&sizes))
             .arg("p.compression.type", codec);
-        // Decompression stops at the limit, so the `uncompressed` gate reports a lower bound.
-        let size = if gate == "uncompressed" {
-            "at_least_bytes"
-        } else {
-            "size_bytes"
-        };
-        let facts = format!("[gate={gate} {size}=1001 limit_bytes=1000 ");
+        let facts = format!("[gate={gate} size_bytes=1001 limit_bytes=1000 ");
         assert_refused_after(2, producer, &facts);
         assert_eq!(kafka().latest_offset(&topic.name, 0), 2, "{gate}");
         let labels = [("topic", topic.name.as_str()), ("gate", gate)];

@@ -251,12 +251,17 @@ impl World {
 
     /// Evaluates and commits the batch in a new proxy. Returns `None` if it is forwarded.
     pub(super) fn send(&self) -> Option<Refused> {
+        self.send_encoded(self.batch().build())
+    }
+
+    /// Like [`World::send`], for a batch that is already encoded.
+    pub(super) fn send_encoded(&self, batch: Bytes) -> Option<Refused> {
         let (shared, (name, version, client_id)) = (self.start(), self.client);
         let topic = Topic {
             name: self.names.topic.clone(),
             id: Uuid::nil(),
         };
-        let request = produce_request(None, -1, &[Part::new(&topic, self.batch().build())]);
+        let request = produce_request(None, -1, &[Part::new(&topic, batch)]);
         let frame = Bytes::copy_from_slice(&frame(&request, VERSION, 1, Some(client_id)));
         let client = ClientInfo {
             address: SocketAddr::from((Ipv4Addr::LOCALHOST, 1)),
