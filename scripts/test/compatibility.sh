@@ -160,7 +160,8 @@ fi
 versions=(3.9.1 4.1.1 4.3.0 "$latest_kafka")
 [ $mode = table ] || versions=("$latest_kafka")
 for version in "${versions[@]}"; do java_client "$version"; done
-one librdkafka "$(version_of confluent-kafka tests/clients/python/requirements.txt)" \
+# The Python package's version can differ from that of the library in it.
+one librdkafka "$("$python" -c 'import confluent_kafka; print(confluent_kafka.libversion()[0])')" \
   "$python" tests/compatibility/python/client.py client=confluent
 one kafka-python "$(version_of kafka-python tests/compatibility/python/kafka-python-3.txt)" \
   "$python3" tests/compatibility/python/client.py client=kafka-python
