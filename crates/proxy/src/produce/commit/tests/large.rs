@@ -278,6 +278,30 @@ fn the_sentence_states_the_size_of_a_record_that_is_also_too_large_on_the_wire()
 }
 
 #[test]
+fn explain_asks_for_the_size_if_an_lz4_block_is_too_large_to_decode_for_the_message() {
+    // This encoder writes blocks of 4 MiB for so large a record.
+    let record = Record::value(make::text(1, 9_000_000));
+    let (mut world, batch) = (
+        under_two_limits(),
+        batch([record]).codec(Codec::Lz4).build(),
+    );
+    let text = &refusal(&world, &batch).text;
+    assert!(!text.contains(" uncompressed_"), "{text}");
+    let mut given = Question::default();
+    assert!(
+        diagnose(text, &given)
+            .unwrap()
+            .missing
+            .contains(&"exact size")
+    );
+    given.value_bytes = Some(9_000_000);
+    for change in world.explain(&diagnose(text, &given).unwrap()).changes {
+        apply(&mut world, &change).unwrap();
+    }
+    assert!(world.send_encoded(batch).is_none());
+}
+
+#[test]
 fn the_messages_of_release_0_12_are_understood() {
     for (text, step) in [
         (
@@ -290,8 +314,8 @@ fn the_messages_of_release_0_12_are_understood() {
         ),
         (
             "record 1 of 1 is at least 1,835,008 bytes, at least 1,310,720 more than the record limit of 524,288 set by \
-             rule \"r\". [gate=record at_least_bytes=1835008 limit_bytes=524288 source=rule rule=r topic=Q partition=0 batch_bytes=372 \
-             uncompressed_at_least_bytes=1835069 codec=zstd records=1 record=1 key_bytes=0 id=141ebb]",
+             rule \"r\". [gate=record at_least_bytes=1835008 limit_bytes=524288 source=rule rule=r topic=Q partition=0 \
+             batch_bytes=372 uncompressed_at_least_bytes=1835069 codec=zstd records=1 record=1 key_bytes=0 id=141ebb]",
             "record_bytes: 2MiB",
         ),
         (
