@@ -7,14 +7,17 @@
 #     check-kubernetes.sh runs them.
 #   * The systemd units must pass `systemd-analyze verify`, and the services have an exposure level of at most 1.5.
 #   * All other YAML files must parse.
+#   * The real scheduler and controller manager must spread the chart's replicas over Node objects without kubelets.
 #
-# etcd, kube-apiserver and kubectl come from conda-forge if micromamba is installed, and otherwise from the PATH.
+# etcd and the programs of Kubernetes come from conda-forge if micromamba is installed, and otherwise from the PATH.
 # SIZEGATE_BIN names the binary to use (default: target/debug/sizegate). HELM_VERSION selects conda-forge's Helm.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 . scripts/lib.sh
 . scripts/tools.sh
 . scripts/release/api-server.sh
+. scripts/release/deploy/placement.sh
+. scripts/release/deploy/stores.sh
 
 operator=github.com/prometheus-operator/prometheus-operator@v0.85.0
 sizegate=${SIZEGATE_BIN:-target/debug/sizegate}
@@ -433,6 +436,8 @@ check_jobs
 check_upgrades
 check_notes
 check_rejections
+check_stores
+check_spreading_values
 check_examples
 check_memory
 check_values
@@ -442,4 +447,5 @@ find deploy -name '*.yaml' -not -path '*/helm/*' -print0 | xargs -0 python3 -c '
 import sys, yaml
 for path in sys.argv[1:]: list(yaml.safe_load_all(open(path)))
 print(len(sys.argv) - 1, "YAML files parse.")'
+check_placement
 echo "All checks of deploy/ passed."

@@ -202,6 +202,6 @@ podLabels: {}
 nodeSelector: {}
 tolerations: []
 affinity: {}
-# Spread the pods across nodes and zones where possible.
+# Spread the pods across nodes and zones where possible. This adds a preferred podAntiAffinity, unless `affinity` has one.
 topologySpread: true
 priorityClassName: ""

@@ -9,16 +9,11 @@
 {{- fail (printf "gc deletes nothing unless it can read the mirror %v; set its config_file in config.claim_check.mirrors, and mount that file with gc.extraVolumes" .cluster_id) -}}
 {{- end -}}
 {{- end -}}
-{{- $shared := list -}}
-{{- range .Values.extraVolumes -}}
-{{- if not (or (hasKey . "emptyDir") (hasKey . "ephemeral")) -}}{{- $shared = append $shared .name -}}{{- end -}}
-{{- end -}}
 {{- range $key, $store := pick $claim "store" "reference_store" -}}
 {{- if and (hasPrefix "file://" (toString $store)) (not (contains "${" (toString $store))) -}}
 {{- $isShared := false -}}
-{{- range $.Values.extraVolumeMounts -}}
-{{- $contains := hasPrefix (printf "file://%s/" (trimSuffix "/" .mountPath)) (printf "%s/" $store) -}}
-{{- if and $contains (has .name $shared) (not .readOnly) -}}{{- $isShared = true -}}{{- end -}}
+{{- range include "sizegate.storeMounts" (list $ $store) | fromJsonArray -}}
+{{- if and (has .scope (list "shared" "node")) (not .readOnly) -}}{{- $isShared = true -}}{{- end -}}
 {{- end -}}
 {{- if not $isShared -}}
 {{- fail (printf "gc cannot reach config.claim_check.%s (%s); mount a writable volume that pods can share, such as a ReadWriteMany claim, with extraVolumes and extraVolumeMounts" $key $store) -}}

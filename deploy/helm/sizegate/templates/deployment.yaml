@@ -2,6 +2,7 @@
 {{- fail "listener.sni requires listener.tls.secret, because sizegate selects the broker by the server name in the TLS handshake" }}
 {{- end }}
 {{- include "sizegate.validatePorts" . }}
+{{- include "sizegate.validateStores" . }}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -86,6 +87,8 @@ spec:
         - maxSkew: 1
           topologyKey: {{ $key }}
           whenUnsatisfiable: ScheduleAnyway
+          # The pods that a rollout replaces must not count.
+          matchLabelKeys: [pod-template-hash]
           labelSelector:
             matchLabels: {{- include "sizegate.selector" $ | nindent 14 }}
         {{- end }}
@@ -96,6 +99,6 @@ spec:
       {{- with .Values.tolerations }}
       tolerations: {{- toYaml . | nindent 8 }}
       {{- end }}
-      {{- with .Values.affinity }}
+      {{- with include "sizegate.affinity" . | fromYaml }}
       affinity: {{- toYaml . | nindent 8 }}
       {{- end }}
