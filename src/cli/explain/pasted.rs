@@ -53,7 +53,7 @@ pub(super) fn run(args: &ExplainArgs, error: &str, given: &Question) -> Result<R
         (Some(mut known), Latest::Missing) if known.may_be_logged() => {
             known.verdict = format!(
                 "The message does not say who refused the record, and this proxy remembers no refusal of such a client for {}. \
-                 Another replica may.",
+                 The search included the replicas in its admin.peers that answered.",
                 known.question.topic
             );
             known
@@ -154,7 +154,7 @@ enum Latest {
     Found(Box<Diagnosis>),
 }
 
-/// Diagnoses the latest refusal that the proxy remembers for the topic and for the library that wrote the pasted text.
+/// Diagnoses the latest refusal that any replica remembers for the topic and for the library that wrote the pasted text.
 fn latest_refusal(
     args: &ExplainArgs,
     given: &Question,
@@ -168,7 +168,7 @@ fn latest_refusal(
     let list = source::request(
         args,
         url,
-        &format!("/api/v1/refusals?topic={topic}&limit=1000"),
+        &format!("/api/v1/refusals?topic={topic}&limit=1000&peers=1"),
         None,
     )?;
     let read = |refusal: &Value, is_same_library: Option<bool>| {
@@ -206,8 +206,9 @@ fn latest_refusal(
         }
         (found.producer.principal, found.producer.software) = (field("principal"), software);
         found.verdict = format!(
-            "The latest refusal for {topic} was at {}, for client {client_id}; check that it is yours. {}",
+            "The latest refusal for {topic} was at {} from {}, for client {client_id}; check that it is yours. {}",
             field("at")?,
+            field("address")?,
             found.verdict
         );
         Some(Box::new(found))

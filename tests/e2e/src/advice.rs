@@ -146,6 +146,31 @@ fn a_refusals_reason_outranks_the_clients_default() {
 }
 
 #[test]
+fn the_latest_refusal_is_the_newest_of_all_replicas_that_answer() {
+    let broker = Broker::healthy(&[("logs", 1, 1_000_000)]);
+    let replica = || Sizegate::builder(&broker.bootstrap()).yaml("limits: {record_bytes: 256KiB}");
+    let mut peer = replica().start();
+    let asked = replica()
+        .env("SIZEGATE__ADMIN__PEERS", &peer.admin().to_string())
+        .start();
+    let assert_latest = |replica: &Sizegate, client: &str| {
+        let refusals = replica.json("/api/v1/refusals");
+        let address = refusals["refusals"][0]["address"].as_str().unwrap();
+        let text = explain(&asked, "logs", "Broker: Message size too large");
+        assert!(
+            text.contains(&format!("from {address}, for client {client};")),
+            "{text}"
+        );
+    };
+    for (replica, client) in [(&peer, "first"), (&asked, "second"), (&peer, "third")] {
+        refuse(replica, &broker, client, LIBRDKAFKA);
+        assert_latest(replica, client);
+    }
+    peer.stop_with_signal("KILL");
+    assert_latest(&asked, "second");
+}
+
+#[test]
 fn the_latest_refusal_is_that_of_the_texts_library_or_else_of_any_client() {
     let broker = Broker::healthy(&[("logs", 1, 1_000_000)]);
     let sizegate = Sizegate::builder(&broker.bootstrap())
