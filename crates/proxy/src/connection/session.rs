@@ -93,7 +93,7 @@ impl Session {
         route: Route,
         shutdown: CancellationToken,
     ) -> Self {
-        let route_watch = RouteWatch::new(&shared, port, route.node_id());
+        let route_watch = RouteWatch::new(shared.cluster.watch_nodes(), port, route.node_id());
         let ctx = Context::new(shared, client, route.node_id());
         Self {
             link: Link {
