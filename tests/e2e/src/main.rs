@@ -36,6 +36,7 @@ mod deploy;
 #[cfg(feature = "external-tests")]
 mod external;
 mod governed;
+mod http_proxy;
 mod inputs;
 mod memory;
 mod own_addresses;
