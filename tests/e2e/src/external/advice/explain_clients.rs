@@ -591,7 +591,6 @@ fn explain_quotes_the_error_that_each_client_shows_when_the_broker_disconnects()
             // gets all of the delivery time.
             .arg("p.delivery.timeout.ms", 15_000)
             .arg("p.request.timeout.ms", 15_000)
-            .arg("p.request.timeout.ms", 5_000)
     };
     let librdkafka = Program::python("produce.py")
         .arg("client", "confluent")
