@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde_json::Value;
+use sizegate_protocol::text::grouped;
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::{
     Connection, Kafka, LATEST_KAFKA, Part, Record, Sizegate, Topic, batch, batch_of_bytes,
@@ -118,6 +119,34 @@ fn verdict(refusal: &Value) -> BTreeMap<String, Value> {
         }
     }
     fields
+}
+
+/// Replaces an enforcing proxy's bound for the value of 3 MB with the exact size, which observe mode knows because it decodes the
+/// whole batch. The bound lacks one byte: the record's header count.
+fn measured_to_the_end(verdicts: Vec<BTreeMap<String, Value>>) -> Vec<BTreeMap<String, Value>> {
+    let exact = |verdict: BTreeMap<String, Value>| {
+        if verdict["gate"] != "ratio" {
+            return verdict;
+        }
+        let excess = 3_000_074 - verdict["limit_bytes"].as_u64().unwrap();
+        let json = serde_json::to_string(&verdict)
+            .unwrap()
+            .replace("at least 3,000,073", "3,000,074")
+            .replace(
+                &format!("at least {}", grouped(excess - 1)),
+                &grouped(excess),
+            )
+            .replace("3000073", "3000074")
+            .replace("uncompressed_at_least_bytes", "uncompressed_bytes")
+            .replace("at_least_bytes", "size_bytes")
+            .replace(r#""at_least":true"#, r#""at_least":false"#)
+            .replace(
+                r#""uncompressed_bytes":null"#,
+                r#""uncompressed_bytes":3000074"#,
+            );
+        serde_json::from_str(&json).unwrap()
+    };
+    verdicts.into_iter().map(exact).collect()
 }
 
 /// Returns whether a report is about the first gate that a batch violates. An enforcing proxy reports only that gate,
@@ -261,7 +290,7 @@ fn observing_globally_or_per_rule_gives_the_same_verdicts_as_enforcing() {
         verdicts.into_iter().filter(has_rule).collect()
     };
     let [enforcing, observing, by_rules] = &mut proxies;
-    let expected = refusals(enforcing);
+    let expected = measured_to_the_end(refusals(enforcing));
     assert!(expected.len() > 30, "{}", expected.len());
     assert_eq!(refusals(observing), expected);
     assert_eq!(of_rules(refusals(by_rules)), of_rules(expected.clone()));
@@ -310,10 +339,13 @@ fn observing_globally_or_per_rule_gives_the_same_verdicts_as_enforcing() {
     );
 
     eventually(HANG_TIMEOUT, "both proxies log the same refusals", || {
-        let [ours, theirs] = [log(enforcing), log(observing)];
+        let [ours, theirs] = [measured_to_the_end(log(enforcing)), log(observing)];
         (!ours.is_empty() && ours == theirs).then_some(())
     });
-    assert_eq!(of_rules(log(by_rules)), of_rules(log(enforcing)));
+    assert_eq!(
+        of_rules(log(by_rules)),
+        of_rules(measured_to_the_end(log(enforcing)))
+    );
 }
 
 /// A batch that exceeds several gates is reported at each of them, in the metric, the log and the API.
