@@ -30,7 +30,7 @@ await run({
     });
     await page.reload();
     const first = await page.locator(".groups > li").first().innerText();
-    assert.match(first, /noisy-5; this producer also fails later records, so the counts are a lower bound/);
+    assert.match(first, /noisy-5; this producer also fails later records or its transaction, so the counts are a lower bound/);
   },
 
   "the refusals of a probe rank last": async (open) => {

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use sizegate_policy::{Client, ClientRules, Framework, Library, Policy};
+use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::count::Count as _;
 use sizegate_protocol::text::printable;
 use sizegate_protocol::wire::api_versions::ClientSoftware;
@@ -63,6 +64,11 @@ impl ClientInfo {
             .map_or("", |software| &software.version);
         self.library()
             .is_some_and(|library| library.splits_refused_batches(version, is_idempotent))
+    }
+
+    /// Returns whether the client sends this batch again in parts after `MESSAGE_TOO_LARGE (10)`.
+    pub(crate) fn splits(&self, batch: &BatchHeader) -> bool {
+        batch.records_count > 1 && self.splits_refused_batches(false)
     }
 
     /// Returns the framework that configures the producer, if the client id shows it.

@@ -65,11 +65,11 @@ pub struct RecentGroup {
     pub is_observed: bool,
     /// Whether the oversized records went to a side topic, and the others were forwarded.
     pub is_diverted: bool,
-    /// The records since `first_at` that failed, or would have, only because they shared a refused batch.
+    /// The records since `first_at` that failed, or would have, with a refused batch, other than its first oversized one.
     pub collateral_records: u64,
     /// The records since `first_at` that went to the side topic.
     pub diverted_records: u64,
-    /// Whether the producer fails later sends after a refusal, which makes the counts a lower bound.
+    /// Whether the producer fails later sends or its transaction after a refusal, which makes the counts a lower bound.
     pub producer_stops: bool,
     /// The count in the last ten minutes.
     pub last_ten_minutes: u64,

@@ -61,6 +61,6 @@ export function cost(group) {
   return [
     group.diverted_records && `${count(group.diverted_records, "record")} diverted to the side topic`,
     group.collateral_records && `${count(group.collateral_records, "other record")} ${failed} too`,
-    group.producer_stops && `this producer also ${fails} later records, so the counts are a lower bound`,
+    group.producer_stops && `this producer also ${fails} later records or its transaction, so the counts are a lower bound`,
   ].filter(Boolean).join("; ");
 }

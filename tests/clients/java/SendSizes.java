@@ -7,6 +7,7 @@ import java.util.concurrent.Future;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.clients.producer.RecordMetadata;
+import org.apache.kafka.common.KafkaException;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
 
 /**
@@ -17,6 +18,7 @@ import org.apache.kafka.common.serialization.ByteArraySerializer;
  * batch; otherwise each is waited for. One line a record; then one with the producer's splits of batches. {@code then} sends more records
  * with the same producer afterwards, each waited for: whether it still works. {@code keys=} and {@code headers=} list the
  * sizes of each record's key, and of the value of its header {@code h}. With {@code file=}, each value is the start of that file.
+ * With {@code p.transactional.id=}, the values are one transaction, and a further line says whether it was committed.
  */
 public final class SendSizes {
     public static void main(String[] args) throws Exception {
@@ -33,6 +35,11 @@ public final class SendSizes {
                 new KafkaProducer<>(cli.client(defaults), new ByteArraySerializer(), new ByteArraySerializer())) {
             // Metadata first: the linger of a batch begins when its first record is appended.
             producer.partitionsFor(cli.get("topic"));
+            boolean isTransactional = !cli.get("p.transactional.id", "").isEmpty();
+            if (isTransactional) {
+                producer.initTransactions();
+                producer.beginTransaction();
+            }
             for (int i = 0; i < sizes.length; i++) {
                 byte[] value = cli.get("file", "").isEmpty()
                     ? Cli.value(cli.get("content", "random"), Integer.parseInt(sizes[i]), i)
@@ -58,6 +65,9 @@ public final class SendSizes {
                     report(i, sizes[i], sent.get(i), false, start);
                 }
             }
+            if (isTransactional) {
+                commit(producer);
+            }
             double splits = producer.metrics().values().stream()
                 .filter(metric -> metric.metricName().name().equals("batch-split-total"))
                 .filter(metric -> metric.metricName().group().equals("producer-metrics"))
@@ -72,6 +82,15 @@ public final class SendSizes {
                 producer.flush();
                 report(sizes.length + i, later[i], future, false, began);
             }
+        }
+    }
+
+    private static void commit(KafkaProducer<?, ?> producer) {
+        try {
+            producer.commitTransaction();
+            Cli.line("transaction", "commit", "ok", true);
+        } catch (KafkaException e) {
+            Cli.line(Cli.failure(e, "transaction", "commit"));
         }
     }
 

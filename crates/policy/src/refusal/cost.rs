@@ -1,4 +1,4 @@
-//! Counts the good records that a refusal takes with it, and decides whether to advise diverting.
+//! Counts the other records that a refusal takes with it, and decides whether to advise diverting.
 
 use sizegate_config::SIDE_TOPIC;
 use sizegate_protocol::vocabulary::Gate;

@@ -4,7 +4,7 @@
 //!
 //! * A sentence of ours is whole or left out. Only users' text, which is a name or a rule's remedy, is shortened.
 //! * The violation, its cause, the other limits, the consequences and the tail always stay, even in the rare message that they
-//!   make too long.
+//!   make too long. The exception is a failed transaction, which gives way to a remedy because the tail reports it too.
 
 use super::{MAX_NAME_BYTES, MAX_TEXT_BYTES, MAX_TOPIC_NAME_BYTES, truncated};
 
@@ -22,6 +22,8 @@ pub(crate) enum Role {
     Cause,
     OtherLimits,
     LostRecords,
+    /// The failure of the batch's transaction.
+    Transaction,
     /// The effect on the producer.
     Producer,
     /// The reason why nothing was diverted or offloaded, or the result if something was.
@@ -40,8 +42,8 @@ pub(crate) enum Role {
     Alternative,
 }
 
-/// The roles that are left out, least useful first, before any name is shortened.
-const SECONDARY: [Role; 3] = [Role::Alternative, Role::Protection, Role::Supplement];
+/// The roles that are left out, least useful first, before a supplement is left out or any name is shortened.
+const PROTECTIVE: [Role; 2] = [Role::Alternative, Role::Protection];
 /// The roles that are left out, least useful first, if even the shortest names leave no room for them.
 const LAST_RESORT: [Role; 3] = [Role::Detail, Role::Pointer, Role::Remedy];
 
@@ -88,9 +90,22 @@ impl Message {
         // All of our advice gives way to the rule's own.
         let has_own = self.position(&[Role::OwnRemedy]).is_some();
         let ours = [Role::Remedy].into_iter().filter(|_| has_own);
-        let secondary = Vec::from_iter(SECONDARY.into_iter().chain(ours));
+        let secondary = Vec::from_iter([Role::Supplement].into_iter().chain(ours));
+        self.leave_out(&PROTECTIVE, usize::MAX, room(&fields));
+        let transaction = self.position(&[Role::Transaction]);
+        let transaction = transaction.map(|position| self.sentences.remove(position));
         self.leave_out(&secondary, usize::MAX, room(&fields));
         self.leave_out(&LAST_RESORT, MIN_USER_TEXT_BYTES, room(&fields));
+        if let Some(sentence) = transaction {
+            // Names may be shortened for this sentence, but the rule's own remedy may not.
+            let user_bytes = if has_own {
+                usize::MAX
+            } else {
+                MIN_USER_TEXT_BYTES
+            };
+            self.sentences.push(sentence);
+            self.leave_out(&[Role::Transaction], user_bytes, room(&fields));
+        }
         if self.text(MIN_USER_TEXT_BYTES).len() > room(&fields) {
             fields = tail(MIN_USER_TEXT_BYTES);
         }
@@ -199,6 +214,24 @@ mod tests {
         assert_eq!(after_violation(room, &sentences), format!("{own} {TAIL}"));
         let shortened = format!("{}… {TAIL}", &own[4..]);
         assert_eq!(after_violation(room + 1, &sentences), shortened);
+    }
+
+    #[test]
+    fn a_failed_transaction_displaces_no_remedy() {
+        for role in [Role::Remedy, Role::OwnRemedy, Role::Supplement] {
+            let sentences = [
+                (Role::Protection, "Keep."),
+                (Role::Transaction, "Fails."),
+                (role, "Send smaller records."),
+            ];
+            let whole = "Fails. Send smaller records. [gate=batch]";
+            let room = MAX_TEXT_BYTES - whole.len() - 1;
+            assert_eq!(after_violation(room, &sentences), whole);
+            assert_eq!(
+                after_violation(room + 1, &sentences),
+                "Send smaller records. [gate=batch]"
+            );
+        }
     }
 
     #[test]

@@ -32,7 +32,7 @@ pub(super) const MAKE_ROOM_TO_OFFLOAD: &str =
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RefusalNote {
-    /// The client fails the whole batch, with this many records that are within the limits.
+    /// The client fails the whole batch, with this many other records.
     BatchFails(u64),
     /// The client splits the batch, but fails this many records behind the oversized one.
     LaterRecordsFail(u64),
@@ -70,6 +70,8 @@ pub enum RefusalNote {
     CodecGain(Codec, u64),
     /// The client reports this software name, which decides the syntax of its codec setting.
     Software(String),
+    /// The batch is transactional and its producer cannot deliver it, so the whole transaction fails.
+    TransactionFails,
 }
 
 /// Adds the sentences for the refusal's notes.
@@ -135,6 +137,9 @@ pub(super) fn write(refusal: &RefusalBuilder<'_>, message: &mut Message) {
                      a lower bound."
                 );
                 (Role::Producer, text)
+            }
+            RefusalNote::TransactionFails => {
+                (Role::Transaction, format!("The whole transaction {fails}."))
             }
             RefusalNote::OldFormat => (Role::Rewriting, OLD_FORMAT.to_owned()),
             RefusalNote::NotDiverted(reason) => {

@@ -80,6 +80,7 @@ pub(super) fn tail(refusal: &RefusalBuilder<'_>, max_name_bytes: usize) -> Strin
     let mut counts = Vec::from_iter(refusal.notes.iter().filter_map(count_field));
     // The released order of these fields is the reverse of the alphabet.
     counts.sort_unstable();
+    counts.dedup();
     for (field, count) in counts.into_iter().rev() {
         let _ = write!(text, " {field}={count}");
     }
@@ -90,9 +91,9 @@ pub(super) fn tail(refusal: &RefusalBuilder<'_>, max_name_bytes: usize) -> Strin
 /// Returns the field that a note adds, if any.
 const fn count_field(note: &RefusalNote) -> Option<(&'static str, u64)> {
     match note {
-        RefusalNote::WaitingRecordsFail | RefusalNote::ProducerStops(_) => {
-            Some(("producer_stops", 1))
-        }
+        RefusalNote::WaitingRecordsFail
+        | RefusalNote::ProducerStops(_)
+        | RefusalNote::TransactionFails => Some(("producer_stops", 1)),
         RefusalNote::BatchFails(records) | RefusalNote::LaterRecordsFail(records) => {
             Some(("collateral_records", *records))
         }

@@ -4,7 +4,9 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use sizegate_policy::{Enforcement, Limit, RefusalBuilder, Size, TopicPartition, Violation};
+use sizegate_policy::{
+    Enforcement, Limit, RefusalBuilder, RefusalNote, Size, TopicPartition, Violation,
+};
 use sizegate_protocol::batch::{BATCH_HEADER_BYTES, BatchHeader};
 use sizegate_protocol::count::Count as _;
 use sizegate_protocol::error_code::MESSAGE_TOO_LARGE;
@@ -197,7 +199,7 @@ pub(crate) fn refuse_oversized(
     shared.metrics.frames_refused(reason);
     let mut seen = HashSet::new();
     let mut refused = Vec::with_capacity(contents.partitions.len());
-    for (topic_key, partition) in contents.partitions {
+    for (entry, (topic_key, partition)) in contents.partitions.into_iter().enumerate() {
         // A partition named twice gets one response.
         if !seen.insert((Arc::clone(&topic_key), partition)) {
             continue;
@@ -228,8 +230,12 @@ pub(crate) fn refuse_oversized(
             topic: topic.into(),
             partition,
         };
+        let header = contents.headers.get(entry);
+        let fails_transaction = (header.and_then(|bytes| BatchHeader::read(bytes).ok()))
+            .is_some_and(|header| header.is_transactional() && !client.splits(&header));
         let refusal = RefusalBuilder::new(shared.next_refusal_id(), enforcement, place, violation)
             .client(client.library(), client.framework())
+            .notes(fails_transaction.then_some(RefusalNote::TransactionFails))
             .build();
         shared.report(&refusal, error_code, false, None, client);
         let mut result = PartitionResult::refused(partition, error_code, refusal.text, Vec::new());

@@ -14,3 +14,4 @@ pub(crate) mod remedies;
 pub(crate) mod rollout;
 pub(crate) mod scan;
 pub(crate) mod suggest;
+mod transactions;

@@ -1,10 +1,11 @@
 //! Counts and reports what happened to the other records of a batch with an oversized one.
 
 use sizegate_policy::{
-    Enforcement, Library, RefusalNote, Violation, collateral_records, is_record_at_fault, java,
+    BatchFacts, Enforcement, Library, RefusalNote, Size, Violation, collateral_records,
+    is_record_at_fault, java,
 };
 use sizegate_protocol::error_code::{INVALID_RECORD, MESSAGE_TOO_LARGE, is_retriable};
-use sizegate_protocol::vocabulary::{Action, ErrorCode};
+use sizegate_protocol::vocabulary::{Action, Codec, ErrorCode, Gate};
 
 use super::message::Subject;
 use crate::client::ClientInfo;
@@ -17,7 +18,7 @@ use crate::topics::TopicHandle;
 /// The effect of a refusal on its producer.
 #[derive(Debug, Default)]
 pub(super) struct Cost {
-    /// The number of records that are lost although they are within the limits.
+    /// The number of records that fail with the batch, other than the first that is too large.
     pub collateral: u64,
     pub notes: Vec<RefusalNote>,
 }
@@ -75,6 +76,7 @@ impl Evaluator {
         if (is_final || !is_split) && self.acks().client_waits() {
             notes.extend(producer_stop(measured, client));
         }
+        notes.extend(failed_transaction(measured, violation, error_code, client));
         notes.extend((header.magic != 2).then_some(RefusalNote::OldFormat));
         Cost { collateral, notes }
     }
@@ -166,4 +168,33 @@ fn producer_stop(
         }
         _ => None,
     }
+}
+
+/// Returns the note for a transactional batch whose refusal with `error_code` is final.
+pub(super) fn failed_transaction(
+    Measured { header, facts, .. }: &Measured,
+    violation: &Violation,
+    error_code: i16,
+    client: &ClientInfo,
+) -> Option<RefusalNote> {
+    let may_be_delivered = error_code == MESSAGE_TOO_LARGE
+        && client.splits(header)
+        && !is_too_large_alone(violation, facts);
+    (header.is_transactional() && !may_be_delivered).then_some(RefusalNote::TransactionFails)
+}
+
+/// Returns whether one of a batch's records would be refused in a batch of its own too.
+fn is_too_large_alone(violation: &Violation, facts: &BatchFacts) -> bool {
+    let is_of_compressed_total = violation.limit.gate == Gate::Batch
+        && violation.record.is_none()
+        && facts.codec != Some(Codec::None);
+    if !is_of_compressed_total {
+        return is_record_at_fault(violation, facts);
+    }
+    let (Some(Size::Exact(bytes)), Some(largest)) = (facts.uncompressed, facts.largest) else {
+        return false;
+    };
+    // The largest record may compress to fit. The others take at most their uncompressed size on the wire.
+    let others_bytes = bytes.saturating_sub(largest.record_bytes);
+    facts.wire_bytes.saturating_sub(others_bytes) > violation.limit.value
 }

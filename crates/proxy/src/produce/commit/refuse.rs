@@ -13,13 +13,12 @@ use sizegate_protocol::wire::produce_response::PartitionResult;
 use sizegate_store::Failure;
 use sizegate_ticket::{FailureClass, TICKET_HEADER, TicketVerifyError};
 
-use super::cost::Cost;
+use super::cost::{Cost, failed_transaction};
 use super::message::Subject;
 use crate::client::ClientInfo;
 use crate::cpu::{with_inline_allowance, with_scratch};
 use crate::produce::evaluate::divert_obstacle;
 use crate::produce::evaluator::Evaluator;
-use crate::produce::inspect::MAX_SAMPLE_DECODED_BYTES;
 use crate::produce::state::{Attempt, DivertError, Measured, OffloadError};
 use crate::report::refusal_topic::format_key;
 use crate::report::{ReceivedBatch, Report};
@@ -27,6 +26,9 @@ use crate::topics::{Learned, TopicHandle};
 
 /// The maximum length of `record_errors`. The record count comes from the peer and cannot be trusted.
 const MAX_FLAGGED_RECORDS: i32 = 65_536;
+
+/// The bytes that any refusal message may decompress: under a millisecond of zstd.
+const MIN_REFUSAL_DECODED_BYTES: u64 = 512 * 1024;
 
 /// The maximum bytes decompressed for a refusal message. Decoding as many bytes as arrived shows whether compression
 /// saved anything, and incompressible data decodes as fast as a copy.
@@ -132,6 +134,13 @@ impl Evaluator {
                 Enforcement::Observed if !is_inherited => {
                     self.count_cost(measured, &violation, enforcement, error_code, client)
                 }
+                // The first violation has counted the records, but splitting the batch may have cured only that one.
+                Enforcement::AlsoObserved if !topic.policy.is_inherited(&violation) => Cost {
+                    collateral: 0,
+                    notes: Vec::from_iter(failed_transaction(
+                        measured, &violation, error_code, client,
+                    )),
+                },
                 _ => Cost::default(),
             };
             let (id, subject) = (
@@ -328,7 +337,7 @@ pub(super) fn measure_for_message(measured: &mut Measured, batch: &[u8]) {
     // Allow a little more than the wire size, so that a barely compressed batch is measured to its end.
     let wire_bytes = measured.facts.wire_bytes;
     let enough = wire_bytes.saturating_add(wire_bytes / 4);
-    let max_bytes = enough.clamp(MAX_SAMPLE_DECODED_BYTES, MAX_REFUSAL_DECODED_BYTES);
+    let max_bytes = enough.clamp(MIN_REFUSAL_DECODED_BYTES, MAX_REFUSAL_DECODED_BYTES);
     // The inspection that found the violation has usually read at least as far.
     let is_measured = match measured.facts.uncompressed {
         Some(Size::Exact(_)) => measured.facts.largest.is_some(),
