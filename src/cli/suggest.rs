@@ -27,6 +27,11 @@ use self::limits::{Target, TopicLimits};
 use self::offload::Gain;
 use super::{FAILED, FINE, print};
 
+/// The warning for traffic that no topic's metrics may include.
+const SKIPPED: &str = "the proxy forwarded some batches unmeasured for lack of memory \
+     (sizegate_skipped_measurements_total), so any of these limits may refuse records that passed. Restart the proxy with a \
+     higher memory limit and collect traffic again, or run `sizegate scan`.";
+
 /// Arguments of `suggest`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -121,7 +126,12 @@ fn suggested(args: &SuggestArgs) -> Result<String, String> {
     let config = source::config(&args.from, token.as_ref().map(|token| &token.secret));
     let brokers = config.as_ref().and_then(source::brokers);
     let families = Memberships::new(exposition::family_pairs(&text));
-    let found = suggest_all(args, topics, families, has_other, brokers.as_deref());
+    let mut found = suggest_all(args, topics, families, has_other, brokers.as_deref());
+    if exposition::has_skipped_measurements(&text) {
+        // The output is often redirected, and its file is reviewed later.
+        eprintln!("warning: {SKIPPED}");
+        found.yaml += &format!("# Warning: {SKIPPED}\n");
+    }
     Ok(match args.output {
         RulesFormat::Yaml => found.yaml,
         RulesFormat::Json => format!("{:#}\n", found.json),

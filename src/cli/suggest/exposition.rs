@@ -203,6 +203,17 @@ fn read_excluded(line: &str, topics: &mut BTreeMap<String, MeasuredTopic>) -> Op
     Some(())
 }
 
+/// Returns whether any replica has forwarded a batch without measuring it, for lack of memory.
+pub(super) fn has_skipped_measurements(text: &str) -> bool {
+    let count = |line: &str| {
+        let rest = line.strip_prefix("sizegate_skipped_measurements_total")?;
+        // The counter has no label of its own, but Prometheus adds some.
+        let rest = rest.rsplit('}').next()?;
+        rest.split_whitespace().next()?.parse::<f64>().ok()
+    };
+    text.lines().filter_map(count).any(|count| count > 0.0)
+}
+
 /// Lists each family member with its main topic.
 pub(super) fn family_pairs(text: &str) -> impl Iterator<Item = (String, String)> {
     let lines = text

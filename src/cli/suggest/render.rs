@@ -40,6 +40,14 @@ pub(super) fn yaml(
         &mut out,
         format_args!("# {passes}. Future records may be larger, so start in observe mode."),
     );
+    if (found.values()).any(|found| matches!(found.limits.uncompressed, Proposal::Limit(_))) {
+        line(
+            &mut out,
+            format_args!(
+                "# uncompressed_bytes must exceed the producers' batch.size, or their full batches are refused in a burst."
+            ),
+        );
+    }
     if has_other {
         line(
             &mut out,

@@ -47,7 +47,8 @@ pub fn follow(reader: &mut Reader, choices: Choices) {
                 return;
             }
             "Move the producers" => {
-                reader.start_sizegate(&step.take("sh"));
+                step.expect("or restart it if it is running");
+                reader.start_or_restart_sizegate(&step.take("sh"));
                 reader.move_producers();
             }
             "Choose limits" => choose_limits(reader, &mut step, choices),
