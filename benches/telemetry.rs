@@ -147,7 +147,7 @@ fn scraped(full: bool) -> (Arc<Metrics>, Arc<dyn LiveState>) {
         let topic = metrics.topic(&format!("team-{}.service.events-{n}", n % 40));
         one_batch(&topic, 16_000);
         if full {
-            topic.uncompressed(Codec::Lz4, 64_000);
+            topic.measured_batch(Codec::Lz4, 16_000, 64_000);
             topic.record_bytes.observe(2_000);
             topic.estimate_bytes.observe(2_100);
             topic.fetch_batch_bytes.observe(16_000);

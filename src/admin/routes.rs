@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use sizegate_protocol::vocabulary::{Gate, Histograms};
-use sizegate_telemetry::RefusalQuery;
+use sizegate_telemetry::{Metrics, RefusalQuery};
 
 use super::access::authorize;
 use super::json::{Params, json_error};
@@ -25,6 +25,7 @@ use super::renderer::{RenderError, Renderer};
 use super::replicas::{INSTANCE, merge_peers};
 use super::state::{AdminOptions, AdminState};
 use super::status::StatusView;
+use super::topics::TopicView;
 use super::{explain, exposition, page};
 
 /// The Content Security Policy of every response except the page: nothing may be executed, loaded or framed.
@@ -238,6 +239,30 @@ struct WithExemption<T> {
     is_exempt: bool,
 }
 
+/// A topic, and how far its sizes come from a sample.
+#[derive(Serialize)]
+struct WithSampling {
+    #[serde(flatten)]
+    row: TopicView,
+    /// The gates whose largest size is only a lower bound.
+    at_least_gates: Vec<Gate>,
+    /// The number of forwarded records that are missing from the distributions.
+    unmeasured_records: u64,
+}
+
+impl WithSampling {
+    fn new(row: TopicView, metrics: &Metrics) -> Self {
+        let topic = metrics.known_topic(&row.topic);
+        Self {
+            row,
+            at_least_gates: topic
+                .as_ref()
+                .map_or_else(Vec::new, |it| it.at_least_gates()),
+            unmeasured_records: topic.map_or(0, |it| it.unmeasured_records()),
+        }
+    }
+}
+
 async fn topics(
     State(state): State<AdminState>,
     Extension(options): Extension<AdminOptions>,
@@ -251,7 +276,7 @@ async fn topics(
         topics.sort_by(|a, b| a.topic.cmp(&b.topic));
         Vec::from_iter(topics.into_iter().map(|row| WithExemption {
             is_exempt: (options.is_exempt)(&row.topic),
-            row,
+            row: WithSampling::new(row, &state.metrics),
         }))
     };
     renderer.list("topics", rows).await

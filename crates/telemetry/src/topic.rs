@@ -31,7 +31,7 @@ pub struct TopicMetrics {
     pub forwarded: Counter,
     /// Batches refused.
     pub refused: Counter,
-    /// Batches forwarded that enforcing would have refused.
+    /// Batches forwarded although they exceed a limit.
     pub observed: Counter,
     /// Batches of which at least one value went to the object store.
     pub offloaded: Counter,
@@ -60,6 +60,8 @@ pub struct TopicMetrics {
     /// The number of times that a consumer was stuck at a large batch.
     pub fetch_stuck: Counter,
     codecs: [CodecMetrics; Codec::ALL.len()],
+    /// The wire bytes of the batches in each codec's [`CodecMetrics::uncompressed_bytes`].
+    measured_wire_bytes: [Counter; Codec::ALL.len()],
     near_limit: [Counter; Gate::ALL.len()],
     /// The largest size by gate. Used only for key, value and headers, because the other sizes have histograms.
     largest_parts: [AtomicU64; Gate::ALL.len()],
@@ -96,7 +98,7 @@ pub struct BatchCounts {
     pub forwarded: u64,
     /// Refused.
     pub refused: u64,
-    /// Forwarded although enforcing would have refused them.
+    /// Forwarded although they exceed a limit.
     pub observed: u64,
     /// Offloaded.
     pub offloaded: u64,
@@ -275,6 +277,19 @@ impl TopicMetrics {
             .inc_by(uncompressed_bytes);
     }
 
+    /// Like [`TopicMetrics::uncompressed`], and counts the batch's wire size for the compression ratio.
+    #[doc(hidden)]
+    #[inline]
+    pub fn measured_batch(&self, codec: Codec, wire_bytes: u64, uncompressed_bytes: u64) {
+        self.uncompressed(codec, uncompressed_bytes);
+        self.measured_wire_bytes(codec).inc_by(wire_bytes);
+    }
+
+    #[inline]
+    pub(crate) fn measured_wire_bytes(&self, codec: Codec) -> &Counter {
+        codec.select(&self.measured_wire_bytes)
+    }
+
     /// Records the largest key, value and headers of one batch.
     #[inline]
     pub fn largest_parts(&self, largest: &LargestParts) {
@@ -359,11 +374,37 @@ impl TopicMetrics {
             batch_bytes: self.wire_bytes.largest(),
             uncompressed_bytes: largest(&self.uncompressed_bytes, bounds.known_uncompressed),
             record_bytes: largest(&self.record_bytes, bounds.known_record),
-            estimate_bytes: largest(&self.estimate_bytes, bounds.known_estimate()),
+            // A record's estimate exceeds its size.
+            estimate_bytes: largest(
+                &self.estimate_bytes,
+                bounds.known_estimate().max(bounds.known_record),
+            ),
             key_bytes: part(Gate::Key),
             value_bytes: part(Gate::Value),
             headers_bytes: part(Gate::Headers),
         }
+    }
+
+    /// Lists the gates whose size in [`TopicMetrics::largest_sizes`] is only a lower bound.
+    #[doc(hidden)]
+    pub fn at_least_gates(&self) -> Vec<Gate> {
+        let (bounds, largest) = (self.unmeasured_bounds(), self.largest_sizes());
+        let may_be_larger = |gate: &Gate| match gate {
+            Gate::Uncompressed => bounds.max_uncompressed > largest.uncompressed_bytes.unwrap_or(0),
+            Gate::Record => bounds.max_record > largest.record_bytes.unwrap_or(0),
+            // These sizes have no upper bound of their own.
+            _ => gate.is_per_record() && bounds.max_record > 0,
+        };
+        Gate::ALL.iter().copied().filter(may_be_larger).collect()
+    }
+
+    /// Returns the number of forwarded records that are missing from the histograms.
+    #[doc(hidden)]
+    pub fn unmeasured_records(&self) -> u64 {
+        // A batch enters the histogram first, so this order of reading never takes a measured record for a missing one.
+        let records = self.codecs.iter().map(|codec| codec.records.get());
+        let records = records.fold(0, u64::saturating_add);
+        records.saturating_sub(self.record_bytes.snapshot().count)
     }
 
     /// Returns the counts of the gates that saw a size near or above their limit.

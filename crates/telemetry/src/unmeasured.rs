@@ -14,7 +14,7 @@ pub(crate) const UNBOUNDED: u64 = u64::MAX;
 /// Bounds on the sizes of unmeasured batches, in bytes. Zero means that nothing is known.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct SizeBounds {
-    /// Some batch had this uncompressed size.
+    /// Some batch was at least this large after decompression.
     pub(crate) known_uncompressed: u64,
     /// Some record was at least this large.
     pub(crate) known_record: u64,
@@ -45,6 +45,21 @@ impl SizeBounds {
         if records == 1 {
             self.single_record = self.single_record.max(all_records);
         }
+    }
+
+    /// Raises only the upper bounds, for a batch that is either invalid or has this uncompressed size.
+    #[doc(hidden)]
+    pub fn add_at_most(&mut self, uncompressed_bytes: u64) {
+        let records_bytes = uncompressed_bytes.saturating_sub(BATCH_HEADER_BYTES as u64);
+        self.max_uncompressed = self.max_uncompressed.max(uncompressed_bytes);
+        self.max_record = self.max_record.max(records_bytes);
+    }
+
+    /// Raises only the lower bounds, to the sizes from a decode that stopped early.
+    #[doc(hidden)]
+    pub fn add_at_least(&mut self, uncompressed_bytes: u64, record_bytes: u64) {
+        self.known_uncompressed = self.known_uncompressed.max(uncompressed_bytes);
+        self.known_record = self.known_record.max(record_bytes);
     }
 
     /// Returns Java's estimate for [`Self::single_record`], whose timestamp and offset deltas take one byte each.

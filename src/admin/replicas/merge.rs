@@ -50,6 +50,8 @@ pub(super) enum MergeRule {
     Optional(&'static MergeRule),
     /// A flag or count that replicas of an earlier release omit. It then counts as false or 0.
     Added(&'static MergeRule),
+    /// A value that is unknown, and so null, if a replica of an earlier release omits it.
+    FromAll(&'static MergeRule),
     Object(Fields),
     Rows(&'static Rows),
 }
@@ -160,10 +162,14 @@ impl MergeRule {
                 });
                 Some(Value::Object(validate.collect()))
             }
-            (Self::LocalOnly, _) | (Self::Optional(_), Value::Null) => Some(Value::Null),
+            (Self::LocalOnly, _) | (Self::Optional(_) | Self::FromAll(_), Value::Null) => {
+                Some(Value::Null)
+            }
             (Self::Added(Self::Flag), Value::Null) => Some(false.into()),
             (Self::Added(_), Value::Null) => Some(0.into()),
-            (Self::Optional(rule) | Self::Added(rule), value) => rule.validate(value),
+            (Self::Optional(rule) | Self::Added(rule) | Self::FromAll(rule), value) => {
+                rule.validate(value)
+            }
             (Self::Object(fields), Value::Object(mut object)) => {
                 let validate = fields.iter().map(|(name, rule)| {
                     let value = object.remove(*name).unwrap_or_default();
@@ -180,8 +186,11 @@ impl MergeRule {
     fn merge(&self, value: &mut Value, other: Value) {
         match (self, value, other) {
             (Self::Optional(_), value @ Value::Null, other) => *value = other,
-            (Self::Optional(_), _, Value::Null) => {}
-            (Self::Optional(rule) | Self::Added(rule), value, other) => rule.merge(value, other),
+            (Self::Optional(_), _, Value::Null) | (Self::FromAll(_), Value::Null, _) => {}
+            (Self::FromAll(_), value, Value::Null) => *value = Value::Null,
+            (Self::Optional(rule) | Self::Added(rule) | Self::FromAll(rule), value, other) => {
+                rule.merge(value, other)
+            }
             (Self::Flag, Value::Bool(value), Value::Bool(other)) => *value |= other,
             (Self::Sum, value, other) => *value = count(value).saturating_add(count(&other)).into(),
             (Self::Min, value, other) => *value = count(value).min(count(&other)).into(),
@@ -454,6 +463,33 @@ mod tests {
             .collect();
         assert_eq!(queried, [r#""1""a""#, r#""1""b""#, r#""2""a""#]);
         assert_eq!(body["replicas"].as_array().unwrap().len(), 3);
+    }
+
+    #[test]
+    fn one_inexact_or_older_replica_makes_a_topics_sizes_inexact() {
+        let older =
+            json!({"topics": [{"topic": "t", "action": "reject", "limits": [], "gates": []}]});
+        let replica = |gates: &[&str], records: u64| {
+            let mut body = older.clone();
+            body["topics"][0]["at_least_gates"] = json!(gates);
+            body["topics"][0]["unmeasured_records"] = json!(records);
+            body
+        };
+        for (others, expected) in [
+            ([replica(&[], 0), replica(&[], 0)], json!([[], 0])),
+            (
+                [replica(&["record"], 2), replica(&["key"], 3)],
+                json!([["record", "key"], 5]),
+            ),
+            ([older.clone(), replica(&["key"], 3)], json!([null, null])),
+            ([replica(&[], 0), older.clone()], json!([null, null])),
+        ] {
+            let row = &all("/api/v1/topics", replica(&[], 0), &others)["topics"][0];
+            assert_eq!(
+                json!([row["at_least_gates"], row["unmeasured_records"]]),
+                expected
+            );
+        }
     }
 
     #[test]

@@ -3,7 +3,7 @@
 //! Invariant: a field that is not listed here is never taken from a peer.
 
 use super::merge::MergeRule::{
-    Added, Count, Earliest, Flag, Latest, LocalOnly, Max, Min, Number, Object, Optional,
+    Added, Count, Earliest, Flag, FromAll, Latest, LocalOnly, Max, Min, Number, Object, Optional,
     Rows as List, Sum, SumByKey, SumEach, Text, Texts,
 };
 use super::merge::Order::{Ascending, Descending, Unsorted};
@@ -128,6 +128,8 @@ const TOPICS: Rows = Rows {
         ),
         ("topic_config", LocalOnly),
         ("codecs", LocalOnly),
+        ("at_least_gates", FromAll(&Texts)),
+        ("unmeasured_records", FromAll(&Sum)),
         ("is_exempt", Added(&Flag)),
         (
             "batches",

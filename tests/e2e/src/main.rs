@@ -43,6 +43,7 @@ mod own_addresses;
 mod pieces;
 mod probe;
 mod rules_hold;
+mod sampling;
 mod secrets;
 mod soak;
 mod suggest;

@@ -119,6 +119,12 @@ impl Budget {
         self.large.has_waiters()
     }
 
+    /// Returns whether there is room for a frame that could be streamed instead: the large pool is empty, or half of it stays free.
+    pub(crate) fn can_spare(&self, bytes: usize) -> bool {
+        let held_bytes = self.large.held_bytes();
+        held_bytes == 0 || held_bytes.saturating_add(bytes) <= self.large.capacity_bytes / 2
+    }
+
     /// Returns whether others wait for the memory that buffered responses hold.
     pub(crate) fn are_responses_contended(&self) -> bool {
         self.large.is_contended(self.need(Purpose::Response, 0, 0))

@@ -8,6 +8,7 @@ use sizegate_policy::{LingerDetector, LoopDetector, Policy};
 use sizegate_protocol::inspect::BatchMaxima;
 use sizegate_protocol::wire::produce::ProduceLayout;
 
+use super::sampling::ChosenBatch;
 use super::state::{Acks, Duplicates, Evaluated, FailedBatches};
 use crate::pipeline::Context;
 use crate::shared::Shared;
@@ -26,6 +27,7 @@ pub(crate) struct Evaluator {
     pub(super) node_id: Option<i32>,
     /// The decode mode of the rules that the current request is evaluated with.
     pub(super) decode: Decode,
+    pub(super) chosen: ChosenBatch,
     pub(super) loops: LoopDetector,
     /// Tracks the age of the connection's batches on arrival.
     pub(super) linger: LingerDetector<Arc<TopicHandle>>,
@@ -50,6 +52,7 @@ impl Evaluator {
             decode: shared.policy.load().decode(),
             shared,
             node_id,
+            chosen: ChosenBatch::default(),
             loops: LoopDetector::default(),
             linger: LingerDetector::default(),
             layout: ProduceLayout::default(),

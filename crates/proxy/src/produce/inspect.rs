@@ -23,9 +23,6 @@ const RECORD_COST_BYTES: u64 = 16;
 /// The bytes of one request that one background decode may decompress: about two seconds of gzip.
 const MAX_DEFERRED_DECODE_BYTES: u64 = 1024 * 1024 * 1024;
 
-/// The bytes decompressed for one sample or one refusal message: under a millisecond of zstd.
-pub(super) const MAX_SAMPLE_DECODED_BYTES: u64 = 512 * 1024;
-
 /// Returns the cost of parsing a batch's records, as the size of a decode that takes equally long.
 pub(super) fn parsing_bytes(header: &BatchHeader) -> u64 {
     u64::from(header.records_count.unsigned_abs()).saturating_mul(RECORD_COST_BYTES)

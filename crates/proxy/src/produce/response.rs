@@ -7,8 +7,8 @@ mod merged;
 mod reply;
 mod sent;
 
-pub(crate) use self::explain::{Explainer, is_refusal};
+pub(crate) use self::explain::Explainer;
 pub(crate) use self::forwarded::ForwardedProduce;
 pub(crate) use self::merged::{MergedResponse, RefusedPartition};
 pub(crate) use self::reply::{Reply, RewrittenBatch};
-pub(crate) use self::sent::{ForwardedTally, SentBatch, SentBatches, StoredTally};
+pub(crate) use self::sent::{ForwardedTally, SentBatch, SentBatches, StoredTally, is_refusal};

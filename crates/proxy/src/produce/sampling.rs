@@ -1,12 +1,14 @@
 //! Samples batches for the size histograms. A batch that is decoded for its verdict is sampled by that decode or not at
 //! all.
 //!
-//! Invariant: on average, sampling takes at most one part in [`TIME_DIVISOR`] of a worker's time. Batches are skipped evenly
+//! The ordinary sample takes about one part in [`TIME_DIVISOR`] of a worker's time. Batches are skipped evenly
 //! over time, not by size, except for those that could be streamed. At most one in [`STREAMED_SAMPLE_INTERVAL`] of these is
 //! buffered to be sampled, and buffering it counts as sampling time.
 //!
-//! Such a sample misses rare large records. Each worker therefore has a small allowance of extra samples for batches that
-//! may hold their topic's largest record so far. `telemetry/unmeasured.rs` bounds the sizes in all remaining batches.
+//! Such a sample misses rare large records, so [`choose_batch`] adds the batches that may hold one, within two small allowances
+//! per worker. `telemetry/unmeasured.rs` bounds the sizes in all remaining batches.
+//!
+//! Invariant: a sample never changes a verdict or an error code. Only with `decode: always` does it leave the connection's worker.
 
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
@@ -19,8 +21,9 @@ use sizegate_protocol::vocabulary::Codec;
 use sizegate_telemetry::Metrics;
 
 use crate::clock;
-use crate::cpu::with_scratch;
-use crate::produce::inspect::{MAX_SAMPLE_DECODED_BYTES, Sample};
+use crate::cpu::{MAX_INLINE_BYTES, expected_batch_bytes, with_scratch};
+use crate::memory::budget::Budget;
+use crate::produce::inspect::Sample;
 use crate::produce::state::Measured;
 
 /// Sampling may take a worker's time divided by this.
@@ -45,24 +48,46 @@ const BUFFERING_NS_PER_KIB: u64 = 300;
 /// The extra cost of sampling one record during a decode that happens anyway.
 const RECORD_SAMPLING_TIME: Duration = Duration::from_nanos(20);
 
-/// The number of extra samples that a worker can save up. It earns one per [`WINDOW`].
+/// The number of extra samples that each allowance can save up. It earns one per [`WINDOW`].
 const MAX_EXTRA_SAMPLES: u32 = 16;
 /// Smaller batches get no extra sample. This is Java's default `batch.size`, below which no record limit is suggested.
 const EXTRA_SAMPLE_FROM_BYTES: u64 = 16 * 1024;
 /// The bytes that an extra sample may decompress: twice the default `max.request.size` of producers.
 const EXTRA_SAMPLE_DECODED_BYTES: u64 = 2 * 1024 * 1024;
+/// A batch is unusual if its wire size per record is more than this many times its topic's average. Records compress about three
+/// times better in a full batch than alone, so a lower factor would select ordinary batches.
+const UNUSUAL_FACTOR: u64 = 4;
+/// The part of the allowance for unusual batches that only a topic's largest batch so far may use. Otherwise, frequent records of
+/// medium size would hide the rare large ones.
+const RESERVED_SAMPLES: u32 = 4;
 
 thread_local! {
+    /// The extra samples of any batch that may hold its topic's largest record. A busy worker uses them up.
     static EXTRA: RefCell<Allowance> = RefCell::new(Allowance::new(clock::now()));
+    /// The extra samples of such batches that are also unusual for their topic.
+    static UNUSUAL: RefCell<Allowance> = RefCell::new(Allowance::new(clock::now()));
     static SAMPLER: RefCell<Sampler> = RefCell::new(Sampler::new());
     static STREAMED_COUNT: Cell<u32> = const { Cell::new(0) };
 }
 
+/// The checksum of the batch for whose extra sample a connection buffers its request. That sample is already charged.
+#[derive(Debug, Default)]
+pub(super) struct ChosenBatch(Cell<Option<u32>>);
+
+impl ChosenBatch {
+    /// Returns whether this is the chosen batch, and clears the choice if so.
+    fn take(&self, measured: &Measured) -> bool {
+        self.0.get() == Some(measured.header.crc) && self.0.take().is_some()
+    }
+}
+
 /// Returns whether a request that could be streamed must be buffered to be sampled.
-pub(crate) fn needs_buffering<'a>(
+pub(super) fn needs_buffering<'a>(
     decode: Decode,
     request_bytes: u32,
     mut batches: impl Iterator<Item = &'a Measured>,
+    chosen: &ChosenBatch,
+    budget: &Budget,
     now: Instant,
 ) -> bool {
     match decode {
@@ -72,11 +97,46 @@ pub(crate) fn needs_buffering<'a>(
             let nth = STREAMED_COUNT.replace(STREAMED_COUNT.get().wrapping_add(1));
             let is_sampled = nth % STREAMED_SAMPLE_INTERVAL == FIRST_BUFFERED
                 && SAMPLER.with_borrow_mut(|sampler| sampler.may_buffer(request_bytes, now));
-            is_sampled
-                || (EXTRA.with_borrow_mut(|extra| extra.has_any(now))
-                    && batches.any(may_hide_largest_record))
+            let batch = batches.find(|measured| choose_batch(measured, now));
+            chosen.0.set(batch.map(|measured| measured.header.crc));
+            // The budget takes a lock, so it is asked last.
+            (is_sampled || batch.is_some()) && budget.can_spare(request_bytes as usize)
         }
     }
+}
+
+/// Returns whether a batch must be measured, but takes too long for the connection's worker.
+#[inline]
+pub(super) fn needs_background(decode: Decode, measured: &Measured, batch: &[u8]) -> bool {
+    decode == Decode::Always
+        && measured.header.magic == 2
+        && measured.facts.codec != Some(Codec::None)
+        && !was_decoded(measured)
+        && expected_batch_bytes(batch) > MAX_INLINE_BYTES
+}
+
+/// Decides from its header whether a batch gets an extra sample, and charges an allowance if so. Charging before the batch is
+/// buffered keeps one token from admitting every concurrent upload.
+fn choose_batch(measured: &Measured, now: Instant) -> bool {
+    if !may_hide_largest_record(measured) {
+        return false;
+    }
+    if EXTRA.with_borrow_mut(|extra| extra.take(0, now)) {
+        return true;
+    }
+    let is_largest = Some(measured.facts.wire_bytes) > measured.topic.metrics.wire_bytes.largest();
+    let reserved = if is_largest { 0 } else { RESERVED_SAMPLES };
+    (is_largest || has_unusual_average(measured))
+        && UNUSUAL.with_borrow_mut(|unusual| unusual.take(reserved, now))
+}
+
+/// Returns whether a batch's wire size per record is far above the average of its topic and codec.
+fn has_unusual_average(Measured { topic, facts, .. }: &Measured) -> bool {
+    let totals = facts.codec.map(|codec| topic.metrics.codec(codec));
+    let usual_bytes = totals.and_then(|it| it.wire_bytes.get().checked_div(it.records.get()));
+    let records = u64::from(facts.records.unsigned_abs());
+    usual_bytes
+        .is_none_or(|bytes| facts.wire_bytes / UNUSUAL_FACTOR > bytes.saturating_mul(records))
 }
 
 /// Returns whether only opening the batch can tell if it holds the topic's largest record so far.
@@ -103,7 +163,8 @@ impl Allowance {
         }
     }
 
-    fn has_any(&mut self, now: Instant) -> bool {
+    /// Takes a token if more than `reserved` are left.
+    fn take(&mut self, reserved: u32, now: Instant) -> bool {
         let elapsed = now.saturating_duration_since(self.refilled_at);
         let windows = elapsed.as_millis().checked_div(WINDOW.as_millis());
         let earned = u32::try_from(windows.unwrap_or(0)).unwrap_or(u32::MAX);
@@ -111,13 +172,9 @@ impl Allowance {
             self.left = self.left.saturating_add(earned).min(MAX_EXTRA_SAMPLES);
             self.refilled_at = now;
         }
-        self.left > 0
-    }
-
-    fn take(&mut self, now: Instant) -> bool {
-        let has_any = self.has_any(now);
-        self.left = self.left.saturating_sub(1);
-        has_any
+        let is_granted = self.left > reserved;
+        self.left.decrease_by(is_granted.into());
+        is_granted
     }
 }
 
@@ -174,6 +231,7 @@ pub(super) fn sample(
     measured: &mut Measured,
     batch: &[u8],
     decode: Decode,
+    chosen: &ChosenBatch,
     metrics: &Metrics,
     now: Instant,
 ) {
@@ -185,34 +243,26 @@ pub(super) fn sample(
         }
         return;
     }
-    if was_decoded(measured) {
-        return;
-    }
-    let (may_sample, max) = match decode {
-        // A larger batch has been sampled in the background.
-        Decode::Always => (true, EXTRA_SAMPLE_DECODED_BYTES),
-        Decode::WhenNeeded
-            if may_hide_largest_record(measured)
-                && EXTRA.with_borrow_mut(|extra| extra.take(now)) =>
-        {
-            (true, EXTRA_SAMPLE_DECODED_BYTES)
-        }
-        Decode::WhenNeeded => (
-            SAMPLER.with_borrow_mut(|sampler| sampler.may_sample(now)),
-            MAX_SAMPLE_DECODED_BYTES,
-        ),
-        Decode::Never => return,
-    };
-    if !may_sample
+    if was_decoded(measured)
         || measured.header.magic != 2
-        || measured.facts.codec.is_none()
         || (batch.len() as u64) < measured.facts.wire_bytes
     {
         return;
     }
+    let max_bytes = match decode {
+        // A larger batch has been sampled in the background.
+        Decode::Always => EXTRA_SAMPLE_DECODED_BYTES,
+        Decode::WhenNeeded if chosen.take(measured) || choose_batch(measured, now) => {
+            EXTRA_SAMPLE_DECODED_BYTES
+        }
+        Decode::WhenNeeded if SAMPLER.with_borrow_mut(|sampler| sampler.may_sample(now)) => {
+            MAX_INLINE_BYTES
+        }
+        Decode::WhenNeeded | Decode::Never => return,
+    };
     let started = clock::now();
     let inspection = with_scratch(|scratch| {
-        let effort = InspectOptions::MEASURES.decode_at_most(max);
+        let effort = InspectOptions::MEASURES.decode_at_most(max_bytes);
         let inspection = inspect(
             &measured.header,
             batch,
@@ -259,11 +309,20 @@ mod tests {
     fn extra_samples_come_in_a_small_burst_and_then_once_a_second() {
         let now = clock::now();
         let mut extra = Allowance::new(now);
-        let mut taken = |at| (0..100).filter(|_| extra.take(at)).count();
+        let mut taken = |at| (0..100).filter(|_| extra.take(0, at)).count();
         assert_eq!(taken(now), 16);
         assert_eq!(taken(now + Duration::from_millis(999)), 0);
         assert_eq!(taken(now + Duration::from_secs(3)), 3);
         assert_eq!(taken(now + Duration::from_secs(3_600)), 16);
+    }
+
+    #[test]
+    fn a_denied_request_leaves_the_reserved_samples() {
+        let now = clock::now();
+        let mut unusual = Allowance::new(now);
+        let mut taken = |reserved| (0..100).filter(|_| unusual.take(reserved, now)).count();
+        assert_eq!(taken(RESERVED_SAMPLES), 12);
+        assert_eq!(taken(0), 4);
     }
 
     #[test]

@@ -14,7 +14,7 @@ use crate::counters::{Counter, Snapshot};
 use crate::kafka_names::api_name;
 use crate::labels::TopicLabels;
 use crate::prometheus_text::{MetricFamily, MetricSpec};
-use crate::topic::{CodecMetrics, OTHER, TopicMetrics};
+use crate::topic::{OTHER, TopicMetrics};
 use crate::unmeasured::UNBOUNDED;
 
 /// A per-topic histogram family under construction, filtered by `telemetry.histograms`.
@@ -188,22 +188,32 @@ fn unmeasured(topics: &[Arc<TopicMetrics>]) -> MetricFamily {
     family
 }
 
-fn topic_codecs(topics: &[Arc<TopicMetrics>]) -> [MetricFamily; 4] {
-    let by_codec = |spec, count: fn(&CodecMetrics) -> &Counter| {
+fn topic_codecs(topics: &[Arc<TopicMetrics>]) -> [MetricFamily; 5] {
+    let by_codec = |spec, count: fn(&TopicMetrics, Codec) -> &Counter| {
         let mut family = MetricFamily::counters(spec);
         for topic in topics {
             for &codec in Codec::ALL {
-                let value = count(topic.codec(codec)).get();
+                let value = count(topic, codec).get();
                 family.counter_if_used(&[topic.label(), codec.label()], value);
             }
         }
         family
     };
     [
-        by_codec(specs::BATCHES_BY_CODEC, |codec| &codec.batches),
-        by_codec(specs::RECORDS, |codec| &codec.records),
-        by_codec(specs::WIRE_BYTES, |codec| &codec.wire_bytes),
-        by_codec(specs::UNCOMPRESSED_BYTES, |codec| &codec.uncompressed_bytes),
+        by_codec(specs::BATCHES_BY_CODEC, |topic, codec| {
+            &topic.codec(codec).batches
+        }),
+        by_codec(specs::RECORDS, |topic, codec| &topic.codec(codec).records),
+        by_codec(specs::WIRE_BYTES, |topic, codec| {
+            &topic.codec(codec).wire_bytes
+        }),
+        by_codec(specs::UNCOMPRESSED_BYTES, |topic, codec| {
+            &topic.codec(codec).uncompressed_bytes
+        }),
+        by_codec(
+            specs::MEASURED_WIRE_BYTES,
+            TopicMetrics::measured_wire_bytes,
+        ),
     ]
 }
 

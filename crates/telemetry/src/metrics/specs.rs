@@ -4,8 +4,8 @@ use crate::prometheus_text::MetricSpec;
 
 pub(super) const PRODUCE_BATCHES: MetricSpec = (
     "produce_batches_total",
-    "Record batches sent by producers, by verdict: forwarded, refused, observed (forwarded, but enforce mode would \
-     have refused them), offloaded (values moved to the object store), diverted (records moved to a side topic).",
+    "Record batches sent by producers, by verdict: forwarded, refused, observed (over a limit, and \
+     forwarded), offloaded (values moved to the object store), diverted (records moved to a side topic).",
     &["topic", "verdict"],
 );
 pub(super) const REFUSED_RECORDS: MetricSpec = (
@@ -47,29 +47,29 @@ pub(super) const BATCH_WIRE_BYTES: MetricSpec = (
 );
 pub(super) const BATCH_UNCOMPRESSED_BYTES: MetricSpec = (
     "batch_uncompressed_bytes",
-    "Size of each record batch after decompression in bytes (61-byte header plus records), when it is known exactly.",
+    "Size of each record batch after decompression in bytes (61-byte header plus records). By default, this is a sample.",
     &["topic"],
 );
 pub(super) const RECORD_BYTES: MetricSpec = (
     "record_bytes",
-    "Encoded size of each record in bytes, for batches whose records were inspected.",
+    "Encoded size of each record in bytes. By default, this is a sample.",
     &["topic"],
 );
 pub(super) const ESTIMATE_BYTES: MetricSpec = (
     "estimate_bytes",
-    "Size of each record as the Java producer estimates it for max.request.size, for batches whose records were \
-     inspected.",
+    "Size of each record as the Java producer estimates it for max.request.size. By default, this is a sample.",
     &["topic"],
 );
 pub(super) const LARGEST_BYTES: MetricSpec = (
     "largest_bytes",
-    "The largest size forwarded to the broker since startup, by gate: batch, uncompressed, record, estimate.",
+    "The largest size forwarded to the broker since startup, by gate: batch, uncompressed, record, estimate. All except \
+     batch can come from a sample, and are then lower bounds.",
     &["topic", "gate"],
 );
 pub(super) const UNMEASURED_MAX_BYTES: MetricSpec = (
     "unmeasured_max_bytes",
     "Upper bound on the sizes that were forwarded but are missing from the histograms, by gate. +Inf: a compressed batch was \
-     forwarded without being decompressed. Absent while every batch was measured.",
+     forwarded without being decompressed to its end. Absent while every batch was measured.",
     &["topic", "gate"],
 );
 pub(super) const BATCHES_BY_CODEC: MetricSpec = (
@@ -89,7 +89,12 @@ pub(super) const WIRE_BYTES: MetricSpec = (
 );
 pub(super) const UNCOMPRESSED_BYTES: MetricSpec = (
     "uncompressed_bytes_total",
-    "Bytes of record batches after decompression, when the size is known exactly.",
+    "Bytes of the measured record batches after decompression. By default, these are a sample.",
+    &["topic", "codec"],
+);
+pub(super) const MEASURED_WIRE_BYTES: MetricSpec = (
+    "measured_wire_bytes_total",
+    "Wire bytes of the batches that sizegate_uncompressed_bytes_total counts. The quotient of the two is the compression ratio.",
     &["topic", "codec"],
 );
 pub(super) const BROKER_REFUSALS: MetricSpec = (

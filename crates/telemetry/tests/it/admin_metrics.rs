@@ -42,7 +42,8 @@ fn every_metric_family_is_exported_once_it_is_used() {
          divided_batches_total skipped_measurements_total split_requests_total \
          produce_batches_total violations_total near_limit_total limit_bytes largest_bytes unmeasured_max_bytes batch_wire_bytes \
          batch_uncompressed_bytes record_bytes estimate_bytes batches_by_codec_total records_total wire_bytes_total \
-         uncompressed_bytes_total inspection_total inspection_seconds broker_refusals_total frames_refused_total \
+         uncompressed_bytes_total measured_wire_bytes_total \
+         inspection_total inspection_seconds broker_refusals_total frames_refused_total \
          malformed_total unnamed_logins_total connections connections_total connections_closed_total client_connections_total \
          request_seconds proxy_seconds held_bytes memory_budget_bytes memory_waits_total control_plane_up control_plane_disabled \
          limits_age_seconds config_reloads_total config_requests_total config_last_reload_success build_info refusal_loops_total \
@@ -194,7 +195,7 @@ fn a_topic_has_as_many_series_as_the_documentation_says() {
         topic.forwarded.inc();
         for bytes in [300, 5_000, 900_000] {
             topic.batch(Codec::Lz4, bytes, 12);
-            topic.uncompressed(Codec::Lz4, 3 * bytes);
+            topic.measured_batch(Codec::Lz4, bytes, 3 * bytes);
             topic.record_bytes.observe(bytes / 2);
             topic.estimate_bytes.observe(bytes / 2 + 60);
             topic.fetch_batch_bytes.observe(bytes);

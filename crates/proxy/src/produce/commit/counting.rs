@@ -19,7 +19,8 @@ impl Evaluator {
         if measured.facts.codec.is_none() {
             return;
         }
-        sample(measured, batch, self.decode, &self.shared.metrics, now);
+        let metrics = &self.shared.metrics;
+        sample(measured, batch, self.decode, &self.chosen, metrics, now);
     }
 
     /// Counts the kind of proof that decided the limits inside a batch.

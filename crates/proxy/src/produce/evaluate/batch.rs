@@ -23,10 +23,9 @@ use super::alone::evaluate_alone;
 use super::codec::{evaluate_codec, observe_codec};
 use super::inspector::{Decodes, Inspector};
 use super::unbuffered::evaluate_unbuffered;
-use crate::cpu::{MAX_INLINE_BYTES, expected_batch_bytes};
 use crate::memory::budget::NoMemory;
 use crate::produce::inspect::{Contents, DeferredDecode, InspectScope};
-use crate::produce::sampling::wants_sample;
+use crate::produce::sampling::{needs_background, wants_sample};
 use crate::produce::state::{Acks, Measured, Outcome, Progress, ToRewrite};
 use crate::topics::{Learned, TopicHandle};
 
@@ -186,14 +185,19 @@ impl<'a> BatchEvaluator<'a> {
         if self.inspector.decode != Decode::Always {
             return self.evaluate_limits(topic, partition_entry, records);
         }
+        let deferred_count = self.inspector.deferred_count();
         let mut outcome = self.evaluate_limits(topic, partition_entry, records.clone());
-        if let Outcome::Within(measured) = &mut outcome {
+        // A decode that the limits have just scheduled may yield the sample too.
+        if self.inspector.deferred_count() == deferred_count
+            && !outcome.is_refused()
+            && let Outcome::Within(measured) | Outcome::Over(measured, _) = &mut outcome
+        {
             self.sample_in_background(measured, partition_entry, records);
         }
         outcome
     }
 
-    /// Measures a batch that no limit has decoded, if it is too large to be sampled on the connection's thread.
+    /// Measures a forwarded batch that no limit decodes, if it is too large to be sampled on the connection's thread.
     fn sample_in_background(
         &mut self,
         measured: &mut Measured,
@@ -202,11 +206,7 @@ impl<'a> BatchEvaluator<'a> {
     ) {
         let (header, limits) = (measured.header, ContentLimits::NONE);
         let bytes = self.frame.get(records.clone()).unwrap_or_default();
-        let is_compressed = header.magic == 2 && header.codec() != Some(Codec::None);
-        if !is_compressed
-            || measured.facts.seen.is_some()
-            || expected_batch_bytes(bytes) <= MAX_INLINE_BYTES
-        {
+        if measured.is_unmeasured || !needs_background(self.inspector.decode, measured, bytes) {
             return;
         }
         let key = Self::decode_key(partition_entry, SAMPLE_PASS);

@@ -79,6 +79,11 @@ impl<'a> Inspector<'a> {
         self.progress.decodes >= MAX_DEFERRED_DECODES
     }
 
+    /// Returns the number of background decodes that this evaluation has scheduled.
+    pub(super) fn deferred_count(&self) -> usize {
+        self.decodes.as_ref().map_or(0, |it| it.deferred.len())
+    }
+
     /// Schedules a background decode.
     pub(super) fn decode_later(&mut self, deferred: DeferredDecode) {
         self.decodes.get_or_insert_default().deferred.push(deferred);

@@ -89,7 +89,14 @@ impl Evaluator {
         let batches = parts.iter().map(|(measured, _)| measured);
         if head.frame_bytes() <= self.shared.budget.max_frame_bytes()
             && !self.shared.budget.has_waiters()
-            && needs_buffering(policy.decode(), head.request_bytes, batches, ctx.now)
+            && needs_buffering(
+                policy.decode(),
+                head.request_bytes,
+                batches,
+                &self.chosen,
+                &self.shared.budget,
+                ctx.now,
+            )
         {
             return HeaderVerdict::Sample;
         }

@@ -2,8 +2,8 @@
 //! limits are resolved once for all requests of one read.
 //!
 //! Invariant: only a layout is cached, never a verdict, so a reload or a changed limit has nothing to invalidate. Each
-//! batch is evaluated by its header, as for an early verdict. The first that is not certain to pass is left to
-//! [`Evaluator::evaluate`].
+//! batch is evaluated by its header, as for an early verdict. The first that is not certain to pass, or that must be
+//! measured in the background, is left to [`Evaluator::evaluate`].
 
 use sizegate_policy::RequestArrival;
 use sizegate_protocol::count::Count as _;
@@ -13,6 +13,7 @@ use crate::pipeline::Context;
 use crate::produce::commit::may_linger;
 use crate::produce::evaluator::Evaluator;
 use crate::produce::response::SentBatches;
+use crate::produce::sampling::needs_background;
 
 impl Evaluator {
     /// Commits the leading frames that have the cached shape and pass unchanged, and calls `expect` for each that gets
@@ -38,6 +39,7 @@ impl Evaluator {
             && request_bytes <= max_request_bytes
             && let Some(mut measured) =
                 self.accept_batch(&topic, learned, request.records, request.records.len())
+            && !needs_background(self.decode, &measured, request.records)
         {
             if may_linger {
                 self.linger.request(&arrival);

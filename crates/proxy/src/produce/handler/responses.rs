@@ -12,7 +12,7 @@ use crate::pipeline::{Close, Context, Flow, Outbox};
 use crate::produce::Acks;
 use crate::produce::commit::{Forward, Verdict};
 use crate::produce::permissions::confirm_stored;
-use crate::produce::response::{Explainer, ForwardedProduce, Reply, is_refusal};
+use crate::produce::response::{Explainer, ForwardedProduce, Reply, StoredTally, is_refusal};
 
 /// The maximum number of partitions of unknown topics that are remembered per request to explain the broker's errors. A
 /// client that invents thousands of topic names receives the broker's response unchanged.
@@ -73,7 +73,7 @@ impl ProduceHandler {
         &mut self,
         frame: Bytes,
         version: i16,
-        forwarded: ForwardedProduce,
+        mut forwarded: ForwardedProduce,
         ctx: &Context,
         out: &mut impl Outbox<ForwardedProduce>,
     ) -> Result<Option<Bytes>, Malformed> {
@@ -82,6 +82,7 @@ impl ProduceHandler {
             && let Some(throttle_ms) = produce_response::plain_throttle_ms(&frame, version)?
         {
             self.throttle_ms = throttle_ms;
+            StoredTally::default().take(&mut forwarded.sent);
             return Ok(Some(frame));
         }
         let mut response = ProduceResponse::read(&frame, version)?;
@@ -94,6 +95,7 @@ impl ProduceHandler {
             node_id: ctx.node_id,
         };
         explainer.explain_broker_refusals(&mut response, version, sent)?;
+        StoredTally::default().take(&mut forwarded.sent);
         response.rewrite_addresses(&ctx.shared.advertised)?;
         if matches!(self.merged, Some((_, Acks::NoneInParts))) {
             let mut results = response.topics.iter().flat_map(|topic| &topic.partitions);

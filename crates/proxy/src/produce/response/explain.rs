@@ -5,8 +5,7 @@ use std::time::SystemTime;
 
 use sizegate_policy::{Library, Size, describe_batch, room_for_offloading};
 use sizegate_protocol::error_code::{
-    DUPLICATE_SEQUENCE_NUMBER, INVALID_RECORD, MESSAGE_TOO_LARGE, RECORD_LIST_TOO_LARGE,
-    is_retriable,
+    DUPLICATE_SEQUENCE_NUMBER, INVALID_RECORD, RECORD_LIST_TOO_LARGE, is_retriable,
 };
 use sizegate_protocol::text::{grouped, printable};
 use sizegate_protocol::vocabulary::{Codec, CompressionType, Gate};
@@ -14,7 +13,7 @@ use sizegate_protocol::wire::produce_response::ProduceResponse;
 use sizegate_protocol::wire::{Malformed, produce};
 use sizegate_telemetry::BrokerRefusal;
 
-use super::sent::SentBatch;
+use super::sent::{SentBatch, is_refusal};
 use crate::client::ClientInfo;
 use crate::shared::Shared;
 use crate::topics::TopicHandle;
@@ -30,16 +29,8 @@ pub(crate) struct Explainer<'a> {
     pub node_id: Option<i32>,
 }
 
-/// Returns whether a broker's error is about the batch itself, in which case it is counted and explained.
-pub(crate) const fn is_refusal(error_code: i16) -> bool {
-    matches!(
-        error_code,
-        MESSAGE_TOO_LARGE | RECORD_LIST_TOO_LARGE | INVALID_RECORD
-    )
-}
-
 impl Explainer<'_> {
-    /// Adds the measured sizes, the most likely limit and a remedy to each refusal for size.
+    /// Records the error of each batch. Adds the measured sizes, the most likely limit and a remedy to each refusal for size.
     pub(crate) fn explain_broker_refusals(
         &self,
         response: &mut ProduceResponse,
@@ -63,13 +54,13 @@ impl Explainer<'_> {
                 else {
                     continue;
                 };
+                sent.set_error(result.error_code);
                 self.count_orphans(result.error_code, sent);
                 if !is_refusal(result.error_code) {
                     continue;
                 }
                 let metrics = sent.topic.refusal_metrics(self.shared);
                 metrics.broker_refusal(result.error_code);
-                sent.refused_by_broker();
                 // The cached limit may be out of date, so read it again before the next batch, once per topic.
                 if result.error_code != INVALID_RECORD && outdated.insert(&sent.topic.name) {
                     let cluster = &self.shared.cluster;

@@ -1,13 +1,16 @@
 //! Tracks forwarded batches until the broker has answered, to explain its refusals and to count what it stored.
 //!
-//! Invariant: a batch that the broker refused for its size is not counted, because it says nothing about a suitable
-//! limit. All workers share the counters, so batches are summed by topic and codec first.
+//! All workers share the counters, so batches are summed by topic and codec first. Invariants:
+//!
+//! * A batch that the broker refused for its size is not counted, because it says nothing about a suitable limit.
+//! * A size that a batch only declares counts only after the broker has acknowledged the batch, and so has verified it.
 
 use std::cell::Cell;
 use std::sync::Arc;
 
 use sizegate_policy::{BatchFacts, Size};
 use sizegate_protocol::count::{Count as _, total};
+use sizegate_protocol::error_code::{INVALID_RECORD, MESSAGE_TOO_LARGE, RECORD_LIST_TOO_LARGE};
 use sizegate_protocol::inspect::SizeBuckets;
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_telemetry::SizeBounds;
@@ -32,7 +35,7 @@ pub(crate) struct SentBatch {
     pub is_old_format: bool,
     /// The declared number of records.
     pub records: i32,
-    /// The uncompressed size including the 61-byte header, if it is known. A lower bound serves only to explain a refusal.
+    /// The uncompressed size including the 61-byte header, if it is known. It may be a declared size.
     pub uncompressed: Option<Size>,
     /// The number of objects that were created for the batch's tickets.
     pub objects: u64,
@@ -40,10 +43,10 @@ pub(crate) struct SentBatch {
     sample: Option<Box<Sample>>,
     /// The uncompressed size for the histogram, if it was sampled.
     uncompressed_bytes: Option<u64>,
-    /// The size of its largest record, if the verdict had to walk all of them.
-    largest_record_bytes: Option<u64>,
-    /// The broker refused the batch for its size.
-    is_refused: Cell<bool>,
+    /// The size of its largest record. If decoding stopped early, this is a lower bound that includes a declared length.
+    largest_record: Option<Size>,
+    /// The broker's error for the partition, or 0 if it has reported none.
+    error_code: Cell<i16>,
 }
 
 impl SentBatch {
@@ -55,10 +58,18 @@ impl SentBatch {
         total([size_of::<Self>(), topic.unwrap_or_default()])
     }
 
-    /// Records that the broker refused the batch for its size.
-    pub(crate) fn refused_by_broker(&self) {
-        self.is_refused.set(true);
+    /// Records the broker's error for the batch's partition.
+    pub(crate) fn set_error(&self, error_code: i16) {
+        self.error_code.set(error_code);
     }
+}
+
+/// Returns whether a broker's error is about the batch itself, in which case it is counted and explained.
+pub(crate) const fn is_refusal(error_code: i16) -> bool {
+    matches!(
+        error_code,
+        MESSAGE_TOO_LARGE | RECORD_LIST_TOO_LARGE | INVALID_RECORD
+    )
 }
 
 impl Measured {
@@ -78,6 +89,7 @@ impl Measured {
             records,
             uncompressed,
             largest,
+            seen,
             ..
         } = facts;
         SentBatch {
@@ -91,14 +103,17 @@ impl Measured {
             is_old_format: header.magic < 2,
             sample,
             uncompressed_bytes,
-            largest_record_bytes: largest.map(|record| record.record_bytes),
-            is_refused: Cell::new(false),
+            largest_record: match (largest, seen) {
+                (Some(record), _) => Some(Size::Exact(record.record_bytes)),
+                (None, Some(record)) => Some(Size::AtLeast(record.record_bytes)),
+                (None, None) => None,
+            },
+            error_code: Cell::new(0),
         }
     }
 }
 
-/// The forwarded batches of one request. Dropping this after the broker's response counts the sizes of those that the
-/// broker did not refuse.
+/// The forwarded batches of one request. Dropping this counts those that [`StoredTally::take`] has not, as unacknowledged.
 #[derive(Debug, Default)]
 pub(crate) struct SentBatches(SmallVec<[SentBatch; 1]>);
 
@@ -146,7 +161,8 @@ impl SentBatches {
 impl Drop for SentBatches {
     fn drop(&mut self) {
         if !self.0.is_empty() {
-            StoredTally::default().take(self);
+            let mut tally = StoredTally::default();
+            self.0.iter().for_each(|sent| tally.add(sent, false));
         }
     }
 }
@@ -161,14 +177,16 @@ pub(crate) struct StoredTally {
 }
 
 impl StoredTally {
-    /// Counts a request's batches and empties its list.
+    /// Counts the batches of a request that the broker has answered, and empties its list. Any errors must have been set.
     pub(crate) fn take(&mut self, sent: &mut SentBatches) {
-        sent.0.iter().for_each(|sent| self.add(sent));
+        sent.0
+            .iter()
+            .for_each(|sent| self.add(sent, sent.error_code.get() == 0));
         sent.0.clear();
     }
 
-    fn add(&mut self, sent: &SentBatch) {
-        let Some(codec) = sent.codec.filter(|_| !sent.is_refused.get()) else {
+    fn add(&mut self, sent: &SentBatch, is_acknowledged: bool) {
+        let Some(codec) = sent.codec.filter(|_| !is_refusal(sent.error_code.get())) else {
             return;
         };
         if let Some((topic, key_codec)) = &self.key
@@ -182,8 +200,16 @@ impl StoredTally {
         let records = sent.records.max(0).unsigned_abs();
         self.records.increase_by(records.into());
         let metrics = &sent.topic.metrics;
-        if let Some(bytes) = sent.uncompressed_bytes {
-            metrics.uncompressed(codec, bytes);
+        let largest = match sent.largest_record {
+            Some(Size::Exact(bytes)) => Some(bytes),
+            Some(Size::AtLeast(_)) | None => None,
+        };
+        // Snappy and zstd data can declare their own size, which is exact only if someone has decoded all of it.
+        let is_verified = is_acknowledged || codec == Codec::None || largest.is_some();
+        if let Some(bytes) = sent.uncompressed_bytes
+            && is_verified
+        {
+            metrics.measured_batch(codec, sent.wire_bytes, bytes);
         }
         if let Some(Sample { sizes, .. }) = sent.sample.as_deref() {
             metrics.record_bytes.observe_tally(&sizes.record_bytes);
@@ -195,8 +221,17 @@ impl StoredTally {
                 (_, Some(Size::Exact(bytes))) => Some(bytes),
                 (_, Some(Size::AtLeast(_)) | None) => None,
             };
-            self.unmeasured
-                .add(uncompressed, records, sent.largest_record_bytes);
+            match uncompressed {
+                Some(bytes) if !is_verified => self.unmeasured.add_at_most(bytes),
+                _ => self.unmeasured.add(uncompressed, records, largest),
+            }
+            if let Some(Size::AtLeast(record_bytes)) = sent.largest_record
+                && is_acknowledged
+            {
+                let uncompressed_bytes = sent.uncompressed.map_or(0, Size::bytes);
+                self.unmeasured
+                    .add_at_least(uncompressed_bytes, record_bytes);
+            }
         }
     }
 }
