@@ -2,6 +2,7 @@
 
 pub(crate) mod access;
 pub(crate) mod api;
+mod audit;
 pub(crate) mod consumers;
 pub(crate) mod dashboards;
 pub(crate) mod lingering;
