@@ -351,7 +351,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, topic: orders}
             exp_annotations:
-              summary: "sizegate would refuse batches for orders if it enforced the limits"
+              summary: "Batches for orders were over a limit, and were forwarded"
               description: "About 60 oversized batches were forwarded in the last hour because the rule or the proxy is in observe mode. A family member also reports the limits that it only inherits, which needs no action."
               runbook: "docs/troubleshooting.md#producers"
       - eval_time: 10m
@@ -415,7 +415,7 @@ tests:
               description: "About 3 records went to the side topic in the last 10 minutes. Their producers were told that they were delivered. List them with 'sizegate divert list logs'. Send them back with 'sizegate divert redrive logs --exceed-rule --apply'. Both need sizegate's --config. For the client, size and limit, see /api/v1/refusals?topic=logs"
               runbook: "docs/troubleshooting.md#diverted-records"
 
-  - name: good records that refusals cost, but not those of observe mode or a probe
+  - name: other records that refusals cost, but not those of observe mode or a probe
     interval: 1m
     input_series:
       - series: 'sizegate_collateral_records_total{instance="a:9644", topic="logs", action="reject"}'
@@ -433,8 +433,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, topic: logs}
             exp_annotations:
-              summary: "Refusals for logs are failing records that are within the limits"
-              description: "About 541 good records failed in the last 10 minutes, because their client does not resend the rest of a refused batch. Another action can keep them. For the client and the remedy, see /api/v1/refusals?topic=logs"
+              summary: "Refusals for logs are failing other records too"
+              description: "About 541 records failed with a refused batch in the last 10 minutes, because their client does not resend the rest of such a batch. Another action can keep them. For the client and the remedy, see /api/v1/refusals?topic=logs"
               runbook: "docs/troubleshooting.md#producers"
       - eval_time: 30m
         alertname: SizegateRecordsLost
@@ -550,7 +550,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, topic: invoices}
             exp_annotations:
-              summary: "sizegate would refuse batches for invoices if it enforced the limits"
+              summary: "Batches for invoices were over a limit, and were forwarded"
               description: "About 1 oversized batches were forwarded in the last hour because the rule or the proxy is in observe mode. A family member also reports the limits that it only inherits, which needs no action."
               runbook: "docs/troubleshooting.md#producers"
       - eval_time: 70m
@@ -723,14 +723,14 @@ tests:
         values: "0+100x90"
       - series: 'sizegate_batch_wire_bytes_bucket{instance="a:9644", topic="orders", le="+Inf"}'
         values: "0+100x90"
-      - series: 'sizegate_batch_wire_bytes_sum{instance="a:9644", topic="orders"}'
-        values: "0+100000x90"
       - series: 'sizegate_batch_wire_bytes_count{instance="a:9644", topic="orders"}'
         values: "0+100x90"
-      - series: 'sizegate_batch_uncompressed_bytes_sum{instance="a:9644", topic="orders"}'
+      - series: 'sizegate_wire_bytes_total{instance="a:9644", topic="orders", codec="lz4"}'
+        values: "0+100000x90"
+      - series: 'sizegate_uncompressed_bytes_total{instance="a:9644", topic="orders", codec="lz4"}'
         values: "0+40000x90"
-      - series: 'sizegate_batch_uncompressed_bytes_count{instance="a:9644", topic="orders"}'
-        values: "0+10x90"
+      - series: 'sizegate_measured_wire_bytes_total{instance="a:9644", topic="orders", codec="lz4"}'
+        values: "0+10000x90"
       - series: 'sizegate_limit_bytes{instance="a:9644", topic="orders", gate="batch", source="topic"}'
         values: "2097152x90"
       - series: 'sizegate_limit_bytes{instance="b:9644", topic="orders", gate="batch", source="rule"}'
@@ -884,3 +884,42 @@ tests:
               summary: "Records on scans have a ticket header that sizegate cannot verify"
               description: "A key may have been removed from claim_check.keys too early, or a ticket may have been forged or copied from a topic or cluster that is not in claim_check.trusted_origins. Run 'sizegate claim verify scans' to find such records in the topic. For the client, see /api/v1/refusals?topic=scans"
               runbook: "docs/troubleshooting.md#claim-check"
+
+  - name: the compression ratio weights each replica and codec, and omits those without measured batches
+    interval: 1m
+    input_series:
+      - series: 'sizegate_wire_bytes_total{instance="a:9644", topic="orders", codec="lz4"}'
+        values: "0+60000x70"
+      - series: 'sizegate_measured_wire_bytes_total{instance="a:9644", topic="orders", codec="lz4"}'
+        values: "0+600x70"
+      - series: 'sizegate_uncompressed_bytes_total{instance="a:9644", topic="orders", codec="lz4"}'
+        values: "0+2400x70"
+      - series: 'sizegate_wire_bytes_total{instance="a:9644", topic="orders", codec="none"}'
+        values: "0+30000x70"
+      - series: 'sizegate_measured_wire_bytes_total{instance="a:9644", topic="orders", codec="none"}'
+        values: "0+30000x70"
+      - series: 'sizegate_uncompressed_bytes_total{instance="a:9644", topic="orders", codec="none"}'
+        values: "0+30000x70"
+      - series: 'sizegate_wire_bytes_total{instance="b:9644", topic="orders", codec="lz4"}'
+        values: "0+30000x70"
+      - series: 'sizegate_measured_wire_bytes_total{instance="b:9644", topic="orders", codec="lz4"}'
+        values: "0+6000x70"
+      - series: 'sizegate_uncompressed_bytes_total{instance="b:9644", topic="orders", codec="lz4"}'
+        values: "0+12000x70"
+      - series: 'sizegate_wire_bytes_total{instance="b:9644", topic="orders", codec="gzip"}'
+        values: "0+90000x70"
+      - series: 'sizegate_measured_wire_bytes_total{instance="b:9644", topic="orders", codec="gzip"}'
+        values: "0+0x70"
+      - series: 'sizegate_uncompressed_bytes_total{instance="b:9644", topic="orders", codec="gzip"}'
+        values: "0+0x70"
+      - series: 'sizegate_wire_bytes_total{instance="old:9644", topic="orders", codec="lz4"}'
+        values: "0+90000x70"
+      - series: 'sizegate_uncompressed_bytes_total{instance="old:9644", topic="orders", codec="lz4"}'
+        values: "0+60x70"
+    promql_expr_test:
+      # Half of the bytes have a ratio of 4, a quarter of 1, and a quarter of 2.
+      - expr: round(100 * sizegate:compression:ratio_rate1h)
+        eval_time: 65m
+        exp_samples:
+          - labels: '{topic="orders"}'
+            value: 275

@@ -22,7 +22,7 @@ const TEMPLATE: &str = include_str!("page/page.html");
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// The static files: name, media type and content.
-const FILES: [(&str, &str, &str); 23] = [
+const FILES: [(&str, &str, &str); 24] = [
     ("ask.js", SCRIPT, include_str!("page/ask.js")),
     ("bars.js", SCRIPT, include_str!("page/bars.js")),
     ("chart.js", SCRIPT, include_str!("page/chart.js")),
@@ -46,6 +46,7 @@ const FILES: [(&str, &str, &str); 23] = [
     ("refusal.js", SCRIPT, include_str!("page/refusal.js")),
     ("refusals.js", SCRIPT, include_str!("page/refusals.js")),
     ("replicas.js", SCRIPT, include_str!("page/replicas.js")),
+    ("sampling.js", SCRIPT, include_str!("page/sampling.js")),
     ("state.js", SCRIPT, include_str!("page/state.js")),
     ("topic.js", SCRIPT, include_str!("page/topic.js")),
     ("topics.js", SCRIPT, include_str!("page/topics.js")),

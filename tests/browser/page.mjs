@@ -39,7 +39,7 @@ await run({
     const [most] = groups.filter((group) => group.topic === topic && group.client_id === "library-import");
     const line = told.find((line) => line.startsWith(`${topic}:`) && line.includes(`at the ${most.gate} gate`) && line.includes("client library-import"));
     assert.match(line, new RegExp(`: ${most.last_ten_minutes} batches refused in the last 10 minutes .*${most.last_hour} in the last hour, first at \\d\\d:\\d\\d:\\d\\d \\S+, latest .*ago`));
-    assert.ok(told.some((line) => line.includes("would have been refused")), "what is only observed says so");
+    assert.ok(told.some((line) => line.includes("forwarded over a limit")), "what is only observed says so");
     await lines.filter({ hasText: "library-import" }).first().getByRole("link").last().click();
     await page.getByRole("heading", { level: 1, name: `Refusal ${most.last_id}` }).waitFor();
     await page.getByRole("article", { name: `Refusal ${most.last_id}` }).waitFor();
@@ -211,11 +211,11 @@ await run({
     const seen = (await json("/api/v1/claims")).topics.find((one) => one.topic === loans);
     assert.ok(seen.offloaded_records > 0 && seen.redeemed_records > 0 && seen.log_bytes > 0);
     // One of each in a round.
-    assert.match(await text("Offloaded values by topic", loans), new RegExp(`^${loans} ${seen.offloaded_records} .*9\\d% smaller .* in the log ${seen.redeemed_records} .* (\\d+) forged \\1 orphaned$`));
+    assert.match(await text("Offloaded values by topic", loans), new RegExp(`^${loans} ${seen.offloaded_records} [\\d.]+ [KM]iB [\\d.]+ (?:[KM]i)?B ${seen.redeemed_records} .* (\\d+) forged \\1 orphaned$`));
     assert.match(await text("Blocked partitions", `inspect ${deposits} 0 0`), /^deposits-0 0 \d+ (s|min) /);
     assert.match(await text("Records sent to fallback topics", returns), new RegExp(`sizegate claim redrive ${returns}`));
     assert.match(await text("Object store operations", "put"), /healthy .*created/);
-    await page.getByText(/% smaller/).first().waitFor();
+    await page.getByText(/ of uncompressed values, and wrote /).first().waitFor();
   },
 
   "clients are listed by client library and version": async (open) => {
@@ -381,6 +381,11 @@ await run({
     await page.locator(".column.over").waitFor();
     assert.equal(await page.locator(".column.refused").count(), 0);
 
+    await page.route("**/api/v1/topics?topic=*", async (route) => {
+      const response = await (await route.fetch()).json();
+      Object.assign(response.topics[0], { largest: {}, at_least_gates: [], unmeasured_records: 0 });
+      await route.fulfill({ json: response });
+    });
     await page.route("**/api/v1/sizes?*", async (route) => {
       const response = await (await route.fetch()).json();
       const buckets = response.sizes.record.buckets.map((bucket) => ({ ...bucket, count: 0 }));

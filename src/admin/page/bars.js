@@ -1,6 +1,7 @@
 // How near a topic is to each of its limits.
 
 import { el } from "./dom.js";
+import { isLowerBound } from "./sampling.js";
 import { GATES, limitText, measured, number, sourceWord } from "./words.js";
 
 /** Each limit of a topic with what was measured at its gate. */
@@ -15,6 +16,7 @@ export function gates(topic, nearShare) {
       ...limit,
       largest,
       share,
+      isLowerBound: isLowerBound(topic, limit.gate),
       near: counts?.near_limit ?? 0,
       over: counts?.violations ?? 0,
       kind: isOver ? "over" : isNear ? "near" : share === null ? "none" : "within",
@@ -31,13 +33,18 @@ export function bar({ share, kind }, nearShare) {
     el("rect", { class: "mark", x: nearShare * 100 - 0.4, width: 0.8, height: 8 }));
 }
 
-export const percent = (share) => (share > 0 && share < 0.01 ? "<1%" : `${number(Math.floor(share * 100))}%`);
+/** Formats a gate's share of its limit. A lower bound is rounded down, and is never shown as "<1%". */
+export function percent({ share, isLowerBound }) {
+  const whole = `${number(Math.floor(share * 100))}%`;
+  if (isLowerBound) return `at least ${share < 0.01 ? `${Math.floor(share * 10_000) / 100}%` : whole}`;
+  return share > 0 && share < 0.01 ? "<1%" : whole;
+}
 
 /** One line of a list: gate, bar, words. */
 export function gateLine(gate, nearShare) {
   const words = gate.share === null
     ? ["limit ", limitText(gate.gate, gate.limit_bytes)]
-    : [el("strong", {}, percent(gate.share)), " of ", limitText(gate.gate, gate.limit_bytes)];
+    : [el("strong", {}, percent(gate)), " of ", limitText(gate.gate, gate.limit_bytes)];
   return el("li", { class: gate.kind },
     el("span", { class: "gate", title: GATES[gate.gate] ?? null }, gate.gate),
     bar(gate, nearShare),
@@ -48,7 +55,7 @@ export function gateLine(gate, nearShare) {
 
 /** The words for "largest that passed" in a table. */
 export const largestText = (gate) =>
-  gate.largest === null ? "not measured" : number(gate.largest);
+  gate.largest === null ? "not measured" : `${gate.isLowerBound ? "at least " : ""}${number(gate.largest)}`;
 
 export const countText = (gate) =>
   [gate.near ? `${number(gate.near)}\u00a0near` : null, gate.over ? `${number(gate.over)}\u00a0over` : null].filter(Boolean).join(", ") || "none";

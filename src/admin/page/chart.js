@@ -4,7 +4,8 @@
 // that the rare large sizes, which are the point, stay visible. A table says the same in words.
 
 import { el } from "./dom.js";
-import { number, size, sourceText } from "./words.js";
+import { isLowerBound, isSampled } from "./sampling.js";
+import { measured, number, size, sourceText } from "./words.js";
 
 export const MEASURES = {
   batch: "Batches (wire size)",
@@ -25,27 +26,31 @@ function refusedBytes(refusal, gate) {
 }
 
 /**
- * `sizes` as `/api/v1/sizes` has them; the limits are those of `gate`. `sizes` counts only forwarded batches, so the
- * sizes of `refusals` are stacked on top.
+ * Draws the distribution of `gate` among `distributions`, which `/api/v1/sizes` returns. They count only forwarded batches, so
+ * the sizes of `refusals` are stacked on top. The largest size comes from `topic`, because a sample can lack it.
  */
-export function distribution(sizes, gate, limits, refusals, width) {
+export function distribution(topic, distributions, gate, refusals, width) {
+  const sizes = distributions[gate];
+  const largest = Math.max(measured(topic.largest, gate) ?? 0, sizes.largest_bytes ?? 0);
+  const isSample = isSampled(topic, gate, distributions);
   const refused = refusals.filter((refusal) => refusedBytes(refusal, gate) !== null);
-  if (!sizes || sizes.count + refused.length === 0) return el("p", { class: "empty" }, "No sizes have been measured yet.");
+  if (!largest && !refused.length) return el("p", { class: "empty" }, "No sizes have been measured yet.");
   const buckets = merged(sizes.buckets).map((bucket) => ({
     ...bucket,
     refused: refused.map((refusal) => refusedBytes(refusal, gate)).filter((bytes) => bytes > bucket.from && bytes <= bucket.to).length,
   }));
-  const mine = limits.filter((limit) => limit.gate === gate);
+  const mine = topic.limits.filter((limit) => limit.gate === gate);
   const key = (kind, text) => el("li", {}, el("span", { class: `swatch ${kind}`, "aria-hidden": "true" }), text);
+  const average = sizes.count ? `, ${isSample ? "sample average" : "average"} ${number(sizes.sum_bytes / sizes.count)}` : "";
   return el("figure", { class: "chart" },
     el("figcaption", {}, el("ul", { class: "legend" },
-      key("forwarded", sizes.count
-        ? `Forwarded: largest ${number(sizes.largest_bytes)} bytes, average ${number(sizes.sum_bytes / sizes.count)}`
-        : "0 forwarded"),
+      key("forwarded", largest
+        ? `Forwarded: largest ${isLowerBound(topic, gate) ? "at least " : ""}${number(largest)} bytes${average}`
+        : `0 ${isSample ? "measured" : "forwarded"}`),
       refused.length ? key("refused", refusedText(refused, gate)) : null,
       mine.map((limit) => key("line", `Limit: ${number(limit.limit_bytes)} bytes, ${sourceText(limit)}`)))),
-    drawing(buckets, mine, sizes.largest_bytes, Math.max(240, width - 34)),
-    el("details", {}, el("summary", {}, "Show as a table"), asTable(buckets)),
+    drawing(buckets, mine, largest, Math.max(240, width - 34)),
+    el("details", {}, el("summary", {}, "Show as a table"), asTable(buckets, isSample)),
     refused.length ? el("p", { class: "quiet block" }, "Refused sizes come from the last 1,000 refusals.") : null);
 }
 
@@ -79,8 +84,8 @@ const place = (bytes) => Math.log2(Math.max(bytes, 128));
 
 function drawing(buckets, limits, largest, width) {
   const used = buckets.filter((bucket) => total(bucket) > 0);
-  const high = Math.max(...used.map((bucket) => (bucket.to === Infinity ? bucket.from * 2 : bucket.to)), ...limits.map((limit) => limit.limit_bytes * 1.6));
-  const low = Math.min(...used.map((bucket) => bucket.from), ...limits.map((limit) => limit.limit_bytes / 2));
+  const high = Math.max(largest, ...used.map((bucket) => (bucket.to === Infinity ? bucket.from * 2 : bucket.to)), ...limits.map((limit) => limit.limit_bytes * 1.6));
+  const low = Math.min(largest || Infinity, ...used.map((bucket) => bucket.from), ...limits.map((limit) => limit.limit_bytes / 2));
   const first = Math.max(7, Math.floor(place(low)) - 1);
   const lastPower = Math.min(31, Math.max(first + 5, Math.ceil(place(high))));
   const left = 8;
@@ -127,12 +132,12 @@ function drawing(buckets, limits, largest, width) {
     el("line", { class: "axis", x1: left, x2: width - left, y1: floor, y2: floor }), bars, ticks, marker, lines);
 }
 
-function asTable(buckets) {
+function asTable(buckets, isSample) {
   const rows = buckets.filter((bucket) => total(bucket) > 0).map((bucket) => el("tr", {},
     el("th", { scope: "row" }, bucket.to === Infinity ? `over ${size(bucket.from)}` : `${number(bucket.from + 1)} to ${number(bucket.to)}`),
     el("td", { class: "num" }, number(bucket.count)), el("td", { class: "num" }, number(bucket.refused))));
   return el("table", { class: "plain" },
-    el("thead", {}, el("tr", {}, el("th", { scope: "col" }, "Bytes"), el("th", { scope: "col", class: "num" }, "Forwarded"), el("th", { scope: "col", class: "num" }, "Refused"))),
+    el("thead", {}, el("tr", {}, el("th", { scope: "col" }, "Bytes"), el("th", { scope: "col", class: "num" }, isSample ? "Forwarded (sample)" : "Forwarded"), el("th", { scope: "col", class: "num" }, "Refused"))),
     el("tbody", {}, rows));
 }
 

@@ -83,12 +83,9 @@ function saved(claims) {
   const offloaded = claims.topics.reduce((all, topic) => all + topic.offloaded_bytes, 0);
   const inLog = claims.topics.filter((topic) => topic.offloaded_bytes).reduce((all, topic) => all + (topic.log_bytes ?? 0), 0);
   return el("p", { role: "status", class: "quiet" },
-    `Since startup, these topics offloaded ${size(offloaded)} and wrote ${size(inLog)} to Kafka, so their logs are `,
-    el("strong", {}, smaller(offloaded, inLog)),
-    `. The cache holds ${size(claims.cache_bytes)} and has served ${count(claims.cache_hits, "ticket")}.`);
+    `Since startup, these topics offloaded ${size(offloaded)} of uncompressed values, and wrote ${size(inLog)} to Kafka. `,
+    `The cache holds ${size(claims.cache_bytes)} and has served ${count(claims.cache_hits, "ticket")}.`);
 }
-
-const smaller = (offloaded, inLog) => (offloaded ? `${Math.floor((100 * offloaded) / (offloaded + inLog))}% smaller` : "no smaller");
 
 function topics(claims) {
   const rows = claims.topics.map((topic) => ({
@@ -96,7 +93,7 @@ function topics(claims) {
     cells: [
       [topicLink(topic.topic), whose(topic)],
       [number(topic.offloaded_records), el("span", { class: "quiet block" }, size(topic.offloaded_bytes))],
-      topic.offloaded_bytes && topic.log_bytes !== null ? [smaller(topic.offloaded_bytes, topic.log_bytes), el("span", { class: "quiet block" }, `${size(topic.log_bytes)} in the log`)] : el("span", { class: "quiet" }, "–"),
+      topic.offloaded_bytes && topic.log_bytes !== null ? size(topic.log_bytes) : el("span", { class: "quiet" }, "–"),
       [number(topic.redeemed_records), el("span", { class: "quiet block" }, size(topic.redeemed_bytes))],
       sum(topic.redeem_failures) ? el("span", { class: "neartext" }, byClass(topic.redeem_failures)) : el("span", { class: "quiet" }, "none"),
       [topic.forged ? el("span", { class: "overtext block" }, `${number(topic.forged)} forged`) : null,
@@ -104,7 +101,7 @@ function topics(claims) {
         topic.forged || topic.orphans ? null : el("span", { class: "quiet" }, "none")],
     ],
   }));
-  return [["Topic", { label: "Offloaded", kind: "num" }, { label: "Log size", kind: "num" }, { label: "Redeemed", kind: "num" }, "Failed attempts to redeem", "Forged or orphaned"], rows];
+  return [["Topic", { label: "Offloaded", kind: "num" }, { label: "Written to Kafka", kind: "num" }, { label: "Redeemed", kind: "num" }, "Failed attempts to redeem", "Forged or orphaned"], rows];
 }
 
 function held(claims, command) {

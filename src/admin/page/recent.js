@@ -9,7 +9,7 @@ import { ago, clock, count, isInvalidTicket, number, size } from "./words.js";
 export const now = (groups) => groups.filter((group) => group.last_ten_minutes > 0 && !isProbe(group) && !group.is_exempt).sort(byHarm);
 
 const gateOf = (group) => group.gate ?? "broker";
-const verb = (group) => (group.is_diverted ? "had records diverted" : group.is_observed ? "would have been refused" : group.refused_by === "broker" ? "refused by the broker" : "refused");
+const verb = (group) => (group.is_diverted ? "had records diverted" : group.is_observed ? "forwarded over a limit" : group.refused_by === "broker" ? "refused by the broker" : "refused");
 const since = (at) => ago((Date.now() - new Date(at)) / 1000);
 const keyOf = (group) => `${group.topic} ${gateOf(group)} ${group.client_id} ${group.refused_by} ${group.is_observed} ${group.is_diverted}`;
 const severity = (group) => (group.is_observed || group.is_diverted || isProbe(group) ? "near" : "over");

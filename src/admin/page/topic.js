@@ -9,6 +9,7 @@ import { stuck, stuckLine } from "./consumers.js";
 import { suspects, suspectLine } from "./lingering.js";
 import { recentTable } from "./recent.js";
 import { whose } from "./replicas.js";
+import { sampleNote } from "./sampling.js";
 import { GATES, count, forwarded, limitText, number, sourceText } from "./words.js";
 
 const REFUSALS = 10;
@@ -65,7 +66,7 @@ function facts(topic) {
     batches ? `${count(forwarded(batches), "batch", "batches")} forwarded, ${number(batches.refused)} refused` : "no produce traffic since startup",
     batches?.offloaded ? `${number(batches.offloaded)} forwarded with offloaded values` : null,
     batches?.diverted ? `${number(batches.diverted)} delivered with their oversized records diverted` : null,
-    batches?.observed ? `${number(batches.observed)} would have been refused` : null,
+    batches?.observed ? `${number(batches.observed)} forwarded over a limit` : null,
   ].filter(Boolean);
   return el("p", { class: "facts" },
     words.join(" · "), " · ",
@@ -83,7 +84,7 @@ function gateTable(topic, nearShare) {
       [el("span", { class: "name" }, gate.gate), el("span", { class: "quiet block" }, GATES[gate.gate] ?? "")],
       [gate.gate === "ratio" ? limitText(gate.gate, gate.limit_bytes) : number(gate.limit_bytes), el("span", { class: "quiet block" }, sourceText(gate))],
       largestText(gate),
-      gate.share === null ? el("span", { class: "quiet" }, "–") : el("span", { class: "near-cell" }, bar(gate, nearShare), el("strong", {}, percent(gate.share))),
+      gate.share === null ? el("span", { class: "quiet" }, "–") : el("span", { class: "near-cell" }, bar(gate, nearShare), el("strong", {}, percent(gate))),
       el("span", { class: gate.over ? "overtext" : gate.near ? "neartext" : "quiet" }, countText(gate)),
     ],
   }));
@@ -100,7 +101,8 @@ function chart(topic, sizes, refusals, here, params, width) {
   const choice = (gate) => el("li", {}, link(`${here}?of=${gate}`, { "aria-current": gate === chosen ? "true" : null }, MEASURES[gate]));
   return [
     el("ul", { class: "choices", "aria-label": "Size to chart" }, Object.keys(MEASURES).map(choice)),
-    distribution(sizes[chosen], chosen, topic.limits, refused, width),
+    distribution(topic, sizes, chosen, refused, width),
+    sampleNote(topic, sizes.record.count),
     topic.batches?.diverted ? el("p", { class: "quiet block" }, "The chart includes what remained of each batch after records were diverted.") : null,
   ];
 }

@@ -52,5 +52,5 @@ fn the_dashboards_stay_within_84_panels_and_start_with_lost_and_diverted_records
     });
     let titles = Vec::from_iter(titles);
     assert!(titles.len() <= 84, "{}", titles.len());
-    assert_eq!(titles[..2], ["Good records lost", "Records diverted"]);
+    assert_eq!(titles[..2], ["Other records lost", "Records diverted"]);
 }

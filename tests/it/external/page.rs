@@ -3,6 +3,7 @@
 
 mod attention;
 mod harm;
+mod sampling;
 
 use std::net::SocketAddr;
 use std::path::Path;

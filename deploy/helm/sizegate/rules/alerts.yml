@@ -117,8 +117,8 @@ groups:
           ) > 0
         labels: {severity: page}
         annotations:
-          summary: "Refusals for {{ $labels.topic }} are failing records that are within the limits"
-          description: "About {{ $value | printf `%.0f` }} good records failed in the last 10 minutes, because their client does not resend the rest of a refused batch. Another action can keep them. For the client and the remedy, see /api/v1/refusals?topic={{ $labels.topic }}"
+          summary: "Refusals for {{ $labels.topic }} are failing other records too"
+          description: "About {{ $value | printf `%.0f` }} records failed with a refused batch in the last 10 minutes, because their client does not resend the rest of such a batch. Another action can keep them. For the client and the remedy, see /api/v1/refusals?topic={{ $labels.topic }}"
           runbook: "docs/troubleshooting.md#producers"
 
       - alert: SizegateRefusals
@@ -193,7 +193,7 @@ groups:
         for: 15m
         labels: {severity: ticket}
         annotations:
-          summary: "sizegate would refuse batches for {{ $labels.topic }} if it enforced the limits"
+          summary: "Batches for {{ $labels.topic }} were over a limit, and were forwarded"
           description: "About {{ $value | printf `%.0f` }} oversized batches were forwarded in the last hour because the rule or the proxy is in observe mode. A family member also reports the limits that it only inherits, which needs no action."
           runbook: "docs/troubleshooting.md#producers"
 

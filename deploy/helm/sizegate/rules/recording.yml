@@ -51,18 +51,19 @@ groups:
       - record: sizegate:wire_bytes:rate5m
         expr: sum by (topic, codec) (rate(sizegate_wire_bytes_total[5m]))
 
-      # The mean uncompressed batch size divided by the mean wire size.
+      # The ratio of the measured batches. Each replica and codec measures a different share, so each is weighted by all of its
+      # wire bytes. A replica older than 0.14.0 is omitted.
       - record: sizegate:compression:ratio_rate1h
         expr: |
-          sum by (topic) (rate(sizegate_batch_uncompressed_bytes_sum[1h]))
-            /
-          (sum by (topic) (rate(sizegate_batch_uncompressed_bytes_count[1h])) > 0)
-            /
-          (
-            sum by (topic) (rate(sizegate_batch_wire_bytes_sum[1h]))
+          sum by (topic) (
+            rate(sizegate_uncompressed_bytes_total[1h])
               /
-            (sum by (topic) (rate(sizegate_batch_wire_bytes_count[1h])) > 0)
+            (rate(sizegate_measured_wire_bytes_total[1h]) > 0)
+              *
+            rate(sizegate_wire_bytes_total[1h])
           )
+            /
+          (sum by (topic) (rate(sizegate_wire_bytes_total[1h]) and rate(sizegate_measured_wire_bytes_total[1h]) > 0) > 0)
 
   - name: sizegate-limits
     rules:

@@ -51,7 +51,7 @@ fn totals_are_exact_across_restarts_and_gaps() {
             r#"produce_batches_total{topic="orders",verdict="refused"}"#,
         ),
         (
-            "\"Good records lost\"",
+            "\"Other records lost\"",
             r#"collateral_records_total{topic="orders",action="reject"}"#,
         ),
         (

@@ -54,6 +54,7 @@ fn panels_show_the_true_values_when_nothing_is_wrong_and_after_one_refusal() {
     shows("\"Batch size and limit\" (\"C", 300_000.0);
     shows("Topics closest to a limit", 270_072.0 / 300_000.0);
     shows("\"Average batch size\" (\"A", 270_072.0);
+    shows("Compression ratio of measured batches", 1.0);
     shows("\"Control plane up", 1.0);
     let refusals = [
         "overview: \"Refused\"",
@@ -61,9 +62,9 @@ fn panels_show_the_true_values_when_nothing_is_wrong_and_after_one_refusal() {
         "\"Topics with violations\"",
     ];
     let others = [
-        "Good records lost",
+        "Other records lost",
         "Records diverted",
-        "Would be refused",
+        "Forwarded over a limit",
         "\"Misaligned\"",
         "Near the limit",
         "Lost values",
