@@ -4,6 +4,7 @@ mod files;
 mod pasted;
 mod set;
 mod source;
+mod verdict;
 
 use std::ffi::OsStr;
 use std::path::PathBuf;

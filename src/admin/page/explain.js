@@ -3,6 +3,7 @@
 import { ask, Missing } from "./ask.js";
 import { copyButton } from "./copy.js";
 import { el, link, linked, prose, show, table } from "./dom.js";
+import { MAY_FAIL_WITH_BATCH, PASSES_ALONE, forBound, prefixed } from "./verdict.js";
 import { number, parseSize } from "./words.js";
 
 export const label = "Explain";
@@ -63,19 +64,26 @@ export function toolbar(params, choose) {
 /** Returns the message for a failed request. The server answers 404 for a topic that does not exist. */
 const failure = (error, topic) => el("p", { class: "outcome over" }, error instanceof Missing ? `The cluster has no topic ${topic}.` : prose(error.message));
 
-const answer = (question, query = "", render = explained) => ask.post(`/api/v1/explain${query}`, question).then(render, (error) => failure(error, question.topic));
+const answer = (question) => ask.post("/api/v1/explain", question).then(explained, (error) => failure(error, question.topic));
 
-const UNDECIDED = "sizegate cannot tell without the exact size whether the record fits. The message gives only a lower bound, which no known limit refuses.";
+const askAbout = ({ question, producer }) => ask.post(`/api/v1/explain?producer=${encodeURIComponent(JSON.stringify(producer))}`, question);
 
-/** Renders the answer for a lower bound on a refused size, which cannot show that the record passes. */
-const explainedBound = (explanation) => explained(explanation.passes ? { ...explanation, verdict: UNDECIDED } : explanation);
+/** Answers a diagnosis of `error`. If the given size passes, but the message's own sizes are still refused, it answers for those. */
+async function answerDiagnosis(found, error, { topic, client, max_request_size, ...sizes }) {
+  const explanation = await askAbout(found);
+  if (found.missing.includes("exact size")) return forBound(explanation);
+  if (!explanation.passes || !Object.keys(sizes).length || found.refused_by === "client") return explanation;
+  const own = await ask.post("/api/v1/diagnose", { error, question: { topic, client, max_request_size } });
+  if (!own.is_answerable) return prefixed(MAY_FAIL_WITH_BATCH, explanation);
+  const refused = await askAbout(own);
+  return refused.passes ? explanation : prefixed(PASSES_ALONE, refused);
+}
 
 /** Shows the meaning of an error message and, if it has enough facts, the complete answer. */
 async function diagnose(error, question) {
   const found = await ask.post("/api/v1/diagnose", { error, question }).catch((failed) => failed);
   if (found instanceof Error) return failure(found, question.topic);
   const { topic } = found.question;
-  const render = found.refused_by && found.missing.includes("exact size") ? explainedBound : explained;
   const isOpen = !found.refused_by && found.causes.some((cause) => cause.by === "sizegate");
   return [
     el("div", { class: "outcome over" },
@@ -85,7 +93,7 @@ async function diagnose(error, question) {
       found.causes.length > 1 ? el("p", {}, el("strong", {}, "Possible causes:")) : null,
       el("ul", { class: found.causes.length > 1 ? "" : "plain" }, found.causes.map(({ text, change }) => el("li", {}, el("p", {}, prose(text)), change && (!found.is_answerable || (found.refused_by === "client" && !found.question.max_request_size)) ? pasted(change) : null))),
       found.missing.length ? el("p", {}, `The message does not give the ${found.missing.join(" or the ")}. Add what you know above.`) : null),
-    found.is_answerable ? await answer(found.question, `?producer=${encodeURIComponent(JSON.stringify(found.producer))}`, render) : null,
+    found.is_answerable ? await answerDiagnosis(found, error, question).then(explained, (failed) => failure(failed, topic)) : null,
   ];
 }
 

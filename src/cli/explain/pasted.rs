@@ -4,7 +4,7 @@ use std::io::Read as _;
 
 use serde_json::{Value, json};
 use sizegate_policy::Library;
-use sizegate_policy::explain::{Diagnosis, NOT_RECOGNISED, Question, client_name, diagnose};
+use sizegate_policy::explain::{Diagnosis, NOT_RECOGNISED, Party, Question, client_name, diagnose};
 use sizegate_protocol::text::paragraph;
 
 use super::source::{self, Failure, Reply};
@@ -15,9 +15,6 @@ use crate::cli::{FAILED, FINDINGS};
 const MAX_INPUT_BYTES: u64 = 16 << 20;
 const TRUNCATED: &str =
     "only the first 16 MiB of the input were read; select the error with grep or tail";
-/// The verdict if no limit refuses the lower bound on a refused size.
-const UNDECIDED: &str = "sizegate cannot tell without the exact size whether the record fits. The message gives only a \
-                         lower bound, which no known limit refuses.";
 
 pub(super) fn run(args: &ExplainArgs, error: &str, given: &Question) -> Result<Reply, Failure> {
     let mut bytes = Vec::from(error);
@@ -29,7 +26,8 @@ pub(super) fn run(args: &ExplainArgs, error: &str, given: &Question) -> Result<R
         read.map_err(|error| Failure::Other(FAILED, format!("standard input: {error}")))?;
     }
     let is_truncated = bytes.len() as u64 > MAX_INPUT_BYTES;
-    let pasted = diagnose(&String::from_utf8_lossy(&bytes), given);
+    let input = String::from_utf8_lossy(&bytes);
+    let pasted = diagnose(&input, given);
     let latest = match &pasted {
         // The user who names no topic asks only about the text, unless that leaves the cause open.
         Some(known) if given.topic.is_empty() && !known.may_be_logged() => Ok(Latest::NotAsked),
@@ -40,7 +38,7 @@ pub(super) fn run(args: &ExplainArgs, error: &str, given: &Question) -> Result<R
         Err(failure) => (Latest::NotAsked, Err(failure)),
         Ok(latest) => (latest, Ok(())),
     };
-    let mut note = String::new();
+    let (mut note, mut is_looked_up) = (String::new(), false);
     let mut diagnosis = match (pasted, latest) {
         (Some(known), Latest::Found(found)) if !known.may_be_logged() => {
             // The text names its own cause, which another refusal must not replace.
@@ -49,7 +47,10 @@ pub(super) fn run(args: &ExplainArgs, error: &str, given: &Question) -> Result<R
             }
             known
         }
-        (_, Latest::Found(found)) => *found,
+        (_, Latest::Found(found)) => {
+            is_looked_up = true;
+            *found
+        }
         (Some(mut known), Latest::Missing) if known.may_be_logged() => {
             known.verdict = format!(
                 "The message does not say who refused the record, and this proxy remembers no refusal of such a client for {}. \
@@ -80,24 +81,26 @@ pub(super) fn run(args: &ExplainArgs, error: &str, given: &Question) -> Result<R
     let has_cluster = args.proxy.is_some()
         || args.config.config.is_some()
         || args.config.bootstrap_servers.is_some();
+    let next_step = diagnosis.next_step(has_cluster);
     let reply = looked_up.and_then(|()| {
-        let ask = || {
-            source::ask(
-                args,
-                &diagnosis.question,
-                &producer(args, diagnosis.producer.clone()),
-            )
-        };
-        (has_cluster && diagnosis.is_answerable)
-            .then(ask)
-            .transpose()
+        if !has_cluster || !diagnosis.is_answerable {
+            return Ok(None);
+        }
+        let mut reply = ask(args, &diagnosis)?;
+        if lacks_exact_size(&diagnosis) {
+            reply.qualify_for_bound();
+        } else if given.has_sizes()
+            && reply.passes() == Some(true)
+            && let Some(refused) = still_refused(args, &input, given, is_looked_up)?
+        {
+            (diagnosis, reply) = refused;
+            reply.qualify_for_batch();
+        }
+        Ok(Some(reply))
     });
     let (text, mut json, code) = match reply {
         Ok(None) => (diagnosis.text(), json!({}), FINDINGS),
-        Ok(Some(mut reply)) => {
-            if diagnosis.refused_by.is_some() && lacks_exact_size(&diagnosis) {
-                withhold_acceptance(&mut reply);
-            }
+        Ok(Some(reply)) => {
             // The answer knows the topic and its rule, so it decides whether to advise diverting.
             diagnosis.safest = None;
             // Otherwise, the settings have changed since, or the error depends on something that the question lacks.
@@ -123,28 +126,54 @@ pub(super) fn run(args: &ExplainArgs, error: &str, given: &Question) -> Result<R
     if let Value::Object(fields) = &mut json {
         fields.insert("diagnosis".to_owned(), json!(diagnosis));
     }
-    let text = text + &note + &diagnosis.next_step(has_cluster);
-    Ok(Reply { text, json, code })
+    let text = text + &note + &next_step;
+    Ok(Reply {
+        text,
+        json,
+        code,
+        lacks_rules: false,
+    })
 }
 
 fn lacks_exact_size(diagnosis: &Diagnosis) -> bool {
     diagnosis.missing.contains(&"exact size")
 }
 
-/// Replaces a verdict that the record passes, because that holds only for the lower bound that was asked about.
-fn withhold_acceptance(reply: &mut Reply) {
-    if let Value::Object(fields) = &mut reply.json
-        && fields.get("passes") == Some(&Value::Bool(true))
+/// Returns the diagnosis and the answer for the sizes of the refusal itself, if sizegate or the broker still refuses those. A
+/// record fails with its batch, so its own size may not be the cause.
+fn still_refused(
+    args: &ExplainArgs,
+    text: &str,
+    given: &Question,
+    is_looked_up: bool,
+) -> Result<Option<(Diagnosis, Reply)>, Failure> {
+    let without_sizes = Question {
+        value_bytes: None,
+        key_bytes: None,
+        headers_bytes: None,
+        headers: None,
+        compressed_bytes: None,
+        records: None,
+        ..given.clone()
+    };
+    let mut own = diagnose(text, &without_sizes);
+    if is_looked_up
+        && let Latest::Found(found) = latest_refusal(args, &without_sizes, own.as_ref())?
     {
-        fields.insert("passes".to_owned(), Value::Null);
-        fields.insert("verdict".to_owned(), json!(UNDECIDED));
-        // The verdict is the first paragraph.
-        let rest = reply
-            .text
-            .split_once("\n\n")
-            .map(|(_, rest)| format!("\n{rest}"));
-        reply.text = paragraph("", UNDECIDED) + &rest.unwrap_or_default();
+        own = Some(*found);
     }
+    let Some(own) =
+        own.filter(|own| own.is_answerable && own.refused_by != Some(Party::Client.label()))
+    else {
+        return Ok(None);
+    };
+    let reply = ask(args, &own)?;
+    Ok((reply.passes() == Some(false)).then_some((own, reply)))
+}
+
+fn ask(args: &ExplainArgs, diagnosis: &Diagnosis) -> Result<Reply, Failure> {
+    let producer = producer(args, diagnosis.producer.clone());
+    source::ask(args, &diagnosis.question, &producer)
 }
 
 /// The result of asking the proxy for a topic's latest refusal.

@@ -29,20 +29,29 @@ pub(super) struct Reply {
     pub text: String,
     pub json: Value,
     pub code: u8,
+    /// The answer was computed without sizegate's configuration.
+    pub lacks_rules: bool,
 }
 
 impl Reply {
     /// Returns whether the answer says that the record goes to a side topic.
     pub(super) fn is_diverted(&self) -> bool {
-        let mut checks = self
-            .json
-            .get("checks")
-            .and_then(Value::as_array)
-            .into_iter()
-            .flatten();
-        checks.any(|check| {
-            check.get("outcome").and_then(Value::as_str) == Some(CheckOutcome::Diverts.label())
-        })
+        (self.outcomes()).any(|outcome| outcome == CheckOutcome::Diverts.label())
+    }
+
+    /// Lists the outcomes of the checks.
+    pub(super) fn outcomes(&self) -> impl Iterator<Item = &str> {
+        (self.rows("checks")).filter_map(|check| check.get("outcome")?.as_str())
+    }
+
+    /// Lists the elements of an array in the JSON output.
+    pub(super) fn rows(&self, name: &str) -> impl Iterator<Item = &Value> {
+        self.field(name).as_array().into_iter().flatten()
+    }
+
+    /// Returns a field of the JSON output, or null if it is absent.
+    pub(super) fn field(&self, name: &str) -> &Value {
+        self.json.get(name).unwrap_or(&Value::Null)
     }
 }
 
@@ -106,7 +115,8 @@ fn ask_cluster(
     {
         found.notes.push("Not checked: the memory limit of the proxy's container. Set memory.limit, or use --proxy.".to_owned());
     }
-    if lacks_rules(&config, &comparison.policy) {
+    let lacks_rules = lacks_rules(&config, &comparison.policy);
+    if lacks_rules {
         found = found.without_rules();
     }
     let is_unread = batch_limit_of(&question.topic).is_none()
@@ -119,6 +129,7 @@ fn ask_cluster(
         },
         code: exit_code(found.explanation.passes, is_unread),
         json: json!(found),
+        lacks_rules,
     })
 }
 
@@ -349,5 +360,6 @@ fn ask_proxy(
             .collect(),
         code: exit_code(json.get("passes").and_then(Value::as_bool), is_unread),
         json,
+        lacks_rules: false,
     })
 }

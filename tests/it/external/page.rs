@@ -4,6 +4,7 @@
 mod attention;
 mod harm;
 mod sampling;
+mod verdicts;
 
 use std::net::SocketAddr;
 use std::path::Path;

@@ -7,6 +7,7 @@ pub(crate) mod explain_clients;
 pub(crate) mod frameworks;
 mod large_records;
 pub(crate) mod limits;
+mod lower_bounds;
 pub(crate) mod observe_mode;
 pub(crate) mod probe;
 mod refusal_text;

@@ -27,8 +27,7 @@ pub(super) fn derive(found: &Found, given: &Question) -> (Question, Producer) {
     if !given.has_sizes() {
         add_sizes(found, &mut question);
     }
-    // Sizes that the user adds to a bound describe the same batch. Otherwise, they may be those of another record.
-    if question.has_sizes() && (!given.has_sizes() || found.is_inexact()) {
+    if question.has_sizes() && (!given.has_sizes() || completes_message(found, &question)) {
         question.compressed_bytes = question
             .compressed_bytes
             .or(max_compressed_bytes(found, &question));
@@ -50,6 +49,24 @@ pub(super) fn derive(found: &Found, given: &Question) -> (Question, Producer) {
         refused_batch_records: refused_batch_bytes.and(found.number(Fact::Records)),
     };
     (question, producer)
+}
+
+/// Returns whether the user's sizes describe the refused batch, so that its compressed size applies. That requires a message without
+/// the exact size. If it has a bound, the sizes may exceed that by a tenth, which is the least margin of a new limit.
+fn completes_message(found: &Found, question: &Question) -> bool {
+    let refused_bytes = found.size().filter(|_| found.has(Fact::AtLeast));
+    let bound_bytes = [
+        Fact::UncompressedBound,
+        Fact::Uncompressed,
+        Fact::Record,
+        Fact::Largest,
+    ]
+    .into_iter()
+    .map(|fact| found.number(fact))
+    .fold(refused_bytes, Option::max);
+    let given_bytes = EstimatedRecord::of(question).uncompressed_bytes;
+    found.is_inexact()
+        && bound_bytes.is_none_or(|bytes| given_bytes <= bytes.saturating_add(bytes / 10))
 }
 
 /// Returns what sizegate's message shows about the producer. Sequence numbers are the first obstacle to diverting that it

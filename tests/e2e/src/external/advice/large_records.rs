@@ -25,42 +25,42 @@ const BROKER_LIMITS: [(&str, &str); 2] = [
 ];
 
 /// Starts a proxy with this rule, and with the memory and connections of the example sidecar.
-fn sidecar(kafka: &Kafka, rule: &Value) -> Sizegate {
+pub(super) fn sidecar(kafka: &Kafka, rule: &Value) -> Sizegate {
     Sizegate::builder(&kafka.bootstrap())
         .listener("max_connections: 150")
         .yaml(&format!("memory: {{limit: 128MiB}}\nrules: [{rule}]"))
         .start()
 }
 
-fn zstd(records: impl IntoIterator<Item = Record>) -> Bytes {
+pub(super) fn zstd(records: impl IntoIterator<Item = Record>) -> Bytes {
     batch(records).codec(Codec::Zstd).build()
 }
 
-fn json_record(seed: u64, bytes: usize) -> Record {
+pub(super) fn json_record(seed: u64, bytes: usize) -> Record {
     Record::value(make::text(seed, bytes))
 }
 
 /// Sends a batch, and returns the message if it is refused.
-fn send(proxy: &Sizegate, topic: &Topic, records: &Bytes) -> Option<String> {
+pub(super) fn send(proxy: &Sizegate, topic: &Topic, records: &Bytes) -> Option<String> {
     let result = Connection::open(proxy.node(1))
         .produce(9, -1, &[Part::new(topic, records.clone())])
         .remove(0);
     (result.code != 0).then(|| result.text.unwrap())
 }
 
-fn explain(proxy: &Sizegate, error: &str, more: &[&str]) -> String {
+pub(super) fn explain(proxy: &Sizegate, error: &str, more: &[&str]) -> String {
     let url = format!("http://{}", proxy.admin());
     let mut command = Command::new(program());
     command.args(["explain", "--proxy", &url, "--error", error]);
     String::from_utf8(command.args(more).output().unwrap().stdout).unwrap()
 }
 
-fn answer(proxy: &Sizegate, error: &str, more: &[&str]) -> Value {
+pub(super) fn answer(proxy: &Sizegate, error: &str, more: &[&str]) -> Value {
     serde_json::from_str(&explain(proxy, error, &[more, &["--output=json"]].concat())).unwrap()
 }
 
 /// Runs the printed commands, and pastes the printed settings into the rule.
-fn follow(answer: &Value, rule: &mut Value) {
+pub(super) fn follow(answer: &Value, rule: &mut Value) {
     for change in answer["changes"].as_array().unwrap() {
         let paste = change["paste"].as_str().unwrap();
         match change["kind"].as_str().unwrap() {

@@ -233,15 +233,19 @@ fn the_topics_limit_is_not_raised_for_large_records_in_a_batch_that_is_small_on_
         under(&json!({"record_bytes": "512KiB"})),
     ] {
         let text = &refusal(&world, &batch).text;
-        // The user may add the size that the message lacks.
-        for value_bytes in [None, Some(6_000_000)] {
+        // The user may add the size that the message lacks. The message does not show that the batch holds a much larger record.
+        for (value_bytes, expected) in [
+            (None, &["rule"][..]),
+            (Some(3_000_000), &["rule"]),
+            (Some(6_000_000), &["rule", "topic"]),
+        ] {
             let given = Question {
                 value_bytes,
                 ..Question::default()
             };
             let answer = world.explain(&diagnose(text, &given).unwrap());
             let kinds = Vec::from_iter(answer.changes.iter().map(|change| change.kind));
-            assert_eq!(kinds, ["rule"], "{answer:?}");
+            assert_eq!(kinds, expected, "{answer:?}");
         }
     }
     let rounds = rounds(under(&json!({"record_bytes": "512KiB"})), &batch);
