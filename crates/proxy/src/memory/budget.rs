@@ -119,7 +119,7 @@ impl Budget {
         self.large.has_waiters()
     }
 
-    /// Returns whether there is room for a frame that could be streamed instead: the large pool is empty, or half of it stays free.
+    /// Returns whether a frame that could be streamed may be buffered: the large pool is empty, or half of it stays free.
     pub(crate) fn can_spare(&self, bytes: usize) -> bool {
         let held_bytes = self.large.held_bytes();
         held_bytes == 0 || held_bytes.saturating_add(bytes) <= self.large.capacity_bytes / 2

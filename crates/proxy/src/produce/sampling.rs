@@ -8,7 +8,7 @@
 //! Such a sample misses rare large records, so [`choose_batch`] adds the batches that may hold one, within two small allowances
 //! per worker. `telemetry/unmeasured.rs` bounds the sizes in all remaining batches.
 //!
-//! Invariant: a sample never changes a verdict or an error code. Only with `decode: always` does it leave the connection's worker.
+//! Invariant: a sample never changes a verdict or an error code. Only with `decode: always` does it leave the worker.
 
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};

@@ -51,8 +51,8 @@ pub(super) fn derive(found: &Found, given: &Question) -> (Question, Producer) {
     (question, producer)
 }
 
-/// Returns whether the user's sizes describe the refused batch, so that its compressed size applies. That requires a message without
-/// the exact size. If it has a bound, the sizes may exceed that by a tenth, which is the least margin of a new limit.
+/// Returns whether the user's sizes describe the refused batch, so that its compressed size applies. That requires a message
+/// without the exact size. If it has a bound, the sizes may exceed that by a tenth, which is the least margin of a new limit.
 fn completes_message(found: &Found, question: &Question) -> bool {
     let refused_bytes = found.size().filter(|_| found.has(Fact::AtLeast));
     let bound_bytes = [

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use sizegate_policy::LoopDetector;
+use sizegate_protocol::inspect::NearGates;
 use sizegate_protocol::vocabulary::Gate;
 
 use crate::client::ClientInfo;
@@ -34,8 +35,11 @@ impl Evaluator {
     /// enforcing rule would not have inspected any other.
     pub(crate) fn count_near(&self, measured: &Measured, request_bytes: u64) {
         let topic = &measured.topic;
-        for gate in measured.near_gates() {
-            topic.metrics.near_limit(gate);
+        // Few batches are near a limit, and listing the gates tests each of them.
+        if measured.is_near || measured.near != NearGates::NONE {
+            for gate in measured.near_gates() {
+                topic.metrics.near_limit(gate);
+            }
         }
         let limit = self.shared.frame_bytes.into();
         if topic.policy.is_near(request_bytes, limit) {

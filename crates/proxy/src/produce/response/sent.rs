@@ -65,6 +65,7 @@ impl SentBatch {
 }
 
 /// Returns whether a broker's error is about the batch itself, in which case it is counted and explained.
+#[inline]
 pub(crate) const fn is_refusal(error_code: i16) -> bool {
     matches!(
         error_code,
@@ -88,8 +89,6 @@ impl Measured {
             codec,
             records,
             uncompressed,
-            largest,
-            seen,
             ..
         } = facts;
         SentBatch {
@@ -103,7 +102,7 @@ impl Measured {
             is_old_format: header.magic < 2,
             sample,
             uncompressed_bytes,
-            largest_record: match (largest, seen) {
+            largest_record: match (&facts.largest, &facts.seen) {
                 (Some(record), _) => Some(Size::Exact(record.record_bytes)),
                 (None, Some(record)) => Some(Size::AtLeast(record.record_bytes)),
                 (None, None) => None,
@@ -161,8 +160,7 @@ impl SentBatches {
 impl Drop for SentBatches {
     fn drop(&mut self) {
         if !self.0.is_empty() {
-            let mut tally = StoredTally::default();
-            self.0.iter().for_each(|sent| tally.add(sent, false));
+            StoredTally::default().add_all(self, false);
         }
     }
 }
@@ -179,23 +177,35 @@ pub(crate) struct StoredTally {
 impl StoredTally {
     /// Counts the batches of a request that the broker has answered, and empties its list. Any errors must have been set.
     pub(crate) fn take(&mut self, sent: &mut SentBatches) {
-        sent.0
-            .iter()
-            .for_each(|sent| self.add(sent, sent.error_code.get() == 0));
+        self.add_all(sent, true);
         sent.0.clear();
     }
 
-    fn add(&mut self, sent: &SentBatch, is_acknowledged: bool) {
-        let Some(codec) = sent.codec.filter(|_| !is_refusal(sent.error_code.get())) else {
-            return;
-        };
-        if let Some((topic, key_codec)) = &self.key
-            && !(Arc::ptr_eq(topic, &sent.topic) && *key_codec == codec)
-        {
+    fn add_all(&mut self, batches: &SentBatches, is_answered: bool) {
+        for sent in batches.all() {
+            let error_code = sent.error_code.get();
+            if let Some(codec) = sent.codec
+                && !is_refusal(error_code)
+            {
+                self.add(sent, codec, is_answered && error_code == 0);
+            }
+        }
+    }
+
+    /// Updates the metrics with the sums so far, and starts those of another topic or codec.
+    fn start(&mut self, topic: &Arc<TopicHandle>, codec: Codec) {
+        if self.key.is_some() {
             *self = Self::default();
         }
-        self.key
-            .get_or_insert_with(|| (Arc::clone(&sent.topic), codec));
+        self.key = Some((Arc::clone(topic), codec));
+    }
+
+    #[inline]
+    fn add(&mut self, sent: &SentBatch, codec: Codec, is_acknowledged: bool) {
+        match &self.key {
+            Some((topic, key_codec)) if Arc::ptr_eq(topic, &sent.topic) && *key_codec == codec => {}
+            _ => self.start(&sent.topic, codec),
+        }
         self.wire_bytes.add(sent.wire_bytes);
         let records = sent.records.max(0).unsigned_abs();
         self.records.increase_by(records.into());
