@@ -131,12 +131,13 @@ fn no_limit_is_suggested_for_unopened_compressed_batches_until_all_are_measured(
     // The Java producer compresses each value to at most a few hundred bytes. When sizegate samples a batch, it
     // decompresses only a limited amount, and the last value exceeds that amount.
     let send = |sizegate: &Sizegate| {
-        let values = format!("{}700000", "300,".repeat(100));
+        let values = format!("{}1500000", "300,".repeat(100));
         let output = Program::java("SendSizes", LATEST_KAFKA)
             .arg("bootstrap", sizegate.bootstrap())
             .arg("topic", &topic.name)
             .arg("values", values)
             .arg("content", "a")
+            .arg("p.max.request.size", 2 << 20)
             .arg("p.compression.type", "zstd")
             .run();
         assert_eq!(output.lines_where("ok", true).len(), 101);
@@ -153,7 +154,7 @@ fn no_limit_is_suggested_for_unopened_compressed_batches_until_all_are_measured(
 
     let suggested = send(&Sizegate::start(kafka, advice));
     assert!(
-        suggested.contains("  record_bytes: 2MiB   # refuses none of 101 records"),
+        suggested.contains("  record_bytes: 4MiB   # refuses none of 101 records"),
         "{suggested}"
     );
     send(&enforcing(kafka, &suggested));

@@ -44,17 +44,30 @@ fn panels_show_the_true_values_when_nothing_is_wrong_and_after_one_refusal() {
         .iter()
         .find(|query| query.place.contains("\"Batch size and limit\" (\"A"))
         .unwrap();
-    eventually(HANG_TIMEOUT, "the histogram has a rate", || {
-        assert_eq!(send(270_000), 0);
-        std::thread::sleep(std::time::Duration::from_millis(200));
-        prometheus.numbers(median).pop()
-    });
+    let ratio = all
+        .iter()
+        .find(|query| {
+            query
+                .place
+                .contains("Compression ratio of measured batches")
+        })
+        .unwrap();
+    let ratio = eventually(
+        HANG_TIMEOUT,
+        "the histogram and the sample have a rate",
+        || {
+            assert_eq!(send(270_000), 0);
+            std::thread::sleep(std::time::Duration::from_millis(200));
+            prometheus.numbers(median).pop()?;
+            prometheus.numbers(ratio).pop()
+        },
+    );
+    assert!((ratio - 1.0).abs() < 1e-9, "{ratio}");
     shows("\"Batch size and limit\" (\"A", 270_072.0);
     shows("\"Batch size and limit\" (\"B", 270_072.0);
     shows("\"Batch size and limit\" (\"C", 300_000.0);
     shows("Topics closest to a limit", 270_072.0 / 300_000.0);
     shows("\"Average batch size\" (\"A", 270_072.0);
-    shows("Compression ratio of measured batches", 1.0);
     shows("\"Control plane up", 1.0);
     let refusals = [
         "overview: \"Refused\"",
