@@ -54,8 +54,8 @@ const MAX_EXTRA_SAMPLES: u32 = 16;
 const EXTRA_SAMPLE_FROM_BYTES: u64 = 16 * 1024;
 /// The bytes that an extra sample may decompress: twice the default `max.request.size` of producers.
 const EXTRA_SAMPLE_DECODED_BYTES: u64 = 2 * 1024 * 1024;
-/// A batch is unusual if its wire size per record is more than this many times its topic's average. Records compress about three
-/// times better in a full batch than alone, so a lower factor would select ordinary batches.
+/// A batch is unusual if its wire size per record is more than this many times its topic's average. The factor leaves room for
+/// ordinary records, which compress worse in a small batch than in a full one.
 const UNUSUAL_FACTOR: u64 = 4;
 /// The part of the allowance for unusual batches that only a topic's largest batch so far may use. Otherwise, frequent records of
 /// medium size would hide the rare large ones.
