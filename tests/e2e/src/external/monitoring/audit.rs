@@ -5,6 +5,7 @@ use std::path::Path;
 use bytes::Bytes;
 use serde_json::Value;
 use sizegate_protocol::vocabulary::Codec;
+use sizegate_test_support::fixtures::batches::batches;
 use sizegate_test_support::inspect::make;
 use sizegate_test_support::programs::parse_with_kafka;
 use sizegate_test_support::{Kafka, LATEST_KAFKA, Program, Random, Sizegate, admin};
@@ -64,7 +65,12 @@ fn produce(
     topics.map(|topic| {
         let label = ("topic", &*topic);
         let row = &proxy.json(&format!("/api/v1/topics?topic={topic}"))["topics"][0];
-        let batches = stored_batches(kafka, &topic);
+        let batches = batches(&admin::fetch_stored(
+            &kafka.bootstrap(),
+            &topic,
+            0,
+            16 << 20,
+        ));
         let largest = batches.iter().max_by_key(|batch| batch.len()).unwrap();
         assert!(largest.len() > 16 * 1024, "{topic}");
         assert_eq!(
@@ -83,14 +89,6 @@ fn produce(
             topic,
         }
     })
-}
-
-fn stored_batches(kafka: &Kafka, topic: &str) -> Vec<Bytes> {
-    let mut log = admin::fetch_stored(&kafka.bootstrap(), topic, 0, 16 << 20);
-    Vec::from_iter(std::iter::from_fn(|| {
-        let length = u32::from_be_bytes(log.get(8..12)?.try_into().unwrap());
-        Some(log.split_to(12 + length as usize))
-    }))
 }
 
 /// Audits both clients in every codec, without a memory limit and with that of the example sidecar. `is_right` compares the reported
