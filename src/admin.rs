@@ -9,6 +9,7 @@ mod access;
 mod explain;
 mod exposition;
 mod json;
+mod lingering;
 mod page;
 mod paths;
 mod renderer;

@@ -496,7 +496,7 @@ tests:
           - exp_labels: {severity: ticket, topic: orders}
             exp_annotations:
               summary: "A producer is delaying large records for orders"
-              description: "The records wait for linger.ms although their batch is already full (KAFKA-21068). Lower linger.ms, raise batch.size or use the claim check. For the client and the delay, see /api/v1/lingering"
+              description: "The records wait for up to linger.ms although their batch is already full (KAFKA-21068). To end the wait, lower linger.ms, send large records through a separate producer with linger.ms=0, or call flush() after each large record. For the client and the delay, see /api/v1/lingering"
               runbook: "docs/troubleshooting.md#producers"
 
   # A per-topic counter has no series until its first event, so the series starts at a nonzero value.
@@ -594,7 +594,7 @@ tests:
           - exp_labels: {severity: ticket, topic: orders}
             exp_annotations:
               summary: "A producer is delaying large records for orders"
-              description: "The records wait for linger.ms although their batch is already full (KAFKA-21068). Lower linger.ms, raise batch.size or use the claim check. For the client and the delay, see /api/v1/lingering"
+              description: "The records wait for up to linger.ms although their batch is already full (KAFKA-21068). To end the wait, lower linger.ms, send large records through a separate producer with linger.ms=0, or call flush() after each large record. For the client and the delay, see /api/v1/lingering"
               runbook: "docs/troubleshooting.md#producers"
 
   - name: later events of a new series are counted once

@@ -90,7 +90,7 @@ const PATHS: [(&str, &str); 14] = [
     ),
     (
         "/api/v1/lingering",
-        "Producers whose large records wait for linger.ms although their batch is already full",
+        "Producers whose large records wait for up to linger.ms although their batch is already full",
     ),
     (
         "/api/v1/fetch",

@@ -20,6 +20,7 @@ use sizegate_telemetry::{Metrics, RefusalQuery};
 
 use super::access::authorize;
 use super::json::{Params, json_error};
+use super::lingering::list_producers_once;
 use super::paths::{LIVEZ, METRICS, READYZ, is_health_check};
 use super::renderer::{RenderError, Renderer};
 use super::replicas::{INSTANCE, merge_peers};
@@ -376,8 +377,16 @@ async fn families(
     renderer.list("families", move || (state.families)()).await
 }
 
-async fn lingering(State(state): State<AdminState>) -> Json<Value> {
-    Json(json!({ "lingering": state.observed.lingering.view() }))
+async fn lingering(
+    State(state): State<AdminState>,
+    Extension(options): Extension<AdminOptions>,
+) -> Json<Value> {
+    let mut body = json!({
+        "lingering": state.observed.lingering.view(),
+        "unconfirmed": options.unconfirmed_waits.view(),
+    });
+    list_producers_once(&mut body);
+    Json(body)
 }
 
 async fn fetch(State(state): State<AdminState>) -> Json<Value> {

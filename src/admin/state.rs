@@ -5,7 +5,7 @@ use std::sync::Arc;
 use sizegate_policy::explain::{Answer, BadQuestion, Explanation, Producer, Question};
 use sizegate_protocol::vocabulary::Histograms;
 use sizegate_proxy::{FamilyView, Readiness};
-use sizegate_telemetry::{Metrics, ObserverFindings, Refusals};
+use sizegate_telemetry::{Metrics, ObserverFindings, Refusals, UnconfirmedWaits};
 
 use super::access::{Access, CurrentAccess};
 use super::replicas::Replicas;
@@ -72,6 +72,8 @@ pub(crate) struct AdminOptions {
     pub degradation: Arc<dyn Fn() -> Option<sizegate_cluster::Degradation> + Send + Sync>,
     /// Returns whether a topic is a family member that only reports the size limits that it inherits.
     pub is_exempt: Arc<dyn Fn(&str) -> bool + Send + Sync>,
+    /// `unconfirmed` in `/api/v1/lingering`.
+    pub unconfirmed_waits: Arc<UnconfirmedWaits>,
     /// `/livez`.
     pub is_alive: Arc<dyn Fn() -> bool + Send + Sync>,
 }
@@ -86,6 +88,7 @@ impl Default for AdminOptions {
             warnings: Arc::new(Vec::new),
             degradation: Arc::new(|| None),
             is_exempt: Arc::new(|_| false),
+            unconfirmed_waits: Arc::default(),
             is_alive: Arc::new(|| true),
         }
     }

@@ -82,6 +82,7 @@ pub(super) fn admin_options(config: &Arc<ArcSwap<Config>>, shared: &Arc<Shared>)
             .sizegate_arguments()
             .to_owned(),
         working_bytes: shared.memory.working_bytes,
+        unconfirmed_waits: Arc::clone(&shared.unconfirmed_waits),
         degradation: Arc::new(move || cluster.degradation()),
         is_exempt: Arc::new(move |topic| {
             let policy = for_exempt.policy.load();

@@ -2,7 +2,7 @@
 //!
 //! Use these functions instead of [`Instant::now`] and [`Instant::elapsed`], so that the code also runs in simulated time.
 
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// Returns the current time.
 #[inline]
@@ -14,4 +14,12 @@ pub(crate) fn now() -> Instant {
 #[inline]
 pub(crate) fn since(earlier: Instant) -> Duration {
     now().saturating_duration_since(earlier)
+}
+
+/// Returns the Unix time of `earlier` in milliseconds. The wall clock is not simulated, so no verdict may depend on it.
+pub(crate) fn unix_ms(earlier: Instant) -> i64 {
+    let now = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap_or_default();
+    i64::try_from(now.saturating_sub(since(earlier)).as_millis()).unwrap_or(i64::MAX)
 }

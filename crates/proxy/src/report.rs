@@ -4,7 +4,7 @@ pub(crate) mod refusal_topic;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use sizegate_policy::{LingerSuspect, Refusal, Size};
 use sizegate_protocol::batch::BatchHeader;
@@ -217,6 +217,19 @@ impl Shared {
             lingered,
             wire_bytes,
         ));
+    }
+
+    /// Lists a large record that arrived long after its timestamp. It raises no counter and is not logged.
+    #[cold]
+    pub(crate) fn list_unconfirmed_wait(
+        &self,
+        topic: &TopicHandle,
+        age: Duration,
+        wire_bytes: u64,
+        client: &ClientInfo,
+    ) {
+        let record = LingeringRecord::new(&topic.name, client.peer(), age, wire_bytes);
+        self.unconfirmed_waits.record(record);
     }
 
     /// Reports a batch that is larger than its consumer's fetch limit.

@@ -16,7 +16,7 @@ use sizegate_policy::findings::Commands;
 use sizegate_policy::{Policy, StuckConsumerTracker};
 use sizegate_protocol::vocabulary::RecordKey;
 use sizegate_telemetry::log::{CloseLog, OffloadLog, RedeemLog, RefusalLog};
-use sizegate_telemetry::{Metrics, ObserverFindings, Refusals};
+use sizegate_telemetry::{Metrics, ObserverFindings, Refusals, UnconfirmedWaits};
 use tokio::sync::Semaphore;
 
 pub(crate) use self::share_pauses::{Pause, PauseKey, SharePauses};
@@ -60,6 +60,9 @@ pub struct Shared {
     pub close_log: CloseLog,
     /// The findings of the gates that only observe.
     pub observed: Arc<ObserverFindings>,
+    /// The large records whose wait in the producer rests only on their timestamp.
+    #[doc(hidden)]
+    pub unconfirmed_waits: Arc<UnconfirmedWaits>,
     /// The detector for consumers that keep returning to a large batch.
     pub stuck: StuckConsumerTracker,
     /// The frame gate's limit.

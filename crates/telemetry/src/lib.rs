@@ -48,7 +48,7 @@ pub use metrics::{FamilyAlignment, LiveState, Metrics};
 pub use observations::{Observation, ObservationEntry, Observations};
 pub use observed::{
     FetchSetting, LingeringRecord, OVERSIZED_NOTE, ObserverFindings, OversizedFetch, Peer,
-    StuckConsumer, stuck_note,
+    StuckConsumer, UnconfirmedWaits, stuck_note,
 };
 pub use recent::RecentGroup;
 pub use refusal_entry::{BrokerRefusal, RefusalEntry, RefusalRecord};

@@ -101,10 +101,14 @@ impl<S: Observation> Default for Observations<S> {
 impl<S: Observation> Observations<S> {
     /// Stores an observation, and logs it unless it was logged recently.
     pub fn record(&self, observation: S) {
-        let logged = self.table.lock().add(observation, SystemTime::now());
-        if let Some(observation) = logged {
+        if let Some(observation) = self.store(observation) {
             observation.log(0);
         }
+    }
+
+    /// Stores an observation without logging it. Returns it if its line is due.
+    pub(crate) fn store(&self, observation: S) -> Option<S> {
+        self.table.lock().add(observation, SystemTime::now())
     }
 
     /// Logs the repeats counted since the last call. An observation without repeats is logged immediately the next time

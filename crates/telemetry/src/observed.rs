@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::Serialize;
 use tracing::{info, warn};
 
-use crate::observations::{Observation, Observations, truncated};
+use crate::observations::{Observation, ObservationEntry, Observations, truncated};
 
 /// The findings of all observing gates.
 #[derive(Debug, Default)]
@@ -50,7 +50,7 @@ impl Peer {
     }
 }
 
-/// A record that probably waited in its producer although no other record could join its batch (KAFKA-21068).
+/// A record that probably waited in its producer although its batch was already full (KAFKA-21068).
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct LingeringRecord {
     /// The topic.
@@ -58,7 +58,7 @@ pub struct LingeringRecord {
     /// The producer.
     #[serde(flatten)]
     pub producer: Peer,
-    /// The apparent wait, which is roughly the producer's `linger.ms`.
+    /// The apparent wait. A real one lasts up to the producer's `linger.ms`.
     pub linger_seconds: f64,
     /// Wire bytes of the most recent batch.
     pub batch_bytes: u64,
@@ -68,14 +68,19 @@ pub struct LingeringRecord {
     pub suggestion: &'static str,
 }
 
-/// The advice for lingering records.
-const LINGER_SUGGESTION: &str = "The record is larger than the usual batch.size, so no other \
-                                 record can join its batch, yet it arrived as late as if it had waited for \
-                                 the full linger.ms (KAFKA-21068). If linger.ms is close to this delay, \
-                                 lower it, raise batch.size above the record size, use a separate producer \
-                                 with linger.ms=0 for large records, or send the value by reference (claim \
-                                 check). Otherwise the record did not wait: the application set its \
-                                 timestamp that long before sending it.";
+/// The advice for a confirmed wait.
+const LINGER_SUGGESTION: &str = "The record is larger than the usual batch.size, so its batch was already full, yet it \
+ arrived later than the producer's other batches. The Java producer holds such a record for up to linger.ms \
+ (KAFKA-21068). If linger.ms is at least about this delay, the record did wait. Otherwise the application probably set its \
+ timestamp before sending it. To end the wait, lower linger.ms, send large records through a separate producer with \
+ linger.ms=0, or call flush() after each large record.";
+
+/// The advice for an unconfirmed wait.
+const UNCONFIRMED_SUGGESTION: &str = "The record was already old when it arrived, but no other batch confirms \
+ that it waited in the producer (KAFKA-21068). It probably did if linger.ms is at least about this age. A slow clock, a \
+ producer that is slow to connect or log in, and a timestamp from the application's input look the same. Kafka Streams, \
+ Connect and MirrorMaker 2 keep such timestamps. To end the wait, lower linger.ms, send large records through a separate \
+ producer with linger.ms=0, or call flush() after each large record.";
 
 impl LingeringRecord {
     /// Creates the observation for one record in a batch of `batch_bytes`.
@@ -128,6 +133,26 @@ impl Observation for LingeringRecord {
 
     fn log_rest(count: u64) {
         info!(target: "sizegate::linger", count, "more records lingered (too many topics and clients to list separately)");
+    }
+}
+
+/// The waits that rest only on a record's timestamp. They are never logged, and never displace a confirmed one.
+#[doc(hidden)]
+#[derive(Debug, Default)]
+pub struct UnconfirmedWaits(Observations<LingeringRecord>);
+
+impl UnconfirmedWaits {
+    /// Stores a record whose `linger_seconds` is its age on arrival.
+    pub fn record(&self, record: LingeringRecord) {
+        self.0.store(LingeringRecord {
+            suggestion: UNCONFIRMED_SUGGESTION,
+            ..record
+        });
+    }
+
+    /// Returns all stored waits, most recent first.
+    pub fn view(&self) -> Vec<ObservationEntry<LingeringRecord>> {
+        self.0.view()
     }
 }
 
@@ -389,6 +414,26 @@ mod tests {
         assert_eq!(lines[0]["linger_seconds"], 1.003);
         assert_eq!(lines[1]["setting"], "max.partition.fetch.bytes");
         assert_eq!(lines[2]["served"], 3);
+    }
+
+    #[test]
+    fn an_unconfirmed_wait_is_listed_with_its_other_causes_and_is_not_logged() {
+        let waits = UnconfirmedWaits::default();
+        let record = LingeringRecord::new("orders", peer(), Duration::from_secs(1), 1_048_650);
+        let lines = json_lines(|| (0..2).for_each(|_| waits.record(record.clone())));
+        assert!(lines.is_empty(), "{lines:?}");
+        let [entry] = &waits.view()[..] else {
+            panic!("{:?}", waits.view());
+        };
+        assert_eq!(entry.count, 2);
+        for cause in [
+            "slow clock",
+            "connect or log in",
+            "application's input",
+            "MirrorMaker 2",
+        ] {
+            assert!(entry.observation.suggestion.contains(cause), "{cause}");
+        }
     }
 
     #[test]

@@ -17,10 +17,20 @@ export const suspectLine = (suspect) =>
     el("span", { class: "quiet" }, prose(suspect.suggestion))];
 
 export function body({ lingering }) {
-  return section("lingering", "Producers that delay large records", suspects(lingering),
-    "No producer appears to delay large records.",
-    ["Topic", { label: "Client", kind: "third" }, { label: "Estimated delay", kind: "num" }, { label: "Batch size", kind: "num" }, { label: "Largest", kind: "num" }, { label: "Detected", kind: "num" }],
-    (seen) => [seconds(seen), size(seen.batch_bytes), size(seen.largest_bytes)], "suggestion");
+  const unconfirmed = lingering?.unconfirmed ?? [];
+  const heads = (delay, times) =>
+    ["Topic", { label: "Client", kind: "third" }, { label: delay, kind: "num" }, { label: "Batch size", kind: "num" }, { label: "Largest", kind: "num" }, { label: times, kind: "num" }];
+  const numbers = (seen) => [seconds(seen), size(seen.batch_bytes), size(seen.largest_bytes)];
+  return [
+    section("lingering", "Producers that delay large records", suspects(lingering),
+      "No delay has been confirmed.", heads("Estimated delay", "Detected"), numbers, "suggestion"),
+    section("unconfirmed", "Unconfirmed delays", unconfirmed,
+      "No other producer appears to delay large records.", heads("Age on arrival", "Seen"), numbers, "suggestion"),
+    el("section", { "aria-labelledby": "h-limitations" },
+      el("h2", { id: "h-limitations" }, "Limitations"),
+      el("p", { class: "facts" }, prose("Unconfirmed delays raise no counter or alert. sizegate cannot see a wait below 100 ms, one below 500 ms in sparse traffic, "
+        + "or that of a compressed large record that small ones join. The producer’s own metric `record-queue-time-max` shows every wait."))),
+  ];
 }
 
 /** What was seen of clients, a row for each, with the advice that goes with it. */

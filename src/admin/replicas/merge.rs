@@ -22,6 +22,8 @@ pub(super) type Fields = &'static [(&'static str, MergeRule)];
 pub(super) enum MergeStrategy {
     /// All responses are merged into one object.
     Merged(Fields),
+    /// Like `Merged`, followed by a step that compares the merged fields with each other.
+    MergedThen(Fields, fn(&mut Value)),
     /// The local response is kept, and these fields of each replica's response are added to the list of replicas.
     PerReplica(Fields),
 }
@@ -48,7 +50,7 @@ pub(super) enum MergeRule {
     /// A value that is taken only from the local response.
     LocalOnly,
     Optional(&'static MergeRule),
-    /// A flag or count that replicas of an earlier release omit. It then counts as false or 0.
+    /// A flag, count or list that replicas of an earlier release omit. It then counts as false, 0 or empty.
     Added(&'static MergeRule),
     /// A value that is unknown, and so null, if a replica of an earlier release omits it.
     FromAll(&'static MergeRule),
@@ -87,7 +89,7 @@ pub(super) fn merge_responses(
 ) -> Value {
     let (name, mut body) = own;
     match strategy {
-        MergeStrategy::Merged(fields) => {
+        MergeStrategy::Merged(fields) | MergeStrategy::MergedThen(fields, _) => {
             let rule = MergeRule::Object(fields);
             attribute(&rule, &mut body, &name);
             for (name, other) in others {
@@ -111,6 +113,9 @@ pub(super) fn merge_responses(
                 annotate_replica(&mut queried, &name, state);
             }
         }
+    }
+    if let MergeStrategy::MergedThen(_, finish) = strategy {
+        finish(&mut body);
     }
     if let Value::Object(body) = &mut body {
         body.insert("replicas".to_owned(), Value::Array(queried));
@@ -166,6 +171,7 @@ impl MergeRule {
                 Some(Value::Null)
             }
             (Self::Added(Self::Flag), Value::Null) => Some(false.into()),
+            (Self::Added(Self::Rows(_)), Value::Null) => Some(Value::Array(Vec::new())),
             (Self::Added(_), Value::Null) => Some(0.into()),
             (Self::Optional(rule) | Self::Added(rule) | Self::FromAll(rule), value) => {
                 rule.validate(value)
@@ -357,6 +363,7 @@ fn each_list(rule: &MergeRule, value: &mut Value, act: &mut impl FnMut(&Rows, &m
                 }
             }
         }
+        (MergeRule::Added(rule), value) => each_list(rule, value, act),
         (MergeRule::Rows(rows), Value::Array(list)) => act(rows, list),
         _ => {}
     }
@@ -490,6 +497,31 @@ mod tests {
                 expected
             );
         }
+    }
+
+    #[test]
+    fn unconfirmed_waits_are_merged_unless_any_replica_confirms_them_and_an_older_replica_has_none()
+    {
+        let row = |topic: &str, client: &str, at: &str| {
+            json!({"topic": topic, "client_id": client, "software": "x", "address": "", "linger_seconds": 1.0,
+                "batch_bytes": 1, "largest_bytes": 1, "suggestion": "", "count": 1, "first_at": at, "last_at": at})
+        };
+        let own = json!({"lingering": [], "unconfirmed": [row("orders", "app", "3"), row("orders", "job", "1")]});
+        let older = json!({"lingering": [row("orders", "app", "0")]});
+        let newer = json!({"lingering": [], "unconfirmed": [row("logs", "app", "2")]});
+        let body = all("/api/v1/lingering", own, &[older, newer]);
+        let listed = |list: &str| {
+            let rows = body[list].as_array().unwrap().iter();
+            Value::from_iter(
+                rows.map(|row| json!([row["topic"], row["client_id"], row["replica"]])),
+            )
+        };
+        assert_eq!(listed("lingering"), json!([["orders", "app", "b"]]));
+        assert_eq!(
+            listed("unconfirmed"),
+            json!([["logs", "app", "c"], ["orders", "job", "a"]])
+        );
+        assert_eq!(body["replicas"][1], json!({"instance": "b"}));
     }
 
     #[test]

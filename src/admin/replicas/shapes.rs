@@ -8,6 +8,7 @@ use super::merge::MergeRule::{
 };
 use super::merge::Order::{Ascending, Descending, Unsorted};
 use super::merge::{Fields, MergeRule, MergeStrategy, Rows};
+use crate::admin::lingering::list_producers_once;
 
 /// Returns how the responses for a path are combined, or `None` if all replicas would give the same response or the
 /// path answers a question.
@@ -40,7 +41,13 @@ const PATHS: [(&str, MergeStrategy); 9] = [
     ),
     (
         "/api/v1/lingering",
-        MergeStrategy::Merged(&[("lingering", List(&LINGERING))]),
+        MergeStrategy::MergedThen(
+            &[
+                ("lingering", List(&LINGERING)),
+                ("unconfirmed", Added(&List(&LINGERING))),
+            ],
+            list_producers_once,
+        ),
     ),
     (
         "/api/v1/fetch",

@@ -3,6 +3,7 @@
 
 mod attention;
 mod harm;
+mod lingering;
 mod sampling;
 mod verdicts;
 

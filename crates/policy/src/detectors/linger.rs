@@ -1,8 +1,11 @@
-//! Detects lingering records: a record larger than its producer's `batch.size` waits for the whole `linger.ms`,
-//! although no other record can join its batch (KAFKA-21068).
+//! Detects lingering records. The Java producer holds a record larger than its `batch.size` until the next record for that
+//! partition, a flush or the end of `linger.ms`, although the record's batch is already full (KAFKA-21068).
 //!
-//! The symptom is a batch with one large record that arrives about `linger.ms` older than the connection's other
-//! batches. Many other things make a record old, so a record is reported only if all of these hold:
+//! **A wait that the connection's other batches confirm is counted. One that rests only on the record's timestamp is listed as
+//! unconfirmed, and alerts nobody.**
+//!
+//! The symptom is a batch with one large record that arrives older than the connection's other batches. Many other things
+//! make a record old, so a wait is confirmed only if all of these hold:
 //!
 //! * **There is a baseline.** The baseline is the age of undelayed batches, including clock skew: the minimum age
 //!   recently seen on this connection, confirmed by several batches.
@@ -21,10 +24,15 @@
 //! The result is still only a suspicion: an isolated record whose timestamp was set long before it was sent looks the
 //! same.
 //!
+//! A new producer, or one that sends only large records, has no baseline. An unconfirmed wait is therefore measured against
+//! sizegate's own clock. The same exclusions apply, with two exceptions. The time before the connection was opened counts,
+//! because Java connects to a leader only when a batch is ready. A late previous batch is no excuse, because every batch of
+//! such a producer may linger. A slow clock, a timestamp from the application's input and a slow login all look like this wait.
+//!
 //! The proxy feeds the detector when it commits a Produce request, and responses confirm a pending suspicion.
 //!
-//! Invariant: the detector uses constant memory per connection and a few integer operations per batch, and never reads
-//! the clock.
+//! Invariant: the detector uses constant memory per connection and a few integer operations per batch. It asks for the wall
+//! clock only for a large record.
 
 #[cfg(test)]
 mod tests;
@@ -37,10 +45,12 @@ const DEFAULT_BATCH_SIZE_BYTES: u64 = 16_384;
 const TOLERANCE_MS: i64 = 50;
 /// The shortest wait that is reported.
 const MIN_WAIT_MS: i64 = 100;
-/// A wait at least this long is reported the first time. A shorter one is reported only if it repeats.
+/// A wait at least this long is reported the first time. A shorter one is reported only if it is confirmed and repeats.
 const LONG_WAIT_MS: i64 = 500;
-/// The longest plausible `linger.ms`. An older timestamp has another cause.
-const MAX_WAIT_MS: i64 = 60_000;
+/// The longest plausible wait, which is Java's default `delivery.timeout.ms`. An older timestamp has another cause.
+const MAX_WAIT_MS: i64 = 120_000;
+/// The minimum time between two unconfirmed waits of a connection. A mirror that is behind would have one for each large record.
+const UNCONFIRMED_INTERVAL_MS: i64 = 1_000;
 /// The number of batches that must confirm the baseline.
 const MIN_BASELINE_SAMPLES: u32 = 3;
 /// The baseline expires after one to two of these windows, during which clocks drift by a few milliseconds.
@@ -98,8 +108,12 @@ pub struct LingerDetector<T> {
     /// The baselines of the current and the previous window.
     baseline: [Baseline; 2],
     window_start_ms: i64,
-    /// The time until which something other than lingering may have delayed the producer's records.
+    /// The time until which the broker or the network may have delayed the producer's records.
     blocked_until_ms: i64,
+    /// The time until which the producer was connecting or had a backlog. Only a confirmed wait excludes it.
+    busy_until_ms: i64,
+    /// The earliest time for the next unconfirmed wait.
+    next_unconfirmed_ms: i64,
     /// The size of the largest batch with several records, which is a lower bound for `batch.size`.
     min_batch_size_bytes: u64,
     /// The most recent waits, whether or not they were reported.
@@ -135,7 +149,9 @@ impl<T> Default for LingerDetector<T> {
             end_ms: 0,
             baseline: [NO_BASELINE; 2],
             window_start_ms: 0,
-            blocked_until_ms: 0,
+            blocked_until_ms: i64::MIN,
+            busy_until_ms: 0,
+            next_unconfirmed_ms: 0,
             min_batch_size_bytes: DEFAULT_BATCH_SIZE_BYTES,
             waits_ms: [i64::MIN; HISTORY_LEN],
             crcs: [0; HISTORY_LEN],
@@ -154,7 +170,11 @@ impl<T> LingerDetector<T> {
         if self.epoch.is_none() {
             self.epoch = Some(arrival.begun);
             // Records produced before the connection existed had to wait for it.
-            self.blocked_until_ms = self.ms(arrival.ended);
+            self.busy_until_ms = self.ms(arrival.ended);
+        }
+        // A slow upload delays the requests after it. The age of its own batches is measured at its first byte.
+        if self.end_ms.saturating_sub(self.start_ms) > TOLERANCE_MS {
+            self.block_until(self.end_ms);
         }
         self.start_ms = self.ms(arrival.begun);
         self.end_ms = self.ms(arrival.ended);
@@ -164,9 +184,37 @@ impl<T> LingerDetector<T> {
             self.newest_ms[0] = i64::MIN;
         }
         if arrival.in_flight >= MANY_IN_FLIGHT {
-            self.blocked_until_ms = self.end_ms;
+            self.block_until(self.end_ms);
             self.pending = None;
         }
+    }
+
+    /// Returns the age of a large record whose timestamp suggests that it lingered. Call it before [`LingerDetector::batch`].
+    /// `arrived_ms` returns the Unix time of the request's first byte.
+    #[doc(hidden)]
+    #[inline]
+    pub fn unconfirmed_wait(
+        &mut self,
+        sent: &SentBatch,
+        arrived_ms: impl FnOnce() -> i64,
+    ) -> Option<Duration> {
+        if !self.is_lone(sent)
+            || sent.max_timestamp_ms < 0
+            || self.start_ms < self.next_unconfirmed_ms
+        {
+            return None;
+        }
+        let age_ms = arrived_ms().saturating_sub(sent.max_timestamp_ms);
+        let is_wait = (LONG_WAIT_MS..=MAX_WAIT_MS).contains(&age_ms)
+            && self.is_mostly_after(age_ms, self.blocked_until_ms)
+            && self.start_ms > self.distrust_until_ms
+            && !self.crcs.contains(&sent.crc)
+            && !self.is_overtaken(sent.max_timestamp_ms);
+        if !is_wait {
+            return None;
+        }
+        self.next_unconfirmed_ms = self.start_ms.saturating_add(UNCONFIRMED_INTERVAL_MS);
+        Some(Duration::from_millis(age_ms.unsigned_abs()))
     }
 
     /// Records one batch of the current request. Returns an earlier suspect if this batch confirms it.
@@ -174,10 +222,6 @@ impl<T> LingerDetector<T> {
     pub fn batch(&mut self, sent: &SentBatch, of: impl FnOnce() -> T) -> Option<LingerSuspect<T>> {
         let confirmed = self.evaluate_batch(sent, of);
         self.newest_ms[0] = self.newest_ms[0].max(sent.max_timestamp_ms);
-        let took_ms = self.end_ms.saturating_sub(self.start_ms);
-        if took_ms > TOLERANCE_MS {
-            self.blocked_until_ms = self.end_ms;
-        }
         confirmed
     }
 
@@ -192,7 +236,7 @@ impl<T> LingerDetector<T> {
         if sent.max_timestamp_ms < 0 {
             return None;
         }
-        let is_lone = sent.records == 1 && sent.wire_bytes > self.min_batch_size_bytes;
+        let is_lone = self.is_lone(sent);
         let is_resent = is_lone && self.crcs.contains(&sent.crc);
         if is_lone && !is_resent {
             self.remember_crc(sent.crc);
@@ -205,12 +249,9 @@ impl<T> LingerDetector<T> {
         // This batch is late, so it is part of a backlog or the next to linger. The pending suspect may have been part
         // of the same backlog.
         self.pending = None;
-        let since_ms = self
-            .start_ms
-            .saturating_sub(wait_ms)
-            .max(self.blocked_until_ms);
-        let unexplained_ms = self.start_ms.saturating_sub(since_ms);
-        self.blocked_until_ms = self.end_ms;
+        let is_unexplained =
+            self.is_mostly_after(wait_ms, self.blocked_until_ms.max(self.busy_until_ms));
+        self.busy_until_ms = self.end_ms;
         let is_overtaken = is_lone && self.is_overtaken(sent.max_timestamp_ms);
         if is_overtaken && !is_resent {
             self.distrust_until_ms = self.start_ms.saturating_add(WINDOW_MS);
@@ -219,7 +260,7 @@ impl<T> LingerDetector<T> {
             && self.start_ms > self.distrust_until_ms
             && !is_resent
             && (MIN_WAIT_MS..=MAX_WAIT_MS).contains(&wait_ms)
-            && unexplained_ms >= wait_ms.saturating_sub(wait_ms.wrapping_div(5))
+            && is_unexplained
             && self.has_baseline();
         if is_candidate {
             if wait_ms >= LONG_WAIT_MS || self.is_recurring_wait(wait_ms) {
@@ -248,15 +289,29 @@ impl<T> LingerDetector<T> {
         let is_slow = now_ms.saturating_sub(requested_ms) > TOLERANCE_MS;
         if is_slow || !throttled.is_zero() {
             let throttled_ms = i64::try_from(throttled.as_millis()).unwrap_or(i64::MAX);
-            self.blocked_until_ms = self
-                .blocked_until_ms
-                .max(now_ms.saturating_add(throttled_ms));
+            self.block_until(now_ms.saturating_add(throttled_ms));
         }
         // The response to an earlier request says nothing about the one that is pending.
         if requested_ms < self.start_ms {
             return None;
         }
         self.pending.take()
+    }
+
+    #[inline]
+    fn block_until(&mut self, ms: i64) {
+        self.blocked_until_ms = self.blocked_until_ms.max(ms);
+    }
+
+    /// Returns whether a batch holds one record, which is larger than the producer's `batch.size`.
+    #[inline]
+    const fn is_lone(&self, sent: &SentBatch) -> bool {
+        sent.records == 1 && sent.wire_bytes > self.min_batch_size_bytes
+    }
+
+    /// Returns whether four fifths of a wait that ended with the current request came after `ms`.
+    const fn is_mostly_after(&self, wait_ms: i64, ms: i64) -> bool {
+        self.start_ms.saturating_sub(ms) >= wait_ms.saturating_sub(wait_ms.wrapping_div(5))
     }
 
     #[inline]

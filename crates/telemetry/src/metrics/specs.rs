@@ -110,13 +110,13 @@ pub(super) const REFUSAL_LOOPS: MetricSpec = (
 );
 pub(super) const LINGER_SUSPECTS: MetricSpec = (
     "linger_suspects_total",
-    "Records that probably waited in the producer for the full linger.ms although they exceeded its batch.size, so no \
-     other record could join their batch (KAFKA-21068).",
+    "Records that probably waited in the producer although they exceeded its batch.size, so their batch was already full \
+     (KAFKA-21068). Only waits that the connection's other batches confirm are counted.",
     &["topic"],
 );
 pub(super) const LINGER_SECONDS: MetricSpec = (
     "linger_seconds",
-    "Time that lingering records waited in the producer, which is roughly its linger.ms.",
+    "Time that lingering records waited in the producer, which is at most about its linger.ms. Only confirmed waits count.",
     &["topic"],
 );
 pub(super) const FETCH_BATCH_BYTES: MetricSpec = (

@@ -361,7 +361,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "A producer is delaying large records for {{ $labels.topic }}"
-          description: "The records wait for linger.ms although their batch is already full (KAFKA-21068). Lower linger.ms, raise batch.size or use the claim check. For the client and the delay, see /api/v1/lingering"
+          description: "The records wait for up to linger.ms although their batch is already full (KAFKA-21068). To end the wait, lower linger.ms, send large records through a separate producer with linger.ms=0, or call flush() after each large record. For the client and the delay, see /api/v1/lingering"
           runbook: "docs/troubleshooting.md#producers"
 
   - name: sizegate-claims

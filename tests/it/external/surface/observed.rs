@@ -306,6 +306,7 @@ fn list_proxy(kafka: &Kafka, sizegate: &Sizegate) -> Entries {
         "refusals",
         "refusals/recent",
         "clients",
+        "lingering",
         "claims",
     ] {
         list_route(
@@ -562,6 +563,18 @@ fn json_fields_exit_codes_and_refusal_fields() {
             0
         );
     }
+    // A large record with an old timestamp is listed as an unconfirmed wait.
+    let late_ms = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as i64 - 1_000;
+    let late = Part::new(
+        &orders,
+        batch([Record::filled(20_000)])
+            .base_timestamp(late_ms)
+            .build(),
+    );
+    assert_eq!(
+        Connection::open(sizegate.node(1)).produce(9, 1, &[late])[0].code,
+        10
+    );
     refuse_configs(&sizegate, &mut refusals);
 
     sizegate.process().signal("HUP");

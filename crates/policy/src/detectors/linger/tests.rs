@@ -1,5 +1,7 @@
 //! Tests the linger detector with simulated producer connections.
 
+mod unconfirmed;
+
 use super::*;
 
 const LARGE: u64 = 1_048_650;
@@ -14,6 +16,10 @@ struct Connection {
     in_flight: usize,
     crc: u32,
     found: Vec<LingerSuspect<&'static str>>,
+    /// The arrival time of the current request's first byte.
+    start_ms: i64,
+    unconfirmed_ms: Vec<u128>,
+    clock_reads: u32,
 }
 
 impl Connection {
@@ -34,6 +40,9 @@ impl Connection {
             in_flight: 0,
             crc: 0,
             found: Vec::new(),
+            start_ms: 0,
+            unconfirmed_ms: Vec::new(),
+            clock_reads: 0,
         }
     }
 
@@ -54,6 +63,7 @@ impl Connection {
     }
 
     fn request(&mut self, start_ms: i64, end_ms: i64) {
+        self.start_ms = start_ms;
         self.watch.request(&RequestArrival {
             begun: self.at(start_ms),
             ended: self.at(end_ms),
@@ -68,6 +78,12 @@ impl Connection {
             wire_bytes,
             crc: self.crc,
         };
+        let wait = self.watch.unconfirmed_wait(&sent, || {
+            self.clock_reads += 1;
+            CLOCK_MS + self.start_ms
+        });
+        self.unconfirmed_ms
+            .extend(wait.map(|wait| wait.as_millis()));
         self.found.extend(self.watch.batch(&sent, || "orders"));
     }
 
@@ -99,6 +115,24 @@ fn a_lingering_large_record_is_detected_regardless_of_clock_skew() {
                 wire_bytes: LARGE
             }],
             "skew {skew_ms}"
+        );
+    }
+}
+
+#[test]
+fn a_confirmed_wait_may_last_two_minutes() {
+    // KAFKA-21068 measured 60.011 s with `linger.ms=60000`.
+    for (wait_ms, is_found) in [
+        (60_011, true),
+        (119_999, true),
+        (120_000, true),
+        (120_001, false),
+    ] {
+        let mut connection = Connection::with_baseline(0);
+        connection.sends(1_000, 1_000 + wait_ms, 1, LARGE);
+        assert_eq!(
+            connection.found_ms(),
+            Vec::from_iter(is_found.then_some(wait_ms as u128))
         );
     }
 }

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use sizegate_policy::LoopDetector;
+use sizegate_policy::{LoopDetector, RequestArrival};
 use sizegate_protocol::inspect::NearGates;
 use sizegate_protocol::vocabulary::Gate;
 
 use crate::client::ClientInfo;
+use crate::clock;
 use crate::produce::evaluator::Evaluator;
 use crate::produce::sampling::sample;
 use crate::produce::state::{Measured, Offloaded};
@@ -47,8 +48,14 @@ impl Evaluator {
         }
     }
 
-    /// Checks whether a record lingered needlessly in its producer. This costs a few integer operations.
-    pub(crate) fn watch_linger(&mut self, measured: &Measured, client: &ClientInfo) {
+    /// Checks whether a record lingered needlessly in its producer. This costs a few integer operations, and a read of the clock
+    /// for a large record.
+    pub(crate) fn watch_linger(
+        &mut self,
+        measured: &Measured,
+        arrival: &RequestArrival,
+        client: &ClientInfo,
+    ) {
         let Measured { topic, header, .. } = measured;
         let sent = sizegate_policy::SentBatch {
             max_timestamp_ms: header.max_timestamp_ms,
@@ -56,6 +63,13 @@ impl Evaluator {
             wire_bytes: header.wire_bytes(),
             crc: header.crc,
         };
+        if let Some(age) = self
+            .linger
+            .unconfirmed_wait(&sent, || clock::unix_ms(arrival.begun))
+        {
+            self.shared
+                .list_unconfirmed_wait(topic, age, sent.wire_bytes, client);
+        }
         if let Some(suspect) = self.linger.batch(&sent, || Arc::clone(topic)) {
             self.shared.report_linger(suspect, client);
         }

@@ -124,7 +124,7 @@ impl Evaluator {
                 .and_then(|range| frame.get(range))
                 .unwrap_or_default();
             if let Some(measured) = outcome.measured().filter(|_| may_linger) {
-                self.watch_linger(measured, client);
+                self.watch_linger(measured, arrival, client);
             }
             count_partition(&mut totals.verdict.partitions, &outcome);
             let at = Place {

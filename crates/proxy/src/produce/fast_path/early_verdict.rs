@@ -231,7 +231,7 @@ impl Evaluator {
         let mut forwarded = ForwardedTally::default();
         for (measured, partition) in passing.parts {
             if may_linger {
-                self.watch_linger(&measured, client);
+                self.watch_linger(&measured, arrival, client);
             }
             self.count_proof(&measured);
             self.count_near(&measured, passing.request_bytes);

@@ -43,7 +43,7 @@ impl Evaluator {
         {
             if may_linger {
                 self.linger.request(&arrival);
-                self.watch_linger(&measured, client);
+                self.watch_linger(&measured, &arrival, client);
             }
             self.count(&mut measured, request.records, arrival.ended);
             self.count_near(&measured, request_bytes);

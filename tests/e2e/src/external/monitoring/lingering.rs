@@ -1,5 +1,8 @@
 //! Tests that sizegate detects lingering records (KAFKA-21068) of a real producer, without false positives.
 
+mod advice;
+mod unconfirmed;
+
 use std::sync::{Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
@@ -17,10 +20,15 @@ fn pair() -> (&'static Kafka, &'static Sizegate) {
     (kafka, PROXY.get_or_init(|| Sizegate::start(kafka, "")))
 }
 
-/// Returns the proxy's reports of lingering producers for a topic.
+/// Returns the proxy's confirmed reports of lingering producers for a topic.
 fn lingering(sizegate: &Sizegate, topic: &Topic) -> Vec<Value> {
+    rows(sizegate, "lingering", topic)
+}
+
+/// Returns a topic's rows in one array of `/api/v1/lingering`.
+fn rows(sizegate: &Sizegate, array: &str, topic: &Topic) -> Vec<Value> {
     let all = sizegate.json("/api/v1/lingering");
-    let all = all["lingering"].as_array().unwrap();
+    let all = all[array].as_array().unwrap();
     let of_topic = |seen: &&Value| seen["topic"] == topic.name.as_str();
     all.iter().filter(of_topic).cloned().collect()
 }
@@ -35,6 +43,48 @@ fn java(sizegate: &Sizegate, topic: &Topic) -> Program {
         .arg("bootstrap", sizegate.bootstrap())
         .arg("topic", &topic.name)
         .arg("p.client.id", format!("java-{}", topic.name))
+}
+
+/// A finished run of `HeldRecords`.
+struct Held {
+    topic: Topic,
+    /// The producer's own `record-queue-time-max`.
+    queue_ms: f64,
+    /// The longest time from a large record's timestamp to its acknowledgement.
+    took_ms: f64,
+}
+
+/// The arguments of `HeldRecords`.
+type Arguments<'a> = &'a [(&'a str, &'a str)];
+
+/// Runs a new producer on a new topic, and asserts that each of its records is stored once.
+fn hold(arguments: Arguments<'_>) -> Held {
+    let (kafka, sizegate) = pair();
+    let topic = kafka.topic("held", 1, &[("max.message.bytes", "2097152")]);
+    let program = Program::java("HeldRecords", VERSION)
+        .arg("bootstrap", sizegate.bootstrap())
+        .arg("topic", &topic.name);
+    let output = arguments
+        .iter()
+        .fold(program, |program, (key, value)| program.arg(key, value))
+        .run();
+    assert_eq!(
+        kafka.latest_offset(&topic.name, 0) as u64,
+        acknowledged(&output)
+    );
+    Held {
+        topic,
+        queue_ms: output.lines.last().unwrap()["queue_ms"].as_f64().unwrap(),
+        took_ms: took_ms(&output.lines).into_iter().reduce(f64::max).unwrap(),
+    }
+}
+
+/// Runs several producers at once, because they mostly wait.
+fn hold_all<const N: usize>(runs: [Arguments<'_>; N]) -> [Held; N] {
+    std::thread::scope(|scope| {
+        let threads = runs.map(|arguments| scope.spawn(move || hold(arguments)));
+        threads.map(|thread| thread.join().unwrap())
+    })
 }
 
 /// Serializes these tests, because the load of one test's traffic would delay another's records.
@@ -90,6 +140,12 @@ fn a_record_above_batch_size_is_reported_as_lingering_regardless_of_clock_skew()
         for words in ["batch.size", "KAFKA-21068", "timestamp"] {
             assert!(suggestion.contains(words), "{suggestion}");
         }
+        advice::assert_names_only_the_tested_remedies(suggestion);
+        assert_eq!(
+            rows(sizegate, "unconfirmed", &topic),
+            [] as [Value; 0],
+            "the producer is listed once"
+        );
         let line = sizegate.log_line(&["sizegate::linger", &topic.name]);
         assert!(line.contains("linger_seconds="), "{line}");
         // Regardless of load, sizegate must not report more records than were sent, or more delay than the producer measured.

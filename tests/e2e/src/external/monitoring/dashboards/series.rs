@@ -151,3 +151,17 @@ fn each_topic_shows_its_closest_limit_and_scratch_topics_rank_nowhere() {
         &[(r#"{topic="logs"}"#, 1.0)],
     );
 }
+
+#[test]
+fn the_producer_delay_is_the_mean_wait() {
+    let series = [
+        (r#"linger_seconds_sum{topic="orders"}"#, "0+2.5x9"),
+        (r#"linger_seconds_count{topic="orders"}"#, "0+2x9"),
+    ];
+    assert_shows(
+        "Producer delay for large records",
+        9,
+        &series,
+        &[("{}", 1.25)],
+    );
+}
