@@ -225,6 +225,12 @@ impl<'a> Comparison<'a> {
         own.batch_limit(self.learned(name))
     }
 
+    /// Returns whether a topic is a retry or dead-letter topic. No finding advises a size limit for one, because a refused dead
+    /// letter blocks its consumer.
+    fn is_member(&self, name: &str) -> bool {
+        self.policy.families().of_member(name).next().is_some()
+    }
+
     /// Returns the batch limit that a topic needs as a family member; `None` if it is not a retry or dead-letter topic.
     pub fn needed_by_families(&self, name: &str) -> Option<u64> {
         let families = self.policy.families();

@@ -9,6 +9,7 @@ use super::{
     BrokerFacts, ComparedValue, Comparison, Finding, FindingRule, MAX_MESSAGE_BYTES,
     MESSAGE_MAX_BYTES, SEGMENT_BYTES, SOCKET_REQUEST_MAX_BYTES, Setting, Severity, prerequisites,
 };
+use crate::libraries::batching::may_lower_to;
 
 /// The allowance for a Produce request's header, names and counts. A topic name has at most 249 bytes, and a client id
 /// is rarely longer.
@@ -70,6 +71,11 @@ fn broker_name(broker: &BrokerFacts) -> String {
 /// Returns the size of a request that carries a batch of this size.
 const fn request_bytes(batch_bytes: u64) -> u64 {
     batch_bytes.saturating_add(REQUEST_OVERHEAD_BYTES)
+}
+
+/// Offers a lower limit as the alternative to a fix, unless that limit would refuse ordinary traffic.
+fn or_lower(limit: &str, bytes: u64) -> Option<String> {
+    may_lower_to(bytes).then(|| format!("or lower the {limit} to {bytes}"))
 }
 
 type SettingOf = fn(&BrokerFacts) -> Option<&Setting<u64>>;
@@ -146,7 +152,7 @@ fn socket_below_limit(
     const KEY: &str = SOCKET_REQUEST_MAX_BYTES;
     let setting_of: SettingOf = |broker| broker.socket_request_max_bytes.as_ref();
     let needed = request_bytes(largest.bytes);
-    for brokers in brokers_below(comparison, setting_of, needed).into_values() {
+    for (socket_bytes, brokers) in brokers_below(comparison, setting_of, needed) {
         let mut values = values(&brokers, KEY, setting_of);
         values.push(largest.value.clone());
         found.push(Finding {
@@ -159,9 +165,9 @@ fn socket_below_limit(
                 .to_owned(),
             fix: format!(
                 "Set {KEY}={needed} (or more) in each broker's server.properties and do a rolling restart; this \
-                 setting cannot be changed dynamically. Alternatively, lower the batch limit."
+                 setting cannot be changed dynamically."
             ),
-            also: None,
+            also: or_lower("batch limit", socket_bytes.saturating_sub(REQUEST_OVERHEAD_BYTES)),
         });
     }
 }
@@ -204,7 +210,7 @@ fn fetch_below_limit(
     }
     let key = "fetch.max.bytes";
     let setting_of: SettingOf = |broker| broker.fetch_max_bytes.as_ref();
-    for brokers in brokers_below(comparison, setting_of, needed).into_values() {
+    for (fetch_bytes, brokers) in brokers_below(comparison, setting_of, needed) {
         let mut values = values(&brokers, key, setting_of);
         values.push(largest.value.clone());
         found.push(Finding {
@@ -218,10 +224,10 @@ fn fetch_below_limit(
                 .to_owned(),
             fix: format!(
                 "Set {key}={} in each broker's server.properties and give consumers enough memory for batches of this \
-                 size, or lower the batch limit",
+                 size",
                 largest.bytes
             ),
-            also: None,
+            also: or_lower("batch limit", fetch_bytes),
         });
     }
 }
@@ -255,10 +261,7 @@ fn frame_limit(comparison: &Comparison<'_>, min_socket_bytes: u64, found: &mut V
                  it."
                     .to_owned(),
                 fix: format!("Set {KEY}: {needed} (or more){budget} in the configuration, and restart sizegate"),
-                also: Some(format!(
-                    "or lower the topic's limit to {}",
-                    frame.saturating_sub(REQUEST_OVERHEAD_BYTES)
-                )),
+                also: or_lower("topic's limit", frame.saturating_sub(REQUEST_OVERHEAD_BYTES)),
             });
         }
     }

@@ -1,6 +1,7 @@
 //! Tests that findings name the real cause, agree with `align`, and recommend only valid configurations.
 
 mod causes;
+mod harmless;
 
 use super::*;
 use crate::families::{gaps, is_aligned};

@@ -324,13 +324,10 @@ fn small_limit(
     });
 }
 
-/// Advises a limit for a topic's records, unless that would be invalid or would misalign the topic's family.
+/// Advises a limit for a topic's records, unless that would be invalid or the topic is a family member.
 fn record_limit(comparison: &Comparison<'_>, topic: &TopicFacts, bytes: u64) -> Option<String> {
-    let needed_bytes = comparison
-        .needed_by_families(&topic.name)
-        .unwrap_or(prerequisites::MIN_LIMIT_BYTES);
     let decoding = prerequisites::decoding(comparison.config);
-    (bytes >= needed_bytes)
+    (bytes >= prerequisites::MIN_LIMIT_BYTES && !comparison.is_member(&topic.name))
         .then(|| format!("set record_bytes: {bytes} in a rule for the topic{decoding}"))
 }
 

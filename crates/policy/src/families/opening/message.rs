@@ -6,6 +6,7 @@ use sizegate_protocol::text::{counted, grouped};
 use sizegate_protocol::vocabulary::LimitSource;
 
 use super::{GapKind, OpenedGap, TopicChange};
+use crate::libraries::batching::may_lower_to;
 use crate::refusal::{Message, Refusal, Role};
 use crate::topic_config::{
     ConfigChange, ConfigValue, GovernedKey, TailFields, finish_refusal, key_name, state_violation,
@@ -168,11 +169,11 @@ impl Sentence {
                 grouped(self.headroom_bytes),
             ),
             remedy: match self.member_bytes.saturating_sub(self.headroom_bytes) {
-                0 => format!("Set {key} to at least {needed}."),
-                max_main_bytes => format!(
+                max_main_bytes if may_lower_to(max_main_bytes) => format!(
                     "Set {key} to at least {needed}; or first lower max.message.bytes of {main} to {max_main_bytes}, \
                      then repeat this change."
                 ),
+                _ => format!("Set {key} to at least {needed}."),
             },
         }
     }

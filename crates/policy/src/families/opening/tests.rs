@@ -227,23 +227,56 @@ fn the_refusal_text_states_the_limits_and_the_order_in_which_to_change_them() {
     ] {
         assert!(text.contains(part), "{part}\n{text}");
     }
-    let lowered = changed("orders-dlt", with_limit(NEEDED), with_limit(NEEDED - 1));
-    let text = refusal_text(&lowered, ConfigRequestKind::Change).unwrap();
-    assert!(
-        text.contains(
-            "Set max.message.bytes to at least 1065536; or first lower max.message.bytes of \
-             orders to 999999, then repeat this change."
-        ),
-        "{text}"
-    );
-    // The member's new limit equals the headroom, so no limit on the main topic would be low enough.
-    let tiny = changed("orders-dlt", with_limit(NEEDED), with_limit(HEADROOM));
-    let text = refusal_text(&tiny, ConfigRequestKind::Change).unwrap();
-    assert!(
-        text.contains("Set max.message.bytes to at least 1065536."),
-        "{text}"
-    );
-    assert!(!text.contains("or first lower"), "{text}");
+}
+
+#[test]
+fn the_refusal_advises_lowering_the_main_topic_only_to_a_limit_that_admits_full_batches() {
+    let policy = policy("enforce");
+    let large = |topic: &str| {
+        Some(with_limit(if topic == "orders" {
+            2 * MAIN
+        } else {
+            3 * MAIN
+        }))
+    };
+    let change = ConfigChange {
+        name: "orders-dlt".into(),
+        is_broker: false,
+        manner: ConfigRequestKind::Change,
+        ops: Vec::new(),
+    };
+    // With the first of these, the member's new limit equals the headroom.
+    for main_bytes in [0, 34_464, 1_048_575, 1_048_576, 1_048_577] {
+        let step = changed(
+            "orders-dlt",
+            with_limit(3 * MAIN),
+            with_limit(main_bytes + HEADROOM),
+        );
+        let opened = &judge(&policy, std::slice::from_ref(&step), &large).refused[&0];
+        let text = refusal(
+            "0f3a".to_owned(),
+            Enforcement::Refused,
+            &change,
+            &step,
+            opened,
+            HEADROOM,
+        )
+        .unwrap()
+        .text;
+        let lowering = if main_bytes >= 1_048_576 {
+            format!(
+                "; or first lower max.message.bytes of orders to {main_bytes}, then repeat this change"
+            )
+        } else {
+            String::new()
+        };
+        assert!(
+            text.contains(&format!(
+                "Set max.message.bytes to at least 2065536{lowering}. ["
+            )),
+            "{text}"
+        );
+    }
 }
 
 #[test]

@@ -31,9 +31,9 @@ pub(super) fn shortened(
     let record_bytes = limits
         .collect::<Option<Vec<_>>>()
         .and_then(|limits| limits.into_iter().min());
-    let Some(record_bytes) =
-        record_bytes.filter(|_| problem.rule == FindingRule::FamilyMemberTooSmall)
-    else {
+    let Some(record_bytes) = record_bytes.filter(|_| {
+        problem.rule == FindingRule::FamilyMemberTooSmall && !comparison.is_member(&family.main)
+    }) else {
         return problem;
     };
     let headroom_bytes = comparison.policy.families().headroom_bytes();

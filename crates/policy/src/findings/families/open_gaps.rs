@@ -13,6 +13,7 @@ use crate::findings::{
     ComparedValue, Comparison, FindingRule, Fix, MAX_DECOMPRESSED_MESSAGE_BYTES, MAX_MESSAGE_BYTES,
     Occurrence, SEGMENT_BYTES, Severity, prerequisites,
 };
+use crate::libraries::batching::may_lower_to;
 
 pub(super) fn find(
     comparison: &Comparison<'_>,
@@ -111,7 +112,7 @@ fn too_small(
         ),
         fix: match gap.main_bytes {
             Some(_) => fix_too_small(comparison, member, gap, &own),
-            None => fix_unlimited(family, member, gap),
+            None => fix_unlimited(comparison, family, member, gap),
         },
         also: is_raised_by_align.then(|| {
             let is_detected = member.membership == Membership::Detected;
@@ -124,6 +125,11 @@ fn too_small(
 /// Returns whether the headroom leaves nothing of the member's limit.
 const fn is_used_up(gap: &Gap) -> bool {
     gap.member_bytes <= gap.headroom_bytes
+}
+
+/// Returns what the headroom leaves of the member's limit.
+const fn room_bytes(gap: &Gap) -> u64 {
+    gap.member_bytes.saturating_sub(gap.headroom_bytes)
 }
 
 fn observes(comparison: &Comparison<'_>, topic: &str) -> bool {
@@ -199,12 +205,16 @@ fn fix_too_small(comparison: &Comparison<'_>, member: &Member, gap: &Gap, own: &
     if !is_set_at_broker(own) {
         let rule = own.name.as_deref().unwrap_or(LIMITS);
         let further = prerequisites::raised_limit(comparison.config, rule, gap.gate, needed);
+        let is_harmless = gap.gate.is_per_record() || may_lower_to(room_bytes(gap));
+        let or_lower = if is_harmless {
+            ", or lower the main topic's limit"
+        } else {
+            ""
+        };
         return Fix::naming(
             &format!("Set {}: {needed} for ", gap.gate.limit_key()),
             &[&member.topic],
-            &format!(
-                " in the configuration (\"{rule}\"){further}, or lower the main topic's limit"
-            ),
+            &format!(" in the configuration (\"{rule}\"){further}{or_lower}"),
         );
     }
     let mut configs = Vec::new();
@@ -225,8 +235,8 @@ fn fix_too_small(comparison: &Comparison<'_>, member: &Member, gap: &Gap, own: &
 }
 
 /// Advises on a limit of the member at a gate where the main topic has none.
-fn fix_unlimited(family: &Family, member: &Member, gap: &Gap) -> Fix {
-    let room_bytes = gap.member_bytes.saturating_sub(gap.headroom_bytes);
+fn fix_unlimited(comparison: &Comparison<'_>, family: &Family, member: &Member, gap: &Gap) -> Fix {
+    let room_bytes = room_bytes(gap);
     // `uncompressed_bytes` would also limit the sum of a batch's records.
     let (gate, bytes) = match gap.gate {
         Gate::Uncompressed => (
@@ -236,12 +246,11 @@ fn fix_unlimited(family: &Family, member: &Member, gap: &Gap) -> Fix {
         gate => (gate, room_bytes),
     };
     let key = gap.gate.limit_key();
+    let lift = |after| Fix::naming(&format!("Set {key}: none for "), &[&member.topic], after);
     if gate.grows() && bytes < prerequisites::MIN_LIMIT_BYTES {
-        return Fix::naming(
-            &format!("Set {key}: none for "),
-            &[&member.topic],
-            " in the configuration, or lower families.headroom",
-        );
+        return lift(" in the configuration, or lower families.headroom");
+    } else if comparison.is_member(&family.main) {
+        return lift(" in the configuration");
     }
     Fix::naming(
         &format!("Set {}: {bytes} for ", gate.limit_key()),

@@ -13,6 +13,9 @@ use crate::findings::{
     ComparedValue, Comparison, FindingRule, Fix, Occurrence, Severity, prerequisites,
 };
 
+const COMPRESS: &str = "compression.type in the producer that writes the retries and dead letters";
+const ACKNOWLEDGE: &str = "and acknowledge this finding with `ignore`";
+
 /// Reports each member that a record may not fit. All get the same advice, which suits the smallest of them.
 pub(super) fn find(comparison: &Comparison<'_>, family: &Family) -> Vec<Occurrence> {
     let is_uncompressed = comparison
@@ -41,16 +44,19 @@ pub(super) fn find(comparison: &Comparison<'_>, family: &Family) -> Vec<Occurren
          codec on the topic does not help, because the broker checks the batch as it arrives.",
         grouped(max_bytes),
     );
-    let fix = Fix::naming(
-        &format!("Set record_bytes: {} for ", record_bytes(max_bytes)),
-        &[&family.main],
-        &format!(
-            " in the configuration{}, which refuses larger records even if they are compressed. To keep accepting those, set \
-             compression.type in the producer that writes the retries and dead letters instead, and acknowledge this finding \
-             with `ignore`",
-            prerequisites::decoding(comparison.config)
-        ),
-    );
+    let fix = if comparison.is_member(&family.main) {
+        Fix::from(format!("Set {COMPRESS}, {ACKNOWLEDGE}"))
+    } else {
+        Fix::naming(
+            &format!("Set record_bytes: {} for ", record_bytes(max_bytes)),
+            &[&family.main],
+            &format!(
+                " in the configuration{}, which refuses larger records even if they are compressed. To keep accepting those, set \
+                 {COMPRESS} instead, {ACKNOWLEDGE}",
+                prerequisites::decoding(comparison.config)
+            ),
+        )
+    };
     let report = |(member, own): (&Member, Limit)| Occurrence {
         severity: Severity::Warning,
         rule: FindingRule::FamilyUncompressed,

@@ -33,7 +33,7 @@ fn a_change_that_would_open_a_gap_in_a_family_says_what_to_change_first() {
         &told,
         &[
             &format!(
-                "max.message.bytes=1,065,535 is too small for its main topic {main}, which requires 1,000,000 plus 65,536 of headroom. Set max.message.bytes to at least 1065536; or first lower max.message.bytes of {main} to 999999, then repeat this change."
+                "max.message.bytes=1,065,535 is too small for its main topic {main}, which requires 1,000,000 plus 65,536 of headroom. Set max.message.bytes to at least 1065536."
             ),
             &format!("source=family main={main}"),
         ],
