@@ -1,5 +1,7 @@
 //! Writes the remedy of a refusal message, using the setting names of the client's library and framework.
 
+use sizegate_protocol::inspect::RecordSummary;
+use sizegate_protocol::text::grouped;
 use sizegate_protocol::vocabulary::{
     BATCHING_BYTES, Gate, LIMITS, Limit, LimitSource, MemberLimit, Size,
 };
@@ -73,11 +75,13 @@ pub(super) fn write(refusal: &RefusalBuilder<'_>, others: &OtherLimits, message:
         return message.push(Role::Rewriting, WOULD_OFFLOAD);
     }
     let is_explained = write_offloading(refusal, message);
-    if let Some(own) = refusal.remedy {
+    // A family member accepts the record, so there is nothing to remedy.
+    let is_exempt = refusal.notes.contains(&RefusalNote::Exempt);
+    if let Some(own) = refusal.remedy.filter(|_| !is_exempt) {
         message.push(Role::OwnRemedy, own);
     } else if let Some(rule) = refusal.codecs {
         message.push(Role::Remedy, codec_remedy(refusal, rule));
-    } else if !is_explained && !refusal.notes.contains(&RefusalNote::Exempt) {
+    } else if !is_explained && !is_exempt {
         write_default(refusal, others, message);
     }
 }
@@ -335,7 +339,14 @@ fn write_offloading(refusal: &RefusalBuilder<'_>, message: &mut Message) -> bool
     } else if let Some(remedy) = for_small_records(violation, facts, refusal.library) {
         message.push(Role::Rewriting, NOT_SHRINKABLE);
         message.push(Role::Remedy, remedy);
-    } else if let Some(part) = part_besides_value(violation, facts) {
+    } else if let Some((part, record)) = part_besides_value(violation, facts) {
+        // `explain` needs the part's size. Other sentences or fields have it in the remaining cases.
+        if part == "key" && violation.record.is_none() {
+            message.push(
+                Role::Detail,
+                format!("The key has {} bytes.", grouped(record.key_bytes)),
+            );
+        }
         let text = format!(
             "Only values are offloaded, and the record is too large because of its {part}."
         );
@@ -347,18 +358,22 @@ fn write_offloading(refusal: &RefusalBuilder<'_>, message: &mut Message) -> bool
     true
 }
 
-/// Returns `key` or `headers` if that part keeps a record above its limit even with a ticket.
-fn part_besides_value(violation: &Violation, facts: &BatchFacts) -> Option<&'static str> {
+/// Returns `key` or `headers`, and the record, if that part keeps the record above its limit even with a ticket.
+fn part_besides_value(
+    violation: &Violation,
+    facts: &BatchFacts,
+) -> Option<(&'static str, RecordSummary)> {
     let only = facts.largest.filter(|_| facts.records == 1);
     let record = violation.record.or(only)?;
     let rest_bytes = record.key_bytes.saturating_add(record.headers_bytes);
     let limit = &violation.limit;
     let is_cause = rest_bytes > limit.value / 2 && limit.gate.is_reduced_by_offloading();
-    is_cause.then_some(if record.key_bytes >= record.headers_bytes {
+    let part = if record.key_bytes >= record.headers_bytes {
         "key"
     } else {
         "headers"
-    })
+    };
+    is_cause.then_some((part, record))
 }
 
 /// Returns the remedy for a batch of several records that is too large in total although its rule offloads.

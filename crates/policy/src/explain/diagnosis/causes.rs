@@ -19,6 +19,7 @@ use crate::findings::Commands;
 use crate::libraries::large_values::{NOT_SHRINKABLE, Needs, Situation, needs};
 use crate::libraries::library::Library;
 use crate::libraries::margin::MAX_LIMIT_BYTES;
+use crate::refusal::EXEMPT_MEMBER;
 
 const SASL_LIMIT: &str = "sasl.server.max.receive.size";
 
@@ -375,6 +376,8 @@ impl Error<'_> {
                 "In enforce mode, the value goes to the object store. No limit needs to change.",
                 None,
             );
+        } else if found.says(EXEMPT_MEMBER) {
+            return ours(key, EXEMPT_MEMBER, None);
         } else if found.has(Fact::Unreadable) {
             return ours(
                 "",

@@ -35,9 +35,14 @@ impl Found {
         self.other_limits().split('(').skip(1).filter_map(number_at)
     }
 
-    /// Returns the size of the record's headers, if they exceed one of those limits.
+    /// Returns the size of the record's headers, if they exceed one of those limits, or if they are why offloading did not help.
     pub(super) fn headers_bytes(&self) -> Option<u64> {
-        self.after("; the headers have").and_then(number_at)
+        let blamed = self
+            .after("The record's headers account for")
+            .filter(|_| self.says("because of its headers"));
+        self.after("; the headers have")
+            .or(blamed)
+            .and_then(number_at)
     }
 
     /// Returns whether several settings may have to change, which takes the configuration and the cluster's settings to plan.

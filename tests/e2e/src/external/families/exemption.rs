@@ -78,6 +78,34 @@ impl Family {
 }
 
 #[test]
+fn a_members_report_advises_no_change_and_neither_does_its_explanation() {
+    let family = Family::start(
+        "rules: [{name: r, topics: [MAIN], limits: {record_bytes: 64KiB}, remedy: Upload the attachment.}]",
+    );
+    let report = |topic, code| {
+        assert_eq!(
+            family.send(topic, Record::filled(196_000), Codec::None),
+            code
+        );
+        family.sizegate.json("/api/v1/refusals")["refusals"][0]["text"]
+            .as_str()
+            .unwrap()
+            .to_owned()
+    };
+    assert!(report(&family.main, 10).contains(" Upload the attachment. ["));
+    let text = report(&family.dlt, 0);
+    assert!(
+        text.starts_with("sizegate would refuse ") && text.contains(" no change is needed. ["),
+        "{text}"
+    );
+    let explained = String::from_utf8(family.run(&["explain", "--error", &text]).stdout).unwrap();
+    assert!(
+        explained.contains("accepts the record") && !explained.contains("record_bytes:"),
+        "{explained}"
+    );
+}
+
+#[test]
 fn an_inherited_limit_is_reported_and_the_topics_own_limit_is_enforced() {
     for settings in [
         "limits: {record_bytes: 128KiB}",

@@ -3,7 +3,7 @@
 use serde_json::Value;
 use sizegate_test_support::stores::Store;
 use sizegate_test_support::{
-    Connection, Kafka, LATEST_KAFKA, Part, Program, Record, Sizegate, Topic, batch,
+    Connection, Kafka, LATEST_KAFKA, Part, Program, Record, Sizegate, Topic, batch, command,
 };
 
 use super::{advised_settings, config, explain, findings};
@@ -119,4 +119,40 @@ fn explain_distinguishes_the_original_record_from_its_ticket() {
         verdict.contains("with a ticket in place of its 500,000-byte value"),
         "{verdict}"
     );
+}
+
+#[test]
+fn a_record_that_is_too_large_without_its_value_is_explained_as_refused() {
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    let (store, topic) = (Store::folder(), kafka.topic("parts", 1, &[]));
+    let claims = claims(&store, &topic, "");
+    let proxy = Sizegate::start(kafka, &claims);
+    let (value, part) = (|| Record::filled(2_000_000), vec![b'p'; 2_000_000]);
+    for (name, record, bytes) in [
+        ("headers", value().header("h", part.clone()), 2_000_001),
+        ("key", value().key(part), 2_000_000),
+    ] {
+        let sent = [Part::new(&topic, batch([record]).build())];
+        let text = Connection::open(proxy.bootstrap())
+            .produce(9, -1, &sent)
+            .remove(0)
+            .text
+            .unwrap();
+        assert!(text.contains(&format!("because of its {name}.")), "{text}");
+        let explained = command::sizegate(&["explain", "--error", &text], &config(kafka, &claims));
+        assert!(
+            explained.code == 1 && !explained.out.contains("accepts the record"),
+            "{explained:?}"
+        );
+        let found = command::sizegate(
+            &["explain", "--error", &text, "--output", "json"],
+            &config(kafka, &claims),
+        )
+        .json();
+        assert_eq!(
+            found["diagnosis"]["question"][format!("{name}_bytes")],
+            bytes,
+            "{found:#}"
+        );
+    }
 }
