@@ -90,6 +90,13 @@ impl Metrics {
             IntCounterVec::new(Opts::new(name, help), &[label])
                 .and_then(|metric| registered(&registry, metric))
         };
+        // `increase` and `changes` ignore the first sample of a series, so an alert on rare events needs a zero before them.
+        let from_zero = |counters: IntCounterVec, values: &[&str]| {
+            for value in values {
+                counters.with_label_values(&[value]);
+            }
+            counters
+        };
         let gauge = |name: &str, help: &str| {
             IntGauge::new(name, help).and_then(|metric| registered(&registry, metric))
         };
@@ -110,18 +117,24 @@ impl Metrics {
         )?;
         last_reload_success.set(1);
         Ok(Self {
-            reloads: counters(
-                "config_reloads_total",
-                "Configuration reloads, by result.",
-                "result",
-            )?,
-            config_requests: counters(
-                "config_requests_total",
-                "Requests to set topic or broker configs that a rule or a family governs, by verdict: forwarded, \
+            reloads: from_zero(
+                counters(
+                    "config_reloads_total",
+                    "Configuration reloads, by result.",
+                    "result",
+                )?,
+                &["success", "failure"],
+            ),
+            config_requests: from_zero(
+                counters(
+                    "config_requests_total",
+                    "Requests to set topic or broker configs that a rule or a family governs, by verdict: forwarded, \
                  refused, partial (some topics were refused), observed (forwarded, but enforce mode would have \
                  refused all or part of it).",
-                "verdict",
-            )?,
+                    "verdict",
+                )?,
+                &["forwarded", "refused", "partial", "observed"],
+            ),
             last_reload_success,
             topics,
             process,

@@ -31,7 +31,9 @@ pub(super) const VIOLATIONS: MetricSpec = (
 );
 pub(super) const NEAR_LIMIT: MetricSpec = (
     "near_limit_total",
-    "Sizes within a limit but above the fraction of it that near_limit sets (0.8 by default).",
+    "Sizes within a limit but above the fraction of it that near_limit sets (0.8 by default). A batch of several records and at \
+     most 1 MiB is not near a limit of 1 MiB or more on its total size, because producers fill batches to that size. Set \
+     record_bytes to be warned about large records.",
     &["topic", "gate"],
 );
 pub(super) const LIMIT_BYTES: MetricSpec = (
@@ -150,12 +152,14 @@ pub(super) const INSPECTION_SECONDS: MetricSpec = (
 );
 pub(super) const REQUEST_SECONDS: MetricSpec = (
     "request_seconds",
-    "Time from the first byte of a request to the last byte of its response, including the broker's time.",
+    "Time from reading a request to the last byte of its response, including the broker's time. For Produce, it starts at the \
+     request's last byte, so it excludes the upload and any wait for memory to read the request.",
     &["api"],
 );
 pub(super) const PROXY_SECONDS: MetricSpec = (
     "proxy_seconds",
-    "Time that a request spends in the proxy, from reading its last byte until it is evaluated and forwarded.",
+    "Time that a request spends in the proxy, from reading its last byte until it is evaluated and forwarded. It excludes \
+     any wait for memory to read the request.",
     &["api"],
 );
 pub(super) const LOG_LINES_DROPPED: MetricSpec = (

@@ -34,6 +34,30 @@ fn families(text: &str) -> Vec<&str> {
     types.map(|line| line.split(' ').next().unwrap()).collect()
 }
 
+/// `increase` and `changes` ignore the first sample of a series, so the first event would otherwise raise no alert.
+#[test]
+fn config_requests_and_reloads_start_at_zero() {
+    let text = Metrics::new(10).render().unwrap();
+    for verdict in ["forwarded", "refused", "partial", "observed"] {
+        assert_eq!(
+            value(
+                &text,
+                &format!("sizegate_config_requests_total{{verdict=\"{verdict}\"}}")
+            ),
+            0.0
+        );
+    }
+    for result in ["success", "failure"] {
+        assert_eq!(
+            value(
+                &text,
+                &format!("sizegate_config_reloads_total{{result=\"{result}\"}}")
+            ),
+            0.0
+        );
+    }
+}
+
 #[test]
 fn every_metric_family_is_exported_once_it_is_used() {
     let (metrics, _cluster) = populated_registry();

@@ -43,7 +43,7 @@ impl Evaluator {
             }
         }
         let limit = self.shared.frame_bytes.into();
-        if topic.policy.is_near(request_bytes, limit) {
+        if measured.is_request_near(request_bytes, limit) {
             topic.metrics.near_limit(Gate::Frame);
         }
     }

@@ -4,10 +4,12 @@
 
 use std::sync::Arc;
 
-use sizegate_policy::{BatchFacts, Limit, Size, Violation};
+use sizegate_policy::{BatchFacts, Limit, Size, TopicPolicy, Violation};
 use sizegate_protocol::batch::BatchHeader;
-use sizegate_protocol::inspect::{Inspection, NearGates, Proof, SizeViolation};
-use sizegate_protocol::vocabulary::{Action, Codec, Gate};
+use sizegate_protocol::inspect::{
+    Inspection, NearGates, Proof, RATIO_THRESHOLD_BYTES, SizeViolation,
+};
+use sizegate_protocol::vocabulary::{Action, BATCHING_BYTES, Codec, Gate};
 
 use super::rewrite::{Attempt, OffloadError, Rewrite};
 use crate::produce::inspect::{FoundKey, Sample};
@@ -179,7 +181,8 @@ impl Measured {
             topic: Arc::clone(topic),
             header,
             facts: facts(&header),
-            is_near: limit.is_some_and(|limit| policy.is_near(header.wire_bytes(), limit)),
+            is_near: limit
+                .is_some_and(|limit| is_total_near(policy, &header, header.wire_bytes(), limit)),
             proof: None,
             near: NearGates::NONE,
             sample: None,
@@ -244,13 +247,39 @@ impl Measured {
     /// Returns the gates at which the batch is near its limit.
     pub(crate) fn near_gates(&self) -> impl Iterator<Item = Gate> + '_ {
         let policy = &self.topic.policy;
-        // The offload threshold is not a limit.
-        let is_limit = |gate: &Gate| *gate != Gate::Value || policy.inside.value_bytes.is_some();
+        let uncompressed_bytes = self.facts.uncompressed.map_or(u64::MAX, Size::bytes);
+        let is_full =
+            move |limit_bytes| is_full_batch(&self.header, uncompressed_bytes, limit_bytes);
+        let counts = move |gate: &Gate| match gate {
+            // The offload threshold is not a limit.
+            Gate::Value => policy.inside.value_bytes.is_some(),
+            Gate::Uncompressed => !policy.inside.uncompressed_bytes.is_some_and(is_full),
+            Gate::Ratio => !is_full(RATIO_THRESHOLD_BYTES),
+            _ => true,
+        };
         self.is_near
             .then_some(Gate::Batch)
             .into_iter()
-            .chain(self.near.gates().filter(is_limit))
+            .chain(self.near.gates().filter(counts))
     }
+
+    /// Returns whether the batch's request is near the limit of the `frame` gate.
+    #[inline]
+    pub(crate) fn is_request_near(&self, request_bytes: u64, limit_bytes: u64) -> bool {
+        is_total_near(&self.topic.policy, &self.header, request_bytes, limit_bytes)
+    }
+}
+
+/// Returns whether a size that includes all records of a batch is near its limit.
+#[inline]
+fn is_total_near(policy: &TopicPolicy, header: &BatchHeader, bytes: u64, limit_bytes: u64) -> bool {
+    policy.is_near(bytes, limit_bytes) && !is_full_batch(header, bytes, limit_bytes)
+}
+
+/// Returns whether a batch may be a default producer's full one, under a limit that admits all of those. Such a batch cannot
+/// grow, so it is not near that limit.
+const fn is_full_batch(header: &BatchHeader, bytes: u64, limit_bytes: u64) -> bool {
+    header.records_count > 1 && bytes <= BATCHING_BYTES && limit_bytes >= BATCHING_BYTES
 }
 
 /// Returns whether an inspection decoded all of a batch's data without finding all of its records.

@@ -149,6 +149,85 @@ fn sizes_near_a_limit_are_counted_for_batches_requests_and_ratios() {
     assert_eq!(near(&sizegate, &topic), BTreeMap::from([("ratio", NEAR)]));
 }
 
+/// Returns a batch of `records` records that has this size before compression.
+fn batch_of(records: usize, bytes: usize, codec: Codec) -> bytes::Bytes {
+    // Each small record takes 17 bytes, and the large one 11 more than its value.
+    let small = (1..records).map(|_| Record::filled(10));
+    let batch = batch(small.chain([Record::filled(bytes - 61 - 17 * (records - 1) - 11)]));
+    assert_eq!(batch.uncompressed_bytes(), bytes);
+    batch.codec(codec).build()
+}
+
+#[test]
+fn a_full_batch_of_several_records_is_not_near_a_limit_that_admits_every_full_batch() {
+    const MIB: usize = 1 << 20;
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    let rule = |gate: &str, limit: usize| {
+        format!(
+            "- {{name: {gate}{limit}, topics: ['{gate}{limit}-*'], limits: {{{gate}_bytes: {limit}}}}}\n"
+        )
+    };
+    let rules = ["batch", "uncompressed", "record"].map(|gate| {
+        [MIB - 1, MIB, MIB + 1]
+            .map(|limit| rule(gate, limit))
+            .concat()
+    });
+    let yaml = format!(
+        "rules:\n{}- {{name: ratio, topics: ['ratio*'], limits: {{ratio: 10}}}}",
+        rules.concat()
+    );
+    let sizegate = Sizegate::start(kafka, &yaml);
+    let small_frames = Sizegate::builder(&kafka.bootstrap())
+        .listener("frame_bytes: 1100000")
+        .start();
+    let count = |sizegate: &Sizegate, stem: &str, gate: &str, records: bytes::Bytes| {
+        let topic = kafka.topic(stem, 1, &[("max.message.bytes", "5242880")]);
+        send(&mut Connection::open(sizegate.bootstrap()), &topic, records);
+        near(sizegate, &topic).get(gate).copied().unwrap_or(0.0)
+    };
+    for (gate, codec) in [("batch", Codec::None), ("uncompressed", Codec::Zstd)] {
+        for (limit, records, bytes, expected) in [
+            (MIB - 1, 2, 1_000_000, 1.0),
+            (MIB, 2, 1_000_000, 0.0),
+            (MIB, 1, 1_000_000, 1.0),
+            (MIB + 1, 2, MIB - 1, 0.0),
+            (MIB + 1, 2, MIB, 0.0),
+            (MIB + 1, 2, MIB + 1, 1.0),
+        ] {
+            let counted = count(
+                &sizegate,
+                &format!("{gate}{limit}"),
+                gate,
+                batch_of(records, bytes, codec),
+            );
+            assert_eq!(
+                counted, expected,
+                "{records} records in {bytes} bytes under {gate}_bytes: {limit}"
+            );
+        }
+    }
+    for (records, expected) in [(1, 1.0), (2, 0.0)] {
+        let sent = |codec| batch_of(records, 1_000_000, codec);
+        assert_eq!(
+            count(&sizegate, "ratio", "ratio", sent(Codec::Zstd)),
+            expected
+        );
+        assert_eq!(
+            count(&small_frames, "frame", "frame", sent(Codec::None)),
+            expected
+        );
+        assert_eq!(
+            count(
+                &sizegate,
+                &format!("record{MIB}"),
+                "record",
+                sent(Codec::None)
+            ),
+            1.0
+        );
+    }
+}
+
 #[test]
 fn the_codec_gate_never_counts_a_batch_as_near_its_limit() {
     let kafka = Kafka::shared(LATEST_KAFKA);

@@ -121,5 +121,5 @@ fn config_requests_are_forwarded_unchecked_if_no_rule_restricts_configs() {
         .0,
         0
     );
-    assert!(!sizegate.metrics().has("config_requests_total"));
+    assert_eq!(sizegate.metrics().sum("config_requests_total", &[]), 0.0);
 }
