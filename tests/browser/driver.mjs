@@ -97,6 +97,12 @@ export async function go(page, hash) {
   await settled(page);
 }
 
+/** Goes to a view, and returns its text on one line. */
+export async function view(page, hash) {
+  await go(page, hash);
+  return (await page.locator("#view").innerText()).replace(/\s+/g, " ");
+}
+
 export async function violations(page) {
   return page.evaluate(() => globalThis.violations);
 }

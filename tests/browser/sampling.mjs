@@ -1,20 +1,15 @@
 // The page shows a large record that no histogram holds, and says which numbers come from a sample.
 //
-// url= exact= sampled= unmeasured=
+// url= exact= sampled= unmeasured= unruled=
 
-import { OPTIONS, assert, assertAccessible, assertNoBrokenWords, assertNoSidewaysScroll, go, run } from "./driver.mjs";
+import { OPTIONS, assert, assertAccessible, assertNoBrokenWords, assertNoSidewaysScroll, go, run, view } from "./driver.mjs";
 
-const { exact, sampled, unmeasured } = OPTIONS;
-
-async function view(page, hash) {
-  await go(page, hash);
-  return (await page.locator("#view").innerText()).replace(/\s+/g, " ");
-}
+const { exact, sampled, unmeasured, unruled } = OPTIONS;
 
 await run({
   "exact sizes are stated as facts": async (open) => {
     const text = await view(await open(), `#/topics/${exact}?of=record`);
-    assert.match(text, /Forwarded: largest 510 bytes, average 510/);
+    assert.match(text, /Forwarded since startup: largest 510 bytes, average 510/);
     assert.match(text, / 510 <1% /);
     assert.doesNotMatch(text, /at least|sample|sizegate measured/);
   },
@@ -24,7 +19,7 @@ await run({
     const text = await view(page, `#/topics/${sampled}?of=record`);
     assert.match(text, /at least 3,000,012 at least 71% .* at least 500 at least 0.01% /);
     assert.match(text, /largest at least 3,000,012 bytes, sample average 510/);
-    assert.match(text, /measured 300 of 301 records\..*decode: always or run sizegate scan/);
+    assert.match(text, /measured 300 of 301 records\..*Limits apply to every record\..*decode: always or run sizegate scan/);
     assert.match(await view(page, `#/topics?q=${sampled}`), /batch \d+% of .* record at least 71% of 4 MiB/);
     assert.match(await view(page, `#/topics/${sampled}?of=batch`), /largest [\d,]+ bytes, average/);
   },
@@ -36,6 +31,12 @@ await run({
     await go(page, `#/topics/${sampled}?of=uncompressed`);
     const [marker, chart] = await Promise.all([".largest", ".drawing"].map((selector) => page.locator(selector).boundingBox()));
     assert.ok(marker.x > chart.x && marker.x < chart.x + chart.width);
+  },
+
+  "the first view of a topic gives its largest record, although the chart shows batches": async (open) => {
+    const page = await open();
+    assert.match(await view(page, `#/topics/${unruled}`), /No matching rule .* Largest record since startup: at least 2,400,012 bytes\./);
+    assert.match(await view(page, `#/topics/${exact}`), /Largest record since startup: 510 bytes\./);
   },
 
   "an older replica makes the sizes inexact": async (open) => {

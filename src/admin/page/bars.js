@@ -2,13 +2,21 @@
 
 import { el } from "./dom.js";
 import { isLowerBound } from "./sampling.js";
-import { GATES, limitText, measured, number, sourceWord } from "./words.js";
+import { GATES, isPerRecord, limitText, measured, number, scopeText, sourceWord } from "./words.js";
+
+/** Returns the gate whose largest size is compared with a limit. A compressed record counts as no more than its batch. */
+function comparedGate({ largest }, limit) {
+  if (!isPerRecord(limit)) return limit.gate;
+  const [total, record] = [measured(largest, limit.gate), measured(largest, "record")];
+  return total !== null && total < record ? limit.gate : "record";
+}
 
 /** Each limit of a topic with what was measured at its gate. */
 export function gates(topic, nearShare) {
   return topic.limits.map((limit) => {
     const counts = topic.gates.find(({ gate }) => gate === limit.gate);
-    const largest = measured(topic.largest, limit.gate);
+    const compared = comparedGate(topic, limit);
+    const largest = measured(topic.largest, compared);
     const share = largest === null || limit.gate === "ratio" ? null : largest / limit.limit_bytes;
     const isOver = (counts?.violations ?? 0) > 0;
     const isNear = (counts?.near_limit ?? 0) > 0 || (share ?? 0) > nearShare;
@@ -16,7 +24,7 @@ export function gates(topic, nearShare) {
       ...limit,
       largest,
       share,
-      isLowerBound: isLowerBound(topic, limit.gate),
+      isLowerBound: isLowerBound(topic, compared),
       near: counts?.near_limit ?? 0,
       over: counts?.violations ?? 0,
       kind: isOver ? "over" : isNear ? "near" : share === null ? "none" : "within",
@@ -49,7 +57,7 @@ export function gateLine(gate, nearShare) {
     el("span", { class: "gate", title: GATES[gate.gate] ?? null }, gate.gate),
     bar(gate, nearShare),
     el("span", { class: "share" }, words,
-      el("span", { class: "quiet" }, ` · ${sourceWord(gate)}`),
+      el("span", { class: "quiet" }, ` · ${scopeText(gate)}${sourceWord(gate)}`),
       gate.over ? el("span", { class: "overtext" }, ` · ${number(gate.over)} over limit`) : null));
 }
 

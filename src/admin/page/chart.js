@@ -5,7 +5,7 @@
 
 import { el } from "./dom.js";
 import { isLowerBound, isSampled } from "./sampling.js";
-import { measured, number, size, sourceText } from "./words.js";
+import { isPerRecord, measured, number, scopeText, size, sourceText } from "./words.js";
 
 export const MEASURES = {
   batch: "Batches (wire size)",
@@ -45,10 +45,10 @@ export function distribution(topic, distributions, gate, refusals, width) {
   return el("figure", { class: "chart" },
     el("figcaption", {}, el("ul", { class: "legend" },
       key("forwarded", largest
-        ? `Forwarded: largest ${isLowerBound(topic, gate) ? "at least " : ""}${number(largest)} bytes${average}`
+        ? `Forwarded since startup: largest ${isLowerBound(topic, gate) ? "at least " : ""}${number(largest)} bytes${average}`
         : `0 ${isSample ? "measured" : "forwarded"}`),
       refused.length ? key("refused", refusedText(refused, gate)) : null,
-      mine.map((limit) => key("line", `Limit: ${number(limit.limit_bytes)} bytes, ${sourceText(limit)}`)))),
+      mine.map((limit) => key("line", `Limit: ${number(limit.limit_bytes)} bytes, ${scopeText(limit)}${sourceText(limit)}`)))),
     drawing(buckets, mine, largest, Math.max(240, width - 34)),
     el("details", {}, el("summary", {}, "Show as a table"), asTable(buckets, isSample)),
     refused.length ? el("p", { class: "quiet block" }, "Refused sizes come from the last 1,000 refusals.") : null);
@@ -103,7 +103,7 @@ function drawing(buckets, limits, largest, width) {
       el("rect", { class: kind, x: (from + 1.5).toFixed(1), y: (floor - base - height).toFixed(1), width: Math.max(1, to - from - 3).toFixed(1), height: height.toFixed(1), rx: 2 });
     const label = (kind, n, base) =>
       el("text", { class: kind, x: ((from + to) / 2).toFixed(1), y: (floor - base - 5).toFixed(1), "text-anchor": "middle" }, short(n));
-    const isOver = limits.some((limit) => bucket.from >= limit.limit_bytes);
+    const isOver = limits.some((limit) => !isPerRecord(limit) && bucket.from >= limit.limit_bytes);
     const hasLabel = bucket.count > 0 && (to - from > 26 || width > 600);
     return el("g", {},
       column(isOver ? "column over" : "column", 0, forwarded),

@@ -115,7 +115,7 @@ function read(form) {
     const hint = document.getElementById(`hint-${name}`);
     field.setAttribute("aria-invalid", String(isWrong));
     hint.className = isWrong ? "wrong" : "hint";
-    hint.textContent = isWrong ? "Enter a size, such as 70000 or 64KiB" : FIELDS.find(([known]) => known === name)[2];
+    hint.textContent = isWrong ? "Enter a size, such as 70000, 64KiB or 1.5 MiB" : FIELDS.find(([known]) => known === name)[2];
     if (isWrong) wrong ??= field;
     else if (bytes !== null) question[name] = bytes;
   }

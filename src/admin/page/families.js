@@ -61,7 +61,8 @@ function one(family) {
   }));
   return [
     el("p", { class: "facts above" }, family.alignment === "enforce"
-      ? "Alignment is enforced: sizegate lowers the main topic’s limits as needed to fit the configured members."
+      ? "With alignment: enforce, sizegate lowers the main topic’s limits as needed to fit the configured members. "
+        + "If sizegate only observes the main topic, it stores larger records too, and their dead letters can fail."
       : "Alignment is not enforced: sizegate reports gaps and leaves the main topic’s limits unchanged."),
     fixes(family.members),
     rows.length ? table(`Family of ${family.main}`, ["Member", "Alignment", { label: "Limits (bytes)", kind: "third" }, { label: "Warnings", kind: "third" }], rows) : null,

@@ -41,6 +41,6 @@ export function sampleNote({ unmeasured_records: unmeasured }, measured) {
   const share = unmeasured === null
     ? `${count(measured, "record")}, but an older replica does not report how many it missed`
     : `${number(measured)} of ${count(measured + unmeasured, "record")}`;
-  return el("p", { class: "quiet block" }, `sizegate measured ${share}. Wire sizes are exact. To measure every record, set `,
+  return el("p", { class: "quiet block" }, `sizegate measured ${share}. Wire sizes are exact. Limits apply to every record. To measure every record, set `,
     el("code", {}, "inspection.decode: always"), " or run ", el("code", {}, "sizegate scan"), ".");
 }

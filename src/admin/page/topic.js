@@ -9,8 +9,8 @@ import { stuck, stuckLine } from "./consumers.js";
 import { suspects, suspectLine } from "./lingering.js";
 import { recentTable } from "./recent.js";
 import { whose } from "./replicas.js";
-import { sampleNote } from "./sampling.js";
-import { GATES, count, forwarded, limitText, number, sourceText } from "./words.js";
+import { isLowerBound, sampleNote } from "./sampling.js";
+import { GATES, count, forwarded, limitText, measured, number, scopeText, sourceText } from "./words.js";
 
 const REFUSALS = 10;
 
@@ -34,6 +34,7 @@ export function body({ topics, sizes, refusals, state }, { name, params, width }
   const here = `topics/${encodeURIComponent(name)}`;
   return [
     facts(topic),
+    largestRecord(topic),
     topic.batches?.diverted ? divertedHint(name) : null,
     el("section", { "aria-labelledby": "h-gates" },
       el("h2", { id: "h-gates" }, "Gates"),
@@ -62,7 +63,8 @@ function facts(topic) {
   const { batches } = topic;
   const words = [
     topic.rule ? `Rule “${topic.rule}”` : "No matching rule",
-    ACTIONS[topic.action],
+    topic.is_exempt && topic.action !== "offload" ? null : ACTIONS[topic.action],
+    topic.is_exempt ? "as a family member, it only reports the size limits that it inherits" : null,
     batches ? `${count(forwarded(batches), "batch", "batches")} forwarded, ${number(batches.refused)} refused` : "no produce traffic since startup",
     batches?.offloaded ? `${number(batches.offloaded)} forwarded with offloaded values` : null,
     batches?.diverted ? `${number(batches.diverted)} delivered with their oversized records diverted` : null,
@@ -71,6 +73,13 @@ function facts(topic) {
   return el("p", { class: "facts" },
     words.join(" · "), " · ",
     link(`explain?topic=${encodeURIComponent(topic.topic)}`, {}, "Check a record size"), whose(topic));
+}
+
+/** States the largest record, which compression hides in the chart of batches. */
+function largestRecord(topic) {
+  const largest = measured(topic.largest, "record");
+  if (largest === null) return null;
+  return el("p", { class: "facts" }, `Largest record since startup: ${largestText({ largest, isLowerBound: isLowerBound(topic, "record") })} bytes.`);
 }
 
 const divertedHint = (name) => el("p", {},
@@ -82,14 +91,14 @@ function gateTable(topic, nearShare) {
     key: gate.gate,
     cells: [
       [el("span", { class: "name" }, gate.gate), el("span", { class: "quiet block" }, GATES[gate.gate] ?? "")],
-      [gate.gate === "ratio" ? limitText(gate.gate, gate.limit_bytes) : number(gate.limit_bytes), el("span", { class: "quiet block" }, sourceText(gate))],
+      [gate.gate === "ratio" ? limitText(gate.gate, gate.limit_bytes) : number(gate.limit_bytes), el("span", { class: "quiet block" }, scopeText(gate), sourceText(gate))],
       largestText(gate),
       gate.share === null ? el("span", { class: "quiet" }, "–") : el("span", { class: "near-cell" }, bar(gate, nearShare), el("strong", {}, percent(gate))),
       el("span", { class: gate.over ? "overtext" : gate.near ? "neartext" : "quiet" }, countText(gate)),
     ],
   }));
   if (!rows.length) return el("p", { class: "empty" }, "No limit is known. The broker enforces its own limit.");
-  return table("Gates of this topic", ["Gate", "Limit (bytes)", { label: "Largest forwarded", kind: "num" }, { label: "Share of limit", kind: "half" }, { label: "Near or over limit", kind: "num" }], rows);
+  return table("Gates of this topic", ["Gate", "Limit (bytes)", { label: "Largest forwarded since startup", kind: "num" }, { label: "Share of limit", kind: "half" }, { label: "Near or over limit", kind: "num" }], rows);
 }
 
 function chart(topic, sizes, refusals, here, params, width) {

@@ -62,7 +62,7 @@ export function body({ topics, state }, { params }) {
       found.length === all.length ? count(all.length, "topic") : `${number(found.length)} of ${count(all.length, "topic")}`,
       pages > 1 ? `, showing ${number((page - 1) * PAGE + 1)} to ${number((page - 1) * PAGE + shown.length)}` : ""),
     rows.length
-      ? table("Topics", ["Topic", { label: "Largest forwarded size as a share of each limit", kind: "grow" }, { label: "Forwarded batches", kind: "num" }, { label: "Refused batches", kind: "num" }], rows)
+      ? table("Topics", ["Topic", { label: "Largest size forwarded since startup, as a share of each limit", kind: "grow" }, { label: "Forwarded batches", kind: "num" }, { label: "Refused batches", kind: "num" }], rows)
       : el("p", { class: "empty" }, all.length ? "No topics match." : "No topics have been loaded yet."),
     pages > 1 ? pager(page, pages, params) : null,
   ];

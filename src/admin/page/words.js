@@ -19,9 +19,9 @@ export function size(n) {
 /** A limit: the gate `ratio` has no unit. */
 export const limitText = (gate, n) => (gate === "ratio" ? `${number(n)}:1` : size(n));
 
-/** `64KiB`, `1 MiB`, `70000`, `1MB` as bytes; NaN otherwise. */
+/** `64KiB`, `1 MiB`, `70000`, `1MB` as bytes; NaN otherwise. A comma only groups a whole number of bytes, as in `70,000`. */
 export function parseSize(text) {
-  const match = /^\s*([\d_,]+(?:\.\d+)?)\s*(B|[KMG]i?B?)?\s*$/i.exec(text);
+  const match = /^\s*(\d[\d_]*(?:\.\d+)?)\s*(B|[KMG]i?B?)?\s*$/i.exec(text) ?? /^\s*([1-9]\d{0,2}(?:,\d{3})+)\s*(B)?\s*$/i.exec(text);
   if (!match) return NaN;
   const unit = (match[2] ?? "B").toUpperCase();
   const base = unit.includes("I") || unit.length === 1 ? 1024 : 1000;
@@ -64,6 +64,12 @@ export const GATES = {
   codec: "Compression codec of a large batch",
   config: "Topic configuration that a request sets",
 };
+
+/** Returns whether a limit on batches applies to each record instead, because a dead letter is one record. */
+export const isPerRecord = ({ gate, source }) => source === "family" && (gate === "batch" || gate === "uncompressed");
+
+/** Returns the words that precede the source of such a limit. */
+export const scopeText = (limit) => (isPerRecord(limit) ? "per record, " : "");
 
 /** Where a limit comes from, in a word. */
 export function sourceWord({ source, name }) {

@@ -33,5 +33,5 @@ fn only_refusals_of_applications_need_attention() {
         .arg("main", &main)
         .arg("member", &member)
         .arg("refusing", &refusing);
-    assert_all_passed(&browser.limit(BROWSING).run(), 4);
+    assert_all_passed(&browser.limit(BROWSING).run(), 5);
 }
