@@ -463,7 +463,7 @@ tests:
           - exp_labels: {severity: ticket, main: orders, member: orders-dlt}
             exp_annotations:
               summary: "orders-dlt is too small for the largest records that orders accepts"
-              description: "A dead letter may not fit. With alignment: enforce, sizegate lowers the effective limit of orders instead. sizegate_family_gap_bytes shows the gap, and 'sizegate align' plans the fix. If only the dead-letter producer is too small (holder=writer in /api/v1/families), raise its max.request.size and record the value in families.members[].writer_max_request_size."
+              description: "A dead letter may not fit. With alignment: enforce, sizegate lowers the effective limit of orders instead, unless it only observes that topic. sizegate_family_gap_bytes shows the gap, and 'sizegate align' plans the fix. If only the dead-letter producer is too small (holder=writer in /api/v1/families), raise its max.request.size and record the value in families.members[].writer_max_request_size."
               runbook: "docs/troubleshooting.md#producers"
 
   - name: a stuck consumer and a lingering producer
@@ -754,6 +754,8 @@ tests:
     input_series:
       - series: 'sizegate_claim_fallback_records_total{instance="a:9644", topic="scans", class="missing"}'
         values: "_ _ _ _ 2x20"
+      - series: 'sizegate_claim_held_partitions{instance="b:9644", topic="scans"}'
+        values: "_ _ 1 1 1 1 stale"
       - series: 'sizegate_claim_held_partitions{instance="a:9644", topic="scans"}'
         values: "_ _ 1 1 1 1 stale"
       - series: 'sizegate_claim_fallback_failures_total{instance="a:9644", topic="scans"}'

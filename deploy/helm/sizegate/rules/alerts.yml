@@ -3,6 +3,7 @@
 # The thresholds are starting points. Adjust them to your traffic.
 # The annotation `runbook` names the section of sizegate's manual that gives the cause and the fix.
 # The scratch topics of `sizegate probe` are excluded, because it provokes refusals on purpose.
+# Every alert keeps the label `namespace` if its series have one, so that installations alert separately.
 #
 # A per-topic counter has no series until its first event, and increase() ignores the first value of a series. To catch
 # that first event, the counts below add the first value of each new series to increase(), under the label born="yes".
@@ -42,7 +43,7 @@ groups:
           runbook: "docs/troubleshooting.md#the-proxy"
 
       - alert: SizegateBrokerUnusable
-        expr: max by (node_id, reason) (sizegate_broker_unusable) > 0
+        expr: max by (namespace, node_id, reason) (sizegate_broker_unusable) > 0
         for: 1m
         labels: {severity: page}
         annotations:
@@ -99,7 +100,7 @@ groups:
     rules:
       - alert: SizegateRecordsLost
         expr: |
-          sum by (topic) (
+          sum by (namespace, topic) (
             increase(sizegate_collateral_records_total{action="reject", topic!~"sizegate-probe-.*"}[10m])
               or
             label_replace(
@@ -123,7 +124,7 @@ groups:
 
       - alert: SizegateRefusals
         expr: |
-          sum by (topic) (
+          sum by (namespace, topic) (
             increase(sizegate_produce_batches_total{verdict="refused", topic!~"sizegate-probe-.*"}[10m])
               or
             label_replace(
@@ -146,16 +147,34 @@ groups:
           runbook: "docs/troubleshooting.md#producers"
 
       - alert: SizegateManyRefusals
+        # More than 10 batches, and more than 5%. sizegate:refused:ratio_rate5m has no namespace, so it cannot be used here.
         expr: |
-          sizegate:refused:ratio_rate5m > 0.05
-            and on (topic)
-          sum by (topic) (
-            increase(sizegate_produce_batches_total{verdict="refused", topic!~"sizegate-probe-.*"}[5m])
+          (
+            sum by (namespace, topic) (
+              increase(sizegate_produce_batches_total{verdict="refused", topic!~"sizegate-probe-.*"}[5m])
+                or
+              label_replace(
+                sum_over_time((
+                  min_over_time(sizegate_produce_batches_total{verdict="refused", topic!~"sizegate-probe-.*"}[1m])
+                    unless sizegate_produce_batches_total{verdict="refused"} offset 1m
+                    unless on (job, instance) (
+                      ((process_start_time_seconds and on (job, instance) sizegate_build_info) < time() - 300)
+                        unless on (job, instance) (up offset 1m == 1)
+                    )
+                    and on () sizegate:watching offset 1m
+                )[5m:1m]),
+                "born", "yes", "", ""
+              )
+            ) > 10
+          )
+            /
+          sum by (namespace, topic) (
+            increase(sizegate_produce_batches_total{topic!~"sizegate-probe-.*"}[5m])
               or
             label_replace(
               sum_over_time((
-                min_over_time(sizegate_produce_batches_total{verdict="refused", topic!~"sizegate-probe-.*"}[1m])
-                  unless sizegate_produce_batches_total{verdict="refused"} offset 1m
+                min_over_time(sizegate_produce_batches_total{topic!~"sizegate-probe-.*"}[1m])
+                  unless sizegate_produce_batches_total offset 1m
                   unless on (job, instance) (
                     ((process_start_time_seconds and on (job, instance) sizegate_build_info) < time() - 300)
                       unless on (job, instance) (up offset 1m == 1)
@@ -164,7 +183,7 @@ groups:
               )[5m:1m]),
               "born", "yes", "", ""
             )
-          ) > 10
+          ) > 0.05
         for: 2m
         labels: {severity: page}
         annotations:
@@ -174,7 +193,7 @@ groups:
 
       - alert: SizegateWouldRefuse
         expr: |
-          sum by (topic) (
+          sum by (namespace, topic) (
             increase(sizegate_produce_batches_total{verdict="observed", topic!~"sizegate-probe-.*"}[1h])
               or
             label_replace(
@@ -199,7 +218,7 @@ groups:
 
       - alert: SizegateNearLimit
         expr: |
-          sum by (topic, gate) (
+          sum by (namespace, topic, gate) (
             increase(sizegate_near_limit_total{topic!~"sizegate-probe-.*"}[1h])
               or
             label_replace(
@@ -224,7 +243,7 @@ groups:
 
       - alert: SizegateBrokerRefusals
         expr: |
-          sum by (topic, code) (
+          sum by (namespace, topic, code) (
             increase(sizegate_broker_refusals_total{topic!~"sizegate-probe-.*"}[10m])
               or
             label_replace(
@@ -248,7 +267,7 @@ groups:
 
       - alert: SizegateRecordsDiverted
         expr: |
-          sum by (topic) (
+          sum by (namespace, topic) (
             increase(sizegate_diverted_records_total[10m])
               or
             label_replace(
@@ -272,7 +291,7 @@ groups:
 
       - alert: SizegateRefusalLoop
         expr: |
-          sum by (topic) (
+          sum by (namespace, topic) (
             increase(sizegate_refusal_loops_total{topic!~"sizegate-probe-.*"}[1h])
               or
             label_replace(
@@ -295,7 +314,7 @@ groups:
           runbook: "docs/troubleshooting.md#producers"
 
       - alert: SizegateConfigRefused
-        expr: sum by (verdict) (increase(sizegate_config_requests_total{verdict=~"refused|partial"}[10m])) > 0
+        expr: sum by (namespace, verdict) (increase(sizegate_config_requests_total{verdict=~"refused|partial"}[10m])) > 0
         labels: {severity: ticket}
         annotations:
           summary: "sizegate is refusing topic configuration changes that violate a rule or a family"
@@ -304,19 +323,19 @@ groups:
 
       - alert: SizegateFamilyMisaligned
         # A family that is only detected by its names may be none.
-        expr: min by (main, member) (sizegate_family_aligned unless sizegate_family_detected) == 0
+        expr: min by (namespace, main, member) (sizegate_family_aligned unless sizegate_family_detected) == 0
         for: 10m
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.member }} is too small for the largest records that {{ $labels.main }} accepts"
-          description: "A dead letter may not fit. With alignment: enforce, sizegate lowers the effective limit of {{ $labels.main }} instead. sizegate_family_gap_bytes shows the gap, and 'sizegate align' plans the fix. If only the dead-letter producer is too small (holder=writer in /api/v1/families), raise its max.request.size and record the value in families.members[].writer_max_request_size."
+          description: "A dead letter may not fit. With alignment: enforce, sizegate lowers the effective limit of {{ $labels.main }} instead, unless it only observes that topic. sizegate_family_gap_bytes shows the gap, and 'sizegate align' plans the fix. If only the dead-letter producer is too small (holder=writer in /api/v1/families), raise its max.request.size and record the value in families.members[].writer_max_request_size."
           runbook: "docs/troubleshooting.md#producers"
 
   - name: sizegate-clients
     rules:
       - alert: SizegateStuckConsumer
         expr: |
-          sum by (topic) (
+          sum by (namespace, topic) (
             increase(sizegate_fetch_stuck_total[10m])
               or
             label_replace(
@@ -341,7 +360,7 @@ groups:
 
       - alert: SizegateLingering
         expr: |
-          sum by (topic) (
+          sum by (namespace, topic) (
             increase(sizegate_linger_suspects_total{topic!~"sizegate-probe-.*"}[1h])
               or
             label_replace(
@@ -369,7 +388,7 @@ groups:
       # Erased values were deleted on purpose, and the class transient has its own alert.
       - alert: SizegateClaimFallback
         expr: |
-          sum by (topic, class) (
+          sum by (namespace, topic, class) (
             increase(sizegate_claim_fallback_records_total{class!~"erased|transient"}[10m])
               or
             label_replace(
@@ -393,7 +412,7 @@ groups:
 
       - alert: SizegateClaimShareCopies
         expr: |
-          sum by (topic) (
+          sum by (namespace, topic) (
             increase(sizegate_claim_fallback_records_total{class="transient"}[10m])
               or
             label_replace(
@@ -416,7 +435,8 @@ groups:
           runbook: "docs/troubleshooting.md#claim-check"
 
       - alert: SizegateClaimHeld
-        expr: sum by (topic) (sizegate_claim_held_partitions) > 0
+        # Several replicas can hold the same partition.
+        expr: max by (namespace, topic) (sizegate_claim_held_partitions) > 0
         for: 1m
         labels: {severity: page}
         annotations:
@@ -426,7 +446,7 @@ groups:
 
       - alert: SizegateClaimFallbackFails
         expr: |
-          sum by (topic) (
+          sum by (namespace, topic) (
             increase(sizegate_claim_fallback_failures_total[10m])
               or
             label_replace(
@@ -450,7 +470,7 @@ groups:
 
       - alert: SizegateClaimStoreFails
         expr: |
-          sum by (operation, outcome) (rate(sizegate_claim_store_requests_total{outcome=~"transient|config"}[5m])) > 0
+          sum by (namespace, operation, outcome) (rate(sizegate_claim_store_requests_total{outcome=~"transient|config"}[5m])) > 0
         for: 5m
         labels: {severity: page}
         annotations:
@@ -459,7 +479,7 @@ groups:
           runbook: "docs/troubleshooting.md#claim-check"
 
       - alert: SizegateClaimMargin
-        expr: min by (topic) (sizegate_claim_retention_margin_seconds) < 86400
+        expr: min by (namespace, topic) (sizegate_claim_retention_margin_seconds) < 86400
         for: 10m
         labels: {severity: ticket}
         annotations:
@@ -468,7 +488,7 @@ groups:
           runbook: "docs/troubleshooting.md#claim-check"
 
       - alert: SizegateClaimOrphans
-        expr: sum by (topic) (increase(sizegate_claim_orphans_total[1h])) > 10
+        expr: sum by (namespace, topic) (increase(sizegate_claim_orphans_total[1h])) > 10
         for: 10m
         labels: {severity: ticket}
         annotations:
@@ -478,7 +498,7 @@ groups:
 
       - alert: SizegateClaimForged
         expr: |
-          sum by (topic) (
+          sum by (namespace, topic) (
             increase(sizegate_claim_forged_total[10m])
               or
             label_replace(

@@ -2,6 +2,8 @@
 //! when it should, every rule evaluates, and every dashboard query returns data. The run provokes failures, because some
 //! queries are empty on a healthy system.
 
+mod healthy;
+mod namespaces;
 mod series;
 mod trouble;
 mod values;
@@ -17,7 +19,7 @@ use sizegate_test_support::programs::script;
 use sizegate_test_support::{Kafka, Sizegate, eventually, http, ports};
 use trouble::Trouble;
 
-use crate::dashboards::{DASHBOARDS, deploy};
+use crate::dashboards::{DASHBOARDS, board, deploy, panels};
 
 /// A timeout that keeps a failing test from hanging.
 const HANG_TIMEOUT: Duration = Duration::from_secs(300);
@@ -25,8 +27,42 @@ const HANG_TIMEOUT: Duration = Duration::from_secs(300);
 const RATE_INTERVAL: &str = "10s";
 const RANGE: &str = "60s";
 
+/// The alerts that a late scrape on a busy machine can make pending.
+const OUTAGE_ALERTS: [&str; 3] = [
+    "SizegateDown",
+    "SizegateControlPlaneDown",
+    "SizegateLimitsStale",
+];
+
 fn promtool() -> PathBuf {
     script("install/debian.sh", &["promtool"])
+}
+
+fn alert_names() -> Vec<String> {
+    let alerts = std::fs::read_to_string(deploy("prometheus/alerts.yml")).unwrap();
+    let names = alerts
+        .lines()
+        .filter_map(|line| line.trim().strip_prefix("- alert: "));
+    let names = Vec::from_iter(names.map(str::to_owned));
+    assert!(names.len() > 10);
+    names
+}
+
+/// Runs `promtool test rules` on the content of a test file.
+#[track_caller]
+fn assert_promtool_passes(what: &str, tests: &Value) {
+    let file = new_dir("promtool").join("test.json");
+    std::fs::write(&file, tests.to_string()).unwrap();
+    let output = Command::new(promtool())
+        .args(["test", "rules"])
+        .arg(file)
+        .output()
+        .unwrap();
+    assert!(
+        output.status.success(),
+        "{what}: {}",
+        String::from_utf8_lossy(&[output.stdout, output.stderr].concat())
+    );
 }
 
 #[test]
@@ -51,13 +87,7 @@ fn promtool_accepts_the_rules_and_each_alert_fires_when_it_should_and_not_before
         );
     }
     let tests = std::fs::read_to_string(rules("alerts.test.yml")).unwrap();
-    let alerts = std::fs::read_to_string(rules("alerts.yml")).unwrap();
-    let names: Vec<&str> = alerts
-        .lines()
-        .filter_map(|line| line.trim().strip_prefix("- alert: "))
-        .collect();
-    assert!(names.len() > 10);
-    for name in names {
+    for name in alert_names() {
         let tested = format!("alertname: {name}\n");
         assert!(
             tests.matches(&tested).count() >= 2,
@@ -113,6 +143,15 @@ impl Prometheus {
         serde_json::from_str::<Value>(&body).unwrap()["data"].clone()
     }
 
+    /// Returns the state of each rule of one kind, which is `record` or `alert`.
+    fn rules(&self, kind: &str) -> Vec<Value> {
+        let data = self.ask("rules", &[("type", kind)]);
+        let groups = data["groups"].as_array().unwrap().iter();
+        groups
+            .flat_map(|group| group["rules"].as_array().unwrap().clone())
+            .collect()
+    }
+
     /// Returns the number of samples that a query currently returns, excluding NaN.
     fn values(&self, expr: &str) -> usize {
         let data = self.ask("query", &[("query", expr)]);
@@ -154,8 +193,7 @@ fn queries_over(
     [range, rate_interval]: [&str; 2],
     step_seconds: u32,
 ) -> Vec<Query> {
-    let file = deploy("grafana").join(format!("{dashboard}.json"));
-    let board: Value = serde_json::from_str(&std::fs::read_to_string(file).unwrap()).unwrap();
+    let board = board(dashboard);
     let filled = |expr: &str| {
         let expr = expr
             .replace("$__rate_interval", rate_interval)
@@ -238,20 +276,49 @@ fn every_query_of_every_dashboard_returns_data_from_a_real_run() {
             prometheus.process.output_tail()
         );
     }
+    assert_bars_are_named_by_labels_of_their_queries(&prometheus, &all, &mut trouble);
+}
+
+fn assert_bars_are_named_by_labels_of_their_queries(
+    prometheus: &Prometheus,
+    all: &[Query],
+    trouble: &mut Trouble,
+) {
+    for panel in panels().filter(|panel| panel["type"] == "bargauge") {
+        // The topic dashboard has a table with the title of a later gauge.
+        let query = all
+            .iter()
+            .rfind(|query| query.place.contains(&panel["title"].to_string()))
+            .unwrap();
+        let samples = eventually(HANG_TIMEOUT, &query.place, || {
+            let samples = prometheus.ask("query", &[("query", &query.expr)])["result"]
+                .as_array()
+                .unwrap()
+                .clone();
+            if samples.is_empty() {
+                trouble.make();
+            }
+            (!samples.is_empty()).then_some(samples)
+        });
+        let name = panel["fieldConfig"]["defaults"]["displayName"]
+            .as_str()
+            .unwrap();
+        for variable in name.split("${__field.labels.").skip(1) {
+            let (label, _) = variable.split_once('}').unwrap();
+            assert!(
+                samples
+                    .iter()
+                    .all(|sample| sample["metric"][label].is_string()),
+                "{name}: {samples:?}"
+            );
+        }
+    }
 }
 
 /// Lists the rules that do not reflect the injected faults. Every rule must evaluate, every recorded series must have data,
 /// and the faults must raise their alerts. Panics if an outage alert fires.
 fn rules_that_do_not_show_it(prometheus: &Prometheus) -> Vec<String> {
-    let rules = |kind| -> Vec<Value> {
-        let groups = prometheus.ask("rules", &[("type", kind)])["groups"].clone();
-        let groups = groups.as_array().unwrap().clone();
-        groups
-            .iter()
-            .flat_map(|group| group["rules"].as_array().unwrap().clone())
-            .collect()
-    };
-    let (recording, alerts) = (rules("record"), rules("alert"));
+    let (recording, alerts) = (prometheus.rules("record"), prometheus.rules("alert"));
     assert!(!recording.is_empty() && alerts.len() > 10);
     let name = |rule: &Value| rule["name"].as_str().unwrap().to_owned();
     let mut lacking: Vec<String> = recording
@@ -288,11 +355,7 @@ fn rules_that_do_not_show_it(prometheus: &Prometheus) -> Vec<String> {
     // Check only that the outage alerts do not fire. A late scrape on a busy machine can make them pending, but
     // they fire only after a full minute.
     let firing = of_state(&|rule| rule["state"] == "firing");
-    for name in [
-        "SizegateDown",
-        "SizegateControlPlaneDown",
-        "SizegateLimitsStale",
-    ] {
+    for name in OUTAGE_ALERTS {
         assert!(!firing.contains(name), "{name}: {firing:?}");
     }
     lacking

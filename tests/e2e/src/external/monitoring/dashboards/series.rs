@@ -1,11 +1,8 @@
 //! Uses `promtool` to test the panels' values on synthetic series. These cover restarts, a topic's first event and family limits.
 
-use std::process::Command;
-
 use serde_json::json;
-use sizegate_test_support::process::new_dir;
 
-use super::{DASHBOARDS, promtool, queries_over};
+use super::{DASHBOARDS, assert_promtool_passes, queries_over};
 
 /// Asserts the samples of a panel's first query at `minute`. The range is an hour, and each series has one value per minute.
 #[track_caller]
@@ -19,7 +16,12 @@ fn assert_shows(panel: &str, minute: u32, series: &[(&str, &str)], expected: &[(
         .iter()
         .filter(|(name, _)| series.iter().all(|(other, _)| other != name));
     let input = process.chain(series).map(|(name, values)| {
-        json!({"series": format!("sizegate_{}", name.replace('{', "{job=\"j\",instance=\"i\",")), "values": values})
+        let target = if name.contains("instance=") {
+            "{job=\"j\","
+        } else {
+            "{job=\"j\",instance=\"i\","
+        };
+        json!({"series": format!("sizegate_{}", name.replace('{', target)), "values": values})
     });
     let samples = Vec::from_iter(
         expected
@@ -28,19 +30,8 @@ fn assert_shows(panel: &str, minute: u32, series: &[(&str, &str)], expected: &[(
     );
     let test =
         json!({"expr": query.expr, "eval_time": format!("{minute}m"), "exp_samples": samples});
-    let file = new_dir("promtool").join("test.json");
     let tests = json!({"tests": [{"interval": "1m", "input_series": Vec::from_iter(input), "promql_expr_test": [test]}]});
-    std::fs::write(&file, tests.to_string()).unwrap();
-    let output = Command::new(promtool())
-        .args(["test", "rules"])
-        .arg(file)
-        .output()
-        .unwrap();
-    assert!(
-        output.status.success(),
-        "{panel}: {}",
-        String::from_utf8_lossy(&[output.stdout, output.stderr].concat())
-    );
+    assert_promtool_passes(panel, &tests);
 }
 
 #[test]
@@ -163,5 +154,20 @@ fn the_producer_delay_is_the_mean_wait() {
         9,
         &series,
         &[("{}", 1.25)],
+    );
+}
+
+#[test]
+fn a_topic_counts_once_however_many_replicas_report_its_limit() {
+    let of_replica = |instance| {
+        ["a", "b", "c"].map(|topic| format!(r#"limit_bytes{{instance="{instance}",topic="{topic}",gate="record",source="rule"}}"#))
+    };
+    let names = ["i", "k"].map(of_replica).concat();
+    let series = Vec::from_iter(names.iter().map(|name| (name.as_str(), "1000x9")));
+    assert_shows(
+        "Limits by source",
+        9,
+        &series,
+        &[(r#"{source="rule"}"#, 3.0)],
     );
 }
