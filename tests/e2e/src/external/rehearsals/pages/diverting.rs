@@ -61,6 +61,8 @@ pub fn set_up(reader: &mut Reader, step: &mut Step) {
     let arguments = words(&create[create.find("--create").unwrap()..]);
     assert!(words(&checked).contains(&arguments), "{checked}");
     reader.terminal.run(&create, 0);
+    step.expect("Run `check --cluster` again");
+    reader.terminal.run(CHECK, 0);
     step.expect("Change the rule to `action: divert`");
     reader.edit(|file| edit_rule(file, "logs", |rule| set(rule, "action", "divert")));
 }
