@@ -262,6 +262,24 @@ fn a_false_length_raises_no_size_without_an_acknowledgement() {
 }
 
 #[test]
+fn a_decoded_batch_has_its_uncompressed_size_without_an_acknowledgement() {
+    for &codec in Codec::ALL {
+        let mut rig = Rig::start(ALWAYS);
+        let records = json(codec, &[(1, 500)]).build();
+        let parts = [rig.part("orders", 0, &records)];
+        rig.connection.send_produce(9, 0, &parts);
+        // The response to a later request shows that the proxy has forwarded this one.
+        rig.send("other", &records, 1);
+        let sizes = [
+            rig.metric("uncompressed_bytes_total"),
+            rig.metric("batch_uncompressed_bytes_sum"),
+            rig.largest("uncompressed"),
+        ];
+        assert_eq!(sizes, [570.0; 3], "{codec}");
+    }
+}
+
+#[test]
 fn decode_always_measures_large_batches_with_a_cached_shape_or_an_observed_violation() {
     for (yaml, bytes) in [
         ("", 2_400_000),

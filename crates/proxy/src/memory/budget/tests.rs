@@ -52,6 +52,15 @@ fn a_pool_admits_in_the_order_of_arrival_and_skips_a_cancelled_waiter() {
 }
 
 #[test]
+fn a_pool_in_use_spares_memory_up_to_its_half_and_an_empty_one_spares_any() {
+    let budget = budget();
+    assert!(budget.can_spare(12 * MIB));
+    let _held = budget.try_reserve(LARGE, 2 * MIB, 0).unwrap();
+    let spared = [4 * MIB - 1, 4 * MIB, 4 * MIB + 1].map(|bytes| budget.can_spare(bytes));
+    assert_eq!(spared, [true, true, false]);
+}
+
+#[test]
 fn ordinary_requests_use_all_memory_that_large_work_does_not() {
     let budget = budget();
     let _large = budget.try_reserve(LARGE, 2 * MIB, 0).unwrap();

@@ -133,3 +133,27 @@ fn a_producer_that_also_stops_and_a_request_above_the_frame_limit_get_the_field_
     }
     assert_eq!(reports(&proxy).len(), 3);
 }
+
+#[test]
+fn a_request_above_the_frame_limit_fails_javas_transaction_only_if_its_batch_cannot_be_split() {
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    for (values, fails) in [("100000,100000,100000", false), ("300000", true)] {
+        let topic = kafka.topic("transaction", 1, &[]).name;
+        let proxy = Sizegate::builder(&kafka.bootstrap())
+            .listener("frame_bytes: 256KiB")
+            .start();
+        let sent = Program::java("SendSizes", LATEST_KAFKA)
+            .arg("bootstrap", proxy.bootstrap())
+            .arg("topic", &topic)
+            .arg("values", values)
+            .arg("together", true)
+            .arg("p.transactional.id", &topic)
+            .run();
+        assert_eq!(sent.only("transaction", "commit")["ok"], !fails, "{values}");
+        assert!(
+            proxy.metrics().sum("frames_refused_total", &[]) >= 1.0,
+            "{values}"
+        );
+        assert_eq!(reports(&proxy).len(), usize::from(fails), "{values}");
+    }
+}
