@@ -17,6 +17,7 @@
 
 mod commit;
 mod deadline;
+mod decode_key;
 mod dry_run;
 mod evaluate;
 mod evaluator;

@@ -12,6 +12,7 @@ use sizegate_protocol::inspect::{
 use sizegate_protocol::vocabulary::{Codec, RecordKey};
 use sizegate_ticket::Searcher;
 
+use super::decode_key::DecodeKey;
 use crate::clock;
 use crate::cpu::expected_batch_bytes;
 use crate::memory::budget::NoMemory;
@@ -31,8 +32,7 @@ pub(super) fn parsing_bytes(header: &BatchHeader) -> u64 {
 /// A batch that takes too long to decode on the connection's thread.
 #[derive(Debug, Clone)]
 pub(crate) struct DeferredDecode {
-    /// The key of the result: the partition entry, plus the maximum number of entries for each further pass.
-    pub(super) key: usize,
+    pub(super) key: DecodeKey,
     pub(super) records: Range<usize>,
     pub(super) header: BatchHeader,
     pub(super) limits: ContentLimits,
@@ -191,8 +191,7 @@ impl Sample {
 /// The result of a decode, which later evaluations of the same request reuse.
 #[derive(Debug)]
 pub(crate) struct Decoded {
-    /// See [`DeferredDecode::key`].
-    pub(super) key: usize,
+    pub(super) key: DecodeKey,
     /// The limits that the result is valid for. A topic lookup can change them.
     pub(super) limits: ContentLimits,
     pub(super) contents: Contents,

@@ -36,6 +36,13 @@ impl Learned {
         policy.batch_limit_bytes(self.tightest(policy))
     }
 
+    /// Returns whether a batch is within that limit as a whole, and so passes the batch gate whatever records it has.
+    #[inline]
+    pub(crate) fn fits_alone(self, policy: &TopicPolicy, wire_bytes: u64) -> bool {
+        self.alone_bytes(policy)
+            .is_none_or(|limit| wire_bytes <= limit)
+    }
+
     /// Returns the limit on the wire size of a batch with this many records.
     #[inline]
     pub(crate) fn wire_bytes(self, policy: &TopicPolicy, records: i32) -> Option<u64> {

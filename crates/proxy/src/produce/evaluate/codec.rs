@@ -3,106 +3,75 @@
 //! The gate applies to batches that are within every size limit or only observed. Nothing here runs unless the rule has
 //! `codecs`.
 
-use std::ops::Range;
-use std::sync::Arc;
-
 use sizegate_policy::{CodecRule, Size, Violation};
 use sizegate_protocol::batch::{BATCH_HEADER_BYTES, RewrittenBatch, is_crc_valid};
 use sizegate_protocol::inspect::{ContentLimits, InspectVerdict, Proof};
 use sizegate_protocol::vocabulary::{Action, Codec};
 
 use super::inspector::Inspector;
+use super::step::{Batch, Stop};
 use crate::cpu::with_scratch;
-use crate::produce::inspect::{Contents, DeferredDecode, InspectScope};
-use crate::produce::state::{Measured, Outcome};
+use crate::produce::decode_key::Pass;
+use crate::produce::inspect::{Contents, InspectScope};
+use crate::produce::state::Measured;
 
 /// A batch counts as incompressible if a sample of it shrinks by less than this.
 const MIN_GAIN_PERCENT: u64 = 5;
-
-/// The gate's result for one batch.
-enum CodecVerdict {
-    Within,
-    /// The broker will refuse the batch for another reason, or it must be decoded first.
-    Undecided,
-    Over(Violation),
-}
-
-/// Applies the gate to a batch that is within every size limit.
-pub(super) fn evaluate_codec(
-    inspector: &mut Inspector<'_>,
-    mut measured: Measured,
-    decode_key: usize,
-    records: Range<usize>,
-    bytes: &[u8],
-) -> Outcome {
-    match check_codec(inspector, &mut measured, decode_key, records, bytes) {
-        CodecVerdict::Within => Outcome::Within(measured),
-        CodecVerdict::Undecided => Outcome::Pass,
-        CodecVerdict::Over(violation) => Outcome::Over(measured, violation),
-    }
-}
 
 /// Applies the gate to a batch that exceeds an observed limit. An operator who enforces the rule later needs to
 /// know every gate that would refuse the batch.
 pub(super) fn observe_codec(
     inspector: &mut Inspector<'_>,
+    batch: &Batch<'_>,
     measured: &mut Measured,
-    decode_key: usize,
-    records: Range<usize>,
-    bytes: &[u8],
 ) {
     if measured.topic.policy.action != Action::Observe {
         return;
     }
     let proof = measured.proof;
-    if let CodecVerdict::Over(violation) =
-        check_codec(inspector, measured, decode_key, records, bytes)
-    {
+    if let Some(Stop::Over(violation)) = check_codec(inspector, batch, measured) {
         measured.also.push(violation);
     }
     // Keep the proof of the first violation.
     measured.proof = proof.or(measured.proof);
 }
 
-fn check_codec(
+/// Applies the gate to a batch that is within every size limit.
+pub(super) fn check_codec(
     inspector: &mut Inspector<'_>,
+    batch: &Batch<'_>,
     measured: &mut Measured,
-    decode_key: usize,
-    records: Range<usize>,
-    bytes: &[u8],
-) -> CodecVerdict {
-    let topic = Arc::clone(&measured.topic);
-    let Some(rule) = &topic.policy.codecs else {
-        return CodecVerdict::Within;
-    };
+) -> Option<Stop> {
+    let rule = batch.topic.policy.codecs.as_ref()?;
+    let (key, bytes) = (batch.key(Pass::Codec), batch.bytes);
     let is_small = |size| matches!(size, Some(Size::Exact(bytes)) if bytes <= rule.above_bytes);
     if rule.allows(measured.facts.codec) || is_small(measured.facts.uncompressed) {
-        return CodecVerdict::Within;
+        return None;
     }
     if let Some(violation) = known_violation(rule, measured) {
         // The broker will refuse a batch with a wrong checksum.
         if !is_crc_valid(&measured.header, bytes) {
-            return CodecVerdict::Undecided;
+            return Some(Stop::Undecided);
         }
         return unless_incompressible(rule, measured, violation, bytes);
     }
     let limits = limits(rule);
-    let earlier = inspector.earlier_result(decode_key, &limits);
+    let earlier = inspector.earlier_result(key, &limits);
     let unfinished_reason = earlier.map_or("too_much_to_decode", Contents::unfinished_reason);
     let known = earlier.map(|contents| contents.inspection);
     let was_decoded = known.is_some() || inspector.is_decode_exhausted();
     let header = measured.header;
     let inspection = known.unwrap_or_else(|| {
         inspector
-            .inspect_now(decode_key, &header, bytes, &limits, InspectScope::VERDICT)
+            .inspect_now(key, &header, bytes, &limits, InspectScope::VERDICT)
             .inspection
     });
     measured.proof = Some(inspection.proof);
     let known = measured.facts.uncompressed;
     let violation = match inspection.finding {
-        InspectVerdict::Within => return CodecVerdict::Within,
+        InspectVerdict::Within => return None,
         // The broker will refuse the batch for its checksum.
-        InspectVerdict::BadCrc => return CodecVerdict::Undecided,
+        InspectVerdict::BadCrc => return Some(Stop::Undecided),
         InspectVerdict::Over(over) => {
             let size = known.unwrap_or(over.size);
             measured.facts.uncompressed = Some(size);
@@ -115,20 +84,11 @@ fn check_codec(
         }
         InspectVerdict::Unfinished if was_decoded => Some(rule.unreadable(unfinished_reason)),
         InspectVerdict::Unfinished => {
-            inspector.decode_later(DeferredDecode {
-                key: decode_key,
-                records,
-                header,
-                limits,
-                scope: InspectScope::VERDICT,
-            });
-            return CodecVerdict::Undecided;
+            inspector.decode_later(batch, key, header, limits, InspectScope::VERDICT);
+            return Some(Stop::Undecided);
         }
     };
-    match violation {
-        Some(violation) => unless_incompressible(rule, measured, violation, bytes),
-        None => CodecVerdict::Within,
-    }
+    unless_incompressible(rule, measured, violation?, bytes)
 }
 
 /// Returns the violation if the other gates' decode has already shown that the batch exceeds the threshold.
@@ -150,16 +110,16 @@ fn unless_incompressible(
     measured: &mut Measured,
     violation: Violation,
     bytes: &[u8],
-) -> CodecVerdict {
+) -> Option<Stop> {
     measured.gain = gain(rule, measured, bytes);
     let is_incompressible = violation.unreadable.is_none()
         && measured
             .gain
             .is_some_and(|(_, percent)| percent < MIN_GAIN_PERCENT);
     if rule.unless_incompressible && is_incompressible {
-        return CodecVerdict::Within;
+        return None;
     }
-    CodecVerdict::Over(violation)
+    Some(Stop::Over(violation))
 }
 
 fn limits(rule: &CodecRule) -> ContentLimits {

@@ -20,6 +20,7 @@ use sizegate_protocol::vocabulary::{Action, LimitSource};
 use sizegate_protocol::wire::produce::FIRST_TOPIC_ID_VERSION;
 
 use super::batch::BatchEvaluator;
+use super::step::Batch;
 use crate::produce::evaluator::{Evaluator, records_of};
 use crate::produce::state::{MAX_LIMIT_AGE, Outcome, Phase, Progress, ToConfirm};
 use crate::topics::TopicHandle;
@@ -82,9 +83,8 @@ impl Evaluator {
         indexes: &[usize],
         progress: &mut Progress,
     ) -> Option<Phase> {
-        let mut batches =
-            BatchEvaluator::new(frame, &self.layout, self.acks(), self.decode, progress)
-                .with_measures(self.measures.as_ref());
+        let mut batches = BatchEvaluator::new(&self.layout, self.acks(), self.decode, progress)
+            .with_measures(self.measures.as_ref());
         batches.use_rules_only();
         for index in indexes {
             let Some(evaluated) = self.evaluated.get_mut(*index) else {
@@ -94,7 +94,7 @@ impl Evaluator {
             let records = records_of(&self.layout, entry);
             if let (Some((measured, _)), Some(records)) = (evaluated.outcome.violation(), records) {
                 let topic = Arc::clone(&measured.topic);
-                evaluated.outcome = batches.evaluate(&topic, entry, records);
+                evaluated.outcome = batches.evaluate(&Batch::new(frame, &topic, entry, records));
             }
         }
         batches.into_decodes()?.settle(progress)

@@ -8,7 +8,9 @@ use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::inspect::{ContentLimits, Inspection, within_by_header};
 use sizegate_protocol::vocabulary::Codec;
 
+use super::step::Batch;
 use crate::cpu::{MAX_INLINE_BYTES, count_inline_work, with_scratch};
+use crate::produce::decode_key::DecodeKey;
 use crate::produce::inspect::{
     BatchToInspect, Contents, Decoded, DeferredDecode, InspectScope, inspect_batch, parsing_bytes,
 };
@@ -64,10 +66,10 @@ impl<'a> Inspector<'a> {
         self.decodes
     }
 
-    /// Returns the result of an earlier decode with this key (see [`DeferredDecode`]) and these limits.
+    /// Returns the result of an earlier decode with this key and these limits.
     pub(super) fn earlier_result(
         &self,
-        key: usize,
+        key: DecodeKey,
         limits: &ContentLimits,
     ) -> Option<&'a Contents> {
         let decoded = self.progress.decoded(key)?;
@@ -85,14 +87,31 @@ impl<'a> Inspector<'a> {
     }
 
     /// Schedules a background decode.
-    pub(super) fn decode_later(&mut self, deferred: DeferredDecode) {
-        self.decodes.get_or_insert_default().deferred.push(deferred);
+    pub(super) fn decode_later(
+        &mut self,
+        batch: &Batch<'_>,
+        key: DecodeKey,
+        header: BatchHeader,
+        limits: ContentLimits,
+        scope: InspectScope,
+    ) {
+        let records = batch.records.clone();
+        self.decodes
+            .get_or_insert_default()
+            .deferred
+            .push(DeferredDecode {
+                key,
+                records,
+                header,
+                limits,
+                scope,
+            });
     }
 
     /// Inspects a batch on the connection's thread, unless its decode would exceed the remaining budget.
     pub(super) fn inspect_now(
         &mut self,
-        key: usize,
+        key: DecodeKey,
         header: &BatchHeader,
         bytes: &[u8],
         limits: &ContentLimits,

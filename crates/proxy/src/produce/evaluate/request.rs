@@ -9,7 +9,9 @@ use sizegate_protocol::wire::{Malformed, MalformedReason};
 use uuid::Uuid;
 
 use super::batch::BatchEvaluator;
+use super::broker_checks::leave_to_broker;
 use super::confirm::NO_RECORDS;
+use super::step::Batch;
 use super::ticket_header::apply_verifications;
 use crate::pipeline::Context;
 use crate::produce::evaluator::{Evaluator, records_of};
@@ -41,9 +43,8 @@ impl Evaluator {
         let mut unknown_names: Option<BTreeSet<Arc<str>>> = None;
         let may_look_up =
             progress.resolution != Resolution::Complete && self.shared.cluster.is_reached();
-        let mut batches =
-            BatchEvaluator::new(frame, &self.layout, self.acks(), policy.decode(), progress)
-                .with_measures(self.measures.as_ref());
+        let mut batches = BatchEvaluator::new(&self.layout, self.acks(), policy.decode(), progress)
+            .with_measures(self.measures.as_ref());
         if self.layout.has_many_tags {
             batches.use_rules_only();
         }
@@ -77,6 +78,7 @@ impl Evaluator {
                     partition_entry,
                     outcome: self.evaluate_partition(
                         &mut batches,
+                        frame,
                         &resolved,
                         partition_entry,
                         policy,
@@ -133,6 +135,7 @@ impl Evaluator {
     fn evaluate_partition(
         &self,
         batches: &mut BatchEvaluator<'_>,
+        frame: &[u8],
         resolved: &Resolved,
         partition_entry: usize,
         policy: &Policy,
@@ -142,6 +145,7 @@ impl Evaluator {
         let Some(records) = records else {
             return self.null_records(resolved, progress);
         };
+        let leave = |records| leave_to_broker(&self.layout, frame.get(records).unwrap_or_default());
         match resolved {
             // The final outcome replaces this one when the request is committed.
             _ if progress
@@ -152,8 +156,10 @@ impl Evaluator {
                 Outcome::Pass
             }
             // The broker refuses any other `acks` before it checks sizes.
-            _ if self.acks() == Acks::Invalid => batches.leave_to_broker(records),
-            Resolved::Topic(handle) => batches.evaluate(handle, partition_entry, records),
+            _ if self.acks() == Acks::Invalid => leave(records),
+            Resolved::Topic(handle) => {
+                batches.evaluate(&Batch::new(frame, handle, partition_entry, records))
+            }
             // This error is retriable, and the broker returns the same for an id that it does not know.
             Resolved::UnknownId(_)
                 if progress.resolution != Resolution::Cached && policy.is_governed() =>
@@ -163,7 +169,7 @@ impl Evaluator {
                     "sizegate: the topic's name is not known yet, so its limits cannot be determined",
                 )
             }
-            Resolved::UnknownId(_) | Resolved::Impossible => batches.leave_to_broker(records),
+            Resolved::UnknownId(_) | Resolved::Impossible => leave(records),
         }
     }
 

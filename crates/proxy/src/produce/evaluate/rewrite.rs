@@ -5,7 +5,9 @@ use std::sync::Arc;
 use sizegate_protocol::inspect::Scratch;
 use sizegate_protocol::wire::produce::{FIRST_FLEXIBLE_VERSION, ProduceLayout};
 
-use super::batch::{BatchEvaluator, FIRST_BATCH_VERSION};
+use super::batch::BatchEvaluator;
+use super::broker_checks::FIRST_BATCH_VERSION;
+use super::step::Batch;
 use crate::produce::evaluator::Evaluator;
 use crate::produce::inspect::inspect_deferred;
 use crate::produce::state::{
@@ -109,13 +111,13 @@ pub(crate) fn judge(
     // The client's request was valid for its batch, and so is this one.
     let (mut layout, mut progress) = (ProduceLayout::default(), Progress::default());
     (layout.version, layout.is_transactional) = (FIRST_FLEXIBLE_VERSION, true);
+    let part = Batch::new(records, &batch.topic, 0, 0..records.len());
     loop {
         let mut batches =
-            BatchEvaluator::new(records, &layout, batch.acks, batch.decode, &progress)
-                .in_place_of(batch);
+            BatchEvaluator::new(&layout, batch.acks, batch.decode, &progress).in_place_of(batch);
         let outcome = match limits {
-            Limits::Enforced => batches.evaluate_under(&batch.topic, 0, 0..records.len()),
-            Limits::Reported => batches.evaluate(&batch.topic, 0, 0..records.len()),
+            Limits::Enforced => batches.apply_policy(&part),
+            Limits::Reported => batches.evaluate(&part),
         };
         let next = batches
             .into_decodes()

@@ -3,30 +3,28 @@
 //! Invariant: the batch is refused for memory only if its contents must be read, for a limit, a codec rule, diverting,
 //! offloading or tickets.
 
-use std::sync::Arc;
-
 use sizegate_policy::{Limit, MEMORY_LIMIT, Size, Violation};
 use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::inspect::{ContentLimits, InspectOptions, within_by_header};
 use sizegate_protocol::vocabulary::{Action, Gate, LimitSource};
 use sizegate_protocol::wire::produce::ProduceLayout;
 
-use super::batch::{FIRST_BATCH_VERSION, is_checked_for_size};
+use super::broker_checks::{FIRST_BATCH_VERSION, is_checked_for_size};
+use super::step::Batch;
 use crate::produce::state::{Measured, Outcome, Unbuffered};
-use crate::topics::{Learned, TopicHandle};
+use crate::topics::Learned;
 
 /// Attributes with an unassigned codec, with which a header proves nothing about the contents.
 const UNKNOWN_CODEC: i16 = 7;
 
-/// Returns the outcome for the records that start with `bytes`. With `by_rules_only`, the topic's own limit is ignored.
+/// Returns the outcome for a batch of which only the start is present. With `by_rules_only`, the topic's own limit is ignored.
 #[cold]
 pub(super) fn evaluate_unbuffered(
     sizes: &Unbuffered,
     layout: &ProduceLayout,
-    topic: &Arc<TopicHandle>,
+    &Batch { topic, bytes, .. }: &Batch<'_>,
     learned: Learned,
     by_rules_only: bool,
-    bytes: &[u8],
 ) -> Outcome {
     let batch = BatchHeader::read(bytes).ok().filter(|header| {
         layout.version >= FIRST_BATCH_VERSION
@@ -56,9 +54,7 @@ pub(super) fn evaluate_unbuffered(
     };
     let is_proven = (limits.is_none()
         || within_by_header(&header, &limits, InspectOptions::VERDICT).is_some())
-        && learned
-            .alone_bytes(policy)
-            .is_none_or(|limit| sizes.records_bytes <= limit)
+        && learned.fits_alone(policy, sizes.records_bytes)
         && policy
             .codecs
             .as_ref()

@@ -196,10 +196,7 @@ impl Evaluator {
         }
         let mut measured = Measured::new(topic, header, learned);
         let learned = learned.leaving_own_to_broker(header.is_transactional());
-        if learned
-            .alone_bytes(policy)
-            .is_some_and(|limit| header.wire_bytes() > limit)
-        {
+        if !learned.fits_alone(policy, header.wire_bytes()) {
             return None;
         }
         if !policy.inside.is_none() {

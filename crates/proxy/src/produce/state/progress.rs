@@ -9,6 +9,7 @@ use sizegate_policy::{LearnedBatchLimit, Violation};
 use super::outcome::{Measured, Outcome};
 use super::rewrite::{RewriteKind, ToRewrite};
 use crate::claims::{Verified, VerifyError};
+use crate::produce::decode_key::{DecodeKey, Pass};
 use crate::produce::inspect::Decoded;
 use crate::topics::{Learned, TopicHandle};
 
@@ -187,7 +188,7 @@ impl Progress {
     }
 
     /// Returns the result of an earlier decode by its key.
-    pub(crate) fn decoded(&self, key: usize) -> Option<&Decoded> {
+    pub(in crate::produce) fn decoded(&self, key: DecodeKey) -> Option<&Decoded> {
         let decoded = &self.findings.as_ref()?.decoded;
         let index = decoded.binary_search_by_key(&key, |decoded| decoded.key);
         decoded.get(index.ok()?)
@@ -201,7 +202,12 @@ impl Progress {
 
     /// Returns whether an earlier decode or search found no ticket header in a partition entry.
     pub(crate) fn is_ticket_free(&self, partition_entry: usize) -> bool {
-        let (decoded, findings) = (self.decoded(partition_entry), self.findings.as_ref());
+        let key = DecodeKey {
+            partition_entry,
+            is_inherited: false,
+            pass: Pass::Contents,
+        };
+        let (decoded, findings) = (self.decoded(key), self.findings.as_ref());
         decoded.is_some_and(|decoded| decoded.contents.is_ticket_free)
             || findings.is_some_and(|findings| findings.ticket_free.contains(&partition_entry))
     }

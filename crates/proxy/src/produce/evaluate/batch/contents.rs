@@ -1,0 +1,160 @@
+//! Checks the limits inside a batch, and measures a large batch that no limit decodes.
+
+use sizegate_config::Decode;
+use sizegate_policy::Violation;
+use sizegate_protocol::inspect::{BatchMaxima, ContentLimits, InspectVerdict};
+use sizegate_protocol::vocabulary::{Action, Codec};
+
+use super::{Batch, BatchEvaluator, Stop, observe_codec};
+use crate::memory::budget::NoMemory;
+use crate::produce::decode_key::Pass;
+use crate::produce::inspect::{Contents, InspectScope};
+use crate::produce::sampling::{needs_background, wants_sample};
+use crate::produce::state::Measured;
+use crate::topics::TopicHandle;
+
+impl BatchEvaluator<'_> {
+    /// Checks the limits inside the batch, using the cheapest sufficient proof.
+    #[inline]
+    pub(super) fn check_contents(
+        &mut self,
+        batch: &Batch<'_>,
+        measured: &mut Measured,
+    ) -> Option<Stop> {
+        let topic = batch.topic;
+        if self.limits_inside(topic).is_none() {
+            return None;
+        }
+        let (contents, was_decoded) = self.inspect_contents(batch, measured, false);
+        // A producer with `acks=0` cannot retry, so its batch is reported as one that could not be measured.
+        if contents.error == Some(NoMemory::Unavailable)
+            && topic.policy.action != Action::Observe
+            && self.acks.client_waits()
+        {
+            return Some(Stop::NoMemory);
+        }
+        let (inspection, unfinished_reason) = (contents.inspection, contents.unfinished_reason());
+        measured.inspected(&inspection);
+        measured.sample = contents.sample;
+        (measured.key, measured.is_unmeasured) = (contents.key, contents.error.is_some());
+        let violation = match inspection.finding {
+            InspectVerdict::Within => return None,
+            // The broker will refuse the batch for its checksum.
+            InspectVerdict::BadCrc => None,
+            InspectVerdict::Over(over) => topic
+                .policy
+                .violation(&over)
+                .or_else(|| topic.policy.above_threshold(&over)),
+            InspectVerdict::Undecodable(reason) => topic.policy.unreadable(reason.label()),
+            // A background decode has failed or has not reached the end either.
+            InspectVerdict::Unfinished if was_decoded || self.inspector.is_decode_exhausted() => {
+                topic.policy.unreadable(unfinished_reason)
+            }
+            InspectVerdict::Unfinished => None,
+        };
+        let Some(violation) = violation else {
+            return Some(Stop::Undecided);
+        };
+        measured.record_other_violations(&contents.overs, &violation);
+        observe_codec(&mut self.inspector, batch, measured);
+        Some(Stop::Over(violation))
+    }
+
+    /// Records the further violations inside an observed batch that exceeds the `batch` gate.
+    pub(super) fn observe_contents(
+        &mut self,
+        batch: &Batch<'_>,
+        measured: &mut Measured,
+        first: &Violation,
+    ) {
+        let policy = &batch.topic.policy;
+        if policy.action != Action::Observe || policy.inside.is_none() {
+            return;
+        }
+        let (contents, _) = self.inspect_contents(batch, measured, true);
+        measured.record_other_violations(&contents.overs, first);
+        if contents.inspection.decoded_bytes > 0 {
+            // These spare the sample and the message a second decode. The header remains the proof.
+            let (proof, near) = (measured.proof, measured.near);
+            measured.inspected(&contents.inspection);
+            (measured.proof, measured.near) = (proof, near);
+            measured.sample = contents.sample;
+        }
+    }
+
+    /// Returns the limits inside a batch.
+    #[inline]
+    pub(super) fn limits_inside(&self, topic: &TopicHandle) -> ContentLimits {
+        if self.has_threshold {
+            topic.policy.inside_before_offload()
+        } else {
+            topic.policy.inside
+        }
+    }
+
+    /// Inspects a batch if the decode budget allows, and schedules a background decode otherwise. Also returns
+    /// whether the result is final.
+    fn inspect_contents(
+        &mut self,
+        batch: &Batch<'_>,
+        measured: &Measured,
+        is_over: bool,
+    ) -> (Contents, bool) {
+        let (header, key) = (measured.header, batch.key(Pass::Contents));
+        let limits = ContentLimits {
+            is_rewritten: header.magic == 2 && measured.topic.is_rewritten(header.codec()),
+            ..self.limits_inside(&measured.topic)
+        };
+        if let Some(contents) = self.inspector.earlier_result(key, &limits) {
+            return (contents.clone(), true);
+        }
+        let policy = &measured.topic.policy;
+        let scope = InspectScope {
+            near_share: Some(policy.near_limit),
+            all_gates: policy.action == Action::Observe,
+            is_over,
+            samples: header.codec() != Some(Codec::None) && wants_sample(self.inspector.decode),
+            searches: measured.topic.verifies_tickets,
+            measures: false,
+            can_defer: false,
+            alone_bytes: None,
+        };
+        let by_measures =
+            |measures: &BatchMaxima| measures.within(&header, &limits, scope.effort());
+        if let Some(inspection) = self.measures.and_then(by_measures) {
+            return (Contents::of(inspection), true);
+        }
+        let contents = self
+            .inspector
+            .inspect_now(key, &header, batch.bytes, &limits, scope);
+        if contents.is_cut()
+            && !self.inspector.is_decode_exhausted()
+            && self.inspector.decode != Decode::Never
+        {
+            self.inspector
+                .decode_later(batch, key, header, limits, scope);
+        }
+        (contents, false)
+    }
+
+    /// Measures a forwarded batch that no limit decodes, if it is too large to be sampled on the connection's thread.
+    pub(super) fn sample_in_background(&mut self, batch: &Batch<'_>, measured: &mut Measured) {
+        if measured.is_unmeasured || !needs_background(self.inspector.decode, measured, batch.bytes)
+        {
+            return;
+        }
+        let (key, limits) = (batch.key(Pass::Sample), ContentLimits::NONE);
+        if let Some(contents) = self.inspector.earlier_result(key, &limits) {
+            measured.sample.clone_from(&contents.sample);
+            measured.add_sizes(&contents.inspection);
+        } else if !self.inspector.is_decode_exhausted() {
+            let scope = InspectScope {
+                samples: true,
+                measures: true,
+                ..InspectScope::VERDICT
+            };
+            self.inspector
+                .decode_later(batch, key, measured.header, limits, scope);
+        }
+    }
+}
