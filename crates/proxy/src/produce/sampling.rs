@@ -5,8 +5,8 @@
 //! over time, not by size, except for those that could be streamed. At most one in [`STREAMED_SAMPLE_INTERVAL`] of these is
 //! buffered to be sampled, and buffering it counts as sampling time.
 //!
-//! Such a sample misses rare large records, so [`choose_batch`] adds the batches that may hold one, within two small allowances
-//! per worker. `telemetry/unmeasured.rs` bounds the sizes in all remaining batches.
+//! Such a sample misses rare large records, so [`try_charge_extra_sample`] adds the batches that may hold one, within two small
+//! allowances per worker. `telemetry/unmeasured.rs` bounds the sizes in all remaining batches.
 //!
 //! Invariant: a sample never changes a verdict or an error code. Only with `decode: always` does it leave the worker.
 
@@ -81,8 +81,8 @@ impl ChosenBatch {
     }
 }
 
-/// Returns whether a request that could be streamed must be buffered to be sampled.
-pub(super) fn needs_buffering<'a>(
+/// Charges a sample for a request that could be streamed, if one is due. Returns whether to buffer the request for that sample.
+pub(super) fn try_reserve_sample<'a>(
     decode: Decode,
     request_bytes: u32,
     mut batches: impl Iterator<Item = &'a Measured>,
@@ -96,8 +96,9 @@ pub(super) fn needs_buffering<'a>(
         Decode::WhenNeeded => {
             let nth = STREAMED_COUNT.replace(STREAMED_COUNT.get().wrapping_add(1));
             let is_sampled = nth % STREAMED_SAMPLE_INTERVAL == FIRST_BUFFERED
-                && SAMPLER.with_borrow_mut(|sampler| sampler.may_buffer(request_bytes, now));
-            let batch = batches.find(|measured| choose_batch(measured, now));
+                && SAMPLER
+                    .with_borrow_mut(|sampler| sampler.try_charge_buffering(request_bytes, now));
+            let batch = batches.find(|measured| try_charge_extra_sample(measured, now));
             chosen.0.set(batch.map(|measured| measured.header.crc));
             // The budget takes a lock, so it is asked last.
             (is_sampled || batch.is_some()) && budget.can_spare(request_bytes as usize)
@@ -115,9 +116,9 @@ pub(super) fn needs_background(decode: Decode, measured: &Measured, batch: &[u8]
         && expected_batch_bytes(batch) > MAX_INLINE_BYTES
 }
 
-/// Decides from its header whether a batch gets an extra sample, and charges an allowance if so. Charging before the batch is
-/// buffered keeps one token from admitting every concurrent upload.
-fn choose_batch(measured: &Measured, now: Instant) -> bool {
+/// Charges an allowance if a batch's header qualifies it for an extra sample, and returns whether it did. Charging before the batch
+/// is buffered keeps one token from admitting every concurrent upload.
+fn try_charge_extra_sample(measured: &Measured, now: Instant) -> bool {
     if !may_hide_largest_record(measured) {
         return false;
     }
@@ -206,14 +207,14 @@ impl Sampler {
     }
 
     /// Like [`Sampler::may_sample`], and charges the cost of buffering the request.
-    fn may_buffer(&mut self, request_bytes: u32, now: Instant) -> bool {
-        let may_buffer = self.may_sample(now);
-        if may_buffer {
+    fn try_charge_buffering(&mut self, request_bytes: u32, now: Instant) -> bool {
+        let is_granted = self.may_sample(now);
+        if is_granted {
             let kib = u64::from(request_bytes >> 10);
             let cost = Duration::from_nanos(kib.saturating_mul(BUFFERING_NS_PER_KIB));
             self.spent = self.spent.saturating_add(cost);
         }
-        may_buffer
+        is_granted
     }
 }
 
@@ -252,7 +253,7 @@ pub(super) fn sample(
     let max_bytes = match decode {
         // A larger batch has been sampled in the background.
         Decode::Always => EXTRA_SAMPLE_DECODED_BYTES,
-        Decode::WhenNeeded if chosen.take(measured) || choose_batch(measured, now) => {
+        Decode::WhenNeeded if chosen.take(measured) || try_charge_extra_sample(measured, now) => {
             EXTRA_SAMPLE_DECODED_BYTES
         }
         Decode::WhenNeeded if SAMPLER.with_borrow_mut(|sampler| sampler.may_sample(now)) => {
@@ -331,7 +332,7 @@ mod tests {
         let now = sampler.since;
         let held = |sampler: &mut Sampler, bytes, at| {
             (0..10_000)
-                .take_while(|_| sampler.may_buffer(bytes, at))
+                .take_while(|_| sampler.try_charge_buffering(bytes, at))
                 .count()
         };
         // The time budget is 5 ms. Buffering a request costs 307.2 µs for 1 MiB and 19.2 µs for 64 KiB.

@@ -26,7 +26,7 @@ use crate::produce::commit::may_linger;
 use crate::produce::evaluate::{FIRST_BATCH_VERSION, is_checked_for_size};
 use crate::produce::evaluator::Evaluator;
 use crate::produce::response::{ForwardedTally, SentBatches};
-use crate::produce::sampling::needs_buffering;
+use crate::produce::sampling::try_reserve_sample;
 use crate::produce::state::Measured;
 use crate::produce::workspace::{is_trial, only_topic};
 use crate::topics::{Learned, Resolved, TopicCache, TopicHandle};
@@ -89,7 +89,7 @@ impl Evaluator {
         let batches = parts.iter().map(|(measured, _)| measured);
         if head.frame_bytes() <= self.shared.budget.max_frame_bytes()
             && !self.shared.budget.has_waiters()
-            && needs_buffering(
+            && try_reserve_sample(
                 policy.decode(),
                 head.request_bytes,
                 batches,
