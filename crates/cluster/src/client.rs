@@ -10,3 +10,6 @@ pub(crate) mod responses;
 pub(crate) mod sasl;
 pub(crate) mod scram;
 pub(crate) mod shape;
+
+/// The source of a config that is set on its topic (`ConfigSource.TOPIC_CONFIG`).
+pub(crate) const SOURCE_TOPIC: i8 = 1;

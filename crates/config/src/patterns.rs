@@ -5,9 +5,7 @@
 
 use globset::{Glob, GlobBuilder, GlobMatcher};
 use regex::Regex;
-
-/// Kafka's `Topic.MAX_NAME_LENGTH`.
-const MAX_TOPIC_NAME_BYTES: usize = 249;
+use sizegate_protocol::vocabulary::MAX_TOPIC_NAME_BYTES;
 
 /// The placeholder for the main topic's name in the patterns of a family's members.
 pub const MAIN: &str = "{main}";

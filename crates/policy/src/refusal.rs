@@ -45,8 +45,6 @@ use crate::violation::{BatchFacts, Enforcement, TopicPartition, Violation};
 /// The length into which an `error_message` is fitted. Only the parts that always stay can make it longer.
 pub(crate) const MAX_TEXT_BYTES: usize = 1024;
 
-/// The maximum length of a topic name in a message, which is Kafka's limit. A client may send a longer name.
-pub(crate) const MAX_TOPIC_NAME_BYTES: usize = 249;
 /// The maximum length of a rule or family member name in a message.
 pub(crate) const MAX_NAME_BYTES: usize = 100;
 

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use sizegate_policy::{ClientRules, LearnedBatchLimit, Policy, TopicPolicy};
 use sizegate_protocol::count::{Count as _, total};
-use sizegate_protocol::vocabulary::{Codec, CompressionType, LimitSource};
+use sizegate_protocol::vocabulary::{Codec, CompressionType, LimitSource, MAX_TOPIC_NAME_BYTES};
 use sizegate_protocol::wire::produce::TopicKey;
 use sizegate_telemetry::TopicMetrics;
 use uuid::Uuid;
@@ -532,7 +532,11 @@ fn eviction_victim<K: Ord + Clone + Borrow<Q>, Q: Ord + ?Sized>(
 /// Returns whether a topic name is legal, as `org.apache.kafka.common.internals.Topic.isValid` does.
 fn is_legal(name: &str) -> bool {
     let legal = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
-    !name.is_empty() && name.len() <= 249 && name != "." && name != ".." && name.chars().all(legal)
+    !name.is_empty()
+        && name.len() <= MAX_TOPIC_NAME_BYTES
+        && name != "."
+        && name != ".."
+        && name.chars().all(legal)
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use sizegate_protocol::count::Count;
 use sizegate_protocol::text::{as_rfc3339, first_chars};
-use sizegate_protocol::vocabulary::{Action, Gate};
+use sizegate_protocol::vocabulary::{Action, Gate, MAX_TOPIC_NAME_BYTES};
 
 use crate::refusal_entry::RefusalEntry;
 
@@ -22,7 +22,7 @@ const HISTORY_MINUTES: usize = 60;
 /// The length of the window reported as `last_ten_minutes`.
 const RECENT_MINUTES: u64 = 10;
 /// The maximum length of a name: Kafka's limit for topics, applied to client ids too.
-const MAX_NAME_CHARS: usize = 249;
+const MAX_NAME_CHARS: usize = MAX_TOPIC_NAME_BYTES;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Key {

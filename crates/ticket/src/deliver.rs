@@ -10,14 +10,13 @@
 use bytes::Bytes;
 use sizegate_protocol::batch::{BatchHeader, put_varint};
 use sizegate_protocol::codec::{Encoder, Encoding};
+use sizegate_protocol::wire::record_batch::CODEC_BITS;
 use sizegate_protocol::wire::splice::chain_bytes;
 
 use crate::chain::Chain;
 use crate::open::{OpenBatch, offset_delta};
 use crate::rewrite::{Edit, HeaderEdit, RewriteError, part, seal_with, splice_record};
 
-/// The codec bits of a batch's attributes.
-const CODEC_BITS: i16 = 0x07;
 /// The value of these bits for none, gzip, snappy, lz4 and zstd.
 const CODEC_IDS: [i16; 5] = [0, 1, 2, 3, 4];
 

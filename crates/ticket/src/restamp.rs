@@ -2,12 +2,10 @@
 
 use bytes::Bytes;
 use sizegate_protocol::batch::{BatchHeader, RecordParts, put_varint};
+use sizegate_protocol::wire::record_batch::CODEC_BITS;
 
 use crate::open::OpenBatch;
 use crate::rewrite::{RewriteError, compress, int32, part, seal_with};
-
-/// The attributes that name a batch's codec. The others describe how the original was stored.
-const CODEC_BITS: i16 = 0x07;
 
 /// Builds a batch with one record of `batch`, in the same codec, with a new timestamp and with `headers` after its own.
 ///
@@ -39,6 +37,7 @@ pub fn restamp(
     let header = BatchHeader {
         base_offset: 0,
         partition_leader_epoch: -1,
+        // The other attributes describe how the original was stored.
         attributes: batch.header().attributes & CODEC_BITS,
         last_offset_delta: 0,
         base_timestamp_ms: timestamp_ms,

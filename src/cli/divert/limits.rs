@@ -11,14 +11,11 @@ use sizegate_protocol::codec::{Decoders, gain_percent};
 use sizegate_protocol::text::grouped;
 use sizegate_protocol::vocabulary::{
     Action, Codec, Gate, LIMITS, LimitSource, MAX_DECOMPRESSED_MESSAGE_BYTES, MAX_MESSAGE_BYTES,
-    SEGMENT_BYTES,
+    MIN_GAIN_PERCENT, SEGMENT_BYTES,
 };
 use sizegate_ticket::{OpenBatch, has_header_name};
 
 use super::copy::DivertedRecord;
-
-/// The saving below which the `codec` gate considers data incompressible.
-const MIN_GAIN_PERCENT: u64 = 5;
 
 /// A setting that is too low for a record.
 #[derive(Serialize)]

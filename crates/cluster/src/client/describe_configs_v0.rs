@@ -7,12 +7,12 @@ use kafka_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult,
 };
 use kafka_protocol::protocol::{Encodable as _, StrBytes};
+use sizegate_protocol::wire::config_requests::RESOURCE_TOPIC;
 use sizegate_protocol::wire::{Malformed, MalformedReason, Reader};
 
-/// `ConfigResource.Type.TOPIC`
-const RESOURCE_TOPIC: i8 = 2;
-/// `ConfigSource.TOPIC_CONFIG`, `STATIC_BROKER_CONFIG` and `DEFAULT_CONFIG`
-const SOURCE_TOPIC: i8 = 1;
+use super::SOURCE_TOPIC;
+
+/// `ConfigSource.STATIC_BROKER_CONFIG` and `DEFAULT_CONFIG`
 const SOURCE_STATIC_BROKER: i8 = 4;
 const SOURCE_DEFAULT: i8 = 5;
 

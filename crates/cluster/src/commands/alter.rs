@@ -9,18 +9,14 @@ use kafka_protocol::messages::incremental_alter_configs_request::{
 use kafka_protocol::messages::{CreateTopicsRequest, IncrementalAlterConfigsRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use sizegate_net::deadline_in;
+use sizegate_protocol::wire::config_requests::{DELETE, RESOURCE_TOPIC, SET};
 
 use crate::client::call_error::CallError;
 use crate::client::responses::{AUTHORIZATION_ERRORS, failure_name};
-use crate::control_plane::describe::RESOURCE_TOPIC;
 use crate::control_plane::describe::TOPICS_PER_REQUEST;
 use crate::handle::Cluster;
 use crate::timeouts::{OPEN_TIMEOUT, REQUEST_TIMEOUT};
 
-/// `AlterConfigOp.OpType.SET`
-const SET: i8 = 0;
-/// `AlterConfigOp.OpType.DELETE`
-const DELETE: i8 = 1;
 /// `INVALID_TOPIC_EXCEPTION`, `INVALID_CONFIG`, `INVALID_REQUEST` and `POLICY_VIOLATION`
 const VERDICTS: [i16; 4] = [17, 40, 42, 44];
 

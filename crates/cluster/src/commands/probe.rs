@@ -17,12 +17,13 @@ use sizegate_net::deadline_in;
 use sizegate_protocol::error_code::{
     LEADER_NOT_AVAILABLE, NOT_LEADER_OR_FOLLOWER, UNKNOWN_TOPIC_OR_PARTITION,
 };
+use sizegate_protocol::wire::config_requests::RESOURCE_TOPIC;
 use tokio::time::sleep;
 
+use crate::client::SOURCE_TOPIC;
 use crate::client::call_error::CallError;
 use crate::client::link::Link;
 use crate::client::responses::failure_name;
-use crate::control_plane::describe::RESOURCE_TOPIC;
 use crate::control_plane::lookup::{LimitsError, Lookup};
 use crate::handle::Cluster;
 use crate::timeouts::{OPEN_TIMEOUT, REQUEST_TIMEOUT};
@@ -42,8 +43,6 @@ const COPIED_CONFIGS: [&str; 6] = [
     "retention.ms",
     "segment.ms",
 ];
-/// `ConfigSource.DYNAMIC_TOPIC_CONFIG`: the topic overrides the broker's value.
-const SET_ON_TOPIC: i8 = 1;
 
 /// The name and value of a topic config.
 type ConfigEntry = (StrBytes, Option<StrBytes>);
@@ -86,7 +85,7 @@ impl Cluster {
         let result = response.results.into_iter().next();
         let code = result.as_ref().map_or(-1, |result| result.error_code);
         let configs = result.into_iter().flat_map(|result| result.configs);
-        let overrides = configs.filter(|config| config.config_source == SET_ON_TOPIC);
+        let overrides = configs.filter(|config| config.config_source == SOURCE_TOPIC);
         Ok(outcome(code, None).map(|()| {
             overrides
                 .map(|config| (config.name, config.value))

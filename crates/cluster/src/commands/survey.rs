@@ -23,6 +23,7 @@ use sizegate_policy::findings::{
 use sizegate_protocol::error_code::{
     TOPIC_AUTHORIZATION_FAILED, UNKNOWN_TOPIC_OR_PARTITION, UNSUPPORTED_VERSION,
 };
+use sizegate_protocol::wire::config_requests::{RESOURCE_BROKER, RESOURCE_TOPIC};
 use tokio::task::JoinSet;
 
 use self::settings::{BROKER, TOPIC};
@@ -31,9 +32,7 @@ use crate::client::call_error::CallError;
 use crate::client::link::Link;
 use crate::client::responses::{AUTHORIZATION_ERRORS, Metadata, NOT_OFFERED_ERRORS, failure_name};
 use crate::control_plane::ControlPlane;
-use crate::control_plane::describe::{
-    RESOURCE_BROKER, RESOURCE_TOPIC, TOPICS_PER_REQUEST, resource,
-};
+use crate::control_plane::describe::{TOPICS_PER_REQUEST, resource};
 use crate::handle::Cluster;
 use crate::timeouts::{OPEN_TIMEOUT, REQUEST_TIMEOUT};
 

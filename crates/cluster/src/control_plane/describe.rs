@@ -17,12 +17,14 @@ use sizegate_protocol::vocabulary::{
     CLEANUP_POLICY, COMPRESSION_TYPE, CompressionType, MAX_DECOMPRESSED_MESSAGE_BYTES,
     MAX_MESSAGE_BYTES, SEGMENT_BYTES,
 };
+use sizegate_protocol::wire::config_requests::RESOURCE_TOPIC;
 use tokio::time::Instant;
 
 use crate::cache::limits::{LearnedLimit, Origin};
 use crate::cache::registry::Registry;
 use crate::cache::topic::Topic;
 use crate::cache::topic_configs::TopicConfigs;
+use crate::client::SOURCE_TOPIC;
 use crate::client::call_error::CallError;
 use crate::client::link::Link;
 use crate::client::responses::NOT_OFFERED_ERRORS;
@@ -30,13 +32,6 @@ use crate::client::responses::failure_name;
 
 /// The maximum number of topics in one request, which keeps the response under 1 MiB.
 pub(crate) const TOPICS_PER_REQUEST: usize = 500;
-
-/// `ConfigResource.Type`
-pub(crate) const RESOURCE_TOPIC: i8 = 2;
-pub(crate) const RESOURCE_BROKER: i8 = 4;
-
-/// `DescribeConfigsResponse.ConfigSource.TOPIC_CONFIG`
-const SOURCE_TOPIC: i8 = 1;
 
 /// The result of DescribeConfigs for one topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -12,12 +12,13 @@ use kafka_protocol::messages::DescribeConfigsRequest;
 use sizegate_net::deadline_in;
 use sizegate_policy::findings::{BrokerFacts, Setting, SettingSource};
 use sizegate_protocol::vocabulary::SOCKET_REQUEST_MAX_BYTES;
+use sizegate_protocol::wire::config_requests::RESOURCE_BROKER;
 use tokio::time::sleep;
 
 use crate::client::call_error::CallError;
 use crate::clock;
 use crate::control_plane::ControlPlane;
-use crate::control_plane::describe::{RESOURCE_BROKER, resource};
+use crate::control_plane::describe::resource;
 use crate::handle::Cluster;
 use crate::timeouts::LOOKUP_TIMEOUT;
 

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::join_all;
 use sizegate_config::HostPort;
 use sizegate_net::deadline_in;
+use sizegate_protocol::vocabulary::MAX_TOPIC_NAME_BYTES;
 use tokio::sync::{mpsc, oneshot};
 use uuid::Uuid;
 
@@ -23,9 +24,6 @@ const REFRESH_BATCH_TOPICS: usize = 256;
 
 /// The age up to which limits count as current when they are to be read again.
 const REFRESH_MAX_AGE: Duration = Duration::from_millis(5);
-
-/// Kafka's longest topic name (`Topic.MAX_NAME_LENGTH`).
-const MAX_NAME_BYTES: usize = 249;
 
 /// No broker has this id. Looking it up sends a Metadata request without topics.
 const NO_NODE: i32 = -1;
@@ -107,7 +105,7 @@ impl Cluster {
         }
         let key = match topic {
             // No topic can have such a name, and names of unbounded length must not be cached.
-            TopicName::Name(name) if name.is_empty() || name.len() > MAX_NAME_BYTES => {
+            TopicName::Name(name) if name.is_empty() || name.len() > MAX_TOPIC_NAME_BYTES => {
                 return Lookup::Absent;
             }
             TopicName::Id(id) if id.is_nil() => return Lookup::Absent,

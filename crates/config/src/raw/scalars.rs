@@ -15,7 +15,8 @@ pub(crate) use amounts::{Count, Interval, OrNone, Ratio, Share, Size};
 pub use amounts::{duration_text, parse_duration, parse_size, parse_size_or_zero};
 pub use ignore::parse_ignore;
 use sizegate_protocol::vocabulary::{
-    Action, Codec, ErrorCode, FindingRule, Histograms, LIMITS, LogFormat, LogLevel, RecordKey,
+    Action, Codec, ErrorCode, FindingRule, Histograms, LIMITS, LogFormat, LogLevel,
+    MAX_TOPIC_NAME_BYTES, RecordKey,
 };
 use sizegate_ticket::{KeyLayout, StoreUri};
 
@@ -162,7 +163,7 @@ impl Scalar for TopicTemplate {
     fn read(text: &str) -> Result<Self, String> {
         let name = text.replace("{topic}", "t");
         let letter = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
-        let is_name = (1..=249).contains(&name.len()) && name.bytes().all(letter);
+        let is_name = (1..=MAX_TOPIC_NAME_BYTES).contains(&name.len()) && name.bytes().all(letter);
         if is_name && text != "{topic}" && name != "." && name != ".." {
             Ok(Self(text.to_owned()))
         } else {

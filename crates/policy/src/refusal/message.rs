@@ -6,7 +6,9 @@
 //! * The violation, its cause, the other limits, the consequences and the tail always stay, even in the rare message that they
 //!   make too long. The exception is a failed transaction, which gives way to a remedy because the tail reports it too.
 
-use super::{MAX_NAME_BYTES, MAX_TEXT_BYTES, MAX_TOPIC_NAME_BYTES, truncated};
+use sizegate_protocol::vocabulary::MAX_TOPIC_NAME_BYTES;
+
+use super::{MAX_NAME_BYTES, MAX_TEXT_BYTES, truncated};
 
 /// The length below which users' text is not shortened.
 const MIN_USER_TEXT_BYTES: usize = 12;

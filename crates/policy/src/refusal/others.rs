@@ -3,7 +3,7 @@
 //! A batch is measured only as far as that is cheap. A limit is named if the smallest possible size exceeds it, and it counts as
 //! met only if the largest possible size does not.
 
-use sizegate_protocol::batch::{BATCH_HEADER_BYTES, RecordSizes};
+use sizegate_protocol::batch::{BATCH_HEADER_BYTES, ESTIMATE_OVERHEAD_BYTES, RecordSizes};
 use sizegate_protocol::inspect::{RecordSummary, safe_alone_bytes};
 use sizegate_protocol::text::grouped;
 use sizegate_protocol::vocabulary::{
@@ -17,9 +17,6 @@ use crate::violation::{BatchFacts, Violation};
 
 /// The most that the encoding adds to a record's key, value and headers, if it has few headers.
 const RECORD_OVERHEAD_BYTES: u64 = 64;
-/// The most by which the Java producer's estimate exceeds a record's size: the batch header, and the 21 bytes that it assumes for
-/// the record's own fields.
-const ESTIMATE_OVERHEAD_BYTES: u64 = BATCH_HEADER_BYTES as u64 + 21;
 /// The size that stands for an unknown one. It exceeds every limit.
 const UNKNOWN_BYTES: u64 = u64::MAX / 2;
 

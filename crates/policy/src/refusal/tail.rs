@@ -2,11 +2,11 @@
 
 use std::fmt::Write as _;
 
-use sizegate_protocol::vocabulary::{Codec, LimitSource, Size};
+use sizegate_protocol::vocabulary::{Codec, LimitSource, MAX_TOPIC_NAME_BYTES, Size};
 
 use super::builder::RefusalBuilder;
 use super::note::RefusalNote;
-use super::{MAX_TOPIC_NAME_BYTES, truncated};
+use super::truncated;
 use crate::violation::Violation;
 
 /// Formats the tail for a refused batch or request. The topic's name is always whole, and other names have at most

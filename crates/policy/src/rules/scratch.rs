@@ -4,18 +4,18 @@
 //! topic exactly. The scratch topic therefore carries the other name in its own:
 //! `sizegate-probe-1a2b3c4d-like-orders.eu`.
 
+use sizegate_protocol::vocabulary::MAX_TOPIC_NAME_BYTES;
+
 const PREFIX: &str = "sizegate-probe-";
 const LIKE: &str = "-like-";
 /// The number of hexadecimal digits that make a name unique.
 const ID_DIGITS: usize = 8;
-/// Kafka's `Topic.MAX_NAME_LENGTH`.
-const MAX_NAME_BYTES: usize = 249;
 
 /// Returns the name of a scratch topic, or `None` if `model` is too long to be part of a topic name.
 pub fn scratch_topic(id: u32, model: Option<&str>) -> Option<String> {
     let like = model.map_or(String::new(), |model| format!("{LIKE}{model}"));
     let name = format!("{PREFIX}{id:0ID_DIGITS$x}{like}");
-    (name.len() <= MAX_NAME_BYTES).then_some(name)
+    (name.len() <= MAX_TOPIC_NAME_BYTES).then_some(name)
 }
 
 /// Returns the name under which the policy knows `topic`: the model of a scratch topic, otherwise its own.

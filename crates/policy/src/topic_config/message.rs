@@ -4,13 +4,11 @@ use std::sync::Arc;
 
 use sizegate_config::Rule;
 use sizegate_protocol::text::grouped;
-use sizegate_protocol::vocabulary::{Gate, Limit, LimitSource, Size};
+use sizegate_protocol::vocabulary::{Gate, Limit, LimitSource, MAX_TOPIC_NAME_BYTES, Size};
 
 use super::breach::{Breach, BreachKind};
 use super::change::{ConfigChange, ConfigRequestKind, ConfigValue, GovernedKey};
-use crate::refusal::{
-    MAX_NAME_BYTES, MAX_TOPIC_NAME_BYTES, Message, Refusal, Role, field_value, truncated,
-};
+use crate::refusal::{MAX_NAME_BYTES, Message, Refusal, Role, field_value, truncated};
 use crate::violation::{Enforcement, TopicPartition, Violation};
 
 /// The maximum length of a config value in a message.

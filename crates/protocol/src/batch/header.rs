@@ -1,7 +1,7 @@
 //! The header of a magic 2 record batch (`DefaultRecordBatch`).
 
 use crate::vocabulary::Codec;
-use crate::wire::record_batch::{BATCH_HEADER_BYTES, LOG_OVERHEAD_BYTES};
+use crate::wire::record_batch::{BATCH_HEADER_BYTES, LOG_OVERHEAD_BYTES, TRANSACTIONAL_FLAG};
 use crate::wire::{Malformed, Reader};
 
 /// The fields before the first record, in wire order. All 61 bytes are kept, so a header can be written back unchanged.
@@ -120,7 +120,7 @@ impl BatchHeader {
     /// Returns whether the batch is part of a transaction.
     #[inline]
     pub const fn is_transactional(&self) -> bool {
-        self.attributes & 0x10 != 0
+        self.attributes & TRANSACTIONAL_FLAG != 0
     }
 
     /// Returns whether this is a control batch: a transaction marker whose records the broker wrote.

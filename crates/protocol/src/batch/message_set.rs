@@ -9,7 +9,7 @@ use std::ops::ControlFlow;
 use super::prefix::{BatchPrefix, prefix};
 use super::{RecordError, RecordSizes, RewrittenBatch};
 use crate::vocabulary::Codec;
-use crate::wire::record_batch::{LOG_OVERHEAD_BYTES, MAGIC_AT, MIN_LENGTH};
+use crate::wire::record_batch::{CODEC_BITS, LOG_OVERHEAD_BYTES, MAGIC_AT, MIN_LENGTH};
 use crate::wire::{Malformed, MalformedReason, Reader};
 
 /// The position of the CRC: after the offset and size fields, which the size does not include.
@@ -302,8 +302,9 @@ impl MessageStream {
         let (size, magic, attributes) = read().map_err(|_| RecordError::Truncated)?;
         let size = u32::try_from(size).map_err(|_| RecordError::NegativeLength)?;
         self.length = u64::from(size).saturating_add(LOG_OVERHEAD_BYTES as u64);
-        let is_valid =
-            size >= MIN_LENGTH.unsigned_abs() && magic == self.magic && attributes & 7 == 0;
+        let is_valid = size >= MIN_LENGTH.unsigned_abs()
+            && magic == self.magic
+            && i16::from(attributes) & CODEC_BITS == 0;
         let head = sizes(&self.front, self.length).filter(|_| is_valid);
         self.head = Some(head.ok_or(RecordError::LengthMismatch)?.at(self.length));
         Ok(())

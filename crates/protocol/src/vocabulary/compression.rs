@@ -1,5 +1,7 @@
 //! The codecs of record batches and the `compression.type` of topics.
 
+use crate::wire::record_batch::CODEC_BITS;
+
 labelled! {
     /// The compression codec of a record batch, stored in bits 0–2 of its attributes.
     Codec {
@@ -20,7 +22,7 @@ impl Codec {
     /// Returns the codec in the attributes of a batch or legacy message, or `None` for the unassigned ids 5–7.
     #[inline]
     pub const fn from_attributes(attributes: i16) -> Option<Self> {
-        match attributes & 0x07 {
+        match attributes & CODEC_BITS {
             0 => Some(Self::None),
             1 => Some(Self::Gzip),
             2 => Some(Self::Snappy),

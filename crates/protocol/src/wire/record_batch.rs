@@ -35,6 +35,13 @@ pub const RECORDS_COUNT_AT: usize = 57;
 /// The size of a batch before its first record (`RECORD_BATCH_OVERHEAD`).
 pub const BATCH_HEADER_BYTES: usize = 61;
 
+/// The bits of `attributes` that name the codec. Older formats use the same bits.
+#[doc(hidden)]
+pub const CODEC_BITS: i16 = 0x07;
+/// The bit of `attributes` that marks a transactional batch.
+#[doc(hidden)]
+pub const TRANSACTIONAL_FLAG: i16 = 0x10;
+
 /// The size of the base offset and length fields, which the length does not include (`LOG_OVERHEAD`).
 pub const LOG_OVERHEAD_BYTES: usize = PARTITION_LEADER_EPOCH_AT;
 /// The number of bytes needed to determine a batch's length and format (`HEADER_SIZE_UP_TO_MAGIC`).

@@ -19,6 +19,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use sizegate_protocol::count::{Count as _, total};
+use sizegate_protocol::vocabulary::MAX_TOPIC_NAME_BYTES;
 use sizegate_protocol::wire::fetch::PartitionRequest;
 use sizegate_protocol::wire::fetch_request::{
     FetchRequestLayout, FetchRequestPartition, INITIAL_EPOCH,
@@ -30,8 +31,6 @@ use sizegate_protocol::wire::{Malformed, MalformedReason};
 const MAX_HISTORIES: usize = 1_000;
 /// The slot of a partition without a history.
 const NO_SLOT: u16 = u16::MAX;
-/// The maximum length of a topic name (`Topic.MAX_NAME_LENGTH`). A longer name cannot return records.
-const MAX_TOPIC_NAME_BYTES: usize = 249;
 /// The approximate memory per topic and per partition.
 const TOPIC_BYTES: usize = 384;
 const PARTITION_BYTES: usize = 64;

@@ -13,7 +13,9 @@ use sizegate_policy::Violation;
 use sizegate_protocol::inspect::{BatchMaxima, Scratch};
 use sizegate_protocol::vocabulary::{Action, Gate};
 use sizegate_protocol::wire::Writer;
-use sizegate_protocol::wire::record_batch::{ATTRIBUTES_LOW_AT, BATCH_LENGTH_AT};
+use sizegate_protocol::wire::record_batch::{
+    ATTRIBUTES_LOW_AT, BATCH_LENGTH_AT, TRANSACTIONAL_FLAG,
+};
 
 use super::evaluator::Evaluator;
 use super::inspect::inspect_deferred;
@@ -30,8 +32,6 @@ const PRODUCE_VERSION: i16 = 8;
 const PRODUCE_KEY: i16 = 0;
 /// The maximum number of steps for one batch. A batch that needs more is left to the broker.
 const MAX_STEPS: usize = 16;
-/// The transactional flag in a batch's attributes.
-const TRANSACTIONAL: u8 = 0x10;
 
 /// The predicted verdict on a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -277,7 +277,7 @@ fn predict(outcome: &Outcome) -> DryRunResult {
 fn frame(topic: &str, partition: i32, stored: &[u8]) -> Bytes {
     let is_transactional = stored
         .get(ATTRIBUTES_LOW_AT)
-        .is_some_and(|low| low & TRANSACTIONAL != 0);
+        .is_some_and(|low| i16::from(*low) & TRANSACTIONAL_FLAG != 0);
     let mut w = Writer::frame(stored.len().saturating_add(topic.len()).saturating_add(64));
     w.int16(PRODUCE_KEY);
     w.int16(PRODUCE_VERSION);

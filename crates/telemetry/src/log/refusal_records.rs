@@ -10,14 +10,12 @@ use std::time::SystemTime;
 
 use serde_json::{Value, json};
 use sizegate_protocol::text::{first_chars, rfc3339};
-use sizegate_protocol::vocabulary::{Action, Gate};
+use sizegate_protocol::vocabulary::{Action, Gate, MAX_TOPIC_NAME_BYTES};
 use tracing::warn;
 
 use super::repeats::{MAX_KEY_CHARS, RepeatCounter, Summary};
 use crate::refusal_entry::{BrokerRefusal, RefusalRecord};
 
-/// Kafka's maximum length of a topic name.
-const MAX_TOPIC_CHARS: usize = 249;
 /// The maximum number of individual records per key between two summaries: one per second on average.
 const MAX_BURST: u64 = 60;
 
@@ -151,7 +149,7 @@ impl RefusalRecords {
 impl Key {
     fn of(refusal: &RefusalRecord) -> Self {
         Self {
-            topic: first_chars(&refusal.topic, MAX_TOPIC_CHARS).into(),
+            topic: first_chars(&refusal.topic, MAX_TOPIC_NAME_BYTES).into(),
             gate: Some(refusal.gate),
             action: refusal.action,
             is_loop: refusal.is_loop,
@@ -162,7 +160,7 @@ impl Key {
 
     fn of_broker(refusal: &BrokerRefusal) -> Self {
         Self {
-            topic: first_chars(&refusal.topic, MAX_TOPIC_CHARS).into(),
+            topic: first_chars(&refusal.topic, MAX_TOPIC_NAME_BYTES).into(),
             gate: refusal.gate,
             action: Action::Reject,
             is_loop: false,

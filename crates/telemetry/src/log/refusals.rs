@@ -5,7 +5,7 @@
 use std::net::SocketAddr;
 
 use sizegate_protocol::text::first_chars;
-use sizegate_protocol::vocabulary::{Action, Gate};
+use sizegate_protocol::vocabulary::{Action, Gate, MAX_TOPIC_NAME_BYTES};
 use tracing::{info, warn};
 
 use super::repeats::{MAX_KEY_CHARS, RepeatCounter, Summary};
@@ -80,7 +80,7 @@ impl RefusalLog {
         text: &str,
     ) {
         let key = BrokerKey {
-            topic: first_chars(topic, MAX_TOPIC_CHARS).into(),
+            topic: first_chars(topic, MAX_TOPIC_NAME_BYTES).into(),
             error_code,
             client_id: first_chars(client_id, MAX_KEY_CHARS).into(),
         };
@@ -115,13 +115,10 @@ impl RefusalLog {
     }
 }
 
-/// Kafka's maximum length of a topic name.
-const MAX_TOPIC_CHARS: usize = 249;
-
 impl Key {
     fn of(refusal: &RefusalRecord, is_additional: bool) -> Self {
         Self {
-            topic: first_chars(&refusal.topic, MAX_TOPIC_CHARS).into(),
+            topic: first_chars(&refusal.topic, MAX_TOPIC_NAME_BYTES).into(),
             gate: refusal.gate,
             action: refusal.action,
             is_loop: refusal.is_loop,

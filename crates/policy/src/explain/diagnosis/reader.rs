@@ -9,13 +9,13 @@ use std::sync::LazyLock;
 
 use regex::bytes::{Captures, Regex};
 use sizegate_protocol::error_code::INVALID_RECORD;
-use sizegate_protocol::vocabulary::{Codec, Gate, labelled};
+use sizegate_protocol::vocabulary::{Codec, Gate, MAX_TOPIC_NAME_BYTES, labelled};
 
 use super::table::{Means, Suspect, TABLE};
 use crate::explain::Question;
 use crate::explain::clients::{library_of, program_of};
 use crate::libraries::library::Library;
-use crate::refusal::{MAX_TEXT_BYTES, MAX_TOPIC_NAME_BYTES};
+use crate::refusal::MAX_TEXT_BYTES;
 
 /// The maximum length of a message with its log fields.
 const MAX_MESSAGE_BYTES: usize = 2048;

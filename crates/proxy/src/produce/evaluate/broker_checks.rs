@@ -4,15 +4,12 @@
 use sizegate_protocol::batch::{BATCH_HEADER_BYTES, BatchHeader, BatchPrefix, prefix};
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_protocol::wire::produce::ProduceLayout;
-use sizegate_protocol::wire::record_batch::ATTRIBUTES_LOW_AT;
+use sizegate_protocol::wire::record_batch::{ATTRIBUTES_LOW_AT, TRANSACTIONAL_FLAG};
 
 use crate::produce::state::Outcome;
 
 /// Before this version, the broker checks the codec before it checks sizes.
 const FIRST_ZSTD_VERSION: i16 = 7;
-
-/// The transactional flag in the attributes of a magic-2 batch.
-const TRANSACTIONAL: u8 = 0x10;
 
 /// From this version on, Produce carries exactly one magic-2 batch per partition.
 pub(crate) const FIRST_BATCH_VERSION: i16 = 3;
@@ -59,7 +56,7 @@ pub(super) fn leave_to_broker(layout: &ProduceLayout, bytes: &[u8]) -> Outcome {
         return Outcome::InvalidPartition;
     }
     let low = bytes.get(ATTRIBUTES_LOW_AT).copied().unwrap_or_default();
-    if low & TRANSACTIONAL != 0 && !layout.is_transactional {
+    if i16::from(low) & TRANSACTIONAL_FLAG != 0 && !layout.is_transactional {
         return Outcome::InvalidRequest;
     }
     match (version, Codec::from_attributes(low.into())) {

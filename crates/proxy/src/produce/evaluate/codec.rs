@@ -6,7 +6,7 @@
 use sizegate_policy::{CodecRule, Size, Violation};
 use sizegate_protocol::batch::{BATCH_HEADER_BYTES, RewrittenBatch, is_crc_valid};
 use sizegate_protocol::inspect::{ContentLimits, InspectVerdict, Proof};
-use sizegate_protocol::vocabulary::{Action, Codec};
+use sizegate_protocol::vocabulary::{Action, Codec, MIN_GAIN_PERCENT};
 
 use super::inspector::Inspector;
 use super::step::{Batch, Stop};
@@ -14,9 +14,6 @@ use crate::cpu::with_scratch;
 use crate::produce::decode_key::Pass;
 use crate::produce::inspect::{Contents, InspectScope};
 use crate::produce::state::Measured;
-
-/// A batch counts as incompressible if a sample of it shrinks by less than this.
-const MIN_GAIN_PERCENT: u64 = 5;
 
 /// Applies the gate to a batch that exceeds an observed limit. An operator who enforces the rule later needs to
 /// know every gate that would refuse the batch.
