@@ -116,8 +116,8 @@ pub(super) fn needs_background(decode: Decode, measured: &Measured, batch: &[u8]
         && expected_batch_bytes(batch) > MAX_INLINE_BYTES
 }
 
-/// Charges an allowance if a batch's header qualifies it for an extra sample, and returns whether it did. Charging before the batch
-/// is buffered keeps one token from admitting every concurrent upload.
+/// Charges an allowance if a batch's header qualifies it for an extra sample, and returns whether it did. Charging before the
+/// batch is buffered keeps one token from admitting every concurrent upload.
 fn try_charge_extra_sample(measured: &Measured, now: Instant) -> bool {
     if !may_hide_largest_record(measured) {
         return false;
