@@ -62,7 +62,9 @@ pub fn set_up(reader: &mut Reader, step: &mut Step) {
     assert!(words(&checked).contains(&arguments), "{checked}");
     reader.terminal.run(&create, 0);
     step.expect("Run `check --cluster` again");
-    reader.terminal.run(CHECK, 0);
+    // A problem of the side topic is an error. A main topic that recompresses has a warning of its own, which exits with 1.
+    let checked = reader.terminal.run(&format!("{CHECK} || [ $? = 1 ]"), 0);
+    assert!(checked.contains(": 0 errors, "), "{checked}");
     step.expect("Change the rule to `action: divert`");
     reader.edit(|file| edit_rule(file, "logs", |rule| set(rule, "action", "divert")));
 }
