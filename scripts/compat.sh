@@ -9,7 +9,7 @@ cd "$(dirname "$0")/.."
 . scripts/lib.sh
 need_rust
 
-releases=(615bc8d 8572810 d38055b6 11e8efb5 d9866982 93a39b1a 1c1d33ab e2e35dbc d7e1ba57 4060661b 4dd7400c 19c92a1c a27bdc53 929282f6)
+releases=(615bc8d 8572810 d38055b6 11e8efb5 d9866982 93a39b1a 1c1d33ab e2e35dbc d7e1ba57 4060661b 4dd7400c 19c92a1c a27bdc53 929282f6 73f6a32c)
 
 # Prints the dependencies and bench targets of a release that is a single package.
 package_targets() {
