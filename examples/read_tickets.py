@@ -149,7 +149,8 @@ def macs(secret: bytes, origin: tuple[str, str], ticket: Mapping[str, Any]) -> I
 def decode(stored: bytes, ticket: Mapping[str, Any]) -> bytes:
     """Returns the original value in an object, after verifying its size and digest."""
     size, value = ticket["size"], stored
-    require(len(stored) == ticket.get("encSize", size) <= size, "the object has the wrong size", "corrupt")
+    # Another encoder may have replaced the object, so its size may differ from encSize.
+    require(max(len(stored), ticket.get("encSize", 0)) <= size, "the object is larger than its value", "corrupt")
     if "enc" in ticket:
         try:
             value = read_at_most(zstandard.ZstdDecompressor().stream_reader(stored).read, size + 1)

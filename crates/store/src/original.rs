@@ -1,7 +1,11 @@
-//! Reads the original value of a ticket and verifies it.
+//! Reads the original value of a ticket, and decides whether its object is intact.
 //!
-//! The object is checked against the ticket's signed digest and size, whatever the store reports about it. A value is
-//! returned complete and correct, or not at all.
+//! Invariants:
+//!
+//! * A value is intact if it has the ticket's signed size and digest. It is returned complete and correct, or not at all.
+//! * The ticket's `encSize` is only the expected size of the object, because another encoder may have written the same value
+//!   to the same key.
+//! * An attempt reads only as many bytes as its caller knew beforehand, and never more than the value's size.
 
 use std::ops::ControlFlow;
 
@@ -11,10 +15,81 @@ use sizegate_protocol::vocabulary::Codec;
 use sizegate_ticket::{Digest, FailureClass, ObjectForm, ObjectKey, Ticket};
 
 use crate::failure::Failure;
-use crate::store::Store;
+use crate::store::{Download, Store, size_mismatch};
 
 /// The maximum that is allocated for a value before it is decompressed.
 const MAX_PREALLOCATED_BYTES: usize = 16 * 1024 * 1024;
+
+/// An object whose value matches its ticket.
+pub(crate) struct IntactObject {
+    /// The object as it is stored.
+    stored: Bytes,
+    pub(crate) value: Bytes,
+}
+
+/// The state that the attempts to read one value share.
+pub(crate) struct ValueRead<'a> {
+    ticket: &'a Ticket,
+    key: &'a ObjectKey,
+    object_bytes: u64,
+    /// Whether the last attempt has changed `object_bytes`.
+    is_resized: bool,
+}
+
+impl<'a> ValueRead<'a> {
+    pub(crate) fn new(ticket: &'a Ticket, key: &'a ObjectKey) -> Self {
+        Self {
+            ticket,
+            key,
+            object_bytes: expected_object_bytes(ticket),
+            is_resized: false,
+        }
+    }
+
+    /// Returns the size of the object that the next attempt reads.
+    pub(crate) const fn object_bytes(&self) -> u64 {
+        self.object_bytes
+    }
+
+    /// Reads the object from its key or from the trash, and decides whether it is intact.
+    ///
+    /// Returns `None` if the object has another size, with which it may still be intact. The caller can then reserve memory for
+    /// [`Self::object_bytes`] before it tries again. Two consecutive attempts never both return `None`.
+    pub(crate) async fn attempt(&mut self, store: &Store) -> Result<Option<IntactObject>, Failure> {
+        let (ticket, was_resized) = (self.ticket, std::mem::take(&mut self.is_resized));
+        // An object is never larger than its value. Such a ticket would make us read more than its stated size.
+        if self.object_bytes > ticket.size {
+            return Err(corrupt(
+                "SizeMismatch",
+                "the ticket declares an object that is larger than its value",
+            ));
+        }
+        let (form, size, digest) = (ticket.form, ticket.size, ticket.sha256);
+        let verify = move |stored: Bytes| {
+            let value = restore(stored.clone(), form, size, &digest)?;
+            Ok(IntactObject { stored, value })
+        };
+        let found = store.download_or_use_trash(self.key, self.object_bytes, verify);
+        let (download, missing_at_key) = found.await?;
+        let expected_bytes = expected_object_bytes(ticket);
+        let (found_bytes, failure) = match download {
+            Download::Read(Ok(object)) => return Ok(Some(object)),
+            Download::Read(Err(failure)) => (self.object_bytes, failure),
+            Download::OtherSize(bytes) if form == ObjectForm::Zstd && bytes <= size => {
+                (self.object_bytes, self.is_resized) = (bytes, true);
+                return if was_resized {
+                    Err(changed())
+                } else {
+                    Ok(None)
+                };
+            }
+            Download::OtherSize(bytes) => (bytes, size_mismatch(bytes, expected_bytes)),
+        };
+        // A damaged copy of another size in the trash counts as no copy.
+        let missing = missing_at_key.filter(|_| found_bytes != expected_bytes);
+        Err(missing.unwrap_or(failure))
+    }
+}
 
 impl Store {
     /// Reads the value of a verified ticket.
@@ -22,18 +97,32 @@ impl Store {
     /// # Errors
     /// [`FailureClass::Corrupt`] is final: the object was read and does not match the ticket.
     pub async fn value(&self, ticket: &Ticket, key: &ObjectKey) -> Result<Bytes, Failure> {
-        let object_bytes = ticket.object_bytes.unwrap_or(ticket.size);
-        // An object is never larger than its value. Such a ticket would make us read more than its stated size.
-        if object_bytes > ticket.size {
-            return Err(corrupt(
-                "SizeMismatch",
-                "the ticket declares an object that is larger than its value",
-            ));
-        }
-        let (form, size, digest) = (ticket.form, ticket.size, ticket.sha256);
-        let restored = move |object| restore(object, form, size, &digest);
-        self.object_and_map(key, object_bytes, restored).await?
+        Ok(self.read_intact(ticket, key).await?.value)
     }
+
+    /// Like [`Store::value`], but returns the object as it is stored.
+    #[doc(hidden)]
+    pub async fn intact_object(&self, ticket: &Ticket, key: &ObjectKey) -> Result<Bytes, Failure> {
+        Ok(self.read_intact(ticket, key).await?.stored)
+    }
+
+    async fn read_intact(&self, ticket: &Ticket, key: &ObjectKey) -> Result<IntactObject, Failure> {
+        let mut read = ValueRead::new(ticket, key);
+        loop {
+            if let Some(object) = read.attempt(self).await? {
+                return Ok(object);
+            }
+        }
+    }
+}
+
+fn expected_object_bytes(ticket: &Ticket) -> u64 {
+    ticket.object_bytes.unwrap_or(ticket.size)
+}
+
+fn changed() -> Failure {
+    let text = "the object was replaced while it was being read";
+    Failure::new(FailureClass::Transient, "ObjectChanged", text)
 }
 
 fn corrupt(code: &str, text: &str) -> Failure {

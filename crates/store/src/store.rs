@@ -21,6 +21,7 @@ use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt};
 use sizegate_ticket::{FailureClass, ObjectKey};
 
+pub(crate) use self::download::{Download, size_mismatch};
 use crate::failure::{ErrorDetails, Failure};
 use crate::retry::RetryPolicy;
 

@@ -19,7 +19,7 @@ use sizegate_ticket::{FailureClass, ObjectKey};
 
 use crate::failure::Failure;
 use crate::markers::unix_millis;
-use crate::store::{ObjectInfo, Store};
+use crate::store::{Download, ObjectInfo, Store, size_mismatch};
 
 /// The outcome of moving an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,29 +50,30 @@ impl Store {
     /// # Errors
     /// As for [`Store::get`]. [`FailureClass::Missing`] means that it is in neither location.
     pub async fn object(&self, key: &ObjectKey, bytes: u64) -> Result<Bytes, Failure> {
-        self.object_and_map(key, bytes, |object| object).await
+        let found = self.download_or_use_trash(key, bytes, |object| object);
+        match found.await? {
+            (Download::Read(object), _) => Ok(object),
+            (Download::OtherSize(found_bytes), missing_at_key) => {
+                Err(missing_at_key.unwrap_or_else(|| size_mismatch(found_bytes, bytes)))
+            }
+        }
     }
 
-    /// Like [`Store::object`], and runs `make` on the object in a blocking thread.
-    pub(crate) async fn object_and_map<T: Send + 'static>(
+    /// Like [`Store::download`], but also looks in the trash. A copy from there comes with the failure of the object's own key.
+    pub(crate) async fn download_or_use_trash<T: Send + 'static>(
         &self,
         key: &ObjectKey,
         bytes: u64,
         map_object: impl FnOnce(Bytes) -> T + Clone + Send + 'static,
-    ) -> Result<T, Failure> {
-        let missing = match self.get_and_map(key, bytes, map_object.clone()).await {
+    ) -> Result<(Download<T>, Option<Failure>), Failure> {
+        let missing = match self.download(key, bytes, map_object.clone()).await {
             Err(failure) if failure.class == FailureClass::Missing => failure,
-            found => return found,
+            found => return Ok((found?, None)),
         };
-        match self.get_and_map(&key.in_trash(), bytes, map_object).await {
-            Ok(object) => Ok(object),
-            Err(failure)
-                if matches!(failure.class, FailureClass::Missing | FailureClass::Corrupt) =>
-            {
-                Err(missing)
-            }
-            // The object may be in the trash.
-            Err(failure) => Err(failure),
+        match self.download(&key.in_trash(), bytes, map_object).await {
+            Err(failure) if failure.class == FailureClass::Missing => Err(missing),
+            // After any other failure, the object may be in the trash.
+            copy => Ok((copy?, Some(missing))),
         }
     }
 

@@ -43,6 +43,21 @@ impl ClaimContext<'_> {
         Err(self.erased_or(verified, missing).await?)
     }
 
+    /// Verifies the value of a located object if the object's size is unexpected, because the size alone does not prove it
+    /// corrupt. Returns the size of the value that was read, or 0 if none was.
+    pub(super) async fn verify_if_resized(
+        &self,
+        verified: &VerifiedTicket,
+        object: &ObjectInfo,
+    ) -> Result<u64, Failure> {
+        let ticket = &verified.ticket;
+        let expected_bytes = ticket.object_bytes.unwrap_or(ticket.size);
+        if object.bytes == expected_bytes && object.bytes <= ticket.size {
+            return Ok(0);
+        }
+        Ok(self.value(verified).await?.len() as u64)
+    }
+
     /// Returns whether an erasure covers a ticket.
     pub(super) async fn is_erased(&self, verified: &VerifiedTicket) -> Result<bool, Failure> {
         let store = self.store_of(verified)?;

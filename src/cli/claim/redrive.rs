@@ -289,8 +289,7 @@ async fn renew(context: &ClaimContext<'_>, verified: &VerifiedTicket) -> Result<
         return Ok(true);
     }
     let (store, key) = (context.store_of(verified)?, &location.key);
-    let bytes = ticket.object_bytes.unwrap_or(ticket.size);
-    let object = store.object(key, bytes).await?;
+    let object = store.intact_object(ticket, key).await?;
     store.put(key, &object, context.claim.renew_after()).await?;
     if !context.is_erased(verified).await? {
         return Ok(true);

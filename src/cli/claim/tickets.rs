@@ -55,6 +55,8 @@ impl fmt::Display for Record {
 Example:
   sizegate claim inspect scans 0 1234 -c sizegate.yaml
 
+The object is downloaded and verified only if its size is unexpected.
+
 Exit codes:
   0   The ticket is valid and its object exists
   1   There is no valid ticket, or its object is missing, corrupt or erased
@@ -105,16 +107,41 @@ pub(super) struct StoredRecord {
     pub ticket: Option<Result<VerifiedTicket, Box<Rejection>>>,
 }
 
+/// The state of a ticket's object.
+enum ObjectState {
+    Present(ObjectInfo),
+    Corrupt(ObjectInfo, Failure),
+    /// The object is missing or erased.
+    Absent(Failure),
+}
+
+async fn object_state(
+    context: &ClaimContext<'_>,
+    verified: &VerifiedTicket,
+) -> Result<ObjectState, Failure> {
+    let found = async {
+        let object = context.locate(verified).await?;
+        match context.verify_if_resized(verified, &object).await {
+            Err(failure) if failure.class == FailureClass::Corrupt => {
+                Ok(ObjectState::Corrupt(object, failure))
+            }
+            read => read.map(|_| ObjectState::Present(object)),
+        }
+    };
+    match found.await {
+        Err(failure) if failure.class == FailureClass::Missing => Ok(ObjectState::Absent(failure)),
+        found => found,
+    }
+}
+
 pub(super) fn inspect(args: &InspectArgs) -> ExitCode {
     with_context(&args.common, async |context, cluster, commands| {
         let found = find(&args.record, "", context, cluster, commands).await?;
         let object = match &found.ticket {
-            Some(Ok(verified)) => match context.locate(verified).await {
-                Err(failure) if failure.class != FailureClass::Missing => {
-                    return Err(store_error(verified.location.store)(failure));
-                }
-                located => Some(located),
-            },
+            Some(Ok(verified)) => {
+                let state = object_state(context, verified).await;
+                Some(state.map_err(store_error(verified.location.store))?)
+            }
             _ => None,
         };
         Ok(inspected(&args.record, context, &found, object))
@@ -261,7 +288,7 @@ fn inspected(
     wanted: &Record,
     context: &ClaimContext<'_>,
     found: &StoredRecord,
-    object: Option<Result<ObjectInfo, Failure>>,
+    object: Option<ObjectState>,
 ) -> CommandOutput {
     let length =
         |range: &Option<std::ops::Range<usize>>| range.as_ref().map(ExactSizeIterator::len);
@@ -362,18 +389,18 @@ fn ticket_rows(verified: &VerifiedTicket, key_id: Option<&str>) -> Vec<Vec<Strin
 }
 
 fn describe_object(
-    VerifiedTicket { ticket, location }: &VerifiedTicket,
-    object: Result<ObjectInfo, Failure>,
+    VerifiedTicket { location, .. }: &VerifiedTicket,
+    state: ObjectState,
     context: &ClaimContext<'_>,
 ) -> (String, Value, u8) {
-    let object = match object {
-        Ok(object) => object,
-        Err(failure) => {
+    let (object, corruption) = match state {
+        ObjectState::Present(object) => (object, None),
+        ObjectState::Corrupt(object, failure) => (object, Some(failure)),
+        ObjectState::Absent(failure) => {
             let about = json!({"there": false, "erased": failure.is_erased()});
             return (failure.label().to_owned(), about, FINDINGS);
         }
     };
-    let expected = ticket.object_bytes.unwrap_or(ticket.size);
     let expires = location.store == StoreKind::Age;
     let left = object
         .written
@@ -386,12 +413,8 @@ fn describe_object(
         "written": rfc3339(object.written),
         "kept_for_seconds": left.map(|left| left.as_secs()),
     });
-    if object.bytes != expected {
-        let text = format!(
-            "has {} bytes, expected {}",
-            grouped(object.bytes),
-            grouped(expected)
-        );
+    if let Some(failure) = corruption {
+        let text = format!("corrupt, {} bytes: {failure}", grouped(object.bytes));
         return (text, about, FINDINGS);
     }
     let left = left.map_or_else(

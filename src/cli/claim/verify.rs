@@ -54,7 +54,7 @@ Exit codes:
 pub struct VerifyArgs {
     /// Topic whose tickets to verify
     pub topic: String,
-    /// Compare sizes only, with one request per object and no downloads
+    /// Download only the objects whose size is unexpected, and assume that the others are intact
     #[arg(long)]
     pub sizes_only: bool,
     /// The shared arguments.
@@ -172,9 +172,9 @@ struct TopicCheck<'a> {
 struct TicketCheck {
     partition: i32,
     offset: i64,
-    bytes: u64,
     verified: VerifiedTicket,
-    found: Result<(), Failure>,
+    /// The size of the value that was read.
+    found: Result<u64, Failure>,
 }
 
 impl TopicCheck<'_> {
@@ -194,7 +194,8 @@ impl TopicCheck<'_> {
                 continue;
             };
             for (offset, verified) in self.tickets(&batch, partition) {
-                let bytes = if sizes_only { 0 } else { verified.ticket.size };
+                // Even `--sizes-only` may have to read the value.
+                let bytes = verified.ticket.size;
                 while !in_flight.is_empty()
                     && (in_flight.len() >= MAX_CONCURRENT_READS
                         || in_flight_bytes.saturating_add(bytes) > MAX_IN_FLIGHT_BYTES)
@@ -207,7 +208,6 @@ impl TopicCheck<'_> {
                     TicketCheck {
                         partition,
                         offset,
-                        bytes,
                         verified,
                         found,
                     }
@@ -280,11 +280,13 @@ impl TopicCheck<'_> {
             return 0;
         };
         match &check.found {
-            Ok(()) => {
-                let noted = self.restored.note(self.context, &self.cluster_id, &check);
+            Ok(read_bytes) => {
+                let noted = self
+                    .restored
+                    .note(self.context, &self.cluster_id, &check, *read_bytes);
                 noted.await;
                 self.tally.sound = self.tally.sound.saturating_add(1);
-                self.tally.sound_bytes = self.tally.sound_bytes.saturating_add(check.bytes);
+                self.tally.sound_bytes = self.tally.sound_bytes.saturating_add(*read_bytes);
             }
             Err(failure) if failure.is_erased() => {
                 self.tally.erased = self.tally.erased.saturating_add(1);
@@ -304,27 +306,21 @@ impl TopicCheck<'_> {
                 });
             }
         }
-        check.bytes
+        check.verified.ticket.size
     }
 }
 
+/// Checks a ticket's object, and returns the size of the value that was read for that.
 async fn check_object(
     context: &ClaimContext<'_>,
     verified: &VerifiedTicket,
     sizes_only: bool,
-) -> Result<(), Failure> {
+) -> Result<u64, Failure> {
     if !sizes_only {
-        return context.value(verified).await.map(drop);
+        return Ok(context.value(verified).await?.len() as u64);
     }
-    let expected = verified.ticket.object_bytes.unwrap_or(verified.ticket.size);
-    match context.locate(verified).await?.bytes {
-        bytes if bytes == expected => Ok(()),
-        bytes => Err(Failure::new(
-            FailureClass::Corrupt,
-            "SizeMismatch",
-            format_args!("{bytes} bytes, not {expected}"),
-        )),
-    }
+    let object = context.locate(verified).await?;
+    context.verify_if_resized(verified, &object).await
 }
 
 fn outcome(topic: &str, tally: &Tally) -> CommandOutput {

@@ -404,6 +404,16 @@ impl Store {
         }
     }
 
+    /// Stores an object that need not be text.
+    pub fn put_bytes(&self, key: &str, object: &[u8]) {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, object).unwrap();
+        match self {
+            Self::Folder(folder) => drop(fs::copy(&file, folder.join(key)).unwrap()),
+            Self::Bucket(bucket) => bucket.upload(&format!("{BUCKET_PREFIX}{key}"), file.path()),
+        }
+    }
+
     pub fn rename(&self, key: &str, to: &str) {
         match self {
             Self::Folder(folder) => {

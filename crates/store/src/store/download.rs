@@ -16,22 +16,42 @@ use crate::transport::Attempt;
 /// The unit of progress when reading a file.
 const FILE_CHUNK_BYTES: u64 = 1024 * 1024;
 
+/// The outcome of requesting an object of a known size.
+pub(crate) enum Download<T> {
+    /// The object had that size, and was read.
+    Read(T),
+    /// The store has confirmed that the object has this other size. The object was not read.
+    OtherSize(u64),
+}
+
+/// Returns the failure for an object that cannot be intact because of its size.
+pub(crate) fn size_mismatch(found_bytes: u64, expected_bytes: u64) -> Failure {
+    Failure::new(
+        FailureClass::Corrupt,
+        "SizeMismatch",
+        format_args!("the object has {found_bytes} bytes instead of {expected_bytes}"),
+    )
+}
+
 impl Store {
     /// Reads an object that must have this many bytes. An object of another size is not read.
     ///
     /// # Errors
     /// [`FailureClass::Corrupt`] is certain at the first attempt; [`FailureClass::Missing`] is the result of one request.
     pub async fn get(&self, key: &ObjectKey, bytes: u64) -> Result<Bytes, Failure> {
-        self.get_and_map(key, bytes, |object| object).await
+        match self.download(key, bytes, |object| object).await? {
+            Download::Read(object) => Ok(object),
+            Download::OtherSize(found_bytes) => Err(size_mismatch(found_bytes, bytes)),
+        }
     }
 
-    /// Like [`Store::get`], and runs `make` on the object in a blocking thread.
-    pub(crate) async fn get_and_map<T: Send + 'static>(
+    /// Reads an object if it has this many bytes, and runs `map_object` on it in a blocking thread.
+    pub(crate) async fn download<T: Send + 'static>(
         &self,
         key: &ObjectKey,
         bytes: u64,
         map_object: impl FnOnce(Bytes) -> T + Clone + Send + 'static,
-    ) -> Result<T, Failure> {
+    ) -> Result<Download<T>, Failure> {
         let path = self.path(key.key());
         let expected = usize::try_from(bytes).map_err(|_| {
             Failure::new(
@@ -50,19 +70,21 @@ impl Store {
         path: &Path,
         expected: usize,
         map_object: impl FnOnce(Bytes) -> T + Send + 'static,
-    ) -> Result<T, Failure> {
+    ) -> Result<Download<T>, Failure> {
         let object = self.start_get(path).await?;
         if object.meta.size != expected as u64 {
-            return Err(self.size_mismatch(path, object.meta.size, expected).await);
+            self.confirm_size(path, object.meta.size, expected).await?;
+            return Ok(Download::OtherSize(object.meta.size));
         }
         let attempt = Attempt::current();
         if let GetResultPayload::File(file, _) = object.payload {
             // As a stream, a file would be read in pieces of 8 KiB, each on another thread.
-            return run_blocking(move || read_file(&file, expected, &attempt).map(map_object))
-                .await?;
+            let read = run_blocking(move || read_file(&file, expected, &attempt).map(map_object));
+            return read.await?.map(Download::Read);
         }
         let content = read_body(object, expected, &attempt).await?;
-        run_blocking(move || map_object(content)).await
+        let mapped = run_blocking(move || map_object(content));
+        mapped.await.map(Download::Read)
     }
 
     async fn start_get(&self, path: &Path) -> Result<GetResult, Failure> {
@@ -70,29 +92,19 @@ impl Store {
         started.map_err(|error| Failure::of(&error))
     }
 
-    /// Classifies a response of the wrong size. Any web server can answer 200 with a page of its own, so the object
-    /// counts as corrupt only if the store's listing confirms that size.
-    async fn size_mismatch(&self, path: &Path, found: u64, expected: usize) -> Failure {
-        let is_confirmed = if self.is_local() {
-            Ok(true)
-        } else {
-            self.listed_size(path).await.map(|size| size == Some(found))
-        };
-        match is_confirmed {
-            Ok(true) => Failure::new(
-                FailureClass::Corrupt,
-                "SizeMismatch",
-                format_args!("the object has {found} bytes instead of {expected}"),
-            ),
-            Ok(false) => Failure::new(
-                FailureClass::Config,
-                "UnexpectedResponse",
-                format_args!(
-                    "the response has {found} bytes instead of {expected}, but the store lists no object of that size"
-                ),
-            ),
-            Err(failure) => failure,
+    /// Checks that the store's listing confirms a response's unexpected size, because any web server can answer 200 with a
+    /// page of its own.
+    async fn confirm_size(&self, path: &Path, found: u64, expected: usize) -> Result<(), Failure> {
+        if self.is_local() || self.listed_size(path).await? == Some(found) {
+            return Ok(());
         }
+        Err(Failure::new(
+            FailureClass::Config,
+            "UnexpectedResponse",
+            format_args!(
+                "the response has {found} bytes instead of {expected}, but the store lists no object of that size"
+            ),
+        ))
     }
 
     /// Reads an object of up to `max_bytes`, or returns `None` if the store says that it does not exist.

@@ -17,6 +17,7 @@ use super::circuit_breaker::{CircuitBreaker, INITIAL_BACKOFF, MAX_BACKOFF};
 use super::progress::{ReadProgress, ReadState};
 use super::wanted::{ValueKey, WantedValue};
 use crate::failure::Failure;
+use crate::original::ValueRead;
 use crate::retry::RetryPolicy;
 use crate::store::Store;
 use crate::stores::Stores;
@@ -163,6 +164,7 @@ impl Reader {
         };
         let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
         let mut missed = None;
+        let mut attempts = ValueRead::new(&wanted.ticket, &wanted.place);
         loop {
             while let Some(failure) = source.circuit_breaker.check(&wanted.place, Instant::now()) {
                 // Release the memory for other reads while this one waits.
@@ -174,14 +176,15 @@ impl Reader {
                     return;
                 }
             }
+            let needed_bytes = wanted.memory_bytes_with(attempts.object_bytes());
             let reservation = match memory.take() {
                 Some(memory) => Some(memory),
-                None => self.reserve(wanted.memory_bytes()).await,
+                None => self.reserve(needed_bytes).await,
             };
             let Some(reservation) = reservation else {
                 return;
             };
-            let fetched = self.fetch(source, wanted, read).await;
+            let fetched = self.fetch(source, wanted, read, &mut attempts).await;
             let failure = fetched.as_ref().err();
             source
                 .circuit_breaker
@@ -190,10 +193,13 @@ impl Reader {
                 .is_failing
                 .store(failure.is_some_and(is_of_store), Relaxed);
             let failure = match fetched {
-                Ok(value) => {
+                Ok(Some(value)) => {
                     self.publish(wanted, &key, read, value, reservation);
                     return;
                 }
+                // The object has another size. Its memory is reserved anew, because a read that waited for more while
+                // holding some could deadlock.
+                Ok(None) => continue,
                 Err(failure) => failure,
             };
             drop(reservation);
@@ -215,19 +221,19 @@ impl Reader {
                 FailureClass::Corrupt => true,
                 FailureClass::Missing if wanted.unverified.is_some() => true,
                 FailureClass::Missing => {
-                    let (since, attempts) = missed.get_or_insert((Instant::now(), 0u32));
-                    *attempts = attempts.saturating_add(1);
-                    *attempts >= 2 && read.is_past_grace(wanted.grace, *since)
+                    let (since, misses) = missed.get_or_insert((Instant::now(), 0u32));
+                    *misses = misses.saturating_add(1);
+                    *misses >= 2 && read.is_past_grace(wanted.grace, *since)
                 }
                 FailureClass::Transient | FailureClass::Config => false,
             };
             if is_lost {
                 return self.give_up(wanted, &key, read, failure);
             }
-            let jitter = match failure.class {
+            let (failure, jitter) = match failure.class {
                 // Half jitter makes each delay longer than the previous one.
-                FailureClass::Missing => Jitter::Half,
-                _ => Jitter::Full,
+                FailureClass::Missing => (within_grace(failure, wanted.grace), Jitter::Half),
+                _ => (failure, Jitter::Full),
             };
             read.progress.send_replace(ReadProgress::Again(failure));
             tokio::time::sleep(backoff.next_jittered(jitter)).await;
@@ -275,21 +281,24 @@ impl Reader {
         is_erased
     }
 
+    /// Makes the next attempt to read a value. `None` has the same meaning as for [`ValueRead::attempt`].
     async fn fetch(
         &self,
         source: &Source,
         wanted: &WantedValue,
         read: &ReadState,
-    ) -> Result<Bytes, Failure> {
+        attempts: &mut ValueRead<'_>,
+    ) -> Result<Option<Bytes>, Failure> {
         let _permit = source.requests.acquire().await;
         let started = Instant::now();
         let store = source.topics.store();
         if let Some(reason) = wanted.unverified {
             return Err(Self::check_unverified(store, &wanted.place, reason).await);
         }
-        let value = match store.value(&wanted.ticket, &wanted.place).await {
+        let value = match attempts.attempt(store).await {
+            Ok(Some(object)) => Ok(object.value),
+            Ok(None) => return Ok(None),
             Err(failure) => Err(source.explain(failure, wanted, read).await),
-            value => value,
         };
         let outcome = match &value {
             Ok(_) => "ok",
@@ -297,10 +306,11 @@ impl Reader {
         };
         self.metrics
             .store_request("get", outcome, started.elapsed());
-        value
+        value.map(Some)
     }
 
-    /// Makes one attempt to read a value that no consumer needs yet. A failure is not counted, so it causes no alert.
+    /// Makes one attempt to read a value that no consumer needs yet. A failure is not counted, so it causes no alert. An
+    /// object of an unexpected size is left to a needed read, which can wait for its memory.
     pub(super) async fn fetch_once(&self, wanted: &WantedValue) -> Option<Bytes> {
         let source = self.sources.get(wanted.store).ok()?;
         let _permit = source.requests.try_acquire().ok()?;
@@ -309,8 +319,10 @@ impl Reader {
             attempts: 1,
             ..store.retry_policy
         });
-        match store.value(&wanted.ticket, &wanted.place).await {
-            Ok(value) => {
+        let mut read = ValueRead::new(&wanted.ticket, &wanted.place);
+        match read.attempt(&store).await {
+            Ok(object) => {
+                let value = object?.value;
                 self.metrics.store_request("get", "ok", started.elapsed());
                 Some(value)
             }
@@ -364,6 +376,16 @@ impl Reader {
         read.progress.send_replace(ReadProgress::Here(value));
         self.update_cache(|cache| cache.insert_value(key, read, bytes));
     }
+}
+
+/// Adds the reason why consumers wait for a missing object to its failure.
+fn within_grace(mut failure: Failure, grace: Duration) -> Failure {
+    failure.text = format!(
+        "the object is missing, and counts as lost only when its ticket is older than claim_check.grace ({}): {}",
+        humantime::format_duration(grace),
+        failure.text
+    );
+    failure
 }
 
 /// Returns whether a failure may affect other objects too.

@@ -5,6 +5,8 @@ mod ahead;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
+use sizegate_protocol::vocabulary::Codec;
+use sizegate_test_support::batch::{compress, random};
 use sizegate_ticket::{Digest, FailureClass, KeyLayout, Namespace, ObjectForm, StoreKind, Ticket};
 
 use super::*;
@@ -40,19 +42,23 @@ impl Fixture {
 
     async fn stored(&self, bytes: usize) -> WantedValue {
         let value = Bytes::from(vec![7; bytes]);
-        let (sha256, form) = (Digest::of(&value), ObjectForm::Plain);
+        self.stored_as(&value, ObjectForm::Plain, &value).await
+    }
+
+    async fn stored_as(&self, value: &[u8], form: ObjectForm, object: &Bytes) -> WantedValue {
+        let sha256 = Digest::of(value);
         let namespace = Namespace::new("file:///claims", "c");
         let place =
             namespace.key_for_value("t", KeyLayout::Content, form, &sha256, SystemTime::now());
-        self.store.put(&place, &value, LIMIT).await.unwrap();
+        self.store.put(&place, object, LIMIT).await.unwrap();
         let ticket = Ticket {
             uri: namespace.uri(&place),
             sha256,
-            size: bytes as u64,
+            size: value.len() as u64,
             content_type: String::new(),
             at_ms: None,
             form,
-            object_bytes: None,
+            object_bytes: (form == ObjectForm::Zstd).then_some(object.len() as u64),
         };
         WantedValue {
             ticket: Arc::new(ticket),
@@ -232,4 +238,25 @@ async fn a_value_too_large_for_the_cache_is_kept_until_a_response_collects_it() 
     second.outcome().await.unwrap();
     fixture.values.trim();
     assert_eq!(fixture.values.reader.lock().bytes(), 0);
+}
+
+#[tokio::test]
+async fn an_object_that_is_larger_than_its_ticket_says_is_read_only_with_memory_for_it() {
+    let fixture = Fixture::with_memory(4 * MIB);
+    let value = [random(MIB / 2, 1), vec![0; MIB / 2]].concat();
+    let object = compress(Codec::Zstd, &value).into();
+    let mut wanted = fixture.stored_as(&value, ObjectForm::Zstd, &object).await;
+    Arc::make_mut(&mut wanted.ticket).object_bytes = Some(1);
+    // The rest of the pool holds the value and the object that the ticket declares, but not the real object.
+    let others = fixture.values.try_reserve(11 * MIB as u64 / 4).unwrap();
+    let mut pending = fixture.values.begin(&wanted, false).unwrap();
+    // A read that waits takes all memory that is free.
+    while fixture.values.reader.reserve_free(1).is_some() {
+        assert!(matches!(pending.progress(), ReadProgress::Begun));
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+    assert!(matches!(pending.progress(), ReadProgress::Begun));
+    drop(others);
+    assert!(pending.outcome().await.unwrap() == value);
+    assert!(fixture.values.reader.reserve_free(3 * MIB as u64).is_some());
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sizegate_telemetry::ClaimCounts;
-use sizegate_ticket::{Digest, ObjectKey, StoreKind, Ticket, TicketVerifyError};
+use sizegate_ticket::{Digest, ObjectForm, ObjectKey, StoreKind, Ticket, TicketVerifyError};
 
 /// A value that a consumer waits for.
 #[derive(Debug, Clone)]
@@ -54,10 +54,17 @@ impl WantedValue {
         self.unverified.map_or(self.ticket.size, |_| 0)
     }
 
-    /// Returns the memory for the value and, if that is stored compressed, for its object.
+    /// Returns the memory for the value and, if that is stored compressed, for an object of the expected size.
     pub(super) fn memory_bytes(&self) -> u64 {
-        let object_bytes = self.ticket.object_bytes.unwrap_or(0);
+        self.memory_bytes_with(self.ticket.object_bytes.unwrap_or(0))
+    }
+
+    /// Like [`Self::memory_bytes`], for an object of this size.
+    pub(super) fn memory_bytes_with(&self, object_bytes: u64) -> u64 {
         let value_bytes = self.value_bytes();
-        value_bytes.saturating_add(object_bytes.min(value_bytes))
+        match self.ticket.form {
+            ObjectForm::Plain => value_bytes,
+            ObjectForm::Zstd => value_bytes.saturating_add(object_bytes.min(value_bytes)),
+        }
     }
 }

@@ -17,14 +17,14 @@ use sizegate_ticket::{
 
 const DAY: Duration = Duration::from_secs(86_400);
 
-fn runtime() -> tokio::runtime::Runtime {
+pub(crate) fn runtime() -> tokio::runtime::Runtime {
     tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .unwrap()
 }
 
-fn store_on(s3: &S3, patience: RetryPolicy) -> Store {
+pub(crate) fn store_on(s3: &S3, patience: RetryPolicy) -> Store {
     let option = |key: &str, value: &str| (key.to_owned(), value.to_owned());
     let options = [
         option("endpoint", &format!("http://127.0.0.1:{}", s3.port)),
@@ -39,7 +39,7 @@ fn store_on(s3: &S3, patience: RetryPolicy) -> Store {
 }
 
 /// Returns a retry policy with almost no backoff. The timeout of each attempt is long enough for a slow machine.
-fn quick() -> RetryPolicy {
+pub(crate) fn quick() -> RetryPolicy {
     RetryPolicy {
         attempts: 4,
         first_pause: Duration::from_millis(1),
@@ -334,7 +334,7 @@ fn a_truncated_body_is_retried_but_a_size_mismatch_is_not() {
 }
 
 /// Returns the ticket, the object key and the object's content for an offloaded value.
-fn offloaded(value: &[u8], form: ObjectForm) -> (Ticket, ObjectKey, Vec<u8>) {
+pub(crate) fn offloaded(value: &[u8], form: ObjectForm) -> (Ticket, ObjectKey, Vec<u8>) {
     let issuer = issuer("s3://bucket/claims");
     let digest = Digest::of(value);
     let now = SystemTime::now();

@@ -14,3 +14,4 @@
 )]
 
 mod claim_store;
+mod resized_objects;

@@ -131,11 +131,14 @@ fn objects_are_at_their_keys_or_in_the_trash_and_match_their_tickets() {
         assert_eq!(object.is_none(), case.marker.is_some(), "{name}");
         let Some(object) = object else { continue };
         let object_bytes = ticket.object_bytes.unwrap_or(ticket.size);
-        assert_eq!(object.len() as u64, object_bytes, "{name}");
-        if ticket.form == ObjectForm::Plain {
-            let is_corrupt = Digest::of(&object) != ticket.sha256;
-            assert_eq!(is_corrupt, case.result == "corrupt", "{name}");
-        }
+        let is_replaced = ["zstd from another encoder", "truncated zstd"].contains(&name.as_str());
+        assert_eq!(object.len() as u64 != object_bytes, is_replaced, "{name}");
+        let content = match ticket.form {
+            ObjectForm::Plain => Some(object),
+            ObjectForm::Zstd => zstd::decode_all(&object[..]).ok(),
+        };
+        let is_intact = content.is_some_and(|content| Digest::of(&content) == ticket.sha256);
+        assert_eq!(is_intact, case.result != "corrupt", "{name}");
         if let Some(value) = &case.value {
             assert_eq!(Digest::of(value.as_bytes()), ticket.sha256, "{name}");
             assert_eq!(value.len() as u64, ticket.size, "{name}");

@@ -47,6 +47,7 @@ impl Restored {
         context: &ClaimContext<'_>,
         cluster_id: &str,
         check: &TicketCheck,
+        read_bytes: u64,
     ) {
         let VerifiedTicket { ticket, location } = &check.verified;
         let erased_through_ms = match self.erased_through(context, &check.verified).await {
@@ -64,7 +65,7 @@ impl Restored {
         let object = self.objects.entry(key).or_default();
         object.erased_through_ms = erased_through_ms;
         object.tickets.increment();
-        object.bytes.increase_by(check.bytes);
+        object.bytes.increase_by(read_bytes);
         if object.records.len() < MAX_KEPT {
             object.records.push((check.partition, check.offset));
         }
