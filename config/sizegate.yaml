@@ -355,7 +355,7 @@ families:
   # How objects are named. `day` stores equal values once a day, which suits expiry by age. `content` stores equal
   # values once. `event` stores one object per record. [live]
   #layout: day
-  # The minimum time for which `store` keeps an object. No topic may retain tickets for these objects for longer. [live]
+  # The minimum time for which `store` keeps an object. Only a fallback topic may retain its tickets for longer. [live]
   #retention: 16d
   # How long after a ticket was written a missing object may still appear. Until then, consumers wait for it. [live]
   #grace: 10m
@@ -367,7 +367,7 @@ families:
     # pauses the partition. `pass` delivers the ticket with an `x-claim-error` header. On a compacted topic, `fallback`
     # acts like `hold`.
     #on_missing: fallback
-    # The action for an object with the wrong size or checksum. The choices are those of `on_missing`.
+    # The action for an object whose value has the wrong size or checksum. The choices are those of `on_missing`.
     #on_corrupt: fallback
   # Other clusters and topics whose tickets were copied into this cluster's topics. `keys` must verify them. [live]
   #trusted_origins:

@@ -1,5 +1,6 @@
 //! Evaluates the `config` gate for topics that hold tickets: refuses a change that would retain tickets longer than
-//! their objects, or that would compact a fallback topic. Objects with `lifetime: reference` allow any retention.
+//! their objects, or that would compact a fallback topic. Objects with `lifetime: reference` allow any retention, and
+//! a fallback topic may have any.
 //!
 //! Invariant: the check uses the shortest retention that is certain, so an unknown inherited value counts as zero. A
 //! change that keeps or shortens the retention is never refused.
@@ -85,6 +86,16 @@ impl RetentionSettings {
         self.cleanup.is_some_and(|(_, compacts)| compacts)
     }
 
+    /// Returns the times that [`Self::min_age`] counts as zero because they are unknown.
+    fn unknown_times(&self) -> Vec<RetentionKey> {
+        let times = [
+            (RetentionKey::RetentionMs, self.retention_ms),
+            (RetentionKey::SegmentMs, self.segment_ms),
+        ];
+        let unknown = times.into_iter().filter(|(_, ms)| ms.is_none());
+        unknown.map(|(key, _)| key).collect()
+    }
+
     /// Returns a lower bound on how long records can remain; `None` means forever.
     fn min_age(&self) -> Option<Duration> {
         let is_unbounded = self
@@ -153,7 +164,10 @@ impl RetentionChange<'_> {
         let expiring = policy.expiring_tickets(&change.name);
         let starts_compacting =
             self.after.compacts() && !self.before.is_some_and(|before| before.compacts());
-        if let Some(rule) = fallback_rule(policy, &change.name).filter(|_| starts_compacting) {
+        if let Some(rule) = fallback_rule(policy, &change.name) {
+            if !starts_compacting {
+                return None;
+            }
             let mut message = Message::default();
             let problem = "it is a fallback topic of the claim check, and compaction would keep only one lost record \
                            for each key.";
@@ -166,7 +180,16 @@ impl RetentionChange<'_> {
         }
         let (rule, kept) = expiring?;
         let need = retention_shortfall(self.before.as_ref(), &self.after, kept)?;
-        refusal(id(), enforcement, change, ops, &need, &rule.name)
+        let inherited = self.after.unknown_times();
+        shortfall_refusal(
+            id(),
+            enforcement,
+            change,
+            ops,
+            &need,
+            &rule.name,
+            &inherited,
+        )
     }
 }
 
@@ -211,18 +234,36 @@ pub fn refusal(
     need: &RetentionRequirement,
     rule: &str,
 ) -> Option<Refusal> {
+    shortfall_refusal(id, enforcement, change, ops, need, rule, &[])
+}
+
+/// Like [`refusal`], and says that the `inherited` times, which `need` lacks, must be added to the advised retention.
+fn shortfall_refusal(
+    id: String,
+    enforcement: Enforcement,
+    change: &ConfigChange,
+    ops: &[(RetentionKey, ConfigOp)],
+    need: &RetentionRequirement,
+    rule: &str,
+    inherited: &[RetentionKey],
+) -> Option<Refusal> {
     let mut message = Message::default();
     let (name, kept) = (message.name(rule), days(need.kept));
     let needed = need.needed.map(days);
-    let (problem, remedy) = match &needed {
-        Some(needed) => (
+    let advised = need.advised().map(|advised| {
+        let added = inherited.iter();
+        let added = added.map(|key| format!(" plus the inherited {key} (7d by default)"));
+        days(advised) + &String::from_iter(added)
+    });
+    let (problem, remedy) = match needed.as_ref().zip(advised) {
+        Some((needed, advised)) => (
             format!(
                 "the topic holds tickets of rule \"{name}\". Their objects would be needed for {needed} (retention.ms \
                  plus segment.ms plus one day), but are kept for only {kept} (claim_check.retention)."
             ),
             format!(
-                "First raise claim_check.retention and the store's lifecycle expiry to {needed}, then repeat this change; or \
-                 keep retention.ms plus segment.ms at least one day below {kept}; or set offload: {{lifetime: reference}} in \
+                "First raise claim_check.retention and the store's lifecycle expiry to {advised}, then repeat this change; or \
+                 keep retention.ms plus segment.ms at least two days below {kept}; or set offload: {{lifetime: reference}} in \
                  the rule."
             ),
         ),

@@ -56,6 +56,13 @@ impl RetentionRequirement {
         }
     }
 
+    /// Returns the shortest retention whose coverage is [`RetentionCoverage::Enough`]. All advice names this one. Returns
+    /// `None` if no retention suffices.
+    #[doc(hidden)]
+    pub fn advised(&self) -> Option<Duration> {
+        Some(self.needed?.saturating_add(NARROW_MARGIN))
+    }
+
     /// Returns the margin in seconds, which is negative if the retention is too short. Returns `None` if no retention
     /// suffices.
     pub fn margin_seconds(&self) -> Option<i64> {
@@ -96,5 +103,18 @@ mod tests {
                 "{record_lifetime:?} {lag} {kept}"
             );
         }
+    }
+
+    #[test]
+    fn the_advised_retention_is_the_shortest_that_is_enough() {
+        let need = RetentionRequirement::new(Some(DAY * 37), Duration::ZERO, DAY * 16);
+        let advised = need.advised().unwrap();
+        assert_eq!(advised, DAY * 39);
+        let cover = |kept| RetentionRequirement { kept, ..need }.cover();
+        assert_eq!(cover(advised), RetentionCoverage::Enough);
+        assert_eq!(
+            cover(advised - Duration::from_secs(1)),
+            RetentionCoverage::Narrow
+        );
     }
 }

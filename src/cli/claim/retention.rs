@@ -12,6 +12,7 @@ use sizegate_policy::findings::claims::{HolderRole, TicketHolder, format_days, h
 use sizegate_policy::findings::{ClusterFacts, Comparison};
 use sizegate_protocol::text::{row, table};
 use sizegate_protocol::vocabulary::FindingRule;
+use sizegate_ticket::RetentionCoverage;
 
 use super::audit::{Audit, audit};
 use super::hidden_holders::{self, HiddenHolder};
@@ -26,10 +27,12 @@ Examples:
   sizegate claim retention-check -c sizegate.yaml
   sizegate claim retention-check --lag 2d --output json -c sizegate.yaml
 
-Objects must be retained for retention.ms + segment.ms + the maximum consumer lag + one day. The command compares \
-this sum with claim_check.retention. It cannot read the store's lifecycle rules, so make sure that they retain \
-objects for at least that long. A topic with lifetime: reference may have any retention, and its verdict is \
-\"reference\". Its oldest and newest tickets are read, because those from an earlier rule may still expire.
+Objects are needed for retention.ms + segment.ms + the maximum consumer lag + one day. The command compares \
+this sum with claim_check.retention, and the verdict is \"narrow\" if less than another day is left. It cannot read the \
+store's lifecycle rules, so make sure that they retain objects for at least as long as that setting.
+
+A fallback topic may have any retention. So may a topic with lifetime: reference, whose verdict is \"reference\". Its \
+oldest and newest tickets are read, because those from an earlier rule may still expire.
 
 Exit codes:
   0   The retention is sufficient for all topics
@@ -99,7 +102,7 @@ fn outcome(
             None => "unknown".to_owned(),
         };
         let needed = match holder.need {
-            _ if holder.is_kept_by_reference() => "-".to_owned(),
+            _ if holder.allows_any_retention() => "-".to_owned(),
             None => "unknown".to_owned(),
             Some(need) => need
                 .needed
@@ -149,6 +152,12 @@ fn outcome(
     if holders.is_empty() && hidden.is_empty() {
         text.push_str("\nNo topic in the cluster matches an offload rule.\n");
     }
+    if let Some(advised) = holders.iter().filter_map(advised_retention).max() {
+        text.push_str(&format!(
+            "\nRaise claim_check.retention and the store's lifecycle expiry to {}, which includes a day's margin.\n",
+            format_days(advised)
+        ));
+    }
     if holders.iter().any(needs_reference) {
         text.push_str(
             "\nA topic that is compacted or keeps records forever needs `offload: {lifetime: reference}` in its \
@@ -176,6 +185,14 @@ fn outcome(
     }
 }
 
+/// Returns the `claim_check.retention` that would cover a topic, if the current one does not.
+fn advised_retention(holder: &TicketHolder<'_>) -> Option<Duration> {
+    let need = holder
+        .need
+        .filter(|_| !holder.is_covered() && !holder.is_compacted())?;
+    need.advised()
+}
+
 /// Returns whether no `claim_check.retention` is long enough for a topic's tickets.
 fn needs_reference(holder: &TicketHolder<'_>) -> bool {
     let is_unlimited = holder.need.is_some_and(|need| need.needed.is_none());
@@ -188,6 +205,7 @@ fn verdict(holder: &TicketHolder<'_>) -> &'static str {
     match holder.need {
         _ if holder.is_kept_by_reference() => Lifetime::Reference.label(),
         _ if holder.is_compacted() => "compacted",
+        Some(_) if holder.allows_any_retention() => RetentionCoverage::Enough.label(),
         Some(need) => need.cover().label(),
         None => "unknown",
     }
@@ -197,7 +215,9 @@ fn as_json(holder: &TicketHolder<'_>) -> Value {
     let ms = |setting: &Option<sizegate_policy::findings::Setting<i64>>| {
         setting.as_ref().map(|setting| setting.value())
     };
-    let need = holder.need.filter(|_| holder.lifetime == Lifetime::Age);
+    let need = holder
+        .need
+        .filter(|_| holder.lifetime == Lifetime::Age && holder.role != HolderRole::Fallback);
     json!({
         "topic": &*holder.holder,
         "tickets_of": holder.topic,

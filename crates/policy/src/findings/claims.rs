@@ -10,7 +10,7 @@ pub mod keys;
 
 use std::time::Duration;
 
-use sizegate_config::{ClaimCheck, Lifetime};
+use sizegate_config::ClaimCheck;
 use sizegate_ticket::{RetentionCoverage, RetentionRequirement};
 
 pub use self::fallback::{DEFAULT_FALLBACK_SUFFIX, fallback_names};
@@ -67,7 +67,7 @@ fn retention_findings(
         return findings.into_iter().flatten().collect();
     }
     let short = holder.need.filter(|need| {
-        holder.lifetime == Lifetime::Age
+        !holder.allows_any_retention()
             && need.cover() == RetentionCoverage::Short
             && (is_offloaded_by_age || need.needed.is_some())
     });
@@ -166,9 +166,9 @@ fn short_retention(
             "config",
         ),
     ];
-    let (why, fix) = match need.needed {
-        Some(needed) => {
-            let needed = format_days(needed);
+    let (why, fix) = match need.needed.zip(need.advised()) {
+        Some((needed, advised)) => {
+            let (needed, advised) = (format_days(needed), format_days(advised));
             (
                 format!(
                     "A ticket can remain in the topic for retention.ms plus segment.ms. With one day for clock skew, its \
@@ -177,8 +177,8 @@ fn short_retention(
                 ),
                 Fix::naming(
                     &format!(
-                        "Set claim_check: {{retention: {needed}}}, and make the store's lifecycle expiry at least as long; \
-                         or offload "
+                        "Set claim_check: {{retention: {advised}}}, which includes a day's margin, and make the store's \
+                         lifecycle expiry at least as long; or offload "
                     ),
                     &[holder.topic],
                     &format!(

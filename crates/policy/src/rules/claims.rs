@@ -117,7 +117,9 @@ impl ClaimRules {
         self.fallback_name.is_exempt(topic)
     }
 
-    pub(crate) fn is_fallback(&self, topic: &str) -> bool {
+    /// Returns whether a topic is a fallback topic.
+    #[doc(hidden)]
+    pub fn is_fallback(&self, topic: &str) -> bool {
         self.fallback_name.matches(topic)
     }
 }

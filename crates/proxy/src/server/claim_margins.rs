@@ -1,15 +1,17 @@
 //! Periodically compares the retention of stored objects with the time that their tickets can remain on the broker, and
 //! exports the margin as a metric.
 //!
-//! Invariant: an unknown margin is not exported. A topic without objects that expire has no margin.
+//! Invariant: an unknown margin is not exported. A topic without objects that expire has no margin, and neither has a fallback
+//! topic unless it is compacted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use sizegate_cluster::TopicSelection;
-use sizegate_policy::findings::Commands;
+use sizegate_policy::ClaimRules;
 use sizegate_policy::findings::claims::required_retention;
+use sizegate_policy::findings::{Commands, TopicFacts};
 use tokio_util::sync::CancellationToken;
 
 use crate::shared::Shared;
@@ -87,18 +89,13 @@ async fn update(shared: &Shared, short: &mut BTreeSet<String>) -> Option<()> {
             .survey(TopicSelection::Named(&names), &commands)
             .await
             .ok()?;
-        margins.extend(facts.topics.iter().filter_map(|topic| {
-            let need = required_retention(
-                &topic.kept,
-                Duration::ZERO,
-                policy.claim_rules()?.retention(),
-            )?;
-            // Without a margin in seconds, a ticket can remain indefinitely.
-            let seconds = need
-                .margin_seconds()
-                .map_or(f64::NEG_INFINITY, |seconds| seconds as f64);
-            Some((topic.name.to_string(), seconds))
-        }));
+        let rules = policy.claim_rules();
+        margins.extend(
+            facts
+                .topics
+                .iter()
+                .filter_map(|topic| Some((topic.name.to_string(), margin_seconds(topic, rules?)?))),
+        );
     }
     let now_short = margins
         .iter()
@@ -116,4 +113,15 @@ async fn update(shared: &Shared, short: &mut BTreeSet<String>) -> Option<()> {
     *short = now_short;
     shared.metrics.claims().set_margins(margins);
     Some(())
+}
+
+/// Returns a topic's margin, which is negative infinity if no retention of the objects suffices.
+fn margin_seconds(topic: &TopicFacts, rules: &ClaimRules) -> Option<f64> {
+    if rules.is_fallback(&topic.name) {
+        let is_compacted = topic.kept.cleanup.as_ref()?.value().compacts;
+        return is_compacted.then_some(f64::NEG_INFINITY);
+    }
+    let need = required_retention(&topic.kept, Duration::ZERO, rules.retention())?;
+    let seconds = need.margin_seconds();
+    Some(seconds.map_or(f64::NEG_INFINITY, |seconds| seconds as f64))
 }

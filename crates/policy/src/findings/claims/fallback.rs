@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use sizegate_config::{ClaimCheck, Lifetime, Redeem, UnredeemedAction};
+use sizegate_config::{ClaimCheck, Redeem, UnredeemedAction};
 
 use super::holding::{HolderRole, TicketHolder, redeem_settings};
 use crate::findings::{
@@ -12,12 +12,10 @@ use crate::findings::{
 use crate::libraries::internal_topics::{InternalTopicOwner, internal_topic_owner};
 use crate::lifetime::RetentionKey;
 
-/// The proposed retention of a fallback topic, unless the objects of its tickets expire sooner.
+/// The proposed `retention.ms` of a fallback topic, which leaves a month for repairs.
 const FALLBACK_RETENTION: Duration = Duration::from_secs(30 * 86_400);
 /// The proposed `segment.ms` of a fallback topic.
 const FALLBACK_SEGMENT: Duration = Duration::from_secs(86_400);
-/// The time by which objects must outlive `retention.ms`: the segment, a day for clock skew and a day's margin.
-const FALLBACK_ALLOWANCE: Duration = Duration::from_secs(3 * 86_400);
 
 /// The default of `claim_check.fallback.topic`, without the topic's name.
 pub const DEFAULT_FALLBACK_SUFFIX: &str = ".claim.missing";
@@ -90,20 +88,11 @@ fn missing_fallback(
     holders: &[&TicketHolder<'_>],
 ) -> Occurrence {
     let topics: BTreeSet<&str> = holders.iter().map(|holder| &*holder.holder).collect();
-    let retention = if holders
-        .iter()
-        .any(|holder| holder.lifetime == Lifetime::Age)
-    {
-        let covered = claim.retention.saturating_sub(FALLBACK_ALLOWANCE);
-        covered.clamp(FALLBACK_SEGMENT, FALLBACK_RETENTION)
-    } else {
-        FALLBACK_RETENTION
-    };
     let is_streams_topic =
         |topic: &&str| internal_topic_owner(topic, false) == Some(InternalTopicOwner::Streams);
     let suggests_sharing = claim.fallback.topic != fallback && topics.iter().any(is_streams_topic);
     let [retention_ms, segment_ms] =
-        [retention, FALLBACK_SEGMENT].map(|time| time.as_millis().to_string());
+        [FALLBACK_RETENTION, FALLBACK_SEGMENT].map(|time| time.as_millis().to_string());
     let configs = [
         (CLEANUP_POLICY, "delete"),
         (RETENTION_MS, &retention_ms),

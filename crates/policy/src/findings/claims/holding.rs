@@ -67,12 +67,22 @@ impl TicketHolder<'_> {
             && !(self.role == HolderRole::Fallback && self.is_compacted())
     }
 
-    /// Returns whether every object outlives its tickets, with at least a day's margin.
+    /// Returns whether the topic's retention is irrelevant to the objects. That holds for a fallback topic with either lifetime,
+    /// because its records wait for a repair, and keeping them longer loses nothing. It must still not be compacted.
+    #[doc(hidden)]
+    pub fn allows_any_retention(&self) -> bool {
+        match self.role {
+            HolderRole::Fallback => !self.is_compacted(),
+            _ => self.is_kept_by_reference(),
+        }
+    }
+
+    /// Returns whether the topic allows any retention, or every object outlives its tickets with at least a day's margin.
     pub fn is_covered(&self) -> bool {
         let is_enough = self
             .need
             .is_some_and(|need| need.cover() == RetentionCoverage::Enough);
-        self.is_kept_by_reference() || (is_enough && !self.is_compacted())
+        self.allows_any_retention() || (is_enough && !self.is_compacted())
     }
 }
 

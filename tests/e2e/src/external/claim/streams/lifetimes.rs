@@ -82,12 +82,8 @@ fn the_config_gate_accepts_any_retention_after_its_advice_is_followed() {
             ("retention.ms", Some("-1")),
         ];
         let created = create(&mut connection, 7, &[(&fallback, &unlimited)]).remove(0);
-        if lifetime == "age" {
-            is_refused(&created, &[REMEDY]);
-        } else {
-            assert_eq!(created.0, 0, "{created:?}");
-            kafka.delete_topic(&fallback);
-        }
+        assert_eq!(created.0, 0, "{created:?}");
+        kafka.delete_topic(&fallback);
     }
 }
 
@@ -268,7 +264,7 @@ fn the_advice_for_the_topics_of_kafka_streams_leads_to_a_clean_check() {
 }
 
 #[test]
-fn the_proposed_fallback_topic_does_not_outlive_objects_that_expire() {
+fn the_proposed_fallback_topic_keeps_records_for_a_month_and_passes_the_checks() {
     let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("proposed", 1, &WEEK).name;
     let mut deployment = deploy(kafka);
@@ -283,6 +279,10 @@ fn the_proposed_fallback_topic_does_not_outlive_objects_that_expire() {
     let configs: Vec<_> = arguments
         .filter_map(|config| config.split_once('='))
         .collect();
+    assert!(
+        configs.contains(&("retention.ms", "2592000000")),
+        "{configs:?}"
+    );
     kafka.create_topic(&format!("{topic}.claim.missing"), 1, 1, &configs);
     assert_eq!(summary(&deployment.findings(&topic)), [""; 0]);
     assert_eq!(deployment.run(&["claim", "retention-check"]).code, 0);

@@ -104,21 +104,15 @@ fn a_topic_does_not_keep_tickets_for_longer_than_their_objects_are_kept() {
     let long = days(20);
     let (told, said) = replace(&mut connection, 1, &own, &[("retention.ms", Some(&long))]);
     assert_eq!(told, 44, "{said}");
-    let (new, fallback) = (format!("{stem}-new"), format!("{own}.claim.missing"));
-    for topic in [&new, &fallback] {
-        let refused = create(
-            &mut connection,
-            7,
-            &[(topic, &[("retention.ms", Some(&long))])],
-        );
-        assert_eq!(refused[0].0, 44, "{topic}: {}", refused[0].1);
-        assert!(refused[0].1.contains("needed for 21d"), "{}", refused[0].1);
-        let made = create(
-            &mut connection,
-            7,
-            &[(topic, &[("retention.ms", Some(&week))])],
-        );
-        assert_eq!(made[0].0, 0, "{topic}: {}", made[0].1);
-    }
+    let new = format!("{stem}-new");
+    let mut create_with = |retention_ms: &str| {
+        let configs = [("retention.ms", Some(retention_ms))];
+        create(&mut connection, 7, &[(&new, &configs)]).remove(0)
+    };
+    let (told, said) = create_with(&long);
+    assert_eq!(told, 44, "{said}");
+    assert!(said.contains("needed for 21d"), "{said}");
+    let (told, said) = create_with(&week);
+    assert_eq!(told, 0, "{said}");
     let _ = std::fs::remove_dir_all(&folder);
 }
