@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# debian.sh kcat | haproxy | rsyslogd | syslog-ng | chromium | promtool | rclone | jq | containerd   prints the path of a test's program
+# debian.sh kcat | haproxy | rsyslogd | syslog-ng | chromium | promtool | rclone | jq | zstd | containerd   prints the path of a test's program
 #
 # A program that the system lacks is unpacked from its Debian or Ubuntu packages into .cache/debian, with the libraries that
 # the system lacks. Nothing is installed and no service starts, so this also works without root.
@@ -28,10 +28,11 @@ case $program in
     ;;
   rclone) packages=(rclone) binary=usr/bin/rclone ;;
   jq) packages=(jq) binary=usr/bin/jq ;;
+  zstd) packages=(zstd) binary=usr/bin/zstd ;;
   promtool) packages=(prometheus) binary=usr/bin/promtool ;;
   # `make check-kubernetes` takes the other programs from the same tree, so an installed containerd does not count.
   containerd) packages=(containerd runc containernetworking-plugins busybox-static) binary=usr/bin/containerd names=() ;;
-  *) echo "usage: debian.sh kcat | haproxy | rsyslogd | syslog-ng | chromium | promtool | rclone | jq | containerd" >&2 && exit 64 ;;
+  *) echo "usage: debian.sh kcat | haproxy | rsyslogd | syslog-ng | chromium | promtool | rclone | jq | zstd | containerd" >&2 && exit 64 ;;
 esac
 
 for name in "${names[@]}"; do

@@ -51,6 +51,6 @@ step ./rskafka-clients.sh
 step ./go-clients.sh
 step ./go-clients.sh tests/brokers/go
 for tool in server msk-signer; do step ./oauth-tools.sh "$tool"; done
-for program in kcat rsyslogd syslog-ng haproxy promtool rclone jq; do step ./debian.sh "$program"; done
+for program in kcat rsyslogd syslog-ng haproxy promtool rclone jq zstd; do step ./debian.sh "$program"; done
 step ./browser-env.sh
 for store in "${stores[@]}"; do wait "$store"; done

@@ -3,6 +3,7 @@
 //! The test performs a safety measure only if the guide's text asks for it.
 
 mod erasures;
+mod repair;
 
 use std::fs;
 use std::time::Duration;
@@ -11,11 +12,11 @@ use sizegate_test_support::guide::{Guide, Step};
 use sizegate_test_support::process::new_dir;
 use sizegate_test_support::programs::{self, Running};
 use sizegate_test_support::stores::{Bucket, Server};
-use sizegate_test_support::{Kafka, LATEST_KAFKA, Program, Topic};
+use sizegate_test_support::{Kafka, LATEST_KAFKA, Program, Topic, admin};
 
 use super::terminal::Terminal;
 use crate::external::claim::delivery::{Replica, offloading, produce, read, values};
-use crate::external::claim::deployment::cluster;
+use crate::external::claim::deployment::{WEEK, cluster};
 
 /// The number of values in the backup. Two later values and a small record follow them.
 const BACKED_UP: i64 = 8;
@@ -43,9 +44,15 @@ struct Site {
 
 impl Site {
     fn start(kafka: &Kafka) -> Self {
-        let (topic, bucket) = (kafka.topic("claims", 1, &[]), Bucket::new(Server::Moto));
-        kafka.create_topic(&format!("{}.claim.missing", topic.name), 1, 1, &[]);
-        let (yaml, dir) = (offloading(&bucket.yaml()), new_dir("restoring"));
+        let site = Self::without_fallback_topic(kafka, "1s");
+        kafka.create_topic(&format!("{}.claim.missing", site.topic.name), 1, 1, &[]);
+        site
+    }
+
+    fn without_fallback_topic(kafka: &Kafka, grace: &str) -> Self {
+        let (topic, bucket) = (kafka.topic("claims", 1, &WEEK), Bucket::new(Server::Moto));
+        let yaml = offloading(&bucket.yaml()).replace("grace: 1s", &format!("grace: {grace}"));
+        let dir = new_dir("restoring");
         fs::write(dir.join("sizegate.yaml"), cluster(kafka) + &yaml).unwrap();
         let tool = |name| {
             format!(
@@ -56,7 +63,8 @@ impl Site {
         let terminal = Terminal {
             replacements: vec![
                 ("rclone ", tool("rclone")),
-                ("| jq ", format!("| {}", tool("jq"))),
+                ("jq -", format!("{}-", tool("jq"))),
+                ("zstd -", format!("{}-", tool("zstd"))),
                 ("BUCKET/FOLDER", format!("{}/all", bucket.name)),
                 ("scans 0 1234", format!("scans 0 {ERASED}")),
                 ("scans", topic.name.clone()),
@@ -187,4 +195,17 @@ fn a_restore_under_running_consumers_loses_only_the_values_that_the_backup_lacks
         read(&site.replicas[0], &site.topic, LAST as usize + 1),
         expected
     );
+
+    // A value that is erased after its record has reached the fallback topic must not be restored either. The last one is
+    // restored after the topic has deleted its record.
+    let erase = format!("sizegate claim erase scans 0 {BACKED_UP} --config sizegate.yaml --apply");
+    site.terminal.run(&erase, 0);
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    admin::delete_records(&kafka.bootstrap(), &site.topic.name, LAST + 1);
+    let restored = site.repair(&values, true);
+    assert_eq!(restored, [("missing".to_owned(), BACKED_UP + 1)]);
+    for consumer in &consumers {
+        let line = consumer.line("the redriven record", |line| line["offset"] == LAST + 1);
+        assert_eq!(line["bytes"], 200_000);
+    }
 }
