@@ -267,7 +267,7 @@ tests:
           - exp_labels: {severity: ticket, topic: orders}
             exp_annotations:
               summary: "sizegate is refusing oversized batches for orders"
-              description: "About 1 batches were refused in the last 10 minutes. For the client, size, limit and remedy, see the admin page or /api/v1/refusals?topic=orders"
+              description: "About 1 batches were refused in the last 10 minutes. A batch is also refused if it cannot be offloaded: the log then names the store or the memory, and the client may have retried successfully. Otherwise, for the client, size, limit and remedy, see the admin page or /api/v1/refusals?topic=orders"
               runbook: "docs/troubleshooting.md#producers"
       - eval_time: 10m
         alertname: SizegateManyRefusals
@@ -293,7 +293,7 @@ tests:
           - exp_labels: {severity: page, topic: orders}
             exp_annotations:
               summary: "sizegate is refusing 10% of the batches for orders"
-              description: "Check for a recent change to a limit, a producer or a compression codec. See /api/v1/refusals?topic=orders"
+              description: "A batch is also refused if it cannot be offloaded: the log then names the store or the memory, and the client may have retried successfully. Otherwise, check for a recent change to a limit, a producer or a compression codec, and see /api/v1/refusals?topic=orders"
               runbook: "docs/troubleshooting.md#producers"
     promql_expr_test:
       - expr: sizegate:refused:ratio_rate5m
@@ -363,7 +363,7 @@ tests:
           - exp_labels: {severity: ticket, topic: orders, gate: record}
             exp_annotations:
               summary: "Sizes on orders are close to the record limit"
-              description: "About 120 sizes exceeded the near_limit threshold in the last hour. If they keep growing, sizegate will refuse them."
+              description: "About 120 sizes exceeded the near_limit threshold in the last hour. If they keep growing, they will exceed the limit, and sizegate will apply the topic's action, such as refusing or diverting them."
               runbook: "docs/troubleshooting.md#producers"
 
   - name: broker refusals and retry loops
@@ -476,16 +476,16 @@ tests:
       - series: 'sizegate_linger_suspects_total{instance="a:9644", topic="payments"}'
         values: "1x90"
     alert_rule_test:
-      - eval_time: 3m
+      - eval_time: 14m
         alertname: SizegateStuckConsumer
         exp_alerts: []
-      - eval_time: 8m
+      - eval_time: 17m
         alertname: SizegateStuckConsumer
         exp_alerts:
           - exp_labels: {severity: ticket, topic: orders}
             exp_annotations:
               summary: "A consumer of orders may be stuck on a large batch"
-              description: "The consumer keeps fetching the same offset. Check whether its group's offsets advance: a consumer that pauses and resumes can fetch records again, which is harmless. Otherwise it may be out of memory or unable to read a record. For the partition, offset and client, see /api/v1/fetch"
+              description: "The consumer keeps fetching the same offset. Check whether its group's offsets advance: it is harmless if a consumer pauses and resumes, or retries each failing record a few times, as Spring's default error handler does. Otherwise it may be out of memory or unable to read a record. For the partition, offset and client, see /api/v1/fetch"
               runbook: "docs/troubleshooting.md#consumers"
       - eval_time: 10m
         alertname: SizegateLingering
@@ -529,7 +529,7 @@ tests:
           - exp_labels: {severity: ticket, topic: orders}
             exp_annotations:
               summary: "sizegate is refusing oversized batches for orders"
-              description: "About 40 batches were refused in the last 10 minutes. For the client, size, limit and remedy, see the admin page or /api/v1/refusals?topic=orders"
+              description: "About 40 batches were refused in the last 10 minutes. A batch is also refused if it cannot be offloaded: the log then names the store or the memory, and the client may have retried successfully. Otherwise, for the client, size, limit and remedy, see the admin page or /api/v1/refusals?topic=orders"
               runbook: "docs/troubleshooting.md#producers"
       - eval_time: 13m
         alertname: SizegateRefusals
@@ -540,7 +540,7 @@ tests:
           - exp_labels: {severity: page, topic: orders}
             exp_annotations:
               summary: "sizegate is refusing 100% of the batches for orders"
-              description: "Check for a recent change to a limit, a producer or a compression codec. See /api/v1/refusals?topic=orders"
+              description: "A batch is also refused if it cannot be offloaded: the log then names the store or the memory, and the client may have retried successfully. Otherwise, check for a recent change to a limit, a producer or a compression codec, and see /api/v1/refusals?topic=orders"
               runbook: "docs/troubleshooting.md#producers"
       - eval_time: 9m
         alertname: SizegateManyRefusals
@@ -562,7 +562,7 @@ tests:
           - exp_labels: {severity: ticket, topic: orders, gate: record}
             exp_annotations:
               summary: "Sizes on orders are close to the record limit"
-              description: "About 1 sizes exceeded the near_limit threshold in the last hour. If they keep growing, sizegate will refuse them."
+              description: "About 1 sizes exceeded the near_limit threshold in the last hour. If they keep growing, they will exceed the limit, and sizegate will apply the topic's action, such as refusing or diverting them."
               runbook: "docs/troubleshooting.md#producers"
       - eval_time: 2m
         alertname: SizegateBrokerRefusals
@@ -582,12 +582,7 @@ tests:
               runbook: "docs/troubleshooting.md#producers"
       - eval_time: 8m
         alertname: SizegateStuckConsumer
-        exp_alerts:
-          - exp_labels: {severity: ticket, topic: orders}
-            exp_annotations:
-              summary: "A consumer of orders may be stuck on a large batch"
-              description: "The consumer keeps fetching the same offset. Check whether its group's offsets advance: a consumer that pauses and resumes can fetch records again, which is harmless. Otherwise it may be out of memory or unable to read a record. For the partition, offset and client, see /api/v1/fetch"
-              runbook: "docs/troubleshooting.md#consumers"
+        exp_alerts: []
       - eval_time: 20m
         alertname: SizegateLingering
         exp_alerts:
@@ -620,7 +615,7 @@ tests:
           - exp_labels: {severity: ticket, topic: orders}
             exp_annotations:
               summary: "sizegate is refusing oversized batches for orders"
-              description: "About 1 batches were refused in the last 10 minutes. For the client, size, limit and remedy, see the admin page or /api/v1/refusals?topic=orders"
+              description: "About 1 batches were refused in the last 10 minutes. A batch is also refused if it cannot be offloaded: the log then names the store or the memory, and the client may have retried successfully. Otherwise, for the client, size, limit and remedy, see the admin page or /api/v1/refusals?topic=orders"
               runbook: "docs/troubleshooting.md#producers"
       - eval_time: 20m
         alertname: SizegateRefusals
@@ -631,7 +626,7 @@ tests:
           - exp_labels: {severity: ticket, topic: orders}
             exp_annotations:
               summary: "sizegate is refusing oversized batches for orders"
-              description: "About 1 batches were refused in the last 10 minutes. For the client, size, limit and remedy, see the admin page or /api/v1/refusals?topic=orders"
+              description: "About 1 batches were refused in the last 10 minutes. A batch is also refused if it cannot be offloaded: the log then names the store or the memory, and the client may have retried successfully. Otherwise, for the client, size, limit and remedy, see the admin page or /api/v1/refusals?topic=orders"
               runbook: "docs/troubleshooting.md#producers"
       - eval_time: 40m
         alertname: SizegateRefusals
@@ -785,7 +780,7 @@ tests:
           - exp_labels: {severity: page, topic: scans}
             exp_annotations:
               summary: "Consumers of scans are blocked by values that cannot be read from the object store"
-              description: "Blocked partitions: 1. Consumers resume automatically when the values can be read. If a value is lost, restore its object or give it up with 'sizegate claim erase'. The log names the record and the cause."
+              description: "Blocked partitions: at least 1. Consumers resume automatically when the values can be read. If a value is lost, restore its object or give it up with 'sizegate claim erase'. The log names the record and the cause."
               runbook: "docs/troubleshooting.md#claim-check"
       - eval_time: 3m
         alertname: SizegateClaimFallbackFails
@@ -866,7 +861,24 @@ tests:
           - exp_labels: {severity: ticket, topic: scans}
             exp_annotations:
               summary: "Orphaned objects are accumulating for scans"
-              description: "About 59 objects were orphaned in the last hour because a broker refused batches whose values were already stored. See the sizegate log and sizegate_broker_refusals_total for the cause. Run 'sizegate claim gc scans' to list the objects that can be removed."
+              description: "About 59 objects were orphaned in the last hour because a broker refused batches whose values were already stored. The producer's log has the broker's error. If that is about size, the sizegate log and sizegate_broker_refusals_total have it too. Run 'sizegate claim gc scans' to list the objects that can be removed."
+              runbook: "docs/troubleshooting.md#claim-check"
+
+  - name: a replica's first orphans alert
+    interval: 1m
+    input_series:
+      - series: 'sizegate_claim_orphans_total{instance="a:9644", topic="scans"}'
+        values: "_ _ 40x30"
+      - series: 'sizegate_claim_orphans_total{instance="a:9644", topic="invoices"}'
+        values: "_ _ 10x30"
+    alert_rule_test:
+      - eval_time: 15m
+        alertname: SizegateClaimOrphans
+        exp_alerts:
+          - exp_labels: {severity: ticket, topic: scans}
+            exp_annotations:
+              summary: "Orphaned objects are accumulating for scans"
+              description: "About 40 objects were orphaned in the last hour because a broker refused batches whose values were already stored. The producer's log has the broker's error. If that is about size, the sizegate log and sizegate_broker_refusals_total have it too. Run 'sizegate claim gc scans' to list the objects that can be removed."
               runbook: "docs/troubleshooting.md#claim-check"
 
   - name: forged tickets

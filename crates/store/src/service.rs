@@ -219,6 +219,7 @@ impl StoreService {
             .enable_all()
             .thread_name("claim-work")
             .build()?;
+        metrics.export_store_failures();
         let tasks = TaskTracker::new();
         let stop = CancellationToken::new();
         let topics = stores.map(|kind, store| Arc::new(TicketTopics::new(kind, store.clone())));

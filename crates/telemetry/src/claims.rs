@@ -7,7 +7,7 @@ mod view;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -90,7 +90,7 @@ const CACHE_HITS: MetricSpec = (
 const STORE_REQUESTS: MetricSpec = (
     "claim_store_requests_total",
     "Object store operations, each counted once regardless of retries, by result: created, there (the object already \
-     existed), renewed, ok, or the failure class.",
+     existed), renewed, ok, or the failure class. With a claim check, transient and config start at 0.",
     &["operation", "outcome"],
 );
 const STORE_SECONDS: MetricSpec = (
@@ -102,6 +102,10 @@ const STORE_SECONDS: MetricSpec = (
 /// The failure classes, as label values.
 const CLASSES: [&str; 5] = ["transient", "missing", "corrupt", "config", "erased"];
 const OPERATIONS: [&str; 5] = ["put", "get", "head", "list", "delete"];
+/// The operations that the proxy performs.
+const PROXY_OPERATIONS: [&str; 3] = ["put", "get", "list"];
+/// The outcomes that are failures of the store. A missing or corrupt object is a valid response.
+const STORE_FAILURES: [&str; 2] = ["transient", "config"];
 const OUTCOMES: [&str; 8] = [
     "created",
     "there",
@@ -166,6 +170,8 @@ pub struct ClaimMetrics {
     margins: Mutex<BTreeMap<String, f64>>,
     missing_fallback_topics: Mutex<Vec<MissingFallbackView>>,
     requests: [[Counter; OUTCOMES.len()]; OPERATIONS.len()],
+    /// Whether the proxy has an object store.
+    has_store: AtomicBool,
     seconds: [TimeHistogram; OPERATIONS.len()],
     /// The current failure streak of each operation; `None` while the store is healthy.
     failing: [Mutex<Option<FailureStreak>>; OPERATIONS.len()],
@@ -235,6 +241,7 @@ impl ClaimMetrics {
             margins: Mutex::default(),
             missing_fallback_topics: Mutex::default(),
             requests: Default::default(),
+            has_store: AtomicBool::new(false),
             seconds: Default::default(),
             failing: Default::default(),
             cache_hits: Counter::default(),
@@ -318,6 +325,13 @@ impl ClaimMetrics {
         Arc::clone(topics.entry(label.into()).or_default())
     }
 
+    /// Exports the counters of the store's failures from now on, even while they are 0. Prometheus ignores the first value of a
+    /// series, so an alert would otherwise miss the start of the first outage.
+    #[doc(hidden)]
+    pub fn export_store_failures(&self) {
+        self.has_store.store(true, Ordering::Relaxed);
+    }
+
     /// Records a completed store operation.
     pub fn store_request(&self, operation: &str, outcome: &str, duration: Duration) {
         let counted = self.requests.iter().zip(&self.seconds).zip(&self.failing);
@@ -329,10 +343,7 @@ impl ClaimMetrics {
             increment_by_label(&OUTCOMES, outcomes, outcome);
             seconds.observe(duration);
             let mut failing = failing.lock();
-            // A missing or corrupt object is a valid response, not a failure of the store.
-            let class = ["transient", "config"]
-                .into_iter()
-                .find(|class| *class == outcome);
+            let class = STORE_FAILURES.into_iter().find(|class| *class == outcome);
             let now = Instant::now();
             *failing = class.map(|class| FailureStreak {
                 since: failing.map_or(now, |failing| failing.since),
@@ -417,9 +428,15 @@ impl ClaimMetrics {
 
     fn store_requests(&self) -> MetricFamily {
         let mut family = MetricFamily::counters(STORE_REQUESTS);
+        let has_store = self.has_store.load(Ordering::Relaxed);
         for (operation, outcomes) in OPERATIONS.iter().zip(&self.requests) {
             for (outcome, counter) in OUTCOMES.iter().zip(outcomes) {
-                family.counter_if_used(&[operation, outcome], counter.get());
+                let can_fail = has_store && PROXY_OPERATIONS.contains(operation);
+                if can_fail && STORE_FAILURES.contains(outcome) {
+                    family.counter(&[operation, outcome], counter.get());
+                } else {
+                    family.counter_if_used(&[operation, outcome], counter.get());
+                }
             }
         }
         family

@@ -23,6 +23,7 @@
 
 mod admin_access;
 mod advice;
+mod alerts;
 mod align;
 mod availability;
 mod check;

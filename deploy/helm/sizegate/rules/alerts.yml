@@ -5,6 +5,10 @@
 # The scratch topics of `sizegate probe` are excluded, because it provokes refusals on purpose.
 # Every alert keeps the label `namespace` if its series have one, so that installations alert separately.
 #
+# An alert on a counter reports either events (one, or a stated number of them) or a condition that lasts. A condition's `for` is
+# longer than its window, so that trouble which is already over cannot fire it. SizegateStuckConsumer, SizegateClaimStoreFails
+# and SizegateMemoryWaits are conditions.
+#
 # A per-topic counter has no series until its first event, and increase() ignores the first value of a series. To catch
 # that first event, the counts below add the first value of each new series to increase(), under the label born="yes".
 # A series is new if it was absent a minute earlier (`x unless x offset 1m`, evaluated for every minute of the window).
@@ -88,7 +92,7 @@ groups:
           runbook: "docs/troubleshooting.md#the-proxy"
 
       - alert: SizegateMemoryWaits
-        expr: rate(sizegate_memory_waits_total[5m]) > 0
+        expr: rate(sizegate_memory_waits_total[3m]) > 0
         for: 5m
         labels: {severity: ticket}
         annotations:
@@ -143,7 +147,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "sizegate is refusing oversized batches for {{ $labels.topic }}"
-          description: "About {{ $value | printf `%.0f` }} batches were refused in the last 10 minutes. For the client, size, limit and remedy, see the admin page or /api/v1/refusals?topic={{ $labels.topic }}"
+          description: "About {{ $value | printf `%.0f` }} batches were refused in the last 10 minutes. A batch is also refused if it cannot be offloaded: the log then names the store or the memory, and the client may have retried successfully. Otherwise, for the client, size, limit and remedy, see the admin page or /api/v1/refusals?topic={{ $labels.topic }}"
           runbook: "docs/troubleshooting.md#producers"
 
       - alert: SizegateManyRefusals
@@ -188,7 +192,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "sizegate is refusing {{ $value | humanizePercentage }} of the batches for {{ $labels.topic }}"
-          description: "Check for a recent change to a limit, a producer or a compression codec. See /api/v1/refusals?topic={{ $labels.topic }}"
+          description: "A batch is also refused if it cannot be offloaded: the log then names the store or the memory, and the client may have retried successfully. Otherwise, check for a recent change to a limit, a producer or a compression codec, and see /api/v1/refusals?topic={{ $labels.topic }}"
           runbook: "docs/troubleshooting.md#producers"
 
       - alert: SizegateWouldRefuse
@@ -238,7 +242,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "Sizes on {{ $labels.topic }} are close to the {{ $labels.gate }} limit"
-          description: "About {{ $value | printf `%.0f` }} sizes exceeded the near_limit threshold in the last hour. If they keep growing, sizegate will refuse them."
+          description: "About {{ $value | printf `%.0f` }} sizes exceeded the near_limit threshold in the last hour. If they keep growing, they will exceed the limit, and sizegate will apply the topic's action, such as refusing or diverting them."
           runbook: "docs/troubleshooting.md#producers"
 
       - alert: SizegateBrokerRefusals
@@ -351,11 +355,11 @@ groups:
               "born", "yes", "", ""
             )
           ) > 0
-        for: 5m
+        for: 15m
         labels: {severity: ticket}
         annotations:
           summary: "A consumer of {{ $labels.topic }} may be stuck on a large batch"
-          description: "The consumer keeps fetching the same offset. Check whether its group's offsets advance: a consumer that pauses and resumes can fetch records again, which is harmless. Otherwise it may be out of memory or unable to read a record. For the partition, offset and client, see /api/v1/fetch"
+          description: "The consumer keeps fetching the same offset. Check whether its group's offsets advance: it is harmless if a consumer pauses and resumes, or retries each failing record a few times, as Spring's default error handler does. Otherwise it may be out of memory or unable to read a record. For the partition, offset and client, see /api/v1/fetch"
           runbook: "docs/troubleshooting.md#consumers"
 
       - alert: SizegateLingering
@@ -441,7 +445,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "Consumers of {{ $labels.topic }} are blocked by values that cannot be read from the object store"
-          description: "Blocked partitions: {{ $value }}. Consumers resume automatically when the values can be read. If a value is lost, restore its object or give it up with 'sizegate claim erase'. The log names the record and the cause."
+          description: "Blocked partitions: at least {{ $value }}. Consumers resume automatically when the values can be read. If a value is lost, restore its object or give it up with 'sizegate claim erase'. The log names the record and the cause."
           runbook: "docs/troubleshooting.md#claim-check"
 
       - alert: SizegateClaimFallbackFails
@@ -469,9 +473,15 @@ groups:
           runbook: "docs/troubleshooting.md#claim-check"
 
       - alert: SizegateClaimStoreFails
+        # Failures of 120 seconds must page, because a Java producer then gives up. A range omits the time before its first
+        # sample, which with scrapes every minute is too much for that. The second term covers the whole window.
         expr: |
-          sum by (namespace, operation, outcome) (rate(sizegate_claim_store_requests_total{outcome=~"transient|config"}[5m])) > 0
-        for: 5m
+          sum by (namespace, operation, outcome) (
+            rate(sizegate_claim_store_requests_total{outcome=~"transient|config"}[3m]) > 0
+              or
+            sizegate_claim_store_requests_total{outcome=~"transient|config"} > sizegate_claim_store_requests_total offset 3m
+          )
+        for: 4m
         labels: {severity: page}
         annotations:
           summary: "Object store {{ $labels.operation }} requests are failing ({{ $labels.outcome }})"
@@ -488,12 +498,28 @@ groups:
           runbook: "docs/troubleshooting.md#claim-check"
 
       - alert: SizegateClaimOrphans
-        expr: sum by (namespace, topic) (increase(sizegate_claim_orphans_total[1h])) > 10
+        expr: |
+          sum by (namespace, topic) (
+            increase(sizegate_claim_orphans_total[1h])
+              or
+            label_replace(
+              sum_over_time((
+                min_over_time(sizegate_claim_orphans_total[1m])
+                  unless sizegate_claim_orphans_total offset 1m
+                  unless on (job, instance) (
+                    ((process_start_time_seconds and on (job, instance) sizegate_build_info) < time() - 300)
+                      unless on (job, instance) (up offset 1m == 1)
+                  )
+                  and on () sizegate:watching offset 1m
+              )[1h:1m]),
+              "born", "yes", "", ""
+            )
+          ) > 10
         for: 10m
         labels: {severity: ticket}
         annotations:
           summary: "Orphaned objects are accumulating for {{ $labels.topic }}"
-          description: "About {{ $value | printf `%.0f` }} objects were orphaned in the last hour because a broker refused batches whose values were already stored. See the sizegate log and sizegate_broker_refusals_total for the cause. Run 'sizegate claim gc {{ $labels.topic }}' to list the objects that can be removed."
+          description: "About {{ $value | printf `%.0f` }} objects were orphaned in the last hour because a broker refused batches whose values were already stored. The producer's log has the broker's error. If that is about size, the sizegate log and sizegate_broker_refusals_total have it too. Run 'sizegate claim gc {{ $labels.topic }}' to list the objects that can be removed."
           runbook: "docs/troubleshooting.md#claim-check"
 
       - alert: SizegateClaimForged

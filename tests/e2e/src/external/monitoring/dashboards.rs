@@ -2,6 +2,7 @@
 //! when it should, every rule evaluates, and every dashboard query returns data. The run provokes failures, because some
 //! queries are empty on a healthy system.
 
+mod conditions;
 mod healthy;
 mod namespaces;
 mod series;
