@@ -8,6 +8,11 @@ import { ago, clock, count, isInvalidTicket, number, size } from "./words.js";
 /** Returns the groups of the last ten minutes that need attention, most harmful first. */
 export const now = (groups) => groups.filter((group) => group.last_ten_minutes > 0 && !isProbe(group) && !group.is_exempt).sort(byHarm);
 
+const TEN_MINUTES_MS = 600_000;
+
+/** Returns the consumers or producers that were detected in the last ten minutes. */
+export const seenNow = (entries) => entries.filter((seen) => Date.now() - new Date(seen.last_at) <= TEN_MINUTES_MS);
+
 const gateOf = (group) => group.gate ?? "broker";
 const verb = (group) => (group.is_diverted ? "had records diverted" : group.is_observed ? "forwarded over a limit" : group.refused_by === "broker" ? "refused by the broker" : "refused");
 const since = (at) => ago((Date.now() - new Date(at)) / 1000);

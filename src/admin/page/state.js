@@ -7,7 +7,7 @@ import * as claims from "./claims.js";
 import { stuck } from "./consumers.js";
 import { fixes, misaligned } from "./families.js";
 import { suspects } from "./lingering.js";
-import { groupLine, now } from "./recent.js";
+import { groupLine, now, seenNow } from "./recent.js";
 import * as replicas from "./replicas.js";
 
 /** Groups of refusals, and families' gaps, that are shown; the rest is a link away. */
@@ -77,12 +77,12 @@ export function attention(state) {
     add("near", el("strong", {}, `${count(gaps.length, "family member is", "family members are")} too small for the main topic. `),
       link("families", {}, "Families"), lines && el("details", {}, el("summary", {}, "Show fixes"), lines));
   }
-  const waiting = suspects(state.lingering);
+  const waiting = seenNow(suspects(state.lingering));
   if (waiting.length) {
     state.badges.lingering = { kind: "near", text: number(waiting.length), words: "suspected" };
     add("near", el("strong", {}, `${count(waiting.length, "producer")} may be delaying large records. `), link("lingering", {}, "Lingering"));
   }
-  const held = stuck(state.lingering);
+  const held = seenNow(stuck(state.lingering));
   if (held.length) {
     state.badges.consumers = { kind: "over", text: number(held.length), words: "stuck" };
     add("over", el("strong", {}, `${count(held.length, "consumer is", "consumers are")} stuck on a large batch, or pausing. `), link("consumers", {}, "Consumers"));

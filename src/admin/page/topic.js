@@ -7,7 +7,7 @@ import { entry } from "./refusals.js";
 import { familyOf } from "./families.js";
 import { stuck, stuckLine } from "./consumers.js";
 import { suspects, suspectLine } from "./lingering.js";
-import { recentTable } from "./recent.js";
+import { recentTable, seenNow } from "./recent.js";
 import { whose } from "./replicas.js";
 import { isLowerBound, sampleNote } from "./sampling.js";
 import { GATES, count, forwarded, limitText, measured, number, scopeText, sourceText } from "./words.js";
@@ -130,7 +130,7 @@ function family(families, name) {
 }
 
 function consumers(seen, name) {
-  const mine = stuck(seen).filter((consumer) => consumer.topic === name);
+  const mine = seenNow(stuck(seen)).filter((consumer) => consumer.topic === name);
   if (!mine.length) return null;
   return el("section", { "aria-labelledby": "h-stuck" },
     el("h2", { id: "h-stuck" }, "Consumers stuck on a large batch"),
@@ -138,7 +138,7 @@ function consumers(seen, name) {
 }
 
 function waiting(lingering, name) {
-  const mine = suspects(lingering).filter((suspect) => suspect.topic === name);
+  const mine = seenNow(suspects(lingering)).filter((suspect) => suspect.topic === name);
   if (!mine.length) return null;
   return el("section", { "aria-labelledby": "h-lingering" },
     el("h2", { id: "h-lingering" }, "Producers that delay large records"),

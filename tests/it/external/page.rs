@@ -2,6 +2,7 @@
 //! simulated one with a thousand topics and hostile strings. The checks are in `tests/browser`.
 
 mod attention;
+mod ended;
 mod families;
 mod harm;
 mod lingering;
