@@ -1,6 +1,6 @@
 // No topic of a healthy system is shown above a limit.
 //
-// url= topics=
+// url= topics= offloaded=
 
 import { OPTIONS, assert, go, run } from "./driver.mjs";
 
@@ -13,5 +13,12 @@ await run({
       const shares = [...text.matchAll(/([\d,.]+)%/g)].map(([, share]) => Number(share.replaceAll(",", "")));
       assert.ok(shares.length > 0 && shares.every((share) => share <= 100), `${hash}: ${shares}`);
     }
+  },
+
+  "a value that would be offloaded if it were larger is not near a limit": async (open) => {
+    const page = await open({ hash: `#/topics/${OPTIONS.offloaded}` });
+    const row = page.getByRole("table", { name: "Gates of this topic" }).getByRole("row", { name: /^record/ });
+    assert.match(await row.innerText(), /9\d%\s+none/);
+    assert.equal(await row.locator(".bar").getAttribute("class"), "bar within");
   },
 });

@@ -11,6 +11,9 @@ function comparedGate({ largest }, limit) {
   return total !== null && total < record ? limit.gate : "record";
 }
 
+/** The gates at which an offloading rule offloads a larger value, so that no size is near their limit. */
+const OFFLOADED_GATES = ["record", "value", "estimate"];
+
 /** Each limit of a topic with what was measured at its gate. */
 export function gates(topic, nearShare) {
   return topic.limits.map((limit) => {
@@ -19,7 +22,8 @@ export function gates(topic, nearShare) {
     const largest = measured(topic.largest, compared);
     const share = largest === null || limit.gate === "ratio" ? null : largest / limit.limit_bytes;
     const isOver = (counts?.violations ?? 0) > 0;
-    const isNear = (counts?.near_limit ?? 0) > 0 || (share ?? 0) > nearShare;
+    const isOffloaded = topic.action === "offload" && OFFLOADED_GATES.includes(limit.gate);
+    const isNear = (counts?.near_limit ?? 0) > 0 || (!isOffloaded && (share ?? 0) > nearShare);
     return {
       ...limit,
       largest,

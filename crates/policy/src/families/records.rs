@@ -2,9 +2,9 @@
 
 use sizegate_config::{Offload, Redeem};
 use sizegate_protocol::batch::BATCH_HEADER_BYTES;
-use sizegate_protocol::vocabulary::Gate;
+use sizegate_protocol::vocabulary::{Action, Gate};
 
-use crate::rules::{Policy, TopicPolicy};
+use crate::rules::{LearnedBatchLimit, Policy, TopicPolicy};
 
 /// The maximum overhead of a record: its length, attributes and deltas, and the lengths of its key, value and headers.
 const MAX_RECORD_OVERHEAD_BYTES: u64 = 5 + 1 + 10 + 5 + 5 + 5 + 5;
@@ -42,6 +42,24 @@ impl Policy {
     pub fn redeems_originals(&self, main: &str) -> bool {
         self.offload_in_effect(main)
             .is_some_and(|offload| offload.redeem != Redeem::Nobody)
+    }
+
+    /// Returns whether every new record of `main` fits `member` without compression, because an enforced record limit leaves the
+    /// headroom. `learned` is the member's own limit at the broker.
+    #[doc(hidden)]
+    pub fn fits_uncompressed(&self, main: &str, member: &str, learned: LearnedBatchLimit) -> bool {
+        let of_main = self.for_topic(main);
+        // A rule for some clients may allow them more.
+        let is_enforced = of_main.action != Action::Observe
+            && self.rules_for_some_clients(main).next().is_none()
+            && self.member_records(main, member) != MemberRecords::Originals;
+        let of_member = self.member_policy(member).batch_limit(Some(learned));
+        let limits = of_main.inside_limit(Gate::Record).zip(of_member);
+        is_enforced
+            && limits.is_some_and(|(record, batch)| {
+                let alone_bytes = record.value.saturating_add(BATCH_HEADER_BYTES as u64);
+                alone_bytes.saturating_add(self.families().headroom_bytes()) <= batch.value
+            })
     }
 
     /// Returns the largest one-record batch that `member` receives, if the limits on the records of `main` bound it.

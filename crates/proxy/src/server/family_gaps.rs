@@ -19,17 +19,16 @@ use crate::shared::Shared;
 
 impl Shared {
     fn gaps(&self, policy: &Policy, main: &str, member: &str) -> Vec<Gap> {
-        let learned = |topic: &str| {
-            self.cluster
-                .topic(topic)?
-                .batch_limit()
-                .map(LearnedBatchLimit::own)
-        };
-        let mut gaps = gaps(policy, main, member, learned);
+        let mut gaps = gaps(policy, main, member, |topic| self.own_limit(topic));
         gaps.extend(decompression_gap(policy, main, member, |topic| {
             self.decompressed_limit(topic)
         }));
         gaps
+    }
+
+    fn own_limit(&self, topic: &str) -> Option<LearnedBatchLimit> {
+        let limit = self.cluster.topic(topic)?.batch_limit();
+        limit.map(LearnedBatchLimit::own)
     }
 
     fn decompressed_limit(&self, topic: &str) -> Option<u64> {
@@ -96,7 +95,11 @@ impl Shared {
 
     /// Describes the problems of a member that no higher limit solves.
     fn warnings(&self, policy: &Policy, main: &str, member: &str) -> Vec<String> {
-        let mut warnings = self.compression_warnings(main, member);
+        let mut warnings = Vec::new();
+        let limit = self.own_limit(member);
+        if !limit.is_some_and(|limit| policy.fits_uncompressed(main, member, limit)) {
+            warnings = self.compression_warnings(main, member);
+        }
         if policy.member_records(main, member) == MemberRecords::Originals {
             warnings.push(
                 "it receives original values of any size, but does not offload them".to_owned(),

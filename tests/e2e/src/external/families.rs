@@ -1,6 +1,7 @@
 //! Tests families: main topics with their retry and dead-letter topics.
 
 pub(crate) mod align;
+mod compression;
 pub(crate) mod connect_dead_letters;
 pub(crate) mod exemption;
 pub(crate) mod limits;

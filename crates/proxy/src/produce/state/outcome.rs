@@ -251,8 +251,8 @@ impl Measured {
         let is_full =
             move |limit_bytes| is_full_batch(&self.header, uncompressed_bytes, limit_bytes);
         let counts = move |gate: &Gate| match gate {
-            // The offload threshold is not a limit.
-            Gate::Value => policy.inside.value_bytes.is_some(),
+            // A larger value would be offloaded.
+            Gate::Record | Gate::Value | Gate::Estimate => policy.offload.is_none(),
             Gate::Uncompressed => !policy.inside.uncompressed_bytes.is_some_and(is_full),
             Gate::Ratio => !is_full(RATIO_THRESHOLD_BYTES),
             _ => true,

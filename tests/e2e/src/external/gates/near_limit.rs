@@ -4,9 +4,12 @@
 use std::collections::BTreeMap;
 
 use sizegate_protocol::vocabulary::{Codec, Gate};
+use sizegate_test_support::stores::Store;
 use sizegate_test_support::{
     Connection, Kafka, LATEST_KAFKA, Part, Record, Sizegate, Topic, batch, batch_of_bytes,
 };
+
+use crate::external::claim::delivery::claim_check;
 
 /// The limit for each gate that inspects the records inside a batch.
 const LIMIT: usize = 1_000;
@@ -245,4 +248,28 @@ fn the_codec_gate_never_counts_a_batch_as_near_its_limit() {
         }
     }
     assert_eq!(near(&sizegate, &topic), BTreeMap::new());
+}
+
+#[test]
+fn under_an_offloading_rule_only_keys_and_headers_are_near_a_record_limit() {
+    let (kafka, store) = (Kafka::shared(LATEST_KAFKA), Store::folder());
+    let gates = ["record", "estimate", "value", "key", "headers"];
+    let topics = gates.map(|gate| kafka.topic(gate, 1, &[]));
+    let rules = gates.iter().zip(&topics).map(|(gate, topic)| {
+        let name = &topic.name;
+        format!("- {{name: {gate}, topics: [{name}], limits: {{{gate}_bytes: {LIMIT}}}, action: offload}}\n")
+    });
+    let yaml = format!(
+        "{}rules:\n{}",
+        claim_check(&store.yaml()),
+        String::from_iter(rules)
+    );
+    let sizegate = Sizegate::start(kafka, &yaml);
+    let mut connection = Connection::open(sizegate.bootstrap());
+    for (gate, topic) in gates.into_iter().zip(&topics) {
+        let records = [Record::filled(10), of_size(gate, LIMIT), Record::filled(10)];
+        send(&mut connection, topic, batch(records).build());
+        let expected = matches!(gate, "key" | "headers").then_some((gate, 1.0));
+        assert_eq!(near(&sizegate, topic), BTreeMap::from_iter(expected));
+    }
 }

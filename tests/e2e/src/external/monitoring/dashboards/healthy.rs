@@ -6,15 +6,20 @@ use sizegate_test_support::admin::fetch_stored;
 use sizegate_test_support::fixtures::batches::batches;
 use sizegate_test_support::guide::Guide;
 use sizegate_test_support::inspect::make;
+use sizegate_test_support::stores::Store;
 use sizegate_test_support::{
     Kafka, KafkaOptions, LATEST_KAFKA, Program, Sizegate, command, eventually,
 };
 
 use super::{HANG_TIMEOUT, OUTAGE_ALERTS, Prometheus};
+use crate::external::claim::delivery::claim_check;
+use crate::external::claim::deployment::WEEK;
 
 /// The main topic of the manual's family, and a topic without a rule.
 const TOPICS: [&str; 2] = ["orders", "clicks"];
 const MEMBERS: [&str; 2] = ["orders-retry-0", "orders-dlt"];
+/// The topic of the claim check's guide.
+const OFFLOADED: &str = "scans";
 const RECORDS: usize = 2_000;
 const VALUE_BYTES: usize = 2_000;
 
@@ -57,6 +62,18 @@ fn send(sizegate: &Sizegate, file: &Path) {
     }
 }
 
+/// Sends one value just below the threshold for offloading and one above it, and reads both.
+fn offload(sizegate: &Sizegate) {
+    let client = |name| {
+        let program = Program::java(name, LATEST_KAFKA).arg("topic", OFFLOADED);
+        program.arg("bootstrap", sizegate.bootstrap())
+    };
+    let sent = client("SendSizes").arg("values", "60000,300000").run();
+    assert_eq!(sent.lines_where("ok", true).len(), 2);
+    let read = client("Originals").arg("records", 2).run();
+    assert_eq!(read.lines[1]["bytes"], 300_000);
+}
+
 impl Prometheus {
     /// Waits for a scrape that has all the batches so far.
     fn wait_for_scrape(&self, sizegate: &Sizegate) {
@@ -87,15 +104,32 @@ fn bursts_of_default_producers_raise_no_alert_or_finding_and_no_share_above_a_li
     for name in TOPICS.iter().chain(&MEMBERS) {
         kafka.create_topic(name, 1, 1, &[]);
     }
+    for name in [OFFLOADED, "scans.claim.missing"] {
+        kafka.create_topic(name, 1, 1, &WEEK);
+    }
+    let store = Store::folder();
+    let offloading = Guide::read("docs/claim-check.md").block("name: scans");
     let yaml = Guide::read("docs/rollout.md").block("remedy:")
-        + &Guide::read("docs/families.md").block("families:");
+        + offloading.strip_prefix("rules:\n").unwrap()
+        + &Guide::read("docs/families.md").block("families:")
+        + &claim_check(&store.yaml());
     let sizegate = Sizegate::start(&kafka, &yaml);
     let prometheus = Prometheus::start(&sizegate);
+    // `SizegateClaimStoreFails` needs these series before the first failure.
+    let failures = r#"sizegate_claim_store_requests_total{outcome=~"transient|config"} == 0"#;
+    eventually(HANG_TIMEOUT, "a scrape", || {
+        (prometheus.values("sizegate_build_info") == 1).then_some(())
+    });
+    assert_eq!(
+        prometheus.values(failures),
+        2 * ["put", "get", "list"].len()
+    );
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, bursts()).unwrap();
     // `increase` ignores the first sample of a series, so the counters must rise after a scrape.
     for _ in 0..2 {
         send(&sizegate, file.path());
+        offload(&sizegate);
         prometheus.wait_for_scrape(&sizegate);
     }
     prometheus.wait_for_evaluation();
@@ -109,6 +143,11 @@ fn bursts_of_default_producers_raise_no_alert_or_finding_and_no_share_above_a_li
             .count();
         assert!(full >= 6, "{topic}: {full} full batches");
     }
+
+    assert_eq!(
+        sizegate.metrics().sum("claim_offloaded_records_total", &[]),
+        2.0
+    );
 
     let mut problems = Vec::new();
     for alert in prometheus.rules("alert") {
@@ -134,8 +173,13 @@ fn bursts_of_default_producers_raise_no_alert_or_finding_and_no_share_above_a_li
     let browsed = Program::browser("healthy.mjs")
         .arg("url", format!("http://{}", sizegate.admin()))
         .arg("topics", TOPICS.join(","))
+        .arg("offloaded", OFFLOADED)
         .run();
-    assert_eq!(browsed.lines.len(), 1);
-    problems.extend(browsed.lines[0]["error"].as_str().map(str::to_owned));
+    assert_eq!(browsed.lines.len(), 2);
+    let errors = browsed
+        .lines
+        .iter()
+        .filter_map(|line| line["error"].as_str());
+    problems.extend(errors.map(str::to_owned));
     assert!(problems.is_empty(), "{}", problems.join("\n"));
 }
