@@ -3,12 +3,13 @@
 //! A dead letter is the original record with more headers, so any record that a main topic accepts must fit each member
 //! of its family with headroom to spare. `limits` derives the limits that guarantee this, `gaps` measures how far a
 //! member falls short, and [`opening`] checks config changes for new gaps. `records` determines what a member
-//! receives.
+//! receives, and `shared_limits` advises on the limits of a member that is not enforced.
 
 mod gaps;
 mod limits;
 pub mod opening;
 mod records;
+mod shared_limits;
 #[cfg(test)]
 mod tests;
 
@@ -16,3 +17,4 @@ pub(crate) use gaps::own_limits;
 pub use gaps::{Gap, LimitOwner, decompression_gap, gaps, is_aligned};
 pub use limits::ReachableMember;
 pub use records::MemberRecords;
+pub(crate) use shared_limits::{Declaration, declared_keys, is_detected};

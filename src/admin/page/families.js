@@ -28,7 +28,7 @@ export function fixes(members) {
 
 const fixLine = (member, { gate, holder, gap_bytes: gap, fix }) =>
   el("li", { "data-key": `${member.topic} ${gate} ${holder}` },
-    topicLink(member.topic), ` needs ${number(gap)} more bytes ${holder === "writer" ? "in its producer" : `at the ${gate} gate`}: `, prose(fix.text),
+    topicLink(member.topic), ` needs ${gap === null ? "" : `${number(gap)} `}more bytes ${holder === "writer" ? "in its producer" : `at the ${gate} gate`}: `, prose(fix.text),
     fix.command ? el("p", { class: "command" }, el("code", {}, fix.command), " ", copyButton(fix.command, "the command")) : null);
 
 export function body({ families }) {

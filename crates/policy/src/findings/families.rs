@@ -19,7 +19,7 @@ const MEMBER_OPERATIONS: [&str; 2] = ["Describe", "DescribeConfigs"];
 pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Occurrence>) {
     for family in comparison.policy.families().all() {
         // The problems of a detected family stay one finding, so that one `ignore` entry accepts them all.
-        let is_detected = detected::is_detected(family);
+        let is_detected = crate::families::is_detected(family);
         let ignore = if is_detected {
             &[][..]
         } else {

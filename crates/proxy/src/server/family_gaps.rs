@@ -69,7 +69,7 @@ impl Shared {
             gap_bytes: largest_gap(&gaps),
             gates: gaps
                 .iter()
-                .map(|gap| GapView::new(gap, self.fix(member, gap)))
+                .map(|gap| GapView::new(gap, self.fix(policy, family, member, gap)))
                 .collect(),
             warnings: self.warnings(policy, &family.main, &member.topic),
         }
@@ -134,14 +134,17 @@ impl Shared {
         warnings
     }
 
-    /// Returns the change that closes a gap, or `None` if there is no gap or no finite limit would close it.
-    fn fix(&self, member: &Member, gap: &Gap) -> Option<FixView> {
-        let missing = gap.missing_bytes.filter(|missing| *missing > 0)?;
-        let (topic, needed) = (&member.topic, gap.member_bytes.saturating_add(missing));
+    /// Returns the change that closes a gap, or `None` if there is no gap or no change is known to close it.
+    fn fix(&self, policy: &Policy, family: &Family, member: &Member, gap: &Gap) -> Option<FixView> {
         let without_command = |text: String| FixView {
             text,
             command: None,
         };
+        if let Some(text) = policy.advice_to_declare(family, member, gap) {
+            return Some(without_command(text));
+        }
+        let missing = gap.missing_bytes.filter(|missing| *missing > 0)?;
+        let (topic, needed) = (&member.topic, gap.member_bytes.saturating_add(missing));
         if gap.holder == LimitOwner::Writer && gap.main_bytes == Some(self.frame_bytes.into()) {
             return Some(without_command(format!(
                 "its main topic offloads, so raise max.request.size above the largest value in the producer that writes \
@@ -181,15 +184,6 @@ impl Shared {
         })
     }
 
-    /// Formats [`Self::fix`] as the end of a sentence. The result is empty if there is no fix.
-    fn fix_suffix(&self, member: &Member, gap: &Gap) -> String {
-        let Some(FixView { text, command }) = self.fix(member, gap) else {
-            return String::new();
-        };
-        let command = command.map_or_else(String::new, |command| format!(", or run `{command}`"));
-        format!("; {text}{command}")
-    }
-
     /// Lists the misaligned members with their reasons. Configured members come first, because the number of log lines
     /// is bounded.
     pub(super) fn misalignments(&self) -> Vec<Misalignment> {
@@ -200,7 +194,7 @@ impl Shared {
             let mut reasons: Vec<String> = gaps
                 .iter()
                 .filter(|gap| gap.is_open())
-                .map(|gap| describe_gap(gap, &self.fix_suffix(member, gap)))
+                .map(|gap| describe_gap(gap, &suffix(self.fix(&policy, family, member, gap))))
                 .collect();
             reasons.extend(self.warnings(&policy, &family.main, &member.topic));
             if member.membership == Membership::Detected && gaps.iter().any(Gap::is_open) {
@@ -227,6 +221,15 @@ fn pairs(policy: &Policy) -> impl Iterator<Item = (&Family, &Member)> {
 
 fn largest_gap(gaps: &[Gap]) -> Option<u64> {
     gaps.iter().filter_map(|gap| gap.missing_bytes).max()
+}
+
+/// Formats a fix as the end of a sentence. The result is empty if there is no fix.
+fn suffix(fix: Option<FixView>) -> String {
+    let Some(FixView { text, command }) = fix else {
+        return String::new();
+    };
+    let command = command.map_or_else(String::new, |command| format!(", or run `{command}`"));
+    format!("; {text}{command}")
 }
 
 fn describe_gap(gap: &Gap, fix_suffix: &str) -> String {
@@ -256,7 +259,7 @@ fn describe_gap(gap: &Gap, fix_suffix: &str) -> String {
             grouped(*missing)
         ),
         _ => format!(
-            "its {gate} limit is {}, and its main topic has none",
+            "its {gate} limit is {}, and its main topic has none{fix_suffix}",
             grouped(*member_bytes)
         ),
     }

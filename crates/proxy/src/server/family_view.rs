@@ -56,7 +56,7 @@ pub struct GapView {
     pub headroom_bytes: u64,
     /// The shortfall of the member's limit, or 0 if there is none.
     pub gap_bytes: Option<u64>,
-    /// The change that closes the gap. `None` if there is no gap or no finite limit would close it.
+    /// The change that closes the gap. `None` if there is no gap or no change is known to close it.
     pub fix: Option<FixView>,
 }
 

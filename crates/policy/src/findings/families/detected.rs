@@ -1,6 +1,6 @@
 //! Reports a family that is only detected by its names in one short finding, because nobody has asked for its alignment.
 
-use sizegate_config::families::{Family, Member, Membership};
+use sizegate_config::families::{Family, Member};
 use sizegate_protocol::batch::{BATCH_HEADER_BYTES, ESTIMATE_SURPLUS_BYTES};
 use sizegate_protocol::vocabulary::Gate;
 
@@ -9,14 +9,6 @@ use crate::findings::{ComparedValue, Comparison, FindingRule, Fix, Occurrence, p
 
 const WHY: &str = "These retry or dead-letter topics were detected by name. A record that only just fits its main topic, or that \
                    fits only when it is compressed, is too large for them with the added headers, and can block its consumer.";
-
-pub(super) fn is_detected(family: &Family) -> bool {
-    family.absent.is_empty()
-        && family
-            .members
-            .iter()
-            .all(|member| member.membership == Membership::Detected)
-}
 
 /// Shortens a family's merged problem if one record limit for the main topic solves all of it.
 pub(super) fn shortened(
@@ -73,6 +65,13 @@ fn record_bytes(comparison: &Comparison<'_>, family: &Family, member: &Member) -
     .map(|gap| {
         let overhead_bytes = match (gap.holder, gap.gate) {
             (LimitOwner::Writer, _) => ESTIMATE_SURPLUS_BYTES,
+            _ if comparison
+                .policy
+                .declaration(family, member, &gap)
+                .is_some() =>
+            {
+                return None;
+            }
             (_, Gate::Batch) if gap.missing_bytes? <= gap.headroom_bytes => {
                 BATCH_HEADER_BYTES as u64
             }

@@ -1,19 +1,23 @@
 //! Reports each open gap between a main topic and a member, with its consequence and its fix.
 
 use sizegate_config::Decode;
-use sizegate_config::families::{Family, Member, MemberKind, Membership};
+use sizegate_config::families::{Family, Member, Membership};
 use sizegate_protocol::batch::BATCH_HEADER_BYTES;
 use sizegate_protocol::text::grouped;
 use sizegate_protocol::vocabulary::{
     Action, DEFAULT_MAX_REQUEST_SIZE, Gate, LIMITS, Limit, LimitSource,
 };
 
-use crate::families::{Gap, LimitOwner, MemberRecords, gaps, own_limits};
+use crate::families::{
+    Declaration, Gap, LimitOwner, MemberRecords, declared_keys, gaps, own_limits,
+};
 use crate::findings::{
     ComparedValue, Comparison, FindingRule, Fix, MAX_DECOMPRESSED_MESSAGE_BYTES, MAX_MESSAGE_BYTES,
     Occurrence, SEGMENT_BYTES, Severity, prerequisites,
 };
 use crate::libraries::batching::may_lower_to;
+
+const DECLARE: &str = "Declare each affected family in families.members, as in ";
 
 pub(super) fn find(
     comparison: &Comparison<'_>,
@@ -110,8 +114,9 @@ fn too_small(
             shortfall(member, gap),
             consequence(comparison, family, member, gap, &own)
         ),
-        fix: match gap.main_bytes {
-            Some(_) => fix_too_small(comparison, member, gap, &own),
+        fix: match comparison.policy.declaration(family, member, gap) {
+            Some(declaration) => fix_shared(member, declaration),
+            None if gap.main_bytes.is_some() => fix_too_small(comparison, member, gap, &own),
             None => fix_unlimited(comparison, family, member, gap),
         },
         also: is_raised_by_align.then(|| {
@@ -195,6 +200,14 @@ fn limit(comparison: &Comparison<'_>, topic: &str, gate: Gate) -> Option<Limit> 
 
 fn is_set_at_broker(limit: &Limit) -> bool {
     limit.gate == Gate::Batch && !matches!(limit.source, LimitSource::Rule | LimitSource::Family)
+}
+
+/// Advises on a limit that the member only shares with its main topic.
+fn fix_shared(member: &Member, Declaration { entry, after }: Declaration) -> Fix {
+    match entry {
+        Some(entry) => Fix::showing(DECLARE, entry, &after),
+        None => Fix::naming("List ", &[&member.topic], &after),
+    }
 }
 
 fn fix_too_small(comparison: &Comparison<'_>, member: &Member, gap: &Gap, own: &Limit) -> Fix {
@@ -306,9 +319,9 @@ fn writer_too_small(
         "Spring then redelivers the record indefinitely, which blocks its partition; Connect drops the record."
     };
     let after = format!(", after raising that producer's max.request.size to {needed}");
-    let fix = match declaration(family) {
+    let fix = match declared_keys(family) {
         Some(entry) => Fix::showing(
-            "Declare each affected family in families.members, as in ",
+            DECLARE,
             format!("{{{entry}, writer_max_request_size: {declared}}}"),
             &after,
         ),
@@ -347,21 +360,4 @@ fn writer_too_small(
                 .into(),
         ),
     }
-}
-
-/// Returns the keys that would declare a detected family in `families.members`; `None` if the family is declared.
-fn declaration(family: &Family) -> Option<String> {
-    let members = || family.members.iter();
-    let list = |key: &str, kind: MemberKind| {
-        let of_kind = members().filter(|member| member.kind == kind);
-        let topics = Vec::from_iter(of_kind.map(|member| &*member.topic)).join(", ");
-        (!topics.is_empty()).then(|| format!("{key}: [{topics}]"))
-    };
-    let keys = [
-        Some(format!("main: {}", family.main)),
-        list("retry", MemberKind::Retry),
-        list("dead_letter", MemberKind::DeadLetter),
-    ];
-    super::detected::is_detected(family)
-        .then(|| Vec::from_iter(keys.into_iter().flatten()).join(", "))
 }

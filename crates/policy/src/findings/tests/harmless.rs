@@ -100,3 +100,92 @@ fn a_member_with_a_family_of_its_own_is_advised_no_record_limit() {
         );
     }
 }
+
+/// Returns whether a dead letter of any size passes sizegate's own limits for the topic `a-dlt`.
+fn accepts_any_dead_letter(yaml: &str, facts: &ClusterFacts) -> bool {
+    let config = config(yaml);
+    let comparison = Comparison::new(&config, facts).unwrap();
+    let policy = comparison.policy.for_topic("a-dlt");
+    policy.configured().next().is_none()
+}
+
+#[test]
+fn a_detected_member_that_shares_its_limit_is_advised_a_declaration_and_no_rule() {
+    let facts = cluster(&[("a", 4 * MIB), ("a-dlt", 8 * MIB), ("a-retry", 8 * MIB)]);
+    for key in ["record", "estimate", "uncompressed", "batch"] {
+        let limits = format!("limits: {{{key}_bytes: 1MiB}}");
+        let lifted = format!("rules: [{{name: a, topics: [a], limits: {{{key}_bytes: none}}}}]");
+        for yaml in [
+            limits.clone(),
+            format!("rules: [{{name: both, topics: ['a*'], {limits}}}]"),
+            format!("{limits}\n{lifted}"),
+        ] {
+            assert!(!accepts_any_dead_letter(&yaml, &facts), "{yaml}");
+            let advice = advice(FindingRule::FamilyMemberTooSmall, &yaml, &facts);
+            assert!(
+                !advice.contains("Set ") && advice.contains("again before you deploy"),
+                "{yaml}: {advice}"
+            );
+            let entry = &advice[advice.find('{').unwrap()..=advice.find('}').unwrap()];
+            let declared = format!("{yaml}\nfamilies: {{members: [{entry}]}}");
+            assert!(accepts_any_dead_letter(&declared, &facts), "{declared}");
+        }
+    }
+}
+
+#[test]
+fn every_member_that_is_not_enforced_is_advised_no_new_limit() {
+    let facts = cluster(&[("a", MIB), ("a-dlt", 2 * MIB), ("other", 2 * MIB)]);
+    let family = |keys: &str| format!("families: {{members: [{{main: a, {keys}}}]}}");
+    let own_rule =
+        |limits: &str| format!("rules: [{{name: own, topics: [a-dlt], limits: {{{limits}}}}}]");
+    let list = "List a-dlt in families.members with alignment: enforce";
+    for (yaml, words, followed) in [
+        (
+            family("dead_letter: [a-dlt], alignment: warn"),
+            list,
+            family("dead_letter: [a-dlt], alignment: enforce"),
+        ),
+        (
+            family("retry: [other]"),
+            list,
+            family("retry: [other], dead_letter: [a-dlt]"),
+        ),
+        (
+            own_rule("batch_bytes: inherit"),
+            "dead_letter: [a-dlt]}, and set record_bytes: none in rule \"own\"",
+            family("dead_letter: [a-dlt]") + "\n" + &own_rule("record_bytes: none"),
+        ),
+    ] {
+        let with_limit = |yaml| format!("limits: {{record_bytes: 128KiB}}\n{yaml}");
+        let advice = advice(
+            FindingRule::FamilyMemberTooSmall,
+            &with_limit(&yaml),
+            &facts,
+        );
+        assert!(advice.contains(words), "{advice}");
+        assert!(accepts_any_dead_letter(&with_limit(&followed), &facts));
+    }
+}
+
+#[test]
+fn a_detected_members_own_rule_and_its_limit_at_the_broker_are_still_raised() {
+    let rules = "rules: [{name: a, topics: [a], limits: {record_bytes: 128KiB}}, \
+                 {name: own, topics: [a-dlt], limits: {record_bytes: 128KiB}}]";
+    let facts = cluster(&[("a", MIB), ("a-dlt", MIB)]);
+    let raised = advice(FindingRule::FamilyMemberTooSmall, rules, &facts);
+    assert!(
+        raised.contains("Set record_bytes: 196608 for a-dlt"),
+        "{raised}"
+    );
+    let facts = cluster(&[("a", MIB), ("a-dlt", 100_000)]);
+    let both = advice(
+        FindingRule::FamilyMemberTooSmall,
+        "limits: {record_bytes: 128KiB}",
+        &facts,
+    );
+    assert!(
+        both.contains("max.message.bytes=196669") && both.contains("Declare each affected family"),
+        "{both}"
+    );
+}

@@ -1,0 +1,98 @@
+//! Advises on a limit that a member only shares with its main topic, because their family is not enforced.
+//!
+//! Invariant: the advice never gives the member a limit of its own. The main topic can hold records from before its limit, and
+//! only an enforced member without a rule of its own accepts their dead letters.
+
+use sizegate_config::families::{Family, Member, MemberKind, Membership};
+use sizegate_protocol::vocabulary::LIMITS;
+
+use super::{Gap, LimitOwner};
+use crate::rules::Policy;
+use crate::rules::clients::ClientRules;
+
+/// The advice to enforce a family, in the parts that `check` needs to merge it across families.
+pub(crate) struct Declaration {
+    /// The entry for `families.members`, or `None` if the family already has one.
+    pub entry: Option<String>,
+    /// The text that follows the entry, or the member's name if there is no entry.
+    pub after: String,
+}
+
+impl Policy {
+    /// Returns the advice for an open gap if the member's limit is that of the top-level `limits`, or of a rule that also matches
+    /// its main topic.
+    pub(crate) fn declaration(
+        &self,
+        family: &Family,
+        member: &Member,
+        gap: &Gap,
+    ) -> Option<Declaration> {
+        if !gap.is_open() || gap.holder != LimitOwner::Member || family.enforces(member) {
+            return None;
+        }
+        let policy = self.member_policy(&member.topic);
+        let mut limits = policy.configured();
+        let limit = limits.find(|it| (it.gate, it.value) == (gap.gate, gap.member_bytes))?;
+        let own_rule = self
+            .first_rule(&member.topic, &ClientRules::default())
+            .filter(|rule| !self.rule_matches(*rule, &family.main))
+            .and_then(|rule| self.rules().get(rule));
+        // A member with a rule of its own keeps the top-level limits, even in an enforced family.
+        let lift = match own_rule {
+            None => String::new(),
+            Some(rule) if limit.name.as_deref() == Some(LIMITS) => {
+                format!(
+                    ", and set {}: none in rule \"{}\"",
+                    gap.gate.limit_key(),
+                    rule.name
+                )
+            }
+            Some(_) => return None,
+        };
+        let entry = declared_keys(family).map(|keys| format!("{{{keys}}}"));
+        let place = match entry {
+            Some(_) => "",
+            None => " in families.members with alignment: enforce",
+        };
+        let after = format!(
+            "{place}{lift}, so that sizegate accepts the dead letters of older, larger records too. Run `sizegate check --cluster` \
+             again before you deploy that, because a declared family can lower the main topic's limit"
+        );
+        Some(Declaration { entry, after })
+    }
+
+    /// Returns the advice to enforce a family, if that is the fix for one of its gaps. The text starts in lowercase.
+    #[doc(hidden)]
+    pub fn advice_to_declare(&self, family: &Family, member: &Member, gap: &Gap) -> Option<String> {
+        let Declaration { entry, after } = self.declaration(family, member, gap)?;
+        Some(match entry {
+            Some(entry) => format!("declare the family in families.members, as in {entry}{after}"),
+            None => format!("list {}{after}", member.topic),
+        })
+    }
+}
+
+/// Returns whether nothing of a family is in the configuration.
+pub(crate) fn is_detected(family: &Family) -> bool {
+    family.absent.is_empty()
+        && family
+            .members
+            .iter()
+            .all(|member| member.membership == Membership::Detected)
+}
+
+/// Returns the keys that would declare a detected family in `families.members`; `None` if the family is declared.
+pub(crate) fn declared_keys(family: &Family) -> Option<String> {
+    let members = || family.members.iter();
+    let list = |key: &str, kind: MemberKind| {
+        let of_kind = members().filter(|member| member.kind == kind);
+        let topics = Vec::from_iter(of_kind.map(|member| &*member.topic)).join(", ");
+        (!topics.is_empty()).then(|| format!("{key}: [{topics}]"))
+    };
+    let keys = [
+        Some(format!("main: {}", family.main)),
+        list("retry", MemberKind::Retry),
+        list("dead_letter", MemberKind::DeadLetter),
+    ];
+    is_detected(family).then(|| Vec::from_iter(keys.into_iter().flatten()).join(", "))
+}
