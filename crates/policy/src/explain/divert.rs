@@ -8,6 +8,9 @@ use super::checks::{Party, Prediction};
 use crate::libraries::library::Library;
 use crate::refusal::{PLACEHOLDER_CONDITION, UNTIL_REDRIVEN, is_diverting_advisable};
 
+/// The condition of every statement about diverting. sizegate never diverts from a transaction, and an error rarely reveals one.
+pub(super) const NO_TRANSACTIONS: &str = "unless the producer uses transactions";
+
 /// Returns the advice for a predicted refusal, if diverting would prevent it.
 pub(super) fn for_prediction(case: &Case<'_>, prediction: &Prediction) -> Option<String> {
     if case.producer.has_old_format {
@@ -53,8 +56,8 @@ pub(super) struct Doubts {
 
 /// Returns the advice to divert in `rule`.
 pub(super) fn advice(rule: &str, doubts: Doubts) -> String {
-    let unless = if doubts.may_be_compacted {
-        ", unless the topic is compacted"
+    let or_compacted = if doubts.may_be_compacted {
+        " or the topic is compacted"
     } else {
         ""
     };
@@ -66,8 +69,8 @@ pub(super) fn advice(rule: &str, doubts: Doubts) -> String {
         String::new()
     };
     format!(
-        "If the topic can do without this record for a while, use action: divert in {rule}{unless}.{placeholder} The \
-         producer needs no change, and its other records are delivered. It is told that the diverted record was delivered too. \
-         {UNTIL_REDRIVEN} sizegate check --cluster prints the command that creates the side topic."
+        "If the topic can do without this record for a while, use action: divert in {rule}, {NO_TRANSACTIONS}{or_compacted}.\
+         {placeholder} The producer needs no change, and its other records are delivered. It is told that the diverted record \
+         was delivered too. {UNTIL_REDRIVEN} sizegate check --cluster prints the command that creates the side topic."
     )
 }

@@ -7,6 +7,7 @@ use sizegate_protocol::text::{counted, grouped, row, table};
 use super::case::Case;
 use super::changes::{Cure, Step};
 use super::checks::{Check, CheckOutcome, Party, Prediction, Row};
+use super::divert::NO_TRANSACTIONS;
 use super::full_batch::FullBatch;
 use super::{AdviceState, EstimatedRecord, Explanation};
 use crate::libraries::large_values::NOT_SHRINKABLE;
@@ -23,8 +24,8 @@ pub(super) fn verdict(case: &Case<'_>, prediction: &Prediction) -> String {
         refusal(case, prediction, first, &what)
     } else if let Some(row) = prediction.with(CheckOutcome::Diverts).next() {
         format!(
-            "sizegate diverts {what}: it {}, so it is written to {} instead of {topic}. The producer is told that it \
-             was delivered.",
+            "sizegate diverts {what}: it {}, so it is written to {} instead of {topic}, {NO_TRANSACTIONS}. The \
+             producer is told that it was delivered.",
             excess(&row.check),
             case.policy.side_topic.as_deref().unwrap_or_default()
         )

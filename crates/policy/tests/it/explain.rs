@@ -822,6 +822,23 @@ fn the_frame_gate_ignores_the_error_code_of_the_rule() {
 }
 
 #[test]
+fn diverting_is_advised_and_predicted_only_for_a_producer_without_transactions() {
+    let question = with(ask(5_000), |q| q.client = Some("librdkafka".to_owned()));
+    for (action, words) in [
+        ("reject", r#"use action: divert in rule \"r\""#),
+        ("divert", "instead of orders"),
+    ] {
+        let yaml = format!(
+            "rules: [{{name: r, topics: [orders], limits: {{record_bytes: 1000}}, action: {action}}}]"
+        );
+        let topics = vec![topic("orders"), topic("orders.oversized")];
+        let answer = format!("{:?}", answered(&yaml, topics, 50_000_000, &question));
+        let sentence = format!("{words}, unless the producer uses transactions");
+        assert!(answer.contains(&sentence), "{answer}");
+    }
+}
+
+#[test]
 fn the_records_of_connect_and_mirrormaker_are_diverted() {
     let yaml = "rules: [{name: r, topics: [orders], limits: {record_bytes: 1000}, action: divert}]";
     for (client, is_diverted) in [

@@ -201,8 +201,9 @@ impl Error<'_> {
             }
             Suspect::Overfetch => {
                 let text = "A response exceeds sarama's limit. Lower Consumer.Fetch.Default and Consumer.Fetch.Max, so that the \
-                            fetches of all partitions fit it together. A higher limit does not help, because older versions \
-                            then ask for larger responses.";
+                            fetches of all partitions fit it together. A higher limit does not help with that, because older \
+                            versions then ask for larger responses. If one batch alone exceeds the limit, raise \
+                            sarama.MaxResponseSize above that batch's size.";
                 self.cause(By::Consumer, "Consumer.Fetch", text, [])
             }
             Suspect::Buffer => self.exceeded(

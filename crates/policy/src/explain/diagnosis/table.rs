@@ -381,7 +381,8 @@ pub(super) const TABLE: &[(&str, Means)] = &[
     (r"dropping too large message (of size (?<value>#))?", Error(ANYONE, &[Sarama])),
     (r"Message was too large, server rejected it", Error(ANYONE, SARAMA)),
     (r"(str=|Delivery failed (for message)?:) Broker: Message size too large", Error(SERVER, &[Librdkafka])),
-    (r"RecordTooLargeException:? The request included a message larger", Error(&[MESSAGE, OLD_JAVA], &[Java])),
+    // Java prints this sentence only for a server's error, and a log may have other lines before it.
+    (r"RecordTooLargeException .{0,400}? The request included a message larger", Error(&[MESSAGE, OLD_JAVA], &[Java])),
     (r"splitting (batch)? and retrying", Error(&[Batch, MESSAGE, RULE], &[Java, KafkaPython])),
     (
         concat!(
@@ -391,10 +392,9 @@ pub(super) const TABLE: &[(&str, Means)] = &[
         Error(SERVER, &[]),
     ),
     (r"Broker: Message size too large|MSG_SIZE_TOO_LARGE", Error(ANYONE, &[Librdkafka])),
-    (
-        r"(?-i:Message [sS]ize [tT]oo [lL]arge|MESSAGE_TOO_LARGE|\WMessageTooLarge)|larger than the max message size",
-        Error(ANYONE, &[]),
-    ),
+    (r"(?-i:Message [sS]ize [tT]oo [lL]arge|MESSAGE_TOO_LARGE|\WMessageTooLarge)", Error(ANYONE, &[])),
+    // Only franz-go also uses the broker's sentence for its own limit.
+    (r"larger than the max message size", Error(&[MESSAGE, Batch, RULE, Producer], &[])),
     (r"RecordBatchTooLarge", Error(&[SEGMENT, Batch, RULE], &[Java])),
     (r"(?-i:RecordTooLarge)", Error(&[Producer, MESSAGE, RULE, Fetch], &[Java])),
     // Any other sentence about size, except for gRPC's

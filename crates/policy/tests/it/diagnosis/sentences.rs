@@ -21,11 +21,16 @@ const CASES: &[(&str, &str, &str, &str)] = &[
     ("$JAVA The message is 4600000 bytes when serialized which is larger than 1048576, which is the value of the max.request.size $JAVA", "client", "=5242880", "2359296"),
     ("RecordTooLargeException: There are some messages at [Partition=Offset]: {a-0=1} whose size is larger than the fetch size 262144 and", "consumer", "max.partition.fetch.bytes", "producer"),
     ("RecordTooLargeError: There are some messages at [Partition=Offset]: %s whose size is larger than the fetch size %s", "consumer", "max_partition_fetch_bytes", "producer"),
-    ("message of length 104861277 too large or too small", "consumer", "Lower Consumer.Fetch", "MaxResponseSize"),
+    ("message of length 104861277 too large or too small", "consumer", "Lower Consumer.Fetch", "producer"),
+    ("message of length 104861277 too large or too small", "consumer", "one batch alone exceeds the limit, raise sarama.MaxResponseSize",
+        "max.message.bytes"),
     ("message of length 1213486160 too large or too small", "protocol", "HTTP", "MaxResponseSize"),
     ("invalid large response size 110000000 > limit 104857600", "consumer", "kgo.BrokerMaxReadBytes(", "producer"),
     ("kafka server: Message was too large, server rejected it to avoid allocation error", "", "Producer.MaxMessageBytes", "The broker refused"),
     ("RecordTooLargeException: $CODE_10", "", "only from version 2.7", "max.request.size"),
+    ("org.apache.kafka.common.errors.RecordTooLargeException\n\n$CODE_10", "", "only from version 2.7", "max.request.size"),
+    ("RecordTooLargeException\n\tat org.apache.kafka.clients.producer.internals.FutureRecordMetadata.valueOrError(FutureRecordMetadata.java:97)\n$CODE_10",
+        "", "only from version 2.7", "max.request.size"),
     ("$CODE_10 (uncompressed_bytes=3120, compressed_bytes=3120)", "", "too large together", "max.message.bytes="),
     ("Kafka (topic=logs): dropping too large message of size 2840.", "", "Limit max_message_bytes in the Beat's", "max_message_bytes:"),
     ("[output:kafka:kafka.0] % Failed to produce to topic logs: Broker: Message size too large", "client", "rdkafka.message.max.bytes", "topic's"),
@@ -77,6 +82,12 @@ fn each_sentence_names_its_party_and_its_own_setting() {
             "{text}\n{output}"
         );
     }
+}
+
+#[test]
+fn the_brokers_sentence_alone_lists_the_producer_last() {
+    let parties = Vec::from_iter(diagnosed(CODE_10).causes.iter().map(|cause| cause.by));
+    assert_eq!(parties, ["broker", "broker", "sizegate", "client"]);
 }
 
 #[test]
