@@ -46,14 +46,21 @@ impl ProbeReport {
         }
     }
 
-    /// Returns whether a lower limit refuses even the step that is within a gate's limit, and its steps show nothing else.
+    /// Returns whether a lower limit refuses even the step that is within a gate's limit, and its steps show nothing else. A step
+    /// that both this gate and the broker refuse shows that their limits agree.
     fn is_hidden(&self, gate: Gate) -> bool {
         let steps = || self.steps.iter().filter(|(step, ..)| step.gate == gate);
-        steps().any(|(step, through, _)| {
-            step.size_bytes == step.limit_bytes && through.gate().is_some_and(|other| other != gate)
-        }) && steps().all(|(_, through, direct)| {
-            (through.refused_by(), direct.refused_by()) == (RefusedBy::Sizegate, RefusedBy::Nobody)
-        })
+        let is_by_other = |through: &SendOutcome| through.gate().is_some_and(|other| other != gate);
+        steps()
+            .any(|(step, through, _)| step.size_bytes == step.limit_bytes && is_by_other(through))
+            && steps().all(|(_, through, direct)| {
+                through.refused_by() == RefusedBy::Sizegate
+                    && match direct.refused_by() {
+                        RefusedBy::Nobody => true,
+                        RefusedBy::Broker => is_by_other(through),
+                        RefusedBy::Sizegate | RefusedBy::Unreachable => false,
+                    }
+            })
     }
 
     pub(super) fn text(&self) -> String {

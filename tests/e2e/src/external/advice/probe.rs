@@ -188,3 +188,40 @@ fn probe_asks_for_an_existing_topic_if_it_lacks_permission_to_create_one() {
         "{json}"
     );
 }
+
+#[test]
+fn a_gate_above_the_brokers_limit_is_hidden_if_lower_limits_refuse_all_of_its_steps() {
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    let topic = kafka.topic("events", 1, &[]).name;
+    kafka.create_topic(&format!("{topic}-dlt"), 1, 1, &[]);
+    let path = sizegate_test_support::programs::repo().join("config/libraryd.yaml");
+    let example = std::fs::read_to_string(path).unwrap();
+    let rules = example[example.find("\nrules:").unwrap()..].replace("library.events", &topic);
+    let sizegate = Sizegate::start(kafka, &rules);
+    let ran = command::sizegate(
+        &[
+            "probe",
+            "--like",
+            &topic,
+            "--through",
+            &sizegate.bootstrap(),
+        ],
+        &(crate::external::claim::deployment::cluster(kafka) + &rules),
+    );
+    let rows_of = |gate| {
+        ran.out
+            .lines()
+            .filter(|line| line.starts_with(gate))
+            .count()
+    };
+    assert_eq!(
+        [rows_of("uncompressed "), rows_of("value ")],
+        [0, 3],
+        "{ran:?}"
+    );
+    assert!(
+        ran.out
+            .contains("A lower limit hides these gates: batch, uncompressed."),
+        "{ran:?}"
+    );
+}
