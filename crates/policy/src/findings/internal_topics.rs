@@ -193,8 +193,8 @@ impl InternalTopicOwner {
                  sizegate breaks consumer groups or transactions."
             }
             Self::Streams => {
-                "State stores write their changelogs to these topics. A refusal stops the Streams application, which \
-                 cannot skip the record."
+                "State stores, repartitioning and joins write to these topics. A refusal stops the Streams application, \
+                 which cannot skip the record."
             }
             Self::Connect => {
                 "Connect stores connector configurations, offsets and status in these topics. A refusal stops the \

@@ -246,3 +246,22 @@ fn an_override_is_reported_only_above_the_margin_for_the_records_that_its_rule_a
         .fix;
     assert!(fix.ends_with("--delete-config max.message.bytes"), "{fix}");
 }
+
+#[test]
+fn the_streams_guide_exempts_every_internal_topic_of_a_foreign_key_join() {
+    // Kafka Streams 4.3 gives these names to the topics of a named join and of an unnamed one.
+    let names = [
+        "app-NAME-subscription-registration-topic",
+        "app-NAME-subscription-response-topic",
+        "app-NAME-subscription-store-changelog",
+        "app-KTABLE-FK-JOIN-SUBSCRIPTION-REGISTRATION-0000000006-topic",
+        "app-KTABLE-FK-JOIN-SUBSCRIPTION-RESPONSE-0000000014-topic",
+    ];
+    let facts = cluster(&names.map(|name| (name, MIB)));
+    let limits = "limits: {record_bytes: 64KiB}\n";
+    let limited = first(FindingRule::InternalTopic, limits, &facts).unwrap();
+    assert_eq!(limited.topics.len(), names.len(), "{limited:?}");
+    let guide = sizegate_test_support::guide::Guide::read("docs/applications.md");
+    let exempting = limits.to_owned() + &guide.block("streams-internal");
+    assert_eq!(first(FindingRule::InternalTopic, &exempting, &facts), None);
+}

@@ -46,8 +46,16 @@ pub fn internal_topic_owner(name: &str, is_internal: bool) -> Option<InternalTop
     if is_internal || KAFKA.contains(&name) {
         return Some(InternalTopicOwner::Kafka);
     }
-    let joins = name.contains("-KTABLE-FK-JOIN-SUBSCRIPTION-") && name.ends_with("-topic");
-    if name.ends_with("-changelog") || name.ends_with("-repartition") || joins {
+    const STREAMS_ENDINGS: [&str; 4] = [
+        "-changelog",
+        "-repartition",
+        // A foreign-key join that has a name
+        "-subscription-registration-topic",
+        "-subscription-response-topic",
+    ];
+    let is_unnamed_join =
+        name.contains("-KTABLE-FK-JOIN-SUBSCRIPTION-") && name.ends_with("-topic");
+    if is_unnamed_join || STREAMS_ENDINGS.iter().any(|ending| name.ends_with(ending)) {
         return Some(InternalTopicOwner::Streams);
     }
     let mirrors = name == "heartbeats"
