@@ -1,6 +1,8 @@
 //! Applies a family's batch limit to each record of a batch that exceeds it as a whole. A dead letter is one record, so the
 //! sum of the records does not matter.
 
+use std::ops::ControlFlow::{self, Break, Continue};
+
 use sizegate_config::Decode;
 use sizegate_policy::Violation;
 use sizegate_protocol::inspect::{ContentLimits, InspectVerdict, safe_alone_bytes};
@@ -13,29 +15,29 @@ use crate::produce::inspect::InspectScope;
 use crate::produce::state::Measured;
 use crate::topics::Learned;
 
-/// Checks the records of a batch that is within all other limits.
+/// Applies the family's limit to the records of a batch that is within all other limits.
 #[inline]
-pub(super) fn check_each_record(
+pub(super) fn check_family_limit(
     inspector: &mut Inspector<'_>,
     batch: &Batch<'_>,
     measured: &Measured,
     learned: Learned,
-) -> Option<Stop> {
+) -> ControlFlow<Stop> {
     let (policy, header) = (&batch.topic.policy, &measured.header);
     if learned.fits_alone(policy, header.wire_bytes()) {
-        return None;
+        return Continue(());
     }
-    let (limit, codec) = (
-        policy.batch_limit(learned.tightest(policy))?,
-        header.codec()?,
-    );
+    let (Some(limit), Some(codec)) = (policy.batch_limit(learned.tightest(policy)), header.codec())
+    else {
+        return Continue(());
+    };
     let safe_bytes = safe_alone_bytes(limit.value, codec);
     if measured
         .facts
         .largest
         .is_some_and(|largest| largest.record_bytes <= safe_bytes)
     {
-        return None;
+        return Continue(());
     }
     // These limits only identify the result, which is valid until the family's limit changes.
     let limits = ContentLimits {
@@ -61,13 +63,13 @@ pub(super) fn check_each_record(
         // Compressing a large record takes too long for the connection's thread.
         None => {
             inspector.decode_later(batch, key, *header, limits, scope);
-            return Some(Stop::Undecided);
+            return Break(Stop::Undecided);
         }
     };
     let InspectVerdict::Over(over) = finding else {
-        return None;
+        return Continue(());
     };
-    Some(Stop::Over(Violation {
+    Break(Stop::Over(Violation {
         limit,
         size: over.size,
         record: over.record,

@@ -4,6 +4,7 @@ mod contents;
 mod member;
 mod message_set;
 
+use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
 
 use sizegate_config::Decode;
@@ -11,7 +12,7 @@ use sizegate_policy::Violation;
 use sizegate_protocol::inspect::BatchMaxima;
 use sizegate_protocol::wire::produce::ProduceLayout;
 
-use super::alone::check_each_record;
+use super::alone::check_family_limit;
 use super::broker_checks::{FIRST_BATCH_VERSION, header_if_checked_for_size, leave_to_broker};
 use super::codec::{check_codec, observe_codec};
 use super::inspector::{Decodes, Inspector};
@@ -109,6 +110,8 @@ impl<'a> BatchEvaluator<'a> {
     }
 
     /// Makes the checks in the order in which they apply. The first that the batch does not pass decides.
+    ///
+    /// The fast paths (`produce/fast_path`) and `unbuffered.rs` decide without this function, so they must know of a new check too.
     fn check_in_order(&mut self, batch: &Batch<'_>) -> Outcome {
         if self.layout.version < FIRST_BATCH_VERSION {
             return self.check_message_set(batch);
@@ -127,12 +130,14 @@ impl<'a> BatchEvaluator<'a> {
             return Outcome::Within(Measured::new(topic, header, known));
         }
         let mut measured = Measured::new(topic, header, known);
-        let stop = self
-            .check_wire_size(batch, &mut measured, learned)
-            .or_else(|| self.check_contents(batch, &mut measured))
-            .or_else(|| check_codec(&mut self.inspector, batch, &mut measured))
-            .or_else(|| check_each_record(&mut self.inspector, batch, &measured, learned));
-        outcome(measured, stop)
+        let mut check = || {
+            self.check_wire_size(batch, &mut measured, learned)?;
+            self.check_contents(batch, &mut measured)?;
+            check_codec(&mut self.inspector, batch, &mut measured)?;
+            check_family_limit(&mut self.inspector, batch, &measured, learned)
+        };
+        let flow = check();
+        outcome(measured, flow)
     }
 
     /// Applies the `batch` gate, which needs only the header.
@@ -142,13 +147,15 @@ impl<'a> BatchEvaluator<'a> {
         batch: &Batch<'_>,
         measured: &mut Measured,
         learned: Learned,
-    ) -> Option<Stop> {
+    ) -> ControlFlow<Stop> {
         let policy = &batch.topic.policy;
         if learned.fits_alone(policy, measured.facts.wire_bytes) {
-            return None;
+            return Continue(());
         }
-        let violation = learned.judge(policy, &measured.facts)?;
-        Some(self.over_wire_size(batch, measured, violation))
+        match learned.judge(policy, &measured.facts) {
+            Some(violation) => Break(self.over_wire_size(batch, measured, violation)),
+            None => Continue(()),
+        }
     }
 
     /// Stops at the `batch` gate. An observed batch is inspected anyway: an operator who enforces the rule later needs to know

@@ -3,6 +3,8 @@
 //! The gate applies to batches that are within every size limit or only observed. Nothing here runs unless the rule has
 //! `codecs`.
 
+use std::ops::ControlFlow::{self, Break, Continue};
+
 use sizegate_policy::{CodecRule, Size, Violation};
 use sizegate_protocol::batch::{BATCH_HEADER_BYTES, RewrittenBatch, is_crc_valid};
 use sizegate_protocol::inspect::{ContentLimits, InspectVerdict, Proof};
@@ -26,7 +28,7 @@ pub(super) fn observe_codec(
         return;
     }
     let proof = measured.proof;
-    if let Some(Stop::Over(violation)) = check_codec(inspector, batch, measured) {
+    if let Break(Stop::Over(violation)) = check_codec(inspector, batch, measured) {
         measured.also.push(violation);
     }
     // Keep the proof of the first violation.
@@ -38,17 +40,19 @@ pub(super) fn check_codec(
     inspector: &mut Inspector<'_>,
     batch: &Batch<'_>,
     measured: &mut Measured,
-) -> Option<Stop> {
-    let rule = batch.topic.policy.codecs.as_ref()?;
+) -> ControlFlow<Stop> {
+    let Some(rule) = &batch.topic.policy.codecs else {
+        return Continue(());
+    };
     let (key, bytes) = (batch.key(Pass::Codec), batch.bytes);
     let is_small = |size| matches!(size, Some(Size::Exact(bytes)) if bytes <= rule.above_bytes);
     if rule.allows(measured.facts.codec) || is_small(measured.facts.uncompressed) {
-        return None;
+        return Continue(());
     }
     if let Some(violation) = known_violation(rule, measured) {
         // The broker will refuse a batch with a wrong checksum.
         if !is_crc_valid(&measured.header, bytes) {
-            return Some(Stop::Undecided);
+            return Break(Stop::Undecided);
         }
         return unless_incompressible(rule, measured, violation, bytes);
     }
@@ -66,9 +70,9 @@ pub(super) fn check_codec(
     measured.proof = Some(inspection.proof);
     let known = measured.facts.uncompressed;
     let violation = match inspection.finding {
-        InspectVerdict::Within => return None,
+        InspectVerdict::Within => return Continue(()),
         // The broker will refuse the batch for its checksum.
-        InspectVerdict::BadCrc => return Some(Stop::Undecided),
+        InspectVerdict::BadCrc => return Break(Stop::Undecided),
         InspectVerdict::Over(over) => {
             let size = known.unwrap_or(over.size);
             measured.facts.uncompressed = Some(size);
@@ -82,10 +86,13 @@ pub(super) fn check_codec(
         InspectVerdict::Unfinished if was_decoded => Some(rule.unreadable(unfinished_reason)),
         InspectVerdict::Unfinished => {
             inspector.decode_later(batch, key, header, limits, InspectScope::VERDICT);
-            return Some(Stop::Undecided);
+            return Break(Stop::Undecided);
         }
     };
-    unless_incompressible(rule, measured, violation?, bytes)
+    match violation {
+        Some(violation) => unless_incompressible(rule, measured, violation, bytes),
+        None => Continue(()),
+    }
 }
 
 /// Returns the violation if the other gates' decode has already shown that the batch exceeds the threshold.
@@ -107,16 +114,16 @@ fn unless_incompressible(
     measured: &mut Measured,
     violation: Violation,
     bytes: &[u8],
-) -> Option<Stop> {
+) -> ControlFlow<Stop> {
     measured.gain = gain(rule, measured, bytes);
     let is_incompressible = violation.unreadable.is_none()
         && measured
             .gain
             .is_some_and(|(_, percent)| percent < MIN_GAIN_PERCENT);
     if rule.unless_incompressible && is_incompressible {
-        return None;
+        return Continue(());
     }
-    Some(Stop::Over(violation))
+    Break(Stop::Over(violation))
 }
 
 fn limits(rule: &CodecRule) -> ContentLimits {

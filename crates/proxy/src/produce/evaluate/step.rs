@@ -1,5 +1,6 @@
 //! Defines what each step of a batch's evaluation receives and returns.
 
+use std::ops::ControlFlow::{self, Break, Continue};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -53,7 +54,7 @@ impl<'a> Batch<'a> {
     }
 }
 
-/// The reason why an evaluation ends at a step. A step returns `None` if the batch passes it.
+/// The reason why an evaluation ends at a step. A step returns `Continue` if the batch passes it, so a `?` can only stop a batch.
 pub(super) enum Stop {
     Over(Violation),
     /// The broker will refuse the batch for another reason, or it must be decoded first.
@@ -63,11 +64,11 @@ pub(super) enum Stop {
 
 /// Returns the outcome after the last step.
 #[inline]
-pub(super) fn outcome(measured: Measured, stop: Option<Stop>) -> Outcome {
-    match stop {
-        None => Outcome::Within(measured),
-        Some(Stop::Over(violation)) => Outcome::Over(measured, violation),
-        Some(Stop::Undecided) => Outcome::Pass,
-        Some(Stop::NoMemory) => NO_MEMORY,
+pub(super) fn outcome(measured: Measured, flow: ControlFlow<Stop>) -> Outcome {
+    match flow {
+        Continue(()) => Outcome::Within(measured),
+        Break(Stop::Over(violation)) => Outcome::Over(measured, violation),
+        Break(Stop::Undecided) => Outcome::Pass,
+        Break(Stop::NoMemory) => NO_MEMORY,
     }
 }

@@ -1,5 +1,7 @@
 //! Checks the limits inside a batch, and measures a large batch that no limit decodes.
 
+use std::ops::ControlFlow::{self, Break, Continue};
+
 use sizegate_config::Decode;
 use sizegate_policy::Violation;
 use sizegate_protocol::inspect::{BatchMaxima, ContentLimits, InspectVerdict};
@@ -20,10 +22,10 @@ impl BatchEvaluator<'_> {
         &mut self,
         batch: &Batch<'_>,
         measured: &mut Measured,
-    ) -> Option<Stop> {
+    ) -> ControlFlow<Stop> {
         let topic = batch.topic;
         if self.limits_inside(topic).is_none() {
-            return None;
+            return Continue(());
         }
         let (contents, was_decoded) = self.inspect_contents(batch, measured, false);
         // A producer with `acks=0` cannot retry, so its batch is reported as one that could not be measured.
@@ -31,14 +33,14 @@ impl BatchEvaluator<'_> {
             && topic.policy.action != Action::Observe
             && self.acks.client_waits()
         {
-            return Some(Stop::NoMemory);
+            return Break(Stop::NoMemory);
         }
         let (inspection, unfinished_reason) = (contents.inspection, contents.unfinished_reason());
         measured.inspected(&inspection);
         measured.sample = contents.sample;
         (measured.key, measured.is_unmeasured) = (contents.key, contents.error.is_some());
         let violation = match inspection.finding {
-            InspectVerdict::Within => return None,
+            InspectVerdict::Within => return Continue(()),
             // The broker will refuse the batch for its checksum.
             InspectVerdict::BadCrc => None,
             InspectVerdict::Over(over) => topic
@@ -53,11 +55,11 @@ impl BatchEvaluator<'_> {
             InspectVerdict::Unfinished => None,
         };
         let Some(violation) = violation else {
-            return Some(Stop::Undecided);
+            return Break(Stop::Undecided);
         };
         measured.record_other_violations(&contents.overs, &violation);
         observe_codec(&mut self.inspector, batch, measured);
-        Some(Stop::Over(violation))
+        Break(Stop::Over(violation))
     }
 
     /// Records the further violations inside an observed batch that exceeds the `batch` gate.

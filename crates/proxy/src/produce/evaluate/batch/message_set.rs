@@ -3,6 +3,8 @@
 //! Kafka 4 closes the connection on such a request, and older brokers check each message against their own limit, so it is
 //! forwarded unless a rule forbids it. A refusal has only an error code, because these versions have no error message.
 
+use std::ops::ControlFlow::Break;
+
 use sizegate_policy::BatchFacts;
 use sizegate_protocol::batch::{BatchHeader, as_one_batch, largest_message};
 use sizegate_protocol::vocabulary::Codec;
@@ -40,13 +42,16 @@ impl BatchEvaluator<'_> {
             measured.facts.records = 0;
         }
         let judge = |facts: &BatchFacts| learned.judge(&topic.policy, facts);
-        let stop = match judge(&measured.facts).or_else(|| judge(&alone?)) {
-            Some(violation) => Some(self.over_wire_size(batch, &mut measured, violation)),
-            None => self
-                .check_contents(batch, &mut measured)
-                .or_else(|| check_codec(&mut self.inspector, batch, &mut measured)),
+        let violation = judge(&measured.facts).or_else(|| judge(&alone?));
+        let check = || {
+            if let Some(violation) = violation {
+                return Break(self.over_wire_size(batch, &mut measured, violation));
+            }
+            self.check_contents(batch, &mut measured)?;
+            check_codec(&mut self.inspector, batch, &mut measured)
         };
-        let mut outcome = outcome(measured, stop);
+        let flow = check();
+        let mut outcome = outcome(measured, flow);
         // A forwarded set is counted, and the broker's refusal of it is explained, with the size that the broker checks.
         if !outcome.is_refused()
             && let Outcome::Within(Measured { facts, .. })
