@@ -34,7 +34,10 @@ pub fn listen(address: SocketAddr, buffer_bytes: Option<u64>) -> io::Result<TcpL
     #[cfg(unix)]
     socket.set_reuseaddr(true)?;
     socket.bind(address)?;
-    socket.listen(BACKLOG).map(TcpListener::from)
+    let listener = socket.listen(BACKLOG);
+    #[cfg(feature = "simulation")]
+    let listener = listener.map(TcpListener::from);
+    listener
 }
 
 /// Connects with a receive buffer of `buffer_bytes`. `None` leaves the size to the kernel.
@@ -47,8 +50,10 @@ pub(crate) async fn connect(
         let connecting = network.connect(address, buffer_bytes.map(simulated_limits));
         return connecting.await.map(TcpStream::Simulated);
     }
-    let connecting = open(address, buffer_bytes)?.connect(address);
-    connecting.await.map(TcpStream::from)
+    let stream = open(address, buffer_bytes)?.connect(address).await;
+    #[cfg(feature = "simulation")]
+    let stream = stream.map(TcpStream::from);
+    stream
 }
 
 /// Returns the size that the kernel grants for a receive buffer of `bytes`, if it is smaller.
