@@ -279,6 +279,7 @@ limits:
     # Settings for the action `divert`. With this section, the action `observe` reports what diverting would do.
     #divert:
       # The side topic, which must exist. `{topic}` stands for the record's topic. Several topics can share a side topic.
+      # Redrive the waiting records before you change it or stop diverting, because the commands read only this topic.
       #topic: "{topic}.oversized"
       # The value of a placeholder that takes each diverted record's position, which lets the rule divert from idempotent
       # producers. Use it only for text, or for JSON whose consumers skip placeholders: it stops other consumers. Without this
@@ -361,7 +362,8 @@ families:
   #grace: 10m
   # How to handle a ticket that cannot be redeemed. [live]
   #fallback:
-    # The fallback topic, which must exist. `{topic}` stands for the record's topic.
+    # The fallback topic, which must exist. `{topic}` stands for the record's topic. Redrive the waiting records before you
+    # change it, because the commands read only this topic, and `claim gc` could delete a restored object.
     #topic: "{topic}.claim.missing"
     # The action for a missing object. `fallback` writes the record to the fallback topic, and consumers skip it. `hold`
     # pauses the partition. `pass` delivers the ticket with an `x-claim-error` header. On a compacted topic, `fallback`

@@ -81,6 +81,7 @@ def open_store(address: str) -> Store:
     """Returns the store at a file:// or s3:// address. The store raises OSError or botocore's errors if it fails."""
     scheme, _, location = address.rstrip("/").partition("://")
     bucket, _, folder = location.partition("/")
+    folder = folder.replace("~", "%7E")
 
     def read_file(key: str, max_bytes: int) -> bytes | None:
         try:

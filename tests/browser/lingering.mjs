@@ -12,7 +12,7 @@ await run({
     const page = await open({ hash });
     const listing = page.getByRole("region", { name: "Unconfirmed delays" });
     assert.match(await text(listing.getByRole("row").nth(1)), new RegExp(`^${OPTIONS.topic} export .* [\\d.]+ s 1 MiB 1 MiB 1 time`));
-    assert.match(await text(listing), /slow clock.*connect or log in.*application's input.*Age on arrival/i);
+    assert.match(await text(listing), /backlog in the producer.*slow clock.*connect or log in.*application's input.*Age on arrival/i);
     const view = await text(page.locator("#view"));
     assert.match(view, /No delay has been confirmed.*Unconfirmed delays.*cannot see.*record-queue-time-max/);
     assert.doesNotMatch(view, /No (other )?producer/);

@@ -35,8 +35,8 @@ await run({
 
   "the first view of a topic gives its largest record, although the chart shows batches": async (open) => {
     const page = await open();
-    assert.match(await view(page, `#/topics/${unruled}`), /No matching rule .* Largest record since startup: at least 2,400,012 bytes\./);
-    assert.match(await view(page, `#/topics/${exact}`), /Largest record since startup: 510 bytes\./);
+    assert.match(await view(page, `#/topics/${unruled}`), /No matching rule .* Largest record forwarded since startup: at least 2,400,012 bytes\./);
+    assert.match(await view(page, `#/topics/${exact}`), /Largest record forwarded since startup: 510 bytes\./);
   },
 
   "an older replica makes the sizes inexact": async (open) => {

@@ -85,6 +85,7 @@ impl Document {
             .map(|line| {
                 let is_variable = |word: &&str| word.starts_with("SIZEGATE_") && word.contains('=');
                 let words = line.split_whitespace().skip_while(is_variable);
+                let words = words.take_while(|word| *word != "|");
                 words.collect::<Vec<_>>().join(" ")
             })
             .collect()

@@ -77,10 +77,10 @@ const LINGER_SUGGESTION: &str = "The record is larger than the usual batch.size,
 
 /// The advice for an unconfirmed wait.
 const UNCONFIRMED_SUGGESTION: &str = "The record was already old when it arrived, but no other batch confirms \
- that it waited in the producer (KAFKA-21068). It probably did if linger.ms is at least about this age. A slow clock, a \
- producer that is slow to connect or log in, and a timestamp from the application's input look the same. Kafka Streams, \
- Connect and MirrorMaker 2 keep such timestamps. To end the wait, lower linger.ms, send large records through a separate \
- producer with linger.ms=0, or call flush() after each large record.";
+ that it waited in the producer (KAFKA-21068). It probably did if linger.ms is at least about this age. A backlog in the \
+ producer, a slow clock, a producer that is slow to connect or log in, and a timestamp from the application's input look the \
+ same. Kafka Streams, Connect and MirrorMaker 2 keep such timestamps. To end the wait, lower linger.ms, send large records \
+ through a separate producer with linger.ms=0, or call flush() after each large record.";
 
 impl LingeringRecord {
     /// Creates the observation for one record in a batch of `batch_bytes`.
@@ -282,7 +282,7 @@ const STUCK_NOTE: &str = "The consumer repeatedly fetches the same offset after 
  whether its group's offsets advance: a consumer that pauses and resumes can fetch records again, which is harmless. \
  Otherwise it probably rejects the response as too large, runs out of memory, cannot deserialise a record in the batch, \
  or fails while handling one and seeks back. Check the consumer's log for the cause, then raise \
- receive.message.max.bytes (librdkafka) or the heap size (Java), use a dead-letter topic, or seek past the batch.";
+ receive.message.max.bytes (librdkafka) or the heap size (Java), use a dead-letter topic, or skip the record.";
 
 /// The explanation for a stuck consumer when smaller batches precede the large one.
 const STUCK_BEFORE_BATCH_NOTE: &str = "The consumer repeatedly fetches the same offset, and one of the first batches \
@@ -290,7 +290,7 @@ const STUCK_BEFORE_BATCH_NOTE: &str = "The consumer repeatedly fetches the same 
  pauses and resumes can fetch records again, which is harmless. Otherwise that batch, or a record before it, probably \
  exceeds the consumer's size limit or memory, cannot be deserialised, or fails in its handler. Check the consumer's log \
  for the cause, then raise receive.message.max.bytes (librdkafka) or the heap size (Java), use a dead-letter topic, or \
- seek past the batch.";
+ skip the record.";
 
 /// The message of the periodic line for a consumer that has been reported before.
 const STILL_STUCK_NOTE: &str = "the consumer is still stuck, or it pauses and resumes: check whether its group's offsets advance";

@@ -79,7 +79,7 @@ function facts(topic) {
 function largestRecord(topic) {
   const largest = measured(topic.largest, "record");
   if (largest === null) return null;
-  return el("p", { class: "facts" }, `Largest record since startup: ${largestText({ largest, isLowerBound: isLowerBound(topic, "record") })} bytes.`);
+  return el("p", { class: "facts" }, `Largest record forwarded since startup: ${largestText({ largest, isLowerBound: isLowerBound(topic, "record") })} bytes.`);
 }
 
 const divertedHint = (name) => el("p", {},

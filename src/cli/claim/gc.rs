@@ -51,7 +51,8 @@ Examples:
   sizegate claim gc scans --restore --apply -c sizegate.yaml
 
 Without --apply, this is a dry run. Producers and consumers can keep running during a collection. It covers \
-this cluster's objects in claim_check.store and claim_check.reference_store.
+this cluster's objects in claim_check.store and claim_check.reference_store. Clusters with the same id, such as a \
+clone and its original, need different folders, or each one deletes the other's objects.
 
 An object is moved to the trash (trash/ under its topic's prefix) if no ticket references it and it is older than \
 claim_check.grace plus one day. If half of claim_check.retention is less than a day, that time replaces the day. The \

@@ -380,3 +380,20 @@ fn bad_arguments_are_reported_with_exit_code_2() {
         assert_fails(&offloaded.read(arguments), 2, message);
     }
 }
+
+/// Existing objects depend on this spelling, so it must never change.
+#[test]
+fn a_tilde_in_a_buckets_folder_is_stored_percent_encoded() {
+    let offloaded = Offloaded::new(Store::bucket(Server::Moto));
+    let yaml = offloaded.yaml("day").replace("/all", "/all/a~b");
+    let sizegate = Sizegate::start(offloaded.kafka, &yaml);
+    let value = random(100_000, 1);
+    let records = batch([Record::value(value.clone())]).build();
+    let responses =
+        Connection::open(sizegate.node(1)).produce(9, -1, &[Part::new(&offloaded.topic, records)]);
+    assert_eq!(responses[0].code, 0, "{:?}", responses[0].text);
+    let keys = offloaded.store.keys();
+    assert!(keys.len() == 1 && keys[0].starts_with("a%7Eb/"), "{keys:?}");
+    let ran = offloaded.read_from(&[&format!("{}/a~b", offloaded.address())], &[]);
+    assert!(values(&ran) == [Some(value)], "{}", ran.err);
+}
