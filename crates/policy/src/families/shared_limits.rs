@@ -55,8 +55,8 @@ impl Policy {
             None => " in families.members with alignment: enforce",
         };
         let after = format!(
-            "{place}{lift}, so that sizegate accepts the dead letters of older, larger records too. Run `sizegate check --cluster` \
-             again before you deploy that, because a declared family can lower the main topic's limit"
+            "{place}{lift}, so that sizegate accepts the dead letters of older, larger records too. Run \
+             `sizegate check --cluster` again before you deploy that, because a declared family can lower the main topic's limit"
         );
         Some(Declaration { entry, after })
     }

@@ -6,7 +6,8 @@ pub(super) const PRODUCE_BATCHES: MetricSpec = (
     "produce_batches_total",
     "Record batches sent by producers, by verdict: forwarded, refused, observed (over a limit, and \
      forwarded), offloaded (values moved to the object store), diverted (records moved to a side topic). A batch is also \
-     refused if it cannot be offloaded. The log then names the store or the memory, and the client may have retried successfully.",
+     refused if it cannot be offloaded. The log then names the store or the memory, and the client may have retried \
+     successfully.",
     &["topic", "verdict"],
 );
 pub(super) const REFUSED_RECORDS: MetricSpec = (
@@ -34,7 +35,8 @@ pub(super) const NEAR_LIMIT: MetricSpec = (
     "near_limit_total",
     "Sizes within a limit but above the fraction of it that near_limit sets (0.8 by default). A batch of several records and at \
      most 1 MiB is not near a limit of 1 MiB or more on its total size, because producers fill batches to that size. Set \
-     record_bytes to be warned about large records. Under an offloading rule, the gates record, value and estimate count nothing.",
+     record_bytes to be warned about large records. Under an offloading rule, the gates record, value and estimate count \
+     nothing.",
     &["topic", "gate"],
 );
 pub(super) const LIMIT_BYTES: MetricSpec = (

@@ -119,6 +119,10 @@ fn signing_reproduces_the_tickets_and_headers() {
 }
 
 #[test]
+#[allow(
+    clippy::disallowed_methods,
+    reason = "a decoder other than the product's"
+)]
 fn objects_are_at_their_keys_or_in_the_trash_and_match_their_tickets() {
     let vectors = vectors();
     for case in vectors.cases.iter().filter(|case| case.result != "invalid") {

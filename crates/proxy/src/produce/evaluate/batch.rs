@@ -111,7 +111,7 @@ impl<'a> BatchEvaluator<'a> {
 
     /// Makes the checks in the order in which they apply. The first that the batch does not pass decides.
     ///
-    /// The fast paths (`produce/fast_path`) and `unbuffered.rs` decide without this function, so they must know of a new check too.
+    /// The fast paths (`produce/fast_path`) and `unbuffered.rs` decide without this function, so a new check concerns them too.
     fn check_in_order(&mut self, batch: &Batch<'_>) -> Outcome {
         if self.layout.version < FIRST_BATCH_VERSION {
             return self.check_message_set(batch);
