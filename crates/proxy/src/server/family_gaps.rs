@@ -147,8 +147,8 @@ impl Shared {
         let (topic, needed) = (&member.topic, gap.member_bytes.saturating_add(missing));
         if gap.holder == LimitOwner::Writer && gap.main_bytes == Some(self.frame_bytes.into()) {
             return Some(without_command(format!(
-                "its main topic offloads, so raise max.request.size above the largest value in the producer that writes \
-                 {topic}, and set families.members[].writer_max_request_size to `none`"
+                "its main topic offloads, so raise max.request.size above the largest value plus the headroom in the \
+                 producer that writes {topic}, and set families.members[].writer_max_request_size to `none`"
             )));
         }
         if gap.holder == LimitOwner::Writer {
