@@ -198,6 +198,11 @@ fn a_gate_above_the_brokers_limit_is_hidden_if_lower_limits_refuse_all_of_its_st
     let example = std::fs::read_to_string(path).unwrap();
     let rules = example[example.find("\nrules:").unwrap()..].replace("library.events", &topic);
     let sizegate = Sizegate::start(kafka, &rules);
+    eventually(HANG_TIMEOUT, "the family is known", || {
+        let families = sizegate.json("/api/v1/families");
+        let mut families = families["families"].as_array()?.iter();
+        families.find(|it| it["main"] == topic)?["members"][0]["aligned"].as_bool()
+    });
     let ran = command::sizegate(
         &[
             "probe",

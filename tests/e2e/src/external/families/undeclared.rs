@@ -16,11 +16,17 @@ fn send(address: &str, topic: &Topic, record: Record) -> i16 {
     Connection::open(address).produce(9, -1, &parts)[0].code
 }
 
-/// Returns the fixes that the page shows for the family of `orders`.
-fn advice_of_page(proxy: &Sizegate) -> String {
+/// Starts a proxy, and waits until it knows the family of `orders`.
+fn start(kafka: &Kafka, yaml: &str) -> Sizegate {
+    let proxy = Sizegate::start(kafka, yaml);
     eventually(HANG_TIMEOUT, "the family is known", || {
         proxy.json("/api/v1/families")["families"][0]["members"][0]["aligned"].as_bool()
     });
+    proxy
+}
+
+/// Returns the fixes that the page shows.
+fn advice_of_page(proxy: &Sizegate) -> String {
     let browser = Program::browser("fixes.mjs").arg("url", format!("http://{}", proxy.admin()));
     let lines = browser.run().lines;
     assert!(
@@ -50,7 +56,7 @@ fn the_dead_letter_of_an_older_record_is_stored_after_the_advice_of_check_or_of_
         "limits: {record_bytes: 128KiB}",
         "rules: [{name: both, topics: ['orders*'], limits: {record_bytes: 128KiB}}]",
     ] {
-        let proxy = Sizegate::start(&kafka, yaml);
+        let proxy = start(&kafka, yaml);
         assert_eq!(send(&proxy.bootstrap(), &member, dead_letter()), 10);
         let by_check = check(yaml).json()["findings"][0]["fix"].to_string();
         for advice in [by_check, advice_of_page(&proxy)] {
@@ -59,7 +65,7 @@ fn the_dead_letter_of_an_older_record_is_stored_after_the_advice_of_check_or_of_
             let declared = format!("{yaml}\nfamilies: {{members: [{entry}]}}");
             let checked = check(&declared);
             assert_eq!(checked.code, 0, "{checked:?}");
-            let proxy = Sizegate::start(&kafka, &declared);
+            let proxy = start(&kafka, &declared);
             assert_eq!(send(&proxy.bootstrap(), &member, dead_letter()), 0);
             // The main topic keeps its limit.
             let codes = [131_000, 132_000]

@@ -214,6 +214,10 @@ pub fn rotate_key(reader: &mut Reader) {
             assert!(is_old_key_listed(reader));
 
             step.expect("Wait for `claim_check.retention`");
+            // The guide's fallback topics keep a record for 30 days and a segment of 7.
+            let waits_for_fallback =
+                step.says("the fallback topics' `retention.ms` plus `segment.ms`");
+            let days = if waits_for_fallback { 30 + 7 + 1 } else { 16 };
             expire_records(reader);
             let store = reader.terminal.dir.join("store");
             let marker = all_files_below(&store)
@@ -221,7 +225,7 @@ pub fn rotate_key(reader: &mut Reader) {
                 .find(|file| file.contains("/=keys/k1."));
             set_modified(
                 &store.join(marker.unwrap()),
-                SystemTime::now() - Duration::from_secs(16 * 86_400),
+                SystemTime::now() - Duration::from_secs(days * 86_400),
             );
             send_and_offload(reader, &step);
             assert!(!is_old_key_listed(reader));

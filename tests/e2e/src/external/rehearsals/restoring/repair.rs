@@ -8,6 +8,7 @@ use sizegate_test_support::inspect::make::text;
 use sizegate_test_support::{Kafka, LATEST_KAFKA, Program, admin, unique};
 
 use super::Site;
+use crate::external::claim::delivery::{assert_held, produce, values};
 use crate::external::claim::redeem::sha256;
 
 fn section() -> Step {
@@ -59,6 +60,19 @@ impl Site {
 }
 
 #[test]
+fn consumers_wait_for_a_missing_object_and_the_log_names_the_grace_period() {
+    let step = section();
+    step.expect("older than `claim_check.grace` (10 minutes)");
+    step.skip();
+    let site = Site::without_fallback_topic(Kafka::shared(LATEST_KAFKA), "10m");
+    produce(&site.replicas[0], &site.topic, 0, &values(1, 100_000));
+    site.terminal
+        .run("rclone delete store:BUCKET/FOLDER --include 'dt=*/*'", 0);
+    let words = ["class=missing", "claim_check.grace (10m)"];
+    assert_held(&site.replicas[0], &site.topic, &words);
+}
+
+#[test]
 fn a_group_receives_the_values_that_were_compressed_and_uploaded_again() {
     let kafka = Kafka::shared(LATEST_KAFKA);
     let site = Site::without_fallback_topic(kafka, "5s");
@@ -100,7 +114,6 @@ fn a_group_receives_the_values_that_were_compressed_and_uploaded_again() {
 
     let (group, of) = (unique("group"), |offset: usize| digests[offset].clone());
     assert_eq!(site.receive(&group, 3), [0, 2, 4].map(of));
-    proxy.log_line(&["are waiting", "class=missing", "claim_check.grace (5s)"]);
 
     let restored = site.repair(&values, false);
     assert_eq!(restored, [("corrupt".into(), 3), ("missing".into(), 1)]);
