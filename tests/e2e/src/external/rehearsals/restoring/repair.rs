@@ -67,7 +67,7 @@ fn consumers_wait_for_a_missing_object_and_the_log_names_the_grace_period() {
     let site = Site::without_fallback_topic(Kafka::shared(LATEST_KAFKA), "10m");
     produce(&site.replicas[0], &site.topic, 0, &values(1, 100_000));
     site.terminal
-        .run("rclone delete store:BUCKET/FOLDER --include 'dt=*/*'", 0);
+        .run("rclone delete store:BUCKET/FOLDER --min-size 50k", 0);
     let words = ["class=missing", "claim_check.grace (10m)"];
     assert_held(&site.replicas[0], &site.topic, &words);
 }
