@@ -21,12 +21,15 @@ impl ClaimContext<'_> {
     /// Reads and verifies a ticket's original value.
     pub(super) async fn value(&self, verified: &VerifiedTicket) -> Result<Bytes, Failure> {
         let store = self.store_of(verified)?;
-        match store.value(&verified.ticket, &verified.location.key).await {
-            Err(failure) if failure.class == FailureClass::Missing => {
-                Err(self.erased_or(verified, failure).await?)
-            }
-            read => read,
-        }
+        let read = store.value(&verified.ticket, &verified.location.key).await;
+        self.noting_erasure(verified, read).await
+    }
+
+    /// Like [`Self::value`], but returns the object as it is stored.
+    pub(super) async fn intact_object(&self, verified: &VerifiedTicket) -> Result<Bytes, Failure> {
+        let store = self.store_of(verified)?;
+        let read = store.intact_object(&verified.ticket, &verified.location.key);
+        self.noting_erasure(verified, read.await).await
     }
 
     /// Returns the size and age of a ticket's object, at its key or in the trash.
@@ -64,6 +67,20 @@ impl ClaimContext<'_> {
         store
             .is_erased(&verified.ticket, &verified.location.key)
             .await
+    }
+
+    /// Reports a missing object as erased if an erasure covers its ticket.
+    async fn noting_erasure(
+        &self,
+        verified: &VerifiedTicket,
+        read: Result<Bytes, Failure>,
+    ) -> Result<Bytes, Failure> {
+        match read {
+            Err(failure) if failure.class == FailureClass::Missing => {
+                Err(self.erased_or(verified, failure).await?)
+            }
+            read => read,
+        }
     }
 
     async fn erased_or(

@@ -12,6 +12,7 @@
 use std::collections::{HashMap, HashSet};
 use std::process::ExitCode;
 
+use bytes::Bytes;
 use clap::Args;
 use serde_json::Value;
 use sizegate_cluster::{NewRecord, Position, Producer};
@@ -248,17 +249,17 @@ async fn redrive_record(
     if context.is_erased(verified).await.map_err(&failed)? {
         return Ok(RedriveOutcome::Erased);
     }
-    match context.value(verified).await {
-        Ok(_) => {}
+    let object = match context.intact_object(verified).await {
+        Ok(object) => object,
         Err(failure) if matches!(failure.class, FailureClass::Missing | FailureClass::Corrupt) => {
             return Ok(RedriveOutcome::Impossible(failure.to_string()));
         }
         Err(failure) => return Err(failed(failure)),
-    }
+    };
     if !args.apply {
         return Ok(RedriveOutcome::Ready);
     }
-    if !renew(context, verified).await.map_err(&failed)? {
+    if !renew(context, verified, &object).await.map_err(&failed)? {
         return Ok(RedriveOutcome::Erased);
     }
     let mut headers = entry.headers.clone();
@@ -283,14 +284,17 @@ async fn redrive_record(
 
 /// Renews an object that expires, because it must outlive the redriven record. Returns `false` if the value was erased
 /// meanwhile.
-async fn renew(context: &ClaimContext<'_>, verified: &VerifiedTicket) -> Result<bool, Failure> {
+async fn renew(
+    context: &ClaimContext<'_>,
+    verified: &VerifiedTicket,
+    object: &Bytes,
+) -> Result<bool, Failure> {
     let VerifiedTicket { ticket, location } = verified;
     if location.store == StoreKind::Reference {
         return Ok(true);
     }
     let (store, key) = (context.store_of(verified)?, &location.key);
-    let object = store.intact_object(ticket, key).await?;
-    store.put(key, &object, context.claim.renew_after()).await?;
+    store.put(key, object, context.claim.renew_after()).await?;
     if !context.is_erased(verified).await? {
         return Ok(true);
     }
