@@ -14,7 +14,7 @@ use crate::rules::clients::ClientRules;
 pub(crate) struct Declaration {
     /// The entry for `families.members`, or `None` if the family already has one.
     pub entry: Option<String>,
-    /// The text that follows the entry, or the member's name if there is no entry.
+    /// The rest of the advice. It follows the entry or, without one, the member's name.
     pub after: String,
 }
 

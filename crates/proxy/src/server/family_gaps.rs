@@ -95,10 +95,10 @@ impl Shared {
 
     /// Describes the problems of a member that no higher limit solves.
     fn warnings(&self, policy: &Policy, main: &str, member: &str) -> Vec<String> {
-        let mut warnings = Vec::new();
-        let limit = self.own_limit(member);
-        if !limit.is_some_and(|limit| policy.fits_uncompressed(main, member, limit)) {
-            warnings = self.compression_warnings(main, member);
+        let mut warnings = self.compression_warnings(main, member);
+        let fits = |limit| policy.fits_uncompressed(main, member, limit);
+        if !warnings.is_empty() && self.own_limit(member).is_some_and(fits) {
+            warnings.clear();
         }
         if policy.member_records(main, member) == MemberRecords::Originals {
             warnings.push(
