@@ -11,6 +11,8 @@ use sizegate_test_support::{
     Connection, Kafka, LATEST_KAFKA, Sizegate, admin, command, eventually,
 };
 
+use crate::external::families::limits::known;
+
 const RULES: &str = "rules: [{name: small, topics: ['*probe*'], limits: {record_bytes: 50000, value_bytes: 40000, key_bytes: 300, headers_bytes: 500}}]";
 const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -193,16 +195,12 @@ fn probe_asks_for_an_existing_topic_if_it_lacks_permission_to_create_one() {
 fn a_gate_above_the_brokers_limit_is_hidden_if_lower_limits_refuse_all_of_its_steps() {
     let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("events", 1, &[]).name;
-    kafka.create_topic(&format!("{topic}-dlt"), 1, 1, &[]);
+    let member = kafka.create_topic(&format!("{topic}-dlt"), 1, 1, &[]);
     let path = sizegate_test_support::programs::repo().join("config/libraryd.yaml");
     let example = std::fs::read_to_string(path).unwrap();
     let rules = example[example.find("\nrules:").unwrap()..].replace("library.events", &topic);
     let sizegate = Sizegate::start(kafka, &rules);
-    eventually(HANG_TIMEOUT, "the family is known", || {
-        let families = sizegate.json("/api/v1/families");
-        let mut families = families["families"].as_array()?.iter();
-        families.find(|it| it["main"] == topic)?["members"][0]["aligned"].as_bool()
-    });
+    known(&sizegate, &topic, &member.name);
     let ran = command::sizegate(
         &[
             "probe",

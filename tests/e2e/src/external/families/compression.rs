@@ -2,11 +2,9 @@
 
 use sizegate_test_support::batch::Codec;
 use sizegate_test_support::guide::Guide;
-use sizegate_test_support::{
-    Connection, Kafka, LATEST_KAFKA, Part, Record, Sizegate, batch, eventually,
-};
+use sizegate_test_support::{Connection, Kafka, LATEST_KAFKA, Part, Record, Sizegate, batch};
 
-use crate::external::claim::delivery::HANG_TIMEOUT;
+use super::limits::known;
 
 /// The guide's record limit, a batch header and the guide's headroom.
 const NEEDED_BYTES: usize = 131_072 + 61 + 65_536;
@@ -36,12 +34,7 @@ fn uncompressed_dead_letters_are_no_problem_if_an_enforced_record_limit_fits_the
             let parts = [Part::new(topic, records)];
             assert_eq!(connection.produce(9, -1, &parts)[0].code, 0);
         }
-        let view = eventually(HANG_TIMEOUT, "the member's limit is known", || {
-            let families = sizegate.json("/api/v1/families");
-            let mut families = families["families"].as_array()?.iter();
-            let view = &families.find(|it| it["main"] == main.name)?["members"][0];
-            view["aligned"].is_boolean().then(|| view.clone())
-        });
+        let view = known(&sizegate, &main.name, &member.name);
         let warnings = view["warnings"].as_array().unwrap();
         assert_eq!(warnings.len(), 2 * usize::from(is_warned), "{yaml}\n{view}");
         let words = ["may be too large for this family member", &member.name];

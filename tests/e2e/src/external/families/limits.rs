@@ -64,7 +64,7 @@ fn family(sizegate: &Sizegate, main: &str) -> Option<Value> {
 }
 
 /// Waits until the proxy has read a member's limits, and returns the member's entry in the families API.
-fn known(sizegate: &Sizegate, main: &str, member: &str) -> Value {
+pub(crate) fn known(sizegate: &Sizegate, main: &str, member: &str) -> Value {
     eventually(HANG_TIMEOUT, "the family is known", || {
         let family = family(sizegate, main)?;
         let members = family["members"].as_array()?;

@@ -5,10 +5,9 @@ use sizegate_test_support::command::sizegate;
 use sizegate_test_support::fixtures::tickets::values;
 use sizegate_test_support::{
     Connection, Kafka, KafkaOptions, LATEST_KAFKA, Part, Program, Record, Sizegate, Topic, batch,
-    eventually,
 };
 
-use crate::external::claim::delivery::HANG_TIMEOUT;
+use super::limits::known;
 use crate::external::claim::deployment::cluster;
 
 fn send(address: &str, topic: &Topic, record: Record) -> i16 {
@@ -19,9 +18,7 @@ fn send(address: &str, topic: &Topic, record: Record) -> i16 {
 /// Starts a proxy, and waits until it knows the family of `orders`.
 fn start(kafka: &Kafka, yaml: &str) -> Sizegate {
     let proxy = Sizegate::start(kafka, yaml);
-    eventually(HANG_TIMEOUT, "the family is known", || {
-        proxy.json("/api/v1/families")["families"][0]["members"][0]["aligned"].as_bool()
-    });
+    known(&proxy, "orders", "orders-dlt");
     proxy
 }
 
