@@ -361,7 +361,7 @@ fn list_proxy(kafka: &Kafka, sizegate: &Sizegate) -> Entries {
 /// Lists the fields that appear only after clients have misbehaved for a while. To avoid that wait, starts an admin server
 /// with prepared state.
 fn list_observations(entries: &mut Entries) {
-    let state = crate::external::page::crowd();
+    let state = crate::external::page::crowd::crowd();
     let (topic, consumer) = ("orders".to_owned(), Peer::new("app", "java", "10.0.0.7:1"));
     state.observed.oversized.record(OversizedFetch {
         topic: topic.clone(),
