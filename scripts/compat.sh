@@ -2,7 +2,8 @@
 # compat.sh   type-checks the main.rs, tests and benches of every release against the current library.
 #
 # Each release's programs become a package of their own below target/compat, with that release's dependencies and a path
-# dependency on this checkout. The releases are read from git, so a shallow clone is not enough.
+# dependency on this checkout. One more package depends on all of them, so that Cargo checks the library only once and the
+# releases in parallel. The releases are read from git, so a shallow clone is not enough.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 # shellcheck source=scripts/lib.sh
@@ -11,9 +12,13 @@ need_rust
 
 releases=(615bc8d 8572810 d38055b6 11e8efb5 d9866982 93a39b1a 1c1d33ab e2e35dbc d7e1ba57 4060661b 4dd7400c 19c92a1c a27bdc53 929282f6 73f6a32c)
 
+# Cargo ignores the dev-dependencies of a package outside the current workspace, so the next two functions print them as
+# ordinary dependencies.
+
 # Prints the dependencies and bench targets of a release that is a single package.
 package_targets() {
-  git show "$1:Cargo.toml" | sed -n '/^\[dependencies\]/,/^\[profile/p' | sed '$d'
+  git show "$1:Cargo.toml" | sed -n '/^\[dependencies\]/,/^\[profile/p' |
+    sed -e '$d' -e "s/^\[dev-dependencies\]/[target.'cfg(all())'.dependencies]/"
 }
 
 # Prints the dependencies and targets of a release that is a workspace, for one package with the tests of all members.
@@ -24,9 +29,8 @@ workspace_targets() {
   # The version names the release, or Cargo would reuse the support crate of another release with the same version.
   sed -n '/^\[workspace.package\]/,/^\[profile/p' <<<"$manifest" |
     sed -e '$d' -e 's|path = "crates/|path = "../../../crates/|' -e "s|^\(version = \".*\)\"|\1+$1\"|"
-  echo '[dev-dependencies]'
-  echo 'sizegate-test-support = { workspace = true, features = ["metrics", "tickets"] }'
   echo '[dependencies]'
+  echo 'sizegate-test-support = { workspace = true, features = ["metrics", "tickets"] }'
   sed -n '/^\[workspace.dependencies\]/,/^\[profile/s/^\([a-z0-9_-]*\) = .*/\1.workspace = true/p' <<<"$manifest" |
     grep -v '^sizegate-test-support'
   grep -A2 --no-group-separator '^\[\[bench\]\]' <<<"$manifest"
@@ -35,6 +39,23 @@ workspace_targets() {
       printf '[[test]]\nname = "%s"\npath = "%s"\n' "${test//[\/.]/_}" "$test"
     done
 }
+
+all=target/compat/all
+mkdir -p $all/src
+: >$all/src/lib.rs
+cp Cargo.lock $all
+# This workspace's profiles let the check share compiled dependencies with the other builds.
+cat >$all/Cargo.toml <<EOF
+[package]
+name = "sizegate-releases"
+edition = "2024"
+
+[workspace]
+
+$(sed -n '/^\[profile/,$p' Cargo.toml)
+
+[dependencies]
+EOF
 
 for release in "${releases[@]}"; do
   git cat-file -e "$release^{commit}" 2>/dev/null ||
@@ -49,7 +70,6 @@ for release in "${releases[@]}"; do
     targets=workspace_targets
   fi
   git archive "$release" "${programs[@]}" | tar -xm -C "$package"
-  cp Cargo.lock "$package"
   cat >"$package/Cargo.toml" <<EOF
 [package]
 name = "sizegate-$release"
@@ -72,9 +92,9 @@ deprecated = "allow"
 path = "../../.."
 
 EOF
-  # This workspace's profiles follow the release's targets, so that compiled dependencies are shared.
   "$targets" "$release" >>"$package/Cargo.toml"
-  sed -n '/^\[profile/,$p' Cargo.toml >>"$package/Cargo.toml"
-  cargo check --quiet --manifest-path "$package/Cargo.toml" --target-dir target --all-targets
-  echo "The programs of $release type-check."
+  echo "sizegate-$release = { path = \"../$release\" }" >>$all/Cargo.toml
 done
+
+cargo check --quiet --manifest-path $all/Cargo.toml --target-dir target --all-targets "${releases[@]/#/--package=sizegate-}"
+echo "The programs of ${#releases[@]} releases type-check."
