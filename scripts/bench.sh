@@ -44,13 +44,12 @@ case $command in
 esac
 
 case ${BENCH_PROFILE:=release} in
-    release) built=target/release && build=(build --locked --release --bin sizegate) ;;
-    # The tests' dependencies add features: without them half of everything would be built a second time.
-    dev) built=target/debug && build=(test "${whole_workspace[@]}" --no-run) ;;
+    release) built=target/release && build=(cargo build --locked --release --bin sizegate) ;;
+    dev) built=target/debug && build=(build_dev_binary) ;;
     *) echo "BENCH_PROFILE: $BENCH_PROFILE is not release or dev" >&2 && exit 2 ;;
 esac
 if [[ -z ${SIZEGATE_BIN:-} ]]; then
-    cargo "${build[@]}"
+    "${build[@]}"
     SIZEGATE_BIN=$built/sizegate
 fi
 [[ -x $SIZEGATE_BIN ]] || { echo "SIZEGATE_BIN: $SIZEGATE_BIN is not a program" >&2 && exit 2; }

@@ -30,17 +30,17 @@ need_open_files
 need_rust
 need_test_toolchains "$suite"
 
-# Optimising sizegate pays off only in the long suites.
-case $suite in
-  fast | core) settings=(--config scripts/test-fast.toml) ;;
-  *) settings=() ;;
-esac
+# All suites share one build of the test binaries.
+settings=(--config scripts/test-fast.toml)
 if [ "$suite" = fast ]; then
   binaries=$(build_tests "${settings[@]}")
 else
   start_download scripts/install/setup-tests.sh "$suite"
   trap 'kill $download 2>/dev/null || true' EXIT
   binaries=$(build_tests "${settings[@]}")
+  # The long suites replace the sizegate binary with an optimised one, which pays off only there.
+  # shellcheck disable=SC2119 # The arguments select tests, not the build.
+  [ "$suite" = core ] || build_dev_binary
   finish_download
   trap - EXIT
 fi
