@@ -221,11 +221,17 @@ go_programs() {
   echo "$binaries"
 }
 
+# run_go ROOT COMMAND [ARGUMENTS]   runs a Go command with the caches below ROOT. All commands use the same compiler flags, so
+# that they share compiled packages.
+run_go() {
+  GOMODCACHE=$1/.cache/go/modules GOCACHE=$1/.cache/go/build GOFLAGS='-modcacherw -mod=readonly' CGO_ENABLED=0 GOGC=400 \
+    go "$2" -gcflags=all=-dwarf=false "${@:3}" </dev/null
+}
+
 build_go() {
   local root=$2 name=$3 binaries=$4
   need go golang-go
   rm -rf .cache/go/"$name"-*
   mkdir -p "$binaries"
-  (cd "$1" && GOMODCACHE=$root/.cache/go/modules GOCACHE=$root/.cache/go/build GOFLAGS='-modcacherw -mod=readonly' \
-    CGO_ENABLED=0 GOGC=400 go build -gcflags=all=-dwarf=false -ldflags=-w -o "$binaries/" ./...) >&2 </dev/null
+  (cd "$1" && run_go "$root" build -ldflags=-w -o "$binaries/" ./...) >&2
 }

@@ -6,6 +6,5 @@ cd "$(dirname "$0")/../.."
 . scripts/lib.sh
 need_rust
 
-CARGO_PROFILE_DEV_DEBUG=false cargo build --locked --quiet --manifest-path tests/compatibility/rskafka/Cargo.toml \
-  --target-dir .cache/rskafka >&2 </dev/null
+cargo build --locked --quiet --manifest-path tests/compatibility/rskafka/Cargo.toml --target-dir .cache/rskafka >&2 </dev/null
 echo "$PWD/.cache/rskafka/debug"

@@ -69,8 +69,7 @@ lint_go() {
   local root=$PWD status=0 directory output
   need go golang-go
   while read -r directory; do
-    output=$(cd "$directory" && GOMODCACHE=$root/.cache/go/modules GOCACHE=$root/.cache/go/build \
-      GOFLAGS='-modcacherw -mod=readonly' CGO_ENABLED=0 go vet . 2>&1 </dev/null) && continue
+    output=$(cd "$directory" && run_go "$root" vet . 2>&1) && continue
     grep -v -e '^#' -e '^go: downloading' <<<"$output" | sed -E "s|^(\./)?([^/: ]+\.go:)|$directory/\2|" |
       grep -vFf <(sed 's/$/:/' "$exempt") && status=1
   done < <(dirname "$@" | sort -u)
