@@ -10,6 +10,8 @@ cd "$(dirname "$0")/../.."
 
 program=${1:-}
 names=("$program")
+# The installed program that serves if the packages cannot be fetched.
+substitute=
 case $program in
   kcat) packages=(kcat) binary=usr/bin/kcat ;;
   haproxy) packages=(haproxy) binary=usr/sbin/haproxy ;;
@@ -24,7 +26,7 @@ case $program in
   # The headless shell opens a page for a fraction of the full browser's CPU time.
   chromium)
     packages=(chromium-headless-shell chromium-common) binary=usr/lib/chromium/chromium-headless-shell
-    names=(chromium-headless-shell chromium)
+    names=(chromium-headless-shell) substitute=chromium
     ;;
   rclone) packages=(rclone) binary=usr/bin/rclone ;;
   jq) packages=(jq) binary=usr/bin/jq ;;
@@ -53,6 +55,7 @@ unpack() {
   mkdir -p "$cache/lists/partial" "$cache/apt" "$home/archives/partial" "$home/bin"
   if ! { command -v apt-get >/dev/null && private_apt update &&
     private_apt install --yes --download-only --reinstall --no-install-recommends "${packages[@]}"; }; then
+    if [ -n "$substitute" ] && command -v "$substitute"; then exit 0; fi
     echo "The tests need $program, and apt-get could not download it. Install ${packages[*]} and run again." >&2
     exit 2
   fi

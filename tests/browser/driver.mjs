@@ -2,8 +2,6 @@
 // content security policy, a dialog, or a request to anywhere else fails the check that opened it.
 
 import assert from "node:assert/strict";
-import { existsSync } from "node:fs";
-import { fileURLToPath } from "node:url";
 import { createRequire } from "node:module";
 
 const require = createRequire(`${process.env.NODE_PATH}/`);
@@ -20,12 +18,9 @@ const FLAGS = ["--headless", "--no-sandbox", "--disable-gpu", "--disable-quic", 
 /** A guard against hanging, no measure. */
 const PATIENCE_MS = 60_000;
 
-/** The browser that scripts/install/browser-env.sh has seen to. */
+/** Starts the browser that scripts/install/debian.sh has chosen. */
 export function launch() {
-  const onPath = (name) => process.env.PATH.split(":").map((folder) => `${folder}/${name}`);
-  const unpacked = fileURLToPath(new URL("../../.cache/debian/chromium/bin/chromium", import.meta.url));
-  const executablePath = [...["chromium-headless-shell", "chromium"].flatMap(onPath), unpacked].find(existsSync);
-  return chromium.launch({ executablePath, args: FLAGS, timeout: 3 * PATIENCE_MS });
+  return chromium.launch({ executablePath: process.env.CHROMIUM, args: FLAGS, timeout: 3 * PATIENCE_MS });
 }
 
 /** Runs the checks one after the other, each with what it asks for; prints one JSON line for each. */

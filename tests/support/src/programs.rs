@@ -164,6 +164,8 @@ impl Program {
         let modules = script("install/browser-env.sh", &[]);
         let mut program = Self::new(file, "node");
         program.command.env("NODE_PATH", modules);
+        let chromium = script("install/debian.sh", &["chromium"]);
+        program.command.env("CHROMIUM", chromium);
         program.command.arg(repo().join("tests/browser").join(file));
         program
     }
