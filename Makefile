@@ -1,6 +1,6 @@
 # Run `make help` for the list of targets. The scripts in scripts/ do the work and cache their downloads in .cache/.
 
-.PHONY: help demo up ladder down test test-all test-extended test-fast update-surface update-reference update-fuzz-lock stress soak fuzz compatibility compat lint lint-fuzz lint-bench lint-scripts lint-shell dependencies speed-gate dist check-install check-deploy check-containers check-kubernetes image bench screenshots fmt clean-cache
+.PHONY: help demo up ladder down test test-all test-extended test-fast update-surface update-reference update-fuzz-lock stress soak fuzz compatibility compat lint lint-fuzz lint-bench lint-scripts lint-shell dependencies speed-gate dist check-install check-deploy check-containers check-kubernetes image bench screenshots fmt share-cache clean-cache
 
 help: ## Show this list
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 25
@@ -112,6 +112,9 @@ fmt: ## Format the Rust code
 	cargo fmt --all
 	cargo fmt --manifest-path fuzz/Cargo.toml
 	cargo fmt --manifest-path benches/loopback/Cargo.toml
+
+share-cache: ## Share this checkout's downloads and compiled dependencies with .ci/run
+	@scripts/shared-cache.sh share
 
 clean-cache: ## Delete the downloads in .cache
 	rm -rf .cache

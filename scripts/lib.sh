@@ -45,6 +45,10 @@ need_linux() {
   exit 2
 }
 
+# real_cache   prints the path of .cache without symbolic links. Checkouts may share that folder, and a JVM ignores an archive
+# of classes if the jars are no longer at the paths that the archive records.
+real_cache() { mkdir -p .cache && realpath .cache; }
+
 # start_download COMMAND...   runs the command in the background, and keeps its messages for finish_download.
 start_download() {
   mkdir -p .cache

@@ -33,7 +33,7 @@ esac
 
 # By content, not by date: a fresh clone of an unchanged program finds its classes.
 key=$(cat scripts/kafka/pom.xml tests/clients/java/Cli.java "$sources"/*.java | cksum | tr ' ' '-')
-classes=$PWD/.cache/classes/$set_name-$release-$key
+classes=$(real_cache)/classes/$set_name-$release-$key
 compile() {
   need_java
   rm -rf ".cache/classes/$set_name-"*

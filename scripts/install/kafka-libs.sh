@@ -13,7 +13,7 @@ version=${1:?usage: kafka-libs.sh VERSION [broker|client|streams|connect|mirror|
 set_name=${2:-client}
 pom=scripts/kafka/pom.xml
 case $set_name in debezium | zookeeper | distribution) pom=scripts/kafka/$set_name.xml ;; esac
-cache=$PWD/.cache
+cache=$(real_cache)
 home=$cache/kafka/$version
 
 # A broker started once and ended leaves an archive of its classes beside the jars: every later start takes

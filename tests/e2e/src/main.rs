@@ -28,6 +28,7 @@ mod align;
 mod availability;
 mod check;
 mod check_cluster;
+mod ci_scripts;
 mod claim_commands;
 mod claim_hostile;
 mod claim_tools;
