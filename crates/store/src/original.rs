@@ -16,6 +16,7 @@ use sizegate_ticket::{Digest, FailureClass, ObjectForm, ObjectKey, Ticket};
 
 use crate::failure::Failure;
 use crate::store::{Download, Store, size_mismatch};
+use crate::trash::Located;
 
 /// The maximum that is allocated for a value before it is decompressed.
 const MAX_PREALLOCATED_BYTES: usize = 16 * 1024 * 1024;
@@ -25,6 +26,15 @@ pub(crate) struct IntactObject {
     /// The object as it is stored.
     stored: Bytes,
     pub(crate) value: Bytes,
+}
+
+/// The result of one attempt to read an object that did not fail.
+pub(crate) enum ReadAttempt<T> {
+    /// The object is intact.
+    Intact(T),
+    /// The object has another size, with which it may still be intact. The caller can reserve memory for
+    /// [`ValueRead::object_bytes`] before it tries again. Two consecutive attempts never both have this result.
+    Resized,
 }
 
 /// The state that the attempts to read one value share.
@@ -52,10 +62,10 @@ impl<'a> ValueRead<'a> {
     }
 
     /// Reads the object from its key or from the trash, and decides whether it is intact.
-    ///
-    /// Returns `None` if the object has another size, with which it may still be intact. The caller can then reserve memory for
-    /// [`Self::object_bytes`] before it tries again. Two consecutive attempts never both return `None`.
-    pub(crate) async fn attempt(&mut self, store: &Store) -> Result<Option<IntactObject>, Failure> {
+    pub(crate) async fn attempt(
+        &mut self,
+        store: &Store,
+    ) -> Result<ReadAttempt<IntactObject>, Failure> {
         let (ticket, was_resized) = (self.ticket, std::mem::take(&mut self.is_resized));
         // An object is never larger than its value. Such a ticket would make us read more than its stated size.
         if self.object_bytes > ticket.size {
@@ -70,17 +80,20 @@ impl<'a> ValueRead<'a> {
             Ok(IntactObject { stored, value })
         };
         let found = store.download_or_use_trash(self.key, self.object_bytes, verify);
-        let (download, missing_at_key) = found.await?;
+        let Located {
+            download,
+            missing_at_key,
+        } = found.await?;
         let expected_bytes = expected_object_bytes(ticket);
         let (found_bytes, failure) = match download {
-            Download::Read(Ok(object)) => return Ok(Some(object)),
+            Download::Read(Ok(object)) => return Ok(ReadAttempt::Intact(object)),
             Download::Read(Err(failure)) => (self.object_bytes, failure),
             Download::OtherSize(bytes) if form == ObjectForm::Zstd && bytes <= size => {
                 (self.object_bytes, self.is_resized) = (bytes, true);
                 return if was_resized {
                     Err(changed())
                 } else {
-                    Ok(None)
+                    Ok(ReadAttempt::Resized)
                 };
             }
             Download::OtherSize(bytes) => (bytes, size_mismatch(bytes, expected_bytes)),
@@ -109,7 +122,7 @@ impl Store {
     async fn read_intact(&self, ticket: &Ticket, key: &ObjectKey) -> Result<IntactObject, Failure> {
         let mut read = ValueRead::new(ticket, key);
         loop {
-            if let Some(object) = read.attempt(self).await? {
+            if let ReadAttempt::Intact(object) = read.attempt(self).await? {
                 return Ok(object);
             }
         }

@@ -32,6 +32,13 @@ pub enum MoveOutcome {
     Gone,
 }
 
+/// An object that was found at its key or in the trash.
+pub(crate) struct Located<T> {
+    pub(crate) download: Download<T>,
+    /// The failure of the object's own key, if the object was found in the trash.
+    pub(crate) missing_at_key: Option<Failure>,
+}
+
 /// HEAD reports modification times to the second, and listings more precisely. Every object that is moved is older than
 /// a second, so a later write can be distinguished from the listed one.
 const TIMESTAMP_PRECISION: Duration = Duration::from_secs(1);
@@ -51,29 +58,41 @@ impl Store {
     /// As for [`Store::get`]. [`FailureClass::Missing`] means that it is in neither location.
     pub async fn object(&self, key: &ObjectKey, bytes: u64) -> Result<Bytes, Failure> {
         let found = self.download_or_use_trash(key, bytes, |object| object);
-        match found.await? {
-            (Download::Read(object), _) => Ok(object),
-            (Download::OtherSize(found_bytes), missing_at_key) => {
+        let Located {
+            download,
+            missing_at_key,
+        } = found.await?;
+        match download {
+            Download::Read(object) => Ok(object),
+            Download::OtherSize(found_bytes) => {
                 Err(missing_at_key.unwrap_or_else(|| size_mismatch(found_bytes, bytes)))
             }
         }
     }
 
-    /// Like [`Store::download`], but also looks in the trash. A copy from there comes with the failure of the object's own key.
+    /// Like [`Store::download`], but also looks in the trash.
     pub(crate) async fn download_or_use_trash<T: Send + 'static>(
         &self,
         key: &ObjectKey,
         bytes: u64,
         map_object: impl FnOnce(Bytes) -> T + Clone + Send + 'static,
-    ) -> Result<(Download<T>, Option<Failure>), Failure> {
+    ) -> Result<Located<T>, Failure> {
         let missing = match self.download(key, bytes, map_object.clone()).await {
             Err(failure) if failure.class == FailureClass::Missing => failure,
-            found => return Ok((found?, None)),
+            found => {
+                return Ok(Located {
+                    download: found?,
+                    missing_at_key: None,
+                });
+            }
         };
         match self.download(&key.in_trash(), bytes, map_object).await {
             Err(failure) if failure.class == FailureClass::Missing => Err(missing),
             // After any other failure, the object may be in the trash.
-            copy => Ok((copy?, Some(missing))),
+            copy => Ok(Located {
+                download: copy?,
+                missing_at_key: Some(missing),
+            }),
         }
     }
 

@@ -17,7 +17,7 @@ use super::circuit_breaker::{CircuitBreaker, INITIAL_BACKOFF, MAX_BACKOFF};
 use super::progress::{ReadProgress, ReadState};
 use super::wanted::{ValueKey, WantedValue};
 use crate::failure::Failure;
-use crate::original::ValueRead;
+use crate::original::{ReadAttempt, ValueRead};
 use crate::retry::RetryPolicy;
 use crate::store::Store;
 use crate::stores::Stores;
@@ -193,13 +193,12 @@ impl Reader {
                 .is_failing
                 .store(failure.is_some_and(is_of_store), Relaxed);
             let failure = match fetched {
-                Ok(Some(value)) => {
+                Ok(ReadAttempt::Intact(value)) => {
                     self.publish(wanted, &key, read, value, reservation);
                     return;
                 }
-                // The object has another size. Its memory is reserved anew, because a read that waited for more while
-                // holding some could deadlock.
-                Ok(None) => continue,
+                // The object's memory is reserved anew, because a read that waited for more while holding some could deadlock.
+                Ok(ReadAttempt::Resized) => continue,
                 Err(failure) => failure,
             };
             drop(reservation);
@@ -281,14 +280,14 @@ impl Reader {
         is_erased
     }
 
-    /// Makes the next attempt to read a value. `None` has the same meaning as for [`ValueRead::attempt`].
+    /// Makes the next attempt to read a value.
     async fn fetch(
         &self,
         source: &Source,
         wanted: &WantedValue,
         read: &ReadState,
         attempts: &mut ValueRead<'_>,
-    ) -> Result<Option<Bytes>, Failure> {
+    ) -> Result<ReadAttempt<Bytes>, Failure> {
         let _permit = source.requests.acquire().await;
         let started = Instant::now();
         let store = source.topics.store();
@@ -296,8 +295,8 @@ impl Reader {
             return Err(Self::check_unverified(store, &wanted.place, reason).await);
         }
         let value = match attempts.attempt(store).await {
-            Ok(Some(object)) => Ok(object.value),
-            Ok(None) => return Ok(None),
+            Ok(ReadAttempt::Intact(object)) => Ok(object.value),
+            Ok(ReadAttempt::Resized) => return Ok(ReadAttempt::Resized),
             Err(failure) => Err(source.explain(failure, wanted, read).await),
         };
         let outcome = match &value {
@@ -306,7 +305,7 @@ impl Reader {
         };
         self.metrics
             .store_request("get", outcome, started.elapsed());
-        value.map(Some)
+        value.map(ReadAttempt::Intact)
     }
 
     /// Makes one attempt to read a value that no consumer needs yet. A failure is not counted, so it causes no alert. An
@@ -321,11 +320,11 @@ impl Reader {
         });
         let mut read = ValueRead::new(&wanted.ticket, &wanted.place);
         match read.attempt(&store).await {
-            Ok(object) => {
-                let value = object?.value;
+            Ok(ReadAttempt::Intact(object)) => {
                 self.metrics.store_request("get", "ok", started.elapsed());
-                Some(value)
+                Some(object.value)
             }
+            Ok(ReadAttempt::Resized) => None,
             Err(failure) => {
                 source.is_failing.fetch_or(is_of_store(&failure), Relaxed);
                 None
