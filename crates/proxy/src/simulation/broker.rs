@@ -137,7 +137,9 @@ impl Cluster {
         );
         let end_process = || std::mem::take(&mut self.processes.lock()[broker]).cancel();
         let block = match kind {
-            FaultKind::Slow { .. } | FaultKind::Errors { .. } => return,
+            FaultKind::Slow { .. } | FaultKind::Errors | FaultKind::ErrorsAfterAppend { .. } => {
+                return;
+            }
             FaultKind::MoveLeaders => {
                 for leader in self
                     .leaders

@@ -337,7 +337,7 @@ impl Generator {
         let (delay_ms, after_append) = (self.random.choose(&[200, 3000]), self.random.one_in(2));
         let kind = self.random.choose(&[
             FaultKind::Slow { delay_ms },
-            FaultKind::Errors { after_append },
+            FaultKind::errors(after_append, episode_at),
             FaultKind::MoveLeaders,
             FaultKind::Refuse,
             FaultKind::Kill,

@@ -5,6 +5,10 @@
 use std::fmt;
 use std::ops::RangeInclusive;
 
+use sizegate_protocol::error_code::{
+    NOT_ENOUGH_REPLICAS_AFTER_APPEND, NOT_LEADER_OR_FOLLOWER, REQUEST_TIMED_OUT,
+    UNKNOWN_TOPIC_OR_PARTITION,
+};
 use sizegate_protocol::vocabulary::Codec;
 
 use super::network::Path;
@@ -16,6 +20,17 @@ pub(super) const MIB: usize = 1024 * KIB;
 
 /// The time by which every fault and every quota has ended.
 pub(super) const FAULTS_END: Time = 60_000;
+
+/// The errors with which Kafka's `DelayedProduce` can end a batch that the leader has appended: the replicas are late or too
+/// few, or the broker has lost the leadership, the log directory or the partition meanwhile.
+pub(super) const ERRORS_AFTER_APPEND: [i16; 5] = [
+    REQUEST_TIMED_OUT,
+    NOT_ENOUGH_REPLICAS_AFTER_APPEND,
+    NOT_LEADER_OR_FOLLOWER,
+    KAFKA_STORAGE_ERROR,
+    UNKNOWN_TOPIC_OR_PARTITION,
+];
+const KAFKA_STORAGE_ERROR: i16 = 56;
 
 /// A topic to which clients produce. Each has a side topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -150,8 +165,10 @@ pub(super) struct Fault {
 pub(super) enum FaultKind {
     /// Each Produce and Fetch request takes `delay_ms` longer.
     Slow { delay_ms: u64 },
-    /// Every batch gets a retriable error, before or after it is stored.
-    Errors { after_append: bool },
+    /// Every batch gets `NOT_ENOUGH_REPLICAS (19)`, and is not stored.
+    Errors,
+    /// Every batch is stored, and then gets this error, which is one of [`ERRORS_AFTER_APPEND`].
+    ErrorsAfterAppend { code: i16 },
     /// The next broker becomes the leader of this broker's partitions.
     MoveLeaders,
     /// New connections are refused.
@@ -163,6 +180,16 @@ pub(super) enum FaultKind {
 }
 
 impl FaultKind {
+    /// Returns a fault that fails every batch. Any `variant` selects one of the errors after the append.
+    pub(super) const fn errors(after_append: bool, variant: u64) -> Self {
+        if after_append {
+            let code = ERRORS_AFTER_APPEND[variant as usize % ERRORS_AFTER_APPEND.len()];
+            Self::ErrorsAfterAppend { code }
+        } else {
+            Self::Errors
+        }
+    }
+
     pub(super) const fn loses_connections(self) -> bool {
         matches!(self, Self::Kill | Self::Silence)
     }

@@ -2,6 +2,7 @@
 
 mod closing;
 mod draining;
+mod failed_copies;
 mod without_acks;
 
 use sizegate_protocol::error_code::{MESSAGE_TOO_LARGE, NOT_ENOUGH_REPLICAS};
@@ -354,11 +355,8 @@ fn a_divided_batch_stops_at_its_first_failed_part() {
         },
         ..client(START, 1, produce(500_000, 1))
     };
-    let errors = FaultKind::Errors {
-        after_append: false,
-    };
     let mut scenario = with_fault(
-        errors,
+        FaultKind::Errors,
         START + 300..=START + 450,
         with_rule("divert", alone(slow)),
     );

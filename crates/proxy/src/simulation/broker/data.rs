@@ -6,7 +6,7 @@ use kafka_protocol::messages::produce_response::{PartitionProduceResponse, Topic
 use kafka_protocol::messages::{FetchRequest, FetchResponse, ProduceRequest, ProduceResponse};
 use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::error_code::{
-    MESSAGE_TOO_LARGE, NOT_ENOUGH_REPLICAS, NOT_LEADER_OR_FOLLOWER, REQUEST_TIMED_OUT,
+    MESSAGE_TOO_LARGE, NOT_ENOUGH_REPLICAS, NOT_LEADER_OR_FOLLOWER,
 };
 
 use super::metadata::{stored_codec, topic_id, topics};
@@ -79,14 +79,10 @@ impl Cluster {
             return Err(MESSAGE_TOO_LARGE);
         }
         let header = BatchHeader::read(batch).expect("a broker received a truncated batch");
-        let has_errors = |after_append| {
-            self.faults(broker)
-                .any(|fault| fault == FaultKind::Errors { after_append })
-        };
         let mut producers = self.producers.lock();
         let key = (topic.to_owned(), partition as usize);
         let is_leader = self.leader(topic, partition) == broker;
-        if !is_leader || has_errors(false) {
+        if !is_leader || self.faults(broker).any(|fault| fault == FaultKind::Errors) {
             producers.expect_retry(&key, &header);
             return Err(if is_leader {
                 NOT_ENOUGH_REPLICAS
@@ -101,11 +97,11 @@ impl Cluster {
         if offset == next_offset {
             log.extend(ids);
         }
-        if has_errors(true) {
-            Err(REQUEST_TIMED_OUT)
-        } else {
-            Ok(offset)
-        }
+        let error = self.faults(broker).find_map(|fault| match fault {
+            FaultKind::ErrorsAfterAppend { code } => Some(code),
+            _ => None,
+        });
+        error.map_or(Ok(offset), Err)
     }
 
     pub(super) fn fetch(&self, broker: usize, request: &FetchRequest) -> FetchResponse {

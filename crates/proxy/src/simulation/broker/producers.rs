@@ -3,16 +3,23 @@
 //! As in Kafka, a partition accepts any sequence number from an unknown producer. So if the proxy fails a producer's first
 //! batch, the broker cannot stop later batches from overtaking it, and the proxy must do so.
 //!
-//! Unlike in Kafka, a partition remembers all batches of the current epoch, and also a first batch that the broker has
-//! failed. The simulated broker therefore never causes a reordering itself.
+//! Also as in Kafka (`ProducerStateEntry`), a batch is a duplicate if it has the producer id, the epoch and the sequence range of one
+//! of the last five batches. Its records are not compared.
+//!
+//! Unlike in Kafka, a partition remembers a first batch that the broker has failed. The simulated broker therefore never causes a
+//! reordering itself.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 
 use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::error_code::{INVALID_PRODUCER_EPOCH, OUT_OF_ORDER_SEQUENCE_NUMBER};
 
 /// The base value for the producer ids that brokers assign. Simulated clients request no id, and use their own index instead.
 const FIRST_ASSIGNED_ID: i64 = 1_000_000;
+
+/// Kafka's `ProducerStateEntry.NUM_BATCHES_TO_RETAIN`.
+const RETAINED_BATCHES: usize = 5;
 
 type Partition = (String, usize);
 
@@ -25,8 +32,13 @@ pub(super) struct Producers {
 struct State {
     epoch: i16,
     next_sequence: i32,
-    /// The offset of each stored batch, by its sequence number.
-    offsets: BTreeMap<i32, i64>,
+    /// The last batches of this epoch, oldest first.
+    recent: VecDeque<StoredBatch>,
+}
+
+struct StoredBatch {
+    sequences: Range<i32>,
+    offset: i64,
 }
 
 impl Producers {
@@ -40,7 +52,7 @@ impl Producers {
         entry.or_insert_with(|| State {
             epoch: batch.producer_epoch,
             next_sequence: batch.base_sequence,
-            offsets: BTreeMap::new(),
+            recent: VecDeque::new(),
         })
     }
 
@@ -66,16 +78,27 @@ impl Producers {
         }
         if batch.producer_epoch > state.epoch {
             (state.epoch, state.next_sequence) = (batch.producer_epoch, 0);
-            state.offsets.clear();
+            state.recent.clear();
         }
-        if let Some(offset) = state.offsets.get(&batch.base_sequence) {
-            return Ok(*offset);
+        let sequences = batch.base_sequence..batch.base_sequence + batch.records_count;
+        if let Some(stored) = state
+            .recent
+            .iter()
+            .find(|stored| stored.sequences == sequences)
+        {
+            return Ok(stored.offset);
         }
         if batch.base_sequence != state.next_sequence {
             return Err(OUT_OF_ORDER_SEQUENCE_NUMBER);
         }
-        state.next_sequence += batch.records_count;
-        state.offsets.insert(batch.base_sequence, next_offset);
+        state.next_sequence = sequences.end;
+        if state.recent.len() == RETAINED_BATCHES {
+            state.recent.pop_front();
+        }
+        state.recent.push_back(StoredBatch {
+            sequences,
+            offset: next_offset,
+        });
         Ok(next_offset)
     }
 }

@@ -107,9 +107,7 @@ impl Generator {
         let from = START + self.time(0, 40);
         let fault = Fault {
             broker: self.random.index(2),
-            kind: FaultKind::Errors {
-                after_append: self.random.one_in(4),
-            },
+            kind: FaultKind::errors(self.random.one_in(4), from),
             period: from..=from + self.random.choose(&[5, 500, 6000, 6000]),
         };
         self.scenario.faults.push(fault);
