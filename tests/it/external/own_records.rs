@@ -177,7 +177,10 @@ fn a_record_over_the_topics_limit_is_refused_alone() {
             Err(other) => panic!("{n}: {other}"),
         }
     }
-    assert_eq!(stored(&kafka.bootstrap(), &topic, 0).len(), 59);
+    let stored = stored(&kafka.bootstrap(), &topic, 0);
+    assert_eq!(stored.len(), 59);
+    let first_id = stored[&0].producer_id;
+    assert!(stored.values().all(|record| record.producer_id == first_id));
 }
 
 #[test]

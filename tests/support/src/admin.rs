@@ -23,6 +23,7 @@ use kafka_protocol::messages::describe_client_quotas_request::{
     ComponentData, DescribeClientQuotasRequest,
 };
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use kafka_protocol::messages::elect_leaders_request::{ElectLeadersRequest, TopicPartitions};
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use kafka_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
@@ -43,6 +44,9 @@ const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 /// The codes of `ConfigResource.Type`.
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
+/// The special replica ids of `ListOffsetsRequest`.
+const CONSUMER: BrokerId = BrokerId(-1);
+const DEBUGGING_REPLICA: BrokerId = BrokerId(-2);
 
 /// Returns the cluster's metadata, limited to these topics.
 pub fn metadata(connection: &mut Connection, topics: &[&str]) -> MetadataResponse {
@@ -140,6 +144,15 @@ fn open_any(bootstrap: &str) -> Option<Connection> {
 
 /// Returns the offset that the partition's next record will get.
 pub fn latest_offset(address: &str, topic: &str, partition: i32) -> i64 {
+    end_offset(address, topic, partition, CONSUMER)
+}
+
+/// Returns the end of the leader's log, which includes the records that the followers lack.
+pub fn log_end_offset(address: &str, topic: &str, partition: i32) -> i64 {
+    end_offset(address, topic, partition, DEBUGGING_REPLICA)
+}
+
+fn end_offset(address: &str, topic: &str, partition: i32, replica_id: BrokerId) -> i64 {
     eventually(
         HANG_TIMEOUT,
         &format!("the latest offset of {topic}-{partition}"),
@@ -152,7 +165,7 @@ pub fn latest_offset(address: &str, topic: &str, partition: i32) -> i64 {
                 .with_name(TopicName(text(topic)))
                 .with_partitions(vec![part]);
             let request = ListOffsetsRequest::default()
-                .with_replica_id(BrokerId(-1))
+                .with_replica_id(replica_id)
                 .with_topics(vec![entry]);
             // Retry if the connection fails, because Metadata may name a leader that was just killed.
             let response = Connection::try_open(leader.as_str()).ok()?.ask(&request, 7);
@@ -256,9 +269,15 @@ pub fn request_partitions(address: &str, topic: &str, count: i32) {
 
 /// Moves a single-replica partition to broker `to`, and waits until that broker is its leader.
 pub fn move_partition(address: &str, topic: &str, partition: i32, to: i32) {
+    assign_replicas(address, topic, partition, &[to]);
+}
+
+/// Gives a partition these replicas, and waits until all are in sync and the first is the leader.
+pub fn assign_replicas(address: &str, topic: &str, partition: i32, replicas: &[i32]) {
+    let replicas = Vec::from_iter(replicas.iter().copied().map(BrokerId));
     let part = ReassignablePartition::default()
         .with_partition_index(partition)
-        .with_replicas(Some(vec![BrokerId(to)]));
+        .with_replicas(Some(replicas.clone()));
     let entry = ReassignableTopic::default()
         .with_name(TopicName(text(topic)))
         .with_partitions(vec![part]);
@@ -271,9 +290,14 @@ pub fn move_partition(address: &str, topic: &str, partition: i32, to: i32) {
         response.responses[0].partitions[0].error_code, 0,
         "{response:?}"
     );
+    let entry = TopicPartitions::default()
+        .with_topic(TopicName(text(topic)))
+        .with_partitions(vec![partition]);
+    let preferred_election =
+        ElectLeadersRequest::default().with_topic_partitions(Some(vec![entry]));
     eventually(
         HANG_TIMEOUT,
-        &format!("{to} leads {topic}-{partition}"),
+        &format!("{:?} leads {topic}-{partition}", replicas[0]),
         || {
             let mut connection = open_any(address)?;
             let metadata = metadata(&mut connection, &[topic]);
@@ -281,7 +305,11 @@ pub fn move_partition(address: &str, topic: &str, partition: i32, to: i32) {
             let part = parts
                 .iter()
                 .find(|part| part.partition_index == partition)?;
-            (part.leader_id.0 == to).then_some(())
+            let is_in_sync = replicas.iter().all(|id| part.isr_nodes.contains(id));
+            if is_in_sync && part.leader_id != replicas[0] {
+                connection.ask(&preferred_election, 2);
+            }
+            (is_in_sync && part.leader_id == replicas[0]).then_some(())
         },
     );
 }

@@ -1,9 +1,12 @@
 //! The task that writes one partition's records. It has one batch in flight, which it retries until the batch is
 //! acknowledged or expires.
 //!
-//! Invariant: a retry sends the same records with the same sequence number, so the broker stores them once. After a
-//! batch whose outcome is unknown, its producer id is not used again. A broker that assigns no producer ids may store a
-//! retried batch twice.
+//! Invariants:
+//!
+//! * A retry sends the same records with the same sequence number, so the broker stores them once. A broker that assigns no
+//!   producer ids, or rejects the current one, may store a retried batch twice.
+//! * An error does not prove that nothing was stored, so a batch that ends without an acknowledgement ends its producer id. The
+//!   broker would otherwise take the next batch for a duplicate, and acknowledge it without storing it.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -108,11 +111,11 @@ struct PartitionWriter {
 
 /// The reason why one attempt failed.
 enum AttemptError {
-    /// A retry may succeed. `may_be_stored` is true if a request was sent and its outcome is unknown.
-    Retriable { reason: String, may_be_stored: bool },
+    /// A retry may succeed.
+    Retriable(String),
     /// The broker answers, but cannot assign a producer id yet.
     Starting(String),
-    /// The broker requires a new producer id, and did not store the records in this attempt.
+    /// The broker requires a new producer id.
     ProducerIdRejected(String),
     /// The batch exceeds a limit of the topic.
     TooLarge(String),
@@ -145,52 +148,53 @@ impl PartitionWriter {
     /// in smaller batches.
     async fn deliver(&mut self, batch: Vec<QueuedRecord>) -> Vec<QueuedRecord> {
         let mut backoff = BACKOFF;
-        let (mut is_uncertain, started) = (false, Instant::now());
+        let (mut is_first_attempt, started) = (true, Instant::now());
         loop {
-            let mut is_starting = false;
-            let end = match self.attempt(&batch).await {
+            let error = match self.attempt(&batch).await {
                 Ok(base_offset) => {
                     self.acknowledge(batch, base_offset);
                     return Vec::new();
                 }
-                Err(AttemptError::TooLarge(_)) if batch.len() > 1 => {
-                    self.max_records = batch.len() / 2;
-                    return batch;
-                }
-                Err(AttemptError::TooLarge(reason) | AttemptError::Permanent(reason)) => {
-                    is_uncertain = false;
+                Err(error) => error,
+            };
+            // The broker checks the size before it appends. Without this exception, a topic with a low limit would cost the
+            // broker one producer id for each halved batch.
+            let keeps_id = is_first_attempt && matches!(error, AttemptError::TooLarge(_));
+            let is_starting =
+                matches!(error, AttemptError::Starting(_)) && started.elapsed() < MAX_START_TIME;
+            let is_divisible = matches!(error, AttemptError::TooLarge(_)) && batch.len() > 1;
+            let end = match error {
+                AttemptError::TooLarge(reason) | AttemptError::Permanent(reason) => {
                     WriteError::Refused(reason)
                 }
-                Err(AttemptError::Starting(reason)) => {
-                    is_starting = started.elapsed() < MAX_START_TIME;
-                    WriteError::Expired(reason)
-                }
-                Err(AttemptError::ProducerIdRejected(reason)) => {
+                AttemptError::Starting(reason) => WriteError::Expired(reason),
+                AttemptError::ProducerIdRejected(reason) => {
                     self.identity = None;
                     WriteError::Expired(reason)
                 }
-                Err(AttemptError::Retriable {
-                    reason,
-                    may_be_stored,
-                }) => {
-                    is_uncertain |= may_be_stored;
+                AttemptError::Retriable(reason) => {
                     self.since = Instant::now();
                     WriteError::Expired(reason)
                 }
             };
             let is_expired = !is_starting && batch.first().is_none_or(QueuedRecord::is_expired);
             if is_expired || matches!(end, WriteError::Refused(_)) {
+                if !keeps_id {
+                    self.identity = None;
+                }
+                if is_divisible {
+                    self.max_records = batch.len() / 2;
+                    return batch;
+                }
                 if let WriteError::Expired(_) = end {
                     self.last_failure = Some((end.clone(), Instant::now()));
-                }
-                if is_uncertain {
-                    self.identity = None;
                 }
                 for queued in batch {
                     queued.end(Err(end.clone()));
                 }
                 return Vec::new();
             }
+            is_first_attempt = false;
             tracing::debug!(
                 target: "sizegate::cluster::producer::partition",
                 topic = %self.leader_cache.topic,
@@ -234,7 +238,7 @@ impl PartitionWriter {
             )],
         };
         let Some(link) = &mut self.link else {
-            return Err(retriable("no connection", false));
+            return Err(retriable("no connection"));
         };
         match link
             .produce(&request, &records, deadline_in(CALL_TIMEOUT))
@@ -243,7 +247,7 @@ impl PartitionWriter {
             Ok(response) => self.read(&response),
             Err(error) => {
                 self.link = None;
-                Err(retriable(error, true))
+                Err(retriable(error))
             }
         }
     }
@@ -253,21 +257,18 @@ impl PartitionWriter {
         let leaders = self.leader_cache.leaders(self.since, self.leader.as_ref());
         let leaders = match leaders.await {
             Ok(leaders) => leaders,
-            Err(LeaderError::Retriable(reason)) => return Err(retriable(reason, false)),
+            Err(LeaderError::Retriable(reason)) => return Err(retriable(reason)),
             Err(LeaderError::Permanent(reason)) => return Err(AttemptError::Permanent(reason)),
         };
         let Some(leader) = leaders.of(self.partition) else {
             let name = &self.leader_cache.topic;
-            return Err(retriable(
-                format!("{name}-{}: no leader", self.partition),
-                false,
-            ));
+            return Err(retriable(format!("{name}-{}: no leader", self.partition)));
         };
         self.leader = Some(leader.clone());
         if self.link.as_ref().is_none_or(|link| link.peer() != leader) {
             let deadline = deadline_in(CALL_TIMEOUT);
             let link = self.leader_cache.control_plane.open(leader, deadline).await;
-            self.link = Some(link.map_err(|error| retriable(error, false))?);
+            self.link = Some(link.map_err(retriable)?);
         }
         Ok(())
     }
@@ -277,7 +278,7 @@ impl PartitionWriter {
             return Ok(identity);
         }
         let Some(link) = &mut self.link else {
-            return Err(retriable("no connection", false));
+            return Err(retriable("no connection"));
         };
         if !link.supports(ApiKey::InitProducerId, 0) {
             return Ok(ProducerIdentity::NONE);
@@ -291,7 +292,7 @@ impl PartitionWriter {
             Ok(response) => response,
             Err(error) => {
                 self.link = None;
-                return Err(retriable(error, false));
+                return Err(retriable(error));
             }
         };
         match failure_name(response.error_code) {
@@ -338,10 +339,7 @@ impl PartitionWriter {
             .find(|response| response.index == self.partition);
         let Some(found) = found else {
             self.link = None;
-            return Err(retriable(
-                "the response refers to a different partition",
-                true,
-            ));
+            return Err(retriable("the response refers to a different partition"));
         };
         let Some(error) = failure_name(found.error_code) else {
             return Ok(Some(found.base_offset));
@@ -357,10 +355,7 @@ impl PartitionWriter {
             | code::INVALID_PRODUCER_EPOCH
             | code::INVALID_PRODUCER_ID_MAPPING
             | code::UNKNOWN_PRODUCER_ID => Err(AttemptError::ProducerIdRejected(reason)),
-            code::REQUEST_TIMED_OUT | code::NOT_ENOUGH_REPLICAS_AFTER_APPEND => {
-                Err(retriable(reason, true))
-            }
-            error_code if code::is_retriable(error_code) => Err(retriable(reason, false)),
+            error_code if code::is_retriable(error_code) => Err(retriable(reason)),
             _ => Err(AttemptError::Permanent(reason)),
         }
     }
@@ -372,11 +367,8 @@ fn with_message(error: &str, message: Option<&str>) -> String {
     format!("{error}{}", message.unwrap_or_default())
 }
 
-fn retriable(reason: impl ToString, may_be_stored: bool) -> AttemptError {
-    AttemptError::Retriable {
-        reason: reason.to_string(),
-        may_be_stored,
-    }
+fn retriable(reason: impl ToString) -> AttemptError {
+    AttemptError::Retriable(reason.to_string())
 }
 
 fn now_ms() -> i64 {

@@ -61,7 +61,7 @@ pub enum WriteError {
     /// A broker refused the record with an error that is not retriable.
     #[error("{0}")]
     Refused(String),
-    /// The delivery timeout of 30 s expired. If a response was lost, the record may have been stored anyway.
+    /// The delivery timeout of 30 s expired. The record may have been stored anyway.
     #[error("not acknowledged within {seconds} s: {0}", seconds = DELIVERY_TIMEOUT.as_secs())]
     Expired(String),
     /// The control plane has shut down.

@@ -4,6 +4,7 @@ mod clients;
 mod dividing;
 mod failures;
 mod observe;
+mod paused_broker;
 mod placeholders;
 mod trailer;
 

@@ -4,9 +4,7 @@
 use std::time::Duration;
 
 use serde_json::Value;
-use sizegate_test_support::{
-    Connection, Kafka, KafkaOptions, Part, Program, Sizegate, command, eventually,
-};
+use sizegate_test_support::{Kafka, Program, Sizegate, command, eventually};
 
 use super::{RULE, VERSION, counts, mixed, send, topics};
 
@@ -118,31 +116,6 @@ fn a_batch_that_diverting_cannot_fix_is_refused_and_nothing_is_copied() {
         );
     }
     assert_eq!(counts(kafka, &main, &side), (0, 0));
-}
-
-#[test]
-fn the_other_records_wait_for_the_copies_and_a_failure_is_retriable() {
-    let kafka = Kafka::start(VERSION, KafkaOptions::nodes(2).apart([2]));
-    let (main, side) = topics(&kafka);
-    for (topic, node) in [(&main, 1), (&side, 2)] {
-        sizegate_test_support::admin::move_partition(&kafka.bootstrap(), &topic.name, 0, node);
-    }
-    let sizegate = Sizegate::start(&kafka, RULE);
-    assert_eq!(send(&sizegate, &main, mixed().build()).code, 0);
-    kafka.pause(2);
-    let mut request = sizegate_test_support::client::produce_request(
-        None,
-        -1,
-        &[Part::new(&main, mixed().build())],
-    );
-    request.timeout_ms = 500;
-    let response = Connection::open(sizegate.node(1)).ask(&request, 9);
-    kafka.resume(2);
-    let result = &response.responses[0].partition_responses[0];
-    assert_eq!(result.error_code, 19, "{result:?}");
-    assert_eq!(kafka.latest_offset(&main.name, 0), 2);
-    assert_eq!(send(&sizegate, &main, mixed().build()).code, 0);
-    assert_eq!(kafka.latest_offset(&main.name, 0), 4);
 }
 
 #[test]
