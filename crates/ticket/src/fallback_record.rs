@@ -1,6 +1,8 @@
 //! The headers that are added to a record when it is written to the fallback topic.
 //!
 //! The writer, the recovery after a restart and the commands that display fallback records all use these definitions.
+//!
+//! Invariant: the added headers are those from the last [`ERROR`] on. Earlier ones are the record's own, whatever their names.
 
 use bytes::Bytes;
 use sizegate_protocol::batch::{Headers, RecordParts};
@@ -78,6 +80,9 @@ impl FallbackOrigin {
                 continue;
             };
             match bytes.bytes(&header.name) {
+                name if name == ERROR.as_bytes() => {
+                    (topic, topic_id, partition, offset) = (None, Uuid::nil(), None, None);
+                }
                 name if name == ORIGINAL_TOPIC.as_bytes() => topic = Some(value),
                 name if name == ORIGINAL_TOPIC_ID.as_bytes() => {
                     topic_id = value.parse().unwrap_or_default();

@@ -6,6 +6,7 @@ mod doubts;
 mod erasure;
 mod mirrors;
 mod procedures;
+mod redriven_headers;
 mod released;
 mod restored;
 mod trust;
