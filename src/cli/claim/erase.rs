@@ -33,11 +33,12 @@ Without --apply, this is a dry run. With it, the record's object and its copy in
 and a marker in the store records the erasure. Consumers then skip the record. The command is safe to repeat.
 
 Records with the same value may share one object, and all of them lose it. The command lists them by reading the \
-topic, its fallback, retry and dead-letter topics, the topics that trust its tickets, and the clusters in \
-claim_check.mirrors. It also lists the copies that it cannot erase. The record's key, headers and ticket stay in Kafka.
+topic, its fallback topic, the other topics of its family, the topics that trust its tickets, and the clusters in \
+claim_check.mirrors. It also lists the copies that it does not erase, such as the objects of the family's other \
+topics. The record's key, headers and ticket stay in Kafka.
 
 Exit codes:
-  0   The value is erased
+  0   The record's object is erased
   1   Not erased yet: --apply is missing, or the object was written again
   2   The record has no valid ticket, or the command could not be completed
   64  Invalid configuration or usage")]

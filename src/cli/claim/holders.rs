@@ -147,6 +147,30 @@ impl ClusterView<'_> {
         }
     }
 
+    /// Returns every topic of the families that these topics belong to, including the main topics.
+    pub(super) fn families_of(&self, topics: &[&str]) -> BTreeSet<String> {
+        let listed = self.comparison.facts.topics.iter();
+        let names = Vec::from_iter(
+            listed
+                .filter(|topic| !topic.is_internal)
+                .map(|topic| Arc::clone(&topic.name)),
+        );
+        let families = self.comparison.config.families.among(&names);
+        let mut found = BTreeSet::new();
+        let mut open = Vec::from_iter(topics.iter().map(|topic| (*topic).to_owned()));
+        while let Some(topic) = open.pop() {
+            if found.insert(topic.clone()) {
+                open.extend(
+                    families
+                        .of_member(&topic)
+                        .map(|family| family.main.to_string()),
+                );
+                open.extend(relatives(&families, &topic));
+            }
+        }
+        found
+    }
+
     /// Returns the names that `claim_check.trusted_origins` gives to this cluster's copies of a topic.
     fn copies_of(&self, cluster_id: &str, topic: &str) -> Vec<String> {
         let origins = self.claim.trusted_origins.iter();

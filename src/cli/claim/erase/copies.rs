@@ -8,7 +8,7 @@ use sizegate_cluster::{Cluster, TopicSelection};
 use sizegate_config::Mirror;
 use sizegate_policy::findings::{Commands, Comparison};
 use sizegate_protocol::text::{counted, first_chars};
-use sizegate_ticket::{Digest, Namespace, VerifiedTicket, prefix_of};
+use sizegate_ticket::{Digest, Namespace, VerifiedTicket};
 
 use crate::cli::claim::holders::{ClusterView, Issuers};
 use crate::cli::claim::mirrors::OpenMirror;
@@ -57,6 +57,9 @@ pub(super) struct OtherRecord {
     pub offset: i64,
     /// The address in its ticket; `None` if the value is stored in Kafka or the ticket is wrapped in another value.
     pub uri: Option<String>,
+    /// Its ticket, if that is valid and the record is in this cluster.
+    #[serde(skip)]
+    verified: Option<VerifiedTicket>,
 }
 
 /// The result of the search.
@@ -64,9 +67,9 @@ pub(super) struct OtherRecord {
 pub(super) struct Copies {
     /// The other records that reference the object.
     pub sharing: Listed<OtherRecord>,
-    /// The records that have the same value in another object or in Kafka.
+    /// The records that have the same value in another object or in Kafka, unless that object is erased.
     pub same_value: Listed<OtherRecord>,
-    /// The addresses of the topic's other objects that are named after the same digest.
+    /// The addresses of the family's other objects that are named after the same digest.
     pub same_digest: Listed<String>,
     /// The object's addresses in the stores of mirrors that use another store.
     pub in_mirror_stores: BTreeSet<String>,
@@ -79,6 +82,11 @@ pub(super) struct Copies {
 }
 
 impl Copies {
+    /// Returns whether another record or object has the value after the erasure.
+    pub(super) const fn keep_the_value(&self) -> bool {
+        self.same_value.count > 0 || self.same_digest.count > 0
+    }
+
     /// Searches this cluster, its mirrors and the stores.
     pub(super) async fn find(
         record: &Record,
@@ -95,6 +103,7 @@ impl Copies {
             verified,
             context,
             root: Finder::new(&namespace.root()).into_owned(),
+            origins: BTreeSet::from([(origin.cluster.clone(), origin.topic.clone())]),
             found: Self::default(),
         };
         if let Err(why) = search.own_cluster(cluster, own_id, commands).await {
@@ -114,7 +123,12 @@ impl Copies {
                 origin.cluster
             ));
         }
-        search.stores(&namespace).await;
+        search.omit_erased_records().await;
+        for (cluster_id, topic) in std::mem::take(&mut search.origins) {
+            search
+                .stores(&Namespace::new("", &cluster_id), &topic)
+                .await;
+        }
         search.found
     }
 }
@@ -125,6 +139,8 @@ struct Search<'a> {
     context: &'a ClaimContext<'a>,
     /// Finds the start of every key of the object's cluster.
     root: Finder<'static>,
+    /// The cluster ids and topics whose objects may have the value. Each topic of a family has objects of its own.
+    origins: BTreeSet<(String, String)>,
     found: Copies,
 }
 
@@ -139,7 +155,14 @@ impl Search<'_> {
         let facts = facts.map_err(|error| format!("the cluster could not be read: {error}"))?;
         let comparison = Comparison::new(self.context.config, &facts)?;
         let view = self.context.view(id, cluster, &comparison);
-        self.topics(&view, None).await
+        // The record may be in a fallback topic, which belongs to no family.
+        let origin = &self.verified.location.origin;
+        let mut topics = vec![self.record.topic.as_str()];
+        topics.extend((origin.cluster == id).then_some(origin.topic.as_str()));
+        let family = Vec::from_iter(view.families_of(&topics));
+        self.origins
+            .extend(family.iter().map(|topic| (id.to_owned(), topic.clone())));
+        self.topics(&view, None, &family).await
     }
 
     async fn mirror(&mut self, mirror: &Mirror) -> Result<(), String> {
@@ -154,18 +177,23 @@ impl Search<'_> {
             self.found.in_mirror_stores.insert(copy);
         }
         let comparison = mirror.comparison()?;
-        self.topics(&mirror.view(&comparison), Some(&mirror.id))
+        self.topics(&mirror.view(&comparison), Some(&mirror.id), &[])
             .await
     }
 
-    async fn topics(&mut self, view: &ClusterView<'_>, mirror: Option<&str>) -> Result<(), String> {
+    /// Reads the topics of one cluster that may hold the ticket, and those in `also`.
+    async fn topics(
+        &mut self,
+        view: &ClusterView<'_>,
+        mirror: Option<&str>,
+        also: &[String],
+    ) -> Result<(), String> {
         let origin = &self.verified.location.origin;
         let issuers = Issuers {
             cluster_id: &origin.cluster,
             topics: &BTreeSet::from([origin.topic.clone()]),
         };
-        let own_topic = Vec::from_iter(mirror.is_none().then(|| self.record.topic.clone()));
-        let holders = view.holders(issuers, &own_topic).await?;
+        let holders = view.holders(issuers, also).await?;
         let place = mirror.map_or_else(String::new, |id| format!("mirror {id}: "));
         let doubts = holders.doubts.iter();
         let doubts = doubts.map(|doubt| format!("{place}{doubt}"));
@@ -231,22 +259,44 @@ impl Search<'_> {
             return;
         };
         let uri = record.ticket.as_ref().map(|other| &other.uri);
+        let verdict = self
+            .context
+            .verify(view.id, topic, record.batch, record.parts);
         list.push(OtherRecord {
             mirror: mirror.map(str::to_owned),
             topic: topic.to_owned(),
             partition: record.partition,
             offset,
             uri: uri.map(|uri| first_chars(uri, MAX_URI_CHARS).to_owned()),
+            verified: verdict.and_then(Result::ok).filter(|_| mirror.is_none()),
         });
     }
 
-    /// Lists the topic's objects, because another day's or another layout's object may have no ticket left.
-    async fn stores(&mut self, namespace: &Namespace) {
+    /// Removes the records whose own object is erased, because their tickets keep only the value's digest.
+    async fn omit_erased_records(&mut self) {
+        let list = &mut self.found.same_value;
+        for record in std::mem::take(&mut list.first) {
+            if let Some(verified) = &record.verified
+                && self
+                    .context
+                    .locate(verified)
+                    .await
+                    .is_err_and(|failure| failure.is_erased())
+            {
+                list.count = list.count.saturating_sub(1);
+            } else {
+                list.first.push(record);
+            }
+        }
+    }
+
+    /// Lists a topic's objects, because an object with the value may have no ticket left.
+    async fn stores(&mut self, namespace: &Namespace, topic: &str) {
         let VerifiedTicket { ticket, location } = self.verified;
-        let digest = ticket.sha256.hex();
+        let (digest, prefix) = (ticket.sha256.hex(), namespace.prefix(topic));
         for (kind, store) in self.context.stores.iter() {
             let address = self.context.address(kind);
-            let listed = store.list(prefix_of(location.key.key()), |object| {
+            let listed = store.list(&prefix, |object| {
                 let is_other = namespace
                     .own_key(&object.key)
                     .is_some_and(|own| kind != location.store || own.place != location.key);

@@ -170,26 +170,35 @@ impl ErasureReport<'_> {
 
     fn conclusion(&self) -> String {
         let seconds = SERVED_FOR.as_secs();
-        if self.is_written_again {
+        let (erased, remark) = if self.copies.keep_the_value() {
+            (
+                "object",
+                " The value remains in the other records and objects that are listed above.",
+            )
+        } else {
+            ("value", "")
+        };
+        let result = if self.is_written_again {
             "The object was deleted, but it was written again meanwhile. Stop the producer of this value, and run the \
              command again."
                 .to_owned()
         } else if self.args.apply {
-            format!("The value is erased. Replicas stop serving it within {seconds} seconds.")
+            format!("The {erased} is erased. Replicas stop serving it within {seconds} seconds.")
         } else if self.before.is_erased() {
-            "The value is already erased.".to_owned()
+            format!("The {erased} is already erased.")
         } else {
             format!(
-                "Dry run: nothing was changed. Use --apply to erase the value permanently. Replicas then stop serving \
+                "Dry run: nothing was changed. Use --apply to erase the {erased} permanently. Replicas then stop serving \
                  it within {seconds} seconds."
             )
-        }
+        };
+        result + remark
     }
 }
 
 fn lines<T>(list: &Listed<T>, describe: impl Fn(&T) -> String) -> Vec<String> {
     let mut lines: Vec<String> = list.first.iter().take(MAX_SHOWN).map(describe).collect();
-    if let Some(more @ 1..) = list.count.checked_sub(MAX_SHOWN as u64) {
+    if let Some(more @ 1..) = list.count.checked_sub(lines.len() as u64) {
         lines.push(format!("and {} more", grouped(more)));
     }
     lines

@@ -4,6 +4,7 @@
 mod compaction;
 mod doubts;
 mod erasure;
+mod incomplete_erasure;
 mod mirrors;
 mod procedures;
 mod redriven_headers;

@@ -1,0 +1,52 @@
+//! Tests that `claim erase` reports no more than it has established.
+
+use sizegate_test_support::admin;
+
+use super::{assert_holds, deploy, digest, read};
+use crate::external::claim::deployment::{assert_mentions, claim, claim_text};
+
+const REMAINS: &str = "The value remains in the other records and objects that are listed above.";
+
+#[test]
+fn erasing_each_listed_record_of_a_family_ends_with_an_erased_value() {
+    let deployment = deploy();
+    let family = ["age", "age-retry", "age-dlt"].map(|name| deployment.topic(name, &[]));
+    let ([main, retry, dead_letters], yaml) = (&family, deployment.yaml());
+    family
+        .iter()
+        .for_each(|topic| deployment.produce(topic, "key", 1));
+    admin::delete_records(&deployment.kafka.bootstrap(), &retry.name, 1);
+
+    let arguments = ["erase", &dead_letters.name, "0", "0", "--apply"];
+    let text = claim_text(&yaml, &arguments, 0).out;
+    assert!(text.trim_end().ends_with(REMAINS), "{text}");
+    assert!(!text.contains("The value is erased"), "{text}");
+    let remaining = &claim(&yaml, &arguments, 0)["not_erased"];
+    assert_eq!(remaining["records"]["count"], 1);
+    assert_eq!(remaining["records"]["first"][0]["topic"], *main.name);
+    assert_eq!(remaining["objects"]["count"], 2);
+    for topic in [main, retry] {
+        assert_mentions(
+            &remaining["objects"],
+            &format!("/{}/{}", topic.name, digest(1)),
+        );
+    }
+
+    // The retry's object has no record, and the dead letter's is erased.
+    let arguments = ["erase", &main.name, "0", "0", "--apply"];
+    let remaining = &claim(&yaml, &arguments, 0)["not_erased"];
+    let counts = ["records", "objects"].map(|list| &remaining[list]["count"]);
+    assert_eq!(counts, [0, 1]);
+    assert_mentions(&claim_text(&yaml, &arguments, 0).out, REMAINS);
+    (0..2).for_each(|_| drop(deployment.collect(&yaml, &[])));
+    assert_holds(&deployment.store, &[], &[]);
+    let text = claim_text(&yaml, &arguments, 0).out;
+    assert!(
+        text.contains("The value is erased") && !text.contains(REMAINS),
+        "{text}"
+    );
+    let proxy = deployment.start();
+    for topic in [main, dead_letters] {
+        assert!(read(&proxy.bootstrap(), topic, 0).is_empty());
+    }
+}
