@@ -19,8 +19,9 @@ use self::report::{ErasureReport, ObjectState};
 use super::tickets::{Record, find};
 use super::{ClaimContext, Common, store_error, with_context};
 
-const GONE_ADVICE: &str = ". If the record's value was offloaded, its object may remain. Erase it through a copy of the record, \
-    or run `sizegate claim gc --apply` twice, a day apart, which deletes the objects that no record references";
+/// An object needs a day to become old enough, and a day in the trash. A daily run can narrowly miss each of these times.
+const GONE_ADVICE: &str = ". If the record's value was offloaded, its object may remain. Erase it through a record with the same \
+    ticket, or run `sizegate claim gc --apply` daily, which takes up to five days to delete an object that no record references";
 
 /// Arguments of `claim erase`.
 #[derive(Debug, Args)]

@@ -11,7 +11,7 @@ use sizegate_test_support::{Connection, Part, Record, Sizegate, Topic, admin, ba
 use super::{HANG_TIMEOUT, assert_holds, deploy, object_of, read, send, stored, value};
 use crate::external::claim::delivery::Replica;
 use crate::external::claim::deployment::{
-    KEYS, assert_mentions, claim, claim_text, cluster, folder_of,
+    KEYS, assert_mentions, claim, claim_text, cluster, folder_of, set_modified,
 };
 
 fn verified(yaml: &str, topic: &Topic) -> [u64; 2] {
@@ -76,11 +76,23 @@ fn erase_removes_an_interrupted_upload_and_advises_gc_for_a_record_that_is_gone(
     );
 
     admin::delete_records(&deployment.kafka.bootstrap(), &topic.name, 1);
+    let advice = claim_text(&yaml, &["erase", &topic.name, "0", "0"], 2).err;
+    assert_mentions(&advice, "a record with the same ticket");
     assert_mentions(
-        &claim_text(&yaml, &["erase", &topic.name, "0", "0"], 2).err,
-        "claim gc --apply` twice",
+        &advice,
+        "claim gc --apply` daily, which takes up to five days",
     );
-    (0..2).for_each(|_| drop(deployment.collect(&yaml, &[])));
+    // Each run starts a minute earlier in the day than the one before it, which is the slowest case.
+    let object = object_of(&deployment.store, 1);
+    for day in 0..5 {
+        claim(&yaml, &["gc", "--apply"], 0);
+        assert_eq!(object.exists(), day < 2, "day {day}");
+        for key in deployment.store.keys() {
+            let path = folder_of(&deployment.store).join(key);
+            let written = fs::metadata(&path).unwrap().modified().unwrap();
+            set_modified(&path, written - std::time::Duration::from_secs(86_400 - 60));
+        }
+    }
     assert_holds(&deployment.store, &[], &[]);
 }
 
