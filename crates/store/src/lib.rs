@@ -40,6 +40,7 @@ mod service;
 mod store;
 mod stores;
 mod ticket_topics;
+mod trace;
 mod transport;
 mod trash;
 mod values;

@@ -22,6 +22,7 @@ use crate::code::StoreCode;
 use crate::failure::Failure;
 use crate::markers::{KEY_RENEWAL, TOPIC_RENEWAL, TopicMarker, unix_millis};
 use crate::store::{PutOutcome, Store};
+use crate::trace::no_trace;
 
 /// How often replicas list the store, and how long they trust the result. All replicas must use the same values, so
 /// these are not configurable, and a release may never lengthen the time for which a listing is trusted.
@@ -318,10 +319,7 @@ impl TicketTopics {
         if topic.had_marker.load(Ordering::Relaxed) {
             return Ok(None);
         }
-        let (root, folder) = prefix.split_once('/').unwrap_or_default();
-        let folders = self.store.folders(root).await?;
-        let has_objects = folders.contains(folder.trim_end_matches('/'));
-        Ok(has_objects.then(TopicMarker::default))
+        self.store.history_without_marker(prefix).await
     }
 
     /// Waits until every replica knows the topic or is inspecting all topics. Call it after the topic's object has been
@@ -362,23 +360,14 @@ impl TicketTopics {
     ) -> Result<(), Failure> {
         let prefix = prefix_of(key.key());
         let history = self.history(prefix, &self.topic(prefix)).await?;
-        if history.is_some_and(|marker| marker.since <= ticket_at_ms.unwrap_or(0)) {
+        if history.is_some_and(|marker| marker.covers(ticket_at_ms)) {
             return Ok(());
         }
         let mut state = self.state.lock();
         state.suspected_at = Some(Instant::now());
         let marker = ObjectKey::topic_marker(prefix);
         let uri = state.namespace.as_ref().map(|of| of.uri(&marker));
-        Err(Failure::new(
-            FailureClass::Config,
-            "NoTraceInStore",
-            format_args!(
-                "the store has no trace of this topic from when the ticket was written. Check {} and its \
-                 volume. If the objects are really gone, write an empty object to {}",
-                self.kind.config_key(),
-                uri.as_deref().unwrap_or(marker.key())
-            ),
-        ))
+        Err(no_trace(self.kind, uri.as_deref().unwrap_or(marker.key())))
     }
 }
 

@@ -3,6 +3,7 @@
 //! Invariants:
 //! * Only a ticket that the proxy would redeem in the record's topic selects an object, so a forged record cannot erase
 //!   another topic's data.
+//! * Nothing is written to a store that has no trace of the topic, because the object may be in another one.
 //! * A topic or mirror that cannot be read is reported, and never prevents the erasure.
 
 mod copies;
@@ -41,7 +42,7 @@ topics. The record's key, headers and ticket stay in Kafka.
 Exit codes:
   0   The record's object is erased
   1   Not erased yet: --apply is missing, or the object was written again
-  2   The record has no valid ticket, or the command could not be completed
+  2   The record has no valid ticket, the store has no trace of its topic, or the command could not be completed
   64  Invalid configuration or usage")]
 pub struct EraseArgs {
     /// The record whose value to erase.
@@ -74,6 +75,13 @@ pub(super) fn run(args: &EraseArgs) -> ExitCode {
         };
         let failed = store_error(verified.location.store);
         let before = object_state(context, &verified).await.map_err(&failed)?;
+        if before.is_absent() {
+            let store = context.store_of(&verified).map_err(&failed)?;
+            let traced = store.require_trace(&verified, context.address(verified.location.store));
+            traced
+                .await
+                .map_err(|failure| format!("nothing was erased: {}", failed(failure)))?;
+        }
         let copies = Copies::find(
             record,
             &verified,

@@ -28,6 +28,11 @@ pub(super) struct ObjectState {
 }
 
 impl ObjectState {
+    /// Returns whether nothing in the store shows that the object was ever there.
+    pub(super) const fn is_absent(&self) -> bool {
+        !self.has_marker && !self.has_object && !self.has_trash_copy
+    }
+
     const fn is_erased(&self) -> bool {
         self.has_marker && !self.has_object && !self.has_trash_copy
     }

@@ -1,9 +1,12 @@
 //! Tests that `claim erase` reports no more than it has established.
 
-use sizegate_test_support::admin;
+use std::fs;
 
-use super::{assert_holds, deploy, digest, read};
-use crate::external::claim::deployment::{assert_mentions, claim, claim_text};
+use sizegate_test_support::stores::Store;
+use sizegate_test_support::{Record, admin};
+
+use super::{assert_holds, deploy, digest, read, send, value};
+use crate::external::claim::deployment::{assert_mentions, claim, claim_text, folder_of};
 
 const REMAINS: &str = "The value remains in the other records and objects that are listed above.";
 
@@ -49,4 +52,35 @@ fn erasing_each_listed_record_of_a_family_ends_with_an_erased_value() {
     for topic in [main, dead_letters] {
         assert!(read(&proxy.bootstrap(), topic, 0).is_empty());
     }
+}
+
+#[test]
+fn a_store_without_a_trace_of_the_topic_is_left_unchanged_until_its_marker_is_written() {
+    let mut deployment = deploy();
+    let (topic, yaml) = (deployment.topic("age", &[]), deployment.yaml());
+    deployment.produce(&topic, "key", 1);
+    deployment.proxy = None;
+    let (folder, volume) = (folder_of(&deployment.store), Store::folder());
+    fs::rename(folder, folder_of(&volume)).unwrap();
+    fs::create_dir(folder).unwrap();
+
+    let arguments = ["erase", &topic.name, "0", "0", "--apply"];
+    claim_text(&yaml, &arguments[..4], 2);
+    let error = claim_text(&yaml, &arguments, 2).err;
+    assert_mentions(&error, "nothing was erased");
+    assert_mentions(&error, "NoTraceInStore");
+    assert_eq!(fs::read_dir(folder).unwrap().count(), 0);
+
+    // A replica that has written to the wrong store leaves a marker that is younger than the ticket.
+    send(
+        &deployment.start().bootstrap(),
+        &topic,
+        Record::value(value(2)),
+    );
+    assert_mentions(&claim_text(&yaml, &arguments, 2).err, "NoTraceInStore");
+
+    let (_, marker) = error.split_once("empty object to file://").expect(&error);
+    fs::write(marker.split_whitespace().next().unwrap(), "").unwrap();
+    assert_eq!(claim(&yaml, &arguments, 0)["had_object"], false);
+    assert_eq!(read(&deployment.start().bootstrap(), &topic, 0)[0].0, 1);
 }

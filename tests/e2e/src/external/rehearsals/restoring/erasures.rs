@@ -121,3 +121,28 @@ fn a_value_stays_erased_on_a_compacted_topic_although_the_backup_has_it_in_the_t
     expected.remove(&ERASED);
     assert_eq!(site.read_from_store(RECORDS), expected);
 }
+
+#[test]
+fn an_erasure_in_a_topic_that_the_backup_lacks_is_restored_after_the_topics_marker() {
+    let site = Site::start(kafka());
+    site.fill(100_000);
+    let line = site.list_erasure();
+    // A running replica would write the marker again.
+    let Site {
+        terminal, replicas, ..
+    } = site;
+    drop(replicas);
+    terminal.run("rclone delete store:BUCKET/FOLDER", 0);
+    let step = guide().block("sizegate claim erase");
+    assert!(
+        terminal
+            .run(&step, 0)
+            .ends_with(&format!("Left out: {line}"))
+    );
+
+    let error = terminal.run("sizegate claim erase scans 0 0 --config sizegate.yaml", 2);
+    let (_, marker) = error.split_once("empty object to s3://").expect(&error);
+    let marker = marker.trim_end().replace(&terminal.local("scans"), "scans");
+    terminal.run(&format!("rclone touch store:{marker}"), 0);
+    assert!(terminal.run(&step, 0).contains("The value is erased"));
+}
