@@ -152,9 +152,14 @@ async fn erase(report: &mut ErasureReport<'_>) -> Result<(), Failure> {
         .erase(&verified.location.key, newest_ticket_ms)
         .await?;
     report.is_written_again = erased.is_written_again;
-    // GCS numbers the versions of every object, so only reading the replaced version settles it.
-    if let Some((key, version)) = &report.before.version {
-        report.keeps_versions = store.has_version(key, version).await.unwrap_or(true);
-    }
+    report.keeps_versions = match &report.before.version {
+        // GCS numbers the versions of every object, so only reading the replaced version settles it.
+        Some((key, version)) => store.has_version(key, version).await.unwrap_or(true),
+        // An object shows no version if it is older than the versioning, or if a lifecycle rule has deleted it.
+        None => {
+            let marker = verified.location.key.erasure_marker();
+            !matches!(store.version(&marker).await, Ok(None))
+        }
+    };
     Ok(())
 }

@@ -148,16 +148,17 @@ impl ErasureReport<'_> {
 
     /// Lists what stays after the erasure.
     fn remaining(&self) -> Vec<String> {
-        let copies = if self.keeps_versions {
-            "old versions or soft-deleted copies of the object, which this store may keep: delete \
-             them with its own tools"
-        } else {
-            "backups and replicas of the store"
-        };
         let mut all = vec![
             "the record's key, headers and ticket in Kafka".to_owned(),
-            copies.to_owned(),
+            "backups of the store, and replicated buckets".to_owned(),
         ];
+        if self.keeps_versions {
+            all.push(
+                "old versions or soft-deleted copies of the object, which this store may keep: delete \
+                 them with its own tools"
+                    .to_owned(),
+            );
+        }
         let others = self.in_other_stores().into_iter();
         all.extend(others.map(|uri| format!("the copy in another store, if it exists: {uri}")));
         all.extend(lines(&self.copies.same_digest, |uri| {

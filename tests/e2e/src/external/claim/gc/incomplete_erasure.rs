@@ -2,11 +2,13 @@
 
 use std::fs;
 
-use sizegate_test_support::stores::Store;
-use sizegate_test_support::{Record, admin};
+use sizegate_test_support::stores::{Server, Store};
+use sizegate_test_support::{Kafka, LATEST_KAFKA, Record, admin};
 
 use super::{assert_holds, deploy, digest, read, send, value};
-use crate::external::claim::deployment::{assert_mentions, claim, claim_text, folder_of};
+use crate::external::claim::deployment::{
+    Deployment, assert_mentions, claim, claim_text, folder_of,
+};
 
 const REMAINS: &str = "The value remains in the other records and objects that are listed above.";
 
@@ -83,4 +85,31 @@ fn a_store_without_a_trace_of_the_topic_is_left_unchanged_until_its_marker_is_wr
     fs::write(marker.split_whitespace().next().unwrap(), "").unwrap();
     assert_eq!(claim(&yaml, &arguments, 0)["had_object"], false);
     assert_eq!(read(&deployment.start().bootstrap(), &topic, 0)[0].0, 1);
+}
+
+#[test]
+fn a_versioned_bucket_is_reported_even_if_the_object_shows_no_version() {
+    let store = Store::bucket(Server::Moto);
+    let mut deployment = Deployment::new(Kafka::shared(LATEST_KAFKA), "versions", store);
+    let rule = "topics: ['versions*'], limits: {record_bytes: 64KiB}, action: offload";
+    deployment.rules = format!("rules: [{{name: age, {rule}}}]");
+    let deployment = deployment.started();
+    let (topic, yaml) = (deployment.topic("age", &[]), deployment.yaml());
+    deployment.produce(&topic, "before the versioning", 1);
+    deployment.bucket().enable_versioning();
+    deployment.produce(&topic, "expired", 2);
+    deployment.produce(&topic, "versioned", 3);
+    // Like this deletion, a lifecycle rule only hides the current version.
+    let mut keys = deployment.store.keys().into_iter();
+    deployment
+        .store
+        .delete(&keys.find(|key| key.ends_with(&digest(2))).unwrap());
+
+    for offset in ["0", "1"] {
+        let erased = claim(&yaml, &["erase", &topic.name, "0", offset, "--apply"], 0);
+        assert_eq!(erased["not_erased"]["old_versions"], true, "{offset}");
+    }
+    let text = claim_text(&yaml, &["erase", &topic.name, "0", "2", "--apply"], 0).out;
+    assert_mentions(&text, "old versions or soft-deleted copies");
+    assert_mentions(&text, "backups of the store, and replicated buckets");
 }
