@@ -1,5 +1,6 @@
 //! `sizegate claim verify`: checks that every ticket of a topic has an object with the right size and checksum.
 
+mod outages;
 mod restored;
 
 use std::collections::BTreeMap;
@@ -17,6 +18,7 @@ use sizegate_protocol::text::{counted, grouped, row, table};
 use sizegate_store::Failure;
 use sizegate_ticket::{FailureClass, OpenBatch, RejectionCause, TicketVerifyError, VerifiedTicket};
 
+use self::outages::Outages;
 use self::restored::Restored;
 use super::progress::ProgressLine;
 use super::tickets::{MAX_DECODED_BATCH_BYTES, key_id_of, mark_of};
@@ -45,6 +47,9 @@ counts the tickets that need each key, either because their header names it or b
 
 A ticket is `unknown_store` if it is genuine and its address is neither a current nor an earlier store. It is \
 `untrusted_origin` if it names another cluster or topic that the configuration does not trust here.
+
+After 20 transient failures in a row, the command stops asking that store. It still counts the remaining tickets, as \
+`unknown` and by key, and exits with 2.
 
 Exit codes:
   0   Every ticket has an intact object, or was erased
@@ -105,6 +110,8 @@ struct Tally {
     /// The reason why erasure markers could not be read.
     #[serde(skip)]
     marker_failure: Option<Failure>,
+    #[serde(skip)]
+    outages: Outages,
 }
 
 impl Tally {
@@ -203,8 +210,12 @@ impl TopicCheck<'_> {
                     in_flight_bytes.decrease_by(self.take(in_flight.next().await).await);
                 }
                 in_flight_bytes = in_flight_bytes.saturating_add(bytes);
+                let outage = self.tally.outages.failure_of(verified.location.store);
                 in_flight.push(async move {
-                    let found = check_object(context, &verified, sizes_only).await;
+                    let found = match outage {
+                        Some(failure) => Err(failure),
+                        None => check_object(context, &verified, sizes_only).await,
+                    };
                     TicketCheck {
                         partition,
                         offset,
@@ -279,6 +290,8 @@ impl TopicCheck<'_> {
         let Some(check) = check else {
             return 0;
         };
+        let store = check.verified.location.store;
+        self.tally.outages.record(store, check.found.as_ref().err());
         match &check.found {
             Ok(read_bytes) => {
                 let noted = self
@@ -383,6 +396,7 @@ fn outcome(topic: &str, tally: &Tally) -> CommandOutput {
             text.push_str(&format!("and {} more\n", grouped(more)));
         }
     }
+    text.push_str(&tally.outages.describe());
     if let Some(failure) = &tally.marker_failure {
         text.push_str(&format!(
             "\nThe erasure markers could not be read, so an intact value may be an erased one: {failure}\n"

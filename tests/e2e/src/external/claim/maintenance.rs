@@ -4,6 +4,7 @@
 mod doctor;
 pub(crate) mod gateway;
 mod keys;
+mod outage;
 mod private_ca;
 mod proof;
 mod redrive;
