@@ -104,8 +104,9 @@ check_files() {
   [[ $(readelf --sections "$1/bin/sizegate") != *.symtab* ]] || fail "$1/bin/sizegate is not stripped"
   for file in "$1"/lib/systemd/system/sizegate-{gc,divert-list}.timer; do [ -s "$file" ] || fail "$file is missing"; done
   for file in "$1"/lib/systemd/system/sizegate{,-gc,-divert-list}.service; do
-    program=$(sed -n 's/^ExecStart=\([^ ]*\).*/\1/p' "$file")
-    [[ $1/bin/sizegate == *"$program" ]] || fail "$file starts $program, not the installed binary"
+    # A shell may repeat the program, which then follows the shell's script and name.
+    program=$(sed -nE "s|^ExecStart=(/bin/sh -c '[^']*' sh )?([^ ]*).*|\\2|p" "$file")
+    [[ -n $program && $1/bin/sizegate == *"$program" ]] || fail "$file starts $program, not the installed binary"
   done
 }
 

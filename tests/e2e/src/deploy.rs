@@ -2,6 +2,7 @@
 //! in `scripts/release/check-deploy.sh`.
 
 mod dockerfile;
+mod gc_unit;
 mod terminal;
 mod version;
 
