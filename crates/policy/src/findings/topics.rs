@@ -11,11 +11,9 @@ use super::{
     MAX_MESSAGE_BYTES, MESSAGE_MAX_BYTES, Occurrence, SEGMENT_BYTES, Severity, TopicFacts,
     prerequisites,
 };
+use crate::libraries::batching::BATCHING_LIMIT_BYTES;
 use crate::libraries::margin::with_margin;
 use crate::rules::TopicPolicy;
-
-/// The topic limit that accepts every batch that clients build by default. It equals Kafka's default.
-const BATCHING_LIMIT_BYTES: u64 = BATCHING_BYTES + 12;
 
 /// The condition for ending a topic's recompression.
 const COMPRESS_FIRST: &str =

@@ -6,3 +6,6 @@ use sizegate_protocol::vocabulary::BATCHING_BYTES;
 pub(crate) const fn may_lower_to(limit_bytes: u64) -> bool {
     limit_bytes >= BATCHING_BYTES
 }
+
+/// The topic limit that accepts every batch that clients build by default. It equals Kafka's default.
+pub(crate) const BATCHING_LIMIT_BYTES: u64 = BATCHING_BYTES + 12;

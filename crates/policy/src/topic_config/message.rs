@@ -8,6 +8,7 @@ use sizegate_protocol::vocabulary::{Gate, Limit, LimitSource, MAX_TOPIC_NAME_BYT
 
 use super::breach::{Breach, BreachKind};
 use super::change::{ConfigChange, ConfigRequestKind, ConfigValue, GovernedKey};
+use crate::libraries::batching::{BATCHING_LIMIT_BYTES, may_lower_to};
 use crate::refusal::{MAX_NAME_BYTES, Message, Refusal, Role, field_value, truncated};
 use crate::violation::{Enforcement, TopicPartition, Violation};
 
@@ -231,6 +232,10 @@ fn default_remedy(change: &ConfigChange, breach: &Breach) -> String {
                 "Set {key} to at most {max_bytes}, or ask an administrator to raise the maximum in topic_config."
             )
         }
+        BreachKind::Below(min_bytes) if !may_lower_to(*min_bytes) => format!(
+            "Set {key} to at least {min_bytes}, and to {BATCHING_LIMIT_BYTES} or more if topic_config allows it, because a lower \
+             limit also refuses full batches of small records."
+        ),
         BreachKind::Below(min_bytes) => {
             format!(
                 "Set {key} to at least {min_bytes}, or ask an administrator to lower the minimum in topic_config."

@@ -6,7 +6,7 @@ use sizegate_protocol::text::{counted, grouped};
 use sizegate_protocol::vocabulary::LimitSource;
 
 use super::{GapKind, OpenedGap, TopicChange};
-use crate::libraries::batching::may_lower_to;
+use crate::libraries::batching::{BATCHING_LIMIT_BYTES, may_lower_to};
 use crate::refusal::{Message, Refusal, Role};
 use crate::topic_config::{
     ConfigChange, ConfigValue, GovernedKey, TailFields, finish_refusal, key_name, state_violation,
@@ -173,7 +173,10 @@ impl Sentence {
                     "Set {key} to at least {needed}; or first lower max.message.bytes of {main} to {max_main_bytes}, \
                      then repeat this change."
                 ),
-                _ => format!("Set {key} to at least {needed}."),
+                _ if may_lower_to(needed) => format!("Set {key} to at least {needed}."),
+                _ => format!(
+                    "Set {key} to at least {BATCHING_LIMIT_BYTES}, because a lower limit also refuses full batches of small records."
+                ),
             },
         }
     }

@@ -1,6 +1,7 @@
 //! Tests the `config` gate against real brokers: no request can set a value that a rule forbids. All other changes are
 //! forwarded unchanged.
 
+mod advised_limits;
 mod commands;
 mod gaps;
 mod requests;
