@@ -207,6 +207,7 @@ impl Reloader {
         self.shared.cluster.reload_sasl(&reload.config);
         tokio::runtime::Handle::current().block_on(self.shared.learn_families_of(&policy));
         self.shared.set_policy(policy);
+        self.shared.refusal_log.after_reload();
         self.config.store(Arc::new(reload.config));
         tracing::info!(target: "sizegate::run::reload", changed = reload.live.join(","), details, "configuration reloaded");
         let is_overridden = self.level.as_ref().is_some_and(LevelHandle::is_set_by_env);

@@ -40,12 +40,14 @@ pub(crate) enum Role {
     Pointer,
     /// Advice on keeping the other records.
     Protection,
+    /// A step that this advice needs.
+    Prerequisite,
     /// A second way to keep them.
     Alternative,
 }
 
 /// The roles that are left out, least useful first, before a supplement is left out or any name is shortened.
-const PROTECTIVE: [Role; 2] = [Role::Alternative, Role::Protection];
+const PROTECTIVE: [Role; 3] = [Role::Alternative, Role::Prerequisite, Role::Protection];
 /// The roles that are left out, least useful first, if even the shortest names leave no room for them.
 const LAST_RESORT: [Role; 3] = [Role::Detail, Role::Pointer, Role::Remedy];
 

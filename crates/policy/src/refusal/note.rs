@@ -217,6 +217,10 @@ fn advise_protection(refusal: &RefusalBuilder<'_>, action: Option<Action>, messa
         }
         return;
     }
+    if action == Some(Action::Divert) {
+        let text = "sizegate check --cluster prints the command that creates the side topic.";
+        message.push(Role::Prerequisite, text);
+    }
     let action = action.map(|action| match action {
         Action::Divert => format!("use action: divert. {UNTIL_REDRIVEN}"),
         Action::Offload => "use action: offload, which needs an object store.".to_owned(),

@@ -1,6 +1,7 @@
 //! Logs one line per refusal and summarises repeats, so that a client in a retry loop cannot fill the disk.
 //!
-//! Invariant: those of [`RepeatCounter`] apply, so at most one refusal per key is logged individually between two summaries.
+//! Invariant: those of [`RepeatCounter`] apply, so at most one refusal per key is logged individually between two summaries
+//! or reloads.
 
 use std::net::SocketAddr;
 
@@ -87,6 +88,13 @@ impl RefusalLog {
         if self.brokers.is_first(key, |()| ()) {
             warn!(target: "sizegate::refusal", refused_by = "broker", topic, %client, client_id, code = error_code, "{text}");
         }
+    }
+
+    /// Logs the next refusal of each topic, gate and client in full, because a reload may have changed its reason.
+    #[doc(hidden)]
+    pub fn after_reload(&self) {
+        self.ours.restart();
+        self.brokers.restart();
     }
 
     /// Logs the repeats counted since the last call. A key without repeats is logged immediately the next time it
@@ -227,6 +235,19 @@ mod tests {
             size_bytes,
             ..example()
         }
+    }
+
+    #[test]
+    fn a_reload_logs_one_more_refusal_and_loses_no_repeat() {
+        let lines = lines(|log| {
+            (0..3).for_each(|_| log.log_refusal(&example()));
+            log.after_reload();
+            log.summarise();
+            (0..2).for_each(|_| log.log_refusal(&example()));
+            log.summarise();
+        });
+        let counts = Vec::from_iter(lines.iter().map(|line| line["count"].as_u64()));
+        assert_eq!(counts, [None, Some(2), None, Some(1)]);
     }
 
     #[test]

@@ -98,19 +98,26 @@ impl<K: Eq + Hash + Clone, R: Default> RepeatCounter<K, R> {
         true
     }
 
+    /// Reports the next events of every key as if they were its first. The repeats so far stay in the next summary.
+    pub(super) fn restart(&self) {
+        for counts in self.table.lock().by_key.values_mut() {
+            counts.reported = 0;
+        }
+    }
+
     /// Takes the repeats counted since the last call. Keys without repeats are dropped, so their next event is reported
     /// immediately.
     pub(super) fn summary(&self) -> Summary<K, R> {
         let mut table = self.table.lock();
-        let repeats: Vec<(K, u64, R)> = mem::take(&mut table.by_key)
-            .into_iter()
-            .filter(|(_, counts)| counts.repeated > 0)
-            .map(|(key, counts)| (key, counts.repeated, counts.repeats))
-            .collect();
-        table.by_key = repeats
-            .iter()
-            .map(|(key, ..)| (key.clone(), KeyCounts::reported(self.burst)))
-            .collect();
+        let mut repeats = Vec::new();
+        for (key, counts) in mem::take(&mut table.by_key) {
+            if counts.repeated > 0 {
+                table
+                    .by_key
+                    .insert(key.clone(), KeyCounts::reported(counts.reported));
+                repeats.push((key, counts.repeated, counts.repeats));
+            }
+        }
         Summary {
             repeats,
             more: mem::take(&mut table.more),

@@ -55,7 +55,8 @@ fn librdkafka() -> Program {
 fn observe_mode_predicts_the_records_that_a_refusal_costs() {
     let advice = "the whole batch, including 4 other records. Send smaller records, or store the content elsewhere and send a \
                   reference. To protect the other records, use action: divert. \
-                  Consumers do not see a diverted record until it is redriven. Or set message.max.bytes=32768 in the producer, \
+                  Consumers do not see a diverted record until it is redriven. sizegate check --cluster prints the command \
+                  that creates the side topic. Or set message.max.bytes=32768 in the producer, \
                   but only if the application skips a record that its library rejects";
     for (mode, failed, verb) in [("observe", 0, "would fail"), ("enforce", 5, "fails")] {
         let (lost, counts, text) = send(librdkafka(), mode);
@@ -100,4 +101,38 @@ fn a_producer_that_stops_is_named_and_its_lost_records_are_counted_once() {
             "{text}"
         );
     }
+}
+
+#[test]
+fn the_log_names_the_missing_side_topic_after_a_reload_that_follows_the_advice() {
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    let topic = kafka.topic("cost", 1, &[]).name;
+    let rule = format!(
+        "rules: [{{name: cost, topics: [{topic}], limits: {{record_bytes: 32KiB}}, action: reject}}]"
+    );
+    let mut sizegate = Sizegate::start(kafka, &rule);
+    let delivered = |sizegate: &Sizegate| {
+        let program = librdkafka().arg("bootstrap", sizegate.bootstrap());
+        let program = program.arg("topic", &topic).arg("together", true);
+        program
+            .arg("values", "100,40000,100")
+            .run()
+            .lines_where("ok", true)
+            .len()
+    };
+    assert_eq!(delivered(&sizegate), 0);
+
+    let file = sizegate.process().dir().join("sizegate.yaml");
+    let diverting = std::fs::read_to_string(&file)
+        .unwrap()
+        .replace("action: reject", "action: divert");
+    std::fs::write(file.with_extension("next"), &diverting).unwrap();
+    std::fs::rename(file.with_extension("next"), &file).unwrap();
+    sizegate.log_line(&["configuration reloaded"]);
+    assert_eq!(delivered(&sizegate), 0);
+    let log = sizegate.log();
+    assert!(
+        log.contains(&format!("the side topic {topic}.oversized does not exist")),
+        "{log}"
+    );
 }
