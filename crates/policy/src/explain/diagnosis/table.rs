@@ -455,6 +455,7 @@ pub(super) const TABLE: &[(&str, Means)] = &[
     (r"NetworkError: Connection closed|Produce: unexpected EOF|^EOF$|broken pipe|connection reset by peer", Error(CLOSED, &[])),
     // Topics
     (r"Dead-letter publication to (?<topic>TOPIC) failed", Context),
+    (r"Could not produce message to dead letter queue\. topic=(?<topic>TOPIC)", Context),
     (
         concat!(
             r"((sending record|[')]) to topic|send record to|(produce( message)?|exporting) to topic) (?<topic>TOPIC) ([:=]|",

@@ -110,6 +110,10 @@ fn the_topic_is_that_of_the_failed_send() {
             "Dead-letter publication to orders-dlt failed for: orders-0@5",
             "orders-dlt",
         ),
+        (
+            "ERROR Could not produce message to dead letter queue. topic=orders-dlq (org.apache.kafka.connect.runtime.errors)",
+            "orders-dlq",
+        ),
         ("", ""),
     ] {
         assert_eq!(
