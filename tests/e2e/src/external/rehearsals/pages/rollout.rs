@@ -107,7 +107,11 @@ fn choose_limits(reader: &mut Reader, step: &mut Step, choices: Choices) {
         let own = lines.take_while(|(index, line)| *index == 0 || line.starts_with("    "));
         rule = own.fold("rules:\n".to_owned(), |rule, (_, line)| rule + line + "\n");
     }
-    if choices.keeps_other_rules && !rule.contains(OBSERVING.trim_end()) {
+    // An action in the example would stay in effect after `mode: enforce`.
+    assert!(!rule.contains("    action:"), "{rule}");
+    if choices.keeps_other_rules
+        && step.says("Unless the file has `mode: observe`, add `action: observe` to that rule")
+    {
         rule.push_str(OBSERVING);
     }
     step.expect(&format!(
