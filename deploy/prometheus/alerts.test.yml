@@ -204,7 +204,7 @@ tests:
           - exp_labels: {severity: ticket, verdict: refused}
             exp_annotations:
               summary: "sizegate is refusing topic configuration changes that violate a rule or a family"
-              description: "About 4 requests had the verdict refused in the last 10 minutes. For the client, topic and remedy, see /api/v1/refusals?gate=config"
+              description: "About 4 requests had the verdict refused in the last 10 minutes. Check whether a refused topic now exists with other settings, because the brokers may have created it automatically. For the client, topic and remedy, see /api/v1/refusals?gate=config"
               runbook: "docs/troubleshooting.md#producers"
 
   - name: a reload fails and later succeeds

@@ -322,7 +322,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "sizegate is refusing topic configuration changes that violate a rule or a family"
-          description: "About {{ $value | printf `%.0f` }} requests had the verdict {{ $labels.verdict }} in the last 10 minutes. For the client, topic and remedy, see /api/v1/refusals?gate=config"
+          description: "About {{ $value | printf `%.0f` }} requests had the verdict {{ $labels.verdict }} in the last 10 minutes. Check whether a refused topic now exists with other settings, because the brokers may have created it automatically. For the client, topic and remedy, see /api/v1/refusals?gate=config"
           runbook: "docs/troubleshooting.md#producers"
 
       - alert: SizegateFamilyMisaligned
