@@ -68,7 +68,8 @@ impl TicketHolder<'_> {
     }
 
     /// Returns whether the topic's retention is irrelevant to the objects. That holds for a fallback topic with either lifetime,
-    /// because its records wait for a repair, and keeping them longer loses nothing. It must still not be compacted.
+    /// because its records wait for a repair. A record can then outlive its erasure marker, after which its value counts as
+    /// missing. The topic must still not be compacted.
     #[doc(hidden)]
     pub fn allows_any_retention(&self) -> bool {
         match self.role {

@@ -202,7 +202,7 @@ fn a_restore_under_running_consumers_loses_only_the_values_that_the_backup_lacks
     site.terminal.run(&erase, 0);
     let kafka = Kafka::shared(LATEST_KAFKA);
     admin::delete_records(&kafka.bootstrap(), &site.topic.name, LAST + 1);
-    let restored = site.repair(&values, true);
+    let restored = site.repair(&values, true, None);
     assert_eq!(restored, [("missing".to_owned(), BACKED_UP + 1)]);
     for consumer in &consumers {
         let line = consumer.line("the redriven record", |line| line["offset"] == LAST + 1);

@@ -18,11 +18,24 @@ fn section() -> Step {
 
 impl Site {
     /// Restores and redrives every value that the guide's first step lists. `values` are the application's data, by offset.
-    /// Returns the class and the offset of each.
-    pub(super) fn repair(&self, values: &[Vec<u8>], has_expired: bool) -> Vec<(String, i64)> {
+    /// `earlier` is the start of a repair that left nothing waiting. Returns the class and the offset of each value.
+    pub(super) fn repair(
+        &self,
+        values: &[Vec<u8>],
+        has_expired: bool,
+        earlier: Option<&str>,
+    ) -> Vec<(String, i64)> {
         let mut step = section();
-        let listed = self.terminal.run(&step.take("sh"), 0);
-        let (upload, redrive) = (step.take("sh"), step.take("sh"));
+        let advice =
+            "add `--since` to both `redrive` commands, with the time at which that repair started";
+        let since = earlier.filter(|_| step.says(advice));
+        let [list, upload, redrive] = [(); 3].map(|()| {
+            let block = step.take("sh");
+            since.map_or(block.clone(), |time| {
+                block.replace("--config", &format!("--since {time} --config"))
+            })
+        });
+        let listed = self.terminal.run(&list, 0);
         step.expect("as the file `value`");
         let mut restored = BTreeSet::new();
         for line in listed.lines() {
@@ -115,7 +128,8 @@ fn a_group_receives_the_values_that_were_compressed_and_uploaded_again() {
     let (group, of) = (unique("group"), |offset: usize| digests[offset].clone());
     assert_eq!(site.receive(&group, 3), [0, 2, 4].map(of));
 
-    let restored = site.repair(&values, false);
+    let started = terminal.run("date -u +%FT%T.%3NZ", 0);
+    let restored = site.repair(&values, false, None);
     assert_eq!(restored, [("corrupt".into(), 3), ("missing".into(), 1)]);
     assert_eq!(site.receive(&group, 2), [1, 3].map(of));
     assert_eq!(kafka.latest_offset(&site.topic.name, 0), 7);
@@ -125,5 +139,26 @@ fn a_group_receives_the_values_that_were_compressed_and_uploaded_again() {
             0,
         );
     }
+
+    // Another value is lost, and is repaired after the topic has deleted the records of the first repair.
+    let later = [json[..300_500].to_vec(), "small".into()];
+    produce(proxy, &site.topic, 0, &later);
+    let lost = sha256(&later[0]);
+    terminal.run(
+        &format!("rclone delete store:BUCKET/FOLDER --include '{lost}*'"),
+        0,
+    );
+    assert_eq!(site.receive(&group, 1), [sha256(&later[1])]);
+    admin::delete_records(&kafka.bootstrap(), &site.topic.name, 9);
+    let by_offset = [
+        &values[..],
+        &[1, 3].map(|offset| values[offset].clone()),
+        &later,
+    ]
+    .concat();
+    let restored = site.repair(&by_offset, true, Some(started.trim_end()));
+    assert_eq!(restored, [("missing".into(), 7)]);
+    assert_eq!(site.receive(&group, 1), [lost]);
+    assert_eq!(kafka.latest_offset(&site.topic.name, 0), 10);
     kafka.delete_topic(&fallback);
 }
