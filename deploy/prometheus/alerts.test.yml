@@ -204,7 +204,7 @@ tests:
           - exp_labels: {severity: ticket, verdict: refused}
             exp_annotations:
               summary: "sizegate is refusing topic configuration changes that violate a rule or a family"
-              description: "About 4 requests had the verdict refused in the last 10 minutes. Check whether a refused topic now exists with other settings, because the brokers may have created it automatically. For the client, topic and remedy, see /api/v1/refusals?gate=config"
+              description: "About 4 requests had the verdict refused in the last 10 minutes. Check whether a refused topic now exists with other settings, because the brokers may have created it automatically. For the client, topic and remedy, see /api/v1/refusals?peers=1&gate=config"
               runbook: "docs/troubleshooting.md#producers"
 
   - name: a reload fails and later succeeds
@@ -267,7 +267,7 @@ tests:
           - exp_labels: {severity: ticket, topic: orders}
             exp_annotations:
               summary: "sizegate is refusing oversized batches for orders"
-              description: "About 1 batches were refused in the last 10 minutes. A batch is also refused if it cannot be offloaded: the log then names the store or the memory, and the client may have retried successfully. Otherwise, for the client, size, limit and remedy, see the admin page or /api/v1/refusals?topic=orders"
+              description: "About 1 batches were refused in the last 10 minutes. A batch is also refused if it cannot be offloaded: the log then names the store or the memory, and the client may have retried successfully. Otherwise, for the client, size, limit and remedy, see the admin page or /api/v1/refusals?peers=1&topic=orders"
               runbook: "docs/troubleshooting.md#producers"
       - eval_time: 10m
         alertname: SizegateManyRefusals
@@ -293,7 +293,7 @@ tests:
           - exp_labels: {severity: page, topic: orders}
             exp_annotations:
               summary: "sizegate is refusing 10% of the batches for orders"
-              description: "A batch is also refused if it cannot be offloaded: the log then names the store or the memory, and the client may have retried successfully. Otherwise, check for a recent change to a limit, a producer or a compression codec, and see /api/v1/refusals?topic=orders"
+              description: "A batch is also refused if it cannot be offloaded: the log then names the store or the memory, and the client may have retried successfully. Otherwise, check for a recent change to a limit, a producer or a compression codec, and see /api/v1/refusals?peers=1&topic=orders"
               runbook: "docs/troubleshooting.md#producers"
     promql_expr_test:
       - expr: sizegate:refused:ratio_rate5m
@@ -412,7 +412,7 @@ tests:
           - exp_labels: {severity: ticket, topic: logs}
             exp_annotations:
               summary: "sizegate is diverting oversized records of logs"
-              description: "About 3 records went to the side topic in the last 10 minutes. Their producers were told that they were delivered. List them with 'sizegate divert list logs'. Send them back with 'sizegate divert redrive logs --exceed-rule --apply'. Both need sizegate's --config. For the client, size and limit, see /api/v1/refusals?topic=logs"
+              description: "About 3 records went to the side topic in the last 10 minutes. Their producers were told that they were delivered. List them with 'sizegate divert list logs'. Send them back with 'sizegate divert redrive logs --exceed-rule --apply'. Both need sizegate's --config. For the client, size and limit, see /api/v1/refusals?peers=1&topic=logs"
               runbook: "docs/troubleshooting.md#diverted-records"
 
   - name: other records that refusals cost, but not those of observe mode or a probe
@@ -434,7 +434,7 @@ tests:
           - exp_labels: {severity: page, topic: logs}
             exp_annotations:
               summary: "Refusals for logs are failing other records too"
-              description: "About 541 records failed with a refused batch in the last 10 minutes, because their client does not resend the rest of such a batch. Another action can keep them. For the client and the remedy, see /api/v1/refusals?topic=logs"
+              description: "About 541 records failed with a refused batch in the last 10 minutes, because their client does not resend the rest of such a batch. Another action can keep them. For the client and the remedy, see /api/v1/refusals?peers=1&topic=logs"
               runbook: "docs/troubleshooting.md#producers"
       - eval_time: 30m
         alertname: SizegateRecordsLost
@@ -485,7 +485,7 @@ tests:
           - exp_labels: {severity: ticket, topic: orders}
             exp_annotations:
               summary: "A consumer of orders may be stuck on a large batch"
-              description: "The consumer keeps fetching the same offset. Check whether its group's offsets advance: it is harmless if a consumer pauses and resumes, or retries each failing record a few times, as Spring's default error handler does. Otherwise it may be out of memory or unable to read a record. For the partition, offset and client, see /api/v1/fetch"
+              description: "The consumer keeps fetching the same offset. Check whether its group's offsets advance: it is harmless if a consumer pauses and resumes, or retries each failing record a few times, as Spring's default error handler does. Otherwise it may be out of memory or unable to read a record. For the partition, offset and client, see /api/v1/fetch?peers=1"
               runbook: "docs/troubleshooting.md#consumers"
       - eval_time: 10m
         alertname: SizegateLingering
@@ -496,7 +496,7 @@ tests:
           - exp_labels: {severity: ticket, topic: orders}
             exp_annotations:
               summary: "A producer is delaying large records for orders"
-              description: "The records wait for up to linger.ms although their batch is already full (KAFKA-21068). To end the wait, lower linger.ms, send large records through a separate producer with linger.ms=0, or call flush() after each large record. For the client and the delay, see /api/v1/lingering"
+              description: "The records wait for up to linger.ms although their batch is already full (KAFKA-21068). To end the wait, lower linger.ms, send large records through a separate producer with linger.ms=0, or call flush() after each large record. For the client and the delay, see /api/v1/lingering?peers=1"
               runbook: "docs/troubleshooting.md#producers"
 
   # A per-topic counter has no series until its first event, so the series starts at a nonzero value.
@@ -529,7 +529,7 @@ tests:
           - exp_labels: {severity: ticket, topic: orders}
             exp_annotations:
               summary: "sizegate is refusing oversized batches for orders"
-              description: "About 40 batches were refused in the last 10 minutes. A batch is also refused if it cannot be offloaded: the log then names the store or the memory, and the client may have retried successfully. Otherwise, for the client, size, limit and remedy, see the admin page or /api/v1/refusals?topic=orders"
+              description: "About 40 batches were refused in the last 10 minutes. A batch is also refused if it cannot be offloaded: the log then names the store or the memory, and the client may have retried successfully. Otherwise, for the client, size, limit and remedy, see the admin page or /api/v1/refusals?peers=1&topic=orders"
               runbook: "docs/troubleshooting.md#producers"
       - eval_time: 13m
         alertname: SizegateRefusals
@@ -540,7 +540,7 @@ tests:
           - exp_labels: {severity: page, topic: orders}
             exp_annotations:
               summary: "sizegate is refusing 100% of the batches for orders"
-              description: "A batch is also refused if it cannot be offloaded: the log then names the store or the memory, and the client may have retried successfully. Otherwise, check for a recent change to a limit, a producer or a compression codec, and see /api/v1/refusals?topic=orders"
+              description: "A batch is also refused if it cannot be offloaded: the log then names the store or the memory, and the client may have retried successfully. Otherwise, check for a recent change to a limit, a producer or a compression codec, and see /api/v1/refusals?peers=1&topic=orders"
               runbook: "docs/troubleshooting.md#producers"
       - eval_time: 9m
         alertname: SizegateManyRefusals
@@ -589,7 +589,7 @@ tests:
           - exp_labels: {severity: ticket, topic: orders}
             exp_annotations:
               summary: "A producer is delaying large records for orders"
-              description: "The records wait for up to linger.ms although their batch is already full (KAFKA-21068). To end the wait, lower linger.ms, send large records through a separate producer with linger.ms=0, or call flush() after each large record. For the client and the delay, see /api/v1/lingering"
+              description: "The records wait for up to linger.ms although their batch is already full (KAFKA-21068). To end the wait, lower linger.ms, send large records through a separate producer with linger.ms=0, or call flush() after each large record. For the client and the delay, see /api/v1/lingering?peers=1"
               runbook: "docs/troubleshooting.md#producers"
 
   - name: later events of a new series are counted once
@@ -615,7 +615,7 @@ tests:
           - exp_labels: {severity: ticket, topic: orders}
             exp_annotations:
               summary: "sizegate is refusing oversized batches for orders"
-              description: "About 1 batches were refused in the last 10 minutes. A batch is also refused if it cannot be offloaded: the log then names the store or the memory, and the client may have retried successfully. Otherwise, for the client, size, limit and remedy, see the admin page or /api/v1/refusals?topic=orders"
+              description: "About 1 batches were refused in the last 10 minutes. A batch is also refused if it cannot be offloaded: the log then names the store or the memory, and the client may have retried successfully. Otherwise, for the client, size, limit and remedy, see the admin page or /api/v1/refusals?peers=1&topic=orders"
               runbook: "docs/troubleshooting.md#producers"
       - eval_time: 20m
         alertname: SizegateRefusals
@@ -626,7 +626,7 @@ tests:
           - exp_labels: {severity: ticket, topic: orders}
             exp_annotations:
               summary: "sizegate is refusing oversized batches for orders"
-              description: "About 1 batches were refused in the last 10 minutes. A batch is also refused if it cannot be offloaded: the log then names the store or the memory, and the client may have retried successfully. Otherwise, for the client, size, limit and remedy, see the admin page or /api/v1/refusals?topic=orders"
+              description: "About 1 batches were refused in the last 10 minutes. A batch is also refused if it cannot be offloaded: the log then names the store or the memory, and the client may have retried successfully. Otherwise, for the client, size, limit and remedy, see the admin page or /api/v1/refusals?peers=1&topic=orders"
               runbook: "docs/troubleshooting.md#producers"
       - eval_time: 40m
         alertname: SizegateRefusals
@@ -896,7 +896,7 @@ tests:
           - exp_labels: {severity: ticket, topic: scans}
             exp_annotations:
               summary: "Records on scans have a ticket header that sizegate cannot verify"
-              description: "A key may have been removed from claim_check.keys too early, or a ticket may have been forged or copied from a topic or cluster that is not in claim_check.trusted_origins. Run 'sizegate claim verify scans' to find such records in the topic. For the client, see /api/v1/refusals?topic=scans"
+              description: "A key may have been removed from claim_check.keys too early, or a ticket may have been forged or copied from a topic or cluster that is not in claim_check.trusted_origins. Run 'sizegate claim verify scans' to find such records in the topic. For the client, see /api/v1/refusals?peers=1&topic=scans"
               runbook: "docs/troubleshooting.md#claim-check"
 
   - name: the compression ratio weights each replica and codec, and omits those without measured batches

@@ -44,7 +44,8 @@ Each test record is sent twice: through the running proxy and directly to the br
 
 Without TOPIC, the command creates a scratch topic named `sizegate-probe-…` and deletes it afterwards. With TOPIC, \
 up to a few dozen records are written to that topic and remain there. If the topic is not empty, the command asks \
-for confirmation on a terminal and prints a warning otherwise.
+for confirmation on a terminal and prints a warning otherwise. If TOPIC diverts, the oversized test records remain in \
+its side topic. Use --like to write to neither topic.
 
 The cluster.admin principal needs Create, Write and Delete on the topic prefix `sizegate-probe-`, or Write on TOPIC. \
 To test a topic's own limits, it needs DescribeConfigs on that topic and on the --like topic.

@@ -177,7 +177,7 @@ fn every_alert_names_the_troubleshooting_section_that_explains_it() {
     let alerts: Vec<&str> = rules.split("- alert: ").skip(1).collect();
     assert!(alerts.len() > 20, "{}", alerts.len());
     for alert in alerts {
-        let name = alert.lines().next().unwrap().trim_start_matches("Sizegate");
+        let name = alert.lines().next().unwrap();
         let anchor = &runbook.captures(alert).expect(name)[1];
         let position = guide.anchors().iter().position(|found| found == anchor);
         let section = guide

@@ -58,3 +58,23 @@ fn every_increase_of_a_per_topic_counter_includes_the_first_value_of_a_new_serie
     }
     assert!(checked > 10, "{checked}");
 }
+
+#[test]
+fn every_link_to_a_route_that_can_combine_replicas_asks_for_the_peers() {
+    let reference = std::fs::read_to_string(repo().join("docs/reference/http-api.md")).unwrap();
+    let (_, exceptions) = reference
+        .split_once("every GET route under `/api/v1` except")
+        .unwrap();
+    let (exceptions, _) = exceptions.split_once('.').unwrap();
+    let rules = std::fs::read_to_string(deploy("prometheus/alerts.yml")).unwrap();
+    let link = Regex::new(r#"/api/v1/(\w+)([^\s"]*)"#).unwrap();
+    let mut checked = 0;
+    for link in link.captures_iter(&rules) {
+        if !exceptions.contains(&format!("`{}`", &link[1])) {
+            let mut parameters = link[2].split(['?', '&']);
+            assert!(parameters.any(|it| it == "peers=1"), "{}", &link[0]);
+            checked += 1;
+        }
+    }
+    assert!(checked >= 8, "{checked}");
+}

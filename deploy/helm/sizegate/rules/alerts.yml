@@ -6,7 +6,7 @@
 # Every alert keeps the label `namespace` if its series have one, so that installations alert separately.
 #
 # An alert on a counter reports either events (one, or a stated number of them) or a condition that lasts. A condition's `for` is
-# longer than its window, so that trouble which is already over cannot fire it. SizegateStuckConsumer, SizegateClaimStoreFails
+# longer than its window, so that a short disturbance cannot fire it. SizegateStuckConsumer, SizegateClaimStoreFails
 # and SizegateMemoryWaits are conditions.
 #
 # A per-topic counter has no series until its first event, and increase() ignores the first value of a series. To catch
@@ -123,7 +123,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "Refusals for {{ $labels.topic }} are failing other records too"
-          description: "About {{ $value | printf `%.0f` }} records failed with a refused batch in the last 10 minutes, because their client does not resend the rest of such a batch. Another action can keep them. For the client and the remedy, see /api/v1/refusals?topic={{ $labels.topic }}"
+          description: "About {{ $value | printf `%.0f` }} records failed with a refused batch in the last 10 minutes, because their client does not resend the rest of such a batch. Another action can keep them. For the client and the remedy, see /api/v1/refusals?peers=1&topic={{ $labels.topic }}"
           runbook: "docs/troubleshooting.md#producers"
 
       - alert: SizegateRefusals
@@ -147,7 +147,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "sizegate is refusing oversized batches for {{ $labels.topic }}"
-          description: "About {{ $value | printf `%.0f` }} batches were refused in the last 10 minutes. A batch is also refused if it cannot be offloaded: the log then names the store or the memory, and the client may have retried successfully. Otherwise, for the client, size, limit and remedy, see the admin page or /api/v1/refusals?topic={{ $labels.topic }}"
+          description: "About {{ $value | printf `%.0f` }} batches were refused in the last 10 minutes. A batch is also refused if it cannot be offloaded: the log then names the store or the memory, and the client may have retried successfully. Otherwise, for the client, size, limit and remedy, see the admin page or /api/v1/refusals?peers=1&topic={{ $labels.topic }}"
           runbook: "docs/troubleshooting.md#producers"
 
       - alert: SizegateManyRefusals
@@ -192,7 +192,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "sizegate is refusing {{ $value | humanizePercentage }} of the batches for {{ $labels.topic }}"
-          description: "A batch is also refused if it cannot be offloaded: the log then names the store or the memory, and the client may have retried successfully. Otherwise, check for a recent change to a limit, a producer or a compression codec, and see /api/v1/refusals?topic={{ $labels.topic }}"
+          description: "A batch is also refused if it cannot be offloaded: the log then names the store or the memory, and the client may have retried successfully. Otherwise, check for a recent change to a limit, a producer or a compression codec, and see /api/v1/refusals?peers=1&topic={{ $labels.topic }}"
           runbook: "docs/troubleshooting.md#producers"
 
       - alert: SizegateWouldRefuse
@@ -290,7 +290,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "sizegate is diverting oversized records of {{ $labels.topic }}"
-          description: "About {{ $value | printf `%.0f` }} records went to the side topic in the last 10 minutes. Their producers were told that they were delivered. List them with 'sizegate divert list {{ $labels.topic }}'. Send them back with 'sizegate divert redrive {{ $labels.topic }} --exceed-rule --apply'. Both need sizegate's --config. For the client, size and limit, see /api/v1/refusals?topic={{ $labels.topic }}"
+          description: "About {{ $value | printf `%.0f` }} records went to the side topic in the last 10 minutes. Their producers were told that they were delivered. List them with 'sizegate divert list {{ $labels.topic }}'. Send them back with 'sizegate divert redrive {{ $labels.topic }} --exceed-rule --apply'. Both need sizegate's --config. For the client, size and limit, see /api/v1/refusals?peers=1&topic={{ $labels.topic }}"
           runbook: "docs/troubleshooting.md#diverted-records"
 
       - alert: SizegateRefusalLoop
@@ -322,7 +322,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "sizegate is refusing topic configuration changes that violate a rule or a family"
-          description: "About {{ $value | printf `%.0f` }} requests had the verdict {{ $labels.verdict }} in the last 10 minutes. Check whether a refused topic now exists with other settings, because the brokers may have created it automatically. For the client, topic and remedy, see /api/v1/refusals?gate=config"
+          description: "About {{ $value | printf `%.0f` }} requests had the verdict {{ $labels.verdict }} in the last 10 minutes. Check whether a refused topic now exists with other settings, because the brokers may have created it automatically. For the client, topic and remedy, see /api/v1/refusals?peers=1&gate=config"
           runbook: "docs/troubleshooting.md#producers"
 
       - alert: SizegateFamilyMisaligned
@@ -359,7 +359,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "A consumer of {{ $labels.topic }} may be stuck on a large batch"
-          description: "The consumer keeps fetching the same offset. Check whether its group's offsets advance: it is harmless if a consumer pauses and resumes, or retries each failing record a few times, as Spring's default error handler does. Otherwise it may be out of memory or unable to read a record. For the partition, offset and client, see /api/v1/fetch"
+          description: "The consumer keeps fetching the same offset. Check whether its group's offsets advance: it is harmless if a consumer pauses and resumes, or retries each failing record a few times, as Spring's default error handler does. Otherwise it may be out of memory or unable to read a record. For the partition, offset and client, see /api/v1/fetch?peers=1"
           runbook: "docs/troubleshooting.md#consumers"
 
       - alert: SizegateLingering
@@ -384,7 +384,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "A producer is delaying large records for {{ $labels.topic }}"
-          description: "The records wait for up to linger.ms although their batch is already full (KAFKA-21068). To end the wait, lower linger.ms, send large records through a separate producer with linger.ms=0, or call flush() after each large record. For the client and the delay, see /api/v1/lingering"
+          description: "The records wait for up to linger.ms although their batch is already full (KAFKA-21068). To end the wait, lower linger.ms, send large records through a separate producer with linger.ms=0, or call flush() after each large record. For the client and the delay, see /api/v1/lingering?peers=1"
           runbook: "docs/troubleshooting.md#producers"
 
   - name: sizegate-claims
@@ -543,5 +543,5 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "Records on {{ $labels.topic }} have a ticket header that sizegate cannot verify"
-          description: "A key may have been removed from claim_check.keys too early, or a ticket may have been forged or copied from a topic or cluster that is not in claim_check.trusted_origins. Run 'sizegate claim verify {{ $labels.topic }}' to find such records in the topic. For the client, see /api/v1/refusals?topic={{ $labels.topic }}"
+          description: "A key may have been removed from claim_check.keys too early, or a ticket may have been forged or copied from a topic or cluster that is not in claim_check.trusted_origins. Run 'sizegate claim verify {{ $labels.topic }}' to find such records in the topic. For the client, see /api/v1/refusals?peers=1&topic={{ $labels.topic }}"
           runbook: "docs/troubleshooting.md#claim-check"
