@@ -11,7 +11,7 @@ use bytes::{Buf as _, Bytes, BytesMut};
 
 use self::link::Link;
 use self::messages::{Messages, Retry, Sent};
-use super::scenario::{ClientPlan, Exit, FAULTS_END, Habit};
+use super::scenario::{Acks, ClientPlan, Exit, FAULTS_END, Habit, RETAINED_BATCHES};
 use super::time::{NEVER, Time, seconds};
 use super::world::World;
 
@@ -184,8 +184,12 @@ impl Client<'_> {
 
     /// Returns the time at which the next request may start.
     fn next_start(&self, pipeline: &Pipeline) -> Time {
-        let has_room =
-            pipeline.outgoing.is_none() && pipeline.in_flight.len() < self.plan.max_in_flight;
+        // Real clients limit an idempotent producer to the number of batches that a broker remembers.
+        let max_in_flight = match self.plan.acks {
+            Acks::Idempotent => self.plan.max_in_flight.min(RETAINED_BATCHES),
+            _ => self.plan.max_in_flight,
+        };
+        let has_room = pipeline.outgoing.is_none() && pipeline.in_flight.len() < max_in_flight;
         match self.plan.requests.get(pipeline.next) {
             Some((at, _)) if has_room && pipeline.retry == Retry::None => {
                 pipeline.resumes_at.max(*at)

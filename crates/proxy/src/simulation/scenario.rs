@@ -21,6 +21,9 @@ pub(super) const MIB: usize = 1024 * KIB;
 /// The time by which every fault and every quota has ended.
 pub(super) const FAULTS_END: Time = 60_000;
 
+/// The number of a producer's batches among which a partition recognises a duplicate: Kafka's `NUM_BATCHES_TO_RETAIN`.
+pub(super) const RETAINED_BATCHES: usize = 5;
+
 /// The errors with which Kafka's `DelayedProduce` can end a batch that the leader has appended: the replicas are late or too
 /// few, or the broker has lost the leadership, the log directory or the partition meanwhile.
 pub(super) const ERRORS_AFTER_APPEND: [i16; 5] = [
