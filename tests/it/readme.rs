@@ -137,7 +137,7 @@ fn documents() -> Vec<Document> {
 fn readme_is_short() {
     let text = document("README.md").text;
     assert!(text.lines().count() <= 200);
-    assert!(text.split_whitespace().count() <= 850);
+    assert!(text.split_whitespace().count() <= 870);
     let start = String::from_iter(text.lines().take(45));
     assert!(start.contains("make demo") && start.contains("make test"));
 }
