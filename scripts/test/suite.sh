@@ -115,11 +115,16 @@ run_external() (
     export CORE_TESTS=1
     forbid "it must not be listed in $core_list" "${other_tools[@]}"
   fi
-  local concurrent first
+  # A binary starts its tests in the order of their names, so the long journeys would still run after all others had ended. They
+  # have brokers of their own, and follow the tests of the other packages instead.
+  local concurrent first journeys='::rehearsals::journeys::' threads=${RUST_TEST_THREADS:-$((external_threads / 4 + 1))}
   concurrent=$(listed no $exclusive_list <<<"$1")
-  matching "$e2e" <<<"$concurrent" | run_tests "$results/external" "${RUST_TEST_THREADS:-$external_threads}" &
+  matching "$e2e" <<<"$concurrent" | matching -v $journeys | run_tests "$results/external" "${RUST_TEST_THREADS:-$external_threads}" &
   first=$!
-  matching -v "$e2e" <<<"$concurrent" | run_tests "$results/external" "${RUST_TEST_THREADS:-$((external_threads / 4 + 1))}" &
+  {
+    matching -v "$e2e" <<<"$concurrent" | run_tests "$results/external" "$threads" && others=0 || others=1
+    matching $journeys <<<"$concurrent" | run_tests "$results/journeys" "$threads" && [ $others -eq 0 ]
+  } &
   run_exclusive_after "$1" $first $!
 )
 
