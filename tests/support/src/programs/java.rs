@@ -12,6 +12,18 @@ impl Program {
         Self::java_with(class, version, "client")
     }
 
+    /// Like [`Self::java`], with the JVM's optimizing compiler. Only that compiler uses the CPU's AES instructions, so it pays off
+    /// for a client that sends many megabytes over TLS.
+    pub fn optimized_java(class: &str, version: &str) -> Self {
+        let mut arguments = arguments(version, "client");
+        // This option overrides the one in the file that the first argument names.
+        arguments.insert(1, "-XX:TieredStopAtLevel=4".to_owned());
+        Self {
+            shares_jvm: true,
+            ..Self::jvm_with(class, version, &arguments)
+        }
+    }
+
     /// Prepares a class in `tests/clients/java/SET`, with the jars of that set: `streams`, `kafka4` or `spring`.
     pub fn java_with(class: &str, version: &str, set: &str) -> Self {
         Self {
@@ -44,11 +56,15 @@ impl Program {
     }
 
     fn jvm(class: &str, version: &str, set: &str) -> Self {
+        Self::jvm_with(class, version, &arguments(version, set))
+    }
+
+    fn jvm_with(class: &str, version: &str, arguments: &[String]) -> Self {
         let mut program = Self::new(&format!("{class} {version}"), "java");
         // The JVM unpacks native libraries into its temporary directory.
         let folder = format!("-Djava.io.tmpdir={}", program.dir.display());
         let command = program.command.arg(folder);
-        command.args(arguments(version, set)).arg(class);
+        command.args(arguments).arg(class);
         program
     }
 }

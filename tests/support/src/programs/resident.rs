@@ -15,7 +15,8 @@ static IDLE: Mutex<Vec<Jvm>> = Mutex::new(Vec::new());
 const MAX_IDLE: usize = 10;
 
 struct Jvm {
-    class_path: String,
+    /// The JVM's options and class path, without the temporary directory that precedes them.
+    options: String,
     port: u16,
     running: Running,
 }
@@ -29,7 +30,8 @@ pub(super) fn run(program: &Program) -> Output {
         .collect();
     let path_at = words.iter().position(|word| *word == "-cp").unwrap() + 1;
     let (options, main) = words.split_at(path_at + 1);
-    let mut jvm = Jvm::idle(words[path_at]).unwrap_or_else(|| Jvm::start(program, options));
+    let mut jvm =
+        Jvm::idle(&options[1..].join(" ")).unwrap_or_else(|| Jvm::start(program, options));
     jvm.running.name.clone_from(&program.name);
     jvm.running.limit = program.limit;
     if !jvm.run_main(main) {
@@ -43,9 +45,9 @@ pub(super) fn run(program: &Program) -> Output {
 }
 
 impl Jvm {
-    fn idle(class_path: &str) -> Option<Self> {
+    fn idle(options: &str) -> Option<Self> {
         let mut idle = lock(&IDLE);
-        let at = idle.iter().position(|jvm| jvm.class_path == class_path)?;
+        let at = idle.iter().position(|jvm| jvm.options == options)?;
         Some(idle.remove(at))
     }
 
@@ -60,7 +62,7 @@ impl Jvm {
         };
         let told = running.line("its port", |_| true);
         Self {
-            class_path: options.last().unwrap().to_string(),
+            options: options[1..].join(" "),
             port: told["port"].as_u64().unwrap() as u16,
             running,
         }

@@ -119,10 +119,13 @@ impl Client {
             }
         };
         let program = match self {
-            Self::Java => to.configure(
-                Program::java("Backlog", LATEST_KAFKA),
-                &(to.java_login() + settings),
-            ),
+            Self::Java => {
+                let program = match to.security {
+                    Security::SaslTls(_) => Program::optimized_java("Backlog", LATEST_KAFKA),
+                    Security::None | Security::Sasl => Program::java("Backlog", LATEST_KAFKA),
+                };
+                to.configure(program, &(to.java_login() + settings))
+            }
             Self::Librdkafka => to.configure(
                 Program::python("backlog.py"),
                 &(to.librdkafka_login() + settings),
