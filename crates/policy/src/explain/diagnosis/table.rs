@@ -455,7 +455,14 @@ pub(super) const TABLE: &[(&str, Means)] = &[
     (r"NetworkError: Connection closed|Produce: unexpected EOF|^EOF$|broken pipe|connection reset by peer", Error(CLOSED, &[])),
     // Topics
     (r"Dead-letter publication to (?<topic>TOPIC) failed", Context),
-    (r"Could not produce message to dead letter queue\. topic=(?<topic>TOPIC)", Context),
+    // The name ends Connect's sentence, so only the rest of the log line or the exception shows where it ends.
+    (
+        concat!(
+            r"Could not produce message to dead letter queue\. topic=(?<topic>TOPIC) ([^a-z0-9._-]|$|org\.apache\.kafka\.|",
+            r"Caused by|RecordTooLargeException|The message is|sizegate refused)",
+        ),
+        Context,
+    ),
     (
         concat!(
             r"((sending record|[')]) to topic|send record to|(produce( message)?|exporting) to topic) (?<topic>TOPIC) ([:=]|",

@@ -114,6 +114,10 @@ fn the_topic_is_that_of_the_failed_send() {
             "ERROR Could not produce message to dead letter queue. topic=orders-dlq (org.apache.kafka.connect.runtime.errors)",
             "orders-dlq",
         ),
+        (
+            "Could not produce message to dead letter queue. topic=orders.dlq",
+            "orders.dlq",
+        ),
         ("", ""),
     ] {
         assert_eq!(
