@@ -42,7 +42,7 @@ topics. The record's key, headers and ticket stay in Kafka.
 Exit codes:
   0   The record's object is erased
   1   Not erased yet: --apply is missing, or the object was written again
-  2   The record has no valid ticket, the store has no trace of its topic, or the command could not be completed
+  2   No valid ticket, no trace of the topic in the store, or another failure
   64  Invalid configuration or usage")]
 pub struct EraseArgs {
     /// The record whose value to erase.
