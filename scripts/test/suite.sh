@@ -123,7 +123,7 @@ run_external() (
   first=$!
   {
     matching -v "$e2e" <<<"$concurrent" | run_tests "$results/external" "$threads" && others=0 || others=1
-    matching $journeys <<<"$concurrent" | run_tests "$results/journeys" "$threads" && [ $others -eq 0 ]
+    matching $journeys <<<"$concurrent" | run_tests "$results/journeys" "$threads" && [ "$others" -eq 0 ]
   } &
   run_exclusive_after "$1" $first $!
 )

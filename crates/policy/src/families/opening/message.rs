@@ -175,7 +175,8 @@ impl Sentence {
                 ),
                 _ if may_lower_to(needed) => format!("Set {key} to at least {needed}."),
                 _ => format!(
-                    "Set {key} to at least {BATCHING_LIMIT_BYTES}, because a lower limit also refuses full batches of small records."
+                    "Set {key} to at least {BATCHING_LIMIT_BYTES}, because a lower limit also refuses full batches of \
+                     small records."
                 ),
             },
         }

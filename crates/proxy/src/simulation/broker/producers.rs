@@ -3,8 +3,8 @@
 //! As in Kafka, a partition accepts any sequence number from an unknown producer. So if the proxy fails a producer's first
 //! batch, the broker cannot stop later batches from overtaking it, and the proxy must do so.
 //!
-//! Also as in Kafka (`ProducerStateEntry`), a batch is a duplicate if it has the producer id, the epoch and the sequence range of one
-//! of the last five batches. Its records are not compared.
+//! Also as in Kafka (`ProducerStateEntry`), a batch is a duplicate if it has the producer id, the epoch and the sequence
+//! range of one of the last five batches. Its records are not compared.
 //!
 //! Unlike in Kafka, a partition remembers a first batch that the broker has failed. The simulated broker therefore never causes a
 //! reordering itself.
