@@ -459,7 +459,7 @@ pub(super) const TABLE: &[(&str, Means)] = &[
     (
         concat!(
             r"Could not produce message to dead letter queue\. topic=(?<topic>TOPIC) ([^a-z0-9._-]|$|org\.apache\.kafka\.|",
-            r"Caused by|RecordTooLargeException|The message is|sizegate refused)",
+            r"Caused by|RecordTooLargeException|The (message|request)|sizegate refused)",
         ),
         Context,
     ),
