@@ -1,15 +1,17 @@
 #!/usr/bin/env bash
-# shared-cache.sh COMMAND   links .cache and target/debug to the machine's cache of downloads and compiled dependencies.
+# shared-cache.sh COMMAND   links .cache and target to the machine's cache of downloads and compiled dependencies.
 #
 #   share     links this checkout permanently, so that its builds fill the cache (`make share-cache`)
 #   borrow    links the folders that this checkout lacks, for one run of .ci/run
-#   release   removes the links that `borrow` made
+#   release   removes those links, unless this checkout shares the cache
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
 shared=${XDG_CACHE_HOME:-$HOME/.cache}/sizegate-ci
-folders=(.cache target/debug)
-borrowed=target/borrowed-folders
+# Cargo records a generated source file relative to the target folder only if the file is really inside it. With a link further
+# down, it would record the checkout's path, and compile serde and most other dependencies again once that checkout is gone.
+folders=(.cache target)
+sharing_checkout=$(cat "$shared/checkout" 2>/dev/null || true)
 
 is_linked() { [ "$(readlink "$1/$2")" = "$shared/$2" ]; }
 size_kib() { du -sk "$1" | cut -f 1; }
@@ -20,10 +22,9 @@ invalidate_own_crates() {
 }
 
 share() {
-  local other folder
-  other=$(cat "$shared/checkout" 2>/dev/null || true)
-  if [ -n "$other" ] && ! [ "$other" -ef . ] && is_linked "$other" target/debug; then
-    echo "Only one checkout can share the cache, and $other already does. Remove its link target/debug, and run again." >&2
+  local folder
+  if [ -n "$sharing_checkout" ] && ! [ "$sharing_checkout" -ef . ] && is_linked "$sharing_checkout" target; then
+    echo "Only one checkout can share the cache, and $sharing_checkout already does. Remove its link target, and run again." >&2
     exit 2
   fi
   for folder in "${folders[@]}"; do
@@ -47,19 +48,20 @@ borrow() {
   for folder in "${folders[@]}"; do
     if [ -e "$folder" ]; then continue; fi
     ln -sfn "$shared/$folder" "$folder"
-    echo "$folder" >>$borrowed
+    invalidate_own_crates
   done
-  if [ -e $borrowed ]; then invalidate_own_crates; fi
 }
 
 release() {
-  [ -e $borrowed ] || return 0
-  invalidate_own_crates
-  sort -u $borrowed | xargs rm -f $borrowed
+  local folder
+  if [ "$sharing_checkout" -ef . ]; then return 0; fi
+  for folder in "${folders[@]}"; do
+    if is_linked . "$folder"; then rm "$folder" && invalidate_own_crates; fi
+  done
 }
 
 case $#:${1:-} in
-  1:share | 1:borrow | 1:release) mkdir -p "${folders[@]/#/$shared/}" target ;;
+  1:share | 1:borrow | 1:release) mkdir -p "${folders[@]/#/$shared/}" ;;
   *) sed -n '2,6s/^# \?//p' scripts/shared-cache.sh >&2 && exit 64 ;;
 esac
 case $1 in

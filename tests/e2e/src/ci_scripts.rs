@@ -1,5 +1,8 @@
 //! Tests the scripts that keep CI fast, in copies of the checkout that have only those scripts.
 
+#[cfg(feature = "external-tests")]
+mod external;
+
 use std::path::Path;
 use std::process::Command;
 
@@ -46,7 +49,7 @@ fn a_second_checkout_may_share_the_cache_only_after_the_first() {
         a/scripts/shared-cache.sh share && a/scripts/shared-cache.sh share
         mkdir -p a/target/debug/.fingerprint/{tokio-1,sizegate-1} b/target/debug
         b/scripts/shared-cache.sh share || echo "refused with $?"
-        rm a/target/debug
+        rm a/target
         b/scripts/shared-cache.sh share
         echo kept: $(ls b/target/debug/.fingerprint).
     "#);
