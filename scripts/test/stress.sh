@@ -28,8 +28,11 @@ step() {
 }
 
 # Property tests have no common name, so this step runs every test that starts no broker or client, except those of the
-# next two steps.
+# next two steps. Some of them expect no warning, so they must not get the later steps' variables, which sizegate reports as unknown.
+later_variables=("${!SIZEGATE_SIMULATION_@}" "${!SIZEGATE_STRESS_@}" "${!SIZEGATE_MODEL_@}")
+export -n "${later_variables[@]}"
 step "property tests, seed $PROPTEST_RNG_SEED" --tests -- --skip external:: --skip simulation:: --skip produce::commit::tests::
+export "${later_variables[@]}"
 step "simulation, seed $SIZEGATE_SIMULATION_SEED" --lib -- --nocapture simulation::generated::
 REFUSAL_SEEDS=10000 step "refusals and their advice, seed $PROPTEST_RNG_SEED" --lib -- --nocapture produce::commit::tests::
 TOPOLOGY_SEEDS=40000 step "the rule for a changing cluster, seed $PROPTEST_RNG_SEED" --lib -- topology::tests::
