@@ -76,6 +76,27 @@ inside 'sizegate divert redrive logs --config /etc/sizegate/sizegate.yaml --exce
   systemctl start sizegate-divert-list
   systemctl stop sizegate' || fail "$(inside 'journalctl -u sizegate-divert-list')"
 
+# The collection is repeated while it is unfinished. A stand-in for sizegate exits with the codes in GC_ARGS, one for each call.
+inside 'install /dev/stdin /opt/stand-in' <<'STAND_IN'
+#!/bin/sh
+echo >>"$STATE_DIRECTORY/calls"
+shift $((4 + $(wc -l <"$STATE_DIRECTORY/calls")))
+exit "$1"
+STAND_IN
+# collect CODES   prints the unit's result, its exit status and the number of calls.
+collect() {
+  inside 'rm -f /var/lib/sizegate/calls && cd /etc/systemd/system && install -D -m 644 /dev/stdin sizegate-gc.service.d/local.conf
+    systemctl daemon-reload
+    systemctl start sizegate-gc 2>/dev/null || true
+    { systemctl show -P Result -P ExecMainStatus sizegate-gc && wc -l </var/lib/sizegate/calls; } | xargs' <<UNIT
+[Service]
+BindReadOnlyPaths=/opt/stand-in:/usr/bin/sizegate
+Environment="GC_ARGS=$1"
+UNIT
+}
+[ "$(collect '1 1 0')" = 'success 0 3' ] || fail "the collection was not repeated: $(inside 'journalctl -u sizegate-gc')"
+[ "$(collect '2 0')" = 'exit-code 2 1' ] || fail "a failed collection was not reported: $(inside 'journalctl -u sizegate-gc')"
+
 # A reload also fails if only a certificate is wrong.
 for name in tls other; do
   openssl req -x509 -newkey ed25519 -nodes -subj /CN=localhost -keyout "$work/debian/etc/sizegate/$name.key" \
@@ -89,4 +110,4 @@ inside 'cd /etc/sizegate && chmod 644 tls.*
   cp other.crt tls.crt' || fail "$(inside 'journalctl -u sizegate --no-pager')"
 if inside 'systemctl reload sizegate' 2>/dev/null; then fail "reloading a mismatched certificate succeeded"; fi
 podman rm -f --time 0 debian >/dev/null
-echo "package: on Debian 13, it resolves names, binds a low port, reloads, rejects invalid files, and reports a diverted record."
+echo "package: on Debian 13, it resolves names, binds a low port, reloads, rejects invalid files, reports a diverted record, and repeats a collection."
