@@ -10,7 +10,7 @@ cd "$(dirname "$0")/.."
 . scripts/lib.sh
 need_rust
 
-releases=(615bc8d 8572810 d38055b6 11e8efb5 d9866982 93a39b1a 1c1d33ab e2e35dbc d7e1ba57 4060661b 4dd7400c 19c92a1c a27bdc53 929282f6 73f6a32c b2d7a92c)
+releases=(615bc8d 8572810 d38055b6 11e8efb5 d9866982 93a39b1a 1c1d33ab e2e35dbc d7e1ba57 4060661b 4dd7400c 19c92a1c a27bdc53 929282f6 73f6a32c b2d7a92c b059b8ba)
 
 # Cargo ignores the dev-dependencies of a package outside the current workspace, so the next two functions print them as
 # ordinary dependencies.

@@ -1,7 +1,7 @@
 # shellcheck shell=bash disable=SC2034,SC2154
-# The charts of 0.5.0 to 0.16.0 can be upgraded with their values, also after a bad attempt. They run this release's image.
+# The charts of 0.5.0 to 0.17.0 can be upgraded with their values, also after a bad attempt. They run this release's image.
 
-for previous in d9866982 93a39b1a 1c1d33ab e2e35dbc d7e1ba57 4060661b 4dd7400c 19c92a1c a27bdc53 929282f6 73f6a32c b2d7a92c; do
+for previous in d9866982 93a39b1a 1c1d33ab e2e35dbc d7e1ba57 4060661b 4dd7400c 19c92a1c a27bdc53 929282f6 73f6a32c b2d7a92c b059b8ba; do
   check=upgrade-$previous
   mkdir "$work/$previous"
   git archive $previous deploy/helm deploy/prometheus | tar -x -C "$work/$previous" ||
