@@ -101,17 +101,17 @@ impl Requests {
 
     /// Leaves an `Awaiting` state if its condition is met. Returns whether it did.
     fn poll_blocked(&mut self, cx: &mut Context<'_>, link: &mut Link) -> Result<bool, Close> {
+        link.handlers.produce.note_wait();
         let flow = match &mut self.state {
             State::AwaitingMemory {
                 frame_bytes,
-                started,
                 early,
                 admission,
             } => {
                 let Poll::Ready(lease) = Pin::new(admission).poll(cx) else {
                     return Ok(false);
                 };
-                let (frame_bytes, started, early) = (*frame_bytes, *started, *early);
+                let (frame_bytes, early) = (*frame_bytes, *early);
                 link.timers.on_activity();
                 // The client may have given up since the last check.
                 let waited = Blocked {
@@ -119,7 +119,7 @@ impl Requests {
                     client: link.client_state(true),
                     ..Blocked::default()
                 };
-                self.start_buffering(frame_bytes, started, early, lease, link);
+                self.start_buffering(frame_bytes, early, lease, link);
                 self.follow(verdict(&waited, Duration::MAX).widen(), link)?;
                 return Ok(true);
             }
@@ -227,6 +227,7 @@ impl Requests {
     #[inline]
     fn on_read(&mut self, bytes: usize, link: &mut Link) {
         link.on_read();
+        self.input.on_read(bytes, link.ctx.now);
         if let Some(drain) = &mut self.drain {
             drain.on_read(bytes);
         }
@@ -375,8 +376,9 @@ impl Requests {
         {
             return false;
         }
-        let produce = &mut link.handlers.produce;
-        let Some(bytes) = produce.on_same_shape(&self.input.bytes, &mut link.ctx, &mut link.out)
+        let (produce, input) = (&mut link.handlers.produce, &self.input);
+        let Some(bytes) =
+            produce.on_same_shape(&input.bytes, input.started, &mut link.ctx, &mut link.out)
         else {
             return false;
         };
@@ -438,7 +440,7 @@ impl Requests {
                 if !self.turns.may_start() {
                     return Ok(false);
                 }
-                let (started, lease) = self.state.finish_frame(link.ctx.now);
+                let (started, lease) = (self.input.started, self.state.finish_frame());
                 let request = Request {
                     head,
                     frame: self.input.take_frame(frame_bytes),

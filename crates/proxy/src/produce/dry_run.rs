@@ -266,7 +266,8 @@ fn predict(outcome: &Outcome) -> DryRunResult {
         | Outcome::InvalidPartition
         | Outcome::InvalidRequest
         | Outcome::NoRecords(_)
-        | Outcome::Error(..) => {
+        | Outcome::Error(..)
+        | Outcome::Held(_) => {
             result.fate = PredictedVerdict::LeftToBroker;
         }
     }

@@ -83,15 +83,16 @@ impl ProduceHandler {
     }
 
     /// Commits the requests at the start of `input` that have the previous request's shape and are within their limits.
-    /// Returns their total size, which the caller forwards in one piece.
+    /// Returns their total size, which the caller forwards in one piece. The first of them began to arrive at `started`.
     #[inline]
     pub(crate) fn on_same_shape(
         &mut self,
         input: &[u8],
+        started: Instant,
         ctx: &mut Context,
         out: &mut impl Outbox<ForwardedProduce>,
     ) -> Option<usize> {
-        if !self.queue.is_empty() {
+        if !self.allows_fast_path(started) {
             return None;
         }
         let now = ctx.now;
@@ -106,28 +107,39 @@ impl ProduceHandler {
         Some(bytes)
     }
 
-    /// Tries to decide a partial request from the batch headers in `prefix`. Returns `None` while earlier requests are
-    /// queued, because they must be committed first.
+    /// Returns whether a request that began at `started` may be decided from its headers. Queued requests must be committed
+    /// first, and a request that has waited may have to be held.
+    #[inline]
+    fn allows_fast_path(&self, started: Instant) -> bool {
+        self.queue.is_empty() && !self.evaluator.broker_errors.may_hold(started)
+    }
+
+    /// Tries to decide a partial request from the batch headers in `prefix`. Returns `None` if that is not allowed yet.
     pub(crate) fn early_verdict(
         &mut self,
         prefix: &[u8],
         head: &FrameHead,
+        started: Instant,
         ctx: &mut Context,
     ) -> Option<HeaderVerdict> {
-        self.queue.is_empty().then(|| {
+        self.allows_fast_path(started).then(|| {
             let policy = ctx.shared.policy.load_full();
             self.evaluator.early_verdict(prefix, head, &policy, ctx)
         })
     }
 
-    /// Accepts a partial request for which there is no memory, if it may pass unmeasured. No request may be queued.
+    /// Accepts a partial request for which there is no memory, if it may pass unmeasured.
     pub(crate) fn accept_unmeasured(
         &self,
         prefix: &[u8],
         head: &FrameHead,
         start: &RequestStart,
+        started: Instant,
         ctx: &mut Context,
     ) -> Option<Box<AcceptedRequest>> {
+        if !self.allows_fast_path(started) {
+            return None;
+        }
         self.evaluator.accept_unmeasured(prefix, head, start, ctx)
     }
 
@@ -245,6 +257,7 @@ impl ProduceHandler {
         ctx: &mut Context,
         out: &mut impl Outbox<ForwardedProduce>,
     ) -> Poll<ProduceFlow> {
+        self.note_wait();
         let (mut index, mut flow) = (0, Poll::Pending);
         if self.queue.pop_sent() {
             flow = Poll::Ready(Flow::Continue);
@@ -272,6 +285,22 @@ impl ProduceHandler {
             self.release(ctx);
         }
         flow
+    }
+
+    /// Records that the requests which have begun to arrive are waiting for sizegate.
+    pub(crate) fn note_wait(&mut self) {
+        self.evaluator.broker_errors.note_wait(clock::now());
+    }
+
+    /// Forgets the broker's errors that no request can overtake anymore. `arriving_since` returns the start of the request that
+    /// is being read, if there is one.
+    #[inline]
+    pub(crate) fn forget_errors(&mut self, arriving_since: impl FnOnce() -> Option<Instant>) {
+        let errors = &mut self.evaluator.broker_errors;
+        // A queued request forgets the earlier errors when it is committed.
+        if !errors.is_empty() && self.queue.is_empty() {
+            errors.forget_before(arriving_since());
+        }
     }
 
     fn arrival(
@@ -462,7 +491,12 @@ impl ProduceHandler {
             .merged
             .as_ref()
             .map_or(0, |(merged, _)| merged.memory_bytes());
-        self.evaluator.failed.memory_bytes().saturating_add(merged)
+        let Evaluator {
+            failed,
+            broker_errors,
+            ..
+        } = &self.evaluator;
+        total([failed.memory_bytes(), broker_errors.memory_bytes(), merged])
     }
 }
 

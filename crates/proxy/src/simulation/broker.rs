@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 
 pub(super) use self::metadata::{BACKLOG_TOPIC, side_topic, topic_id};
 use self::producers::Producers;
-use super::network::{Block, Endpoint, Host, Listener};
+use super::network::{Block, Endpoint, Exchange, Host, Listener};
 use super::scenario::{FAULTS_END, Fault, FaultKind, Service};
 use super::time::{seconds, sleep};
 use super::world::{World, broker_address};
@@ -55,6 +55,7 @@ struct Received {
     frame_bytes: usize,
     /// The client that sent the request, or `None` for the proxy's own requests.
     client: Option<usize>,
+    exchange: Exchange,
 }
 
 impl Received {
@@ -253,6 +254,7 @@ impl Cluster {
             body,
             frame_bytes,
             client,
+            exchange: socket.exchange(frame_bytes),
         };
         if let Some(id) = request.attempt() {
             self.world.note(

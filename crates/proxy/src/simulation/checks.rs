@@ -7,6 +7,7 @@ mod accounting;
 mod bounds;
 mod enforcement;
 mod isolation;
+mod overtaking;
 mod pressure;
 mod progress;
 mod rewriting;

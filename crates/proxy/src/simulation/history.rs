@@ -8,7 +8,7 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::ops::{Range, RangeInclusive};
 
-use super::network::Connection;
+use super::network::{Connection, Exchange};
 use super::records::RecordId;
 use super::scenario::{BatchPlan, Scenario};
 use super::time::{NEVER, Time, seconds};
@@ -36,6 +36,8 @@ pub(super) struct History {
     pub memory_waits: u64,
     /// The number of refused batches, according to the proxy's metrics.
     pub reported_refusals: u64,
+    /// The number of diverted records, according to the proxy's metrics.
+    pub reported_copies: u64,
     /// The messages of the tasks that panicked. A peer panics when it receives something that Kafka's protocol forbids.
     pub panics: Vec<(Time, String)>,
 }
@@ -131,7 +133,10 @@ pub(super) struct Append {
     pub at: Time,
     /// The client's attempt that carried the batch, or `None` for the proxy's own writes.
     pub attempt: Option<usize>,
+    pub exchange: Exchange,
     pub records: Vec<RecordId>,
+    /// Whether the batch was added to the log, which is possible despite an error.
+    pub is_stored: bool,
     pub wire_bytes: usize,
     /// The broker's error code, which is 0 for an acknowledgement.
     pub error_code: i16,

@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use sizegate_net::simulation::{self, BufferLimits, Socket};
 use tokio::sync::mpsc;
 
-pub(super) use self::connection::{Connection, Endpoint, Host, Path};
+pub(super) use self::connection::{Connection, Endpoint, Exchange, Host, Path};
 use super::time::{Clock, sleep};
 
 /// The listeners, and the connections that may still hold bytes.

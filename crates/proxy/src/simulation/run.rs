@@ -61,6 +61,7 @@ async fn simulate(scenario: Scenario) -> History {
     let mut history = world.history.lock();
     history.memory_waits = operator.metric("sizegate_memory_waits_total", "");
     history.reported_refusals = operator.metric("sizegate_produce_batches_total", "\"refused\"");
+    history.reported_copies = operator.metric("sizegate_diverted_records_total", "");
     if operator.has_seen_panic() {
         history
             .panics

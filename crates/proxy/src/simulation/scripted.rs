@@ -3,6 +3,7 @@
 mod closing;
 mod draining;
 mod failed_copies;
+mod held_batches;
 mod without_acks;
 
 use sizegate_protocol::error_code::{MESSAGE_TOO_LARGE, NOT_ENOUGH_REPLICAS};

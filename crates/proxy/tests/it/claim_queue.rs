@@ -1,6 +1,8 @@
 //! Tests that one connection's requests are offloaded concurrently and forwarded in order. The broker is scripted, and the
 //! object store holds every PUT until the test releases it.
 
+mod held;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};

@@ -1,8 +1,6 @@
 //! Chooses how an incomplete request continues: streamed after an early verdict, buffered in reserved memory, or streamed
 //! unmeasured if there is no memory and no rule to enforce.
 
-use std::time::Instant;
-
 use sizegate_protocol::wire::api::FrameHead;
 use sizegate_protocol::wire::produce::RequestStart;
 
@@ -35,11 +33,8 @@ impl Requests {
                 EarlyVerdict::Impossible
             }
             early => {
-                match link
-                    .handlers
-                    .produce
-                    .early_verdict(&self.input.bytes, &head, &mut link.ctx)
-                {
+                let (prefix, started) = (&self.input.bytes, self.input.started);
+                match (link.handlers.produce).early_verdict(prefix, &head, started, &mut link.ctx) {
                     None => early,
                     Some(HeaderVerdict::NeedsBytes(bytes)) => EarlyVerdict::NeedsBytes(bytes),
                     Some(HeaderVerdict::Buffer) => EarlyVerdict::Impossible,
@@ -48,7 +43,7 @@ impl Requests {
                         EarlyVerdict::Impossible
                     }
                     Some(HeaderVerdict::Accept(verdict)) => {
-                        let (started, lease) = self.state.finish_frame(link.ctx.now);
+                        let lease = self.state.finish_frame();
                         let request = StreamedProduce {
                             head,
                             started,
@@ -64,13 +59,13 @@ impl Requests {
             partial.early = early;
             return Ok(false);
         }
-        let (started, _) = self.state.finish_frame(link.ctx.now);
+        self.state = State::default();
         if arrived_bytes < UNRESERVED_BYTES {
-            self.state = State::Peeking { started, early };
+            self.state = State::Peeking { early };
         } else if frame_bytes > link.ctx.shared.budget.max_frame_bytes() {
             return self.evaluate_header(handler, head, link).map(|()| true);
         } else {
-            return Ok(self.reserve(handler, head, started, early, link));
+            return Ok(self.reserve(handler, head, early, link));
         }
         Ok(false)
     }
@@ -102,11 +97,11 @@ impl Requests {
         &mut self,
         handler: Handler,
         head: FrameHead,
-        started: Instant,
         early: EarlyVerdict,
         link: &mut Link,
     ) -> bool {
         let (frame_bytes, shared) = (head.frame_bytes(), &link.ctx.shared);
+        let started = self.input.started;
         // Unidentified brokers have one share between them.
         let broker = (shared.cluster.node_count() > 1).then(|| link.node_id().unwrap_or(-1));
         let purpose = if handler.needs_login() && frame_bytes <= shared.budget.max_ordinary_bytes()
@@ -122,7 +117,7 @@ impl Requests {
             link.ctx.client_kind.note(start.wants_response);
         }
         if let Some(lease) = shared.budget.try_reserve_ordinary(purpose, frame_bytes) {
-            self.start_buffering(frame_bytes, started, early, lease, link);
+            self.start_buffering(frame_bytes, early, lease, link);
             return false;
         }
         // Queued requests may still wait for the large pool, which this connection must not hold meanwhile.
@@ -139,9 +134,9 @@ impl Requests {
             .budget
             .try_reserve(purpose, frame_bytes, work_bytes)
         {
-            self.start_buffering(frame_bytes, started, early, lease, link);
+            self.start_buffering(frame_bytes, early, lease, link);
         } else if let Some(verdict) =
-            start.and_then(|start| produce.accept_unmeasured(input, &head, &start, ctx))
+            start.and_then(|start| produce.accept_unmeasured(input, &head, &start, started, ctx))
         {
             let remaining_bytes = frame_bytes.saturating_sub(input.len());
             let request = StreamedProduce {
@@ -154,7 +149,6 @@ impl Requests {
         } else {
             self.state = State::AwaitingMemory {
                 frame_bytes,
-                started,
                 early,
                 admission: ctx.shared.budget.reserve(purpose, frame_bytes, work_bytes),
             };
@@ -165,7 +159,6 @@ impl Requests {
     pub(super) fn start_buffering(
         &mut self,
         frame_bytes: usize,
-        started: Instant,
         early: EarlyVerdict,
         mut lease: Lease,
         link: &mut Link,
@@ -178,7 +171,6 @@ impl Requests {
             frame_bytes,
             lease,
             early,
-            started,
             progress: Sending::default(),
         });
         link.timers.watch(STALL_CHECK_INTERVAL);

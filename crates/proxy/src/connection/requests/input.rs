@@ -2,12 +2,14 @@
 
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::time::Instant;
 
 use bytes::{Bytes, BytesMut};
 use sizegate_net::Stream;
 
 use super::splitting::Splitting;
 use super::state::State;
+use crate::clock;
 use crate::connection::buffers::{self, Borrowed, MAX_POOLED_BYTES, READ_BYTES};
 use crate::connection::splice::PEEK_BYTES;
 use crate::memory::budget::{Budget, Lease};
@@ -19,10 +21,13 @@ const MAX_COPIED_BYTES: usize = 4096;
 const MAX_HEAP_BYTES: usize = 2 * 1024 * 1024;
 
 /// The client's unprocessed bytes.
-#[derive(Default)]
 pub(super) struct Input {
     /// Part of a frame, or the frames behind one that is blocked.
     pub bytes: BytesMut,
+    /// The time at which the first of them was read. For the parts of a split request, it is that request's start.
+    pub started: Instant,
+    /// The time of the last read. Only an incomplete frame causes a read, so every frame behind the first began at that time.
+    pub read_at: Instant,
     /// The size of the allocation that `bytes` is a part of.
     pub allocated_bytes: usize,
     /// The charge for the buffer while it has no reservation.
@@ -42,11 +47,48 @@ pub(super) struct Input {
     pub splitting: Option<Box<Splitting>>,
 }
 
+impl Default for Input {
+    fn default() -> Self {
+        let now = clock::now();
+        Self {
+            bytes: BytesMut::new(),
+            started: now,
+            read_at: now,
+            allocated_bytes: 0,
+            lease: Lease::default(),
+            should_peek: false,
+            was_peek: false,
+            expected_bytes: 0,
+            is_exhausted: false,
+            is_traced: false,
+            splitting: None,
+        }
+    }
+}
+
 impl Input {
+    /// Records the time of a read of `bytes`.
+    #[inline]
+    pub(super) fn on_read(&mut self, bytes: usize, now: Instant) {
+        self.read_at = now;
+        if self.bytes.len() <= bytes {
+            self.start_next();
+        }
+    }
+
+    /// Records that the frame at the front began with the last read.
+    #[inline]
+    pub(super) const fn start_next(&mut self) {
+        if self.splitting.is_none() {
+            self.started = self.read_at;
+        }
+    }
+
     /// Removes and returns up to `max_bytes`.
     pub(super) fn take(&mut self, max_bytes: usize) -> Bytes {
         let length = max_bytes.min(self.bytes.len());
         self.is_traced = false;
+        self.start_next();
         self.bytes.split_to(length).freeze()
     }
 

@@ -45,14 +45,10 @@ pub(super) enum State {
     /// A Produce request above the frame limit is read without being kept.
     Discarding(Box<OversizedFrame>),
     /// The first bytes of a frame are arriving, which need no reservation.
-    Peeking {
-        started: Instant,
-        early: EarlyVerdict,
-    },
+    Peeking { early: EarlyVerdict },
     /// No pool has room for the frame yet.
     AwaitingMemory {
         frame_bytes: usize,
-        started: Instant,
         early: EarlyVerdict,
         admission: Admission,
     },
@@ -85,8 +81,6 @@ pub(super) struct PartialFrame {
     pub frame_bytes: usize,
     pub lease: Lease,
     pub early: EarlyVerdict,
-    /// The time at which the first bytes were read.
-    pub started: Instant,
     pub progress: Sending,
 }
 
@@ -125,19 +119,17 @@ impl State {
     /// Returns the progress of the early verdict on the current frame.
     pub(super) const fn early_verdict(&self) -> EarlyVerdict {
         match self {
-            Self::Peeking { early, .. } => *early,
+            Self::Peeking { early } => *early,
             Self::Buffering(partial) => partial.early,
             _ => EarlyVerdict::Untried,
         }
     }
 
-    /// Returns to `Head`, and yields the current frame's start time and memory. `now` is the start time of a frame that was
-    /// not being buffered.
-    pub(super) fn finish_frame(&mut self, now: Instant) -> (Instant, Lease) {
+    /// Returns to `Head`, and yields the current frame's memory.
+    pub(super) fn finish_frame(&mut self) -> Lease {
         match std::mem::take(self) {
-            Self::Buffering(partial) => (partial.started, partial.lease),
-            Self::Peeking { started, .. } => (started, Lease::default()),
-            _ => (now, Lease::default()),
+            Self::Buffering(partial) => partial.lease,
+            _ => Lease::default(),
         }
     }
 }

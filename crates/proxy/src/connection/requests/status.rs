@@ -1,5 +1,7 @@
 //! Reports the state of the request side to the session's timers and accounting.
 
+use std::time::Instant;
+
 use super::Requests;
 use super::drain::finish_reason;
 use super::state::{Passed, State};
@@ -37,6 +39,12 @@ impl Requests {
         !self.input.bytes.is_empty()
             || self.input.splitting.is_some()
             || matches!(self.state, State::Passing { .. } | State::Discarding(_))
+    }
+
+    /// Returns the time at which the oldest request that no handler has received began to arrive.
+    pub(in crate::connection) fn arriving_since(&self) -> Option<Instant> {
+        let input = &self.input;
+        (!input.bytes.is_empty() || input.splitting.is_some()).then_some(input.started)
     }
 
     /// Returns the size of the Produce request that is being streamed.

@@ -42,8 +42,7 @@ impl Requests {
         }
         if input.len() < frame_bytes.min(UNRESERVED_BYTES) {
             let early = self.state.early_verdict();
-            let (started, _) = self.state.finish_frame(link.ctx.now);
-            self.state = State::Peeking { started, early };
+            self.state = State::Peeking { early };
             return Some(false);
         }
         let start = RequestStart::read(input, &head).filter(|start| !start.is_single)?;
@@ -97,6 +96,7 @@ impl Requests {
             .expect(&splitting.head, link.ctx.now, Awaited::PartsEnd);
         self.input.allocated_bytes = splitting.received.capacity();
         self.input.bytes = splitting.received;
+        self.input.start_next();
         if let Some(trace) = &mut link.out.trace {
             trace.end_parts(&splitting.head, link.handlers.produce.client_waits());
         }
@@ -123,7 +123,7 @@ impl Requests {
             let request = Request {
                 head,
                 frame,
-                started: link.ctx.now,
+                started: self.input.started,
                 lease: Lease::default(),
             };
             link.handlers.produce.on_header(

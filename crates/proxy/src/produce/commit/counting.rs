@@ -75,7 +75,7 @@ impl Evaluator {
         }
     }
 
-    /// Counts a batch whose tickets are forwarded. Returns the number of its new objects.
+    /// Counts a batch whose tickets are forwarded, or will be when it is retried. Returns the number of its new objects.
     pub(super) fn count_offloaded(
         &self,
         topic: &TopicHandle,

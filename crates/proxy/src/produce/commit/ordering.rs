@@ -1,26 +1,37 @@
-//! Keeps an idempotent producer's batches in order after sizegate itself has failed one that the producer will resend.
+//! Keeps an idempotent producer's batches in order after one has failed that the producer will resend.
 //!
 //! A broker that has no state for a producer accepts any sequence number. If later batches were forwarded, the broker
-//! would store them and reject the retry as out of order or duplicate, which librdkafka reports as delivered. Later
-//! batches therefore get a retriable error until the failed batch is sent again or the producer gives up on it.
+//! would store them and reject the retry as out of order or duplicate, which librdkafka reports as delivered. Such batches
+//! are therefore **held**: they get a retriable error instead of being forwarded.
 //!
-//! Every client resends a batch after a retriable error. Java also resends a batch of several records after
-//! `MESSAGE_TOO_LARGE (10)`, in parts that keep its sequence numbers.
+//! **After sizegate has failed a batch,** later ones are held until it is sent again or the producer gives up on it. Every client
+//! resends a batch after a retriable error. Java also resends a batch of several records after `MESSAGE_TOO_LARGE (10)`, in parts
+//! that keep its sequence numbers.
 //!
 //! State per connection is enough: on a new connection, a client starts with its oldest unacknowledged batch. The
 //! retry may also have gone to another broker, while that was the leader. A connection is therefore closed if a later
 //! batch arrives long after the failure.
+//!
+//! **After the broker has failed a batch,** a later one is held if it has waited in sizegate, and its request began to arrive
+//! before the error or before an earlier batch was held. Sent directly, it would have met the same fault; after the wait, the
+//! broker may have recovered. These holds never close a connection.
+
+use std::time::Instant;
 
 use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::error_code::{MESSAGE_TOO_LARGE, NOT_ENOUGH_REPLICAS, is_retriable};
-use sizegate_protocol::wire::produce::TopicKey;
+use sizegate_protocol::wire::Malformed;
+use sizegate_protocol::wire::produce::{TopicKey, encoded_key};
+use sizegate_protocol::wire::produce_response::ProduceResponse;
+use uuid::Uuid;
 
 use crate::client::ClientInfo;
+use crate::clock;
 use crate::produce::evaluator::{Evaluator, records_of};
 use crate::produce::state::{Key, Outcome};
 use crate::topics::{Resolved, TopicCache};
 
-const BEHIND_FAILED_BATCH: &str =
+pub(super) const BEHIND_FAILED_BATCH: &str =
     "sizegate: an earlier batch of this producer and partition must be retried first";
 
 /// A batch's header and its destination.
@@ -31,9 +42,17 @@ pub(crate) struct AddressedBatch<'a> {
 }
 
 impl Evaluator {
-    /// Replaces the outcome of each batch that would overtake a failed one. Requests must pass here in their order.
+    /// Holds each batch that would overtake a failed one. Requests must pass here in their order, and this one began at `begun`.
     #[cold]
-    pub(super) fn hold_back_later_batches(&mut self, frame: &[u8], topics: &mut TopicCache) {
+    pub(super) fn hold_back_later_batches(
+        &mut self,
+        frame: &[u8],
+        begun: Instant,
+        topics: &mut TopicCache,
+        client: &ClientInfo,
+    ) {
+        self.broker_errors.forget_before(Some(begun));
+        let may_hold = self.broker_errors.may_hold(begun) && self.acks().client_waits();
         let mut evaluated = std::mem::take(&mut self.evaluated);
         for evaluated in &mut evaluated {
             let Some(batch) =
@@ -42,14 +61,67 @@ impl Evaluator {
                 continue;
             };
             let keys = self.keys_of(&batch, topics);
-            let mut errors = keys
+            let behind_own_error = keys
                 .iter()
-                .filter_map(|key| self.failed.check(key, &batch.header));
-            if let Some(error_code) = errors.next() {
-                evaluated.outcome = Outcome::Error(error_code, BEHIND_FAILED_BATCH);
+                .find_map(|key| self.failed.check(key, &batch.header));
+            let error_code = behind_own_error.or_else(|| {
+                let is_held = may_hold
+                    && !evaluated.outcome.is_refused()
+                    && self.hold_for_broker_error(keys, &batch.header, begun);
+                is_held.then_some(NOT_ENOUGH_REPLICAS)
+            });
+            if let Some(error_code) = error_code
+                && let Outcome::Rewritten(rewrite) =
+                    std::mem::replace(&mut evaluated.outcome, Outcome::Held(error_code))
+            {
+                self.report_moved(&rewrite.topic, &rewrite.moved, batch.partition, client);
             }
         }
         self.evaluated = evaluated;
+    }
+
+    /// Returns whether a batch that has waited must be held for an error of the broker, and if so records that.
+    fn hold_for_broker_error(
+        &mut self,
+        keys: Vec<Key>,
+        batch: &BatchHeader,
+        begun: Instant,
+    ) -> bool {
+        let errors = &mut self.broker_errors;
+        let is_held = keys
+            .iter()
+            .any(|key| errors.would_overtake(key, batch, begun));
+        if let Some(key) = keys.into_iter().next_back().filter(|_| is_held) {
+            errors.hold(key, batch, clock::now());
+        }
+        is_held
+    }
+
+    /// Records the retriable errors in a response that was read at `now`.
+    pub(crate) fn record_broker_errors(
+        &mut self,
+        response: &ProduceResponse,
+        version: i16,
+        now: Instant,
+    ) -> Result<(), Malformed> {
+        for topic in &response.topics {
+            let failed = topic.partitions.iter();
+            let failed = failed.filter(|result| is_retriable(result.error_code));
+            let partitions: Vec<i32> = failed.map(|result| result.index).collect();
+            if partitions.is_empty() {
+                continue;
+            }
+            // A later request may identify the same topic by its name.
+            let key = encoded_key(&topic.key, version)?;
+            let known = match key {
+                TopicKey::Id(id) => self.shared.cluster.topic_by_id(Uuid::from_bytes(id)),
+                TopicKey::Name(_) => None,
+            };
+            let name = known.as_ref().map(|it| TopicKey::Name(it.name.as_bytes()));
+            self.broker_errors
+                .insert(name.unwrap_or(key).into(), &partitions, now);
+        }
+        Ok(())
     }
 
     /// Records that the batch of a topic entry and partition entry is answered with this error, if it will be resent.

@@ -12,6 +12,7 @@ use crate::client::ClientInfo;
 use crate::produce::evaluator::{Evaluator, records_of};
 use crate::produce::response::{Reply, RewrittenBatch};
 use crate::produce::state::{Moved, Outcome, Part, Rewrite};
+use crate::topics::TopicHandle;
 
 /// A partition of the request that is committed.
 pub(super) struct Place<'a> {
@@ -50,6 +51,22 @@ impl Evaluator {
         request_bytes
     }
 
+    /// Counts and logs the copies or objects that a batch has written. Returns the number of its new objects.
+    pub(super) fn report_moved(
+        &self,
+        topic: &TopicHandle,
+        moved: &Moved,
+        partition: i32,
+        client: &ClientInfo,
+    ) -> u64 {
+        match moved {
+            Moved::Nothing => {}
+            Moved::Records(diverted) => self.report_diverted(topic, diverted, partition, client),
+            Moved::Values(offloaded) => return self.count_offloaded(topic, offloaded, client),
+        }
+        0
+    }
+
     /// Adds a rewritten batch to the verdict. Returns the part that takes its place in the request, if there is one.
     #[cold]
     pub(super) fn commit_rewritten(
@@ -65,14 +82,10 @@ impl Evaluator {
             later,
             moved,
         } = rewrite;
-        let mut objects = 0;
-        match &moved {
-            Moved::Nothing => topic.metrics.forwarded.inc(),
-            Moved::Records(diverted) => {
-                self.report_diverted(&topic, diverted, at.partition, client)
-            }
-            Moved::Values(offloaded) => objects = self.count_offloaded(&topic, offloaded, client),
+        if matches!(moved, Moved::Nothing) {
+            topic.metrics.forwarded.inc();
         }
+        let objects = self.report_moved(&topic, &moved, at.partition, client);
         let Part {
             batch,
             mut measured,

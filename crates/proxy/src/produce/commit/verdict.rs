@@ -13,6 +13,7 @@ use sizegate_protocol::wire::produce_response::PartitionResult;
 use sizegate_protocol::wire::splice::Piece;
 
 use super::counting::may_linger;
+use super::ordering::BEHIND_FAILED_BATCH;
 use super::refuse::measure_for_message;
 use super::rewritten::Place;
 use crate::client::ClientInfo;
@@ -62,6 +63,8 @@ enum Fate {
     /// The entry is forwarded, with the part that replaces its batch.
     Forward(Option<Bytes>),
     Answer(PartitionResult),
+    /// The entry gets an error because of an earlier batch, whose failure is already recorded.
+    Hold(PartitionResult),
 }
 
 /// The results that a request's partition entries add to.
@@ -84,8 +87,8 @@ impl Evaluator {
     ) -> Verdict {
         let (client, topics) = (&ctx.client, &mut ctx.topics);
         let request_bytes = self.apply_progress(head, frame, progress);
-        if !self.failed.is_empty() {
-            self.hold_back_later_batches(frame, topics);
+        if !self.failed.is_empty() || !self.broker_errors.is_empty() {
+            self.hold_back_later_batches(frame, arrival.begun, topics, client);
         }
         self.keep_shape(frame);
         let now = arrival.ended;
@@ -136,7 +139,7 @@ impl Evaluator {
                 now,
             };
             match self.commit_outcome(outcome, &at, batch, progress, &mut totals, client) {
-                Fate::Answer(mut result) => {
+                Fate::Answer(result) => {
                     self.record_failure(
                         frame,
                         topics,
@@ -145,14 +148,9 @@ impl Evaluator {
                         result.error_code,
                         client,
                     );
-                    client.fit(&mut result);
-                    let topic_key = self.encoded_key(frame, topic_entry);
-                    let reply = totals
-                        .verdict
-                        .reply
-                        .get_or_insert_with(|| Reply::new(*head));
-                    reply.refused.push(RefusedPartition { topic_key, result });
+                    self.answer(result, &at, &mut totals.verdict, client);
                 }
+                Fate::Hold(result) => self.answer(result, &at, &mut totals.verdict, client),
                 Fate::Forward(replacement) if !is_whole => kept.push(Kept {
                     topic_entry,
                     partition_entry,
@@ -174,6 +172,20 @@ impl Evaluator {
             "every partition is forwarded or answered"
         );
         totals.verdict
+    }
+
+    /// Adds sizegate's own result for a partition entry to the client's response.
+    fn answer(
+        &self,
+        mut result: PartitionResult,
+        at: &Place<'_>,
+        verdict: &mut Verdict,
+        client: &ClientInfo,
+    ) {
+        client.fit(&mut result);
+        let topic_key = self.encoded_key(at.frame, at.topic_entry);
+        let reply = verdict.reply.get_or_insert_with(|| Reply::new(*at.head));
+        reply.refused.push(RefusedPartition { topic_key, result });
     }
 
     /// Applies the finished rewrites and the broker's request limit to the outcomes. Returns the size of the request.
@@ -223,12 +235,7 @@ impl Evaluator {
             client,
         };
         let refused = |code, text: &str| {
-            Fate::Answer(PartitionResult::refused(
-                partition,
-                code,
-                text.to_owned(),
-                Vec::new(),
-            ))
+            PartitionResult::refused(partition, code, text.to_owned(), Vec::new())
         };
         match outcome {
             Outcome::Rewritten(rewrite) => {
@@ -283,13 +290,17 @@ impl Evaluator {
             Outcome::OffloadError(topic, error) => {
                 Fate::Answer(self.offload_error(&topic, error, received))
             }
-            Outcome::NoRecords(_) => refused(
+            Outcome::NoRecords(_) => Fate::Answer(refused(
                 INVALID_RECORD,
                 "sizegate: the request holds no records for this partition",
-            ),
+            )),
             Outcome::Error(code, text) => {
                 totals.verdict.has_unreported_error = true;
-                refused(code, text)
+                Fate::Answer(refused(code, text))
+            }
+            Outcome::Held(code) => {
+                totals.verdict.has_unreported_error = true;
+                Fate::Hold(refused(code, BEHIND_FAILED_BATCH))
             }
         }
     }

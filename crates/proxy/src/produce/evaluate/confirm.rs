@@ -222,7 +222,8 @@ impl Outcome {
             | Self::Within(_)
             | Self::OffloadError(..)
             | Self::Rewritten(_)
-            | Self::Error(..) => None,
+            | Self::Error(..)
+            | Self::Held(_) => None,
         }
     }
 
@@ -242,7 +243,8 @@ impl Outcome {
             | Self::Within(_)
             | Self::OffloadError(..)
             | Self::Rewritten(_)
-            | Self::Error(..)) => other,
+            | Self::Error(..)
+            | Self::Held(_)) => other,
         };
     }
 }

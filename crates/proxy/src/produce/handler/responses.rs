@@ -87,6 +87,8 @@ impl ProduceHandler {
         }
         let mut response = ProduceResponse::read(&frame, version)?;
         self.throttle_ms = response.throttle_time_ms;
+        self.evaluator
+            .record_broker_errors(&response, version, ctx.now)?;
         let sent = forwarded.sent.all();
         self.permissions.note_errors(&response, version, sent)?;
         let explainer = Explainer {

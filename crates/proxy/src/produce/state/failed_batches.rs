@@ -111,7 +111,7 @@ impl FailedBatches {
 }
 
 /// Compares sequence numbers, which wrap from `i32::MAX` to 0.
-const fn is_later(sequence: i32, other: i32) -> bool {
+pub(super) const fn is_later(sequence: i32, other: i32) -> bool {
     let distance = sequence.wrapping_sub(other) & i32::MAX;
     distance > 0 && distance <= i32::MAX / 2
 }

@@ -46,6 +46,8 @@ pub(crate) enum Outcome {
     Rewritten(Box<Rewrite>),
     /// sizegate answers with this error code and text, for a reason other than size.
     Error(i16, &'static str),
+    /// The batch would overtake a failed one, and gets this retriable error.
+    Held(i16),
 }
 
 /// A batch that was measured.
@@ -89,7 +91,7 @@ impl Outcome {
                 Action::Reject | Action::Offload | Action::Redeem | Action::Divert => true,
             },
             Self::Rewritten(rewrite) => rewrite.first.is_none(),
-            Self::NoRecords(_) | Self::Error(..) | Self::OffloadError(..) => true,
+            Self::NoRecords(_) | Self::Error(..) | Self::Held(_) | Self::OffloadError(..) => true,
         }
     }
 
@@ -104,7 +106,8 @@ impl Outcome {
             | Self::NoRecords(_)
             | Self::OffloadError(..)
             | Self::Rewritten(_)
-            | Self::Error(..) => None,
+            | Self::Error(..)
+            | Self::Held(_) => None,
         }
     }
 
@@ -124,7 +127,8 @@ impl Outcome {
             | Self::InvalidRequest
             | Self::Within(_)
             | Self::Rewritten(_)
-            | Self::Error(..) => None,
+            | Self::Error(..)
+            | Self::Held(_) => None,
         }
     }
 
@@ -138,7 +142,8 @@ impl Outcome {
             | Self::InvalidRequest
             | Self::NoRecords(_)
             | Self::OffloadError(..)
-            | Self::Error(..) => None,
+            | Self::Error(..)
+            | Self::Held(_) => None,
         }
     }
 
@@ -153,7 +158,8 @@ impl Outcome {
             | Self::NoRecords(_)
             | Self::OffloadError(..)
             | Self::Rewritten(_)
-            | Self::Error(..) => false,
+            | Self::Error(..)
+            | Self::Held(_) => false,
         }
     }
 
@@ -167,7 +173,8 @@ impl Outcome {
             | Self::NoRecords(_)
             | Self::OffloadError(..)
             | Self::Rewritten(_)
-            | Self::Error(..) => false,
+            | Self::Error(..)
+            | Self::Held(_) => false,
         }
     }
 }

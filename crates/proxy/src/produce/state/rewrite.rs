@@ -133,7 +133,7 @@ pub(crate) struct Diverted {
 pub(crate) struct Offloaded {
     pub records: u64,
     pub bytes: u64,
-    /// The objects that did not exist before. They count as orphans unless their batch is forwarded.
+    /// The objects that did not exist before. They count as orphans unless their batch is forwarded or held.
     pub new_objects: Vec<Arc<NewObject>>,
 }
 

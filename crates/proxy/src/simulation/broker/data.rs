@@ -32,6 +32,11 @@ impl Cluster {
             for partition in data.partition_data {
                 let batch = partition.records.expect("a broker received null records");
                 let records = records::read_ids(&batch, &mut self.decoders.lock());
+                let log_length = || {
+                    let key = (topic.clone(), partition.index as usize);
+                    self.world.history.lock().logs.get(&key).map_or(0, Vec::len)
+                };
+                let previous_length = log_length();
                 let appended = self.append(
                     received.broker,
                     &topic,
@@ -40,10 +45,13 @@ impl Cluster {
                     &batch,
                     &records,
                 );
+                let is_stored = log_length() > previous_length;
                 self.world.history.lock().appends.push(Append {
                     at: self.world.now(),
                     attempt: received.attempt(),
+                    exchange: received.exchange.clone(),
                     records,
+                    is_stored,
                     wire_bytes: batch.len(),
                     error_code: appended.err().unwrap_or(0),
                 });
@@ -79,11 +87,9 @@ impl Cluster {
             return Err(MESSAGE_TOO_LARGE);
         }
         let header = BatchHeader::read(batch).expect("a broker received a truncated batch");
-        let mut producers = self.producers.lock();
         let key = (topic.to_owned(), partition as usize);
         let is_leader = self.leader(topic, partition) == broker;
         if !is_leader || self.faults(broker).any(|fault| fault == FaultKind::Errors) {
-            producers.expect_retry(&key, &header);
             return Err(if is_leader {
                 NOT_ENOUGH_REPLICAS
             } else {
@@ -93,7 +99,7 @@ impl Cluster {
         let mut history = self.world.history.lock();
         let log = history.logs.entry(key.clone()).or_default();
         let next_offset = log.len() as i64;
-        let offset = producers.admit(&key, &header, next_offset)?;
+        let offset = self.producers.lock().admit(&key, &header, next_offset)?;
         if offset == next_offset {
             log.extend(ids);
         }

@@ -1,13 +1,10 @@
 //! Checks the sequence numbers of idempotent producers.
 //!
-//! As in Kafka, a partition accepts any sequence number from an unknown producer. So if the proxy fails a producer's first
-//! batch, the broker cannot stop later batches from overtaking it, and the proxy must do so.
+//! As in Kafka, a partition accepts any sequence number from an unknown producer, and remembers nothing of a batch that it
+//! has not stored. So if a producer's first batch fails, the broker cannot stop later batches from overtaking it.
 //!
 //! Also as in Kafka (`ProducerStateEntry`), a batch is a duplicate if it has the producer id, the epoch and the sequence
 //! range of one of the last five batches. Its records are not compared.
-//!
-//! Unlike in Kafka, a partition remembers a first batch that the broker has failed. The simulated broker therefore never causes a
-//! reordering itself.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -46,20 +43,6 @@ impl Producers {
         FIRST_ASSIGNED_ID + self.assigned_ids
     }
 
-    fn state(&mut self, partition: &Partition, batch: &BatchHeader) -> &mut State {
-        let entry = self.states.entry((partition.clone(), batch.producer_id));
-        entry.or_insert_with(|| State {
-            epoch: batch.producer_epoch,
-            next_sequence: batch.base_sequence,
-            recent: VecDeque::new(),
-        })
-    }
-
-    /// Records that a batch has failed. If its producer was unknown, later batches are then rejected until this one is retried.
-    pub(super) fn expect_retry(&mut self, partition: &Partition, batch: &BatchHeader) {
-        self.state(partition, batch);
-    }
-
     /// Checks a batch's sequence number. Returns `next_offset` if the batch must be appended, or its original offset if it
     /// is a duplicate.
     pub(super) fn admit(
@@ -71,7 +54,12 @@ impl Producers {
         if batch.producer_id < 0 {
             return Ok(next_offset);
         }
-        let state = self.state(partition, batch);
+        let entry = self.states.entry((partition.clone(), batch.producer_id));
+        let state = entry.or_insert_with(|| State {
+            epoch: batch.producer_epoch,
+            next_sequence: batch.base_sequence,
+            recent: VecDeque::new(),
+        });
         if batch.producer_epoch < state.epoch {
             return Err(INVALID_PRODUCER_EPOCH);
         }

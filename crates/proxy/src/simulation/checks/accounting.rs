@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Finding, Run};
+use super::{Finding, Run, overtaking};
 use crate::simulation::broker::side_topic;
 use crate::simulation::history::{Attempt, Batch};
 use crate::simulation::records::RecordId;
@@ -92,7 +92,7 @@ pub(super) fn only_oversized_batches_are_refused(run: &Run<'_>, findings: &mut V
 
 /// Checks for duplicates and reordering:
 ///
-/// * An idempotent batch must be stored in its topic once and in order.
+/// * An idempotent batch must be stored in its topic once, and in order unless [`overtaking::is_unavoidable`] holds.
 /// * Other batches and diverted copies may be stored once per attempt. They may be out of order only after a retry.
 /// * The records of one connection must always reach the broker in the order in which they were sent.
 pub(super) fn only_retries_duplicate_or_reorder(run: &Run<'_>, findings: &mut Vec<Finding>) {
@@ -154,7 +154,9 @@ pub(super) fn only_retries_duplicate_or_reorder(run: &Run<'_>, findings: &mut Ve
                 (!first.expects_response).then_some(first.session),
             );
             let previous = latest.insert(stream, records[records.len() - 1]);
-            if previous.is_some_and(|previous| previous > records[0]) || !records.is_sorted() {
+            let is_overtaken = previous.is_some_and(|previous| previous > records[0])
+                && !(is_sequenced && overtaking::is_unavoidable(run, records[0].batch));
+            if is_overtaken || !records.is_sorted() {
                 report(
                     batch,
                     format!("is stored after a later one in {topic}-{partition}"),

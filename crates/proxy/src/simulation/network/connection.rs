@@ -80,6 +80,9 @@ struct End {
     unread: Buffer,
     /// The time of each read by the application, and the total number of bytes read by then.
     reads: Vec<(Time, usize)>,
+    /// The time of each attempt to write new bytes, and the total number of bytes offered by then.
+    offers: Vec<(Time, usize)>,
+    written_bytes: usize,
     is_shut_down: bool,
     has_sent_fin: bool,
     has_received_fin: bool,
@@ -117,6 +120,8 @@ impl End {
             in_flight_bytes: 0,
             unread: Buffer::default(),
             reads: Vec::new(),
+            offers: Vec::new(),
+            written_bytes: 0,
             is_shut_down: false,
             has_sent_fin: false,
             has_received_fin: false,
@@ -340,11 +345,8 @@ impl Connection {
 
     /// Returns the time at which the proxy had read this many bytes.
     pub(in crate::simulation) fn proxy_read_at(&self, bytes: usize) -> Time {
-        let time = self.proxy_end(|end| {
-            let index = end.reads.partition_point(|(_, total)| *total < bytes);
-            end.reads.get(index).map(|(time, _)| *time)
-        });
-        time.unwrap_or(NEVER)
+        self.proxy_end(|end| time_of(&end.reads, bytes))
+            .unwrap_or(NEVER)
     }
 
     /// Returns the time of the proxy's last read before `time`, or 0.
@@ -364,6 +366,38 @@ impl Connection {
     }
 }
 
+/// Returns the time at which a log of running totals has reached `bytes`.
+fn time_of(log: &[(Time, usize)], bytes: usize) -> Option<Time> {
+    let index = log.partition_point(|(_, total)| *total < bytes);
+    log.get(index).map(|(time, _)| *time)
+}
+
+/// Returns the last of a log's running totals.
+fn total_of(log: &[(Time, usize)]) -> usize {
+    log.last().map_or(0, |(_, total)| *total)
+}
+
+/// The positions of a request and of its response on a connection from the proxy to a broker.
+#[derive(Debug, Clone)]
+pub(in crate::simulation) struct Exchange {
+    connection: Connection,
+    request_start: usize,
+    response_start: usize,
+}
+
+impl Exchange {
+    /// Returns the time at which the proxy first tried to write the request.
+    pub(in crate::simulation) fn forwarded_at(&self) -> Time {
+        let offered_at = |end: &End| time_of(&end.offers, self.request_start + 1);
+        self.connection.proxy_end(offered_at).unwrap_or(NEVER)
+    }
+
+    /// Returns the time at which the proxy read the response.
+    pub(in crate::simulation) fn returned_at(&self) -> Time {
+        self.connection.proxy_read_at(self.response_start + 1)
+    }
+}
+
 /// One socket of a connection. Dropping it closes the socket.
 #[derive(Debug)]
 pub(in crate::simulation) struct Endpoint {
@@ -376,6 +410,15 @@ impl Endpoint {
         &self.connection
     }
 
+    /// Returns the exchange of a request of `frame_bytes` that has just been read, and whose response is written next.
+    pub(in crate::simulation) fn exchange(&self, frame_bytes: usize) -> Exchange {
+        self.with(|end| Exchange {
+            connection: self.connection.clone(),
+            request_start: total_of(&end.reads) - frame_bytes,
+            response_start: end.written_bytes,
+        })
+    }
+
     fn with<T>(&self, access: impl FnOnce(&mut End) -> T) -> T {
         access(&mut self.connection.state.lock().ends[self.side])
     }
@@ -386,7 +429,7 @@ impl Endpoint {
         ready!(end.poll_readable(cx))?;
         let taken = end.unread.take(max_bytes);
         if !taken.is_empty() {
-            let total = end.reads.last().map_or(0, |(_, total)| *total) + taken.len();
+            let total = total_of(&end.reads) + taken.len();
             end.reads.push((self.connection.clock.now(), total));
             wake(&mut peer.sender);
         }
@@ -398,6 +441,10 @@ impl Endpoint {
             if end.error.is_some() || end.is_shut_down {
                 return Poll::Ready(Err(end.error.unwrap_or(ErrorKind::BrokenPipe).into()));
             }
+            let offered = end.written_bytes + slices.iter().map(|it| it.len()).sum::<usize>();
+            if offered > total_of(&end.offers) {
+                end.offers.push((self.connection.clock.now(), offered));
+            }
             let room_bytes = end.host.send_bytes.saturating_sub(end.unsent.len());
             ready!(poll_if(room_bytes > 0, &mut end.writer, cx));
             let mut written = 0;
@@ -408,6 +455,7 @@ impl Endpoint {
                     written += piece.len();
                 }
             }
+            end.written_bytes += written;
             wake(&mut end.sender);
             Poll::Ready(Ok(written))
         })

@@ -1,0 +1,73 @@
+//! Decides whether the proxy could have kept an idempotent producer's batch from overtaking one that a broker had failed.
+//!
+//! A broker accepts any sequence number from a producer that it does not know, so a direct connection has this race too. The
+//! proxy must not widen it.
+
+use sizegate_protocol::error_code::{NOT_ENOUGH_REPLICAS, is_retriable};
+
+use super::Run;
+use crate::simulation::history::{Append, BatchError};
+use crate::simulation::time::Time;
+
+/// Returns whether a broker's error has caused the batch `overtaken` to be stored after a later one, and the first such
+/// batch did not wait in the proxy, was forwarded before the error came back, or was first read after it and behind no held batch.
+pub(super) fn is_unavoidable(run: &Run<'_>, overtaken: usize) -> bool {
+    let history = run.history;
+    let stream = |batch: usize| {
+        let batch = &history.batches[batch];
+        (batch.client, batch.plan.topic, batch.plan.partition)
+    };
+    let appends = history.appends.iter().filter_map(|append| {
+        let is_own = stream(append.records[0].batch) == stream(overtaken);
+        Some((append.attempt.filter(|_| is_own)?, append))
+    });
+    let is_overtaking =
+        |(_, append): &(usize, &Append)| append.is_stored && append.records[0].batch > overtaken;
+    let Some((id, later)) = appends.clone().find(is_overtaking) else {
+        return false;
+    };
+    let attempt = &history.attempts[id];
+    let is_earlier =
+        |other: usize| other < id && history.attempts[other].session == attempt.session;
+    let failed: Vec<(usize, &Append)> = appends
+        .filter(|(other, append)| is_earlier(*other) && is_retriable(append.error_code))
+        .collect();
+    let has_failed = |attempt: usize| failed.iter().any(|(other, _)| *other == attempt);
+    let held: Vec<&BatchError> = (history.errors.iter())
+        .filter(|error| is_earlier(error.attempt) && stream(error.batch) == stream(overtaken))
+        .filter(|error| !has_failed(error.attempt) && may_be_hold(error))
+        .collect();
+    let attempts = history.batches[overtaken].attempts.iter();
+    let is_caused_by_broker = attempts.rev().find(|it| **it < id).is_some_and(|last| {
+        has_failed(*last) || (!failed.is_empty() && held.iter().any(|it| it.attempt == *last))
+    });
+
+    let client = &run.session(attempt).connection;
+    let begun_at = client.proxy_read_at(attempt.frame.start + 1);
+    let forwarded_at = later.exchange.forwarded_at();
+    let has_waited = forwarded_at > client.proxy_read_at(attempt.frame.end);
+    let has_seen_error = (failed.iter())
+        .any(|(_, append)| (begun_at + 1..forwarded_at).contains(&append.exchange.returned_at()));
+    let is_behind_hold = (held.iter())
+        .any(|hold| hold.batch < later.records[0].batch && begun_at < queued_until(run, hold));
+    is_caused_by_broker && !(has_waited && (has_seen_error || is_behind_hold))
+}
+
+/// Returns whether an error may be the proxy's demand to retry an earlier batch first. Old versions have no message.
+fn may_be_hold(error: &BatchError) -> bool {
+    error.code == NOT_ENOUGH_REPLICAS
+        && (error.message.is_empty() || error.message.contains("must be retried first"))
+}
+
+/// Returns a time until which a held batch was certainly queued: that of the last copy for it or for an earlier batch.
+fn queued_until(run: &Run<'_>, hold: &BatchError) -> Time {
+    let (history, attempt) = (run.history, &run.history.attempts[hold.attempt]);
+    let copies = history.appends.iter().filter(|append| {
+        let batch = append.records[0].batch;
+        append.attempt.is_none()
+            && append.at <= attempt.answered_at
+            && batch <= hold.batch
+            && history.batches[batch].client == attempt.client
+    });
+    copies.map(|append| append.at).max().unwrap_or(0)
+}
