@@ -82,6 +82,8 @@ pub struct Shared {
     /// The claim check, if one is configured.
     pub claims: Option<Claims>,
 
+    /// The interval at which the control plane reads all limits.
+    pub(crate) refresh_interval: Duration,
     /// The writer of diverted records.
     pub(crate) side_writer: SideWriter,
     /// The partitions from which share groups must not acquire records.

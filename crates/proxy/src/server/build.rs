@@ -108,6 +108,7 @@ pub fn build_with(
         policy: ArcSwap::from_pointee(policy),
         advertised: Advertised::for_listener(&config.listener, cluster.clone()),
 
+        refresh_interval: config.cluster.refresh_interval,
         side_writer: SideWriter::new(&cluster),
         cluster,
         bootstrap_servers: config.cluster.bootstrap_servers.clone(),

@@ -138,7 +138,10 @@ impl Cluster {
         );
         let end_process = || std::mem::take(&mut self.processes.lock()[broker]).cancel();
         let block = match kind {
-            FaultKind::Slow { .. } | FaultKind::Errors | FaultKind::ErrorsAfterAppend { .. } => {
+            FaultKind::Slow { .. }
+            | FaultKind::Errors
+            | FaultKind::ErrorsAfterAppend { .. }
+            | FaultKind::NoConfigs => {
                 return;
             }
             FaultKind::MoveLeaders => {
@@ -311,7 +314,7 @@ impl Cluster {
                 ApiKey::ApiVersions => request.respond(&metadata::api_versions()),
                 ApiKey::Metadata => request.respond(&self.metadata(&request.decode())),
                 ApiKey::DescribeConfigs => {
-                    request.respond(&self.describe_configs(&request.decode()))
+                    request.respond(&self.describe_configs(request.broker, &request.decode()))
                 }
                 ApiKey::InitProducerId => {
                     let id = ProducerId(self.producers.lock().next_id());

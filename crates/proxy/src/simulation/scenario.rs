@@ -172,6 +172,8 @@ pub(super) enum FaultKind {
     Errors,
     /// Every batch is stored, and then gets this error, which is one of [`ERRORS_AFTER_APPEND`].
     ErrorsAfterAppend { code: i16 },
+    /// DescribeConfigs fails with `REQUEST_TIMED_OUT (7)`.
+    NoConfigs,
     /// The next broker becomes the leader of this broker's partitions.
     MoveLeaders,
     /// New connections are refused.

@@ -4,6 +4,7 @@ mod closing;
 mod draining;
 mod failed_copies;
 mod held_batches;
+mod unconfirmed_limits;
 mod without_acks;
 
 use sizegate_protocol::error_code::{MESSAGE_TOO_LARGE, NOT_ENOUGH_REPLICAS};

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use sizegate_policy::LearnedBatchLimit;
 use sizegate_protocol::inspect::Scratch;
 use sizegate_protocol::wire::produce::{FIRST_FLEXIBLE_VERSION, ProduceLayout};
 
@@ -14,9 +15,12 @@ use crate::produce::state::{
     DivertError, Evaluated, FrameLimit, Measured, Outcome, Phase, Progress, RewriteKind, ToRewrite,
 };
 use crate::shared::Shared;
+use crate::topics::{Learned, TopicHandle};
 
 /// The room for a request's header, client id and topic name.
 const MAX_FRAMING_BYTES: u64 = 1024;
+/// The age, in refresh intervals, up to which a cached limit counts as recent. It allows for one failed refresh.
+const RECENT_REFRESH_INTERVALS: u32 = 2;
 
 /// Returns the reason why none of a batch's records can be diverted, as far as its header shows.
 pub(crate) fn divert_obstacle(measured: &Measured) -> Option<DivertError> {
@@ -71,6 +75,7 @@ impl Evaluator {
                 return None;
             }
             let entry = layout.partitions.get(partition_entry)?;
+            let learned = progress.learned(topic);
             Some(ToRewrite {
                 kind,
                 partition_entry,
@@ -79,7 +84,11 @@ impl Evaluator {
                 topic: Arc::clone(topic),
                 measured: measured.clone(),
                 violation: violation.clone(),
-                learned: progress.learned(topic),
+                learned,
+                likely: Learned {
+                    own: learned.own.or_else(|| self.recent_limit(topic)),
+                    ..learned
+                },
                 max_sendable_bytes: limit_bytes
                     .min(measured.facts.wire_bytes.saturating_add(growth_bytes)),
                 node_id: self.node_id,
@@ -89,6 +98,14 @@ impl Evaluator {
             })
         };
         self.evaluated.iter().filter_map(candidate).collect()
+    }
+
+    /// Returns a topic's cached limit if the broker probably still applies it. An older one may have been raised, and would
+    /// divert valid records.
+    fn recent_limit(&self, topic: &TopicHandle) -> Option<LearnedBatchLimit> {
+        let age = topic.known.as_ref()?.limits_age()?;
+        let max_age = (self.shared.refresh_interval).saturating_mul(RECENT_REFRESH_INTERVALS);
+        topic.own_limit().filter(|_| age <= max_age)
     }
 }
 

@@ -25,7 +25,10 @@ pub(crate) struct ToRewrite {
     pub topic: Arc<TopicHandle>,
     pub measured: Measured,
     pub violation: Violation,
+    /// The learned limits that may refuse the batch.
     pub learned: Learned,
+    /// Those, or else a recently cached limit of the topic. They choose the records to divert and their placeholders.
+    pub likely: Learned,
     /// The largest part with which the request stays within the broker's limit.
     pub max_sendable_bytes: u64,
     /// The broker of the client's connection. It answers the lookups, because any other one may be down.

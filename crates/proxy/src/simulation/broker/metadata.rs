@@ -6,13 +6,14 @@ use kafka_protocol::messages::{
     ApiKey, ApiVersionsResponse, BrokerId, DescribeConfigsRequest, DescribeConfigsResponse,
     MetadataRequest, MetadataResponse,
 };
+use sizegate_protocol::error_code::REQUEST_TIMED_OUT;
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::client::text;
 use sizegate_test_support::scripted::{self, ScriptedTopic};
 use uuid::Uuid;
 
 use super::Cluster;
-use crate::simulation::scenario::{MIB, PARTITIONS, RECOMPRESSING_TOPICS, TOPICS};
+use crate::simulation::scenario::{FaultKind, MIB, PARTITIONS, RECOMPRESSING_TOPICS, TOPICS};
 use crate::simulation::world::broker_address;
 
 /// The topic from which clients fetch.
@@ -123,6 +124,7 @@ impl Cluster {
 
     pub(super) fn describe_configs(
         &self,
+        broker: usize,
         request: &DescribeConfigsRequest,
     ) -> DescribeConfigsResponse {
         let mut response = self.view().describe_configs(request);
@@ -156,6 +158,9 @@ impl Cluster {
                     .with_value(Some(text(value)))
                     .with_config_source(DYNAMIC_TOPIC_CONFIG);
                 result.configs.push(config);
+            }
+            if self.faults(broker).any(|it| it == FaultKind::NoConfigs) {
+                (result.error_code, result.configs) = (REQUEST_TIMED_OUT, Vec::new());
             }
         }
         response

@@ -33,7 +33,7 @@ impl<'a> Placeholder<'a> {
         side_topic: &'a str,
         scratch: &mut Scratch,
     ) -> Result<Self, DivertError> {
-        let stored = stored_limit(&job.batch, job.batch.learned.own);
+        let stored = stored_limit(&job.batch, job.batch.likely.own);
         let max_bytes = stored.map_or(u64::MAX, |(codec, limit)| {
             safe_alone_bytes(limit.value, codec)
         });

@@ -40,8 +40,8 @@ pub(crate) fn split(
     let limits = [
         facts
             .codec
-            .zip(policy.batch_limit(batch.learned.tightest(policy))),
-        stored_limit(batch, batch.learned.own),
+            .zip(policy.batch_limit(batch.likely.tightest(policy))),
+        stored_limit(batch, batch.likely.own),
     ];
     let (mut first, mut oversized, mut copies) = (None, Oversized::default(), None);
     let mut oversized_parts = Vec::new();
@@ -145,7 +145,7 @@ fn judge_record(
         (index, &parts.sizes),
         record,
         facts,
-        batch.learned.tightest(policy),
+        batch.likely.tightest(policy),
     );
     violation.or_else(|| limits.iter().flatten().filter(is_close).find_map(over))
 }
