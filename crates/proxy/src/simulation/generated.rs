@@ -59,7 +59,9 @@ fn every_property_holds_in_generated_rewrites() {
         "failed copy",
         "failed part",
     ];
-    check_seeds(generate_rewrites, REWRITING_SEEDS, &outcomes);
+    // The extra seed covers a record above a limit that cannot be confirmed, because the broker accepts no new connection.
+    let seeds = REWRITING_SEEDS.chain([1_799_043_899]);
+    check_seeds(generate_rewrites, seeds, &outcomes);
 }
 
 #[test]
@@ -72,8 +74,9 @@ fn every_property_holds_with_placeholders() {
         "in parts",
         "refused",
     ];
-    // The extra seed covers an idempotent batch whose remaining records exceed the limit only after the broker recompresses them.
-    let seeds = PLACEHOLDER_SEEDS.chain([1_798_609_054]);
+    // The first extra seed covers an idempotent batch whose remaining records exceed the limit only after the broker recompresses
+    // them. In the others, a retry waits for the copy of its client's later request.
+    let seeds = PLACEHOLDER_SEEDS.chain([1_798_609_054, 1_799_044_801, 1_799_061_837]);
     check_seeds(generate_placeholders, seeds, &outcomes);
 }
 

@@ -34,10 +34,7 @@ pub(super) fn healthy_requests_are_not_delayed(run: &Run<'_>, findings: &mut Vec
         // latency of the next request.
         let mut follows_oversized = false;
         for (index, (request, (_, planned))) in requests.iter().zip(&plan.requests).enumerate() {
-            let is_within_limits = planned
-                .batches()
-                .iter()
-                .all(|batch| run.scenario.is_within_limits(batch));
+            let is_within_limits = is_within_limits(run, planned);
             let Some(period) = period_of(run, request) else {
                 follows_oversized |= !is_within_limits;
                 continue;
@@ -57,7 +54,7 @@ pub(super) fn healthy_requests_are_not_delayed(run: &Run<'_>, findings: &mut Vec
             {
                 continue;
             }
-            // If a fault affects only the retries, the first attempt is checked alone.
+            // If a fault or a later request affects only the retries, the first attempt is checked alone.
             let first_end = end
                 .min(attempts[0].answered_at)
                 .min(run.session(attempts[0]).left_at);
@@ -67,6 +64,7 @@ pub(super) fn healthy_requests_are_not_delayed(run: &Run<'_>, findings: &mut Vec
             ];
             let healthy = candidates
                 .into_iter()
+                .skip(sends_oversized(run, client, index, &(first_end..=end)).into())
                 .find(|(attempts, period)| are_peers_healthy(run, attempts, is_ordinary, period));
             if let Some((_, period)) = healthy
                 && let Some(delay) = describe_delay(run, client, &period, planned.bytes(), is_small)
@@ -76,6 +74,33 @@ pub(super) fn healthy_requests_are_not_delayed(run: &Run<'_>, findings: &mut Vec
             }
         }
     }
+}
+
+/// Returns whether a client had an oversized request other than `request` in flight during a period. A retry waits behind that
+/// request, as it would at a broker.
+fn sends_oversized(
+    run: &Run<'_>,
+    client: usize,
+    request: usize,
+    period: &RangeInclusive<Time>,
+) -> bool {
+    let requests = &run.history.requests[run.history.clients[client].requests.clone()];
+    let is_in_flight = |id: &usize| {
+        let attempt = &run.history.attempts[*id];
+        let end = attempt.answered_at.min(run.session(attempt).left_at);
+        overlap(&(attempt.started_at..=end), period)
+    };
+    let mut all = requests.iter().zip(&run.plan(client).requests).enumerate();
+    all.any(|(index, (other, (_, planned)))| {
+        index != request
+            && !is_within_limits(run, planned)
+            && other.attempts.iter().any(is_in_flight)
+    })
+}
+
+fn is_within_limits(run: &Run<'_>, request: &RequestPlan) -> bool {
+    let mut batches = request.batches().iter();
+    batches.all(|batch| run.scenario.is_within_limits(batch))
 }
 
 /// Returns a description of the delay if a request of `bytes` took too long while memory was available. If `is_small` is
