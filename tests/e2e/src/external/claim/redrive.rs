@@ -122,16 +122,22 @@ fn readers() -> [(&'static str, Program); 2] {
 }
 
 fn tell(store: Store) {
-    let story = Story::begin(store);
+    let mut story = Story::begin(store);
     let three = [1, 3, 5].map(|n| story.event(n));
+    let mut corrupt_reads = Vec::new();
     for (name, program) in readers() {
         let (read, committed) = story.read(program, 3);
         assert_eq!(read, three, "{name}");
         // The committed offset is the end of the partition, although two records were skipped.
         assert_eq!(committed, 5, "{name}");
+        corrupt_reads.push(story.failures("corrupt"));
     }
     assert!(story.failures("missing") >= 2.0);
-    assert_eq!(story.failures("corrupt"), 1.0);
+    // The second reader causes another read only if it comes more than ten seconds later.
+    assert!(
+        matches!(corrupt_reads[..], [1.0, 1.0 | 2.0]),
+        "{corrupt_reads:?}"
+    );
 
     let topic = story.topic.name.as_str();
     let lies = story.command(&["fallback", topic, "--output", "json"]);
@@ -181,11 +187,12 @@ fn tell(store: Store) {
         "{again:?}"
     );
     assert_eq!(story.kafka.latest_offset(topic, 0), 9);
-    let mut expected = three.to_vec();
-    expected.extend([2, 4].map(|n| story.event(n)));
+    // A replica skips a lost value for ten seconds before it looks again. A new one finds the restored objects at once.
+    story.sizegate = Sizegate::start(story.kafka, &yaml(&story.store));
+    let expected = [1, 2, 3, 4, 5, 2, 4].map(|n| story.event(n)).to_vec();
     for (name, program) in readers() {
-        let (mut read, committed) = story.read(program, 7);
-        assert_eq!(read.split_off(5), [2, 4].map(|n| story.event(n)), "{name}");
+        let (mut read, committed) = story.read(program, 9);
+        assert_eq!(read.split_off(7), [2, 4].map(|n| story.event(n)), "{name}");
         assert_eq!((read, committed), (expected.clone(), 9), "{name}");
     }
 }
