@@ -299,7 +299,7 @@ pub(crate) struct TopicCache {
     bytes: usize,
     /// The number of entries in `by_name` that the control plane does not know.
     unknown: usize,
-    /// The ids that could not be resolved while the control plane could not look them up.
+    /// The ids that could not be resolved, which a consumer's next request looks up.
     unknown_ids: BTreeSet<Uuid>,
     /// The time at which `unknown_ids` was last taken.
     unknown_ids_taken_at: Option<Instant>,
@@ -451,7 +451,7 @@ impl TopicCache {
         let uuid = Uuid::from_bytes(id);
         let Some(known) = shared.cluster.topic_by_id(uuid) else {
             self.by_id.remove(&id);
-            if shared.cluster.is_degraded() && self.unknown_ids.len() < MAX_UNKNOWN_IDS {
+            if self.unknown_ids.len() < MAX_UNKNOWN_IDS {
                 self.unknown_ids.insert(uuid);
             }
             return Resolved::UnknownId(uuid);

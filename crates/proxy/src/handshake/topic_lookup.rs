@@ -1,4 +1,5 @@
-//! Looks up unknown topics on the client's own connection while the control plane cannot log in.
+//! Looks up unknown topics on the client's own connection: ids always, because sizegate's login may not be allowed to describe
+//! their topics, and names while the control plane cannot log in.
 //!
 //! A client may get all its metadata through other replicas, so waiting for a Metadata response to pass is not enough.
 //! The broker answers with the client's permissions, which include Describe on every topic that it may read or write.
@@ -22,14 +23,16 @@ pub(crate) fn by_id<S>(
     ctx: &Context,
     out: &mut impl Outbox<S>,
 ) -> Option<oneshot::Receiver<()>> {
-    ctx.shared.cluster.is_degraded().then(|| {
+    // No topic has the zero id, and a broker logs an exception for it.
+    let ids: Vec<Uuid> = ids.iter().copied().filter(|id| !id.is_nil()).collect();
+    (!ids.is_empty()).then(|| {
         let (waiter, answer) = oneshot::channel();
-        out.probe_ids(ids, ctx.now, Probe::Topics(waiter));
+        out.probe_ids(&ids, ctx.now, Probe::Topics(waiter));
         answer
     })
 }
 
-/// Looks up the unknown topics among `names`, like [`by_id`].
+/// Looks up the unknown topics among `names` like [`by_id`], but only while the control plane cannot.
 pub(crate) fn by_name<S>(
     names: &[Arc<str>],
     ctx: &Context,

@@ -33,3 +33,4 @@ mod share_groups;
 #[cfg(target_os = "linux")]
 mod sockets;
 mod splitting;
+mod topic_ids;

@@ -3,6 +3,7 @@
 pub(crate) mod client_identity;
 pub(crate) mod client_rules;
 pub(crate) mod failed_logins;
+pub(crate) mod hidden_topics;
 pub(crate) mod missing_permissions;
 pub(crate) mod permissions;
 pub(crate) mod secrets;
