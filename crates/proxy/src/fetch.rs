@@ -8,10 +8,12 @@
 //!    and stuck consumers.
 //! 4. [`share`] controls which records a share consumer (KIP-932) acquires, and keeps those that a response withholds.
 //! 5. [`redeem`] replaces the tickets in a buffered response with their values, before step 3 sees it. Nothing more is
-//!    read from the broker until that response has been sent, which preserves the order of responses.
+//!    read from the broker until that response has been sent, which preserves the order of responses. The
+//!    consumer's [`absence`] decides how long the response may wait for its values.
 //!
 //! Steps 4 and 5 apply only with a claim check.
 
+mod absence;
 mod handler;
 mod observe;
 mod redeem;

@@ -361,7 +361,8 @@ impl Handlers {
         if handler == Handler::Produce {
             self.produce.end_response(expected.since, ctx);
         } else if let Some(kind) = handler.fetch_kind() {
-            self.fetch.end_response(kind, expected.api_version, ctx);
+            self.fetch
+                .end_response(kind, expected.api_version, expected.correlation_id, ctx);
         }
         let latency = ctx.now.saturating_duration_since(expected.since);
         let histogram = ctx.shared.metrics.request_seconds(expected.api_key);

@@ -2,6 +2,8 @@
 //!
 //! Invariant: a connection that consumes nothing allocates nothing here.
 
+use std::time::Duration;
+
 use bytes::{Bytes, BytesMut};
 use sizegate_protocol::count::total;
 use sizegate_protocol::error_code::{FETCH_SESSION_ID_NOT_FOUND, SHARE_SESSION_NOT_FOUND};
@@ -11,6 +13,7 @@ use sizegate_protocol::wire::consumer::ConsumerRequest;
 use sizegate_protocol::wire::share_fetch::ShareRequest;
 use sizegate_protocol::wire::{Malformed, api, fetch, fetch_request, fetch_response, share_fetch};
 
+use super::absence::Absence;
 use super::observe::Consumer;
 use super::redeem::{self, RedeemState, Rewrite, TrackedFetch};
 use super::response::{self, ResponseStream};
@@ -29,6 +32,8 @@ pub(crate) struct FetchHandler {
     redeem: Option<Box<RedeemState>>,
     /// `None` without a claim check or a share session.
     share: Option<Box<ShareSession>>,
+    /// Measured only with a claim check.
+    absence: Absence,
 }
 
 /// The state of a forwarded request whose response may contain tickets.
@@ -65,8 +70,10 @@ impl FetchHandler {
                 return Flow::Stop(Close::MalformedRequest(malformed));
             }
             Ok(layout) if has_claim_check && layout.replica_id < 0 && !is_own() => {
+                let absence = self.absence.on_request(head.correlation_id, ctx.now);
                 match self.track(&layout, &mut frame, version, ctx) {
-                    Ok(Some(tracked)) => {
+                    Ok(Some(mut tracked)) => {
+                        tracked.absence = absence;
                         topic_lookup::before_fetch(ctx, out);
                         state = Some(ForwardedFetch::Fetch(tracked));
                     }
@@ -152,6 +159,12 @@ impl FetchHandler {
         }
         ctx.client.learn_client_id(api::frame_client_id(&frame));
         ctx.refresh_topics();
+        let absence = match &parsed {
+            Ok(request) if request.limits.wants_records() => {
+                self.absence.on_request(head.correlation_id, ctx.now)
+            }
+            _ => Duration::ZERO,
+        };
         let session = self.share.get_or_insert_default();
         let tracked = parsed.and_then(|request| session.track(&request, &frame, ctx));
         topic_lookup::before_fetch(ctx, out);
@@ -162,7 +175,8 @@ impl FetchHandler {
                     share_fetch::error_response(head.correlation_id, SHARE_SESSION_NOT_FOUND);
                 out.reply(&head, ctx.now, error.into());
             }
-            Ok(Some((tracked, forwarded))) => {
+            Ok(Some((mut tracked, forwarded))) => {
+                tracked.absence = absence;
                 let state = ForwardedFetch::Share(Box::new(tracked));
                 out.expect(&head, ctx.now, Some(state));
                 out.send(forwarded);
@@ -271,7 +285,15 @@ impl FetchHandler {
     }
 
     /// Finishes the observation of a response.
-    pub(crate) fn end_response(&mut self, kind: TailKind, version: i16, ctx: &mut Context) {
+    pub(crate) fn end_response(
+        &mut self,
+        kind: TailKind,
+        version: i16,
+        correlation_id: i32,
+        ctx: &mut Context,
+    ) {
+        // The response may have waited for values since the last read.
+        self.absence.on_response(correlation_id, clock::now);
         match kind {
             TailKind::Fetch if !fetch::VERSIONS.contains(&version) => return,
             TailKind::Fetch => self

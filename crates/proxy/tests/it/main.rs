@@ -30,6 +30,7 @@ mod pieces;
 mod predictions;
 mod same_shape;
 mod share_groups;
+mod slow_consumers;
 #[cfg(target_os = "linux")]
 mod sockets;
 mod splitting;

@@ -1,6 +1,7 @@
 //! Redeems a buffered Fetch response, and records what the connection's next request needs to know about it.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use sizegate_protocol::wire::Malformed;
@@ -39,6 +40,13 @@ pub(crate) fn redeem_fetched(
             .as_ref()
             .is_some_and(|all| !all.is_empty())
     });
+    let with_records: Vec<usize> = with_records.map(|(entry, _)| entry).collect();
+    // A lone partition's next request starts at the ticket and waits for it. kafka-go asks in this way, and its maximum wait is
+    // also its timeout.
+    let absence = match with_records.len() {
+        1 => Duration::ZERO,
+        _ => request.absence,
+    };
     let mut job = Job {
         shared: Arc::clone(&ctx.shared),
         cpu: ctx.cpu.clone(),
@@ -46,8 +54,9 @@ pub(crate) fn redeem_fetched(
         max_bytes: request.max_bytes,
         codecs: Codecs::of(&ctx.client, version),
         candidates,
-        with_records: with_records.map(|(entry, _)| entry).collect(),
+        with_records,
         ordinary,
+        absence,
         rules: ctx.topics.rules(),
     };
     let may_skip = waiting::may_skip(&ctx.client, &layout);

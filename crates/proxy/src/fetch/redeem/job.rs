@@ -29,6 +29,12 @@ const MEMORY_DIVISOR: u64 = 4;
 const MAX_WAIT: Duration = Duration::from_secs(5);
 /// The wait after which a response is sent with the values that have arrived.
 const USUAL_WAIT: Duration = Duration::from_millis(500);
+/// The shortest absence after which a response waits longer. A consumer that returns sooner finds its values cached.
+const MIN_ABSENCE: Duration = Duration::from_secs(1);
+/// A response waits for its consumer's absence divided by this.
+const ABSENCE_DIVISOR: u32 = 10;
+/// The maximum wait after an absence. franz-go gives up a ShareFetch five seconds after its maximum wait.
+const MAX_WAIT_AFTER_ABSENCE: Duration = Duration::from_secs(4);
 /// The delay of a response that has no records for its client. The client's other partitions wait with it.
 const EMPTY_RESPONSE_DELAY: Duration = Duration::from_secs(1);
 
@@ -63,6 +69,8 @@ pub(crate) struct Job {
     pub with_records: Vec<usize>,
     /// Those of them whose topics are not known to hold tickets.
     pub ordinary: Vec<usize>,
+    /// The time for which the consumer was away before its request.
+    pub absence: Duration,
     /// The current policy and the client's rules, for topics whose ids are still unknown.
     pub rules: Option<(Arc<Policy>, ClientRules)>,
 }
@@ -83,6 +91,8 @@ impl Job {
 pub(super) struct Deadlines {
     /// The deadline for all of its values.
     pub all_values: Instant,
+    /// The time until which it waits for all of its values whatever other records it has, because its consumer was away.
+    pub after_absence: Option<Instant>,
     /// The earliest time at which a response without records is sent.
     pub empty_response: Instant,
     /// The deadline for its first value.
@@ -90,12 +100,14 @@ pub(super) struct Deadlines {
 }
 
 impl Deadlines {
-    /// Returns the deadlines of a response that has just arrived.
-    pub(super) fn start() -> Self {
+    /// Returns the deadlines of a response that has just arrived, for a consumer that was away for `absence`.
+    pub(super) fn start(absence: Duration) -> Self {
         let started = Instant::now();
         let after = |time| started.checked_add(time).unwrap_or(started);
         Self {
             all_values: after(USUAL_WAIT),
+            after_absence: (absence >= MIN_ABSENCE)
+                .then(|| after((absence / ABSENCE_DIVISOR).min(MAX_WAIT_AFTER_ABSENCE))),
             empty_response: after(EMPTY_RESPONSE_DELAY),
             first_value: after(MAX_WAIT),
         }
@@ -169,5 +181,25 @@ impl CandidatePartition {
     pub(super) fn may_have_tickets(&self) -> bool {
         let mut kinds = self.batches.iter().map(|batch| batch.kind);
         kinds.any(|kind| !matches!(kind, TicketSign::Absent))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_response_waits_a_tenth_of_an_absence_from_one_second_on_and_at_most_four_seconds() {
+        for (absence_ms, wait_ms) in [
+            (999, None),
+            (1000, Some(100)),
+            (39_990, Some(3999)),
+            (40_000, Some(4000)),
+            (u64::MAX, Some(4000)),
+        ] {
+            let until = Deadlines::start(Duration::from_millis(absence_ms)).after_absence;
+            let wait = until.map(|until| until - Instant::now());
+            assert_eq!(wait, wait_ms.map(Duration::from_millis), "{absence_ms}");
+        }
     }
 }

@@ -4,7 +4,7 @@
 //! the broker. The decision is therefore made again when the response arrives.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, MutexGuard};
 use sizegate_protocol::count::total;
@@ -82,6 +82,8 @@ pub(crate) struct TrackedFetch {
     pub(super) is_read_committed: bool,
     /// The fetch session as of this request.
     pub(super) partitions: Arc<PartitionTable>,
+    /// The consumer's absence before this request.
+    pub(in crate::fetch) absence: Duration,
     version: i16,
     classification: Classification,
     queue: Arc<Mutex<PartitionQueue>>,
@@ -208,6 +210,7 @@ impl RedeemState {
             max_bytes: layout.max_bytes,
             is_read_committed: layout.isolation_level == 1,
             partitions,
+            absence: Duration::ZERO,
             version,
             classification: self.classification,
             queue: Arc::clone(&self.queue),

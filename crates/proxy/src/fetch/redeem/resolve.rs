@@ -48,7 +48,7 @@ pub(super) async fn resolve(job: &Job, chosen: &mut [ChosenPartition], deadlines
         .map(|partition| partition.opened.entry)
         .collect();
     let has_other_records = has_other_records(job, &redeemed);
-    // Records of topics without tickets never wait for the store. The values are ready for the next request.
+    // A prompt consumer's records of topics without tickets never wait for the store. The values are ready for its next request.
     let may_wait = job.ordinary.iter().all(|entry| redeemed.contains(entry));
     let mut until = deadlines.all_values;
     while !waiting.is_empty() {
@@ -73,6 +73,13 @@ pub(super) async fn resolve(job: &Job, chosen: &mut [ChosenPartition], deadlines
         {
             break;
         }
+    }
+    // A consumer that was away for long would return only after its values have left the cache, or their locks have expired.
+    while let Some(until) = deadlines.after_absence
+        && !chosen.iter().all(is_failing)
+        && let Ok(Some((index, outcome))) = tokio::time::timeout_at(until, waiting.next()).await
+    {
+        set_resolution(chosen, index, outcome);
     }
     drop(waiting);
     if !has_other_records && !delivers_records(chosen) && !chosen.iter().any(leads_to_more) {

@@ -47,6 +47,7 @@ pub(super) async fn protect(
                 candidates: candidate.into_iter().collect(),
                 with_records: vec![0],
                 ordinary: Vec::new(),
+                absence: Duration::ZERO,
                 rules: None,
             });
             if is_deliverable.await || pause.is_over() {

@@ -37,6 +37,8 @@ pub(crate) struct TrackedShareFetch {
     /// The earliest time for a response without records, if partitions were kept from the broker. A broker responds
     /// immediately to an empty session, and the client would repeat its request in a tight loop.
     pub(super) empty_response_at: Option<Instant>,
+    /// The consumer's absence before this request.
+    pub(in crate::fetch) absence: Duration,
     pub(super) backlog: SharedBacklog,
     pub(super) growth: Option<crate::memory::budget::Growth>,
 }
@@ -146,6 +148,7 @@ impl TrackedShareFetch {
             candidates: Vec::new(),
             with_records: Vec::new(),
             ordinary: Vec::new(),
+            absence: self.absence,
             rules: ctx.topics.rules(),
         };
         let mut backlog = self.backlog.lock();
