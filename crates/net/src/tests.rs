@@ -3,10 +3,15 @@
 
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
-use sizegate_config::{ClientTls, Cluster, HostPort, Identity, ServerTls};
+use rustls::version::{TLS12, TLS13};
+use rustls::{HandshakeKind, SupportedProtocolVersion};
+use sizegate_config::{
+    ClientTls, Cluster, HostPort, Identity, ServerTls, read_certificates, read_private_key,
+};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -149,6 +154,64 @@ async fn a_client_without_the_required_certificate_is_refused() {
     let connector = certs.connector(Some(certs.identity()), None);
     let (client, server) = pair(&acceptor, &connector).await;
     exchange_both_ways(client.unwrap(), server.unwrap()).await;
+}
+
+/// Connects twice with a client that offers the first connection's session, and returns the kind of the second handshake.
+async fn second_handshake(
+    certs: &Certs,
+    acceptor: &Acceptor,
+    version: &'static SupportedProtocolVersion,
+) -> HandshakeKind {
+    let identity = certs.identity();
+    let config = rustls::ClientConfig::builder_with_provider(crate::tls::provider())
+        .with_protocol_versions(&[version])
+        .unwrap()
+        .with_root_certificates(crate::tls::roots("ca", &certs.path("ca.pem")).unwrap())
+        .with_client_auth_cert(
+            read_certificates(&identity.cert_file).unwrap(),
+            read_private_key(&identity.key_file).unwrap(),
+        )
+        .unwrap();
+    let connector = tokio_rustls::TlsConnector::from(Arc::new(config));
+    let listener = crate::listen((Ipv4Addr::LOCALHOST, 0).into(), None).unwrap();
+    let serve = async || {
+        let (tcp, _) = listener.accept().await.unwrap();
+        let mut stream = acceptor.accept(tcp).await.unwrap();
+        stream.write_all(b"!").await.unwrap();
+        stream.flush().await.unwrap();
+        stream
+    };
+    let connect = async || {
+        let tcp = tokio::net::TcpStream::connect(listener.local_addr().unwrap())
+            .await
+            .unwrap();
+        let mut stream = connector
+            .connect("localhost".try_into().unwrap(), tcp)
+            .await
+            .unwrap();
+        // In TLS 1.3, the tickets arrive after the handshake.
+        stream.read_u8().await.unwrap();
+        stream.get_ref().1.handshake_kind().unwrap()
+    };
+    assert_eq!(tokio::join!(connect(), serve()).0, HandshakeKind::Full);
+    tokio::join!(connect(), serve()).0
+}
+
+#[tokio::test]
+async fn a_session_is_resumed_only_if_the_listener_requires_no_certificate() {
+    let certs = Certs::make();
+    for version in [&TLS12, &TLS13] {
+        for (requires_certificate, expected) in
+            [(false, HandshakeKind::Resumed), (true, HandshakeKind::Full)]
+        {
+            let kind =
+                second_handshake(&certs, &certs.acceptor(requires_certificate), version).await;
+            assert_eq!(
+                kind, expected,
+                "{version:?}, requires a certificate: {requires_certificate}"
+            );
+        }
+    }
 }
 
 #[tokio::test]

@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use rustls::client::WebPkiServerVerifier;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use rustls::server::WebPkiClientVerifier;
+use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, InconsistentKeys, RootCertStore, ServerConfig};
 use sizegate_config::{
@@ -187,9 +187,14 @@ pub(crate) fn server(tls: &ServerTls) -> Result<Arc<ServerConfig>, TlsConfigErro
         "listener.tls.cert_file",
         "listener.tls.key_file",
     )?;
-    let config = builder
+    let mut config = builder
         .with_single_cert(chain, key)
         .map_err(rustls_error("listener.tls"))?;
+    // rustls does not verify the certificate of a resumed session, which may have expired since the first handshake.
+    if tls.client_ca_file.is_some() {
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        config.send_tls13_tickets = 0;
+    }
     Ok(Arc::new(config))
 }
 
@@ -246,7 +251,8 @@ fn load(
     let Ok(signer) = provider().key_provider.load_private_key(key.clone_key()) else {
         return Err(file_error(key_key)(format!(
             "{key_name} holds a damaged key or one of an unsupported type: use RSA with 2,048 to 4,096 bits, ECDSA P-256 \
-             or P-384, or Ed25519"
+             or P-384, or Ed25519. An EC key from keytool lacks its public key: repair it with `openssl ec -in FILE -out \
+             key.pem`"
         )));
     };
     let matches_key = |certificate: &CertificateDer<'static>| match CertifiedKey::new(

@@ -226,8 +226,8 @@ fn describe_certificate_error(error: &CertificateError, names: CertificateNames)
             format!("{subject} is for another purpose (its extended key usage)")
         }
         _ if has_unsupported_signature(error) => format!(
-            "{subject} or its intermediate CA is signed with an unsupported algorithm, usually SHA-1, and needs one such as \
-             SHA-256: {}",
+            "{subject} or its intermediate CA is signed with an unsupported algorithm, usually SHA-1, ECDSA with SHA-512 or a \
+             P-521 key. It needs SHA-256 or SHA-384, and a CA with an RSA, P-256 or P-384 key: {}",
             reissue(ANY_NAME)
         ),
         _ => format!("{subject} is not acceptable"),

@@ -297,6 +297,18 @@ fn broker_certificates_that_other_clients_accept_work_once_reissued_as_advised()
             "is signed with an unsupported algorithm, usually SHA-1",
         ),
         (
+            "openssl x509 -req -sha512 -in server.csr -CA ca.pem -CAkey ca.key -days 30 -extfile <(echo subjectAltName=DNS:localhost) -out server.pem",
+            "ca.pem",
+            "ECDSA with SHA-512",
+        ),
+        (
+            "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:secp521r1 -nodes -subj /CN=p521 -keyout p521.key -out p521.pem
+             openssl x509 -req -in server.csr -CA p521.pem -CAkey p521.key -extfile <(echo subjectAltName=DNS:localhost) -out server.pem
+             cat ca.pem p521.pem > both.pem",
+            "both.pem",
+            "a P-521 key",
+        ),
+        (
             "openssl req -x509 -key server.key -subj /CN=localhost -days 30 -addext subjectAltName=DNS:localhost -out server.pem",
             "server.pem",
             "is marked as a CA",

@@ -86,6 +86,22 @@ fn other_formats_are_named_and_the_advised_commands_convert_them() {
 }
 
 #[test]
+fn an_ec_key_from_keytool_is_repaired_as_advised() {
+    let folder = Folder::new();
+    folder.shell("keytool -genkeypair -keyalg EC -groupname secp256r1 -dname CN=localhost -keystore FILE -storepass secret");
+    let error = folder.rejected(listener("FILE", "FILE"));
+    folder.shell(&format!(
+        "{} -passin pass:secret",
+        advised_commands(&error)[0]
+    ));
+
+    let error = folder.rejected(listener("converted.pem", "converted.pem"));
+    assert_has(&error, "An EC key from keytool lacks its public key");
+    folder.shell(&advised_commands(&error)[0].replace("FILE", "converted.pem"));
+    folder.accepted(listener("converted.pem", "key.pem"));
+}
+
+#[test]
 fn a_key_must_belong_to_the_first_certificate() {
     let folder = with_certificates();
     assert_has(
