@@ -13,9 +13,10 @@ impl Cluster {
     /// Checks the brokers and the bootstrap servers periodically. `connector` is the one that sessions use. Never returns.
     pub async fn watch_health(&self, connector: &Connector) {
         let control_plane = &self.0.control_plane;
+        // These futures are large, and an unoptimised build copies each enclosing future on the thread's stack.
         tokio::join!(
-            health::run(control_plane, connector),
-            bootstrap_probe::run(control_plane, connector)
+            Box::pin(health::run(control_plane, connector)),
+            Box::pin(bootstrap_probe::run(control_plane, connector))
         );
     }
 

@@ -1,4 +1,5 @@
-//! Asks the bootstrap servers which cluster they belong to, and supplies their answers as an event.
+//! Asks the bootstrap servers which cluster they belong to, and supplies their answers as an event. Logs the failures that
+//! only a new connection reveals.
 //!
 //! Invariant: no Metadata request is sent to a listener that is known to require a login which sizegate lacks.
 
@@ -27,6 +28,7 @@ type Answers = Vec<Result<Report, CallError>>;
 /// Probes twice per refresh interval, and on request. `connector` is the one that sessions use. Never returns.
 pub(crate) async fn run(control_plane: &ControlPlane, connector: &Connector) {
     let mut were_silent = [false; 2];
+    let mut has_login_failed = false;
     loop {
         sleep(MIN_INTERVAL).await;
         let interval = control_plane.refresh_interval.div_f32(2.0);
@@ -39,6 +41,8 @@ pub(crate) async fn run(control_plane: &ControlPlane, connector: &Connector) {
         for (answers, was_silent) in answers.iter().zip(&mut were_silent) {
             report_silence(control_plane, answers, was_silent, connector).await;
         }
+        let [own_answers, _] = &answers;
+        report_login(control_plane, own_answers, &mut has_login_failed).await;
         let reports: Vec<Report> = answers.into_iter().flatten().flatten().collect();
         let reply = control_plane.handle(Event::Probe(&reports, KnownBrokers::Unchecked));
         if let Some(brokers) = reply.brokers_to_check {
@@ -117,6 +121,35 @@ async fn report_silence(
             tracing::info!(target: "sizegate::cluster::identity", "a bootstrap server answers again");
         }
         _ => {}
+    }
+}
+
+/// Logs when sizegate's own login fails although its open connection still works, and when the login works again.
+async fn report_login(control_plane: &ControlPlane, answers: &Answers, has_failed: &mut bool) {
+    // A failed refresh logs its own cause.
+    if control_plane.sasl.load().is_none() || !control_plane.status.is_up() {
+        return;
+    }
+    // If no bootstrap server was asked, one login is enough to test the credentials.
+    let candidates = control_plane.candidates(Source::ControlPlane);
+    let extra = match candidates.first().filter(|_| answers.is_empty()) {
+        Some(to) => Some(control_plane.open(to, deadline_in(LOOKUP_TIMEOUT)).await),
+        None => None,
+    };
+    let errors = answers.iter().map(|answer| answer.as_ref().err());
+    let mut errors = errors.chain(extra.iter().map(|opened| opened.as_ref().err()));
+    let is_login = |error: &&CallError| matches!(error, CallError::Authentication { .. });
+    if let Some(error) = errors.clone().flatten().find(is_login) {
+        if !std::mem::replace(has_failed, true) {
+            tracing::warn!(
+                target: "sizegate::cluster::status",
+                %error,
+                "sizegate's own login fails on new connections: its open connections still work, but diverting and \
+                 the claim check need new ones, and so does a restart; correct cluster.admin.sasl"
+            );
+        }
+    } else if errors.any(|error| error.is_none()) && std::mem::take(has_failed) {
+        tracing::info!(target: "sizegate::cluster::status", "sizegate's own login works again");
     }
 }
 
