@@ -48,8 +48,8 @@ counts the tickets that need each key, either because their header names it or b
 A ticket is `unknown_store` if it is genuine and its address is neither a current nor an earlier store. It is \
 `untrusted_origin` if it names another cluster or topic that the configuration does not trust here.
 
-After 20 transient failures in a row, the command stops asking that store. It still counts the remaining tickets, as \
-`unknown` and by key, and exits with 2.
+After at least 20 transient failures in a row that have lasted 30 seconds, the command stops asking that store. It \
+still counts the remaining tickets, as `unknown` and by key, and exits with 2.
 
 Exit codes:
   0   Every ticket has an intact object, or was erased
