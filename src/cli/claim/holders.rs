@@ -147,7 +147,8 @@ impl ClusterView<'_> {
         }
     }
 
-    /// Returns every topic of the families that these topics belong to, including the main topics.
+    /// Returns these topics, the main topics that their records can come from, and the members of all of them. The other main
+    /// topics of a shared member are not included, because they send it other records.
     pub(super) fn families_of(&self, topics: &[&str]) -> BTreeSet<String> {
         let listed = self.comparison.facts.topics.iter();
         let names = Vec::from_iter(
@@ -165,9 +166,10 @@ impl ClusterView<'_> {
                         .of_member(&topic)
                         .map(|family| family.main.to_string()),
                 );
-                open.extend(relatives(&families, &topic));
             }
         }
+        let members = Vec::from_iter(found.iter().flat_map(|topic| relatives(&families, topic)));
+        found.extend(members);
         found
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::json;
 use sizegate_protocol::text::{counted, grouped, row, table};
 use sizegate_store::MAX_CACHE_AGE;
-use sizegate_ticket::{ObjectKey, StoreKind, VerifiedTicket};
+use sizegate_ticket::{KeyLayout, ObjectKey, StoreKind, VerifiedTicket};
 
 use super::EraseArgs;
 use super::copies::{Copies, Listed, OtherRecord};
@@ -174,12 +174,24 @@ impl ErasureReport<'_> {
         all
     }
 
+    /// Returns whether the object is named after its value. Its layout may differ from the one that is configured now.
+    fn has_digest_in_key(&self) -> bool {
+        let VerifiedTicket { ticket, location } = self.verified;
+        location.key.key().contains(&ticket.sha256.hex())
+    }
+
     fn conclusion(&self) -> String {
         let seconds = SERVED_FOR.as_secs();
         let (erased, remark) = if self.copies.keep_the_value() {
             (
                 "object",
                 " The value remains in the other records and objects that are listed above.",
+            )
+        } else if self.context.claim.layout == KeyLayout::Event || !self.has_digest_in_key() {
+            (
+                "object",
+                " In the event layout, a key does not contain the value's digest, so objects without a record cannot be searched \
+                 for the same value.",
             )
         } else {
             ("value", "")

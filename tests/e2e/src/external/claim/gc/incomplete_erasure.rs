@@ -3,7 +3,7 @@
 use std::fs;
 
 use sizegate_test_support::stores::{Server, Store};
-use sizegate_test_support::{Kafka, LATEST_KAFKA, Record, admin};
+use sizegate_test_support::{Kafka, LATEST_KAFKA, Record, Sizegate, admin};
 
 use super::{assert_holds, deploy, digest, read, send, value};
 use crate::external::claim::deployment::{
@@ -53,6 +53,65 @@ fn erasing_each_listed_record_of_a_family_ends_with_an_erased_value() {
     let proxy = deployment.start();
     for topic in [main, dead_letters] {
         assert!(read(&proxy.bootstrap(), topic, 0).is_empty());
+    }
+}
+
+#[test]
+fn a_shared_dead_letter_topic_leads_to_its_other_families_only_if_the_record_is_its_own() {
+    let mut deployment = deploy();
+    let stem = deployment.stem.clone();
+    let names = ["age1", "age1-retry", "age2", "age2-retry", "age-errors"];
+    let [first, _, _, _, shared] = names.map(|name| deployment.topic(name, &[]));
+    deployment.produce(&first, "key", 1);
+    deployment.produce(&shared, "key", 2);
+    let family = |main| {
+        format!(
+            "{{main: {stem}-{main}, retry: ['{{main}}-retry'], dead_letter: [{}]}}",
+            shared.name
+        )
+    };
+    deployment.rules += &format!(
+        "\nfamilies: {{members: [{}, {}]}}\n",
+        family("age1"),
+        family("age2")
+    );
+
+    let searched = |topic: &str| {
+        let report = claim(&deployment.yaml(), &["erase", topic, "0", "0"], 1);
+        names.map(|name| {
+            report["searched"]
+                .as_array()
+                .unwrap()
+                .contains(&format!("{stem}-{name}").into())
+        })
+    };
+    assert_eq!(searched(&first.name), [true, true, false, false, true]);
+    assert_eq!(searched(&shared.name), [true; 5]);
+}
+
+#[test]
+fn in_the_event_layout_only_the_object_is_reported_as_erased() {
+    let deployment = deploy();
+    let yaml = deployment
+        .yaml()
+        .replace("layout: content", "layout: event");
+    let proxy = Sizegate::start(
+        deployment.kafka,
+        &deployment
+            .policy()
+            .replace("layout: content", "layout: event"),
+    );
+    let [main, retry] = ["age", "age-retry"].map(|name| deployment.topic(name, &[]));
+    for topic in [&main, &retry] {
+        send(&proxy.bootstrap(), topic, Record::value(value(1)));
+    }
+    admin::delete_records(&deployment.kafka.bootstrap(), &retry.name, 1);
+
+    // The second configuration has changed its layout since the objects were written.
+    for yaml in [yaml, deployment.yaml()] {
+        let text = claim_text(&yaml, &["erase", &main.name, "0", "0", "--apply"], 0).out;
+        assert_mentions(&text, "The object is erased");
+        assert_mentions(&text, "objects without a record cannot be searched");
     }
 }
 
