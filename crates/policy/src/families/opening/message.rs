@@ -175,8 +175,8 @@ impl Sentence {
                 ),
                 _ if may_lower_to(needed) => format!("Set {key} to at least {needed}."),
                 _ => format!(
-                    "Set {key} to at least {BATCHING_LIMIT_BYTES}, because a lower limit also refuses full batches of \
-                     small records."
+                    "Set {key} to at least {needed}, and to {BATCHING_LIMIT_BYTES} or more if topic_config allows it, because a \
+                     lower limit also refuses full batches of small records."
                 ),
             },
         }

@@ -42,6 +42,29 @@ fn the_limit_that_is_advised_for_a_member_stores_a_burst_of_small_dead_letters()
 }
 
 #[test]
+fn a_member_is_also_advised_a_limit_that_a_low_maximum_in_topic_config_allows() {
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    let main = kafka.topic("advised", 1, &[]).name;
+    let dlt = kafka.create_topic(&format!("{main}-dlt"), 1, 1, &[]).name;
+    let rules = format!(
+        "rules:\n  - {{name: main, topics: [{main}], limits: {{record_bytes: 128KiB}}}}\n  \
+         - {{name: bounds, topics: [{dlt}], topic_config: {{max_message_bytes: {{max: 512KiB}}}}}}\n"
+    );
+    let sizegate = Sizegate::start(kafka, &(rules + &families(&main, "enforce")));
+    let mut connection = Connection::open(sizegate.bootstrap());
+    let told = set(&mut connection, &dlt, &[(0, MAX, Some("131072"))]);
+    let advice =
+        Regex::new(r"to at least (\d+), and to (\d+) or more if topic_config allows it").unwrap();
+    let [least, usual] = advice.captures(&told.1).expect(&told.1).extract().1;
+    is_refused(
+        &set(&mut connection, &dlt, &[(0, MAX, Some(usual))]),
+        &[" limit_bytes=524288 "],
+    );
+    assert_eq!(set(&mut connection, &dlt, &[(0, MAX, Some(least))]).0, 0);
+    becomes(kafka, &dlt, MAX, least);
+}
+
+#[test]
 fn the_limit_that_is_advised_below_a_rules_minimum_stores_a_burst_of_small_records() {
     let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("advised", 1, &[]).name;
