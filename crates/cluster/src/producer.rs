@@ -8,6 +8,7 @@
 //! record gets exactly one outcome, at most [`DELIVERY_TIMEOUT`] plus one request after it was offered. A record is
 //! written only to the cluster that the replica served when it was offered.
 
+mod attempt;
 mod encode;
 mod leader_cache;
 mod partition;

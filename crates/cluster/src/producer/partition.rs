@@ -26,6 +26,7 @@ use sizegate_protocol::text::printable;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
+use super::attempt::{AttemptError, ProducerIdUse, Progress, Step, decide};
 use super::encode::{ProducerIdentity, encode, with_identity};
 use super::leader_cache::{LeaderCache, LeaderError};
 use super::record::{QueuedRecord, RecordLocation, WriteError};
@@ -43,8 +44,6 @@ const MAX_BATCH_BYTES: usize = 256 << 10;
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 const REPLICATION_TIMEOUT_MS: i32 = 8_000;
 
-/// The time that a broker gets for its first producer id, however soon the records expire. It must ask the controller first.
-const MAX_START_TIME: Duration = Duration::from_secs(20);
 /// The producer id in a first InitProducerId request.
 const NO_PRODUCER_ID: i64 = -1;
 
@@ -109,20 +108,6 @@ struct PartitionWriter {
     last_failure: Option<(WriteError, Instant)>,
 }
 
-/// The reason why one attempt failed.
-enum AttemptError {
-    /// A retry may succeed.
-    Retriable(String),
-    /// The broker answers, but cannot assign a producer id yet.
-    Starting(String),
-    /// The broker requires a new producer id.
-    ProducerIdRejected(String),
-    /// The batch exceeds a limit of the topic.
-    TooLarge(String),
-    /// A retry will not succeed.
-    Permanent(String),
-}
-
 impl PartitionWriter {
     /// Takes the records of the next batch, at least one.
     fn take(&self, waiting: &mut VecDeque<QueuedRecord>) -> Vec<QueuedRecord> {
@@ -157,52 +142,48 @@ impl PartitionWriter {
                 }
                 Err(error) => error,
             };
-            // The broker checks the size before it appends. Without this exception, a topic with a low limit would cost the
-            // broker one producer id for each halved batch.
-            let keeps_id = is_first_attempt && matches!(error, AttemptError::TooLarge(_));
-            let is_starting =
-                matches!(error, AttemptError::Starting(_)) && started.elapsed() < MAX_START_TIME;
-            let is_divisible = matches!(error, AttemptError::TooLarge(_)) && batch.len() > 1;
-            let end = match error {
-                AttemptError::TooLarge(reason) | AttemptError::Permanent(reason) => {
-                    WriteError::Refused(reason)
-                }
-                AttemptError::Starting(reason) => WriteError::Expired(reason),
-                AttemptError::ProducerIdRejected(reason) => {
-                    self.identity = None;
-                    WriteError::Expired(reason)
-                }
-                AttemptError::Retriable(reason) => {
-                    self.since = Instant::now();
-                    WriteError::Expired(reason)
-                }
+            if let AttemptError::Retriable(_) = error {
+                self.since = Instant::now();
+            }
+            let progress = Progress {
+                records: batch.len(),
+                is_first_attempt,
+                is_expired: batch.first().is_none_or(QueuedRecord::is_expired),
+                elapsed: started.elapsed(),
             };
-            let is_expired = !is_starting && batch.first().is_none_or(QueuedRecord::is_expired);
-            if is_expired || matches!(end, WriteError::Refused(_)) {
-                if !keeps_id {
-                    self.identity = None;
+            let (step, producer_id) = decide(&error, progress);
+            if producer_id == ProducerIdUse::End {
+                self.identity = None;
+            }
+            let reason = error.into_reason();
+            let end = match step {
+                Step::Retry => {
+                    tracing::debug!(
+                        target: "sizegate::cluster::producer::partition",
+                        topic = %self.leader_cache.topic,
+                        partition = self.partition,
+                        reason = %WriteError::Expired(reason),
+                        "the write will be retried"
+                    );
+                    is_first_attempt = false;
+                    sleep(backoff.next_delay()).await;
+                    continue;
                 }
-                if is_divisible {
+                Step::Halve => {
                     self.max_records = batch.len() / 2;
                     return batch;
                 }
-                if let WriteError::Expired(_) = end {
+                Step::Refuse => WriteError::Refused(reason),
+                Step::Expire => {
+                    let end = WriteError::Expired(reason);
                     self.last_failure = Some((end.clone(), Instant::now()));
+                    end
                 }
-                for queued in batch {
-                    queued.end(Err(end.clone()));
-                }
-                return Vec::new();
+            };
+            for queued in batch {
+                queued.end(Err(end.clone()));
             }
-            is_first_attempt = false;
-            tracing::debug!(
-                target: "sizegate::cluster::producer::partition",
-                topic = %self.leader_cache.topic,
-                partition = self.partition,
-                reason = %end,
-                "the write will be retried"
-            );
-            sleep(backoff.next_delay()).await;
+            return Vec::new();
         }
     }
 
