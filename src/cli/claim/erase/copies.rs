@@ -83,7 +83,7 @@ pub(super) struct Copies {
 
 impl Copies {
     /// Returns whether another record or object has the value after the erasure.
-    pub(super) const fn keep_the_value(&self) -> bool {
+    pub(super) const fn has_value_elsewhere(&self) -> bool {
         self.same_value.count > 0 || self.same_digest.count > 0
     }
 

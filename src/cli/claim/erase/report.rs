@@ -182,7 +182,7 @@ impl ErasureReport<'_> {
 
     fn conclusion(&self) -> String {
         let seconds = SERVED_FOR.as_secs();
-        let (erased, remark) = if self.copies.keep_the_value() {
+        let (erased, remark) = if self.copies.has_value_elsewhere() {
             (
                 "object",
                 " The value remains in the other records and objects that are listed above.",
