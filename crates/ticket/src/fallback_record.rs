@@ -52,6 +52,13 @@ pub fn headers(batch: &OpenBatch, parts: &RecordParts) -> Vec<(String, Option<By
     copied.collect()
 }
 
+/// Returns the position of the first header that sizegate added. The record's own headers may have the same names, as Spring
+/// Cloud Stream's dead letters do.
+#[doc(hidden)]
+pub fn first_added(headers: &[(String, Option<Bytes>)]) -> Option<usize> {
+    headers.iter().rposition(|(name, _)| name == ERROR)
+}
+
 /// The original location of a record in the fallback topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FallbackOrigin {
@@ -71,24 +78,20 @@ impl FallbackOrigin {
     /// Reads the origin of a record. Returns `None` if it is not a fallback record.
     pub fn read(batch: &OpenBatch, parts: &RecordParts) -> Option<Self> {
         let records = batch.records();
-        let headers = Headers::of(parts, records);
-        let bytes = headers.clone();
+        let headers = headers(batch, parts);
         let (mut topic, mut topic_id, mut partition, mut offset) = (None, Uuid::nil(), None, None);
-        for header in headers {
-            let value = header.value.map(|value| bytes.bytes(&value).to_vec());
-            let Some(value) = value.and_then(|value| String::from_utf8(value).ok()) else {
+        for (name, value) in headers.iter().skip(first_added(&headers).unwrap_or(0)) {
+            let Some(value) = value
+                .as_deref()
+                .and_then(|value| str::from_utf8(value).ok())
+            else {
                 continue;
             };
-            match bytes.bytes(&header.name) {
-                name if name == ERROR.as_bytes() => {
-                    (topic, topic_id, partition, offset) = (None, Uuid::nil(), None, None);
-                }
-                name if name == ORIGINAL_TOPIC.as_bytes() => topic = Some(value),
-                name if name == ORIGINAL_TOPIC_ID.as_bytes() => {
-                    topic_id = value.parse().unwrap_or_default();
-                }
-                name if name == ORIGINAL_PARTITION.as_bytes() => partition = value.parse().ok(),
-                name if name == ORIGINAL_OFFSET.as_bytes() => offset = value.parse().ok(),
+            match name.as_str() {
+                ORIGINAL_TOPIC => topic = Some(value.to_owned()),
+                ORIGINAL_TOPIC_ID => topic_id = value.parse().unwrap_or_default(),
+                ORIGINAL_PARTITION => partition = value.parse().ok(),
+                ORIGINAL_OFFSET => offset = value.parse().ok(),
                 _ => {}
             }
         }

@@ -8,7 +8,9 @@ use clap::Args;
 use serde_json::{Value, json};
 use sizegate_protocol::text::{grouped, row, table};
 use sizegate_ticket::VerifiedTicket;
-use sizegate_ticket::fallback_record::{ERASED, ERROR, ERROR_MESSAGE, FallbackOrigin, headers};
+use sizegate_ticket::fallback_record::{
+    ERASED, ERROR, ERROR_MESSAGE, FallbackOrigin, first_added, headers,
+};
 
 use super::redrive::mark_redriven;
 use super::{ClaimContext, CommandOutput, Common, cluster_id, exit_code, with_context};
@@ -104,10 +106,8 @@ pub(super) async fn read(
                 return None;
             }
             let copied = |range| batch.records().get(range).map(Bytes::copy_from_slice);
-            // The record's own headers may have the same names, as Spring Cloud Stream's dead letters do.
             let mut headers = headers(&batch, &parts);
-            let first_added = headers.iter().rposition(|(name, _)| name == ERROR);
-            let added = headers.split_off(first_added.unwrap_or(headers.len()));
+            let added = headers.split_off(first_added(&headers).unwrap_or(headers.len()));
             let text = |wanted: &str| {
                 let value = added
                     .iter()
