@@ -9,8 +9,8 @@ use super::Run;
 use crate::simulation::history::{Append, BatchError};
 use crate::simulation::time::Time;
 
-/// Returns whether a broker's error has caused the batch `overtaken` to be stored after a later one, and the first such
-/// batch did not wait in the proxy, was forwarded before the error came back, or was first read after it and behind no held batch.
+/// Returns whether a broker's error has caused the batch `overtaken` to be stored after a later one, and the first such batch
+/// did not wait in the proxy, was forwarded before the error came back, or was first read after it and behind no held batch.
 pub(super) fn is_unavoidable(run: &Run<'_>, overtaken: usize) -> bool {
     let history = run.history;
     let stream = |batch: usize| {
