@@ -9,7 +9,6 @@ mod uploader;
 use std::io;
 use std::sync::Arc;
 use std::thread::JoinHandle;
-use std::time::Instant;
 
 use futures_util::future::OptionFuture;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
@@ -17,6 +16,7 @@ use sizegate_telemetry::ClaimMetrics;
 use sizegate_ticket::StoreKind;
 use tokio::runtime;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use uuid::Uuid;

@@ -13,10 +13,11 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
 use sizegate_ticket::{FailureClass, Namespace, ObjectKey, SigningKey, StoreKind, prefix_of};
+use tokio::time::Instant;
 
 use crate::code::StoreCode;
 use crate::failure::Failure;
@@ -122,8 +123,8 @@ impl TicketTopics {
     }
 
     /// Returns whether every topic that held a ticket at `now` is known. Call it before reading the topics.
-    pub fn is_complete(&self, now: Instant) -> bool {
-        self.millis(now) < self.current_until_ms.load(Ordering::Acquire)
+    pub fn is_complete(&self, now: std::time::Instant) -> bool {
+        self.millis(now.into()) < self.current_until_ms.load(Ordering::Acquire)
     }
 
     /// Returns whether the store responded to the latest listing. A denied listing counts, because reads may be allowed.
@@ -373,6 +374,8 @@ impl TicketTopics {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Instant;
+
     use super::*;
 
     fn replica(folder: &std::path::Path) -> (TicketTopics, Namespace) {

@@ -24,11 +24,11 @@ mod tests;
 mod wanted;
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use sizegate_telemetry::ClaimMetrics;
 use tokio::runtime;
 use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::Instant;
 
 use self::cache::Cache;
 pub use self::cache::MAX_CACHE_AGE;

@@ -8,12 +8,13 @@
 //! * After an attempt that the store has failed or throttled, nothing is read ahead until a needed read succeeds.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use lru::LruCache;
 use parking_lot::Mutex;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::AbortHandle;
+use tokio::time::Instant;
 
 use super::ValueReader;
 use super::progress::ReadState;

@@ -8,12 +8,13 @@
 //! [`MAX_BACKOFF`] and closes by itself once the store works.
 
 use std::collections::HashMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use sizegate_protocol::backoff::{Backoff, Jitter};
 use sizegate_ticket::{FailureClass, ObjectKey, prefix_of};
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use crate::code::StoreCode;
 use crate::failure::Failure;
@@ -121,7 +122,7 @@ impl CircuitBreaker {
         };
         match until {
             Some(until) => {
-                let _ = tokio::time::timeout_at(until.into(), changed).await;
+                let _ = tokio::time::timeout_at(until, changed).await;
             }
             // Time out in case we missed the probe's notification.
             None => {

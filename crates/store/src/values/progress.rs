@@ -3,12 +3,13 @@
 use std::num::NonZeroU64;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use sizegate_ticket::Ticket;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use crate::failure::Failure;
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
@@ -11,6 +11,7 @@ use sizegate_protocol::backoff::{Backoff, Jitter};
 use sizegate_telemetry::ClaimMetrics;
 use sizegate_ticket::{FailureClass, ObjectKey, StoreKind, TicketVerifyError, attach_permit};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
 
 use super::cache::{Cache, Pinned};
 use super::circuit_breaker::{CircuitBreaker, INITIAL_BACKOFF, MAX_BACKOFF};
