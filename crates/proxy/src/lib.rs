@@ -56,6 +56,7 @@ mod shared;
 mod side;
 #[cfg(test)]
 mod simulation;
+mod task;
 #[cfg(test)]
 mod testing;
 mod topics;

@@ -42,6 +42,10 @@ impl Store {
     /// # Errors
     /// An option is unknown to this kind of store or has an invalid value, or the directory cannot be created.
     pub fn open(uri: &StoreUri, options: &[(String, String)]) -> Result<Self, StoreError> {
+        #[cfg(feature = "simulation")]
+        if let Some(client) = crate::simulation::client() {
+            return Ok(Self::remote(client, Path::from(uri.folder())));
+        }
         // The process has one TLS provider, which another component may have installed already.
         #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
         let _ = rustls::crypto::ring::default_provider().install_default();

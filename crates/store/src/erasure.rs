@@ -9,7 +9,7 @@
 //! * An erased key is never written again: a later copy of the value gets another name.
 //! * A marker covers only the tickets that were issued until the erasure ended, because release 0.2.0 does write such keys.
 
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use sizegate_ticket::{FailureClass, ObjectKey, Ticket};
@@ -17,6 +17,7 @@ use sizegate_ticket::{FailureClass, ObjectKey, Ticket};
 use crate::failure::Failure;
 use crate::markers::{MAX_MARKER_BYTES, unix_millis};
 use crate::store::Store;
+use crate::system;
 
 /// The time for which an erasure continues after its last deletion. An upload may rely on another upload's result only
 /// if that one began less than this long ago, so no ticket that is issued after an erasure names the erased object.
@@ -60,7 +61,7 @@ impl Store {
         let trash = key.in_trash();
         let had_object = self.head(key).await?.is_some();
         let had_trash_copy = self.head(&trash).await?.is_some();
-        let latest = SystemTime::now().checked_add(MAX_CLOCK_SKEW);
+        let latest = system::wall_time().checked_add(MAX_CLOCK_SKEW);
         let newest_ticket_ms = newest_ticket_ms.min(latest.map(unix_millis));
         let at_least_ms = newest_ticket_ms.max(self.erased_through(key).await?);
         let at_least_ms = self.mark_erased(key, at_least_ms.unwrap_or(0)).await?;
@@ -123,7 +124,7 @@ impl Store {
 
     /// Writes the marker with the current time or `at_least_ms`, whichever is later, and returns that time.
     async fn mark_erased(&self, key: &ObjectKey, at_least_ms: u64) -> Result<u64, Failure> {
-        let through = unix_millis(SystemTime::now()).max(at_least_ms);
+        let through = unix_millis(system::wall_time()).max(at_least_ms);
         let content = serde_json::to_vec(&ErasureMarker { through }).unwrap_or_default();
         self.replace(&key.erasure_marker(), &content.into()).await?;
         Ok(through)

@@ -37,8 +37,11 @@ mod markers;
 mod original;
 mod retry;
 mod service;
+#[cfg(feature = "simulation")]
+pub mod simulation;
 mod store;
 mod stores;
+mod system;
 mod ticket_topics;
 mod trace;
 mod transport;

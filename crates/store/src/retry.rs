@@ -9,6 +9,7 @@ use sizegate_protocol::backoff::{Backoff, Jitter};
 use sizegate_ticket::FailureClass;
 
 use crate::failure::Failure;
+use crate::system;
 use crate::transport::Attempt;
 
 /// The retry policy and timeouts of a store operation.
@@ -75,7 +76,7 @@ impl RetryPolicy {
             if left == 0 || failure.class != FailureClass::Transient {
                 return Err(failure);
             }
-            tokio::time::sleep(backoff.next_jittered(Jitter::Full)).await;
+            tokio::time::sleep(system::next_delay(&mut backoff, Jitter::Full)).await;
         }
     }
 }

@@ -27,6 +27,7 @@ pub use self::uploader::{NewObject, Offloaded, Upload, Uploaded};
 use crate::failure::Failure;
 use crate::store::Store;
 use crate::stores::Stores;
+use crate::system;
 use crate::ticket_topics::TicketTopics;
 use crate::values::ValueReader;
 
@@ -108,12 +109,13 @@ impl StoreHandle {
         }
         let respond = async move {
             tokio::select! {
+                biased;
+                () = response.closed(), if is_cancellable => {}
                 // The connection may have closed.
                 result = work => drop(response.send(result)),
-                () = response.closed(), if is_cancellable => {}
             }
         };
-        self.tasks.spawn_on(respond, &self.runtime);
+        self.tasks.spawn_on(system::task(respond), &self.runtime);
         receiver
     }
 
@@ -134,7 +136,7 @@ impl StoreHandle {
 
     /// Runs a background task on the service's thread. Shutdown does not wait for it.
     pub fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
-        self.runtime.spawn(work);
+        self.runtime.spawn(system::task(work));
     }
 
     /// Returns `claim_check.store`, for direct requests.
@@ -215,23 +217,19 @@ impl StoreService {
         metrics: Arc<ClaimMetrics>,
         values_bytes: usize,
     ) -> io::Result<Self> {
-        let runtime = runtime::Builder::new_current_thread()
-            .enable_all()
-            .thread_name("claim-work")
-            .build()?;
+        let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
+        let (running, stopped) = (tasks.clone(), stop.clone());
+        let (runtime, thread) = spawn_thread(async move {
+            stopped.cancelled().await;
+            running.close();
+            running.wait().await;
+        })?;
         metrics.export_store_failures();
-        let tasks = TaskTracker::new();
-        let stop = CancellationToken::new();
         let topics = stores.map(|kind, store| Arc::new(TicketTopics::new(kind, store.clone())));
-        let values = ValueReader::new(
-            &topics,
-            Arc::clone(&metrics),
-            runtime.handle().clone(),
-            values_bytes,
-        );
+        let values = ValueReader::new(&topics, Arc::clone(&metrics), runtime.clone(), values_bytes);
         let handle = StoreHandle {
             values: Arc::new(values),
-            runtime: runtime.handle().clone(),
+            runtime,
             tasks: tasks.clone(),
             uploaders: topics.map(|_, topics| {
                 Arc::new(Uploader::new(
@@ -242,20 +240,10 @@ impl StoreService {
             }),
             topics,
         };
-        let stopped = stop.clone();
-        let thread = std::thread::Builder::new()
-            .name("claim".to_owned())
-            .spawn(move || {
-                runtime.block_on(async {
-                    stopped.cancelled().await;
-                    tasks.close();
-                    tasks.wait().await;
-                });
-            })?;
         Ok(Self {
             handle,
             stop,
-            thread: Some(thread),
+            thread,
         })
     }
 
@@ -271,6 +259,26 @@ impl StoreService {
             let _ = thread.join();
         }
     }
+}
+
+/// Starts a thread that runs until `main` completes, and returns its runtime. A simulation has a task instead of the thread.
+fn spawn_thread(
+    main: impl Future<Output = ()> + Send + 'static,
+) -> io::Result<(runtime::Handle, Option<JoinHandle<()>>)> {
+    #[cfg(feature = "simulation")]
+    if crate::simulation::is_active() {
+        crate::simulation::spawn_thread(main);
+        return Ok((runtime::Handle::current(), None));
+    }
+    let runtime = runtime::Builder::new_current_thread()
+        .enable_all()
+        .thread_name("claim-work")
+        .build()?;
+    let handle = runtime.handle().clone();
+    let thread = std::thread::Builder::new()
+        .name("claim".to_owned())
+        .spawn(move || runtime.block_on(main))?;
+    Ok((handle, Some(thread)))
 }
 
 impl Drop for StoreService {

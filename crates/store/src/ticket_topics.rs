@@ -13,7 +13,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use sizegate_ticket::{FailureClass, Namespace, ObjectKey, SigningKey, StoreKind, prefix_of};
@@ -23,6 +23,7 @@ use crate::code::StoreCode;
 use crate::failure::Failure;
 use crate::markers::{KEY_RENEWAL, TOPIC_RENEWAL, TopicMarker, unix_millis};
 use crate::store::{PutOutcome, Store};
+use crate::system;
 use crate::trace::no_trace;
 
 /// How often replicas list the store, and how long they trust the result. All replicas must use the same values, so
@@ -294,7 +295,7 @@ impl TicketTopics {
                 return Ok(());
             }
             Ok(None) | Err(_) => TopicMarker {
-                since: unix_millis(SystemTime::now()),
+                since: unix_millis(system::wall_time()),
             },
         };
         let marker = ObjectKey::topic_marker(prefix);

@@ -37,6 +37,7 @@ pub use self::progress::{PendingValue, ReadProgress, ValuePin};
 use self::reader::Reader;
 pub use self::wanted::WantedValue;
 use crate::stores::Stores;
+use crate::system;
 use crate::ticket_topics::TicketTopics;
 
 /// The shared reader and cache of values.
@@ -92,7 +93,7 @@ impl ValueReader {
         for key in due {
             let reader = Arc::clone(&self.reader);
             self.runtime
-                .spawn(async move { reader.revalidate(&key).await });
+                .spawn(system::task(async move { reader.revalidate(&key).await }));
         }
     }
 
@@ -145,9 +146,9 @@ impl ValueReader {
         let subscription = read.subscribe(&wanted.ticket);
         let reader = Arc::clone(&self.reader);
         let wanted = wanted.clone();
-        self.runtime.spawn(async move {
+        self.runtime.spawn(system::task(async move {
             reader.run(&wanted, key, &read, memory).await;
-        });
+        }));
         Some(subscription)
     }
 }

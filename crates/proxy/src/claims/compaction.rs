@@ -64,7 +64,7 @@ impl CompactionCache {
             is_logged: false,
         });
         if entry.refresh_at.take_if(|at| *at <= now).is_some() {
-            tokio::spawn(Arc::clone(self).refresh(cluster.clone(), key));
+            crate::task::spawn(Arc::clone(self).refresh(cluster.clone(), key));
         }
         entry.compaction
     }

@@ -335,7 +335,7 @@ async fn connect_to_node(
         }
         Err(error) => {
             let cluster = cluster.clone();
-            tokio::spawn(async move { cluster.refresh_nodes().await });
+            crate::task::spawn(async move { cluster.refresh_nodes().await });
             Err(error)
         }
     }

@@ -59,6 +59,16 @@ pub(super) async fn finish_share_copies(shared: &Shared, remaining: Duration) {
 
 /// Waits briefly for running uploads. Their sessions have ended, so the objects will get no tickets.
 pub(super) async fn finish_uploads(shared: &Arc<Shared>) {
+    #[cfg(test)]
+    if let Some(claims) = shared
+        .claims
+        .as_ref()
+        .filter(|_| crate::simulation::seam::is_active())
+    {
+        claims.finish();
+        let _ = timeout(FLUSH_TIMEOUT, sizegate_store::simulation::join_thread()).await;
+        return;
+    }
     if shared.claims.is_some() {
         let shared = Arc::clone(shared);
         let finished = sizegate_net::run_blocking(move || {

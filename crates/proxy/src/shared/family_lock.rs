@@ -69,7 +69,7 @@ impl FamilyGuard {
     /// Keeps the lock while the broker handles the request.
     pub(crate) fn until_answered(self) -> ForwardedGuard {
         let (answered, acquire) = oneshot::channel();
-        tokio::spawn(async move {
+        crate::task::spawn(async move {
             let _ = timeout(MAX_HOLD, acquire).await;
             drop(self);
         });

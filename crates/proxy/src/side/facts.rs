@@ -36,7 +36,7 @@ impl SideTopics {
             let mut entries = self.0.lock();
             entries.retain(|_, entry| clock::since(entry.started) < MAX_AGE);
             let entry = entries.entry(Arc::clone(topic)).or_insert_with(|| {
-                let lookup = tokio::spawn(look_up(cluster.clone(), Arc::clone(topic)));
+                let lookup = crate::task::spawn(look_up(cluster.clone(), Arc::clone(topic)));
                 Entry {
                     started: clock::now(),
                     facts: lookup.map(Result::unwrap_or_default).boxed().shared(),

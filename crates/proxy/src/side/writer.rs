@@ -92,7 +92,7 @@ impl SideWriter {
         let (producer, topic) = (self.producer.for_current_cluster(), Arc::clone(topic));
         let failing = Arc::clone(&self.failing);
         let (reply, writing) = oneshot::channel();
-        tokio::spawn(async move {
+        crate::task::spawn(async move {
             let writes = async {
                 for copy in copies {
                     producer

@@ -6,6 +6,7 @@ use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 pub(crate) use sizegate_net::simulation::is_active;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
@@ -40,6 +41,14 @@ pub(crate) fn spawn_thread(
 pub(crate) fn until_threads_stop<F: Future>(session: F) -> impl Future<Output = Option<F::Output>> {
     STOP.with_borrow(Clone::clone)
         .run_until_cancelled_owned(session)
+}
+
+/// Like [`until_threads_stop`], for a task whose result is awaited only on those threads.
+pub(crate) fn abandoned_when_threads_stop<F: Future>(work: F) -> impl Future<Output = F::Output> {
+    until_threads_stop(work).then(|output| match output {
+        Some(output) => std::future::ready(output).left_future(),
+        None => std::future::pending().right_future(),
+    })
 }
 
 /// Sleeps for the time that a decode thread would need for `bytes`, and then runs `job`.

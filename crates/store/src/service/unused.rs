@@ -9,6 +9,8 @@ use std::time::{Duration, SystemTime};
 use parking_lot::{Mutex, MutexGuard};
 use sizegate_ticket::ObjectKey;
 
+use crate::system;
+
 /// The time for which an upload is reused: the longest default delivery timeout of any client (librdkafka's).
 const MAX_AGE: Duration = Duration::from_secs(300);
 
@@ -44,7 +46,7 @@ impl UnusedUploads {
 }
 
 fn is_recent(started: SystemTime) -> bool {
-    started.elapsed().is_ok_and(|age| age < MAX_AGE)
+    system::age_of(started).is_some_and(|age| age < MAX_AGE)
 }
 
 /// The finished uploads of one request. They are remembered when this is dropped, unless they were cleared.

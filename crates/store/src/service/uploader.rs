@@ -27,6 +27,7 @@ use crate::digests::KnownDigest;
 use crate::erasure::SETTLING_TIME;
 use crate::failure::Failure;
 use crate::store::PutOutcome;
+use crate::system;
 use crate::ticket_topics::TicketTopics;
 
 /// The maximum number of concurrent uploads. More would only queue at the store.
@@ -170,7 +171,7 @@ impl Uploader {
         // Hashing megabytes takes milliseconds, so it must not run on the thread that serves all requests. A blocking
         // task cannot be cancelled, so it owns its permit and the memory lease.
         let permit = Arc::clone(&self.preparing).acquire_owned().await;
-        let prepared = sizegate_dns::run_blocking(move || {
+        let prepared = system::run_blocking(move || {
             let prepared = Prepared::new(value, form);
             drop(permit);
             (prepared, lease)
@@ -183,7 +184,7 @@ impl Uploader {
             object,
             form,
         } = prepared;
-        let now = SystemTime::now();
+        let now = system::wall_time();
         let name = |layout, event| {
             issuer
                 .namespace
@@ -270,7 +271,8 @@ impl Uploader {
                 self.writing
                     .lock()
                     .insert(place.clone(), (Instant::now(), vec![sender]));
-                self.tasks.spawn(Arc::clone(self).put(transfer, permits));
+                self.tasks
+                    .spawn(system::task(Arc::clone(self).put(transfer, permits)));
                 break (Duration::ZERO, result);
             }
             let counted_bytes = match u32::try_from(transfer.object.len()).unwrap_or(u32::MAX) {
@@ -291,7 +293,7 @@ impl Uploader {
         finished.lock().push((place.clone(), started));
         if running_for >= SETTLING_TIME
             || (written.0 != PutOutcome::There
-                && started.elapsed().is_ok_and(|time| time >= SETTLING_TIME))
+                && system::age_of(started).is_some_and(|time| time >= SETTLING_TIME))
         {
             self.confirm_not_erased(&place)
                 .await

@@ -11,6 +11,7 @@ use sizegate_ticket::{FailureClass, ObjectKey};
 
 use super::{Store, unless_missing};
 use crate::failure::Failure;
+use crate::system;
 use crate::transport::Attempt;
 
 /// The unit of progress when reading a file.
@@ -127,7 +128,7 @@ impl Store {
 async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Failure> {
-    sizegate_dns::run_blocking(work)
+    system::run_blocking(work)
         .await
         .map_err(|error| Failure::stopped(&error.to_string()))
 }

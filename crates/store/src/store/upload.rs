@@ -11,6 +11,7 @@ use sizegate_ticket::{FailureClass, ObjectKey};
 
 use super::{PutOutcome, Store};
 use crate::failure::{ErrorDetails, Failure};
+use crate::system;
 
 /// For larger objects, a HEAD request costs little compared with a needless upload.
 const MAX_BLIND_PUT_BYTES: usize = 1024 * 1024;
@@ -31,7 +32,7 @@ impl PendingPut<'_> {
     fn is_satisfied_by(&self, existing: &ObjectMeta) -> bool {
         let written: SystemTime = existing.last_modified.into();
         existing.size == self.object.len() as u64
-            && written.elapsed().unwrap_or_default() <= self.renew_after
+            && system::age_of(written).unwrap_or_default() <= self.renew_after
     }
 }
 

@@ -21,6 +21,8 @@ use super::progress::ReadState;
 use super::reader::Reader;
 use super::wanted::{ValueKey, WantedValue};
 
+use crate::system;
+
 /// The time for which nothing is read ahead after a needed read has lacked memory. More would be read twice.
 const PAUSE: Duration = Duration::from_secs(10);
 
@@ -112,7 +114,7 @@ impl ValueReader {
         cache.insert_pending(key.clone(), Arc::clone(&read));
         let (reader, wanted) = (Arc::clone(&self.reader), wanted.clone());
         let reading = reader.run_ahead(wanted, read, Arc::clone(&memory));
-        let task = self.runtime.spawn(reading).abort_handle();
+        let task = self.runtime.spawn(system::task(reading)).abort_handle();
         let unclaimed = &mut cache.unclaimed;
         unclaimed.bytes = unclaimed.bytes.saturating_add(bytes);
         let read = UnclaimedRead {

@@ -18,6 +18,7 @@ use tokio::time::Instant;
 
 use crate::code::StoreCode;
 use crate::failure::Failure;
+use crate::system;
 
 /// The maximum delay after the first failure, which doubles after each further one.
 pub(super) const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
@@ -201,7 +202,7 @@ impl Circuit {
             Some(open) => open.backoff,
             None => Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF),
         };
-        let delay = backoff.next_jittered(Jitter::Half);
+        let delay = system::next_delay(&mut backoff, Jitter::Half);
         self.open = Some(OpenState {
             failure: failure.clone(),
             until: now.checked_add(delay).unwrap_or(now),

@@ -3,7 +3,7 @@
 use std::num::NonZeroU64;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -12,6 +12,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::failure::Failure;
+use crate::system;
 
 /// A read is abandoned when no consumer has requested its value for this long.
 const ABANDON_AFTER: Duration = Duration::from_secs(60);
@@ -161,7 +162,7 @@ impl ReadState {
     pub(super) fn is_past_grace(&self, grace: Duration, missed_at: Instant) -> bool {
         let age = NonZeroU64::new(self.newest_ticket_ms.load(Ordering::Relaxed))
             .and_then(|at_ms| UNIX_EPOCH.checked_add(Duration::from_millis(at_ms.get())))
-            .and_then(|at| SystemTime::now().duration_since(at).ok());
+            .and_then(system::age_of);
         age.unwrap_or_default().max(missed_at.elapsed()) >= grace
     }
 

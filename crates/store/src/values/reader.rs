@@ -22,6 +22,7 @@ use crate::original::{ReadAttempt, ValueRead};
 use crate::retry::RetryPolicy;
 use crate::store::Store;
 use crate::stores::Stores;
+use crate::system;
 use crate::ticket_topics::TicketTopics;
 
 /// The maximum number of concurrent reads. More would only queue at the store.
@@ -236,7 +237,7 @@ impl Reader {
                 _ => (failure, Jitter::Full),
             };
             read.progress.send_replace(ReadProgress::Again(failure));
-            tokio::time::sleep(backoff.next_jittered(jitter)).await;
+            tokio::time::sleep(system::next_delay(&mut backoff, jitter)).await;
             if read.is_abandoned() {
                 self.lock().remove_pending(&key, read);
                 return;

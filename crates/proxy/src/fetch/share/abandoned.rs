@@ -76,6 +76,7 @@ pub(super) async fn protect(
         }
     };
     tokio::select! {
+        biased;
         () = resolved => {}
         () = deleted => {}
     }

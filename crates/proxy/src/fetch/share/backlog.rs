@@ -145,7 +145,7 @@ impl Backlog {
             .claims
             .as_ref()
             .map(|claims| claims.fallbacks().protecting.token());
-        tokio::spawn(async move {
+        crate::task::spawn(async move {
             let _ = tokio::time::timeout(timeout, dropped).await;
             let (Some(withheld), Some(topic)) = (withheld.lock().take(), topic) else {
                 return;

@@ -316,7 +316,7 @@ impl ShareSession {
             return;
         }
         let (cluster, running) = (shared.cluster.clone(), Arc::clone(&self.lookup));
-        tokio::spawn(async move {
+        crate::task::spawn(async move {
             let names = ids
                 .into_iter()
                 .map(|id| TopicName::Id(Uuid::from_bytes(id)));
