@@ -137,6 +137,7 @@ impl Upkeep {
             let rules = shared.policy.load().claim_rules().cloned();
             drop(shared);
             marked.retain(|topic| topics.contains(&namespace, &topic.name));
+            marked.sort_by(|a, b| a.name.cmp(&b.name));
             for topic in marked {
                 let renewed = if rules
                     .as_ref()
