@@ -30,5 +30,6 @@ mod run;
 mod scenario;
 mod scripted;
 pub(crate) mod seam;
+mod store;
 mod time;
 mod world;

@@ -4,11 +4,18 @@
 //! the response and any throttle time has passed.
 
 mod data;
+mod fetch;
+mod log;
 mod metadata;
 mod producers;
+mod share;
+mod share_partition;
+mod tickets;
 
 use std::io::ErrorKind;
+use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use kafka_protocol::messages::{
@@ -18,10 +25,15 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion};
 use parking_lot::Mutex;
 use sizegate_protocol::codec::Decoders;
+use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
+use self::fetch::FetchSessions;
+use self::log::Logs;
 pub(super) use self::metadata::{BACKLOG_TOPIC, side_topic, topic_id};
 use self::producers::Producers;
+use self::share::ShareSessions;
+use self::share_partition::Locks;
 use super::network::{Block, Endpoint, Exchange, Host, Listener};
 use super::scenario::{FAULTS_END, Fault, FaultKind, Service};
 use super::time::{seconds, sleep};
@@ -41,7 +53,16 @@ pub(super) struct Cluster {
     leaders: Mutex<Vec<usize>>,
     /// One token per broker. Cancelling it closes that broker's current connections.
     processes: Mutex<Vec<CancellationToken>>,
+    /// The name and `max.message.bytes` of every topic.
+    topics: Vec<(String, usize)>,
+    logs: Mutex<Logs>,
+    /// Wakes the waiting requests when records become available or a leader changes.
+    changed: Notify,
     producers: Mutex<Producers>,
+    /// The fetch sessions of each broker.
+    fetch_sessions: Mutex<Vec<FetchSessions>>,
+    share_sessions: Mutex<ShareSessions>,
+    locks: Mutex<Locks>,
     decoders: Mutex<Decoders>,
     /// The earliest time, in microseconds, at which the network can carry another Fetch response.
     uplink_free_at_us: Mutex<u64>,
@@ -55,6 +76,8 @@ struct Received {
     frame_bytes: usize,
     /// The client that sent the request, or `None` for the proxy's own requests.
     client: Option<usize>,
+    /// The address from which the proxy has opened the connection.
+    connection: SocketAddr,
     exchange: Exchange,
 }
 
@@ -62,11 +85,15 @@ impl Received {
     /// Returns the index of the client attempt that this request belongs to, or `None` if the history does not track the request.
     fn attempt(&self) -> Option<usize> {
         let api = ApiKey::try_from(self.header.request_api_key).unwrap();
-        let is_attempt = matches!(api, ApiKey::Produce | ApiKey::Fetch | ApiKey::JoinGroup);
+        let is_attempt = matches!(
+            api,
+            ApiKey::Produce | ApiKey::Fetch | ApiKey::ShareFetch | ApiKey::JoinGroup
+        );
         self.client
             .filter(|_| is_attempt)
             .map(|_| self.header.correlation_id as usize)
     }
+
     fn decode<T: Decodable>(&self) -> T {
         let mut body = self.body.clone();
         let request = T::decode(&mut body, self.header.request_api_version);
@@ -97,7 +124,13 @@ impl Cluster {
             world: Arc::clone(world),
             leaders: Mutex::new(brokers.clone().collect()),
             processes: Mutex::new(brokers.clone().map(|_| CancellationToken::new()).collect()),
+            topics: metadata::topics(&world.scenario),
+            logs: Mutex::default(),
+            changed: Notify::new(),
             producers: Mutex::default(),
+            fetch_sessions: Mutex::new(brokers.clone().map(|_| FetchSessions::default()).collect()),
+            share_sessions: Mutex::default(),
+            locks: Mutex::default(),
             decoders: Mutex::default(),
             uplink_free_at_us: Mutex::default(),
         });
@@ -115,9 +148,11 @@ impl Cluster {
             let socket = listener.accept().await;
             let (cluster, process) = (Arc::clone(&self), self.processes.lock()[broker].clone());
             self.world.spawn(async move {
+                let connection = socket.connection().origin();
                 process
                     .run_until_cancelled(cluster.serve(broker, socket))
                     .await;
+                cluster.end_share_session(connection);
             });
         }
     }
@@ -136,7 +171,11 @@ impl Cluster {
             None,
             format!("broker {broker}: {kind:?} until {}", seconds(*period.end())),
         );
-        let end_process = || std::mem::take(&mut self.processes.lock()[broker]).cancel();
+        let end_process = || {
+            self.forget_locks(broker);
+            self.fetch_sessions.lock()[broker].clear();
+            std::mem::take(&mut self.processes.lock()[broker]).cancel();
+        };
         let block = match kind {
             FaultKind::Slow { .. }
             | FaultKind::Errors
@@ -153,6 +192,8 @@ impl Cluster {
                 {
                     *leader = (broker + 1) % world.scenario.brokers;
                 }
+                self.forget_locks(broker);
+                self.changed.notify_waiters();
                 return;
             }
             FaultKind::Refuse => Block::Refuse,
@@ -186,7 +227,7 @@ impl Cluster {
         current.map(|fault| fault.kind)
     }
 
-    async fn serve(&self, broker: usize, socket: Endpoint) {
+    async fn serve(self: &Arc<Self>, broker: usize, socket: Endpoint) {
         let why = loop {
             let frame = match socket
                 .receive_frame(self.world.scenario.max_request_bytes)
@@ -205,11 +246,16 @@ impl Cluster {
                 attempt.throttle_ms = attempt.throttle_ms.max(throttle_ms);
             }
             sleep(delay_ms).await;
-            let Some(response) = self.handle(&request, throttle_ms) else {
+            let Some(response) = self.handle(&request, throttle_ms).await else {
                 break "a request with acks=0 failed";
             };
             if request.header.request_api_key == ApiKey::Fetch as i16 {
                 sleep(self.reserve_uplink(response.len())).await;
+            }
+            if let Some(attempt) = request.attempt()
+                && let Some(poll) = self.world.history.lock().claims.polls.get_mut(&attempt)
+            {
+                poll.released_at = self.world.now();
             }
             // Like Kafka, the broker reads no further request while it cannot write the response.
             if socket.send_all(&response).await.is_err() {
@@ -227,6 +273,16 @@ impl Cluster {
                 .closed_by_broker_at
                 .push(world.now());
         }
+    }
+
+    /// Holds a request until it `is_ready`, for at most `max_wait_ms`.
+    async fn wait_until(&self, max_wait_ms: i32, is_ready: impl Fn() -> bool) {
+        let ready = async {
+            while !is_ready() {
+                self.changed.notified().await;
+            }
+        };
+        let _ = tokio::time::timeout(Duration::from_millis(max_wait_ms as u64), ready).await;
     }
 
     /// Reserves bandwidth for a Fetch response, and returns the delay in milliseconds before it may be sent. This prevents
@@ -257,6 +313,7 @@ impl Cluster {
             body,
             frame_bytes,
             client,
+            connection: socket.connection().origin(),
             exchange: socket.exchange(frame_bytes),
         };
         if let Some(id) = request.attempt() {
@@ -280,7 +337,7 @@ impl Cluster {
                 0,
             );
         }
-        if !matches!(api, ApiKey::Produce | ApiKey::Fetch) {
+        if !matches!(api, ApiKey::Produce | ApiKey::Fetch | ApiKey::ShareFetch) {
             return (0, 0);
         }
         let delays = self.faults(request.broker).map(|fault| match fault {
@@ -305,11 +362,21 @@ impl Cluster {
     }
 
     /// Returns the bytes of the response, or `None` if the broker closes the connection instead.
-    fn handle(&self, request: &Received, throttle_ms: u64) -> Option<Vec<u8>> {
+    async fn handle(self: &Arc<Self>, request: &Received, throttle_ms: u64) -> Option<Vec<u8>> {
         Some(
             match ApiKey::try_from(request.header.request_api_key).unwrap() {
                 ApiKey::Produce => return self.produce(request, throttle_ms),
-                ApiKey::Fetch => request.respond(&self.fetch(request.broker, &request.decode())),
+                ApiKey::Fetch if self.world.scenario.claims.is_some() => {
+                    request.respond(&self.fetch(request).await)
+                }
+                ApiKey::Fetch => {
+                    request.respond(&self.fetch_backlog(request.broker, &request.decode()))
+                }
+                ApiKey::ListOffsets => {
+                    request.respond(&self.list_offsets(request.broker, &request.decode()))
+                }
+                ApiKey::ShareFetch => request.respond(&self.share_fetch(request).await),
+                ApiKey::ShareAcknowledge => request.respond(&self.share_acknowledge(request)),
                 ApiKey::JoinGroup => request.respond(&JoinGroupResponse::default()),
                 ApiKey::ApiVersions => request.respond(&metadata::api_versions()),
                 ApiKey::Metadata => request.respond(&self.metadata(&request.decode())),

@@ -6,11 +6,14 @@
 mod accounting;
 mod bounds;
 mod enforcement;
+mod fairness;
 mod isolation;
 mod overtaking;
 mod pressure;
 mod progress;
+mod redeeming;
 mod rewriting;
+mod sharing;
 mod without_acks;
 
 use std::fmt::Write as _;
@@ -25,7 +28,7 @@ use super::time::{Time, overlap};
 /// A function that checks one property and reports each violation.
 type Check = fn(&Run<'_>, &mut Vec<Finding>);
 
-const CHECKS: [(&str, Check); 21] = [
+const CHECKS: [(&str, Check); 28] = [
     ("accounting: protocol", accounting::peers_see_valid_messages),
     (
         "accounting: acknowledged",
@@ -70,6 +73,19 @@ const CHECKS: [(&str, Check); 21] = [
         rewriting::only_faults_cause_retriable_errors,
     ),
     ("isolation", isolation::healthy_requests_are_not_delayed),
+    (
+        "isolation: consumers",
+        fairness::prompt_consumers_do_not_wait_for_the_store,
+    ),
+    ("storing", redeeming::tickets_follow_their_objects),
+    ("delivering", redeeming::consumers_receive_each_value),
+    ("erasing", redeeming::erased_values_are_not_served),
+    ("sharing", sharing::missed_records_reach_the_fallback_topic),
+    ("fairness: Fetch", fairness::offloaded_partitions_advance),
+    (
+        "fairness: ShareFetch",
+        sharing::an_only_member_misses_no_record,
+    ),
     ("bounds: limit", bounds::memory_stays_within_the_limit),
     ("bounds: release", bounds::memory_is_released),
     ("progress: clients", progress::every_client_finishes),

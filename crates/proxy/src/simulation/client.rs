@@ -1,6 +1,7 @@
 //! Simulates a client that finds its leader, pipelines its requests, retries in order, and misbehaves as its [`Habit`]
 //! specifies.
 
+mod consumer;
 mod link;
 mod messages;
 
@@ -24,11 +25,20 @@ const MAX_BACKOFF_MS: u64 = 1000;
 pub(super) async fn run(world: Arc<World>, index: usize) {
     let plan = &world.scenario.clients[index];
     world.clock.sleep_until(plan.connects_at).await;
+    match &plan.consumer {
+        Some(consumer) => consumer::run(&world, index, consumer).await,
+        None => send_requests(&world, index, plan).await,
+    }
+    world.note(Some(index), "finished");
+    world.history.lock().clients[index].finished_at = world.now();
+}
+
+async fn send_requests(world: &Arc<World>, index: usize, plan: &ClientPlan) {
     let mut client = Client {
-        world: &world,
+        world,
         index,
         plan,
-        messages: Messages::new(&world, index),
+        messages: Messages::new(world, index),
         backoff_ms: MIN_BACKOFF_MS,
         written_bytes: 0,
         paused_until: 0,
@@ -39,15 +49,13 @@ pub(super) async fn run(world: Arc<World>, index: usize) {
         client.stop_reading(at, duration_ms);
     }
     while world.now() < client.vanishes_at() {
-        if let Some(link) = Link::to_leader(&world, index).await
+        if let Some(link) = Link::to_leader(world, index).await
             && client.exchange(link).await == End::Finished
         {
             break;
         }
         world.clock.sleep_until(client.back_off()).await;
     }
-    world.note(Some(index), "finished");
-    world.history.lock().clients[index].finished_at = world.now();
 }
 
 struct Client<'a> {

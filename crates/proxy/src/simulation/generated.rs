@@ -1,6 +1,9 @@
 //! Runs all checks on scenarios that are generated from seeds.
 
+mod claims;
+
 use std::collections::BTreeSet;
+use std::fmt::Debug;
 use std::ops::Range;
 
 use parking_lot::Mutex;
@@ -9,7 +12,7 @@ use sizegate_test_support::env_number;
 
 use super::broker::side_topic;
 use super::checks::check;
-use super::generator::{generate, generate_placeholders, generate_rewrites};
+use super::generator::{generate, generate_claims, generate_placeholders, generate_rewrites};
 use super::history::History;
 use super::run::run;
 use super::scenario::{LOGS, Scenario};
@@ -98,7 +101,7 @@ fn check_seeds(generate: fn(u64) -> Scenario, fixed: impl Iterator<Item = u64>, 
             let history = run(&scenario);
             let report = check(&scenario, &history);
             let (failed, covered) = &mut *results.lock();
-            covered.extend(outcomes(&history));
+            covered.extend(outcomes(&history).chain(claims::outcomes(&history)));
             if runs == 1 {
                 history
                     .timeline
@@ -278,19 +281,32 @@ fn outcomes(history: &History) -> impl Iterator<Item = &'static str> {
 
 #[test]
 fn a_seed_reproduces_its_history() {
-    for seed in chosen_seeds().unwrap_or(SEEDS).step_by(5) {
+    let seeds = chosen_seeds().unwrap_or(SEEDS).step_by(5);
+    let generators: [fn(u64) -> Scenario; 2] = [generate, generate_claims];
+    for (seed, generate) in seeds.flat_map(|seed| generators.map(|generate| (seed, generate))) {
         let [first, second] = [(); 2].map(|()| run(&generate(seed)));
-        let difference = first
-            .timeline
-            .iter()
-            .zip(&second.timeline)
-            .find(|(first, second)| first != second);
-        assert_eq!(difference, None, "seed {seed}");
-        assert!(
-            first.timeline == second.timeline
-                && first.samples == second.samples
-                && first.logs == second.logs,
-            "seed {seed}"
-        );
+        assert_same(seed, &first.timeline, &second.timeline);
+        assert_same(seed, &first.samples, &second.samples);
+        assert_same(seed, &first.logs, &second.logs);
+        assert_same(seed, &first.claims.calls, &second.claims.calls);
+        assert!(first.claims == second.claims, "seed {seed}");
     }
+}
+
+/// Shows only the first difference between two long lists.
+#[track_caller]
+fn assert_same<T: IntoIterator<Item: PartialEq + Debug> + Copy>(seed: u64, first: T, second: T) {
+    assert_eq!(
+        first
+            .into_iter()
+            .zip(second)
+            .find(|(first, second)| first != second),
+        None,
+        "seed {seed}"
+    );
+    assert_eq!(
+        first.into_iter().count(),
+        second.into_iter().count(),
+        "seed {seed}"
+    );
 }

@@ -4,11 +4,13 @@
 //! that share one problem, such as a slow link. Most faults and operations are scheduled while a crowd is active, because
 //! independently chosen times would rarely overlap.
 
+mod claims;
 mod rewriting;
 mod workload;
 
 use sizegate_test_support::Random;
 
+pub(super) use self::claims::generate_claims;
 pub(super) use self::rewriting::{generate_placeholders, generate_rewrites};
 use self::workload::Workload;
 use super::network::Path;
@@ -151,6 +153,7 @@ impl Generator {
             service: Service::Normal,
             habit: Habit::None,
             requests: Vec::new(),
+            consumer: None,
         }
     }
 

@@ -3,11 +3,14 @@
 //!
 //! Entries refer to each other by their indexes in the history's lists. An event's time is [`NEVER`] until the event happens.
 
+pub(super) mod claims;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
 use std::ops::{Range, RangeInclusive};
 
+use self::claims::{ClaimHistory, Partition};
 use super::network::{Connection, Exchange};
 use super::records::RecordId;
 use super::scenario::{BatchPlan, Scenario};
@@ -24,8 +27,9 @@ pub(super) struct History {
     pub errors: Vec<BatchError>,
     /// The batches that brokers have appended or rejected, in chronological order.
     pub appends: Vec<Append>,
-    /// The records of each partition, in offset order.
-    pub logs: BTreeMap<(String, usize), Vec<RecordId>>,
+    /// The records of each partition, in offset order. Fallback topics are omitted.
+    pub logs: BTreeMap<Partition, Vec<RecordId>>,
+    pub claims: ClaimHistory,
     pub drains: Vec<Drain>,
     /// The times at which the scenario's reloads took effect. A reload that is due during a drain waits until the drain ends.
     pub reloads: Vec<Time>,
@@ -74,6 +78,11 @@ impl History {
             });
         }
         history
+    }
+
+    /// Returns the offset after a partition's last record.
+    pub(super) fn log_end(&self, partition: &Partition) -> i64 {
+        self.logs.get(partition).map_or(0, Vec::len) as i64
     }
 }
 
@@ -175,6 +184,27 @@ pub(super) struct Attempt {
     pub has_error: bool,
     /// The time for which the broker has muted the connection after the request.
     pub throttle_ms: u64,
+}
+
+impl Attempt {
+    /// Returns an attempt that starts at `now` and expects a response.
+    pub(super) const fn new(client: usize, session: usize, frame: Range<usize>, now: Time) -> Self {
+        Self {
+            client,
+            session,
+            frame,
+            decompressed_bytes: 0,
+            expects_response: true,
+            is_produce: false,
+            started_at: now,
+            written_at: NEVER,
+            forwarded_bytes: 0,
+            forwarded_at: NEVER,
+            answered_at: NEVER,
+            has_error: false,
+            throttle_ms: 0,
+        }
+    }
 }
 
 /// A client's connection to the proxy.

@@ -1,5 +1,7 @@
 //! Simulates the operator, who starts the proxy, reloads its rules and restarts it.
 
+pub(super) mod damage;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -12,6 +14,7 @@ use super::history::Drain;
 use super::rules::Rules;
 use super::scenario::Operation;
 use super::seam::CLOSE_OBSERVER;
+use super::store::STORE_URI;
 use super::time::{NEVER, seconds};
 use super::world::{PROXY_ADDRESS, World, broker_address};
 use crate::{RunningServer, Server, Shared, StartOptions};
@@ -125,6 +128,7 @@ impl Operator {
             timeout_ms,
         });
         server.shutdown(Duration::from_millis(timeout_ms)).await;
+        sizegate_store::simulation::exit_process();
         let sessions = world.history.lock().sessions.len();
         // Sessions that are dropped when their worker stops report no close reason, so record one for them.
         for session in 0..sessions {
@@ -144,10 +148,14 @@ impl Operator {
         let limit = scenario
             .memory_limit_mib
             .map_or("none".to_owned(), |mib| format!("{mib}MiB"));
+        let claim_check = scenario.claims.as_ref().map_or(String::new(), |claims| {
+            let (secret, grace_ms) = ("s".repeat(32), claims.grace_ms);
+            format!("claim_check: {{store: '{STORE_URI}', keys: [{{id: k, secret: {secret}}}], grace: {grace_ms}ms}}\n")
+        });
         let yaml = format!(
             "cluster: {{bootstrap_servers: {brokers:?}}}\n\
              listener: {{bind: '{PROXY_ADDRESS}', advertised_host: '{}', node_ports: {{node_ids: 0-2}}}}\n\
-             memory: {{limit: {limit}}}\n{rules}",
+             memory: {{limit: {limit}}}\n{claim_check}{rules}",
             PROXY_ADDRESS.ip()
         );
         let file = tempfile::NamedTempFile::with_suffix(".yaml").unwrap();

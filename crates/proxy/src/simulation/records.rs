@@ -9,6 +9,7 @@ use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::inspect::make;
 use sizegate_test_support::{Record, batch};
 use sizegate_ticket::OpenBatch;
+use sizegate_ticket::fallback_record::headers;
 
 use super::scenario::{BatchPlan, MIB};
 
@@ -28,6 +29,8 @@ pub(super) struct RecordId {
     pub index: usize,
     /// Whether this is only the record's placeholder.
     pub is_placeholder: bool,
+    /// Whether this is the record's ticket.
+    pub is_ticket: bool,
 }
 
 /// The producer id, epoch and base sequence of an idempotent batch.
@@ -42,10 +45,11 @@ pub(super) struct Sequence {
 /// schema registry framing, and would not replace it with a placeholder.
 const UNFRAMED: usize = 1 << 30;
 
-pub(super) fn build(id: usize, plan: &BatchPlan, sequence: Option<Sequence>) -> Bytes {
+/// Returns the values of the batch `id`. Each differs from every other value of the run.
+pub(super) fn values(id: usize, plan: &BatchPlan) -> impl Iterator<Item = Vec<u8>> {
     let filler: &[u8] = if plan.is_compressible { &TEXT } else { &NOISE };
     let mut position = id * 7919;
-    let records = plan.values.iter().enumerate().map(|(index, bytes)| {
+    plan.values.iter().enumerate().map(move |(index, bytes)| {
         let mut value = Vec::with_capacity(*bytes);
         for field in [id | UNFRAMED, index, *bytes] {
             value.extend_from_slice(&(field as u32).to_be_bytes());
@@ -56,12 +60,18 @@ pub(super) fn build(id: usize, plan: &BatchPlan, sequence: Option<Sequence>) -> 
             value.extend_from_slice(&filler[position..end]);
             position = end;
         }
-        Record {
-            timestamp_delta: index as i64,
+        value
+    })
+}
+
+pub(super) fn build(id: usize, plan: &BatchPlan, sequence: Option<Sequence>) -> Bytes {
+    let records = values(id, plan)
+        .zip(0..)
+        .map(|(value, timestamp_delta)| Record {
+            timestamp_delta,
             ..Record::value(value)
-        }
-    });
-    // A placeholder's value is empty, so the timestamps also encode the batch's id and the record's index.
+        });
+    // A placeholder or a ticket replaces the value, so the timestamps also encode the batch's id and the record's index.
     let batch = batch(records).codec(plan.codec).base_timestamp(id as i64);
     match sequence {
         Some(sequence) => batch
@@ -71,31 +81,69 @@ pub(super) fn build(id: usize, plan: &BatchPlan, sequence: Option<Sequence>) -> 
     }
 }
 
-/// Returns the ids of a batch's records. Panics if the batch or a value is damaged.
-pub(super) fn read_ids(batch: &Bytes, decoders: &mut Decoders) -> Vec<RecordId> {
-    let open =
-        OpenBatch::open(batch, u64::MAX, decoders).expect("a broker received a damaged batch");
-    let records: &[u8] = open.records();
-    let ids = open.parts().map(|(_, parts)| {
-        let value = &records[parts.value.unwrap()];
-        if value.is_empty() {
-            return RecordId {
-                batch: open.header().base_timestamp_ms as usize,
-                index: parts.sizes.timestamp_delta as usize,
-                is_placeholder: true,
-            };
-        }
-        let field = |at: usize| {
-            u32::from_be_bytes([value[at], value[at + 1], value[at + 2], value[at + 3]]) as usize
+/// A record as a broker or a consumer reads it.
+pub(super) struct DecodedRecord {
+    pub offset: i64,
+    /// The id that the record's timestamp and form show.
+    pub id: RecordId,
+    pub value: Bytes,
+    pub headers: Vec<(String, Option<Bytes>)>,
+}
+
+impl DecodedRecord {
+    /// Returns the last header with this name.
+    pub(super) fn header(&self, name: &str) -> Option<&str> {
+        let (_, value) = self.headers.iter().rfind(|header| header.0 == name)?;
+        str::from_utf8(value.as_ref()?).ok()
+    }
+}
+
+/// Splits fetched bytes into batches, and ignores a partial batch at their end.
+pub(super) fn whole_batches(fetched: &Bytes) -> impl Iterator<Item = Bytes> {
+    let mut rest = fetched.clone();
+    std::iter::from_fn(move || {
+        let bytes = 12 + u32::from_be_bytes(*rest.get(8..)?.first_chunk()?) as usize;
+        (bytes <= rest.len()).then(|| rest.split_to(bytes))
+    })
+}
+
+/// Returns the records of a batch. Panics if the batch is damaged.
+pub(super) fn decode(batch: &Bytes, decoders: &mut Decoders) -> Vec<DecodedRecord> {
+    let open = OpenBatch::open(batch, u64::MAX, decoders).expect("a peer received a damaged batch");
+    let records = open.parts().map(|(_, parts)| {
+        let (value, headers) = (
+            open.records().slice(parts.value.clone().unwrap_or(0..0)),
+            headers(&open, &parts),
+        );
+        let id = RecordId {
+            batch: open.header().base_timestamp_ms as usize,
+            index: parts.sizes.timestamp_delta as usize,
+            is_placeholder: value.is_empty(),
+            is_ticket: headers.iter().any(|(name, _)| name == "x-claim-check"),
         };
-        assert_eq!(field(8), value.len(), "a broker received a damaged value");
-        RecordId {
-            batch: field(0) & !UNFRAMED,
-            index: field(4),
-            is_placeholder: false,
+        DecodedRecord {
+            offset: open.offset(&parts).unwrap(),
+            id,
+            value,
+            headers,
         }
     });
-    ids.collect()
+    records.collect()
+}
+
+/// Returns the id of a record that a client has produced. Panics if its value is damaged.
+pub(super) fn read_id(record: &DecodedRecord) -> RecordId {
+    let DecodedRecord { id, value, .. } = record;
+    if id.is_placeholder || id.is_ticket {
+        return *id;
+    }
+    let field = |at: usize| u32::from_be_bytes(value[at..at + 4].try_into().unwrap()) as usize;
+    assert_eq!(field(8), value.len(), "a broker received a damaged value");
+    RecordId {
+        batch: field(0) & !UNFRAMED,
+        index: field(4),
+        ..*id
+    }
 }
 
 /// Returns the stored size of a batch in a topic whose `compression.type` is `codec`.

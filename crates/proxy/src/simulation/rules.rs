@@ -10,6 +10,7 @@ use std::fmt;
 
 use sizegate_protocol::vocabulary::Codec;
 
+use super::scenario::claims::OFFLOADED_TOPICS;
 use super::scenario::{BatchPlan, Topic};
 
 /// The action `divert` with an empty placeholder.
@@ -27,7 +28,7 @@ pub(super) struct Rule {
     pub topic: Topic,
     pub limits: Limits,
     pub codecs: Option<Codecs>,
-    /// An action, or [`WITH_PLACEHOLDER`].
+    /// An action, optionally with its settings, such as [`WITH_PLACEHOLDER`].
     pub action: &'static str,
 }
 
@@ -46,6 +47,20 @@ pub(super) struct Limits {
 }
 
 impl Rules {
+    /// Returns rules that apply `action` to the offloaded topics.
+    pub(super) fn offloading(action: &'static str) -> Self {
+        let rules = OFFLOADED_TOPICS.map(|topic| Rule {
+            topic,
+            limits: Limits::default(),
+            codecs: None,
+            action,
+        });
+        Self {
+            rules: rules.into(),
+            ..Self::default()
+        }
+    }
+
     /// Returns whether the batch is certainly within every limit that could apply to its topic. This does not predict a
     /// verdict, because it ignores the mode, the actions and the precedence of rules.
     pub(super) fn allow(&self, batch: &BatchPlan) -> bool {

@@ -5,20 +5,24 @@ use std::time::Duration;
 
 use super::broker::Cluster;
 use super::client;
+use super::history::claims::SharedRecord;
 use super::history::{History, Sample};
-use super::operator::Operator;
-use super::scenario::{FAULTS_END, Scenario};
-use super::time::{NEVER, Time, sleep};
+use super::operator::{Operator, damage};
+use super::scenario::Scenario;
+use super::seam::wakeups;
+use super::store::SimulatedStore;
+use super::time::{NEVER, sleep};
 use super::world::World;
 
-/// The time by which every client must have finished. It allows several request timeouts after the last fault.
-pub(super) const CLIENTS_DEADLINE: Time = FAULTS_END + 120_000;
 /// The maximum time for which the proxy may keep a connection after its client has gone: the default `listener.idle_timeout`,
 /// plus one minute for closing.
 const RELEASE_TIMEOUT_MS: u64 = 660_000;
 /// The interval at which memory is sampled while clients are active.
 pub(super) const SAMPLE_INTERVAL_MS: u64 = 50;
-const IDLE_SAMPLE_INTERVAL_MS: u64 = 1000;
+/// The interval for the rest of the run, and for runs with a claim check, which last up to an hour.
+const LONG_SAMPLE_INTERVAL_MS: u64 = 1000;
+/// The time that the proxy gets to copy archived records to their fallback topic, once all faults and clients have ended.
+const COPY_TIME_MS: u64 = 60_000;
 
 /// Runs a scenario on a new thread, so that it starts with fresh thread-local state.
 pub(super) fn run(scenario: &Scenario) -> History {
@@ -42,20 +46,40 @@ async fn simulate(scenario: Scenario) -> History {
     let world = World::new(scenario);
     world.network.install();
     Cluster::start(&world);
+    if let Some(claims) = &world.scenario.claims {
+        wakeups::install();
+        let store = SimulatedStore::start(&world);
+        for planned in &claims.damages {
+            world.spawn(damage::inflict(Arc::clone(&world), store.clone(), *planned));
+        }
+    }
     let operator = Operator::start(&world);
     let clients = 0..world.scenario.clients.len();
     let clients: Vec<_> = clients
         .map(|index| world.spawn(client::run(Arc::clone(&world), index)))
         .collect();
 
-    while world.now() < CLIENTS_DEADLINE && !clients.iter().all(|client| client.is_finished()) {
+    let interval_ms = match world.scenario.claims {
+        Some(_) => LONG_SAMPLE_INTERVAL_MS,
+        None => SAMPLE_INTERVAL_MS,
+    };
+    while world.now() < world.scenario.deadline()
+        && !clients.iter().all(|client| client.is_finished())
+    {
         sample(&world, &operator);
-        sleep(SAMPLE_INTERVAL_MS).await;
+        sleep(interval_ms).await;
     }
     clients.iter().for_each(|client| client.abort());
+    let is_archived = |record: &SharedRecord| record.archived_at.is_some();
+    if world.history.lock().claims.shared.values().any(is_archived) {
+        world
+            .clock
+            .sleep_until(world.now().max(world.claims().calm_at) + COPY_TIME_MS)
+            .await;
+    }
     let deadline = world.now() + RELEASE_TIMEOUT_MS;
     while !sample(&world, &operator) && world.now() < deadline {
-        sleep(IDLE_SAMPLE_INTERVAL_MS).await;
+        sleep(LONG_SAMPLE_INTERVAL_MS).await;
     }
 
     let mut history = world.history.lock();

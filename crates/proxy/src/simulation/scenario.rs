@@ -2,6 +2,8 @@
 //!
 //! A scenario is plain data. The generator derives one from a seed, and scripted tests define one explicitly.
 
+pub(super) mod claims;
+
 use std::fmt;
 use std::ops::RangeInclusive;
 
@@ -11,6 +13,7 @@ use sizegate_protocol::error_code::{
 };
 use sizegate_protocol::vocabulary::Codec;
 
+use self::claims::{ClaimPlan, ConsumerPlan, OFFLOADED_TOPICS, THRESHOLD_BYTES};
 use super::network::Path;
 use super::rules::Rules;
 use super::time::{Time, seconds};
@@ -89,6 +92,8 @@ pub(super) struct Scenario {
     pub faults: Vec<Fault>,
     /// The operator's actions, in chronological order.
     pub operations: Vec<(Time, Operation)>,
+    /// The claim check, if the proxy has one. The brokers then serve what was produced.
+    pub claims: Option<ClaimPlan>,
 }
 
 impl Scenario {
@@ -102,7 +107,15 @@ impl Scenario {
             clients: Vec::new(),
             faults: Vec::new(),
             operations: Vec::new(),
+            claims: None,
         }
+    }
+
+    /// Returns the time by which every client must have finished. It allows several request timeouts after the last fault.
+    pub(super) fn deadline(&self) -> Time {
+        self.claims
+            .as_ref()
+            .map_or(FAULTS_END + 120_000, ClaimPlan::deadline)
     }
 
     /// Returns the initial rules, followed by those of each reload.
@@ -138,6 +151,7 @@ impl fmt::Display for Scenario {
             "memory.limit: {limit}, {brokers} brokers that accept requests of {max_mib} MiB"
         )?;
         write!(f, "{}", self.rules)?;
+        self.claims.iter().try_for_each(|claims| claims.fmt(f))?;
         let mut first = 0;
         for same in self.clients.chunk_by(|a, b| a.to_string() == b.to_string()) {
             writeln!(f, "clients {first}-{}: {}", first + same.len() - 1, same[0])?;
@@ -166,7 +180,7 @@ pub(super) struct Fault {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum FaultKind {
-    /// Each Produce and Fetch request takes `delay_ms` longer.
+    /// Each Produce, Fetch and ShareFetch request takes `delay_ms` longer.
     Slow { delay_ms: u64 },
     /// Every batch gets `NOT_ENOUGH_REPLICAS (19)`, and is not stored.
     Errors,
@@ -218,13 +232,15 @@ pub(super) struct ClientPlan {
     pub habit: Habit,
     /// The requests in order, each with the earliest time at which it is sent.
     pub requests: Vec<(Time, RequestPlan)>,
+    /// The plan of a client that reads what was produced. Such a client has no planned requests.
+    pub consumer: Option<ConsumerPlan>,
 }
 
 impl ClientPlan {
     /// Returns a healthy client that connects just before its first request.
     pub(super) fn healthy(requests: Vec<(Time, RequestPlan)>) -> Self {
         Self {
-            connects_at: requests[0].0.saturating_sub(100),
+            connects_at: requests.first().map_or(0, |(at, _)| at.saturating_sub(100)),
             group: 0,
             acks: Acks::All,
             produce_version: 9,
@@ -235,6 +251,15 @@ impl ClientPlan {
             service: Service::Normal,
             habit: Habit::None,
             requests,
+            consumer: None,
+        }
+    }
+
+    pub(super) fn consumer(connects_at: Time, consumer: ConsumerPlan) -> Self {
+        Self {
+            connects_at,
+            consumer: Some(consumer),
+            ..Self::healthy(Vec::new())
         }
     }
 
@@ -246,6 +271,9 @@ impl ClientPlan {
 
 impl fmt::Display for ClientPlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(consumer) = &self.consumer {
+            return write!(f, "from {}, {consumer}", seconds(self.connects_at));
+        }
         let sizes = self.requests.iter().map(|(_, request)| request.bytes());
         let (count, max_kb) = (self.requests.len(), sizes.max().unwrap_or(0).div_ceil(1000));
         write!(
@@ -354,6 +382,10 @@ impl RequestPlan {
         }
     }
 
+    pub(super) fn may_be_offloaded(&self) -> bool {
+        self.batches().iter().any(BatchPlan::may_be_offloaded)
+    }
+
     pub(super) const fn is_produce(&self) -> bool {
         matches!(self, Self::Produce(_))
     }
@@ -375,6 +407,12 @@ impl BatchPlan {
 
     pub(super) fn value_bytes(&self) -> usize {
         self.values.iter().sum()
+    }
+
+    /// Returns whether a rule may offload one of the batch's values.
+    pub(super) fn may_be_offloaded(&self) -> bool {
+        OFFLOADED_TOPICS.contains(&self.topic)
+            && self.values.iter().any(|bytes| *bytes > THRESHOLD_BYTES)
     }
 
     /// Returns an upper bound on the batch's size, before or after compression.

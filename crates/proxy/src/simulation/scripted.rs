@@ -1,5 +1,6 @@
 //! Tests explicitly defined scenarios. Each must pass all checks, and most tests add their own assertions.
 
+mod claims;
 mod closing;
 mod draining;
 mod failed_copies;

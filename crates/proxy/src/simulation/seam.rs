@@ -2,6 +2,8 @@
 //!
 //! A simulation has one thread and one runtime, so the state here is thread-local.
 
+pub(super) mod wakeups;
+
 use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -40,7 +42,7 @@ pub(crate) fn spawn_thread(
 /// Wraps a session so that it is dropped when the server's threads stop, as it is when a real worker's runtime shuts down.
 pub(crate) fn until_threads_stop<F: Future>(session: F) -> impl Future<Output = Option<F::Output>> {
     STOP.with_borrow(Clone::clone)
-        .run_until_cancelled_owned(session)
+        .run_until_cancelled_owned(wakeups::in_order(session))
 }
 
 /// Like [`until_threads_stop`], for a task whose result is awaited only on those threads.

@@ -11,6 +11,7 @@ use tokio::task::JoinHandle;
 use super::history::{Event, History};
 use super::network::Network;
 use super::scenario::Scenario;
+use super::scenario::claims::ClaimPlan;
 use super::time::{Clock, Time};
 
 /// The proxy's bootstrap address. The proxy's port for broker `n` is the bootstrap port plus `n + 1`.
@@ -43,6 +44,11 @@ impl World {
 
     pub(super) fn now(&self) -> Time {
         self.clock.now()
+    }
+
+    /// Returns the plan of a scenario that has a claim check.
+    pub(super) fn claims(&self) -> &ClaimPlan {
+        self.scenario.claims.as_ref().unwrap()
     }
 
     /// Adds a line to the timeline.

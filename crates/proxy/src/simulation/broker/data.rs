@@ -1,4 +1,4 @@
-//! Appends produced batches to the logs, and answers Fetch requests.
+//! Appends produced batches to the logs, and answers Fetch requests for the endless topic.
 
 use bytes::Bytes;
 use kafka_protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
@@ -9,10 +9,11 @@ use sizegate_protocol::error_code::{
     MESSAGE_TOO_LARGE, NOT_ENOUGH_REPLICAS, NOT_LEADER_OR_FOLLOWER,
 };
 
-use super::metadata::{stored_codec, topic_id, topics};
+use super::metadata::{FALLBACK_SUFFIX, stored_codec};
 use super::{Cluster, Received};
 use crate::simulation::history::Append;
-use crate::simulation::records::{self, RecordId};
+use crate::simulation::history::claims::Partition;
+use crate::simulation::records;
 use crate::simulation::scenario::FaultKind;
 
 impl Cluster {
@@ -23,38 +24,17 @@ impl Cluster {
         let mut response = ProduceResponse::default().with_throttle_time_ms(throttle_ms as i32);
         let mut has_error = false;
         for data in request.topic_data {
-            let topic = topics()
-                .find(|(name, _)| *name == data.name.as_str() || topic_id(name) == data.topic_id);
-            let (topic, max_bytes) = topic.expect("a broker received a batch for an unknown topic");
+            let topic = self.topic_name(&data.name, data.topic_id);
             let mut answers = TopicProduceResponse::default()
                 .with_name(data.name)
                 .with_topic_id(data.topic_id);
             for partition in data.partition_data {
                 let batch = partition.records.expect("a broker received null records");
-                let records = records::read_ids(&batch, &mut self.decoders.lock());
-                let log_length = || {
-                    let key = (topic.clone(), partition.index as usize);
-                    self.world.history.lock().logs.get(&key).map_or(0, Vec::len)
-                };
-                let previous_length = log_length();
-                let appended = self.append(
-                    received.broker,
-                    &topic,
-                    max_bytes,
-                    partition.index,
+                let appended = self.receive_batch(
+                    received,
+                    &(topic.clone(), partition.index as usize),
                     &batch,
-                    &records,
                 );
-                let is_stored = log_length() > previous_length;
-                self.world.history.lock().appends.push(Append {
-                    at: self.world.now(),
-                    attempt: received.attempt(),
-                    exchange: received.exchange.clone(),
-                    records,
-                    is_stored,
-                    wire_bytes: batch.len(),
-                    error_code: appended.err().unwrap_or(0),
-                });
                 has_error |= appended.is_err();
                 let answer = PartitionProduceResponse::default()
                     .with_index(partition.index)
@@ -70,25 +50,58 @@ impl Cluster {
         Some(received.respond(&response))
     }
 
-    /// Appends a batch to its log. Returns its base offset, or an error code.
-    fn append(
+    /// Appends a batch, and records it in the history. Returns its base offset, or an error code.
+    fn receive_batch(
         &self,
-        broker: usize,
-        topic: &str,
-        max_bytes: usize,
-        partition: i32,
+        received: &Received,
+        partition: &Partition,
         batch: &Bytes,
-        ids: &[RecordId],
     ) -> Result<i64, i16> {
+        let decoded = records::decode(batch, &mut self.decoders.lock());
+        let start = self.logs.lock().end(partition);
+        let appended = self.append(received.broker, partition, batch);
+        let is_stored = self.logs.lock().end(partition) > start;
+        if partition.0.ends_with(FALLBACK_SUFFIX) {
+            return appended.inspect(|_| self.note_fallbacks(&decoded));
+        }
+        self.note_tickets(received, partition, is_stored.then_some(start), &decoded);
+        let (records, mut history) = (
+            Vec::from_iter(decoded.iter().map(records::read_id)),
+            self.world.history.lock(),
+        );
+        if is_stored {
+            history
+                .logs
+                .entry(partition.clone())
+                .or_default()
+                .extend(&records);
+        }
+        history.appends.push(Append {
+            at: self.world.now(),
+            attempt: received.attempt(),
+            exchange: received.exchange.clone(),
+            records,
+            is_stored,
+            wire_bytes: batch.len(),
+            error_code: appended.err().unwrap_or(0),
+        });
+        appended
+    }
+
+    fn append(&self, broker: usize, partition: &Partition, batch: &Bytes) -> Result<i64, i16> {
+        let (topic, max_bytes) = self
+            .topics
+            .iter()
+            .find(|(name, _)| *name == partition.0)
+            .unwrap();
         let stored_bytes = stored_codec(topic).map_or(0, |codec| {
             records::stored_bytes(batch, codec, &mut self.decoders.lock())
         });
-        if batch.len().max(stored_bytes) > max_bytes {
+        if batch.len().max(stored_bytes) > *max_bytes {
             return Err(MESSAGE_TOO_LARGE);
         }
         let header = BatchHeader::read(batch).expect("a broker received a truncated batch");
-        let key = (topic.to_owned(), partition as usize);
-        let is_leader = self.leader(topic, partition) == broker;
+        let is_leader = self.leads(broker, partition);
         if !is_leader || self.faults(broker).any(|fault| fault == FaultKind::Errors) {
             return Err(if is_leader {
                 NOT_ENOUGH_REPLICAS
@@ -96,12 +109,19 @@ impl Cluster {
                 NOT_LEADER_OR_FOLLOWER
             });
         }
-        let mut history = self.world.history.lock();
-        let log = history.logs.entry(key.clone()).or_default();
-        let next_offset = log.len() as i64;
-        let offset = self.producers.lock().admit(&key, &header, next_offset)?;
+        let mut logs = self.logs.lock();
+        let next_offset = logs.end(partition);
+        let offset = self
+            .producers
+            .lock()
+            .admit(partition, &header, next_offset)?;
         if offset == next_offset {
-            log.extend(ids);
+            logs.append(
+                partition,
+                header.records_count,
+                self.world.scenario.claims.as_ref().and(Some(batch)),
+            );
+            self.changed.notify_waiters();
         }
         let error = self.faults(broker).find_map(|fault| match fault {
             FaultKind::ErrorsAfterAppend { code } => Some(code),
@@ -110,7 +130,7 @@ impl Cluster {
         error.map_or(Ok(offset), Err)
     }
 
-    pub(super) fn fetch(&self, broker: usize, request: &FetchRequest) -> FetchResponse {
+    pub(super) fn fetch_backlog(&self, broker: usize, request: &FetchRequest) -> FetchResponse {
         let topics = request.topics.iter().map(|topic| {
             let partitions = topic.partitions.iter().map(|wanted| {
                 let data = PartitionData::default().with_partition_index(wanted.partition);

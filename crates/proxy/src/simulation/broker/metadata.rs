@@ -13,12 +13,17 @@ use sizegate_test_support::scripted::{self, ScriptedTopic};
 use uuid::Uuid;
 
 use super::Cluster;
-use crate::simulation::scenario::{FaultKind, MIB, PARTITIONS, RECOMPRESSING_TOPICS, TOPICS};
+use crate::simulation::history::claims::Partition;
+use crate::simulation::scenario::claims::OFFLOADED_TOPICS;
+use crate::simulation::scenario::{
+    FaultKind, LOGS, MIB, PARTITIONS, RECOMPRESSING_TOPICS, Scenario, TOPICS, Topic,
+};
 use crate::simulation::world::broker_address;
 
-/// The topic from which clients fetch.
+/// The endless topic from which clients fetch if the scenario has no claim check.
 pub(in crate::simulation) const BACKLOG_TOPIC: &str = "backlog";
 const SIDE_TOPIC_SUFFIX: &str = ".oversized";
+pub(super) const FALLBACK_SUFFIX: &str = ".claim.missing";
 /// `ConfigResource.Type.BROKER`
 const RESOURCE_BROKER: i8 = 4;
 /// `DescribeConfigsResponse.ConfigSource.DYNAMIC_TOPIC_CONFIG`
@@ -36,17 +41,27 @@ pub(in crate::simulation) fn topic_id(name: &str) -> Uuid {
 }
 
 /// Returns the name and `max.message.bytes` of every topic.
-pub(super) fn topics() -> impl Iterator<Item = (String, usize)> {
-    let with_side_topics = TOPICS
-        .into_iter()
-        .chain(RECOMPRESSING_TOPICS)
-        .flat_map(|topic| {
-            [
-                (topic.name.to_owned(), topic.max_message_bytes),
-                (side_topic(topic.name), 7 * MIB),
-            ]
-        });
-    with_side_topics.chain([(BACKLOG_TOPIC.to_owned(), MIB)])
+pub(super) fn topics(scenario: &Scenario) -> Vec<(String, usize)> {
+    let with = |topic: Topic, other| {
+        [
+            (topic.name.to_owned(), topic.max_message_bytes),
+            (other, 7 * MIB),
+        ]
+    };
+    let mut topics = Vec::new();
+    if scenario.claims.is_some() {
+        topics.push((LOGS.name.to_owned(), LOGS.max_message_bytes));
+        topics.extend(
+            OFFLOADED_TOPICS
+                .into_iter()
+                .flat_map(|topic| with(topic, format!("{}{FALLBACK_SUFFIX}", topic.name))),
+        );
+    } else {
+        let all = TOPICS.into_iter().chain(RECOMPRESSING_TOPICS);
+        topics.extend(all.flat_map(|topic| with(topic, side_topic(topic.name))));
+    }
+    topics.push((BACKLOG_TOPIC.to_owned(), MIB));
+    topics
 }
 
 /// Returns a topic's `compression.type`, or `None` for `producer`.
@@ -60,12 +75,15 @@ pub(super) fn stored_codec(topic: &str) -> Option<Codec> {
 pub(super) fn api_versions() -> ApiVersionsResponse {
     let keys = [
         (ApiKey::Produce, 3, 13),
-        (ApiKey::Fetch, 4, 12),
+        (ApiKey::Fetch, 4, 17),
+        (ApiKey::ListOffsets, 1, 9),
         (ApiKey::Metadata, 0, 13),
         (ApiKey::JoinGroup, 2, 9),
         (ApiKey::ApiVersions, 0, 4),
         (ApiKey::InitProducerId, 0, 4),
         (ApiKey::DescribeConfigs, 1, 4),
+        (ApiKey::ShareFetch, 1, 1),
+        (ApiKey::ShareAcknowledge, 1, 1),
     ];
     let keys = keys.map(|(key, min, max)| {
         ApiVersion::default()
@@ -85,15 +103,35 @@ impl Cluster {
             [(partition as usize + usize::from(topic.ends_with(SIDE_TOPIC_SUFFIX))) % leaders.len()]
     }
 
+    pub(super) fn leads(&self, broker: usize, (topic, index): &Partition) -> bool {
+        self.leader(topic, *index as i32) == broker
+    }
+
+    /// Returns the name of the topic that a request names in either way.
+    pub(super) fn topic_name(&self, name: &str, id: Uuid) -> String {
+        let found = self
+            .topics
+            .iter()
+            .find(|(known, _)| known == name || topic_id(known) == id);
+        found
+            .expect("a broker received a request for an unknown topic")
+            .0
+            .clone()
+    }
+
     fn view(&self) -> scripted::Cluster {
-        let topics = topics().map(|(name, max_message_bytes)| ScriptedTopic {
-            topic: sizegate_test_support::Topic {
-                id: topic_id(&name),
-                name,
-            },
-            partitions: PARTITIONS as i32,
-            max_message_bytes: Some(max_message_bytes as u64),
-        });
+        let topics = self
+            .topics
+            .iter()
+            .cloned()
+            .map(|(name, max_message_bytes)| ScriptedTopic {
+                topic: sizegate_test_support::Topic {
+                    id: topic_id(&name),
+                    name,
+                },
+                partitions: PARTITIONS as i32,
+                max_message_bytes: Some(max_message_bytes as u64),
+            });
         let brokers = 0..self.world.scenario.brokers;
         scripted::Cluster {
             id: Some("scripted".to_owned()),

@@ -12,12 +12,11 @@ use std::ops::Range;
 use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::error_code::{INVALID_PRODUCER_EPOCH, OUT_OF_ORDER_SEQUENCE_NUMBER};
 
+use crate::simulation::history::claims::Partition;
 use crate::simulation::scenario::RETAINED_BATCHES;
 
 /// The base value for the producer ids that brokers assign. Simulated clients request no id, and use their own index instead.
 const FIRST_ASSIGNED_ID: i64 = 1_000_000;
-
-type Partition = (String, usize);
 
 #[derive(Default)]
 pub(super) struct Producers {

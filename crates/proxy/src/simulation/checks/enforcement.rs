@@ -36,7 +36,7 @@ fn exceeded_limit(append: &Append, plan: &BatchPlan, limits: Limits) -> Option<&
         append
             .records
             .iter()
-            .filter(|record| !record.is_placeholder)
+            .filter(|record| !record.is_placeholder && !record.is_ticket)
             .map(|record| plan.values[record.index])
     };
     let gates = [

@@ -3,13 +3,13 @@
 //!
 //! A request's latency is measured from its first attempt to its final response, so a retriable error cannot hide a delay. The
 //! measurement starts no earlier than the end of the client's previous request. It excludes the client's own backoffs and any
-//! time during which memory is short.
+//! time during which memory is short. A request with offloaded values may also wait for the store.
 
 use std::ops::RangeInclusive;
 
 use super::{Finding, Run, megabytes};
 use crate::simulation::history::{Attempt, Request};
-use crate::simulation::run::{CLIENTS_DEADLINE, SAMPLE_INTERVAL_MS};
+use crate::simulation::run::SAMPLE_INTERVAL_MS;
 use crate::simulation::scenario::{FaultKind, MIB, RequestPlan};
 use crate::simulation::time::{NEVER, Time, overlap, seconds};
 
@@ -19,6 +19,10 @@ const DIRECT_BYTES_PER_MS: usize = 50_000;
 /// The time after the end of a fault during which the proxy's own connections may still be affected. It covers one lookup
 /// timeout and one backoff.
 const AFTERMATH_MS: u64 = 10_000;
+/// The documented delay of a topic's first ticket.
+const MARKER_MS: u64 = 3000;
+/// The number of consecutive store requests that an upload may need, including those for markers.
+const STORE_REQUESTS: u64 = 8;
 
 pub(super) fn healthy_requests_are_not_delayed(run: &Run<'_>, findings: &mut Vec<Finding>) {
     for (client, plan) in run
@@ -67,6 +71,8 @@ pub(super) fn healthy_requests_are_not_delayed(run: &Run<'_>, findings: &mut Vec
                 .skip(sends_oversized(run, client, index, &(first_end..=end)).into())
                 .find(|(attempts, period)| are_peers_healthy(run, attempts, is_ordinary, period));
             if let Some((_, period)) = healthy
+                && let Some(store_ms) = store_wait_ms(run, planned, &period)
+                && let period = (period.start() + store_ms..=*period.end())
                 && let Some(delay) = describe_delay(run, client, &period, planned.bytes(), is_small)
             {
                 let text = format!("request {index} of {} {delay}", megabytes(planned.bytes()));
@@ -74,6 +80,24 @@ pub(super) fn healthy_requests_are_not_delayed(run: &Run<'_>, findings: &mut Vec
             }
         }
     }
+}
+
+/// Returns the time for which a request may wait for the store and for its topic's first marker, or `None` if it has no bound.
+fn store_wait_ms(
+    run: &Run<'_>,
+    request: &RequestPlan,
+    period: &RangeInclusive<Time>,
+) -> Option<u64> {
+    let Some(claims) = run
+        .scenario
+        .claims
+        .as_ref()
+        .filter(|_| request.may_be_offloaded())
+    else {
+        return Some(0);
+    };
+    (run.is_memory_free() && !run.has_store_fault(period.clone()))
+        .then(|| MARKER_MS + STORE_REQUESTS * claims.latency_ms.end())
 }
 
 /// Returns whether a client had an oversized request other than `request` in flight during a period. A retry waits behind that
@@ -93,7 +117,7 @@ fn sends_oversized(
     let mut all = requests.iter().zip(&run.plan(client).requests).enumerate();
     all.any(|(index, (other, (_, planned)))| {
         index != request
-            && !is_within_limits(run, planned)
+            && (!is_within_limits(run, planned) || planned.may_be_offloaded())
             && other.attempts.iter().any(is_in_flight)
     })
 }
@@ -151,7 +175,7 @@ fn period_of(run: &Run<'_>, request: &Request) -> Option<RangeInclusive<Time>> {
         attempt(request.attempts.last())?,
     );
     if last.expects_response {
-        return Some(first.started_at..=request.finished_at.min(CLIENTS_DEADLINE));
+        return Some(first.started_at..=request.finished_at.min(run.scenario.deadline()));
     }
     (last.forwarded_at != NEVER).then_some(first.started_at..=last.forwarded_at)
 }

@@ -2,7 +2,7 @@
 
 use super::{Finding, Run, megabytes};
 use crate::simulation::history::{Attempt, Session};
-use crate::simulation::run::{CLIENTS_DEADLINE, SAMPLE_INTERVAL_MS};
+use crate::simulation::run::SAMPLE_INTERVAL_MS;
 use crate::simulation::scenario::{Acks, FaultKind, Habit, Service};
 use crate::simulation::time::{NEVER, Time, seconds};
 
@@ -21,7 +21,7 @@ pub(super) fn every_client_finishes(run: &Run<'_>, findings: &mut Vec<Finding>) 
     for (index, client) in run.history.clients.iter().enumerate() {
         if client.finished_at == NEVER {
             findings.push(Finding::new(
-                CLIENTS_DEADLINE,
+                run.scenario.deadline(),
                 index,
                 "the client has not finished".to_owned(),
             ));
@@ -147,11 +147,15 @@ pub(super) fn forwarded_requests_are_answered(run: &Run<'_>, findings: &mut Vec<
         // A split request may be only partly forwarded, because the client can stall after its first parts have been sent on.
         let is_complete =
             attempt.forwarded_bytes >= attempt.frame.len() || !run.was_client_slow(session);
-        // A broker that is slow enough makes any drain time out.
+        // A broker or a store that is slow enough makes any drain time out.
         let has_time = run.drain_of(session).is_none_or(|drain| {
             let is_abandoned =
                 !attempt.is_produce && session.closed_at >= drain.period.start() + 2000;
-            !is_abandoned && backlog_ms(run, attempt.client) < drain.timeout_ms / 2
+            let may_wait_for_store = run.scenario.claims.is_some()
+                && session.closed_at >= drain.period.start() + drain.timeout_ms;
+            !is_abandoned
+                && !may_wait_for_store
+                && backlog_ms(run, attempt.client) < drain.timeout_ms / 2
         });
         if is_broker_healthy && is_reading && is_complete && has_time {
             let text = format!(

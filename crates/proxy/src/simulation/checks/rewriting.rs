@@ -128,6 +128,7 @@ pub(super) fn only_faults_cause_retriable_errors(run: &Run<'_>, findings: &mut V
     {
         let period = 0..=run.history.attempts[error.attempt].answered_at;
         if run.faults(None, period.clone()).next().is_none()
+            && !run.has_store_fault(period.clone())
             && !run.pressure.is_short(run.pressure.peak(period))
         {
             findings.push(finding(run, error, "from a healthy cluster"));

@@ -21,7 +21,7 @@ use crate::simulation::world::{PROXY_ADDRESS, World};
 
 /// The default `socket.connection.setup.timeout.ms`.
 const SETUP_TIMEOUT: Duration = Duration::from_secs(10);
-/// The correlation id of ApiVersions and Metadata requests, which the history does not record as attempts.
+/// The correlation id of the requests that the history does not record as attempts, such as ApiVersions and Metadata.
 const SETUP_CORRELATION_ID: i32 = i32::MAX;
 
 /// An open connection. Dropping it closes the socket.
@@ -111,17 +111,27 @@ impl Link {
         Some(link)
     }
 
-    async fn call<R: Request>(&mut self, request: &R, version: i16) -> Option<R::Response> {
+    /// Sends a request that the history does not record. Returns `None` if the connection is lost or times out.
+    pub(super) async fn call<R: Request>(
+        &mut self,
+        request: &R,
+        version: i16,
+    ) -> Option<R::Response> {
         let (frame, _) = self.encode(request, version, SETUP_CORRELATION_ID);
-        let exchange = async {
-            self.socket.send_all(&frame).await?;
-            self.socket.receive_frame(MIB).await
-        };
-        let response = tokio::time::timeout(SETUP_TIMEOUT, exchange).await.ok()?;
-        let response = response
-            .inspect_err(|error| self.on_disconnected(error))
-            .ok()?;
+        let response = self.exchange(&frame, SETUP_TIMEOUT).await?;
         Some(decode(response, version, SETUP_CORRELATION_ID))
+    }
+
+    /// Sends a frame and reads the response.
+    pub(super) async fn exchange(&self, frame: &[u8], timeout: Duration) -> Option<Bytes> {
+        let exchange = async {
+            self.socket.send_all(frame).await?;
+            self.socket.receive_frame(100 * MIB).await
+        };
+        let response = tokio::time::timeout(timeout, exchange).await.ok()?;
+        response
+            .inspect_err(|error| self.on_disconnected(error))
+            .ok()
     }
 
     /// Encodes a request as the connection's next frame. Returns the frame and its byte offset in the stream.

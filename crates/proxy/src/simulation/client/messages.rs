@@ -132,19 +132,15 @@ impl<'a> Messages<'a> {
         }
         let expects_response = self.plan.acks != Acks::None || !plan.is_produce();
         history.attempts.push(Attempt {
-            client: self.client,
-            session: link.session,
-            frame: position..position + frame.len(),
             decompressed_bytes,
             expects_response,
             is_produce: plan.is_produce(),
-            started_at: world.now(),
-            written_at: NEVER,
-            forwarded_bytes: 0,
-            forwarded_at: NEVER,
-            answered_at: NEVER,
-            has_error: false,
-            throttle_ms: 0,
+            ..Attempt::new(
+                self.client,
+                link.session,
+                position..position + frame.len(),
+                world.now(),
+            )
         });
         drop(history);
         let (count, bytes) = (batches.len(), frame.len());

@@ -314,6 +314,11 @@ impl Connection {
         self.state.lock().is_cut
     }
 
+    /// Returns the address of the connecting end, which no other connection has.
+    pub(in crate::simulation) fn origin(&self) -> SocketAddr {
+        self.state.lock().ends[0].address
+    }
+
     /// Returns the address of the accepting end.
     pub(in crate::simulation) fn server(&self) -> SocketAddr {
         self.state.lock().ends[1].address

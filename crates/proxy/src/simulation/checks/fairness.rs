@@ -1,0 +1,186 @@
+//! Checks that a consumer's offloaded and plain partitions do not hold each other up.
+//!
+//! A direct connection delivers what fits a partition's limit in every response. The proxy must first read those values, so
+//! it has until the first request that begins after the time of a read. If a limit forces the partitions to take turns, a
+//! direct connection delivers one batch in each round, and the proxy must deliver one record in as many of those periods.
+
+use std::ops::RangeInclusive;
+
+use super::{Finding, Run};
+use crate::simulation::history::claims::{Poll, Position, Receipt};
+use crate::simulation::scenario::LOGS;
+use crate::simulation::scenario::claims::{ConsumerPlan, Protocol};
+use crate::simulation::time::{NEVER, Time, overlap, seconds};
+
+/// The time within which a store must answer for this check to apply.
+const READ_MS: u64 = 1000;
+/// The time after a fault until the proxy's last timeout and backoff have ended.
+const AFTERMATH_MS: u64 = 30_000;
+/// The documented absence from which a response may wait, less the network's delay.
+const PROMPT_MS: u64 = 1000 - 5;
+/// The time that the proxy may need for a response that does not wait.
+const PROCESSING_MS: u64 = 50;
+/// An upper bound on the bytes that a record adds to a response besides its value, including its share of compression overhead.
+pub(super) const RECORD_OVERHEAD_BYTES: usize = 500;
+
+impl Run<'_> {
+    pub(super) fn value_bytes(&self, position: &Position) -> usize {
+        let id = self.history.logs[&position.partition][position.offset as usize];
+        self.history.batches[id.batch].plan.values[id.index]
+    }
+
+    /// Returns whether the store had a fault during a period, or shortly before.
+    pub(super) fn has_store_fault(&self, period: RangeInclusive<Time>) -> bool {
+        let period = period.start().saturating_sub(AFTERMATH_MS)..=*period.end();
+        let mut faults = self
+            .scenario
+            .claims
+            .iter()
+            .flat_map(|claims| &claims.store_faults);
+        faults.any(|fault| overlap(&fault.period, &period))
+    }
+
+    /// Returns whether all offloaded values together are too small to cause a memory shortage.
+    pub(super) fn is_memory_free(&self) -> bool {
+        let batches = self
+            .history
+            .batches
+            .iter()
+            .filter(|batch| batch.plan.may_be_offloaded());
+        batches.map(|batch| batch.plan.value_bytes()).sum::<usize>()
+            <= self.history.budget_bytes / 8
+    }
+}
+
+/// Returns whether the store, the brokers and the proxy were healthy during a period.
+pub(super) fn is_undisturbed(run: &Run<'_>, period: RangeInclusive<Time>) -> bool {
+    let extended = period.start().saturating_sub(AFTERMATH_MS)..=*period.end();
+    run.scenario
+        .claims
+        .as_ref()
+        .is_some_and(|claims| *claims.latency_ms.end() <= READ_MS)
+        && run.is_memory_free()
+        && !run.has_store_fault(period.clone())
+        && run.faults(None, extended).next().is_none()
+        && !run
+            .history
+            .drains
+            .iter()
+            .any(|drain| overlap(&drain.period, &period))
+}
+
+fn has_plain_records(poll: &Poll) -> bool {
+    poll.receipts.iter().any(|(position, receipt)| {
+        position.partition.0 == LOGS.name && *receipt != Receipt::Nothing
+    })
+}
+
+pub(super) fn offloaded_partitions_advance(run: &Run<'_>, findings: &mut Vec<Finding>) {
+    let (history, polls) = (run.history, &run.history.claims.polls);
+    for (&id, poll) in polls {
+        let first = &history.attempts[id];
+        let plan = run.plan(first.client).consumer.as_ref().unwrap();
+        for (position, end) in poll
+            .wanted
+            .iter()
+            .filter(|(position, end)| position.offset < *end)
+        {
+            let (turns, mut target) = direct_delivery(run, plan, position, *end);
+            let (mut turns_left, mut turn_ends_after, mut reached) =
+                (turns, first.answered_at, position.offset);
+            let same_session = polls
+                .range(id..)
+                .filter(|(id, _)| history.attempts[**id].session == first.session);
+            for (last_id, later) in same_session {
+                let last = &history.attempts[*last_id];
+                // Without other records, a response is sent as soon as it has one value.
+                if !has_plain_records(later) {
+                    target = position.offset + 1;
+                }
+                let own = later
+                    .receipts
+                    .iter()
+                    .filter(|(at, _)| at.partition == position.partition);
+                reached = own.fold(reached, |_, (at, _)| at.offset + 1);
+                if reached >= target || last.answered_at == NEVER {
+                    break;
+                }
+                if last.started_at > turn_ends_after + READ_MS {
+                    (turns_left, turn_ends_after) = (turns_left - 1, last.answered_at);
+                }
+                if turns_left > 0 {
+                    continue;
+                }
+                let is_damaged = |at: &Position| {
+                    at.partition == position.partition
+                        && run.damages(at, last.answered_at).next().is_some()
+                };
+                if is_undisturbed(run, first.started_at..=last.answered_at)
+                    && !history.claims.tickets.keys().any(is_damaged)
+                {
+                    let text = format!(
+                        "#{id} asked for {position}, and #{last_id} has reached only offset {reached} instead of {target}, {} later",
+                        seconds(last.answered_at - first.started_at)
+                    );
+                    findings.push(Finding::new(last.answered_at, first.client, text));
+                }
+                break;
+            }
+        }
+    }
+}
+
+/// Returns the number of responses after which a direct connection has certainly served a partition, and the offset that it has
+/// then reached at least.
+fn direct_delivery(run: &Run<'_>, plan: &ConsumerPlan, from: &Position, end: i64) -> (usize, i64) {
+    let Protocol::Fetch {
+        partition_max_bytes,
+        ..
+    } = plan.protocol
+    else {
+        unreachable!("only Fetch asks for offsets")
+    };
+    let (count, mut bytes) = (plan.partitions.len(), 0);
+    let fitting = (from.offset..end).take_while(|offset| {
+        bytes += run.value_bytes(&Position::new(&from.partition, *offset)) + RECORD_OVERHEAD_BYTES;
+        bytes <= partition_max_bytes
+    });
+    let largest_bytes = run
+        .history
+        .batches
+        .iter()
+        .map(|batch| batch.plan.max_bytes())
+        .max()
+        .unwrap_or(0);
+    // The response's first batch may exceed its partition's limit.
+    let has_room = count * partition_max_bytes + largest_bytes <= plan.max_bytes;
+    let first = run.history.logs[&from.partition][from.offset as usize];
+    let is_batch_small = run.history.batches[first.batch].plan.max_bytes() <= partition_max_bytes;
+    match fitting.count() as i64 {
+        records @ 1.. if has_room && is_batch_small => (1, from.offset + records),
+        _ => (2 * count, from.offset + 1),
+    }
+}
+
+pub(super) fn prompt_consumers_do_not_wait_for_the_store(
+    run: &Run<'_>,
+    findings: &mut Vec<Finding>,
+) {
+    for (id, poll) in run
+        .history
+        .claims
+        .polls
+        .iter()
+        .filter(|(_, poll)| poll.absence_ms < PROMPT_MS && has_plain_records(poll))
+    {
+        let attempt = &run.history.attempts[*id];
+        let waited_ms = attempt.answered_at - poll.released_at;
+        if waited_ms > PROCESSING_MS && run.is_memory_free() {
+            let text = format!(
+                "the plain records of #{id} waited {} in the proxy",
+                seconds(waited_ms)
+            );
+            findings.push(Finding::new(attempt.answered_at, attempt.client, text));
+        }
+    }
+}
