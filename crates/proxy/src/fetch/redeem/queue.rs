@@ -16,18 +16,14 @@ use crate::topics::OwnedKey;
 #[derive(Debug, Default)]
 pub(super) struct PartitionQueue {
     round: u64,
-    partitions: HashMap<(OwnedKey, i32), Queued>,
+    /// The ranks of the latest response's partitions, and of earlier ones that are still waiting for their turn.
+    ranks: HashMap<(OwnedKey, i32), u64>,
+    served: HashMap<(OwnedKey, i32), Served>,
     /// The first value that the latest response left without. A slow consumer's next request must still find it cached.
     pub pinned: Option<ValuePin>,
     /// The size of the latest response as the broker sent it.
     pub response_bytes: usize,
     pub ahead: ReadAhead,
-}
-
-#[derive(Debug)]
-struct Queued {
-    rank: u64,
-    served: Served,
 }
 
 /// The share of a response that a partition with tickets had.
@@ -42,32 +38,34 @@ pub(super) struct Served {
 impl PartitionQueue {
     /// Returns a partition's position in the queue; lower numbers are served first.
     pub(super) fn rank(&self, partition: &(OwnedKey, i32)) -> u64 {
-        let queued = self.partitions.get(partition);
-        queued.map_or(self.round, |queued| queued.rank)
+        self.ranks.get(partition).copied().unwrap_or(self.round)
     }
 
     /// Returns whether the latest response had no tickets.
     pub(super) fn is_empty(&self) -> bool {
-        self.partitions.is_empty()
+        self.served.is_empty()
     }
 
     /// Returns a partition's share of the latest response, if it had tickets.
     pub(super) fn served(&self, partition: &(OwnedKey, i32)) -> Option<&Served> {
-        self.partitions.get(partition).map(|queued| &queued.served)
+        self.served.get(partition)
     }
 
     /// Records the partitions that had tickets in a response.
     pub(super) fn record(&mut self, partitions: impl Iterator<Item = ((OwnedKey, i32), Served)>) {
         // A partition that is new in the next response goes before those that were just served.
         let last = self.round.saturating_add(2);
-        let ranked = partitions.map(|(partition, served)| {
+        self.served = partitions.collect();
+        for (partition, served) in &self.served {
             let rank = match served.bytes {
-                0 => self.rank(&partition),
+                0 => self.rank(partition),
                 _ => last,
             };
-            (partition, Queued { rank, served })
-        });
-        self.partitions = ranked.collect();
+            self.ranks.insert(partition.clone(), rank);
+        }
+        // The broker omits a waiting partition whenever others fill the response.
+        self.ranks
+            .retain(|partition, rank| *rank <= self.round || self.served.contains_key(partition));
         self.round.increment();
     }
 }
