@@ -111,12 +111,9 @@ pub(super) fn offloaded_partitions_advance(run: &Run<'_>, findings: &mut Vec<Fin
                 if turns_left > 0 {
                     continue;
                 }
-                let is_damaged = |at: &Position| {
-                    at.partition == position.partition
-                        && run.damages(at, last.answered_at).next().is_some()
-                };
-                if is_undisturbed(run, first.started_at..=last.answered_at)
-                    && !history.claims.tickets.keys().any(is_damaged)
+                let period = first.started_at..=last.answered_at;
+                if is_undisturbed(run, period)
+                    && !is_behind_damage(run, poll, position, turns > 1, last.answered_at)
                 {
                     let text = format!(
                         "#{id} asked for {position}, and #{last_id} has reached only offset {reached} instead of {target}, {} later",
@@ -140,26 +137,50 @@ fn direct_delivery(run: &Run<'_>, plan: &ConsumerPlan, from: &Position, end: i64
     else {
         unreachable!("only Fetch asks for offsets")
     };
-    let (count, mut bytes) = (plan.partitions.len(), 0);
-    let fitting = (from.offset..end).take_while(|offset| {
-        bytes += run.value_bytes(&Position::new(&from.partition, *offset)) + RECORD_OVERHEAD_BYTES;
-        bytes <= partition_max_bytes
-    });
-    let largest_bytes = run
-        .history
+    let (history, count) = (run.history, plan.partitions.len());
+    let log = &history.logs[&from.partition][from.offset as usize..end as usize];
+    let mut bytes = 0;
+    let fitting = log
+        .chunk_by(|a, b| a.index < b.index)
+        .take_while(|records| {
+            let batch = &history.batches[records[0].batch].plan;
+            bytes += batch.value_bytes() + batch.values.len() * RECORD_OVERHEAD_BYTES;
+            bytes <= partition_max_bytes
+        });
+    // The response's first batch may exceed its partition's limit.
+    let largest_bytes = history
         .batches
         .iter()
         .map(|batch| batch.plan.max_bytes())
-        .max()
-        .unwrap_or(0);
-    // The response's first batch may exceed its partition's limit.
-    let has_room = count * partition_max_bytes + largest_bytes <= plan.max_bytes;
-    let first = run.history.logs[&from.partition][from.offset as usize];
-    let is_batch_small = run.history.batches[first.batch].plan.max_bytes() <= partition_max_bytes;
-    match fitting.count() as i64 {
-        records @ 1.. if has_room && is_batch_small => (1, from.offset + records),
+        .max();
+    let has_room = count * partition_max_bytes + largest_bytes.unwrap() <= plan.max_bytes;
+    match fitting.flatten().count() as i64 {
+        records @ 1.. if has_room => (1, from.offset + records),
         _ => (2 * count, from.offset + 1),
     }
+}
+
+/// Returns whether a partition waits for a damaged value: its own, or that of a partition with which it takes turns. The manual
+/// states that a slow consumer with a backlog may not get past such a value.
+fn is_behind_damage(
+    run: &Run<'_>,
+    poll: &Poll,
+    own: &Position,
+    takes_turns: bool,
+    at: Time,
+) -> bool {
+    let mut positions = poll.wanted.iter().map(|(position, _)| position);
+    positions.any(|from| {
+        let ahead = run
+            .history
+            .claims
+            .tickets
+            .range(from..)
+            .map(|(position, _)| position);
+        let mut ahead = ahead.take_while(|position| position.partition == from.partition);
+        (takes_turns || from == own)
+            && ahead.any(|position| run.damages(position, at).next().is_some())
+    })
 }
 
 pub(super) fn prompt_consumers_do_not_wait_for_the_store(

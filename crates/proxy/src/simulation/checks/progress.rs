@@ -14,6 +14,8 @@ const REPORT_DELAY_MS: u64 = 11_000;
 const EXIT_MS: u64 = 5000;
 /// The time for which a drain may wait for a consumer: the documented 2 s, plus a margin for periodic checks and network delay.
 const CONSUMER_DRAIN_MS: u64 = 2000 + 300;
+/// The documented maximum time for which a response waits for its values.
+const VALUE_WAIT_MS: u64 = 5000;
 /// The time after which a broker that accepts no bytes counts as stalled. An announced throttle time extends it.
 const BROKER_TIMEOUT_MS: u64 = 30_000;
 
@@ -229,6 +231,7 @@ pub(super) fn drains_do_not_wait_for_consumers(run: &Run<'_>, findings: &mut Vec
             && !requests.iter().any(|(_, request)| request.is_produce())
             && attempt.forwarded_at < *drain.period.start()
             && let waited_ms @ CONSUMER_DRAIN_MS.. = session.closed_at - drain.period.start()
+            && !may_await_acknowledgements(run, session, waited_ms)
             // Skip clients that pause, because the proxy cannot know a request's API until its first bytes have arrived.
             && !matches!(run.plan(attempt.client).habit, Habit::Pause { .. })
         {
@@ -239,4 +242,15 @@ pub(super) fn drains_do_not_wait_for_consumers(run: &Run<'_>, findings: &mut Vec
             findings.push(Finding::new(session.closed_at, attempt.client, text));
         }
     }
+}
+
+/// Returns whether a drain may have waited this long to answer a share consumer's acknowledgements, which cannot be repeated.
+fn may_await_acknowledgements(run: &Run<'_>, session: &Session, waited_ms: u64) -> bool {
+    let consumer = run.plan(session.client).consumer.as_ref();
+    consumer.is_some_and(|consumer| consumer.share_group().is_some())
+        && (waited_ms < CONSUMER_DRAIN_MS + VALUE_WAIT_MS
+            || run
+                .faults(session.broker, session.period())
+                .next()
+                .is_some())
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use sizegate_store::Store;
 use sizegate_ticket::Namespace;
 
-use crate::simulation::history::claims::DamagedObject;
+use crate::simulation::history::claims::{ClaimHistory, DamagedObject, Position};
 use crate::simulation::scenario::claims::{Damage, DamageKind};
 use crate::simulation::store::{STORE_URI, SimulatedStore};
 use crate::simulation::time::{NEVER, sleep};
@@ -20,7 +20,7 @@ pub(in crate::simulation) async fn inflict(
     damage: Damage,
 ) {
     world.clock.sleep_until(damage.at).await;
-    while world.history.lock().claims.tickets.is_empty() {
+    while !is_ready(&world.history.lock().claims) {
         sleep(RETRY_MS).await;
     }
     let (index, position, path) = {
@@ -57,6 +57,16 @@ pub(in crate::simulation) async fn inflict(
         }
     }
     world.history.lock().claims.damages[index].period = started_at..=world.now();
+}
+
+/// Returns whether there are tickets, and their topics have markers. Without a marker, the loss of a topic's last object looks
+/// like an unmounted store, for which consumers wait until the operator acts.
+fn is_ready(claims: &ClaimHistory) -> bool {
+    let has_marker = |position: &Position| {
+        let marker = format!("/{}/=topic", position.partition.0);
+        claims.calls.keys().any(|path| path.ends_with(&marker))
+    };
+    !claims.tickets.is_empty() && claims.tickets.keys().all(has_marker)
 }
 
 /// Repeats the erasure until it reports success.

@@ -102,7 +102,7 @@ pub(in crate::simulation) enum StoreFaultKind {
 /// The end of an offloaded value's object.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::simulation) struct Damage {
-    /// The earliest time. The damage waits until a ticket is stored.
+    /// The earliest time. The damage waits until a ticket and its topic's marker are stored.
     pub at: Time,
     /// The index of the ticket among those that are stored by then, modulo their number.
     pub ticket: usize,
