@@ -16,7 +16,8 @@ pub(crate) fn since(earlier: Instant) -> Duration {
     now().saturating_duration_since(earlier)
 }
 
-/// Returns the Unix time of `earlier` in milliseconds. The wall clock is not simulated, so no verdict may depend on it.
+/// Returns the Unix time of `earlier` in milliseconds. Only the store's wall clock is simulated, so no verdict may
+/// depend on this one.
 pub(crate) fn unix_ms(earlier: Instant) -> i64 {
     let now = SystemTime::now()
         .duration_since(UNIX_EPOCH)

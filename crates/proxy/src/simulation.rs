@@ -4,13 +4,13 @@
 //! seed ──generator──> Scenario ──run──> History ──checks──> report
 //!                                 │
 //!                clients ── network ── the real Server ── network ── brokers
-//!                                            │
-//!                                         operator
+//!                                         │      │
+//!                                   operator ── store
 //! ```
 //!
-//! Only the sockets, the clock, the threads and the peers are replaced. [`seam`] provides the hooks that the production code
-//! calls. Simulated sockets have no file descriptor and cannot be spliced, so the proxy copies their bytes, as it does for TLS.
-//! TLS, logins and the claim check are not simulated.
+//! Only the sockets, the clocks, the threads, the store's client and the peers are replaced. [`seam`] provides the hooks that the
+//! production code calls. Simulated sockets have no file descriptor and cannot be spliced, so the proxy copies their bytes, as it
+//! does for TLS. TLS and logins are not simulated.
 //!
 //! A run is reproducible because it has one thread. The production code must therefore read the time through [`crate::clock`],
 //! make every `select!` biased, and let no decision depend on the order of a hash map.
