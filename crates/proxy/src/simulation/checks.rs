@@ -234,7 +234,8 @@ impl Run<'_> {
     /// Returns the drain during which a session was open.
     fn drain_of(&self, session: &Session) -> Option<&Drain> {
         self.history.drains.iter().find(|drain| {
-            session.opened_at < *drain.period.end() && *drain.period.start() <= session.closed_at
+            (session.opened_at < *drain.period.end() || session.closed_at == *drain.period.end())
+                && *drain.period.start() <= session.closed_at
         })
     }
 

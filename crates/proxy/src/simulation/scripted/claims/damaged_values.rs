@@ -52,3 +52,31 @@ fn a_cached_value_is_not_served_forty_seconds_after_its_erasure() {
     // The second reader shows that the value was cached.
     assert_eq!(is_served, [true, true, false]);
 }
+
+/// The manual states this limit.
+#[test]
+fn a_slow_consumer_passes_an_erased_value_of_a_slow_store_only_after_its_backlog() {
+    // Finding the erasure takes three requests, and a response waits for 500 ms.
+    for (latency_ms, is_delayed) in [(100, false), (300, true)] {
+        let claims = ClaimPlan {
+            latency_ms: latency_ms..=latency_ms,
+            calm_at: 300_000,
+            ..damaged(DamageKind::Erase, 7000)
+        };
+        let receipts =
+            offloaded_receipts(&passes(&with_backlog(claims, 2, consumer(FETCH, 5000))), 2);
+        assert!(
+            matches!(
+                receipts[..],
+                [(_, Receipt::Nothing), (_, Receipt::Record(_))]
+            ),
+            "{receipts:?}"
+        );
+        // The backlog lasts for 30 responses.
+        assert_eq!(
+            receipts[0].0 > READ_AT + 29 * 5000,
+            is_delayed,
+            "{receipts:?}"
+        );
+    }
+}
