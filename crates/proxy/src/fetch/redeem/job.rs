@@ -104,10 +104,11 @@ impl Deadlines {
     pub(super) fn start(absence: Duration) -> Self {
         let started = Instant::now();
         let after = |time| started.checked_add(time).unwrap_or(started);
+        let share = absence.checked_div(ABSENCE_DIVISOR).unwrap_or_default();
         Self {
             all_values: after(USUAL_WAIT),
             after_absence: (absence >= MIN_ABSENCE)
-                .then(|| after((absence / ABSENCE_DIVISOR).min(MAX_WAIT_AFTER_ABSENCE))),
+                .then(|| after(share.min(MAX_WAIT_AFTER_ABSENCE))),
             empty_response: after(EMPTY_RESPONSE_DELAY),
             first_value: after(MAX_WAIT),
         }

@@ -64,10 +64,12 @@ impl Room {
     pub(super) fn take(&mut self, batches: &[StoredBatch], partition_max_bytes: usize) -> usize {
         let first_bytes = batches.first().map_or(0, |batch| batch.bytes.len());
         let limit = partition_max_bytes.min(self.bytes);
-        let taken = match first_bytes > limit {
-            true if self.is_empty => first_bytes,
-            true => 0,
-            false => limit.min(batches.iter().map(|batch| batch.bytes.len()).sum()),
+        let taken = if first_bytes <= limit {
+            limit.min(batches.iter().map(|batch| batch.bytes.len()).sum())
+        } else if self.is_empty {
+            first_bytes
+        } else {
+            0
         };
         self.bytes = self.bytes.saturating_sub(taken);
         self.is_empty &= taken == 0;

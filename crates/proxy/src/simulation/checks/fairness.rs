@@ -76,55 +76,66 @@ fn has_plain_records(poll: &Poll) -> bool {
 }
 
 pub(super) fn offloaded_partitions_advance(run: &Run<'_>, findings: &mut Vec<Finding>) {
-    let (history, polls) = (run.history, &run.history.claims.polls);
-    for (&id, poll) in polls {
-        let first = &history.attempts[id];
+    for (&id, poll) in &run.history.claims.polls {
+        let first = &run.history.attempts[id];
         let plan = run.plan(first.client).consumer.as_ref().unwrap();
-        for (position, end) in poll
-            .wanted
-            .iter()
-            .filter(|(position, end)| position.offset < *end)
-        {
-            let (turns, mut target) = direct_delivery(run, plan, position, *end);
-            let (mut turns_left, mut turn_ends_after, mut reached) =
-                (turns, first.answered_at, position.offset);
-            let same_session = polls
-                .range(id..)
-                .filter(|(id, _)| history.attempts[**id].session == first.session);
-            for (last_id, later) in same_session {
-                let last = &history.attempts[*last_id];
-                // Without other records, a response is sent as soon as it has one value.
-                if !has_plain_records(later) {
-                    target = position.offset + 1;
-                }
-                let own = later
-                    .receipts
-                    .iter()
-                    .filter(|(at, _)| at.partition == position.partition);
-                reached = own.fold(reached, |_, (at, _)| at.offset + 1);
-                if reached >= target || last.answered_at == NEVER {
-                    break;
-                }
-                if last.started_at > turn_ends_after + READ_MS {
-                    (turns_left, turn_ends_after) = (turns_left - 1, last.answered_at);
-                }
-                if turns_left > 0 {
-                    continue;
-                }
-                let period = first.started_at..=last.answered_at;
-                if is_undisturbed(run, period)
-                    && !is_behind_damage(run, poll, position, turns > 1, last.answered_at)
-                {
-                    let text = format!(
-                        "#{id} asked for {position}, and #{last_id} has reached only offset {reached} instead of {target}, {} later",
-                        seconds(last.answered_at - first.started_at)
-                    );
-                    findings.push(Finding::new(last.answered_at, first.client, text));
-                }
-                break;
+        for (from, end) in poll.wanted.iter().filter(|(from, end)| from.offset < *end) {
+            let (turns, target) = direct_delivery(run, plan, from, *end);
+            if let Some(at) = missed_deadline(run, id, from, turns, target)
+                && is_undisturbed(run, first.started_at..=at)
+                && !is_behind_damage(run, poll, from, turns > 1, at)
+            {
+                let waited = seconds(at - first.started_at);
+                let text = format!(
+                    "#{id} asked for {from}, and the consumer has not reached offset {target} after {waited}"
+                );
+                findings.push(Finding::new(at, first.client, text));
             }
         }
     }
+}
+
+/// Follows a connection's responses from the attempt `id` on. Returns the end of the last of `turns` periods, if the partition
+/// of `from` has not reached the offset `target` by then.
+fn missed_deadline(
+    run: &Run<'_>,
+    id: usize,
+    from: &Position,
+    mut turns: usize,
+    mut target: i64,
+) -> Option<Time> {
+    let attempts = &run.history.attempts;
+    let polls = run
+        .history
+        .claims
+        .polls
+        .range(id..)
+        .map(|(id, poll)| (&attempts[*id], poll));
+    let mut turn_started_at = attempts[id].answered_at;
+    for (attempt, poll) in polls.filter(|(attempt, _)| attempt.session == attempts[id].session) {
+        // Without other records, a response is sent as soon as it has one value.
+        if !has_plain_records(poll) {
+            target = from.offset + 1;
+        }
+        let is_reached = |at: &Position| at.partition == from.partition && at.offset + 1 >= target;
+        let was_reached = poll
+            .wanted
+            .iter()
+            .any(|(at, _)| at.partition == from.partition && at.offset >= target);
+        if was_reached
+            || poll.receipts.iter().any(|(at, _)| is_reached(at))
+            || attempt.answered_at == NEVER
+        {
+            return None;
+        }
+        if attempt.started_at > turn_started_at + READ_MS {
+            (turns, turn_started_at) = (turns - 1, attempt.answered_at);
+        }
+        if turns == 0 {
+            return Some(attempt.answered_at);
+        }
+    }
+    None
 }
 
 /// Returns the number of responses after which a direct connection has certainly served a partition, and the offset that it has

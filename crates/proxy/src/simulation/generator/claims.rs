@@ -164,10 +164,12 @@ impl Generator {
                 .take(random.between(1, 2))
                 .map(|&(topic, partition)| {
                     let values = (0..random.between(1, 3)).map(|_| {
-                        match has_large_values && random.one_in(3) {
-                            true => random.choose(&[300_000, 900_000]),
-                            false => random.choose(&VALUE_BYTES),
-                        }
+                        let is_large = has_large_values && random.one_in(3);
+                        random.choose(if is_large {
+                            &[300_000, 900_000]
+                        } else {
+                            &VALUE_BYTES
+                        })
                     });
                     let values = values.collect();
                     BatchPlan {

@@ -141,10 +141,7 @@ impl Reader for Fetcher {
                 },
             );
             let at = at.expect("a Fetch response names another partition");
-            let Position {
-                partition,
-                mut offset,
-            } = self.positions[at].clone();
+            let Position { partition, offset } = self.positions[at].clone();
             let (records, end) = consumer.read(data.records.as_ref());
             assert!(
                 records.is_sorted_by(|a, b| a.0 < b.0),
@@ -156,11 +153,10 @@ impl Reader for Fetcher {
                     Position::new(&partition, next),
                     record.map_or(Receipt::Nothing, |record| record.1),
                 ));
-                offset = next + 1;
             }
-            if offset > self.positions[at].offset {
+            if let Some(end) = end.filter(|end| *end > offset) {
                 self.positions.remove(at);
-                self.positions.push(Position { partition, offset });
+                self.positions.push(Position::new(&partition, end));
             }
         }
         Some(receipts)
