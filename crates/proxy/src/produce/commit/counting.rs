@@ -16,6 +16,7 @@ use crate::topics::TopicHandle;
 
 impl Evaluator {
     /// Counts the inspection of a forwarded batch, and samples it for the histograms.
+    #[inline]
     pub(crate) fn count(&self, measured: &mut Measured, batch: &[u8], now: Instant) {
         self.count_proof(measured);
         if measured.facts.codec.is_none() {
@@ -34,6 +35,7 @@ impl Evaluator {
 
     /// Counts each gate at which a batch is near the limit. Call it only for a batch that is within all limits: an
     /// enforcing rule would not have inspected any other.
+    #[inline]
     pub(crate) fn count_near(&self, measured: &Measured, request_bytes: u64) {
         let topic = &measured.topic;
         // Few batches are near a limit, and listing the gates tests each of them.

@@ -21,7 +21,7 @@ use crate::pipeline::{Context, PartitionCounts};
 use crate::produce::evaluate::{FIRST_BATCH_VERSION, apply_frame_limit};
 use crate::produce::evaluator::Evaluator;
 use crate::produce::response::{ForwardedTally, RefusedPartition, Reply, SentBatches};
-use crate::produce::state::{Attempt, Evaluated, FrameLimit, Moved, Outcome, Progress};
+use crate::produce::state::{Attempt, FrameLimit, Moved, Outcome, Progress};
 use crate::report::ReceivedBatch;
 
 /// The final decision on a Produce request.
@@ -111,12 +111,13 @@ impl Evaluator {
             })
             && !self.duplicates.has_topics();
         let mut kept: Vec<Kept> = Vec::new();
-        for Evaluated {
-            topic_entry,
-            partition_entry,
-            outcome,
-        } in evaluated.drain(..)
-        {
+        // An outcome is large, so it is moved only once.
+        for evaluated in &mut evaluated {
+            let (topic_entry, partition_entry, outcome) = (
+                evaluated.topic_entry,
+                evaluated.partition_entry,
+                &mut evaluated.outcome,
+            );
             let Some(entry) = self.layout.partitions.get(partition_entry) else {
                 continue;
             };
@@ -129,7 +130,7 @@ impl Evaluator {
             if let Some(measured) = outcome.measured().filter(|_| may_linger) {
                 self.watch_linger(measured, arrival, client);
             }
-            count_partition(&mut totals.verdict.partitions, &outcome);
+            count_partition(&mut totals.verdict.partitions, outcome);
             let at = Place {
                 head,
                 frame,
@@ -159,6 +160,7 @@ impl Evaluator {
                 Fate::Forward(_) => {}
             }
         }
+        evaluated.clear();
         self.evaluated = evaluated;
         totals.verdict.forward = match (kept.is_empty(), &totals.verdict.reply) {
             (true, None) => Forward::Whole,
@@ -221,7 +223,7 @@ impl Evaluator {
     #[inline]
     fn commit_outcome(
         &mut self,
-        outcome: Outcome,
+        outcome: &mut Outcome,
         at: &Place<'_>,
         batch: &[u8],
         progress: &Progress,
@@ -237,7 +239,7 @@ impl Evaluator {
         let refused = |code, text: &str| {
             PartitionResult::refused(partition, code, text.to_owned(), Vec::new())
         };
-        match outcome {
+        match std::mem::replace(outcome, Outcome::Pass) {
             Outcome::Rewritten(rewrite) => {
                 match self.commit_rewritten(*rewrite, at, &mut totals.verdict, client) {
                     Some(replacement) => Fate::Forward(Some(replacement)),

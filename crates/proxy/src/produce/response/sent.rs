@@ -74,6 +74,7 @@ pub(crate) const fn is_refusal(error_code: i16) -> bool {
 }
 
 impl Measured {
+    #[inline]
     pub(crate) fn sent(self, partition: i32) -> SentBatch {
         let Measured {
             topic,
@@ -127,6 +128,7 @@ impl SentBatches {
         Self(SmallVec::from_buf([sent]))
     }
 
+    #[inline]
     pub(crate) fn push(&mut self, sent: SentBatch) {
         self.0.push(sent);
     }

@@ -82,6 +82,7 @@ pub(crate) struct Measured {
 
 impl Outcome {
     /// Returns whether sizegate answers this partition itself.
+    #[inline]
     pub(crate) fn is_refused(&self) -> bool {
         match self {
             Self::Pass | Self::InvalidPartition | Self::InvalidRequest | Self::Within(_) => false,
@@ -118,6 +119,7 @@ impl Outcome {
     }
 
     /// Returns the topic of a refusal that reveals something about it.
+    #[inline]
     pub(crate) fn refusing_topic(&self) -> Option<&Arc<TopicHandle>> {
         match self {
             Self::Over(measured, _) => self.is_refused().then_some(&measured.topic),
@@ -133,6 +135,7 @@ impl Outcome {
     }
 
     /// Returns the measurements of a batch that was evaluated by size.
+    #[inline]
     pub(crate) fn measured(&self) -> Option<&Measured> {
         match self {
             Self::Within(measured) | Self::Over(measured, _) => Some(measured),
@@ -299,6 +302,7 @@ const fn has_false_lengths(inspection: &Inspection) -> bool {
 }
 
 /// Returns the facts that the header alone provides.
+#[inline]
 fn facts(header: &BatchHeader) -> BatchFacts {
     let codec = header.codec();
     let wire_bytes = header.wire_bytes();
