@@ -19,7 +19,7 @@ use super::world::World;
 const RELEASE_TIMEOUT_MS: u64 = 660_000;
 /// The interval at which memory is sampled while clients are active.
 pub(super) const SAMPLE_INTERVAL_MS: u64 = 50;
-/// The interval for the rest of the run, and for runs with a claim check, which last up to an hour.
+/// The interval for the rest of the run, and for runs with a claim check, which last up to half an hour.
 const LONG_SAMPLE_INTERVAL_MS: u64 = 1000;
 /// The time that the proxy gets to copy archived records to their fallback topic, once all faults and clients have ended.
 const COPY_TIME_MS: u64 = 60_000;
