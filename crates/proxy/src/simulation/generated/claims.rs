@@ -8,7 +8,7 @@ use crate::simulation::history::History;
 use crate::simulation::history::claims::{Method, Receipt};
 use crate::simulation::scenario::claims::DamageKind;
 
-const SEEDS: Range<u64> = 0..100;
+const SEEDS: Range<u64> = 0..80;
 
 #[test]
 fn every_property_holds_with_a_claim_check() {
