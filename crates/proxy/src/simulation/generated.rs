@@ -48,7 +48,8 @@ fn every_property_holds_in_generated_runs() {
         "drained while a consumer waits",
         "without partitions",
     ];
-    check_seeds(generate, SEEDS, &outcomes);
+    // The extra seed covers a shortage of memory that begins and ends between two samples.
+    check_seeds(generate, SEEDS.chain([1_799_088_269]), &outcomes);
 }
 
 #[test]

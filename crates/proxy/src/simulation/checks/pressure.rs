@@ -90,4 +90,16 @@ impl<'a> Pressure<'a> {
     pub(super) fn peak(&self, period: RangeInclusive<Time>) -> usize {
         self.during(period, None).max().unwrap_or(0)
     }
+
+    /// Returns the peak memory of the frames that began during a period, together with the frames that were held then. Unlike
+    /// [`Self::peak`], it includes a burst between two samples, and it omits the sockets.
+    pub(super) fn peak_of_frames(&self, period: RangeInclusive<Time>) -> usize {
+        let held_bytes = |at: Time| {
+            let held = self.frames.iter().filter(|frame| frame.held.contains(&at));
+            held.map(|frame| frame.bytes).sum()
+        };
+        let starts = self.frames.iter().map(|frame| frame.held.start);
+        let starts = starts.filter(|start| period.contains(start));
+        starts.map(held_bytes).max().unwrap_or(0)
+    }
 }

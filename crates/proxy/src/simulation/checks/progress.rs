@@ -51,8 +51,10 @@ fn peak_before_close(run: &Run<'_>, session: &Session) -> usize {
         .opened_at
         .max(session.closed_at.saturating_sub(REPORT_DELAY_MS));
     // Include the first sample after the close, because memory can fill up and cause a close between two samples.
-    run.pressure
-        .peak(from..=session.closed_at.saturating_add(SAMPLE_INTERVAL_MS))
+    let sampled_bytes = run
+        .pressure
+        .peak(from..=session.closed_at.saturating_add(SAMPLE_INTERVAL_MS));
+    sampled_bytes.max(run.pressure.peak_of_frames(from..=session.closed_at))
 }
 
 pub(super) fn is_close_reason_true(run: &Run<'_>, session: &Session) -> bool {
