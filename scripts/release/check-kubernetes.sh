@@ -9,7 +9,7 @@
 #   rollback     restarts the old pods during a bad upgrade, and rolls it back
 #   divert       runs the CronJob for `divert list`
 #   manual       upgrades with the manual's values for IPv6 and for socket buffers, and uninstalls
-#   upgrade      upgrades from the charts of earlier releases, which it reads from git, and uninstalls
+#   upgrade      upgrades from the previous release's chart, which it reads from git, and uninstalls
 #   sidecar      runs deploy/kubernetes/sidecar.yaml
 #
 # All checks run by default. In each of them, a Java and a librdkafka producer with default settings send records, and the
