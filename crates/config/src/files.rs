@@ -43,20 +43,22 @@ pub(crate) fn read(path: &Path) -> Result<Vec<u8>, String> {
     })
 }
 
+/// The text of a file.
+#[derive(Debug)]
+pub struct DecodedText {
+    /// The text, with U+FFFD in place of invalid bytes.
+    pub text: String,
+    /// Whether any bytes were invalid.
+    pub has_invalid_bytes: bool,
+}
+
 /// Decodes UTF-8, or UTF-16 with a byte order mark (Windows PowerShell's `>` writes that). The mark is dropped.
-pub(crate) fn decode_text(bytes: &[u8]) -> Option<String> {
-    let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| match rest.as_chunks() {
-        (pairs, []) => char::decode_utf16(pairs.iter().copied().map(unit))
-            .collect::<Result<String, _>>()
-            .ok(),
-        _ => None,
-    };
-    let text = match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes)?,
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes)?,
-        _ => String::from_utf8(bytes.to_vec()).ok()?,
-    };
-    Some(text.trim_start_matches('\u{feff}').to_owned())
+pub fn decode_text(bytes: &[u8]) -> DecodedText {
+    let (text, _, has_invalid_bytes) = encoding_rs::UTF_8.decode(bytes);
+    DecodedText {
+        text: text.trim_start_matches('\u{feff}').to_owned(),
+        has_invalid_bytes,
+    }
 }
 
 /// Returns the number of the first line that is not UTF-8. Binary files and UTF-16 have zero bytes, and no such lines.

@@ -35,20 +35,6 @@ pub fn read_private_key(path: &Path) -> Result<PrivateKeyDer<'static>, String> {
     parse(path, Content::PrivateKey, PrivateKeyDer::from_pem_slice)
 }
 
-/// Returns whether a file begins with the byte order mark of UTF-8.
-pub fn starts_with_byte_order_mark(path: &Path) -> bool {
-    files::read_bounded(path).is_ok_and(|bytes| bytes.starts_with("\u{feff}".as_bytes()))
-}
-
-/// Returns whether a certificate directly follows a byte order mark, in a file that also has one that does not.
-pub fn follows_byte_order_mark(path: &Path, certificate: &CertificateDer<'_>) -> bool {
-    files::read_bounded(path).is_ok_and(|bytes| {
-        // The parser does not see a section whose first line begins with the mark.
-        let others: Vec<_> = CertificateDer::pem_slice_iter(&bytes).flatten().collect();
-        !others.is_empty() && !others.contains(certificate)
-    })
-}
-
 fn parse<T>(
     path: &Path,
     content: Content,
@@ -56,12 +42,8 @@ fn parse<T>(
 ) -> Result<T, String> {
     let bytes = files::read(path)?;
     // Comments around the sections may be in any encoding. Concatenated files have a byte order mark each.
-    let text = files::decode_text(&bytes)
-        .unwrap_or_else(|| String::from_utf8_lossy(&bytes).into_owned())
-        .replace('\u{feff}', "");
-    // Version 0.1 skipped a section behind a byte order mark, so a file in which that section is damaged must keep loading.
-    let parsed = parser(text.as_bytes()).or_else(|error| parser(&bytes).map_err(|_| error));
-    parsed.map_err(|error| {
+    let text = files::decode_text(&bytes).text.replace('\u{feff}', "");
+    parser(text.as_bytes()).map_err(|error| {
         let problem = other_format(&bytes, content)
             .or_else(|| unusable_text(&text, content))
             .unwrap_or(match (error, content) {

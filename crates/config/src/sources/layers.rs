@@ -8,7 +8,7 @@ use std::path::Path;
 
 use ::config::{ConfigError, Map, Source, Value, ValueKind};
 
-use crate::files;
+use crate::files::{self, DecodedText};
 use crate::mistakes::suggestions::unknown_key_message;
 use crate::mistakes::{Report, child_path};
 use crate::raw::known_keys;
@@ -83,10 +83,12 @@ fn read_file(path: &Path, report: &mut Report) -> Option<Value> {
             return None;
         }
     };
+    let DecodedText {
+        text,
+        has_invalid_bytes,
+    } = files::decode_text(&bytes);
     // UTF-16 without a byte order mark is valid UTF-8, with a zero in every other byte.
-    let Some(text) =
-        files::decode_text(&bytes).filter(|text| !text.chars().take(2).any(|c| c == '\0'))
-    else {
+    if has_invalid_bytes || text.chars().take(2).any(|c| c == '\0') {
         let line = files::first_invalid_line(&bytes).map(|line| format!(":{line}"));
         report.add_at(
             name + &line.unwrap_or_default(),
@@ -95,7 +97,7 @@ fn read_file(path: &Path, report: &mut Report) -> Option<Value> {
              only with a byte order mark",
         );
         return None;
-    };
+    }
     yaml::read(&name, &text, report)
 }
 

@@ -136,13 +136,17 @@ fn byte_order_marks_in_pem_files_are_ignored() {
          cat bom-server.pem ca.pem > chain.pem
          cat bom-ca.pem server.pem > reversed.pem",
     );
-    for cert in ["bom-server.pem", "chain.pem", "reversed.pem"] {
+    for cert in ["bom-server.pem", "chain.pem"] {
         folder.accepted(listener(cert, "bom-server.key") + "    client_ca_file: bom-ca.pem\n");
     }
+    assert_has(
+        &folder.rejected(listener("reversed.pem", "bom-server.key")),
+        "the key belongs to certificate 2",
+    );
 }
 
 #[test]
-fn an_unusable_ca_behind_a_byte_order_mark_is_skipped_if_the_file_has_a_good_one() {
+fn an_unusable_ca_is_rejected_with_or_without_a_byte_order_mark() {
     let folder = with_certificates();
     let good = std::fs::read_to_string(folder.path("ca.pem")).unwrap();
     let yaml = "cluster: {bootstrap_servers: ['127.0.0.1:1'], tls: {ca_file: cas.pem}}\n\
@@ -153,11 +157,6 @@ fn an_unusable_ca_behind_a_byte_order_mark_is_skipped_if_the_file_has_a_good_one
         for text in [
             format!("\u{feff}{bad}{good}"),
             format!("{good}\u{feff}{bad}"),
-        ] {
-            folder.write("cas.pem", text);
-            folder.accepted(yaml);
-        }
-        for text in [
             format!("{bad}{good}"),
             format!("\u{feff}{bad}"),
             format!("\u{feff}{good}{bad}"),
