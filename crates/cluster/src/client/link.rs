@@ -9,7 +9,7 @@ use kafka_protocol::messages::{
     ApiKey, FetchRequest, MetadataRequest, ProduceRequest, ProduceResponse,
 };
 use kafka_protocol::protocol::Request;
-use sizegate_config::{HostPort, Sasl, trim_secret};
+use sizegate_config::{HostPort, Sasl};
 use sizegate_net::{Connector, deadline_in};
 use sizegate_protocol::wire::Malformed;
 use tokio::time::Instant;
@@ -38,8 +38,6 @@ const MIN_TOKEN_LOGIN_INTERVAL: Duration = Duration::from_secs(1);
 pub struct Link {
     connector: Connector,
     connection: Connection,
-    /// Whether the broker accepts the password without its byte order mark and line ends; see [`Link::open`].
-    trims_password: bool,
     reauthenticate_at: Option<Instant>,
     /// The record of closes at Metadata, if the control plane has opened this link without a login.
     rejections: Option<Arc<Rejections>>,
@@ -49,22 +47,21 @@ pub struct Link {
 
 impl Link {
     /// Connects, negotiates versions and authenticates, all before `deadline`.
-    ///
-    /// A byte order mark or a trailing line end in the password is usually an accident, so the password is tried without
-    /// them first. It is tried as written next, because the account may have been created from the same file.
     pub async fn open(
         connector: &Connector,
         to: &HostPort,
         sasl: Option<&Sasl>,
         deadline: Instant,
     ) -> Result<Self, CallError> {
-        let is_padded = sasl.is_some_and(|sasl| trim_secret(&sasl.password) != sasl.password);
-        match Self::open_once(connector, to, sasl, true, deadline).await {
-            Err(CallError::Authentication { .. }) if is_padded => {
-                Self::open_once(connector, to, sasl, false, deadline).await
-            }
-            opened => opened,
-        }
+        let mut link = Self {
+            connector: connector.clone(),
+            connection: Connection::open(connector, to, sasl, deadline).await?,
+            reauthenticate_at: None,
+            rejections: None,
+            generation: Generation::default(),
+        };
+        link.authenticate(deadline).await?;
+        Ok(link)
     }
 
     /// Connects without a login, and checks that the server answers ApiVersions as a broker does. A KRaft controller does not
@@ -76,25 +73,6 @@ impl Link {
         let link = Self::open(connector, &to, None, deadline_in(CHECK_TIMEOUT)).await?;
         link.connection
             .version(ApiKey::Metadata, responses::METADATA_VERSIONS)?;
-        Ok(link)
-    }
-
-    async fn open_once(
-        connector: &Connector,
-        to: &HostPort,
-        sasl: Option<&Sasl>,
-        trims_password: bool,
-        deadline: Instant,
-    ) -> Result<Self, CallError> {
-        let mut link = Self {
-            connector: connector.clone(),
-            connection: Connection::open(connector, to, sasl, deadline).await?,
-            trims_password,
-            reauthenticate_at: None,
-            rejections: None,
-            generation: Generation::default(),
-        };
-        link.authenticate(deadline).await?;
         Ok(link)
     }
 
@@ -249,12 +227,9 @@ impl Link {
 
     /// Runs the SASL exchange, which is the same for re-authentication (KIP-368).
     async fn authenticate(&mut self, deadline: Instant) -> Result<(), CallError> {
-        let Some(mut credentials) = self.connection.sasl.load().as_deref().cloned() else {
+        let Some(credentials) = self.connection.sasl.load_full() else {
             return Ok(());
         };
-        if self.trims_password {
-            credentials.password = trim_secret(&credentials.password).to_owned();
-        }
         let lifetime_ms = sasl::authenticate(&mut self.connection, &credentials, deadline).await?;
         let min_interval = match credentials.bearer {
             Some(_) => MIN_TOKEN_LOGIN_INTERVAL,

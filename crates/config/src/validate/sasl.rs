@@ -69,7 +69,7 @@ pub(super) fn section(mut raw: RawSasl, report: &mut Report) -> Option<Sasl> {
     Some(Sasl {
         mechanism: mechanism?,
         username: raw.username.value()?.0,
-        password: password?.expose().to_owned(),
+        password: trim_secret(password?.expose()).to_owned(),
         bearer: None,
     })
 }

@@ -116,21 +116,16 @@ fn a_password_that_stops_working_is_logged_once_while_the_open_connection_contin
 }
 
 #[test]
-fn a_password_with_stray_bytes_logs_in_whether_or_not_the_account_has_them() {
+fn a_password_logs_in_without_its_byte_order_mark_and_line_end() {
     let folder = Folder::new();
     let with_mark = format!(
         "password_file: {}",
         folder.write("password", "\u{feff}secret\r\n")
     );
     let with_line_end = "password: \"secret\\n\"";
-    for (at_broker, written) in [
-        ("secret", with_mark.as_str()),
-        ("secret", with_line_end),
-        ("\u{feff}secret", &with_mark),
-        ("secret\n", with_line_end),
-    ] {
+    for written in [with_mark.as_str(), with_line_end] {
         let user = unique("frank");
-        set_password(&user, at_broker);
+        set_password(&user, "secret");
         let proxy = logged_in_as(&user, written);
         assert_eq!(proxy.metrics().sum("control_plane_up", &[]), 1.0);
     }
