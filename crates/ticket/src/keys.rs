@@ -11,6 +11,7 @@ use std::fmt;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use data_encoding::HEXLOWER;
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 
@@ -176,8 +177,7 @@ fn fingerprint_of(key: &Hmac<Sha256>) -> String {
     // Every signed message starts with a zero byte, so this is never the signature of a ticket.
     let mac = key.clone().chain_update(b"sizegate key fingerprint");
     let bytes = mac.finalize().into_bytes();
-    let shown = bytes.iter().take(FINGERPRINT_BYTES);
-    shown.map(|byte| format!("{byte:02x}")).collect()
+    HEXLOWER.encode(bytes.get(..FINGERPRINT_BYTES).unwrap_or_default())
 }
 
 /// The reason why a record with a ticket header fails verification.

@@ -5,6 +5,8 @@
 use std::fmt::Write as _;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use rustix::process::{Resource, getrlimit};
+
 /// Clock ticks per second in `/proc/self/stat` (`USER_HZ`), which is 100 on every supported Linux platform.
 const TICKS_PER_SECOND: f64 = 100.0;
 const KIBIBYTE: f64 = 1024.0;
@@ -78,11 +80,7 @@ fn resident_bytes() -> Option<f64> {
 }
 
 fn max_descriptors() -> Option<f64> {
-    let limits = std::fs::read_to_string("/proc/self/limits").ok()?;
-    let line = limits
-        .lines()
-        .find_map(|line| line.strip_prefix("Max open files"))?;
-    line.split_whitespace().next()?.parse().ok()
+    Some(getrlimit(Resource::Nofile).current? as f64)
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 //! Kafka uses Java's `X500Principal.getName()`: RFC 2253, with `=` and `#` escaped everywhere. The formatter of
 //! `x509-parser` differs in order, separators, keywords and escaping.
 
+use data_encoding::HEXLOWER;
 use x509_parser::asn1_rs::{Any, Tag, ToDer as _};
 use x509_parser::certificate::X509CertificateParser;
 use x509_parser::nom::Parser as _;
@@ -36,11 +37,7 @@ fn attribute(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
     let (keyword, value) = (keyword(&oid), attribute.attr_value());
     let value = match keyword.and_then(|_| text(value)) {
         Some(text) => escape(&text),
-        None => {
-            let der = value.to_der_vec().ok()?;
-            let digits = der.iter().map(|byte| format!("{byte:02x}"));
-            format!("#{}", digits.collect::<String>())
-        }
+        None => format!("#{}", HEXLOWER.encode(&value.to_der_vec().ok()?)),
     };
     Some(format!("{}={value}", keyword.unwrap_or(&oid)))
 }
@@ -130,8 +127,7 @@ mod tests {
             ("300e310c300a060355040314035a6feb", "CN=Zoë"),
             ("300c310a30080603550403120131", "CN=#120131"),
         ] {
-            let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
-            let der: Vec<u8> = (0..hex.len()).step_by(2).map(byte).collect();
+            let der = HEXLOWER.decode(hex.as_bytes()).unwrap();
             let (_, name) = X509Name::from_der(&der).unwrap();
             assert_eq!(distinguished_name(&name).as_deref(), Some(expected));
         }

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use data_encoding::HEXLOWER;
 use sha2::{Digest, Sha256};
 use sizegate_cluster::{Cluster, NewRecord, Producer};
 use sizegate_protocol::text::printable;
@@ -97,11 +98,10 @@ pub(crate) fn format_key(format: RecordKey, key: &[u8]) -> Option<String> {
         RecordKey::None => None,
         RecordKey::Hash => {
             let hash = Sha256::digest(key);
-            let hex = hash
-                .iter()
-                .take(HASH_BYTES)
-                .map(|byte| format!("{byte:02x}"));
-            Some(format!("sha256:{}", hex.collect::<String>()))
+            Some(format!(
+                "sha256:{}",
+                HEXLOWER.encode(hash.get(..HASH_BYTES)?)
+            ))
         }
         RecordKey::Prefix => {
             let text = printable(key);

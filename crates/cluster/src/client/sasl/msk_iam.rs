@@ -4,6 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use data_encoding::HEXLOWER;
 use object_store::aws::AwsCredential;
 use sha2::{Digest as _, Sha256};
 use sizegate_config::Secret;
@@ -64,22 +65,18 @@ fn presign(credential: &AwsCredential, region: &str, now: SystemTime) -> (String
     parameters.sort_unstable();
     let query = percent::encode_pairs(&parameters);
 
-    let empty_body = hex(&Sha256::digest([]));
+    let empty_body = HEXLOWER.encode(&Sha256::digest([]));
     let request = format!("GET\n/\n{query}\nhost:{host}\n\nhost\n{empty_body}");
-    let request = hex(&Sha256::digest(request));
+    let request = HEXLOWER.encode(&Sha256::digest(request));
     let to_sign = format!("{ALGORITHM}\n{time}\n{scope}\n{request}");
     let hmac = |key: Vec<u8>, text: &str| mac::<Sha256>(&key, text.as_bytes());
     let secret = format!("AWS4{}", credential.secret_key).into_bytes();
     let key = scope_parts.into_iter().fold(secret, hmac);
-    let signature = hex(&hmac(key, &to_sign));
+    let signature = HEXLOWER.encode(&hmac(key, &to_sign));
 
     let unsigned = [("X-Amz-Signature", &*signature), ("User-Agent", USER_AGENT)];
     let unsigned = percent::encode_pairs(&unsigned);
     (format!("https://{host}/?{query}&{unsigned}"), signature)
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 #[cfg(test)]
