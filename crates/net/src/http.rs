@@ -33,22 +33,14 @@ const CREDENTIAL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum size of the response to a [`CredentialRequest`]. Tokens take a few KiB.
 const MAX_CREDENTIAL_BYTES: usize = 1 << 20;
 
-/// The scheme of a URL.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Scheme {
-    /// Plain HTTP.
-    Http,
-    /// HTTP over TLS. The server is verified with the CAs in `SSL_CERT_FILE`, or else with those of the system.
-    Https,
-}
-
-/// The server that receives a request. Its address is sent in the `Host` header as written.
+/// The server that receives a request.
 #[derive(Debug, Clone, Copy)]
 pub enum Server<'a> {
     /// A resolved address, reached over plain HTTP.
     Address(SocketAddr),
-    /// A scheme and `HOST[:PORT]`.
-    Host(Scheme, &'a str),
+    /// The scheme, host and port of a URL. An `https` server is verified with the CAs in `SSL_CERT_FILE`, or else with those of
+    /// the system.
+    Origin(&'a Url),
 }
 
 /// A GET request and its limits.
@@ -106,8 +98,8 @@ impl Get<'_> {
     async fn send_with(&self, json: Option<String>) -> io::Result<HttpResponse> {
         // Plain HTTP must work on a machine without CA certificates.
         let roots = match self.server {
-            Server::Host(Scheme::Https, _) => system_roots()?,
-            Server::Host(Scheme::Http, _) | Server::Address(_) => RootCertStore::empty(),
+            Server::Origin(url) if url.scheme() == "https" => system_roots()?,
+            Server::Origin(_) | Server::Address(_) => RootCertStore::empty(),
         };
         self.send_trusting(roots, json).await
     }
@@ -138,18 +130,19 @@ impl Get<'_> {
         json: Option<String>,
     ) -> io::Result<HttpResponse> {
         let client = client(roots, self.idle_timeout, self.total_timeout)?;
-        let (client, url, host) = match self.server {
-            Server::Address(address) => {
-                let authority = format!("{PLACEHOLDER_HOST}:{}", address.port());
-                let client = client.resolve(PLACEHOLDER_HOST, address);
-                (
-                    client,
-                    url(Scheme::Http, &authority, self.path)?,
-                    address.to_string(),
-                )
-            }
-            Server::Host(scheme, host) => (client, url(scheme, host, self.path)?, host.to_owned()),
+        let (client, origin, host) = match self.server {
+            Server::Address(address) => (
+                client.resolve(PLACEHOLDER_HOST, address),
+                format!("http://{PLACEHOLDER_HOST}:{}", address.port()),
+                address.to_string(),
+            ),
+            Server::Origin(url) => (
+                client,
+                url.origin().ascii_serialization(),
+                url.authority().to_owned(),
+            ),
         };
+        let url = origin + self.path;
         let client = client.build().map_err(to_io_error)?;
         let request = match json {
             Some(json) => client
@@ -280,19 +273,6 @@ fn status_line(response: &Response) -> String {
     format!("{:?} {} {reason}", response.version(), status.as_u16())
 }
 
-fn url(scheme: Scheme, authority: &str, path: &str) -> io::Result<Url> {
-    // The URL parser is lenient: it would take another part of such a URL for the host.
-    if authority.trim().is_empty() || authority.contains(['/', '\\', '?', '#', '@']) {
-        return Err(io::Error::new(io::ErrorKind::InvalidInput, "invalid host"));
-    }
-    let scheme = match scheme {
-        Scheme::Http => "http",
-        Scheme::Https => "https",
-    };
-    Url::parse(&format!("{scheme}://{authority}{path}"))
-        .map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))
-}
-
 fn system_roots() -> io::Result<RootCertStore> {
     tls::platform_roots().map_err(|error| match error {
         TlsConfigError::NoPlatformCas => {
@@ -411,17 +391,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_request_names_the_host_as_written_and_carries_a_token_only_if_given_one() {
+    async fn a_request_names_the_host_and_carries_a_token_only_if_given_one() {
         let (listener, address) = listen().await;
-        let name = format!("LocalHost:{}", address.port());
+        let name = format!("localhost:{}", address.port());
+        let url = Url::parse(&format!("http://{name}/ignored?a=b")).unwrap();
         let secret = Secret::new("s3cret");
         for (server, host, token) in [
             (Server::Address(address), address.to_string(), None),
-            (
-                Server::Host(Scheme::Http, &name),
-                name.clone(),
-                Some(&secret),
-            ),
+            (Server::Origin(&url), name.clone(), Some(&secret)),
         ] {
             let get = Get {
                 token,
@@ -488,22 +465,6 @@ mod tests {
         }
     }
 
-    #[test]
-    fn a_malformed_host_is_not_reinterpreted() {
-        for host in [
-            "",
-            "\t",
-            "a.test\\b",
-            "a.test?b",
-            "a.test@b.test",
-            "a.test:port",
-        ] {
-            assert!(url(Scheme::Http, host, "/metrics").is_err(), "{host:?}");
-        }
-        let valid = url(Scheme::Https, "[::1]:9644", "/metrics?a=b").unwrap();
-        assert_eq!(valid.as_str(), "https://[::1]:9644/metrics?a=b");
-    }
-
     #[tokio::test]
     async fn https_works_only_with_a_trusted_certificate() {
         let identity = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
@@ -521,7 +482,8 @@ mod tests {
             Some(respond(stream.ok()?, OK).await)
         };
         let host = format!("localhost:{}", address.port());
-        let get = get(Server::Host(Scheme::Https, &host));
+        let url = Url::parse(&format!("https://{host}")).unwrap();
+        let get = get(Server::Origin(&url));
 
         let mut roots = RootCertStore::empty();
         roots.add(identity.cert.der().clone()).unwrap();

@@ -41,8 +41,7 @@ impl SendOutcome {
             Self::Response(response) if response.error_code == 0 => RefusedBy::Nobody,
             Self::Response(response) => {
                 let text = response.text.as_deref().unwrap_or_default();
-                // The response may come from any release, and only its text identifies the sender. A text that starts
-                // with "sizegate forwarded" (earlier releases: "sizegate let") explains a refusal by the broker.
+                // Only the text identifies the sender. One that starts with "sizegate forwarded" explains a refusal by the broker.
                 if text.starts_with("sizegate refused ") || text.starts_with("sizegate: ") {
                     RefusedBy::Sizegate
                 } else {
