@@ -3,17 +3,17 @@
 import { count } from "./words.js";
 
 /**
- * The fields of a group from `/api/v1/refusals/recent` that measure harm. An older replica omits the optional ones.
+ * The fields of a group from `/api/v1/refusals/recent` that measure harm.
  * @typedef {object} Group
  * @property {string} topic
  * @property {boolean} is_observed
  * @property {number} last_ten_minutes
  * @property {number} last_hour
- * @property {boolean} [is_diverted]
- * @property {boolean} [is_exempt]
- * @property {boolean} [producer_stops]
- * @property {number} [collateral_records]
- * @property {number} [diverted_records]
+ * @property {boolean} is_diverted
+ * @property {boolean} is_exempt
+ * @property {boolean} producer_stops
+ * @property {number} collateral_records
+ * @property {number} diverted_records
  */
 
 /**
@@ -38,7 +38,7 @@ const harm = (group) => [
   group.diverted_records,
   group.last_ten_minutes,
   group.last_hour,
-].map((key) => Number(key ?? 0));
+].map(Number);
 
 /**
  * Orders groups with the most harmful first.

@@ -4,10 +4,10 @@ import { el } from "./dom.js";
 import { count, number } from "./words.js";
 
 /**
- * The fields of a row from `/api/v1/topics` that describe its sample. They are null if an older replica omits them.
+ * The fields of a row from `/api/v1/topics` that describe its sample.
  * @typedef {object} Topic
- * @property {string[] | null} at_least_gates
- * @property {number | null} unmeasured_records
+ * @property {string[]} at_least_gates
+ * @property {number} unmeasured_records
  */
 
 /**
@@ -16,7 +16,7 @@ import { count, number } from "./words.js";
  * @param {string} gate
  * @returns {boolean}
  */
-export const isLowerBound = (topic, gate) => gate !== "batch" && (topic.at_least_gates?.includes(gate) ?? true);
+export const isLowerBound = (topic, gate) => gate !== "batch" && topic.at_least_gates.includes(gate);
 
 /**
  * Returns whether a gate's distribution omits some of the forwarded sizes.
@@ -38,9 +38,7 @@ export function isSampled(topic, gate, sizes) {
  */
 export function sampleNote({ unmeasured_records: unmeasured }, measured) {
   if (unmeasured === 0) return null;
-  const share = unmeasured === null
-    ? `${count(measured, "record")}, but an older replica does not report how many it missed`
-    : `${number(measured)} of ${count(measured + unmeasured, "record")}`;
+  const share = `${number(measured)} of ${count(measured + unmeasured, "record")}`;
   return el("p", { class: "quiet block" }, `sizegate measured ${share}. Wire sizes are exact. Limits apply to every record. To measure every record, set `,
     el("code", {}, "inspection.decode: always"), " or run ", el("code", {}, "sizegate scan"), ".");
 }

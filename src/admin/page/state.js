@@ -101,7 +101,7 @@ export const refusalsOnDisplay = (state) => now(state.recent).slice(0, MOST);
 export function refusedNow(state) {
   const groups = now(state.recent);
   if (!groups.length) return null;
-  const diverted = groups.slice(MOST).reduce((sum, group) => sum + (group.diverted_records ?? 0), 0);
+  const diverted = groups.slice(MOST).reduce((sum, group) => sum + group.diverted_records, 0);
   const rest = diverted ? `. The others include ${count(diverted, "diverted record")}.` : null;
   return el("ul", { class: "groups", "aria-live": "off" },
     refusalsOnDisplay(state).map((group) => groupLine(group, state.refusalsById.get(group.last_id))),

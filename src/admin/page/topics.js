@@ -85,7 +85,7 @@ function cells(topic, nearShare) {
   ];
 }
 
-const oversized = ({ batches }) => (batches ? batches.refused + batches.observed + (batches.diverted ?? 0) : 0);
+const oversized = ({ batches }) => (batches ? batches.refused + batches.observed + batches.diverted : 0);
 
 function matches(params) {
   const words = (params.get("q") ?? "").toLowerCase();

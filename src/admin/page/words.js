@@ -49,7 +49,7 @@ export function clock(at) {
 export const count = (n, one, many = `${one}s`) => `${number(n)} ${n === 1 ? one : many}`;
 
 /** Counts the batches of a topic whose records all reached the broker, in that topic or its side topic. */
-export const forwarded = (batches) => batches.forwarded + batches.offloaded + batches.observed + (batches.diverted ?? 0);
+export const forwarded = (batches) => batches.forwarded + batches.offloaded + batches.observed + batches.diverted;
 
 export const GATES = {
   batch: "Wire size of one partition's batch, after compression",

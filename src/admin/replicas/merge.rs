@@ -50,10 +50,8 @@ pub(super) enum MergeRule {
     /// A value that is taken only from the local response.
     LocalOnly,
     Optional(&'static MergeRule),
-    /// A flag, count or list that replicas of an earlier release omit. It then counts as false, 0 or empty.
+    /// A flag, count or list that replicas of the previous release omit. It then counts as false, 0 or empty.
     Added(&'static MergeRule),
-    /// A value that is unknown, and so null, if a replica of an earlier release omits it.
-    FromAll(&'static MergeRule),
     Object(Fields),
     Rows(&'static Rows),
 }
@@ -167,15 +165,11 @@ impl MergeRule {
                 });
                 Some(Value::Object(validate.collect()))
             }
-            (Self::LocalOnly, _) | (Self::Optional(_) | Self::FromAll(_), Value::Null) => {
-                Some(Value::Null)
-            }
+            (Self::LocalOnly, _) | (Self::Optional(_), Value::Null) => Some(Value::Null),
             (Self::Added(Self::Flag), Value::Null) => Some(false.into()),
             (Self::Added(Self::Rows(_)), Value::Null) => Some(Value::Array(Vec::new())),
             (Self::Added(_), Value::Null) => Some(0.into()),
-            (Self::Optional(rule) | Self::Added(rule) | Self::FromAll(rule), value) => {
-                rule.validate(value)
-            }
+            (Self::Optional(rule) | Self::Added(rule), value) => rule.validate(value),
             (Self::Object(fields), Value::Object(mut object)) => {
                 let validate = fields.iter().map(|(name, rule)| {
                     let value = object.remove(*name).unwrap_or_default();
@@ -192,11 +186,8 @@ impl MergeRule {
     fn merge(&self, value: &mut Value, other: Value) {
         match (self, value, other) {
             (Self::Optional(_), value @ Value::Null, other) => *value = other,
-            (Self::Optional(_), _, Value::Null) | (Self::FromAll(_), Value::Null, _) => {}
-            (Self::FromAll(_), value, Value::Null) => *value = Value::Null,
-            (Self::Optional(rule) | Self::Added(rule) | Self::FromAll(rule), value, other) => {
-                rule.merge(value, other)
-            }
+            (Self::Optional(_), _, Value::Null) => {}
+            (Self::Optional(rule) | Self::Added(rule), value, other) => rule.merge(value, other),
             (Self::Flag, Value::Bool(value), Value::Bool(other)) => *value |= other,
             (Self::Sum, value, other) => *value = count(value).saturating_add(count(&other)).into(),
             (Self::Min, value, other) => *value = count(value).min(count(&other)).into(),
@@ -473,14 +464,10 @@ mod tests {
     }
 
     #[test]
-    fn one_inexact_or_older_replica_makes_a_topics_sizes_inexact() {
-        let older =
-            json!({"topics": [{"topic": "t", "action": "reject", "limits": [], "gates": []}]});
+    fn one_inexact_replica_makes_a_topics_sizes_inexact() {
         let replica = |gates: &[&str], records: u64| {
-            let mut body = older.clone();
-            body["topics"][0]["at_least_gates"] = json!(gates);
-            body["topics"][0]["unmeasured_records"] = json!(records);
-            body
+            json!({"topics": [{"topic": "t", "action": "reject", "limits": [], "gates": [], "at_least_gates": gates,
+                "unmeasured_records": records}]})
         };
         for (others, expected) in [
             ([replica(&[], 0), replica(&[], 0)], json!([[], 0])),
@@ -488,8 +475,6 @@ mod tests {
                 [replica(&["record"], 2), replica(&["key"], 3)],
                 json!([["record", "key"], 5]),
             ),
-            ([older.clone(), replica(&["key"], 3)], json!([null, null])),
-            ([replica(&[], 0), older.clone()], json!([null, null])),
         ] {
             let row = &all("/api/v1/topics", replica(&[], 0), &others)["topics"][0];
             assert_eq!(
@@ -500,16 +485,15 @@ mod tests {
     }
 
     #[test]
-    fn unconfirmed_waits_are_merged_unless_any_replica_confirms_them_and_an_older_replica_has_none()
-    {
+    fn unconfirmed_waits_are_merged_unless_any_replica_confirms_them() {
         let row = |topic: &str, client: &str, at: &str| {
             json!({"topic": topic, "client_id": client, "software": "x", "address": "", "linger_seconds": 1.0,
                 "batch_bytes": 1, "largest_bytes": 1, "suggestion": "", "count": 1, "first_at": at, "last_at": at})
         };
         let own = json!({"lingering": [], "unconfirmed": [row("orders", "app", "3"), row("orders", "job", "1")]});
-        let older = json!({"lingering": [row("orders", "app", "0")]});
-        let newer = json!({"lingering": [], "unconfirmed": [row("logs", "app", "2")]});
-        let body = all("/api/v1/lingering", own, &[older, newer]);
+        let confirming = json!({"lingering": [row("orders", "app", "0")], "unconfirmed": []});
+        let other = json!({"lingering": [], "unconfirmed": [row("logs", "app", "2")]});
+        let body = all("/api/v1/lingering", own, &[confirming, other]);
         let listed = |list: &str| {
             let rows = body[list].as_array().unwrap().iter();
             Value::from_iter(

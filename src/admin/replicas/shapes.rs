@@ -3,7 +3,7 @@
 //! Invariant: a field that is not listed here is never taken from a peer.
 
 use super::merge::MergeRule::{
-    Added, Count, Earliest, Flag, FromAll, Latest, LocalOnly, Max, Min, Number, Object, Optional,
+    Added, Count, Earliest, Flag, Latest, LocalOnly, Max, Min, Number, Object, Optional,
     Rows as List, Sum, SumByKey, SumEach, Text, Texts,
 };
 use super::merge::Order::{Ascending, Descending, Unsorted};
@@ -44,7 +44,7 @@ const PATHS: [(&str, MergeStrategy); 9] = [
         MergeStrategy::MergedThen(
             &[
                 ("lingering", List(&LINGERING)),
-                ("unconfirmed", Added(&List(&LINGERING))),
+                ("unconfirmed", List(&LINGERING)),
             ],
             list_producers_once,
         ),
@@ -135,8 +135,8 @@ const TOPICS: Rows = Rows {
         ),
         ("topic_config", LocalOnly),
         ("codecs", LocalOnly),
-        ("at_least_gates", FromAll(&Texts)),
-        ("unmeasured_records", FromAll(&Sum)),
+        ("at_least_gates", Texts),
+        ("unmeasured_records", Sum),
         ("is_exempt", Added(&Flag)),
         (
             "batches",
@@ -145,7 +145,7 @@ const TOPICS: Rows = Rows {
                 ("refused", Sum),
                 ("observed", Sum),
                 ("offloaded", Sum),
-                ("diverted", Added(&Sum)),
+                ("diverted", Sum),
             ])),
         ),
         (
@@ -258,10 +258,10 @@ const GROUPS: Rows = Rows {
         ("software", Text),
         ("refused_by", Text),
         ("is_observed", Flag),
-        ("is_diverted", Added(&Flag)),
-        ("collateral_records", Added(&Sum)),
-        ("diverted_records", Added(&Sum)),
-        ("producer_stops", Added(&Flag)),
+        ("is_diverted", Flag),
+        ("collateral_records", Sum),
+        ("diverted_records", Sum),
+        ("producer_stops", Flag),
         ("is_exempt", Added(&Flag)),
         ("last_ten_minutes", Sum),
         ("last_hour", Sum),

@@ -52,7 +52,7 @@ groups:
         expr: sum by (topic, codec) (rate(sizegate_wire_bytes_total[5m]))
 
       # The ratio of the measured batches. Each replica and codec measures a different share, so each is weighted by all of its
-      # wire bytes. A replica older than 0.14.0 is omitted.
+      # wire bytes.
       - record: sizegate:compression:ratio_rate1h
         expr: |
           sum by (topic) (
