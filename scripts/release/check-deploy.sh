@@ -236,6 +236,7 @@ service.bootstrapNodePort=30092 requires service.type NodePort or LoadBalancer
 adminSasl.mechanism=PLAIN,adminSasl.secret=s,config.cluster.admin.sasl.token_file=/t remove one of them
 config.admin.bind=127.0.0.1:9644 the probes cannot reach
 config.listener.bind=0.0.0.0:7000 set listener.port to 7000
+divertList.enabled=true,divertList.schedule=null divertList.schedule is required
 gc.enabled=true requires config.claim_check
 gc.enabled=true,config.claim_check.store=s3://b,config.claim_check.mirrors[0].cluster_id=west can read the mirror west
 gc.enabled=true,config.claim_check.store=s3://b,config.claim_check.reference_store=file:///r cannot reach config.claim_check.reference_store
@@ -340,13 +341,13 @@ deployment securityContext.runAsUser=1000 "runAsUser":1000
 deployment image.digest=sha256:0000000000000000000000000000000000000000000000000000000000000000 "image":"sizegate@sha256:0
 deployment envFrom[0].secretRef.name=s "envFrom":[{"secretRef":{"name":"s"}}]
 deployment extraArgs={--workers=2} "25s","--workers=2"]
-deployment gc=null "kind":"Deployment"
+deployment gc=null,divertList=null,validation=null "kind":"Deployment"
 gc config.claim_check.store=s3://b null
 gc gc.enabled=true,networkPolicy.enabled=false,config.claim_check.store=s3://b "gc","operator":"In","values":[1]}
 divert-list config.mode=enforce null
 divert-list divertList.enabled=true,networkPolicy.enabled=false !onExitCodes
 divert-list divertList.enabled=true,networkPolicy.enabled=false,divertList.activeDeadlineSeconds=0 !activeDeadlineSeconds
-divert-list divertList.enabled=true,networkPolicy.enabled=false,divertList.schedule=null "schedule":"47 8 * * *"
+divert-list divertList.enabled=true,networkPolicy.enabled=false "schedule":"47 8 * * *"
 tests/cluster config.cluster.admin.sasl.aws_msk_iam.region=eu-west-1 "serviceAccountName":"case-sizegate"
 monitoring config.mode=enforce !authorization
 monitoring adminToken.secret=t "authorization":{"credentials":{"key":"token","name":"t"},"type":"Bearer"}

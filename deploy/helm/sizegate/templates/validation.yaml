@@ -28,7 +28,9 @@ metadata:
     linkerd.io/inject: disabled
 spec:
   restartPolicy: Never
-  activeDeadlineSeconds: {{ (.Values.validation).activeDeadlineSeconds | default 240 | int }}
+  {{- with (.Values.validation).activeDeadlineSeconds }}
+  activeDeadlineSeconds: {{ int64 . }}
+  {{- end }}
   {{- /* The chart's own account does not exist before the first installation. */}}
   {{- $account := include "sizegate.serviceAccount" . }}
   {{- if or (not .Values.serviceAccount.create) (lookup "v1" "ServiceAccount" .Release.Namespace $account) }}
