@@ -44,7 +44,7 @@ pub(super) struct RenderError;
 
 impl RenderError {
     pub(super) fn because(error: impl std::fmt::Display) -> Self {
-        tracing::error!(target: "sizegate::admin::renderer", %error, "failed to handle an admin request");
+        tracing::error!(%error, "failed to handle an admin request");
         Self
     }
 }

@@ -68,13 +68,12 @@ impl Certificates {
     pub(super) fn log_result(&self) {
         match &self.loaded {
             Ok(warnings) => {
-                tracing::info!(target: "sizegate::run::certificates", "certificates reloaded; new connections use them");
+                tracing::info!("certificates reloaded; new connections use them");
                 for warning in warnings {
-                    tracing::warn!(target: "sizegate::run::certificates", "{warning}");
+                    tracing::warn!("{warning}");
                 }
             }
             Err(error) => tracing::error!(
-                target: "sizegate::run::certificates",
                 %error,
                 "the changed certificates are invalid; keeping the previous certificates"
             ),

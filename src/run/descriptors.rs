@@ -49,7 +49,6 @@ pub(super) fn fit_connections(
     sizegate_net::limit_pipes(allowance.pipes);
     if allowance.connections < max_connections && is_configured {
         tracing::warn!(
-            target: "sizegate::run::descriptors",
             open_files = limit,
             max_connections,
             effective_max_connections = allowance.connections,
@@ -58,7 +57,6 @@ pub(super) fn fit_connections(
         );
     } else if allowance.connections < max_connections {
         tracing::info!(
-            target: "sizegate::run::descriptors",
             open_files = limit,
             max_connections,
             effective_max_connections = allowance.connections,
@@ -81,13 +79,12 @@ pub(super) fn raise_limit() -> Option<usize> {
         };
         match setrlimit(Resource::Nofile, raised) {
             Ok(()) => tracing::info!(
-                target: "sizegate::run::descriptors",
                 from = before.current,
                 to = raised.current,
                 "raised the limit on open files"
             ),
             Err(error) => {
-                tracing::warn!(target: "sizegate::run::descriptors", %error, "the limit on open files could not be raised")
+                tracing::warn!(%error, "the limit on open files could not be raised")
             }
         }
     }

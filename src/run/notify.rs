@@ -21,7 +21,6 @@ impl Notify {
             Ok(socket) => Self(Some(socket)),
             Err(error) => {
                 tracing::warn!(
-                    target: "sizegate::run::notify",
                     %error,
                     socket = ?name,
                     "cannot open NOTIFY_SOCKET; systemd notifications are disabled"
@@ -51,7 +50,7 @@ impl Notify {
         if let Some((socket, to)) = &self.0 {
             let sent = socket.send_to_addr(state.as_bytes(), to);
             if let Err(error) = sent {
-                tracing::debug!(target: "sizegate::run::notify", %error, "failed to notify systemd");
+                tracing::debug!(%error, "failed to notify systemd");
             }
         }
     }

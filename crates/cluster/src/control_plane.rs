@@ -294,7 +294,6 @@ impl ControlPlane {
             let deadline = deadline_in(PROBE_TIMEOUT);
             if let Err(error) = self.open(&to, deadline).await {
                 tracing::debug!(
-                    target: "sizegate::cluster::control_plane",
                     %error,
                     "cannot connect to an address that previously looped back"
                 );

@@ -27,7 +27,7 @@ impl Cluster {
     pub async fn run(&self, shutdown: CancellationToken) {
         let queues = self.0.queues.lock().take();
         let Some(mut queues) = queues else {
-            tracing::error!(target: "sizegate::cluster", "the control plane is already running");
+            tracing::error!("the control plane is already running");
             return;
         };
         let control_plane = &self.0.control_plane;

@@ -37,7 +37,6 @@ impl DistanceCheck {
             let window_bytes =
                 f64::from(u32::try_from(buffer_bytes).unwrap_or(u32::MAX)) * WINDOW_SHARE;
             tracing::warn!(
-                target: "sizegate::net::socket_buffers",
                 "a round trip to the brokers takes {} ms, so one consumer connection can reach only about {:.1} MB/s with the \
                  socket buffers that the memory limit bounds; for more, set memory.socket_buffer (see \
                  docs/performance.md#socket-buffers)",

@@ -21,7 +21,7 @@ pub(crate) fn enable(tcp: &TcpStream) {
         .and_then(|()| sockopt::set_tcp_keepintvl(tcp, INTERVAL))
         .and_then(|()| sockopt::set_socket_keepalive(tcp, true));
     if let Err(error) = enabled {
-        tracing::debug!(target: "sizegate::net::keepalive", %error, "TCP keepalive could not be enabled");
+        tracing::debug!(%error, "TCP keepalive could not be enabled");
     }
 }
 

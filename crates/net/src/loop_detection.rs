@@ -121,7 +121,6 @@ impl SelfConnectionGuard {
             loops.remove(to);
         } else if loops.insert(to.clone()) {
             tracing::error!(
-                target: "sizegate::net::own",
                 "connections to {to} loop back to this sizegate through another proxy: clients are not routed there \
                  until this is fixed"
             );

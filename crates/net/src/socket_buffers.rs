@@ -84,7 +84,7 @@ pub(crate) fn limit(socket: &SockRef<'_>, bytes: u64) {
     #[cfg(target_os = "linux")]
     let limited = limited.and_then(|()| socket.set_tcp_notsent_lowat(max_unsent_bytes(bytes)));
     if let Err(error) = limited {
-        tracing::debug!(target: "sizegate::net::socket_buffers", %error, "the socket's buffers could not be limited");
+        tracing::debug!(%error, "the socket's buffers could not be limited");
     }
 }
 

@@ -347,7 +347,7 @@ impl TicketTopics {
             keys.insert(marker.clone(), Instant::now());
         }
         if let Err(failure) = self.store.write_key_marker(&marker).await {
-            tracing::debug!(target: "sizegate::claim::ticket_topics", key = key.id(), %failure, "could not write the key marker");
+            tracing::debug!(key = key.id(), %failure, "could not write the key marker");
         }
     }
 

@@ -111,14 +111,13 @@ async fn report_silence(
         {
             *was_silent = true;
             tracing::warn!(
-                target: "sizegate::cluster::identity",
                 %error,
                 "no bootstrap server answers, although the known brokers do: this replica continues, but it \
                  cannot find the cluster after a restart; correct the bootstrap servers"
             );
         }
         Some(_) if !is_silent && std::mem::take(was_silent) => {
-            tracing::info!(target: "sizegate::cluster::identity", "a bootstrap server answers again");
+            tracing::info!("a bootstrap server answers again");
         }
         _ => {}
     }
@@ -142,14 +141,13 @@ async fn report_login(control_plane: &ControlPlane, answers: &Answers, has_faile
     if let Some(error) = errors.clone().flatten().find(is_login) {
         if !std::mem::replace(has_failed, true) {
             tracing::warn!(
-                target: "sizegate::cluster::status",
                 %error,
                 "sizegate's own login fails on new connections: its open connections still work, but diverting and \
                  the claim check need new ones, and so does a restart; correct cluster.admin.sasl"
             );
         }
     } else if errors.any(|error| error.is_none()) && std::mem::take(has_failed) {
-        tracing::info!(target: "sizegate::cluster::status", "sizegate's own login works again");
+        tracing::info!("sizegate's own login works again");
     }
 }
 

@@ -118,7 +118,6 @@ fn outcome(result: &DescribeConfigsResult) -> DescribeOutcome {
         code if NOT_OFFERED_ERRORS.contains(&code) => DescribeOutcome::NotOffered,
         code => {
             tracing::debug!(
-                target: "sizegate::cluster::describe",
                 topic = %result.resource_name,
                 error = failure_name(code).unwrap_or_default(),
                 "a topic's configs cannot be read"

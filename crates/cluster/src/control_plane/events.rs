@@ -136,15 +136,14 @@ impl ControlPlane {
             Action::Refresh => self.refresh_now.notify_one(),
             Action::Probe => self.topology.probe_now.notify_one(),
             Action::WarnOfUnstableIds => tracing::warn!(
-                target: "sizegate::cluster::identity",
                 "the brokers keep reporting different cluster ids, so clients are disconnected once a minute, and tickets \
                  may name the wrong cluster; check that the brokers' advertised addresses all lead to one cluster"
             ),
             Action::ReportDisagreement(Some(note)) => {
-                tracing::warn!(target: "sizegate::cluster::identity", "{note}");
+                tracing::warn!("{note}");
             }
             Action::ReportDisagreement(None) => {
-                tracing::info!(target: "sizegate::cluster::identity", "no bootstrap server names another cluster any more");
+                tracing::info!("no bootstrap server names another cluster any more");
             }
         }
     }
@@ -153,7 +152,6 @@ impl ControlPlane {
         if let Some(previous) = self.identity.id() {
             self.registry.forget_cluster();
             tracing::error!(
-                target: "sizegate::cluster::identity",
                 previous_cluster_id = printable(previous.as_bytes()),
                 cluster_id = printable(id.as_bytes()),
                 "the cluster id changed: clients now reach a different Kafka cluster. If the cluster was not moved or \

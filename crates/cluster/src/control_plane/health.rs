@@ -254,10 +254,10 @@ fn record(control_plane: &ControlPlane, result: Result<(), HealthError>) {
     let before = control_plane.health.lock().replace(result.clone());
     match (before, result) {
         (Some(Err(_)), Ok(())) => {
-            tracing::info!(target: "sizegate::cluster::health", "a broker is usable again")
+            tracing::info!("a broker is usable again")
         }
         (Some(Ok(())), Err(reason)) | (None, Err(reason @ HealthError::NotAsAdvertised(_))) => {
-            tracing::error!(target: "sizegate::cluster::health", "not ready: {reason}")
+            tracing::error!("not ready: {reason}")
         }
         // With credentials only a refresh can tell that the brokers have changed.
         (_, Err(HealthError::OutsideNodeIds(_) | HealthError::NotAsAdvertised(_)))

@@ -219,7 +219,7 @@ impl LookupQueue {
             .query(&Subjects::from_queries(&open), &mut results)
             .await
         {
-            tracing::debug!(target: "sizegate::cluster::lookups", %error, "a cluster lookup failed");
+            tracing::debug!(%error, "a cluster lookup failed");
         }
         for query in open {
             match query {

@@ -239,7 +239,7 @@ impl StatusTracker {
         let mut logged = self.logged.lock();
         let was_down = logged.error.take().is_some();
         if was_down || !logged.was_up {
-            tracing::info!(target: "sizegate::cluster::status", "control plane is up: topics and limits are read from Kafka");
+            tracing::info!("control plane is up: topics and limits are read from Kafka");
         }
         logged.was_up = true;
         (logged.cause, logged.has_listed_features) = (None, false);
@@ -270,33 +270,30 @@ impl StatusTracker {
         logged.has_listed_features |= unlisted.is_some();
         if let Some(degradation) = unlisted.take_if(|_| is_login) {
             tracing::warn!(
-                target: "sizegate::cluster::status",
                 error = text,
                 kind = error.label(),
                 "the control plane cannot log in; {degradation}"
             );
         } else if is_login && (has_changed || has_new_reason) {
             tracing::warn!(
-                target: "sizegate::cluster::status",
                 error = text,
                 kind = error.label(),
                 "the control plane cannot log in; retrying"
             );
         } else if has_changed {
             tracing::warn!(
-                target: "sizegate::cluster::status",
                 error = text,
                 kind = error.label(),
                 "control plane is down: limits are not updated until Kafka answers; retrying"
             );
         } else {
-            tracing::debug!(target: "sizegate::cluster::status", error = text, "control plane is still down");
+            tracing::debug!(error = text, "control plane is still down");
         }
         logged.error = Some((error.label(), text));
         logged.was_up = false;
         logged.cause = cause;
         if let Some(degradation) = unlisted {
-            tracing::warn!(target: "sizegate::cluster::status", "{degradation}");
+            tracing::warn!("{degradation}");
         }
     }
 
@@ -316,9 +313,9 @@ impl StatusTracker {
         });
         let mut logged = self.logged.lock();
         match (&text, &logged.forbidden) {
-            (Some(text), None) => tracing::warn!(target: "sizegate::cluster::status", "{text}"),
+            (Some(text), None) => tracing::warn!("{text}"),
             (None, Some(_)) => {
-                tracing::info!(target: "sizegate::cluster::status", "the limits of all topics can be read now")
+                tracing::info!("the limits of all topics can be read now")
             }
             _ => {}
         }
@@ -340,7 +337,7 @@ impl StatusTracker {
         );
         let mut logged = self.logged.lock();
         if !logged.was_hidden {
-            tracing::warn!(target: "sizegate::cluster::status", "{text}");
+            tracing::warn!("{text}");
         }
         logged.was_hidden = true;
         logged.hidden = Some(HiddenTopic {
@@ -363,14 +360,13 @@ impl StatusTracker {
         let mut logged = self.logged.lock();
         if !outside.is_empty() && outside != logged.nodes_outside {
             tracing::error!(
-                target: "sizegate::cluster::status",
                 ?outside,
                 "brokers are outside listener.node_ports.node_ids: clients cannot be routed to them; add them there \
                  and restart"
             );
         }
         if outside.is_empty() && !logged.nodes_outside.is_empty() {
-            tracing::info!(target: "sizegate::cluster::status", "all brokers are within listener.node_ports.node_ids now");
+            tracing::info!("all brokers are within listener.node_ports.node_ids now");
         }
         logged.nodes_outside = outside;
     }
@@ -379,10 +375,10 @@ impl StatusTracker {
     pub(crate) fn own_nodes(&self, own: Vec<OwnNode>) {
         let mut logged = self.logged.lock();
         for node in own.iter().filter(|node| !logged.own_nodes.contains(node)) {
-            tracing::error!(target: "sizegate::cluster::status", "{node}");
+            tracing::error!("{node}");
         }
         if own.is_empty() && !logged.own_nodes.is_empty() {
-            tracing::info!(target: "sizegate::cluster::status", "no broker advertises an address of this sizegate any more");
+            tracing::info!("no broker advertises an address of this sizegate any more");
         }
         logged.own_nodes = own;
     }

@@ -159,7 +159,6 @@ impl PartitionWriter {
             let end = match step {
                 Step::Retry => {
                     tracing::debug!(
-                        target: "sizegate::cluster::producer::partition",
                         topic = %self.leader_cache.topic,
                         partition = self.partition,
                         reason = %WriteError::Expired(reason),

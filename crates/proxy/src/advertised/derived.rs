@@ -43,9 +43,9 @@ impl DerivedPorts {
 
 fn log_conflicts(ports: &BrokerPorts) {
     match describe_conflicts(ports) {
-        Some(text) => tracing::error!(target: "sizegate::proxy::broker_ports", "{text}"),
+        Some(text) => tracing::error!("{text}"),
         None => {
-            tracing::info!(target: "sizegate::proxy::broker_ports", "every broker has its own port again");
+            tracing::info!("every broker has its own port again");
         }
     }
 }

@@ -109,7 +109,6 @@ async fn read(shared: &Shared, lookup: &mut ConfigLookup) -> LookupResult {
             .await;
         let log_error = |error| {
             tracing::debug!(
-                target: "sizegate::proxy::governed",
                 %error,
                 "could not read the cluster's settings to evaluate a config request"
             )

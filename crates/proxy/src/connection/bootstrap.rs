@@ -76,7 +76,6 @@ pub(super) async fn connect(
             let to = &connected.address;
             if first.as_ref() != Some(to) {
                 tracing::debug!(
-                    target: "sizegate::proxy::session::bootstrap",
                     broker = %to,
                     "a bootstrap connection failed over to another broker"
                 );

@@ -103,7 +103,7 @@ impl Upstream {
         let server = self.address.as_ref().ok_or(Close::WrongBroker)?;
         let learned = (self.session).learn(server, head.cluster_id, head.brokers, is_anonymous);
         learned.map_err(|error| {
-            tracing::debug!(target: "sizegate::proxy::session::upstream", %error, "a Metadata response is not forwarded");
+            tracing::debug!(%error, "a Metadata response is not forwarded");
             Close::WrongBroker
         })
     }
@@ -327,7 +327,6 @@ async fn connect_to_node(
         Ok(stream) => Ok(Some(Connected::unused(stream, address))),
         Err(error) if may_relearn => {
             tracing::debug!(
-                target: "sizegate::proxy::session::upstream",
                 %error,
                 "cannot connect to a broker; asking another one for its address"
             );

@@ -94,7 +94,6 @@ impl FetchHandler {
                     Ok(layout) => consumer.session.observe(&layout, &frame),
                     Err(malformed) => {
                         tracing::debug!(
-                            target: "sizegate::proxy::fetches",
                             client = %ctx.client.address,
                             %malformed,
                             "cannot parse a Fetch request"

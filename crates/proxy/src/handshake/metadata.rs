@@ -122,7 +122,6 @@ impl MetadataTap {
         });
         if let Err(malformed) = read {
             tracing::debug!(
-                target: "sizegate::proxy::session::metadata_tap",
                 %malformed,
                 "cannot parse the end of a Metadata response"
             );

@@ -149,7 +149,6 @@ impl Upkeep {
                 };
                 if let Err(failure) = renewed {
                     tracing::debug!(
-                        target: "sizegate::proxy::claims::upkeep",
                         topic = &*topic.name,
                         %failure,
                         "could not renew the topic marker"

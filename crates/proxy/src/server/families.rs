@@ -212,7 +212,6 @@ impl MisalignmentLog {
         let new: Vec<&Misalignment> = misalignments.iter().filter(is_new).collect();
         for misalignment in new.iter().take(MAX_LOG_LINES) {
             tracing::warn!(
-                target: "sizegate::run::families",
                 main = %misalignment.pair.0,
                 member = %misalignment.pair.1,
                 membership = %misalignment.membership,
@@ -225,7 +224,6 @@ impl MisalignmentLog {
         let resolved: Vec<_> = before.keys().filter(is_resolved).collect();
         for (main, member) in resolved.iter().take(MAX_LOG_LINES) {
             tracing::info!(
-                target: "sizegate::run::families",
                 %main,
                 %member,
                 "this family member is now aligned with its main topic"
@@ -234,7 +232,6 @@ impl MisalignmentLog {
         let untold = new.len().max(resolved.len()).saturating_sub(MAX_LOG_LINES);
         if untold > 0 {
             tracing::warn!(
-                target: "sizegate::run::families",
                 untold,
                 "the alignment of more family members changed: see /api/v1/families"
             );

@@ -116,7 +116,6 @@ async fn accept(
                 shared.metrics.connection_closed("too_many");
                 shared.close_log.log_close(address, "", "too_many", "", || {
                     tracing::warn!(
-                        target: "sizegate::proxy::listener",
                         client = %address,
                         max_connections = bound.max_connections,
                         "connection refused: reached listener.max_connections or the limit on open files"
@@ -142,7 +141,7 @@ async fn accept(
             }
             Err(error) => {
                 // The process has probably run out of file descriptors, so wait for connections to close.
-                tracing::warn!(target: "sizegate::proxy::listener", %error, "accepting a connection failed");
+                tracing::warn!(%error, "accepting a connection failed");
                 tokio::time::sleep(std::time::Duration::from_millis(100)).await;
             }
         }
@@ -162,7 +161,6 @@ async fn run(
         Ok(stream) => stream,
         Err(error) => {
             tracing::warn!(
-                target: "sizegate::proxy::listener",
                 client = %address,
                 %error,
                 "a connection could not be moved to its worker"

@@ -56,7 +56,6 @@ pub(super) fn find(shared: &Shared) -> BTreeSet<UnusableMember> {
 impl UnusableMember {
     pub(super) fn log(&self) {
         tracing::error!(
-            target: "sizegate::run::families",
             main = %self.main,
             member = %self.member,
             "this family member's {} limit of {} leaves nothing after the headroom of {}, so it is not applied to the main \

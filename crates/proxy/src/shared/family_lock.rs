@@ -57,7 +57,6 @@ async fn with_timeout<T>(acquire: impl Future<Output = T>) -> Option<T> {
     let guard = timeout(MAX_WAIT, acquire).await.ok();
     if guard.is_none() {
         tracing::warn!(
-            target: "sizegate::proxy::governed::turns",
             "a config change timed out waiting for earlier changes and is evaluated without them; sizegate check \
              --cluster shows whether a family has a gap"
         );

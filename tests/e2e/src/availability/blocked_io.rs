@@ -78,7 +78,7 @@ fn clients_are_served_while_the_log_is_blocked_and_one_line_counts_the_dropped_o
     let report = lines.find_map(|line| {
         read_bytes += line.len() + 1;
         let line: Value = serde_json::from_str(&line).unwrap();
-        (line["target"] == "sizegate::telemetry::log").then_some(line)
+        (line["target"] == "sizegate_telemetry::log::queue").then_some(line)
     });
     assert_eq!(report.unwrap()["count"], dropped_lines(&sizegate));
     // The lines before the report are those that were buffered: about 1 MiB in the log queue, and 64 KiB in the pipe.

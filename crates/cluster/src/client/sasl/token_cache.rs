@@ -172,7 +172,7 @@ impl TokenCache {
         self.state.send_modify(|state| match result {
             Ok(token) => {
                 if state.failure.take().is_some() && state.valid_token().is_some() {
-                    tracing::info!(target: "sizegate::cluster::login", "the control plane's token was renewed");
+                    tracing::info!("the control plane's token was renewed");
                 }
                 state.token = Some(Arc::new(token));
                 state.obtained_at = Some(Instant::now());
@@ -180,7 +180,6 @@ impl TokenCache {
             Err(error) => {
                 if let (None, Some(token)) = (&state.failure, state.valid_token()) {
                     tracing::warn!(
-                        target: "sizegate::cluster::login",
                         %error,
                         expires_in_seconds = token.remaining().map(|left| left.as_secs()),
                         "cannot renew the control plane's token; using the current one until it expires, and retrying"

@@ -135,7 +135,6 @@ impl Drop for HostBoundLogin {
         let (mechanism, explanation) = (self.mechanism.name(), self.mechanism.explanation());
         let write = || {
             tracing::warn!(
-                target: "sizegate::proxy::session::sasl",
                 %client,
                 client_id,
                 reason = REASON,

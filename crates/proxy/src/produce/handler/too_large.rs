@@ -67,7 +67,6 @@ impl ProduceHandler {
         ctx.shared.metrics.split_request("broker_limit");
         if !std::mem::replace(&mut self.has_logged_split, true) {
             tracing::warn!(
-                target: "sizegate::proxy::split",
                 client = %ctx.client.address,
                 client_id = ctx.client.client_id_text(),
                 request_bytes = head.request_bytes,
