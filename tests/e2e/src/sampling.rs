@@ -88,9 +88,13 @@ impl Rig {
         }
     }
 
+    fn holds(&self, bytes: usize) -> bool {
+        self.proxy.metrics().sum("held_bytes", &[]) >= bytes as f64
+    }
+
     fn wait_until_held(&self, bytes: usize) {
         eventually(HANG_TIMEOUT, "the request is buffered", || {
-            (self.proxy.metrics().sum("held_bytes", &[]) >= bytes as f64).then_some(())
+            self.holds(bytes).then_some(())
         });
     }
 
@@ -164,9 +168,14 @@ fn a_batch_that_is_buffered_for_a_sample_has_its_token_and_no_other_upload_share
     let finish = rig.upload("orders", &large);
     rig.wait_until_held(large.len());
     let mut others = Vec::new();
-    while rig.broker.partial_request_bytes() < 1_000_000 {
+    let is_streaming = || rig.broker.partial_request_bytes() >= 1_000_000;
+    while !is_streaming() {
         assert!(others.len() < 150, "every upload is buffered");
         others.push(rig.upload("other", &large));
+        // An upload fits into the sockets' buffers, so sending it does not show that the proxy has read it.
+        eventually(HANG_TIMEOUT, "the upload is buffered or streamed", || {
+            (is_streaming() || rig.holds((1 + others.len()) * large.len())).then_some(())
+        });
     }
     rig.send("other", &large, 1);
     finish();
