@@ -15,7 +15,7 @@ use tokio::sync::Semaphore;
 
 use super::json::{Params, json_error};
 use super::renderer::{RenderError, blocking};
-use super::state::{AdminOptions, AdminState};
+use super::state::AdminState;
 
 /// The maximum size of a question, which holds a topic name and a few numbers.
 const MAX_QUESTION_BYTES: usize = 4096;
@@ -74,7 +74,6 @@ struct ExplainResponse {
 
 async fn explain(
     State(state): State<AdminState>,
-    Extension(options): Extension<AdminOptions>,
     permits: Permits,
     Params(query): Params<ExplainQuery>,
     question: Result<Json<Question>, JsonRejection>,
@@ -92,10 +91,7 @@ async fn explain(
             ));
         }
     };
-    let answer = move || match options.answer {
-        Some(answer) => answer(&question, &producer),
-        None => (state.explain)(&question).map(Answer::from),
-    };
+    let answer = move || (state.explain)(&question, &producer);
     Ok(match run(permits, answer).await? {
         Ok(answer) => {
             let text = query.text.map(|form| {

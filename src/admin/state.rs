@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use sizegate_policy::explain::{Answer, BadQuestion, Explanation, Producer, Question};
+use sizegate_policy::explain::{Answer, BadQuestion, Producer, Question};
 use sizegate_protocol::vocabulary::Histograms;
 use sizegate_proxy::{FamilyView, Readiness};
 use sizegate_telemetry::{Metrics, ObserverFindings, Refusals, UnconfirmedWaits};
@@ -13,11 +13,7 @@ use super::status::StatusView;
 use super::topics::TopicView;
 
 /// The handler of `POST /api/v1/explain`.
-pub type Explain = dyn Fn(&Question) -> Result<Explanation, BadQuestion> + Send + Sync;
-
-/// Like [`Explain`], with the changes that the record needs.
-pub(crate) type Answerer =
-    dyn Fn(&Question, &Producer) -> Result<Answer, BadQuestion> + Send + Sync;
+pub type Explain = dyn Fn(&Question, &Producer) -> Result<Answer, BadQuestion> + Send + Sync;
 
 /// The data sources of the admin server. The callbacks are called again for each request.
 #[derive(Clone)]
@@ -57,15 +53,13 @@ impl std::fmt::Debug for AdminState {
 
 /// The settings and state that a running proxy adds to [`AdminState`]. The default requires no token.
 #[derive(Clone)]
-pub(crate) struct AdminOptions {
+pub struct AdminOptions {
     /// The token that readers must present.
     pub access: CurrentAccess,
     /// See [`sizegate_config::MemoryPlan::working_bytes`].
     pub working_bytes: Option<u64>,
     /// Degraded states that have no field of their own in [`StatusView`], one sentence each.
     pub warnings: Arc<dyn Fn() -> Vec<String> + Send + Sync>,
-    /// Replaces [`AdminState::explain`].
-    pub answer: Option<Arc<Answerer>>,
     /// The arguments that point a command at this proxy's configuration, each preceded by a space.
     pub command_arguments: String,
     /// The features that are off because the control plane cannot log in.
@@ -82,7 +76,6 @@ impl Default for AdminOptions {
     fn default() -> Self {
         Self {
             working_bytes: None,
-            answer: None,
             command_arguments: String::new(),
             access: Arc::new(Access::default),
             warnings: Arc::new(Vec::new),

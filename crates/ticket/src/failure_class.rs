@@ -14,9 +14,6 @@ pub enum FailureClass {
 }
 
 impl FailureClass {
-    /// All variants.
-    pub const ALL: &'static [Self] = &[Self::Transient, Self::Missing, Self::Corrupt, Self::Config];
-
     /// Returns the name used in metric labels and log fields.
     pub const fn label(self) -> &'static str {
         match self {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 use sizegate::admin;
-use sizegate::admin::{AdminState, Readiness};
+use sizegate::admin::{AdminOptions, AdminState, Readiness};
 use sizegate_policy::explain::BadQuestion;
 use sizegate_test_support::clock::StoppedClock;
 use sizegate_test_support::ports::free_ports;
@@ -24,7 +24,7 @@ async fn a_slow_explain_request_does_not_block_other_requests() {
     let (resume, wait) = std::sync::mpsc::channel();
     let wait = std::sync::Mutex::new(wait);
     let server = Server::start(AdminState {
-        explain: Arc::new(move |_| {
+        explain: Arc::new(move |_, _| {
             let waited = wait.lock().unwrap().recv_timeout(Duration::from_secs(60));
             waited.expect("the other request was blocked");
             Err(BadQuestion::NoTopic)
@@ -162,6 +162,7 @@ async fn a_bind_failure_names_the_address_and_the_config_key() {
     let Err(error) = admin::serve(
         server.address,
         state(Readiness::default()),
+        AdminOptions::default(),
         CancellationToken::new(),
     )
     .await

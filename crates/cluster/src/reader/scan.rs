@@ -10,7 +10,6 @@ use super::{Batches, ReadError, StoredBatch, TopicReader};
 
 /// A batch that has records.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct ScannedBatch {
     /// The batch's partition.
     pub partition: i32,

@@ -49,7 +49,6 @@ static CONTAINER_BYTES: LazyLock<Option<u64>> = LazyLock::new(cgroup::limit_byte
 
 /// The `memory.socket_buffer` setting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum SocketBuffer {
     /// Bounded if there is a memory limit.
     Auto,
@@ -61,7 +60,6 @@ pub enum SocketBuffer {
 
 /// The `memory.limit` setting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum MemoryLimit {
     /// The limit of the process's cgroup, if it has one.
     Container,
@@ -73,7 +71,6 @@ pub enum MemoryLimit {
 
 /// The memory limits of a process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct MemoryPlan {
     /// The total for the process, if there is one.
     pub limit_bytes: Option<u64>,

@@ -97,7 +97,6 @@ impl TlsOverrides {
 
 /// The certificate that replaces that of [`ClientTls`] for the control plane and for commands, never for clients.
 #[derive(Debug, Clone, PartialEq)]
-#[non_exhaustive]
 pub struct ControlPlaneTls {
     /// The control plane's own client certificate.
     pub identity: Identity,

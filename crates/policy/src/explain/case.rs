@@ -14,7 +14,6 @@ use crate::rules::{LearnedBatchLimit, TopicPolicy};
 /// The identity and settings of the producer that a [`Question`] is about, as far as they are known.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct Producer {
     /// The codec of its batches.
     pub compression: Option<String>,

@@ -22,7 +22,6 @@ pub(super) const REQUEST_MARGIN_BYTES: u64 = 1024;
 
 /// One change to make.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct Change {
     /// The place of the change: `brokers`, `topic`, `source_topic`, `config`, `rule`, `new_rule`, `rule_copy`, `family`,
     /// `member_producer`, `producer`, `members` or `consumer`.

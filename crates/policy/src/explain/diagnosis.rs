@@ -34,7 +34,6 @@ pub const NOT_RECOGNISED: &str =
 
 /// The meaning of an error message.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct Diagnosis {
     /// A sentence or two on who refused the record. For an ambiguous message, it says how to tell the causes apart.
     pub verdict: String,
@@ -66,7 +65,6 @@ pub struct Diagnosis {
 
 /// One possible cause of an error.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct Cause {
     /// The party, as in [`Diagnosis::refused_by`], or `other` for a cause that has nothing to do with size.
     pub by: &'static str,

@@ -170,8 +170,8 @@ fn remark(check: &Check, record: &EstimatedRecord) -> Option<String> {
     })
 }
 
-/// Renders the tables. With `is_alone`, it includes the verdict and the changes, which otherwise precede the tables.
-pub(super) fn render(explanation: &Explanation, is_alone: bool) -> String {
+/// Renders the tables, which follow the verdict and the changes.
+pub(super) fn render(explanation: &Explanation) -> String {
     let mut text = String::new();
     let rule = match &explanation.rule {
         Some(rule) => format!("rule \"{rule}\""),
@@ -182,13 +182,6 @@ pub(super) fn render(explanation: &Explanation, is_alone: bool) -> String {
         "{}: {rule}, action {}\n",
         explanation.topic, explanation.action
     );
-    if is_alone && !explanation.rules_for_some_clients.is_empty() {
-        let rules = explanation.rules_for_some_clients.join("\", \"");
-        let _ = writeln!(
-            text,
-            "Client-specific rules are not included: \"{rules}\"\n"
-        );
-    }
     write_limits(explanation, &mut text);
     if let Some(record) = &explanation.record {
         text.push('\n');
@@ -208,10 +201,7 @@ pub(super) fn render(explanation: &Explanation, is_alone: bool) -> String {
         }
         text.push('\n');
         write_checks(explanation, &mut text);
-        if is_alone {
-            let _ = writeln!(text, "\n{}", explanation.verdict);
-        }
-        write_remedy(explanation, is_alone, &mut text);
+        write_remedy(explanation, &mut text);
     }
     for unseen in &explanation.unseen {
         let _ = writeln!(text, "\nincomplete: {}", unseen.what);
@@ -298,11 +288,11 @@ fn write_checks(explanation: &Explanation, text: &mut String) {
     text.push_str(&table(&rows));
 }
 
-fn write_remedy(explanation: &Explanation, is_alone: bool, text: &mut String) {
+fn write_remedy(explanation: &Explanation, text: &mut String) {
     text.push_str("\nCheck these in order:\n");
     for (number, advice) in (1..).zip(&explanation.remedy) {
         let step = advice.step.replace(Step::Members.label(), "family members");
-        let is_shown = is_alone || advice.state != AdviceState::Change;
+        let is_shown = advice.state != AdviceState::Change;
         let words = if is_shown {
             &advice.text
         } else {

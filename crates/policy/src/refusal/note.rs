@@ -30,7 +30,6 @@ pub(super) const MAKE_ROOM_TO_OFFLOAD: &str =
 
 /// A fact about a batch or its producer that only the proxy knows.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum RefusalNote {
     /// The client fails the whole batch, with this many other records.
     BatchFails(u64),

@@ -14,7 +14,6 @@ pub struct DecodeAllowance {
 /// The reason why decodes were given up. Their results, and those of all later decodes under the same allowance, are
 /// meaningless.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Shortage {
     /// A decode needs this much memory.
     Memory(usize),

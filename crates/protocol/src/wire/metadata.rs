@@ -12,12 +12,10 @@ const MAX_ITEM_BYTES: usize = 33 * 1024;
 
 /// A part of a Metadata response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum MetadataEntry<'a> {
     /// The cluster id, from version 2. It is empty if the broker sent null.
     ClusterId(&'a [u8]),
     /// A topic that has a name and no error.
-    #[non_exhaustive]
     Topic {
         /// The name.
         name: &'a [u8],

@@ -18,7 +18,6 @@ const MIN_TOTAL_BYTES: u64 = 48 * MIB;
 
 /// The sizes of the memory pools. With a memory limit, their sum is within it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct MemoryPools {
     /// The pool that only ordinary requests use.
     pub ordinary_bytes: u64,

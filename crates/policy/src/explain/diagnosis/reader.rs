@@ -23,7 +23,6 @@ const MAX_MESSAGE_BYTES: usize = 2048;
 labelled! {
     /// A named group of the table. The groups of the last three lines are flags.
     #[allow(unreachable_pub, reason = "the macro declares it")]
-    #[non_exhaustive]
     Fact {
         Topic = "topic", ClientId = "client_id", Software = "software", Code = "code", Codec = "codec", Allow = "allow",
         Gate = "gate", Source = "source", Rule = "rule", Member = "member", MemberRule = "member_rule", Side = "side",

@@ -11,7 +11,6 @@ pub(super) const MIN_IN_SYNC_REPLICAS: &str = "min.insync.replicas";
 
 /// The replication settings of a topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Replication {
     /// The number of replicas that every partition has.
     pub factor: u64,

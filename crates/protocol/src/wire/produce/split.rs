@@ -26,7 +26,6 @@ const MAX_SPLIT_ENTRIES: usize = 48 * 1024;
 
 /// The fields of a request up to the records of its first partition.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct RequestStart {
     /// Whether the request has no other partition.
     pub is_single: bool,

@@ -11,7 +11,6 @@ use super::trailer::Attribution;
 use crate::produce::DryRun;
 
 /// The plan for a batch. Each of its batches is a sequence of buffers.
-#[non_exhaustive]
 pub struct Diversion {
     /// The batches for the original topic.
     pub parts: Vec<Vec<Bytes>>,

@@ -76,7 +76,7 @@ pub(crate) async fn upload(
         .log_if_too_large_for_consumers(&batch.topic.name, sizes.max().unwrap_or(0) as u64);
     let (tickets, new_objects): (Vec<_>, Vec<_>) = uploaded
         .into_iter()
-        .map(|value| (value.uploaded.ticket, value.new_object))
+        .map(|value| (value.ticket, value.new_object))
         .unzip();
     // Real tickets can compress slightly worse than their placeholders, so the part is judged again.
     let (job, cpu) = (
