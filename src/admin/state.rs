@@ -13,7 +13,7 @@ use super::status::StatusView;
 use super::topics::TopicView;
 
 /// The handler of `POST /api/v1/explain`.
-pub type Explain = dyn Fn(&Question, &Producer) -> Result<Answer, BadQuestion> + Send + Sync;
+pub(crate) type Explain = dyn Fn(&Question, &Producer) -> Result<Answer, BadQuestion> + Send + Sync;
 
 /// The data sources of the admin server. The callbacks are called again for each request.
 #[derive(Clone)]

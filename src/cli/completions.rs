@@ -14,13 +14,13 @@ Example:
   sizegate completions bash > /etc/bash_completion.d/sizegate
 
 To install the script for one user, write it to ~/.local/share/bash-completion/completions/sizegate.")]
-pub struct CompletionsArgs {
+pub(crate) struct CompletionsArgs {
     /// Shell to generate the script for
     pub shell: Shell,
 }
 
 /// Prints the script.
-pub fn run(args: CompletionsArgs) -> ExitCode {
+pub(crate) fn run(args: CompletionsArgs) -> ExitCode {
     print(&script(args.shell));
     ExitCode::from(FINE)
 }

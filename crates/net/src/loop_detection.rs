@@ -61,7 +61,7 @@ impl SelfConnectionGuard {
     }
 
     /// Registers a connection to a broker until the returned guard is dropped.
-    pub fn opened(self: &Arc<Self>, from: SocketAddr, to: SocketAddr) -> OwnConnection {
+    pub(crate) fn opened(self: &Arc<Self>, from: SocketAddr, to: SocketAddr) -> OwnConnection {
         let endpoints = Endpoints::new(from, to);
         self.upstreams
             .lock()

@@ -15,9 +15,11 @@ mod message;
 mod tests;
 
 pub use breach::{Breach, BreachKind, breaches, needs_cluster_configs};
+pub(crate) use change::ValueAfterChange;
+pub(crate) use change::value_after_change;
 pub use change::{
     ConfigChange, ConfigOp, ConfigRequestKind, ConfigValue, GovernedKey, KnownConfigs, KnownValue,
-    ValueAfterChange, normalized, value_after_change,
+    normalized,
 };
 pub use message::refusal;
 pub(crate) use message::{TailFields, finish_refusal, key_name, state_violation};

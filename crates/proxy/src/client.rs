@@ -13,7 +13,7 @@ use sizegate_telemetry::Peer;
 
 /// The identity of a connection's client.
 #[derive(Debug, Clone)]
-pub struct ClientInfo {
+pub(crate) struct ClientInfo {
     /// The client's socket address.
     pub address: SocketAddr,
     /// The most recent `client_id`, with control characters replaced.

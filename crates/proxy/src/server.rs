@@ -44,7 +44,8 @@ use tokio_util::task::TaskTracker;
 pub use self::build::{StartError, build, build_with, instance_name};
 pub use self::control_plane::track_cluster;
 pub use self::family_view::{FamilyView, FixView, GapView, MemberView};
-pub use self::listener::{BoundSockets, Listeners};
+pub(crate) use self::listener::BoundSockets;
+pub(crate) use self::listener::Listeners;
 pub use self::readiness::Readiness;
 use self::threads::Threads;
 use crate::connection::limit_idle_read_bytes;
@@ -151,7 +152,6 @@ impl Server {
         self.listeners.serve(&self.shared, bound);
         Ok(RunningServer {
             shared: self.shared,
-            addresses: self.addresses,
             workers: self.workers,
             sessions,
             accepting,
@@ -186,7 +186,6 @@ fn start_workers(
 #[must_use = "dropping a server stops it"]
 pub struct RunningServer {
     shared: Arc<Shared>,
-    addresses: Vec<SocketAddr>,
     workers: Vec<Handle>,
     sessions: TaskTracker,
     /// Cancelled when draining starts or the threads stop.
@@ -198,11 +197,6 @@ impl RunningServer {
     /// Returns the state that all sessions share.
     pub fn shared(&self) -> &Arc<Shared> {
         &self.shared
-    }
-
-    /// Returns the bound addresses: the bootstrap address, followed by one for each broker port.
-    pub fn addresses(&self) -> &[SocketAddr] {
-        &self.addresses
     }
 
     /// Returns the runtimes on which sessions run.

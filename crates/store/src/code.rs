@@ -41,7 +41,7 @@ pub enum StoreCode {
 
 impl StoreCode {
     /// Parses the `code` of a [`Failure`](crate::Failure). Returns `None` if the code needs no special handling.
-    pub fn parse(code: &str) -> Option<Self> {
+    pub(crate) fn parse(code: &str) -> Option<Self> {
         Some(match code {
             "SlowDown"
             | "ServiceUnavailable"

@@ -19,7 +19,7 @@ impl<T> Stores<T> {
     }
 
     /// Returns the item of `claim_check.store`, which always exists.
-    pub const fn age(&self) -> &T {
+    pub(crate) const fn age(&self) -> &T {
         &self.age
     }
 
@@ -45,7 +45,7 @@ impl<T> Stores<T> {
     }
 
     /// Creates another item from each item.
-    pub fn map<U>(&self, mut create: impl FnMut(StoreKind, &T) -> U) -> Stores<U> {
+    pub(crate) fn map<U>(&self, mut create: impl FnMut(StoreKind, &T) -> U) -> Stores<U> {
         Stores {
             age: create(StoreKind::Age, &self.age),
             reference: self

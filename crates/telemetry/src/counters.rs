@@ -102,7 +102,7 @@ impl SizeHistogram {
     }
 
     /// Returns the most recent size, or `None` before the first.
-    pub fn last(&self) -> Option<u64> {
+    pub(crate) fn last(&self) -> Option<u64> {
         above_zero(&self.last)
     }
 

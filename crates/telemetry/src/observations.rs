@@ -113,7 +113,7 @@ impl<S: Observation> Observations<S> {
 
     /// Logs the repeats counted since the last call. An observation without repeats is logged immediately the next time
     /// it occurs.
-    pub fn summarise(&self) {
+    pub(crate) fn summarise(&self) {
         let mut lines = Vec::new();
         let overflow = {
             let mut table = self.table.lock();

@@ -38,7 +38,7 @@ pub enum OpenBatchError {
 
 impl OpenBatchError {
     /// Returns the reason used in logs, metrics and error messages.
-    pub const fn label(self) -> &'static str {
+    pub(crate) const fn label(self) -> &'static str {
         match self {
             Self::NotOneBatch => "not_one_batch",
             Self::BadCrc => "bad_crc",

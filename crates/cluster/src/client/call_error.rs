@@ -130,7 +130,7 @@ impl CallError {
     }
 
     /// Returns a stable label for logs and metrics.
-    pub fn label(&self) -> &'static str {
+    pub(crate) fn label(&self) -> &'static str {
         match self {
             Self::Connect(_) => "connect",
             Self::Io { .. } => "io",

@@ -95,7 +95,7 @@ impl Link {
     }
 
     /// Returns the address that this link connected to.
-    pub const fn peer(&self) -> &HostPort {
+    pub(crate) const fn peer(&self) -> &HostPort {
         &self.connection.peer
     }
 
@@ -114,7 +114,7 @@ impl Link {
     ///
     /// Only APIs whose responses can be validated are supported: SaslHandshake, SaslAuthenticate, DescribeConfigs,
     /// DescribeAcls, IncrementalAlterConfigs, ListOffsets, InitProducerId, Produce, CreateTopics and DeleteTopics.
-    pub async fn call<R: Request>(
+    pub(crate) async fn call<R: Request>(
         &mut self,
         request: &R,
         deadline: Instant,

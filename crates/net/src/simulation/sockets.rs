@@ -65,7 +65,7 @@ impl From<tokio::net::TcpStream> for TcpStream {
 
 impl TcpStream {
     /// Returns the socket if it is simulated.
-    pub fn simulated(&self) -> Option<&dyn Socket> {
+    pub(crate) fn simulated(&self) -> Option<&dyn Socket> {
         match self {
             Self::Kernel(_) => None,
             Self::Simulated(socket) => Some(socket.as_ref()),
@@ -100,7 +100,7 @@ impl TcpStream {
         }
     }
 
-    pub fn set_nodelay(&self, is_enabled: bool) -> io::Result<()> {
+    pub(crate) fn set_nodelay(&self, is_enabled: bool) -> io::Result<()> {
         match self {
             Self::Kernel(tcp) => tcp.set_nodelay(is_enabled),
             Self::Simulated(_) => Ok(()),
@@ -118,14 +118,14 @@ impl TcpStream {
     }
 
     #[inline]
-    pub fn poll_read_ready(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+    pub(crate) fn poll_read_ready(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self {
             Self::Kernel(tcp) => tcp.poll_read_ready(cx),
             Self::Simulated(socket) => socket.poll_read_ready(cx).map(Ok),
         }
     }
 
-    pub async fn peek(&self, buf: &mut [u8]) -> io::Result<usize> {
+    pub(crate) async fn peek(&self, buf: &mut [u8]) -> io::Result<usize> {
         match self {
             Self::Kernel(tcp) => tcp.peek(buf).await,
             Self::Simulated(socket) => {

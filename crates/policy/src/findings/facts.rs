@@ -29,7 +29,7 @@ labelled! {
 
 impl SettingSource {
     /// Returns a human-readable description.
-    pub const fn text(self) -> &'static str {
+    pub(crate) const fn text(self) -> &'static str {
         match self {
             Self::Topic => "topic override",
             Self::Node => "one broker's dynamic config",
@@ -94,7 +94,7 @@ impl<T: Copy> Setting<T> {
     }
 
     /// Returns the source of the value in force.
-    pub const fn source(&self) -> SettingSource {
+    pub(crate) const fn source(&self) -> SettingSource {
         self.first.source
     }
 
@@ -109,7 +109,7 @@ impl<T: Copy> Setting<T> {
     }
 
     /// Returns the value that would apply without the topic's override, if known.
-    pub fn inherited(&self) -> Option<&Synonym<T>> {
+    pub(crate) fn inherited(&self) -> Option<&Synonym<T>> {
         self.synonyms()
             .find(|synonym| synonym.source != SettingSource::Topic)
     }
@@ -200,7 +200,7 @@ impl TopicRetention {
     }
 
     /// Returns the maximum time for which a record can remain in the topic; `None` if unknown.
-    pub fn longest(&self) -> Option<MaxRecordAge> {
+    pub(crate) fn longest(&self) -> Option<MaxRecordAge> {
         let MaxRecordAge::AtMost(retention) = self.time_limit()? else {
             return Some(MaxRecordAge::ForEver);
         };
@@ -257,7 +257,7 @@ impl TopicFacts {
 
     /// Returns the codec that the broker recompresses batches with; `None` if it stores them unchanged or the setting
     /// is unknown.
-    pub fn stored_codec(&self) -> Option<Codec> {
+    pub(crate) fn stored_codec(&self) -> Option<Codec> {
         match self.compression_type.as_ref()?.value() {
             CompressionType::Producer => None,
             CompressionType::Stored(codec) => Some(codec),

@@ -14,7 +14,7 @@ use crate::violation::Enforcement;
 use crate::violation::cause::is_record_at_fault;
 
 /// The explanation for a batch that exceeds only a limit which its topic inherits.
-pub const EXEMPT_MEMBER: &str =
+pub(crate) const EXEMPT_MEMBER: &str =
     "A family member accepts records above the limits that it inherits, so no change is needed.";
 
 /// The smallest `message.max.bytes` that librdkafka accepts.
@@ -256,7 +256,7 @@ fn cannot_offload(max_bytes: u64) -> String {
 }
 
 /// Explains why a compressed batch is not offloaded, and what to change.
-pub fn too_large_to_offload(max_bytes: u64) -> String {
+pub(crate) fn too_large_to_offload(max_bytes: u64) -> String {
     format!("{} {MAKE_ROOM_TO_OFFLOAD}", cannot_offload(max_bytes))
 }
 

@@ -18,7 +18,7 @@ labelled! {
 
 impl GovernedKey {
     /// Returns the name of the broker config from which topics inherit this one.
-    pub const fn of_broker(self) -> &'static str {
+    pub(crate) const fn of_broker(self) -> &'static str {
         match self {
             Self::MaxMessageBytes => "message.max.bytes",
             Self::SegmentBytes => "log.segment.bytes",
@@ -71,7 +71,7 @@ pub enum ConfigValue {
 
 impl ConfigValue {
     /// Parses a value as the broker does (`ConfigDef.parseType`): it is trimmed, and a number may have either sign.
-    pub fn read(key: GovernedKey, text: &str) -> Self {
+    pub(crate) fn read(key: GovernedKey, text: &str) -> Self {
         let trimmed = java_trim(text);
         if key == GovernedKey::CompressionType {
             return Self::Word(trimmed.to_owned());
@@ -137,7 +137,7 @@ impl KnownConfigs {
 
 /// The value of a config after a change.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ValueAfterChange {
+pub(crate) enum ValueAfterChange {
     /// The value that the request sets.
     Set(ConfigValue),
     /// The inherited values, one per broker; empty if unknown.
@@ -147,7 +147,7 @@ pub enum ValueAfterChange {
 }
 
 /// Returns the value of `key` after `change`. If the request mentions a config twice, the last operation wins.
-pub fn value_after_change(
+pub(crate) fn value_after_change(
     change: &ConfigChange,
     key: GovernedKey,
     known: Option<&KnownConfigs>,

@@ -44,13 +44,13 @@ impl<'a> Message<'a> {
     }
 
     /// Returns the sizes of the message itself, without decompressing it, or `None` if its key extends past its end.
-    pub fn sizes(&self) -> Option<RecordSizes> {
+    pub(crate) fn sizes(&self) -> Option<RecordSizes> {
         let bytes = self.wire_bytes();
         Some(sizes(self.bytes, bytes)?.at(bytes))
     }
 
     /// Returns the value. The value of a compressed message holds the wrapped messages.
-    pub fn value(&self) -> Option<&'a [u8]> {
+    pub(crate) fn value(&self) -> Option<&'a [u8]> {
         let head = sizes(self.bytes, self.wire_bytes())?;
         let from = head
             .head_bytes
@@ -193,7 +193,7 @@ fn sizes(front: &[u8], length: u64) -> Option<MessageHead> {
 /// The rules are Kafka's (`AbstractLegacyRecordBatch.DeepRecordsIterator`): the messages end where the input does, a
 /// truncated last message is ignored, and each message must be uncompressed and have the wrapper's magic.
 #[derive(Debug)]
-pub struct MessageStream {
+pub(crate) struct MessageStream {
     magic: i8,
     front: [u8; HEAD_BYTES[1]],
     /// The number of bytes received of the current message.
@@ -206,7 +206,7 @@ pub struct MessageStream {
 
 impl MessageStream {
     /// Creates a parser for the content of a wrapper message with this `magic`.
-    pub const fn new(magic: i8) -> Self {
+    pub(crate) const fn new(magic: i8) -> Self {
         Self {
             magic,
             front: [0; HEAD_BYTES[1]],
@@ -221,7 +221,7 @@ impl MessageStream {
     ///
     /// # Errors
     /// Fails on input that Kafka also rejects. The stream must not be used afterwards.
-    pub fn feed(
+    pub(crate) fn feed(
         &mut self,
         mut bytes: &[u8],
         mut each: impl FnMut(&RecordSizes) -> ControlFlow<()>,
@@ -262,7 +262,7 @@ impl MessageStream {
     }
 
     /// Returns the sizes of the part of the current message that has been received.
-    pub fn partial(&self) -> RecordSizes {
+    pub(crate) fn partial(&self) -> RecordSizes {
         match sizes(&self.front, self.length) {
             Some(head) if self.head.is_some() => head.at(self.received_bytes),
             _ => RecordSizes {
@@ -276,7 +276,7 @@ impl MessageStream {
     ///
     /// # Errors
     /// Fails if there were no messages, because Kafka rejects an empty wrapper.
-    pub const fn finish(&self) -> Result<u32, RecordError> {
+    pub(crate) const fn finish(&self) -> Result<u32, RecordError> {
         match self.messages {
             0 => Err(RecordError::Truncated),
             messages => Ok(messages),

@@ -90,7 +90,7 @@ impl RecordStream {
 
     /// Returns the sizes of the current record, counting the current field at its declared length, or `None` between
     /// records.
-    pub fn begun(&self) -> Option<RecordSizes> {
+    pub(crate) fn begun(&self) -> Option<RecordSizes> {
         let mut begun = self.current;
         begun.record_bytes = begun.record_bytes.saturating_add(self.to_skip.into());
         (begun.record_bytes > 0 && !self.is_complete()).then_some(begun)

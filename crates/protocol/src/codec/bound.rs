@@ -111,7 +111,7 @@ pub(crate) fn scan(
 }
 
 /// Returns the cost of a scan, as the output size of a gzip decode that takes equally long; 0 if the codec has no scan.
-pub const fn scan_cost_bytes(codec: Codec, payload: &[u8]) -> u64 {
+pub(crate) const fn scan_cost_bytes(codec: Codec, payload: &[u8]) -> u64 {
     match codec {
         Codec::Gzip => gzip::declared_bytes(payload),
         // A scan takes 0.7 ns per input byte, and a gzip decode about as long per output byte.

@@ -186,7 +186,7 @@ pub fn foreign_protocol(first: [u8; 4]) -> Option<&'static str> {
 
 /// Reads a request's client id, which has an INT16 length in every header version. Null and invalid UTF-8 are legal.
 #[inline]
-pub fn client_id<'a>(r: &mut Reader<'a>) -> Result<Option<&'a [u8]>, Malformed> {
+pub(crate) fn client_id<'a>(r: &mut Reader<'a>) -> Result<Option<&'a [u8]>, Malformed> {
     r.string(false, "client_id")
 }
 

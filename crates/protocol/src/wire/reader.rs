@@ -108,7 +108,7 @@ impl<'a> Reader<'a> {
 
     /// Returns the number of unread bytes.
     #[inline]
-    pub const fn remaining(&self) -> usize {
+    pub(crate) const fn remaining(&self) -> usize {
         self.rest.len()
     }
 
@@ -172,7 +172,7 @@ impl<'a> Reader<'a> {
 
     /// Reads an UNSIGNED_VARINT of at most five bytes.
     #[inline]
-    pub fn unsigned_varint(&mut self, field: &'static str) -> Result<u32> {
+    pub(crate) fn unsigned_varint(&mut self, field: &'static str) -> Result<u32> {
         // Almost all varints take one byte: counts, tagged-field sections and the lengths of short strings.
         if let [byte @ 0..0x80, rest @ ..] = self.rest {
             self.rest = rest;

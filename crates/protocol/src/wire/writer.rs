@@ -67,7 +67,7 @@ impl Writer {
     }
 
     /// Writes an UNSIGNED_VARINT.
-    pub fn unsigned_varint(&mut self, mut value: u32) {
+    pub(crate) fn unsigned_varint(&mut self, mut value: u32) {
         while value >= 0x80 {
             self.bytes.push((value & 0x7f) as u8 | 0x80);
             value = value.wrapping_shr(7);
@@ -102,7 +102,7 @@ impl Writer {
     }
 
     /// Calls `read` and copies the bytes that it consumes from `r`.
-    pub fn copy<'a, T>(
+    pub(crate) fn copy<'a, T>(
         &mut self,
         r: &mut Reader<'a>,
         read: impl FnOnce(&mut Reader<'a>) -> Result<T, Malformed>,

@@ -33,7 +33,12 @@ pub struct RefusalTopic {
 impl RefusalTopic {
     /// Creates the writer, which connects only once the control plane runs. `instance` names this process in the
     /// records.
-    pub fn new(topic: &str, instance: String, cluster: &Cluster, metrics: &Arc<Metrics>) -> Self {
+    pub(crate) fn new(
+        topic: &str,
+        instance: String,
+        cluster: &Cluster,
+        metrics: &Arc<Metrics>,
+    ) -> Self {
         Self {
             topic: topic.into(),
             producer: cluster.producer(BUFFER_BYTES),
@@ -55,7 +60,7 @@ impl RefusalTopic {
     }
 
     /// Writes summaries of the refusals that were only counted since the last call.
-    pub fn summarise(&self) {
+    pub(crate) fn summarise(&self) {
         for json in self.records.summary() {
             self.write(json);
         }
@@ -63,7 +68,7 @@ impl RefusalTopic {
     }
 
     /// Waits until every record submitted so far has been written or has failed.
-    pub async fn finished(&self) {
+    pub(crate) async fn finished(&self) {
         self.producer.finished().await;
     }
 

@@ -71,7 +71,7 @@ pub struct FixView {
 
 impl GapView {
     /// Combines a gap with its fix.
-    pub fn new(gap: &Gap, fix: Option<FixView>) -> Self {
+    pub(crate) fn new(gap: &Gap, fix: Option<FixView>) -> Self {
         Self {
             gate: gap.gate,
             holder: gap.holder,

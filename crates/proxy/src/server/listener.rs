@@ -20,12 +20,12 @@ use crate::pipeline::Close;
 use crate::shared::Shared;
 
 /// Sockets that are bound but do not accept connections yet.
-pub struct Listeners {
+pub(crate) struct Listeners {
     sockets: Vec<(TcpListener, Route)>,
 }
 
 /// The resources that the listeners need to run sessions.
-pub struct BoundSockets {
+pub(crate) struct BoundSockets {
     /// The runtimes on which sessions run.
     pub workers: Vec<Handle>,
     /// The running sessions.
@@ -41,7 +41,7 @@ impl Listeners {
     ///
     /// # Errors
     /// Returns an error that names the first address that cannot be bound.
-    pub async fn bind(bind: SocketAddr, shared: &Shared) -> io::Result<Self> {
+    pub(crate) async fn bind(bind: SocketAddr, shared: &Shared) -> io::Result<Self> {
         let buffer_bytes = shared.memory.socket_buffer_bytes;
         let mut sockets = vec![(
             listen(bind, buffer_bytes, "listener.bind")?,
@@ -68,7 +68,7 @@ impl Listeners {
 
     /// Accepts connections until shutdown, with one task per socket on the current runtime. Also starts the
     /// background tasks of the claim check and of the broker ports.
-    pub fn serve(self, shared: &Arc<Shared>, bound: BoundSockets) -> Arc<BoundSockets> {
+    pub(crate) fn serve(self, shared: &Arc<Shared>, bound: BoundSockets) -> Arc<BoundSockets> {
         super::claim_upkeep::start(shared);
         let (state, shutdown) = (Arc::clone(shared), bound.shutdown.clone());
         let follow = async move { state.advertised.follow_brokers().await };

@@ -9,8 +9,8 @@ use super::*;
 /// A timeout that expires only if a test hangs.
 const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Starts a server with two workers on free loopback ports.
-async fn start() -> RunningServer {
+/// Starts a server with two workers on free loopback ports. Also returns its bootstrap address.
+async fn start() -> (RunningServer, SocketAddr) {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("sizegate.yaml");
     let [bootstrap, node] = [1; 2].map(sizegate_test_support::ports::free_ports);
@@ -25,7 +25,8 @@ async fn start() -> RunningServer {
     let server = Server::bind(&config, Some(2)).await.unwrap();
     let ports: Vec<u16> = server.addresses().iter().map(SocketAddr::port).collect();
     assert_eq!(ports, [bootstrap, node]);
-    server.start(StartOptions::new(&config)).unwrap()
+    let address = server.addresses()[0];
+    (server.start(StartOptions::new(&config)).unwrap(), address)
 }
 
 /// Spawns one endless task on each worker. Returns a tracker that becomes empty once the workers have dropped these tasks.
@@ -40,8 +41,7 @@ fn occupy_workers(server: &RunningServer) -> TaskTracker {
 
 #[tokio::test]
 async fn draining_closes_the_listeners_and_makes_the_server_unready() {
-    let server = start().await;
-    let address = server.addresses()[0];
+    let (server, address) = start().await;
     TcpStream::connect(address).await.unwrap();
     server.drain();
     assert!(server.shared().readiness().why_not[0].starts_with("shutting down"));
@@ -55,7 +55,7 @@ async fn draining_closes_the_listeners_and_makes_the_server_unready() {
 
 #[tokio::test]
 async fn dropping_a_server_stops_its_workers() {
-    let server = start().await;
+    let (server, _) = start().await;
     let tasks = occupy_workers(&server);
     drop(server);
     timeout(HANG_TIMEOUT, tasks.wait()).await.unwrap();
@@ -63,7 +63,7 @@ async fn dropping_a_server_stops_its_workers() {
 
 #[tokio::test]
 async fn shutdown_waits_neither_for_a_stuck_session_nor_for_blocking_work() {
-    let server = start().await;
+    let (server, _) = start().await;
     let shared = Arc::clone(server.shared());
     let tasks = occupy_workers(&server);
     let worker = &server.workers()[0];
