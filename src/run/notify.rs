@@ -1,5 +1,5 @@
 //! Reports the service's state to systemd (`Type=notify`) by sending datagrams to `NOTIFY_SOCKET`, as sd_notify(3)
-//! describes.
+//! describes. The crate `sd-notify` blocks while the receiver's queue is full, and cannot send to an abstract name.
 //!
 //! Invariant: sending never blocks, and a missing receiver is not an error.
 

@@ -1,4 +1,5 @@
-//! Validates a response before kafka-protocol decodes it, because that decoder allocates according to declared counts.
+//! Validates a response before kafka-protocol decodes it. That decoder only limits an array's count to the remaining bytes, so a
+//! false count would make it reserve over a hundred bytes for each of them.
 //!
 //! Invariant: a response passes only if every array element and byte that it declares is present. Validation allocates
 //! nothing. An API without a shape in this module is never decoded.

@@ -61,6 +61,8 @@ fn size_unit(unit: &str, text: &str) -> Result<u64, String> {
 }
 
 /// A duration between `MIN_MS` milliseconds and one year.
+///
+/// `humantime` does not fit: it reads `1M` as a month and `1 0s` as ten seconds, and refuses `0.333h`.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Interval<const MIN_MS: u64>(pub(crate) Duration);
 
@@ -129,7 +131,6 @@ pub fn parse_size_or_zero(text: &str) -> Result<u64, String> {
     argument::<Size<0>>(&ungrouped(text)).map(|size| size.0)
 }
 
-/// Parses the value of a command-line flag.
 /// Removes the thousands separators from a number as sizegate prints it. Any other comma stays, and is an error.
 fn ungrouped(text: &str) -> String {
     let digits = text.replace(',', "");
@@ -140,6 +141,7 @@ fn ungrouped(text: &str) -> String {
     }
 }
 
+/// Parses the value of a command-line flag.
 fn argument<T: Scalar>(text: &str) -> Result<T, String> {
     T::read(text).map_err(|reason| match reason.as_str() {
         "" => format!("not {}", T::allowed()),
@@ -396,6 +398,9 @@ mod tests {
             ("1d 1s500ms", Some(86_401_500)),
             ("30m1h", None),
             ("1h1h", None),
+            ("1M", None),
+            ("1 0s", None),
+            ("0.333h", Some(1_198_800)),
             ("1h30", None),
             ("-1s", None),
             ("99", None),
