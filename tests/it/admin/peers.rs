@@ -47,7 +47,8 @@ async fn failing_peers_are_reported_and_data_from_the_others_is_returned() {
     let foreign = peer_that_says(b"SSH-2.0-OpenSSH\r\n\r\n".to_vec()).await;
     let wrong = peer_that_says(http_response("[1, {\"groups\": 7}]")).await;
     let hostile = r#"{"groups": [{"topic": {"x": 1}}, {"topic": "orders", "gate": "record", "client_id": "a<b>", "software": "",
-        "refused_by": "sizegate", "is_observed": false, "last_ten_minutes": 3, "last_hour": 3, "by_minute": [3],
+        "refused_by": "sizegate", "is_observed": false, "is_diverted": false, "collateral_records": 0,
+        "diverted_records": 0, "producer_stops": false, "last_ten_minutes": 3, "last_hour": 3, "by_minute": [3],
         "first_at": "2026-01-01T00:00:00Z", "last_at": "2026-01-01T00:00:00Z", "last_id": "7", "innerHTML": "x"}]}"#;
     let honest = peer_that_says(http_response(hostile)).await;
     let refused = SocketAddr::from(([127, 0, 0, 1], free_ports(1)));

@@ -445,8 +445,16 @@ fn explain_diagnoses_the_cases_from_public_reports() {
     assert!(cases.len() >= 20);
     for case in cases {
         let answer = answered(case.yaml, case.topics, 50_000_000, &case.question);
-        let text = Vec::from_iter(answer.details().split_whitespace()).join(" ");
+        let mut text = Vec::from_iter(answer.details().split_whitespace()).join(" ");
         let found = answer.explanation;
+        // The page and the JSON output also show the advice that the changes replace in the text.
+        for advice in &found.remedy {
+            text += &format!(
+                "\n{} {}",
+                advice.text,
+                advice.command.as_deref().unwrap_or_default()
+            );
+        }
         assert_eq!(found.refused_by, case.refused_by, "{}\n{text}", case.report);
         assert_eq!(
             found.passes,
