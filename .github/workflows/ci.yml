@@ -32,8 +32,6 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          # `make compat` reads the sources of the previous release from the history.
-          fetch-depth: 0
           persist-credentials: false
       - name: Install the toolchains
         run: |

@@ -13,7 +13,7 @@ pub type Entries = BTreeSet<String>;
 /// still provides everything in the recorded one.
 pub type Covers = fn(&str, &str) -> bool;
 
-const HEADER: &str = "# The public surface. Add entries with `make update-surface`. Never remove one: users depend on them.";
+const HEADER: &str = "# The public surface. Add entries with `make update-surface`. A removal needs its upgrade step in the changelog.";
 
 /// Fails unless the snapshot `name` lists exactly the `current` entries.
 pub fn check(name: &str, current: &Entries) {
@@ -53,7 +53,7 @@ fn reconcile(
     let removed = lines(recorded.iter().filter(is_removed));
     if !removed.is_empty() {
         return Err(format!(
-            "these entries were removed, renamed or changed. Restore them, if necessary as aliases:\n{removed}"
+            "these entries were removed, renamed or changed. Restore them, or give the upgrade step in the changelog and delete them:\n{removed}"
         ));
     }
     let added = lines(current.difference(&recorded));
@@ -91,7 +91,7 @@ fn an_update_records_additions_but_never_accepts_a_removal() {
         assert!(
             run(&["a", "renamed"], is_update)
                 .unwrap_err()
-                .ends_with("as aliases:\nb\n")
+                .ends_with("delete them:\nb\n")
         );
     }
     assert_eq!(
