@@ -75,6 +75,11 @@ impl ValueReader {
         self.reader.reserve(bytes).await
     }
 
+    /// Like [`ValueReader::reserve`], but waits ahead of all reads that have no memory yet.
+    pub async fn reserve_urgently(&self, bytes: u64) -> Option<OwnedSemaphorePermit> {
+        self.reader.reserve_urgently(bytes).await
+    }
+
     /// Evicts cached values above the cache's share, now that a response has collected its values.
     pub fn trim(&self) {
         self.reader.update_cache(Cache::trim);

@@ -167,7 +167,10 @@ impl Session {
     /// Charges the session's state to the budget. The topic cache only saves time, so it is dropped when memory is low.
     fn account(&mut self) {
         let link = &mut self.link;
-        (link.handlers.produce).forget_errors(|| self.requests.arriving_since());
+        (link.handlers.produce).forget_errors(
+            || self.requests.arriving_since(),
+            || self.requests.is_caught_up(),
+        );
         let (budget, topics) = (&link.ctx.shared.budget, &mut link.ctx.topics);
         if topics.memory_bytes() > Account::FREE_BYTES && budget.is_short() {
             topics.clear();

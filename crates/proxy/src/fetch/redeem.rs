@@ -43,6 +43,6 @@ mod waiting;
 pub(crate) use self::acquired::{Acquired, Split, check_acquired, redeem_acquired};
 pub(crate) use self::encode::Codecs;
 pub(crate) use self::fetched::redeem_fetched;
-pub(crate) use self::job::{Job, Redeeming, Rewrite};
+pub(crate) use self::job::{Job, Redeeming, Rewrite, response_bytes};
 pub(crate) use self::offsets::AcquiredOffsets;
 pub(crate) use self::request::{MAX_REQUESTED_BYTES, RedeemState, TrackedFetch};

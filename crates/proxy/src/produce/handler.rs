@@ -111,7 +111,8 @@ impl ProduceHandler {
     /// first, and a request that has waited may have to be held.
     #[inline]
     fn allows_fast_path(&self, started: Instant) -> bool {
-        self.queue.is_empty() && !self.evaluator.broker_errors.may_hold(started)
+        let errors = &self.evaluator.broker_errors;
+        self.queue.is_empty() && (errors.is_empty() || !errors.may_hold(errors.begun(started)))
     }
 
     /// Tries to decide a partial request from the batch headers in `prefix`. Returns `None` if that is not allowed yet.
@@ -257,7 +258,7 @@ impl ProduceHandler {
         ctx: &mut Context,
         out: &mut impl Outbox<ForwardedProduce>,
     ) -> Poll<ProduceFlow> {
-        self.note_wait();
+        self.evaluator.broker_errors.note_wait(clock::now());
         let (mut index, mut flow) = (0, Poll::Pending);
         if self.queue.pop_sent() {
             flow = Poll::Ready(Flow::Continue);
@@ -287,19 +288,25 @@ impl ProduceHandler {
         flow
     }
 
-    /// Records that the requests which have begun to arrive are waiting for sizegate.
-    pub(crate) fn note_wait(&mut self) {
-        self.evaluator.broker_errors.note_wait(clock::now());
+    /// Records that the requests which have begun to arrive are waiting for sizegate, and that no more are read.
+    pub(crate) fn note_blocked(&mut self) {
+        self.evaluator.broker_errors.note_blocked(clock::now());
     }
 
     /// Forgets the broker's errors that no request can overtake anymore. `arriving_since` returns the start of the request that
-    /// is being read, if there is one.
+    /// is being read, if there is one, and `is_caught_up` whether the socket has been read to its end.
     #[inline]
-    pub(crate) fn forget_errors(&mut self, arriving_since: impl FnOnce() -> Option<Instant>) {
+    pub(crate) fn forget_errors(
+        &mut self,
+        arriving_since: impl FnOnce() -> Option<Instant>,
+        is_caught_up: impl FnOnce() -> bool,
+    ) {
         let errors = &mut self.evaluator.broker_errors;
+        errors.catch_up(|| self.queue.is_empty() && is_caught_up());
         // A queued request forgets the earlier errors when it is committed.
         if !errors.is_empty() && self.queue.is_empty() {
-            errors.forget_before(arriving_since());
+            let begun = arriving_since().map(|read_at| errors.begun(read_at));
+            errors.forget_before(begun.or(errors.unread_since()));
         }
     }
 

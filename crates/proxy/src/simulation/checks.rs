@@ -28,7 +28,7 @@ use super::time::{Time, overlap};
 /// A function that checks one property and reports each violation.
 type Check = fn(&Run<'_>, &mut Vec<Finding>);
 
-const CHECKS: [(&str, Check); 28] = [
+const CHECKS: [(&str, Check); 29] = [
     ("accounting: protocol", accounting::peers_see_valid_messages),
     (
         "accounting: acknowledged",
@@ -81,6 +81,10 @@ const CHECKS: [(&str, Check); 28] = [
     ("delivering", redeeming::consumers_receive_each_value),
     ("erasing", redeeming::erased_values_are_not_served),
     ("sharing", sharing::missed_records_reach_the_fallback_topic),
+    (
+        "sharing: repeats",
+        sharing::an_only_member_receives_plain_records_once,
+    ),
     ("fairness: Fetch", fairness::offloaded_partitions_advance),
     (
         "fairness: ShareFetch",

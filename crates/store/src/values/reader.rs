@@ -6,11 +6,12 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::join;
 use parking_lot::{Mutex, MutexGuard};
 use sizegate_protocol::backoff::{Backoff, Jitter};
 use sizegate_telemetry::ClaimMetrics;
 use sizegate_ticket::{FailureClass, ObjectKey, StoreKind, TicketVerifyError, attach_permit};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
 use super::cache::{Cache, Pinned};
@@ -53,6 +54,8 @@ pub(super) struct Reader {
     sources: Stores<Source>,
     pub(super) metrics: Arc<ClaimMetrics>,
     memory: Arc<Semaphore>,
+    /// Makes the waits for memory queue again, behind an urgent one.
+    requeue: Notify,
     capacity_units: u32,
     cache: Mutex<Cache>,
 }
@@ -76,6 +79,7 @@ impl Reader {
             }),
             metrics,
             memory: Arc::new(Semaphore::new(capacity_units as usize)),
+            requeue: Notify::new(),
             capacity_units,
             cache: Mutex::new(Cache::new(max_cached_bytes, max_ahead_bytes)),
         }
@@ -129,14 +133,34 @@ impl Reader {
         evicted
     }
 
-    /// Reserves memory in FIFO order. While it waits, it evicts unused values, and eventually pinned ones.
+    /// Reserves memory in FIFO order, behind any urgent reservation.
     pub(super) async fn reserve(&self, bytes: u64) -> Option<OwnedSemaphorePermit> {
+        let started = Instant::now();
+        loop {
+            tokio::select! {
+                biased;
+                memory = self.wait_for_memory(bytes, started) => return memory,
+                () = self.requeue.notified() => {}
+            }
+        }
+    }
+
+    /// Reserves memory ahead of all waiting reads.
+    pub(super) async fn reserve_urgently(&self, bytes: u64) -> Option<OwnedSemaphorePermit> {
+        // The first future joins the queue before the second makes the others leave it.
+        let waiting = self.wait_for_memory(bytes, Instant::now());
+        join(waiting, async { self.requeue.notify_waiters() })
+            .await
+            .0
+    }
+
+    /// Joins the queue for memory. While it waits, it evicts unused values, and eventually pinned ones.
+    async fn wait_for_memory(&self, bytes: u64, started: Instant) -> Option<OwnedSemaphorePermit> {
         if let Some(memory) = self.try_reserve(bytes) {
             return Some(memory);
         }
         let acquire = Arc::clone(&self.memory).acquire_many_owned(self.units(bytes));
         let mut acquire = std::pin::pin!(acquire);
-        let started = Instant::now();
         loop {
             if let Ok(memory) = tokio::time::timeout(EVICTION_INTERVAL, &mut acquire).await {
                 return memory.ok();

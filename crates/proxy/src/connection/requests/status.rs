@@ -47,6 +47,11 @@ impl Requests {
         (!input.bytes.is_empty() || input.splitting.is_some()).then_some(input.started)
     }
 
+    /// Returns whether a handler has received every request that has arrived.
+    pub(in crate::connection) fn is_caught_up(&self) -> bool {
+        self.input.is_exhausted && !self.state.is_blocked() && self.arriving_since().is_none()
+    }
+
     /// Returns the size of the Produce request that is being streamed.
     pub(in crate::connection) const fn streamed_produce_bytes(&self) -> Option<u32> {
         match &self.state {

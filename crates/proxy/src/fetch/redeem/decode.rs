@@ -3,6 +3,11 @@
 //! A compressed batch is decompressed once, searched, and opened if the header's name occurs. Only a batch above
 //! [`MAX_DIRECT_BYTES`] is first searched without keeping the output, because its memory must be reserved. Batches without
 //! tickets are remembered for all consumers.
+//!
+//! A batch is **urgent** if the broker may archive its records unless this response delivers them. It is never deferred for time.
+//! If the memory for values is full, it uses a small reserve, and beyond that it waits ahead of all reads.
+
+use std::sync::Arc;
 
 use bytes::Bytes;
 use sizegate_protocol::batch::is_crc_valid;
@@ -36,6 +41,21 @@ pub(super) enum Decoded {
     TooLarge,
 }
 
+/// The memory that a response has to wait for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Shortage {
+    pub bytes: u64,
+    /// Whether it is for all urgent batches so far, instead of for the first batch.
+    pub is_urgent: bool,
+}
+
+/// The memory that a response has waited for.
+pub(super) struct Reserved {
+    /// The part that no batch uses yet.
+    pub left: Shortage,
+    pub permit: Arc<OwnedSemaphorePermit>,
+}
+
 /// The decoder for the batches of one response.
 pub(super) struct BatchDecoder<'a> {
     claims: &'a Claims,
@@ -49,10 +69,10 @@ pub(super) struct BatchDecoder<'a> {
     unreserved_bytes: u64,
     /// The limit of the current [`Self::peek`].
     max_peeked_bytes: Option<u64>,
-    /// A reservation for the first batch that needs memory.
-    reserved: Option<OwnedSemaphorePermit>,
-    /// The memory that the first batch needed and did not get.
-    pub missing_bytes: Option<u64>,
+    reserved: Option<Reserved>,
+    /// The size of the urgent batches that have needed memory.
+    urgent_bytes: u64,
+    pub shortage: Option<Shortage>,
 }
 
 impl<'a> BatchDecoder<'a> {
@@ -61,7 +81,7 @@ impl<'a> BatchDecoder<'a> {
         cpu: &'a Cpu,
         decoders: &'a mut Decoders,
         stop_at: Instant,
-        reserved: Option<OwnedSemaphorePermit>,
+        reserved: Option<Reserved>,
     ) -> Self {
         Self {
             claims,
@@ -73,12 +93,18 @@ impl<'a> BatchDecoder<'a> {
             unreserved_bytes: MAX_UNRESERVED_BYTES,
             max_peeked_bytes: None,
             reserved,
-            missing_bytes: None,
+            urgent_bytes: 0,
+            shortage: None,
         }
     }
 
     /// Looks into one of the batches in `records`, and updates its `kind`.
-    pub(super) fn decode(&mut self, records: &Bytes, batch: &mut CandidateBatch) -> Decoded {
+    pub(super) fn decode(
+        &mut self,
+        records: &Bytes,
+        batch: &mut CandidateBatch,
+        is_urgent: bool,
+    ) -> Decoded {
         if matches!(batch.kind, TicketSign::Absent) {
             return Decoded::Ordinary;
         }
@@ -89,7 +115,8 @@ impl<'a> BatchDecoder<'a> {
             if self.claims.ticket_free().contains(id) {
                 return Decoded::Ordinary;
             }
-            if std::mem::replace(&mut self.has_searched, true) && Instant::now() >= self.stop_at {
+            let is_first = !std::mem::replace(&mut self.has_searched, true);
+            if !is_first && !is_urgent && Instant::now() >= self.stop_at {
                 return Decoded::Deferred;
             }
             let max_bytes = MAX_DIRECT_BYTES.min(self.claims.max_opened_bytes());
@@ -104,7 +131,7 @@ impl<'a> BatchDecoder<'a> {
         let TicketSign::Marked { decoded_bytes } = batch.kind else {
             return Decoded::Ordinary;
         };
-        let permit = match self.reserve(decoded_bytes) {
+        let permit = match self.reserve(decoded_bytes, is_urgent) {
             Ok(permit) => permit,
             Err(decoded) => return decoded,
         };
@@ -123,7 +150,7 @@ impl<'a> BatchDecoder<'a> {
         max_bytes: u64,
     ) -> Decoded {
         self.max_peeked_bytes = Some(max_bytes);
-        let decoded = self.decode(records, batch);
+        let decoded = self.decode(records, batch, false);
         self.max_peeked_bytes = None;
         decoded
     }
@@ -148,7 +175,11 @@ impl<'a> BatchDecoder<'a> {
     }
 
     /// Reserves the memory for a batch's records, if they need a reservation.
-    fn reserve(&mut self, bytes: u64) -> Result<Option<OwnedSemaphorePermit>, Decoded> {
+    fn reserve(
+        &mut self,
+        bytes: u64,
+        is_urgent: bool,
+    ) -> Result<Option<Arc<OwnedSemaphorePermit>>, Decoded> {
         if let Some(max_bytes) = self.max_peeked_bytes {
             return (bytes <= max_bytes)
                 .then_some(None)
@@ -164,12 +195,27 @@ impl<'a> BatchDecoder<'a> {
             return Err(Decoded::TooLarge);
         }
         self.has_needed_memory = true;
-        let values = self.claims.handle().values();
-        let permit = self.reserved.take().or_else(|| values.try_reserve(bytes));
-        if permit.is_none() && is_first {
-            self.missing_bytes = Some(bytes);
+        if is_urgent {
+            self.urgent_bytes.increase_by(bytes);
         }
-        permit.map(Some).ok_or(Decoded::Deferred)
+        if let Some(Reserved { left, permit }) = &mut self.reserved
+            && left.is_urgent == is_urgent
+            && bytes <= left.bytes
+        {
+            left.bytes.decrease_by(bytes);
+            return Ok(Some(Arc::clone(permit)));
+        }
+        let permit = self.claims.handle().values().try_reserve(bytes);
+        let permit = permit.or_else(|| is_urgent.then(|| self.claims.try_use_reserve(bytes))?);
+        if permit.is_none() && (is_first || is_urgent) {
+            let bytes = if is_urgent { self.urgent_bytes } else { bytes };
+            if bytes <= self.claims.max_opened_bytes() {
+                self.shortage = Some(Shortage { bytes, is_urgent });
+            }
+        }
+        permit
+            .map(|permit| Some(Arc::new(permit)))
+            .ok_or(Decoded::Deferred)
     }
 }
 

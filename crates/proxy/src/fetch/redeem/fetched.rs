@@ -57,6 +57,7 @@ pub(crate) fn redeem_fetched(
         with_records,
         ordinary,
         absence,
+        max_delay: Duration::MAX,
         rules: ctx.topics.rules(),
     };
     let may_skip = waiting::may_skip(&ctx.client, &layout);

@@ -71,6 +71,8 @@ pub(crate) struct Job {
     pub ordinary: Vec<usize>,
     /// The time for which the consumer was away before its request.
     pub absence: Duration,
+    /// The longest time for which records that need no read may wait for the values of others.
+    pub max_delay: Duration,
     /// The current policy and the client's rules, for topics whose ids are still unknown.
     pub rules: Option<(Arc<Policy>, ClientRules)>,
 }
@@ -78,13 +80,18 @@ pub(crate) struct Job {
 impl Job {
     /// Returns the limit for the redeemed partitions of the response.
     pub(crate) fn response_bytes(&self) -> u64 {
-        let claims = self.shared.claims.as_ref();
-        let memory_bytes = claims.map_or(0, |claims| claims.handle().values().capacity_bytes());
-        let max_bytes = u64::try_from(self.max_bytes).unwrap_or(0);
-        max_bytes
-            .min(MAX_RESPONSE_BYTES)
-            .min(memory_bytes / MEMORY_DIVISOR)
+        response_bytes(&self.shared, self.max_bytes)
     }
+}
+
+/// Returns the limit for the redeemed partitions of a response whose client allows `max_bytes`.
+pub(crate) fn response_bytes(shared: &Shared, max_bytes: i32) -> u64 {
+    let claims = shared.claims.as_ref();
+    let memory_bytes = claims.map_or(0, |claims| claims.handle().values().capacity_bytes());
+    u64::try_from(max_bytes)
+        .unwrap_or(0)
+        .min(MAX_RESPONSE_BYTES)
+        .min(memory_bytes / MEMORY_DIVISOR)
 }
 
 /// The deadlines of one response.
@@ -101,14 +108,14 @@ pub(super) struct Deadlines {
 
 impl Deadlines {
     /// Returns the deadlines of a response that has just arrived, for a consumer that was away for `absence`.
-    pub(super) fn start(absence: Duration) -> Self {
+    pub(super) fn start(absence: Duration, max_delay: Duration) -> Self {
         let started = Instant::now();
         let after = |time| started.checked_add(time).unwrap_or(started);
         let share = absence.checked_div(ABSENCE_DIVISOR).unwrap_or_default();
         Self {
-            all_values: after(USUAL_WAIT),
+            all_values: after(USUAL_WAIT.min(max_delay)),
             after_absence: (absence >= MIN_ABSENCE)
-                .then(|| after(share.min(MAX_WAIT_AFTER_ABSENCE))),
+                .then(|| after(share.min(MAX_WAIT_AFTER_ABSENCE).min(max_delay))),
             empty_response: after(EMPTY_RESPONSE_DELAY),
             first_value: after(MAX_WAIT),
         }
@@ -198,7 +205,8 @@ mod tests {
             (40_000, Some(4000)),
             (u64::MAX, Some(4000)),
         ] {
-            let until = Deadlines::start(Duration::from_millis(absence_ms)).after_absence;
+            let until =
+                Deadlines::start(Duration::from_millis(absence_ms), Duration::MAX).after_absence;
             let wait = until.map(|until| until - Instant::now());
             assert_eq!(wait, wait_ms.map(Duration::from_millis), "{absence_ms}");
         }

@@ -22,7 +22,7 @@ pub(super) async fn resolve_tickets(
     job: &mut Job,
     on_chosen: impl FnOnce(&[ChosenPartition]),
 ) -> Vec<ChosenPartition> {
-    let deadlines = Deadlines::start(job.absence);
+    let deadlines = Deadlines::start(job.absence, job.max_delay);
     let mut opened = scan::open(job, &deadlines).await;
     if opened.iter().any(|partition| partition.topic.is_none()) {
         opened.clear();

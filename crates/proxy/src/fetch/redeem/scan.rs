@@ -11,11 +11,10 @@ use sizegate_protocol::codec::Decoders;
 use sizegate_protocol::count::Count as _;
 use sizegate_store::{Failure, WantedValue};
 use sizegate_ticket::{Digest, FailureClass, Namespace, OpenBatch, has_header_name};
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use super::decode::{BatchDecoder, Decoded};
+use super::decode::{BatchDecoder, Decoded, Reserved, Shortage};
 use super::filler::last_offset;
 use super::job::{CandidateBatch, CandidatePartition, Deadlines, Job, MAX_RESPONSE_BYTES};
 use super::offsets::Requested;
@@ -153,26 +152,43 @@ fn offset_of(batch: &OpenBatch, parts: &RecordParts) -> i64 {
 }
 
 /// Opens the batches that may contain tickets. A partition ends before a batch for which there is no memory or time.
-/// Only the first batch that needs memory waits for it.
+/// Only the first batch that needs memory waits for it, and so do urgent batches. No wait holds any memory.
 pub(super) async fn open(job: &mut Job, deadlines: &Deadlines) -> Vec<OpenedPartition> {
-    let (opened, missing_bytes) = open_once(job, deadlines, None).await;
-    let (Some(bytes), Some(claims)) = (missing_bytes, &job.shared.claims) else {
-        return opened;
-    };
-    drop(opened);
-    let reserving = claims.handle().values().reserve(bytes);
-    let permit = tokio::time::timeout_at(deadlines.first_value, reserving).await;
-    open_once(job, deadlines, permit.ok().flatten()).await.0
+    let (mut reserved, mut awaited) = (None, None::<Shortage>);
+    loop {
+        let (opened, shortage) = open_once(job, deadlines, reserved).await;
+        // Each further wait is for more of the urgent batches.
+        let shortage = shortage.filter(|next| {
+            awaited.is_none_or(|last| {
+                next.is_urgent && next.bytes > last.bytes && Instant::now() < deadlines.first_value
+            })
+        });
+        let (Some(left), Some(claims)) = (shortage, &job.shared.claims) else {
+            return opened;
+        };
+        drop(opened);
+        let values = claims.handle().values();
+        let reserving = async {
+            if left.is_urgent {
+                values.reserve_urgently(left.bytes).await
+            } else {
+                values.reserve(left.bytes).await
+            }
+        };
+        let permit = tokio::time::timeout_at(deadlines.first_value, reserving).await;
+        reserved = permit.ok().flatten().map(|permit| Reserved {
+            left,
+            permit: Arc::new(permit),
+        });
+        awaited = shortage;
+    }
 }
 
-/// The opened partitions, and the memory that the first batch did not get.
-type Scan = (Vec<OpenedPartition>, Option<u64>);
+/// The opened partitions, and the memory that the response may wait for.
+type Scan = (Vec<OpenedPartition>, Option<Shortage>);
 
-async fn open_once(
-    job: &mut Job,
-    deadlines: &Deadlines,
-    mut reserved: Option<OwnedSemaphorePermit>,
-) -> Scan {
+async fn open_once(job: &mut Job, deadlines: &Deadlines, mut reserved: Option<Reserved>) -> Scan {
+    let is_urgent = (job.candidates.iter()).any(|it| it.requested.may_be_last_delivery(i64::MIN));
     let (stop_at, bytes) = (deadlines.all_values, work_bytes(&job.candidates));
     let (shared, candidates) = (Arc::clone(&job.shared), job.candidates.clone());
     let opening = job.cpu.run(Role::Consumer, bytes, move |scratch| {
@@ -186,7 +202,11 @@ async fn open_once(
         );
         (scan, searched)
     });
-    let opened = tokio::time::timeout_at(deadlines.first_value, opening).await;
+    let opened = if is_urgent {
+        Ok(opening.await)
+    } else {
+        tokio::time::timeout_at(deadlines.first_value, opening).await
+    };
     let Ok(Ok((scan, searched))) = opened else {
         let withheld = job.candidates.iter().map(OpenedPartition::empty);
         return (withheld.collect(), None);
@@ -208,7 +228,7 @@ fn open_all(
     shared: &Shared,
     candidates: &mut [CandidatePartition],
     stop_at: Instant,
-    reserved: Option<OwnedSemaphorePermit>,
+    reserved: Option<Reserved>,
     decoders: &mut Decoders,
 ) -> Scan {
     let Some(claims) = &shared.claims else {
@@ -225,13 +245,13 @@ fn open_all(
     let opened: Vec<_> = partitions
         .filter_map(|candidate| Some((opener.open_partition(candidate)?, candidate)))
         .collect();
-    let missing_bytes = opener.decoder.missing_bytes;
+    let shortage = opener.decoder.shortage;
     // This comes last, so that it takes neither time nor memory from a needed batch.
     let opened = opened.into_iter().map(|(mut opened, candidate)| {
         opened.upcoming = opener.look_ahead(candidate, &opened);
         opened
     });
-    (opened.collect(), missing_bytes)
+    (opened.collect(), shortage)
 }
 
 struct Opener<'a> {
@@ -256,18 +276,18 @@ impl Opener<'_> {
                 return Some(opened);
             }
             let is_requested = is_requested(stored, &opened.requested);
+            let offset = stored.header.map(|header| header.base_offset);
+            let at_risk = offset.filter(|offset| opened.requested.may_be_last_delivery(*offset));
             let decoded = if is_requested {
-                self.decoder.decode(&opened.records, stored)
+                self.decoder
+                    .decode(&opened.records, stored, at_risk.is_some())
             } else {
                 Decoded::Ordinary
             };
             let with_tickets = match decoded {
                 Decoded::Deferred => return Some(opened),
                 Decoded::TooLarge if opened.topic.as_ref().is_none_or(|it| it.expects_tickets) => {
-                    let offset = stored.header.map(|header| header.base_offset);
                     // Its records cannot be copied to the fallback topic, so only a delivery keeps them from being archived.
-                    let at_risk =
-                        offset.filter(|offset| opened.requested.may_be_last_delivery(*offset));
                     let (Some(topic), Some(offset)) = (&opened.topic, at_risk) else {
                         opened.too_large_at = offset;
                         return Some(opened);

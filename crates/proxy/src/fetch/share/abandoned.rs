@@ -48,6 +48,7 @@ pub(super) async fn protect(
                 with_records: vec![0],
                 ordinary: Vec::new(),
                 absence: Duration::ZERO,
+                max_delay: Duration::MAX,
                 rules: None,
             });
             if is_deliverable.await || pause.is_over() {

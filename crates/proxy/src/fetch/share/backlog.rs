@@ -16,6 +16,9 @@ use crate::shared::{Pause, PauseKey, Shared};
 
 /// The number of records that a connection may acquire before anything is known about their values.
 const INITIAL_WINDOW: u64 = 16;
+/// The size that a value which has not been seen yet is assumed to have: producers' default limit. With a topic's largest value
+/// instead, one of 30 MB would leave 40 records a second.
+const ASSUMED_VALUE_BYTES: u64 = 1 << 20;
 /// The factor by which the window grows after a response that filled it and withheld nothing.
 const GROWTH_FACTOR: u64 = 4;
 /// The age of withheld records from which each response halves the window, because the store or the consumer is slow.
@@ -183,8 +186,13 @@ impl Backlog {
         }
     }
 
-    pub(super) fn window(&self) -> i32 {
-        i32::try_from(self.window).unwrap_or(i32::MAX)
+    /// Returns the number of records that a request may acquire. `response_bytes` is its response's limit, if one of its topics has
+    /// had a value offloaded. Small records then do not raise the number above what a run of large ones leaves room for.
+    pub(super) fn window(&self, response_bytes: Option<u64>) -> i32 {
+        let cap = response_bytes.map_or(u64::MAX, |bytes| {
+            (bytes / ASSUMED_VALUE_BYTES).max(INITIAL_WINDOW)
+        });
+        i32::try_from(self.window.min(cap)).unwrap_or(i32::MAX)
     }
 
     /// Adapts the window to a response that acquired `records` with `value_bytes` of offloaded values, so that the next

@@ -139,6 +139,12 @@ impl TrackedShareFetch {
         response: &ShareResponse,
         ctx: &mut Context,
     ) -> (Job, BTreeMap<usize, Redeemed>) {
+        let lock_timeout = match u64::try_from(response.lock_timeout_ms) {
+            Ok(millis @ 1..) => Duration::from_millis(millis),
+            _ => DEFAULT_LOCK_TIMEOUT,
+        };
+        // The consumer will need as much of its locks as last time. If that is all of them, a shorter wait saves nothing.
+        let spare = lock_timeout.checked_sub(self.absence);
         let mut job = Job {
             shared: Arc::clone(&ctx.shared),
             cpu: ctx.cpu.clone(),
@@ -149,6 +155,9 @@ impl TrackedShareFetch {
             with_records: Vec::new(),
             ordinary: Vec::new(),
             absence: self.absence,
+            max_delay: spare
+                .and_then(|spare| spare.checked_div(2))
+                .unwrap_or(Duration::MAX),
             rules: ctx.topics.rules(),
         };
         let mut backlog = self.backlog.lock();
@@ -181,10 +190,6 @@ impl TrackedShareFetch {
             },
             is_from_backlog: false,
         });
-        let lock_timeout = match u64::try_from(response.lock_timeout_ms) {
-            Ok(millis @ 1..) => Duration::from_millis(millis),
-            _ => DEFAULT_LOCK_TIMEOUT,
-        };
         let is_in_doubt = ctx.shared.are_ticket_topics_in_doubt(ctx.now);
         let mut redeemed = BTreeMap::new();
         for (entry, records) in withheld.chain(fresh).enumerate() {

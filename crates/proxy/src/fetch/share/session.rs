@@ -23,7 +23,7 @@ use uuid::Uuid;
 use super::backlog::SharedBacklog;
 use super::response::TrackedShareFetch;
 use crate::claims::{ClaimTopic, Compaction};
-use crate::fetch::redeem::MAX_REQUESTED_BYTES;
+use crate::fetch::redeem::{MAX_REQUESTED_BYTES, response_bytes};
 use crate::memory::budget::Growth;
 use crate::pipeline::Context;
 use crate::shared::Shared;
@@ -93,6 +93,8 @@ struct Acquisition {
     paused: BTreeSet<SharePartition>,
     /// Whether a partition that is not paused may return tickets.
     expects_tickets: bool,
+    /// Whether such a partition's topic has had a value offloaded.
+    holds_tickets: bool,
 }
 
 impl ShareSession {
@@ -218,6 +220,9 @@ impl ShareSession {
         for (&id, topic) in self.topics.iter().filter(|(_, it)| it.refusal.is_none()) {
             let claim_topic = claim_topic(id, ctx).ok().flatten();
             let expects_tickets = claim_topic.as_ref().is_some_and(|it| it.expects_tickets);
+            let holds_tickets = claim_topic
+                .as_ref()
+                .is_some_and(|it| ctx.shared.holds_tickets(&it.name));
             // The topic may yet be refused.
             let is_undecided = claim_topic
                 .as_ref()
@@ -238,6 +243,7 @@ impl ShareSession {
                     acquisition.paused.insert(partition);
                 } else {
                     acquisition.expects_tickets |= expects_tickets;
+                    acquisition.holds_tickets |= holds_tickets;
                 }
             }
         }
@@ -271,11 +277,13 @@ impl ShareSession {
             limits.max_bytes = asked.max_bytes.min(max_bytes);
             limits.min_bytes = asked.min_bytes.min(max_bytes);
         }
-        if acquisition.expects_tickets && backlog.window() < asked.max_records {
+        let response_bytes = || response_bytes(&ctx.shared, asked.max_bytes);
+        let window = backlog.window(acquisition.holds_tickets.then(response_bytes));
+        if acquisition.expects_tickets && window < asked.max_records {
             // The broker counts the bytes of tickets, whereas the client's minimum refers to the values.
             limits.min_bytes = asked.min_bytes.min(1);
-            limits.max_records = backlog.window();
-            limits.batch_size = asked.batch_size.min(backlog.window());
+            limits.max_records = window;
+            limits.batch_size = asked.batch_size.min(window);
             limits.acquire_mode = asked.acquire_mode.and(Some(ShareLimits::RECORD_LIMIT_MODE));
         }
         limits

@@ -12,9 +12,10 @@
 //! retry may also have gone to another broker, while that was the leader. A connection is therefore closed if a later
 //! batch arrives long after the failure.
 //!
-//! **After the broker has failed a batch,** a later one is held if it has waited in sizegate, and its request began to arrive
-//! before the error or before an earlier batch was held. Sent directly, it would have met the same fault; after the wait, the
-//! broker may have recovered. These holds never close a connection.
+//! **After the broker has failed a batch,** a later one is held if it has waited in sizegate or unread in its socket, and its
+//! request may have begun to arrive before the error. Sent directly, it would have met the same fault; after the wait, the
+//! broker may have recovered. A held batch then holds the later ones like one that sizegate has failed, but never closes a
+//! connection.
 
 use std::time::Instant;
 
@@ -26,7 +27,6 @@ use sizegate_protocol::wire::produce_response::ProduceResponse;
 use uuid::Uuid;
 
 use crate::client::ClientInfo;
-use crate::clock;
 use crate::produce::evaluator::{Evaluator, records_of};
 use crate::produce::state::{Key, Outcome};
 use crate::topics::{Resolved, TopicCache};
@@ -42,15 +42,17 @@ pub(crate) struct AddressedBatch<'a> {
 }
 
 impl Evaluator {
-    /// Holds each batch that would overtake a failed one. Requests must pass here in their order, and this one began at `begun`.
+    /// Holds each batch that would overtake a failed one. Requests must pass here in their order, and this one's first
+    /// byte was read at `read_at`.
     #[cold]
     pub(super) fn hold_back_later_batches(
         &mut self,
         frame: &[u8],
-        begun: Instant,
+        read_at: Instant,
         topics: &mut TopicCache,
         client: &ClientInfo,
     ) {
+        let begun = self.broker_errors.begun(read_at);
         self.broker_errors.forget_before(Some(begun));
         let may_hold = self.broker_errors.may_hold(begun) && self.acks().client_waits();
         let mut evaluated = std::mem::take(&mut self.evaluated);
@@ -61,9 +63,15 @@ impl Evaluator {
                 continue;
             };
             let keys = self.keys_of(&batch, topics);
+            let has_failed = keys.iter().any(|key| self.failed.contains(key));
             let behind_own_error = keys
                 .iter()
                 .find_map(|key| self.failed.check(key, &batch.header));
+            if has_failed && behind_own_error.is_none() {
+                for key in &keys {
+                    self.broker_errors.forget_retried(key, read_at);
+                }
+            }
             let error_code = behind_own_error.or_else(|| {
                 let is_held = may_hold
                     && !evaluated.outcome.is_refused()
@@ -87,12 +95,12 @@ impl Evaluator {
         batch: &BatchHeader,
         begun: Instant,
     ) -> bool {
-        let errors = &mut self.broker_errors;
+        let errors = &self.broker_errors;
         let is_held = keys
             .iter()
             .any(|key| errors.would_overtake(key, batch, begun));
         if let Some(key) = keys.into_iter().next_back().filter(|_| is_held) {
-            errors.hold(key, batch, clock::now());
+            self.failed.insert_held(key, batch);
         }
         is_held
     }

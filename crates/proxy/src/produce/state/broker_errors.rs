@@ -1,8 +1,7 @@
-//! Remembers the broker's retriable errors, and the batches that were held for them, while later requests wait in sizegate.
-//! `commit/ordering.rs` states the rule.
+//! Remembers the broker's retriable errors while later requests wait in sizegate. `commit/ordering.rs` states the rule.
 //!
-//! Invariant: an entry applies only to requests that had begun to arrive at its time, and is forgotten after the last of them.
-//! No entry therefore holds a retry, and none needs a timeout.
+//! Invariant: an error applies only to requests that may have begun to arrive at its time, and is forgotten after the last of
+//! them. No error therefore needs a timeout.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -10,44 +9,39 @@ use std::time::Instant;
 use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::count::{Count as _, total};
 
-use super::failed_batches::{Key, is_later};
+use super::failed_batches::Key;
 use crate::topics::OwnedKey;
 
-/// The approximate memory of one topic without its name, most of which is the first node of each map.
-const TOPIC_BYTES: usize = 768;
-/// The approximate memory of one error or held batch.
+/// The approximate memory of one topic without its name, most of which is the first node of its map.
+const TOPIC_BYTES: usize = 384;
+/// The approximate memory of one error.
 const ENTRY_BYTES: usize = 64;
 
-/// The errors and held batches of one connection.
+/// The errors of one connection.
 #[derive(Debug, Default)]
 pub(crate) struct BrokerErrors {
-    topics: BTreeMap<OwnedKey, Topic>,
+    /// The time of each partition's latest error, by topic.
+    topics: BTreeMap<OwnedKey, BTreeMap<i32, Instant>>,
     /// A time that no entry precedes; `None` if there are no entries.
     oldest: Option<Instant>,
     /// The last time at which a request waited. Every request that had begun to arrive by then has waited too.
     waited_at: Option<Instant>,
+    /// The time since which requests may have been waiting unread in the socket.
+    unread_since: Option<Instant>,
     memory_bytes: usize,
-}
-
-#[derive(Debug, Default)]
-struct Topic {
-    /// The time of each partition's latest error.
-    errors: BTreeMap<i32, Instant>,
-    /// The latest held batch of each partition and producer id.
-    held: BTreeMap<(i32, i64), Held>,
-}
-
-#[derive(Debug)]
-struct Held {
-    epoch: i16,
-    sequence: i32,
-    at: Instant,
 }
 
 impl BrokerErrors {
     #[inline]
     pub(crate) const fn is_empty(&self) -> bool {
         self.oldest.is_none()
+    }
+
+    /// Returns the earliest time at which a request whose first byte was read at `read_at` may have begun to arrive.
+    #[inline]
+    pub(crate) fn begun(&self, read_at: Instant) -> Instant {
+        self.unread_since
+            .map_or(read_at, |since| since.min(read_at))
     }
 
     /// Returns whether the batches of a request that began at `begun` may have to be held, so that it must not take a fast path.
@@ -66,9 +60,32 @@ impl BrokerErrors {
         self.waited_at = Some(now);
     }
 
+    /// Records that the connection is not read, so that further requests wait in its socket.
+    pub(crate) fn note_blocked(&mut self, now: Instant) {
+        self.note_wait(now);
+        self.unread_since.get_or_insert(now);
+    }
+
+    /// Records that every request which waited in the socket has been committed, if `is_caught_up` says so.
+    #[inline]
+    pub(crate) fn catch_up(&mut self, is_caught_up: impl FnOnce() -> bool) {
+        if self.unread_since.is_some() && is_caught_up() {
+            self.unread_since = None;
+        }
+    }
+
+    /// Returns the time since which requests may have been waiting unread.
+    pub(crate) const fn unread_since(&self) -> Option<Instant> {
+        self.unread_since
+    }
+
     /// Records a retriable error for each of a topic's `partitions`.
     pub(crate) fn insert(&mut self, topic: OwnedKey, partitions: &[i32], now: Instant) {
-        let errors = &mut self.topic(topic, now).errors;
+        self.oldest = Some(self.oldest.map_or(now, |oldest| oldest.min(now)));
+        let errors = self.topics.entry(topic).or_insert_with_key(|key| {
+            self.memory_bytes.increase_by(topic_bytes(key));
+            BTreeMap::new()
+        });
         let previous = errors.len();
         errors.extend(partitions.iter().map(|partition| (*partition, now)));
         let added = errors.len().saturating_sub(previous);
@@ -76,35 +93,26 @@ impl BrokerErrors {
             .increase_by(added.saturating_mul(ENTRY_BYTES));
     }
 
-    /// Returns whether a batch whose request began at `begun` would overtake a failed or a held one.
+    /// Returns whether a batch whose request began at `begun` would overtake a failed one.
     pub(crate) fn would_overtake(&self, key: &Key, batch: &BatchHeader, begun: Instant) -> bool {
-        let (producer_id, partition, topic) = key;
+        let (_, partition, topic) = key;
+        let failed_at = self
+            .topics
+            .get(topic)
+            .and_then(|errors| errors.get(partition));
         // No batch of the same epoch precedes sequence number 0.
-        let Some(topic) = self.topics.get(topic).filter(|_| batch.base_sequence > 0) else {
-            return false;
-        };
-        let is_behind = |held: &Held| {
-            held.at >= begun
-                && held.epoch == batch.producer_epoch
-                && is_later(batch.base_sequence, held.sequence)
-        };
-        topic.errors.get(partition).is_some_and(|at| *at >= begun)
-            || (topic.held.get(&(*partition, *producer_id))).is_some_and(is_behind)
+        batch.base_sequence > 0 && failed_at.is_some_and(|at| *at >= begun)
     }
 
-    /// Records a held batch, which holds the later ones that have begun to arrive.
-    pub(crate) fn hold(&mut self, key: Key, batch: &BatchHeader, now: Instant) {
-        let (producer_id, partition, topic) = key;
-        let held = Held {
-            epoch: batch.producer_epoch,
-            sequence: batch.base_sequence,
-            at: now,
-        };
-        let batches = &mut self.topic(topic, now).held;
-        if batches.insert((partition, producer_id), held).is_none() {
-            self.memory_bytes.increase_by(ENTRY_BYTES);
+    /// Forgets a partition's error if a retry was read after it, at `read_at`. No unread batch can precede that error anymore.
+    pub(crate) fn forget_retried(&mut self, key: &Key, read_at: Instant) {
+        let (_, partition, topic) = key;
+        if let Some(errors) = self.topics.get_mut(topic)
+            && errors.get(partition).is_some_and(|at| *at < read_at)
+        {
+            errors.remove(partition);
+            self.memory_bytes.decrease_by(ENTRY_BYTES);
         }
-        self.note_wait(now);
     }
 
     /// Forgets the entries that precede the oldest uncommitted request, which began at `begun`, or all if there is none.
@@ -113,28 +121,16 @@ impl BrokerErrors {
         if begun.is_some_and(|begun| Some(begun) <= self.oldest) {
             return;
         }
-        let applies = |at: Instant| begun.is_some_and(|begun| at >= begun);
         self.memory_bytes = 0;
-        self.topics.retain(|key, topic| {
-            topic.errors.retain(|_, at| applies(*at));
-            topic.held.retain(|_, held| applies(held.at));
-            let entries = total([topic.errors.len(), topic.held.len()]);
-            if entries > 0 {
-                let bytes = total([topic_bytes(key), entries.saturating_mul(ENTRY_BYTES)]);
+        self.topics.retain(|key, errors| {
+            errors.retain(|_, at| begun.is_some_and(|begun| *at >= begun));
+            if !errors.is_empty() {
+                let bytes = total([topic_bytes(key), errors.len().saturating_mul(ENTRY_BYTES)]);
                 self.memory_bytes.increase_by(bytes);
             }
-            entries > 0
+            !errors.is_empty()
         });
         self.oldest = begun.filter(|_| !self.topics.is_empty());
-    }
-
-    /// Returns a topic that is about to get an entry.
-    fn topic(&mut self, key: OwnedKey, now: Instant) -> &mut Topic {
-        self.oldest = Some(self.oldest.map_or(now, |oldest| oldest.min(now)));
-        self.topics.entry(key).or_insert_with_key(|key| {
-            self.memory_bytes.increase_by(topic_bytes(key));
-            Topic::default()
-        })
     }
 }
 
@@ -181,21 +177,21 @@ mod tests {
     }
 
     #[test]
-    fn a_held_batch_holds_only_its_producers_later_batches_that_had_begun() {
+    fn an_error_applies_to_unread_batches_until_the_socket_is_empty_or_a_retry_follows_it() {
         let (mut errors, at) = (BrokerErrors::default(), Instant::now());
-        errors.hold(key(7, 0), &header(1, 5), at);
-        for (key, epoch, sequence, begun, expected) in [
-            (key(7, 0), 1, 6, at, true),
-            (key(7, 0), 1, 6, at + TICK, false),
-            (key(7, 0), 1, 5, at, false),
-            (key(7, 0), 1, 4, at, false),
-            (key(7, 0), 2, 6, at, false),
-            (key(7, 1), 1, 6, at, false),
-            (key(8, 0), 1, 6, at, false),
-        ] {
-            let is_held = errors.would_overtake(&key, &header(epoch, sequence), begun);
-            assert_eq!(is_held, expected, "{key:?} {epoch} {sequence} {begun:?}");
-        }
+        let is_held = |errors: &BrokerErrors| {
+            errors.would_overtake(&key(7, 0), &header(0, 1), errors.begun(at + TICK))
+        };
+        errors.note_blocked(at);
+        errors.insert(OwnedKey::FIRST, &[0], at);
+        errors.catch_up(|| false);
+        errors.forget_retried(&key(7, 0), at);
+        assert!(is_held(&errors));
+        errors.catch_up(|| true);
+        assert!(!is_held(&errors));
+        errors.note_blocked(at);
+        errors.forget_retried(&key(7, 0), at + TICK);
+        assert!(!is_held(&errors));
     }
 
     #[test]
@@ -203,7 +199,7 @@ mod tests {
         let (mut errors, at) = (BrokerErrors::default(), Instant::now());
         let name = OwnedKey::Name(vec![b'a'; 30_000].into());
         errors.insert(name, &Vec::from_iter(0..10_000), at);
-        errors.hold(key(7, 0), &header(0, 5), at + TICK);
+        errors.insert(OwnedKey::FIRST, &[0], at + TICK);
         let all_bytes = errors.memory_bytes();
         assert!((30_000..1_000_000).contains(&all_bytes), "{all_bytes}");
         errors.forget_before(Some(at));

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use sizegate_protocol::batch::BatchHeader;
+use sizegate_protocol::error_code::NOT_ENOUGH_REPLICAS;
 
 use crate::clock;
 use crate::topics::OwnedKey;
@@ -32,9 +33,21 @@ struct Failed {
     epoch: i16,
     sequence: i32,
     error_code: i16,
-    at: Instant,
+    retry: Retry,
     /// The sequence number of the first later batch that was held back.
     held: Option<i32>,
+}
+
+/// The place where a failed batch will be sent again.
+#[derive(Debug, Clone, Copy)]
+enum Retry {
+    /// sizegate failed the batch at this time, so its retry is expected on this connection.
+    Here(Instant),
+    /// The batch was held for an error of the broker, so its retry may go to a new leader, and is never overdue.
+    Anywhere {
+        /// The sequence number of the last batch that was held.
+        last_held: i32,
+    },
 }
 
 impl FailedBatches {
@@ -76,25 +89,52 @@ impl FailedBatches {
         let failed = self.batches.get_mut(key)?;
         let is_same_epoch = batch.producer_epoch == failed.epoch;
         // Clients retry in order, so one that resends a later batch first has given up on the failed one.
-        let is_resent = [Some(failed.sequence), failed.held].contains(&Some(batch.base_sequence));
+        let sequence = batch.base_sequence;
+        let is_resent = [Some(failed.sequence), failed.held].contains(&Some(sequence))
+            || matches!(failed.retry, Retry::Anywhere { last_held }
+                if is_later(sequence, failed.sequence) && !is_later(sequence, last_held));
         if batch.producer_epoch > failed.epoch || (is_same_epoch && is_resent) {
             self.batches.remove(key);
             return None;
         }
-        let would_overtake = is_same_epoch && is_later(batch.base_sequence, failed.sequence);
-        failed.held = failed
-            .held
-            .or(would_overtake.then_some(batch.base_sequence));
-        self.is_retry_overdue |= would_overtake && clock::since(failed.at) > RETRY_TIMEOUT;
-        would_overtake.then_some(failed.error_code)
+        if !(is_same_epoch && is_later(sequence, failed.sequence)) {
+            return None;
+        }
+        failed.held.get_or_insert(sequence);
+        match &mut failed.retry {
+            Retry::Here(at) => self.is_retry_overdue |= clock::since(*at) > RETRY_TIMEOUT,
+            Retry::Anywhere { last_held } => *last_held = sequence,
+        }
+        Some(failed.error_code)
     }
 
+    /// Returns whether a partition's producer has a failed batch.
+    pub(crate) fn contains(&self, key: &Key) -> bool {
+        self.batches.contains_key(key)
+    }
+
+    /// Records a batch that sizegate has failed for a reason of its own.
     pub(crate) fn insert(&mut self, key: Key, batch: &BatchHeader, error_code: i16) {
+        self.add(key, batch, error_code, Retry::Here(clock::now()));
+    }
+
+    /// Records a batch that was held for an error of the broker.
+    pub(crate) fn insert_held(&mut self, key: Key, batch: &BatchHeader) {
+        let last_held = batch.base_sequence;
+        self.add(
+            key,
+            batch,
+            NOT_ENOUGH_REPLICAS,
+            Retry::Anywhere { last_held },
+        );
+    }
+
+    fn add(&mut self, key: Key, batch: &BatchHeader, error_code: i16, retry: Retry) {
         let failed = Failed {
             epoch: batch.producer_epoch,
             sequence: batch.base_sequence,
             error_code,
-            at: clock::now(),
+            retry,
             held: None,
         };
         let is_full = self.batches.len() >= MAX_FAILED_BATCHES;
@@ -111,7 +151,7 @@ impl FailedBatches {
 }
 
 /// Compares sequence numbers, which wrap from `i32::MAX` to 0.
-pub(super) const fn is_later(sequence: i32, other: i32) -> bool {
+const fn is_later(sequence: i32, other: i32) -> bool {
     let distance = sequence.wrapping_sub(other) & i32::MAX;
     distance > 0 && distance <= i32::MAX / 2
 }
@@ -120,14 +160,30 @@ pub(super) const fn is_later(sequence: i32, other: i32) -> bool {
 mod tests {
     use super::*;
 
-    #[test]
-    fn a_later_batch_passes_once_it_is_resent_before_the_failed_one() {
+    fn header(base_sequence: i32) -> BatchHeader {
         use sizegate_test_support::inspect::make::{batch, value};
         let bytes = batch(sizegate_protocol::vocabulary::Codec::None, &[value("a")]);
-        let header = |base_sequence| BatchHeader {
+        BatchHeader {
             base_sequence,
             ..BatchHeader::read(&bytes).unwrap()
-        };
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_producer_that_has_retried_at_another_broker_is_held_once_more_and_stays_connected() {
+        for later in [3, 9] {
+            let (mut failed, key) = (FailedBatches::default(), (7, 0, OwnedKey::FIRST));
+            failed.insert_held(key.clone(), &header(1));
+            assert_eq!(failed.check(&key, &header(2)), Some(19));
+            tokio::time::advance(2 * RETRY_TIMEOUT).await;
+            let errors = [later, later + 1, later].map(|it| failed.check(&key, &header(it)));
+            assert_eq!(errors, [Some(19), Some(19), None]);
+            assert!(failed.is_empty() && !failed.is_retry_overdue());
+        }
+    }
+
+    #[test]
+    fn a_later_batch_passes_once_it_is_resent_before_the_failed_one() {
         for (sequences, errors) in [
             ([1, 2, 1, 2], [Some(19), Some(19), None, None]),
             ([1, 2, 2, 0], [Some(19), Some(19), Some(19), None]),

@@ -7,10 +7,9 @@ use sizegate_protocol::error_code::{NOT_ENOUGH_REPLICAS, is_retriable};
 
 use super::Run;
 use crate::simulation::history::{Append, BatchError};
-use crate::simulation::time::Time;
 
 /// Returns whether a broker's error has caused the batch `overtaken` to be stored after a later one, and the first such batch
-/// did not wait in the proxy, was forwarded before the error came back, or was first read after it and behind no held batch.
+/// followed no held one. That batch must also not have waited in the proxy or its socket when the error came back.
 pub(super) fn is_unavoidable(run: &Run<'_>, overtaken: usize) -> bool {
     let history = run.history;
     let stream = |batch: usize| {
@@ -43,31 +42,21 @@ pub(super) fn is_unavoidable(run: &Run<'_>, overtaken: usize) -> bool {
     });
 
     let client = &run.session(attempt).connection;
-    let begun_at = client.proxy_read_at(attempt.frame.start + 1);
+    // The proxy cannot tell a retry from a batch that was still on the network when the error passed it.
+    let begun_at = client.proxy_received_at(attempt.frame.start + 1);
     let forwarded_at = later.exchange.forwarded_at();
-    let has_waited = forwarded_at > client.proxy_read_at(attempt.frame.end);
+    let has_waited = forwarded_at > client.proxy_received_at(attempt.frame.end);
     let has_seen_error = (failed.iter())
         .any(|(_, append)| (begun_at + 1..forwarded_at).contains(&append.exchange.returned_at()));
-    let is_behind_hold = (held.iter())
-        .any(|hold| hold.batch < later.records[0].batch && begun_at < queued_until(run, hold));
-    is_caused_by_broker && !(has_waited && (has_seen_error || is_behind_hold))
+    let is_behind_hold = held.iter().any(|hold| {
+        hold.batch < later.records[0].batch
+            && attempt.started_at <= history.attempts[hold.attempt].answered_at
+    });
+    is_caused_by_broker && !(is_behind_hold || (has_waited && has_seen_error))
 }
 
 /// Returns whether an error may be the proxy's demand to retry an earlier batch first. Old versions have no message.
 fn may_be_hold(error: &BatchError) -> bool {
     error.code == NOT_ENOUGH_REPLICAS
         && (error.message.is_empty() || error.message.contains("must be retried first"))
-}
-
-/// Returns a time until which a held batch was certainly queued: that of the last copy for it or for an earlier batch.
-fn queued_until(run: &Run<'_>, hold: &BatchError) -> Time {
-    let (history, attempt) = (run.history, &run.history.attempts[hold.attempt]);
-    let copies = history.appends.iter().filter(|append| {
-        let batch = append.records[0].batch;
-        append.attempt.is_none()
-            && append.at <= attempt.answered_at
-            && batch <= hold.batch
-            && history.batches[batch].client == attempt.client
-    });
-    copies.map(|append| append.at).max().unwrap_or(0)
 }

@@ -1,10 +1,11 @@
-//! Checks the offloaded records that a broker has archived although no member of their share group has received them.
+//! Checks the records of offloading topics that a share group has missed, and the records that it has received twice.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::fairness::{RECORD_OVERHEAD_BYTES, is_undisturbed};
 use super::{Finding, Run};
 use crate::simulation::history::claims::{Position, SharedRecord};
+use crate::simulation::scenario::claims::OFFLOADED_TOPICS;
 use crate::simulation::time::{NEVER, Time, overlap};
 
 /// A record that a group has missed.
@@ -35,7 +36,9 @@ fn missed<'a>(run: &'a Run<'_>) -> impl Iterator<Item = Missed<'a>> {
                 record.archived_at?,
                 run.history.attempts[*record.deliveries.last()?].client,
             );
-            let is_missed = claims.tickets.contains_key(position)
+            let is_missed = OFFLOADED_TOPICS
+                .iter()
+                .any(|topic| topic.name == position.partition.0)
                 && !received.contains(&(Some(*group), position));
             is_missed.then_some(Missed {
                 group: *group,
@@ -47,7 +50,8 @@ fn missed<'a>(run: &'a Run<'_>) -> impl Iterator<Item = Missed<'a>> {
         })
 }
 
-/// The manual promises a copy of a redelivered ticket, so a loss is excused only if every redelivery was interrupted.
+/// The manual promises to deliver a redelivered record or to copy its ticket, so a loss is excused only if every redelivery was
+/// interrupted.
 pub(super) fn missed_records_reach_the_fallback_topic(run: &Run<'_>, findings: &mut Vec<Finding>) {
     for Missed {
         position,
@@ -95,6 +99,46 @@ fn is_interrupted(run: &Run<'_>, id: usize) -> bool {
         })
 }
 
+/// Returns whether a consumer is its group's only member, and always returns after the same time, before its locks expire.
+fn is_steady_only_member(run: &Run<'_>, client: usize) -> bool {
+    let absences_ms = &run.plan(client).consumer.as_ref().unwrap().absences_ms;
+    let lock_ms = run.scenario.claims.as_ref().unwrap().lock_ms;
+    let members = (0..run.scenario.clients.len())
+        .filter(|other| group_of(run, *other) == group_of(run, client));
+    members.count() == 1
+        && absences_ms
+            .iter()
+            .all(|ms| *ms == absences_ms[0] && *ms < lock_ms)
+}
+
+/// Such a member acknowledges in time on a direct connection. Only a ticket may use up its lock, because it waits for its value.
+pub(super) fn an_only_member_receives_plain_records_once(
+    run: &Run<'_>,
+    findings: &mut Vec<Finding>,
+) {
+    let mut received = BTreeMap::new();
+    for (attempt, position, _) in run.receipts() {
+        let client = attempt.client;
+        if group_of(run, client).is_none() || run.history.claims.tickets.contains_key(position) {
+            continue;
+        }
+        let Some(previous) = received.insert((client, position), attempt) else {
+            continue;
+        };
+        let period = previous.started_at..=attempt.answered_at;
+        if is_steady_only_member(run, client)
+            && previous.session == attempt.session
+            && run.is_memory_free()
+            && run.faults(None, period).next().is_none()
+        {
+            let text = format!(
+                "{position} is delivered again, although the consumer returned before its lock was due to expire"
+            );
+            findings.push(Finding::new(attempt.answered_at, client, text));
+        }
+    }
+}
+
 pub(super) fn an_only_member_misses_no_record(run: &Run<'_>, findings: &mut Vec<Finding>) {
     for Missed {
         group,
@@ -105,16 +149,9 @@ pub(super) fn an_only_member_misses_no_record(run: &Run<'_>, findings: &mut Vec<
     } in missed(run)
     {
         let (history, plan) = (run.history, run.plan(client).consumer.as_ref().unwrap());
-        let members =
-            (0..run.scenario.clients.len()).filter(|client| group_of(run, *client) == Some(group));
         let first = &history.attempts[record.deliveries[0]];
-        let lock_ms = run.scenario.claims.as_ref().unwrap().lock_ms;
         let acquired_bytes = acquired_bytes(run, group);
-        let is_fair = members.count() == 1
-            && plan
-                .absences_ms
-                .iter()
-                .all(|absence_ms| *absence_ms == plan.absences_ms[0] && *absence_ms < lock_ms)
+        let is_fair = is_steady_only_member(run, client)
             && run.session(first).left_at > at
             && is_undisturbed(run, first.started_at..=at)
             && run.damages(position, at).next().is_none()

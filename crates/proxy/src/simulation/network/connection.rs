@@ -78,6 +78,8 @@ struct End {
     unsent: Buffer,
     in_flight_bytes: usize,
     unread: Buffer,
+    /// The time at which each segment arrived, and the total number of bytes received by then.
+    arrivals: Vec<(Time, usize)>,
     /// The time of each read by the application, and the total number of bytes read by then.
     reads: Vec<(Time, usize)>,
     /// The time of each attempt to write new bytes, and the total number of bytes offered by then.
@@ -119,6 +121,7 @@ impl End {
             unsent: Buffer::default(),
             in_flight_bytes: 0,
             unread: Buffer::default(),
+            arrivals: Vec::new(),
             reads: Vec::new(),
             offers: Vec::new(),
             written_bytes: 0,
@@ -227,7 +230,7 @@ impl State {
     }
 
     /// Delivers a segment. Returns whether the receiver answers with a reset.
-    fn deliver(&mut self, side: usize, segment: Segment) -> bool {
+    fn deliver(&mut self, side: usize, segment: Segment, now: Time) -> bool {
         if self.is_cut {
             return false;
         }
@@ -238,7 +241,11 @@ impl State {
                 peer.fail(ErrorKind::ConnectionAborted);
                 return true;
             }
-            Segment::Data(data) => peer.unread.append(data),
+            Segment::Data(data) => {
+                peer.arrivals
+                    .push((now, total_of(&peer.arrivals) + data.len()));
+                peer.unread.append(data);
+            }
             Segment::Fin => {
                 peer.has_received_fin = peer.error.is_none();
                 wake(&mut peer.close_watcher);
@@ -282,9 +289,11 @@ impl Connection {
                 _ => 0,
             };
             sleep(path.delay_ms.max(transfer_ms)).await;
-            if self.state.lock().deliver(side, segment) {
+            if self.state.lock().deliver(side, segment, self.clock.now()) {
                 sleep(path.delay_ms).await;
-                self.state.lock().deliver(1 - side, Segment::Reset);
+                self.state
+                    .lock()
+                    .deliver(1 - side, Segment::Reset, self.clock.now());
             }
         }
     }
@@ -346,6 +355,12 @@ impl Connection {
 
     pub(in crate::simulation) fn is_open_at_proxy(&self) -> bool {
         self.proxy_end(|end| !end.is_closed)
+    }
+
+    /// Returns the time at which this many bytes had reached the proxy's socket.
+    pub(in crate::simulation) fn proxy_received_at(&self, bytes: usize) -> Time {
+        self.proxy_end(|end| time_of(&end.arrivals, bytes))
+            .unwrap_or(NEVER)
     }
 
     /// Returns the time at which the proxy had read this many bytes.

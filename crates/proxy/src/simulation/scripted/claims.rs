@@ -2,6 +2,7 @@
 
 mod absences;
 mod damaged_values;
+mod locks;
 mod turns;
 
 use sizegate_protocol::vocabulary::Codec;

@@ -123,6 +123,41 @@ fn a_batch_that_cannot_join_the_queue_yet_is_held() {
     assert_eq!((stored(&history, 0), held(&history)), (vec![0, 2], vec![2]));
 }
 
+/// Returns a producer whose last batch is written before the error reaches it, and stays unread until the copy is written. The
+/// batch follows a request that cannot join the queue, and one that takes several reads.
+fn with_unread(copied: RequestPlan) -> ClientPlan {
+    let mut large = produce(330_000, 1).batches().to_vec();
+    large[0].partition = 2;
+    let other = RequestPlan::JoinGroup { held_ms: 0 };
+    producer([
+        small(0),
+        copied,
+        other,
+        RequestPlan::Produce(large),
+        small(0),
+    ])
+}
+
+#[test]
+fn a_batch_that_waits_unread_is_held_behind_a_held_one() {
+    let history = passes(&outage(with_unread(oversized(0))));
+    assert!(read_at(&history, 4)[0] > START + 2000);
+    assert_eq!(
+        (stored(&history, 0), held(&history)),
+        (vec![0, 1, 3], vec![1, 3])
+    );
+}
+
+#[test]
+fn a_batch_that_waits_unread_behind_another_partitions_copy_is_held() {
+    let other = RequestPlan::JoinGroup { held_ms: 0 };
+    let mut producer = producer([small(0), oversized(2), other, small(0)]);
+    producer.requests[3].0 = START + 1;
+    let history = passes(&outage(producer));
+    assert!(read_at(&history, 3)[0] > START + 2000);
+    assert_eq!((stored(&history, 0), held(&history)), (vec![0, 2], vec![2]));
+}
+
 #[test]
 fn a_batch_that_does_not_wait_races_as_on_a_direct_connection() {
     let large = produce(150_000, 1);

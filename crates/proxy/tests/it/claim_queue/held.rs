@@ -92,7 +92,7 @@ fn a_small_batch_behind_another_partitions_upload_is_held_only_after_a_retriable
 }
 
 #[test]
-fn a_hold_leaves_nothing_behind_for_a_producer_that_has_retried_at_another_broker() {
+fn a_producer_that_has_retried_at_another_broker_retries_once_more_when_the_leader_returns() {
     let (setting, fails) = failing_once(NOT_LEADER_OR_FOLLOWER);
     let mut connection = setting.connect("held");
     let parts = [(0, 100), (1, 100_000)].map(|(at, bytes)| setting.sequenced(0, at, bytes));
@@ -104,7 +104,7 @@ fn a_hold_leaves_nothing_behind_for_a_producer_that_has_retried_at_another_broke
     assert_eq!(next_code(&mut connection, sent[1]), NOT_ENOUGH_REPLICAS);
     // The leadership has returned.
     setting.store.state.0.lock().unwrap().released.insert(9);
-    for part in [(8, 100), (9, 100_000)].map(|(at, bytes)| setting.sequenced(0, at, bytes)) {
-        assert_eq!(connection.produce(9, -1, &[part])[0].code, 0);
-    }
+    let codes = [(8, 100), (8, 100), (9, 100_000)]
+        .map(|(at, bytes)| connection.produce(9, -1, &[setting.sequenced(0, at, bytes)])[0].code);
+    assert_eq!(codes, [NOT_ENOUGH_REPLICAS, 0, 0]);
 }
