@@ -58,7 +58,7 @@ fn load(file: &Path) -> Config {
         Some(file),
         &Overrides::default(),
         &sizegate_config::process_env(),
-        sizegate_store::has_option,
+        sizegate_store::option_name,
     )
     .unwrap_or_else(|mistakes| panic!("{mistakes}"))
 }

@@ -70,7 +70,7 @@ fn proxy() -> DryRun {
         Some(&file),
         &Default::default(),
         &Default::default(),
-        |_, _| true,
+        |_, key| Some(key.to_owned()),
     );
     std::fs::remove_file(&file).unwrap();
     DryRun::new(

@@ -30,7 +30,7 @@ fn configured(bootstrap: &str, more: &[(&str, &str)]) -> Config {
         None,
         &Overrides::default(),
         &env,
-        sizegate_store::has_option,
+        sizegate_store::option_name,
     )
     .unwrap()
 }

@@ -39,7 +39,7 @@ fn a_cached_topic_takes_at_most_200_bytes_in_addition_to_its_name() {
         None,
         &Overrides::default(),
         &env,
-        sizegate_store::has_option,
+        sizegate_store::option_name,
     )
     .unwrap();
     let cluster = Cluster::new(&config, Connector::new(&config.cluster).unwrap());

@@ -17,8 +17,13 @@ const MAX_FILE_BYTES: u64 = 8 * 1024 * 1024;
 
 /// Reads a whole file of at most [`MAX_FILE_BYTES`].
 pub(crate) fn read_bounded(path: &Path) -> io::Result<Vec<u8>> {
+    bounded(File::open(path)?)
+}
+
+/// Reads all of a file's content, which may be at most [`MAX_FILE_BYTES`].
+pub(crate) fn bounded(content: impl Read) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    File::open(path)?
+    content
         .take(MAX_FILE_BYTES.saturating_add(1))
         .read_to_end(&mut bytes)?;
     if bytes.len() as u64 > MAX_FILE_BYTES {

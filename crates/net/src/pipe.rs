@@ -16,6 +16,6 @@ mod unsupported;
 #[cfg(target_os = "linux")]
 pub(crate) use linux::poll_send_more;
 #[cfg(target_os = "linux")]
-pub use linux::{Pipe, lend, limit_pipes};
+pub use linux::{Pipe, lend, limit_pipes, try_splice};
 #[cfg(not(target_os = "linux"))]
-pub use unsupported::{Pipe, lend, limit_pipes};
+pub use unsupported::{Pipe, lend, limit_pipes, try_splice};

@@ -17,7 +17,7 @@ mod topic;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-pub use claims::{ClaimRules, OffloadPolicy, TicketRule};
+pub use claims::{ClaimRules, OffloadPolicy, Relatives, TicketRule};
 use sizegate_config::families::Families;
 use sizegate_config::{BatchLimit, Config, ConfiguredLimit, Decode, Limits, Mode, Rule};
 use sizegate_protocol::inspect::ContentLimits;
@@ -238,6 +238,9 @@ impl Policy {
             self.lower_for_members(topic, &mut inherited);
             Box::new(inherited)
         });
+        if let Some(offload) = &mut policy.offload {
+            offload.relatives = self.relatives(topic);
+        }
         // The test records of a scratch topic must not reach a real side topic.
         let template = policy.side_topic.take().filter(|_| name == topic);
         policy.side_topic = template

@@ -14,7 +14,7 @@ pub(crate) fn config(yaml: &str) -> Config {
         Some(&path),
         &Overrides::default(),
         &Env::default(),
-        |_, _| true,
+        |_, key| Some(key.to_owned()),
     )
     .unwrap_or_else(|errors| panic!("{errors}"))
 }

@@ -1,4 +1,4 @@
 //! The side topics that receive diverted copies.
 
-pub(crate) mod facts;
+pub(crate) mod permissions;
 pub(crate) mod writer;

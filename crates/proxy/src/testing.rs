@@ -31,7 +31,7 @@ pub(crate) fn config(yaml: &str) -> Result<Config, String> {
         Some(&file),
         &Default::default(),
         &Default::default(),
-        sizegate_store::has_option,
+        sizegate_store::option_name,
     )
     .map_err(|mistakes| mistakes.to_string())
 }

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use sizegate_ticket::{FailureClass, Namespace, ObjectKey, UsedKey};
 
 use crate::failure::Failure;
-use crate::store::{PutOutcome, Store};
+use crate::store::{PutOutcome, Reuse, Store};
 
 /// Topic markers are written again at this age, well before the shortest lifecycle rule (one day) expires them.
 pub(crate) const TOPIC_RENEWAL: Duration = Duration::from_secs(6 * 3_600);
@@ -73,7 +73,8 @@ impl Store {
 
     /// Records that a key signs tickets.
     pub(crate) async fn write_key_marker(&self, marker: &ObjectKey) -> Result<PutOutcome, Failure> {
-        self.put(marker, &Bytes::new(), KEY_RENEWAL).await
+        self.put_unless(Reuse::SameSize, marker, &Bytes::new(), KEY_RENEWAL)
+            .await
     }
 
     /// Reads a topic's marker.
@@ -105,7 +106,8 @@ impl Store {
             _ => serde_json::to_vec(&content).unwrap_or_default(),
         };
         if may_replace {
-            self.put(marker, &content.into(), TOPIC_RENEWAL).await
+            self.put_unless(Reuse::SameSize, marker, &content.into(), TOPIC_RENEWAL)
+                .await
         } else {
             self.create(marker, &content.into()).await
         }

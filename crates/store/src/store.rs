@@ -10,6 +10,8 @@ mod download;
 mod listing;
 mod upload;
 
+pub(crate) use self::upload::Reuse;
+
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;

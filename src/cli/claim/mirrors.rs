@@ -134,6 +134,6 @@ fn load(path: &Path) -> Result<Config, String> {
     let mut env = sizegate_config::process_env();
     env.retain(|name, _| !name.starts_with(ENV_PREFIX));
     let overrides = Overrides::default();
-    sizegate_config::load(Some(path), &overrides, &env, sizegate_store::has_option)
+    sizegate_config::load(Some(path), &overrides, &env, sizegate_store::option_name)
         .map_err(|errors| errors.to_string())
 }

@@ -40,7 +40,8 @@ impl HiddenOrigin {
                 .is_empty();
             let mut records = None;
             if is_readable {
-                let read = SideTopics::read_all(slice::from_ref(&topic), &assumed, source).await?;
+                let read =
+                    SideTopics::read_all(slice::from_ref(&topic), &[], &assumed, source).await?;
                 let copies = read.values().flat_map(|side_topics| &side_topics.copies);
                 records = Some(copies.filter(|copy| selection.contains(copy)).count() as u64);
             }

@@ -6,9 +6,6 @@ use super::copy::DivertedRecord;
 use super::history::History;
 use crate::cli::redrive::{Identity, Withheld, is_earlier_topic};
 
-/// The time within which equal copies may be attempts to send one record. It is Java's default `delivery.timeout.ms`.
-const RETRY_WINDOW_MS: i64 = 120_000;
-
 /// The decision on one copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Status {
@@ -44,7 +41,7 @@ pub(super) fn plan(
     // A copy of 0.3.0 names neither its diversion nor its principal.
     equals.retain(|_, equal| {
         let has_several =
-            equal.len() > 1 || equal.iter().any(|copy| history.expired_equals(copy, 0) > 0);
+            equal.len() > 1 || equal.iter().any(|copy| history.expired_equals(copy) > 0);
         has_several && equal.iter().any(|copy| copy.refusal_id.is_none())
     });
     let status = |copy: &DivertedRecord| {
@@ -72,30 +69,24 @@ fn is_from_earlier_topic(copy: &DivertedRecord, history: &History) -> bool {
     is_earlier_topic(copy.topic_id.unwrap_or_default(), history.topic_id)
 }
 
-/// Groups equal copies with those that follow them closely, because some clients give each attempt a new timestamp.
+/// Groups the equal copies that may be attempts to send one record: those with the same timestamp or the same sequence number.
 fn attempts(mut equal: Vec<&DivertedRecord>) -> Vec<Vec<&DivertedRecord>> {
     equal.sort_by_key(|copy| copy.produced_ms);
-    let (mut groups, mut last_ms) = (Vec::<Vec<_>>::new(), None);
+    let (mut groups, mut first_ms) = (HashMap::<_, Vec<_>>::new(), HashMap::new());
     for copy in equal {
-        match groups.last_mut() {
-            Some(group) if copy.produced_ms <= last_ms => group.push(copy),
-            _ => {
-                last_ms = copy
-                    .produced_ms
-                    .map(|ms| ms.saturating_add(RETRY_WINDOW_MS));
-                groups.push(vec![copy]);
-            }
-        }
+        // Some clients give each attempt a new timestamp.
+        let ms = copy.sequence.map_or(copy.produced_ms, |sequence| {
+            *first_ms.entry(sequence).or_insert(copy.produced_ms)
+        });
+        groups.entry(ms).or_default().push(copy);
     }
-    groups
+    groups.into_values().collect()
 }
 
 /// Returns the repeats in a group of equal copies: those that repeat a sequence number, and then those that exceed the largest
 /// number that is known to be distinct, less those already redriven.
 fn repeats(mut group: Vec<&DivertedRecord>, history: &History) -> Vec<Identity> {
-    let expired = group
-        .first()
-        .map_or(0, |copy| history.expired_equals(copy, RETRY_WINDOW_MS));
+    let expired = group.first().map_or(0, |copy| history.expired_equals(copy));
     // The originals are those that are back, and then those that can be sent. The sort is stable, so the rest keep their order.
     group.sort_by_key(|copy| {
         (

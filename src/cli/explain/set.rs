@@ -7,10 +7,8 @@ use sizegate_cluster::Cluster;
 use sizegate_config::Config;
 use sizegate_policy::families::opening;
 use sizegate_policy::families::opening::TopicChange;
-use sizegate_policy::findings::{ClusterFacts, Commands, Setting, UnreadFact};
-use sizegate_policy::lifetime::{
-    RetentionChange, RetentionKey, RetentionOverrides, RetentionSettings,
-};
+use sizegate_policy::findings::{ClusterFacts, Commands, UnreadFact};
+use sizegate_policy::lifetime::{RetentionChange, RetentionKey, RetentionOverrides};
 use sizegate_policy::topic_config::ConfigOp;
 use sizegate_policy::{
     ConfigChange, ConfigRequestKind, Enforcement, GovernedKey, Policy, Refusal, findings, lifetime,
@@ -268,15 +266,7 @@ fn judge_retention(
     change: &ConfigChange,
     ops: &[(RetentionKey, ConfigOp)],
 ) -> Option<ConfigVerdict> {
-    let before = facts.topic(&change.name).map(|topic| RetentionSettings {
-        retention_ms: topic.kept.retention_ms.as_ref().map(Setting::value),
-        segment_ms: topic.kept.segment_ms.as_ref().map(Setting::value),
-        cleanup: topic
-            .kept
-            .cleanup
-            .as_ref()
-            .map(|cleanup| (cleanup.value().deletes, cleanup.value().compacts)),
-    });
+    let before = facts.topic(&change.name).map(|topic| topic.kept.settings());
     // Overrides matter only to requests that replace all of them, which `--set` never describes.
     let after = before
         .unwrap_or_default()
@@ -286,6 +276,7 @@ fn judge_retention(
         ops,
         before,
         after,
+        is_readable: facts.may_read_once_created(&change.name),
     };
     let enforcement = if policy.observes() {
         Enforcement::Observed

@@ -321,7 +321,7 @@ fn the_debug_output_of_a_configuration_shows_no_secret() {
             Some(file.as_ref()),
             &Default::default(),
             &Default::default(),
-            sizegate_store::has_option,
+            sizegate_store::option_name,
         )
         .unwrap();
         secrets

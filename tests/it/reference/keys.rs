@@ -160,7 +160,7 @@ pub fn load(text: &str) -> Result<Config, String> {
     }
     let file = dir.path().join("config");
     let (overrides, env) = (Overrides::default(), Env::new());
-    sizegate_config::load(Some(&file), &overrides, &env, sizegate_store::has_option)
+    sizegate_config::load(Some(&file), &overrides, &env, sizegate_store::option_name)
         .map_err(|errors| errors.to_string())
 }
 

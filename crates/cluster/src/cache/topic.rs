@@ -5,10 +5,11 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU8};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU8};
 use std::time::{Duration, Instant};
 
 use sizegate_policy::findings::Cleanup;
+use sizegate_policy::lifetime::RetentionSettings;
 use sizegate_protocol::vocabulary::{CompressionType, LimitSource};
 use uuid::Uuid;
 
@@ -22,6 +23,8 @@ use crate::clock;
 const IS_KNOWN: u8 = 1;
 const DELETES: u8 = 2;
 const COMPACTS: u8 = 4;
+/// The value of a time that was not read. Kafka allows none below −1.
+const UNKNOWN_MS: i64 = i64::MIN;
 
 /// A topic of the cluster. Sessions hold a reference and check [`Topic::is_retired`] from time to time.
 #[derive(Debug)]
@@ -43,6 +46,10 @@ pub struct Topic {
     settings: TopicConfigsCell,
     /// The flags of the `cleanup.policy`, or 0 if it is unknown.
     cleanup: AtomicU8,
+    /// `retention.ms` and `segment.ms`, or [`UNKNOWN_MS`].
+    times_ms: [AtomicI64; 2],
+    /// Whether the last request for the configs was denied.
+    are_configs_denied: AtomicBool,
 }
 
 impl Topic {
@@ -59,6 +66,8 @@ impl Topic {
             batch_limit: BatchLimitCell::default(),
             settings: TopicConfigsCell::default(),
             cleanup: AtomicU8::new(0),
+            times_ms: [UNKNOWN_MS; 2].map(AtomicI64::new),
+            are_configs_denied: AtomicBool::new(false),
         }
     }
 
@@ -107,7 +116,39 @@ impl Topic {
         })
     }
 
-    pub(crate) fn learn_cleanup(&self, cleanup: Option<Cleanup>) {
+    /// Returns the retention settings that were read last.
+    pub fn retention(&self) -> RetentionSettings {
+        let known = |ms: &AtomicI64| Some(ms.load(Relaxed)).filter(|ms| *ms != UNKNOWN_MS);
+        let [retention_ms, segment_ms] = self.times_ms.each_ref().map(known);
+        RetentionSettings {
+            retention_ms,
+            segment_ms,
+            cleanup: self.cleanup().map(|it| (it.deletes, it.compacts)),
+        }
+    }
+
+    /// Returns whether the last request for the configs was denied. The periodic refresh asks again.
+    pub fn are_configs_denied(&self) -> bool {
+        self.are_configs_denied.load(Relaxed)
+    }
+
+    pub(crate) fn set_configs_denied(&self, are_denied: bool) {
+        self.are_configs_denied.store(are_denied, Relaxed);
+    }
+
+    /// Stores `cleanup.policy`, `retention.ms` and `segment.ms` from a request that was sent at `at`, unless newer ones are stored.
+    pub(crate) fn learn_retention(
+        &self,
+        cleanup: Option<Cleanup>,
+        times_ms: [Option<i64>; 2],
+        at: Instant,
+    ) {
+        if self.read_at.get().is_some_and(|known| known > at) {
+            return;
+        }
+        for (known, ms) in self.times_ms.iter().zip(times_ms) {
+            known.store(ms.unwrap_or(UNKNOWN_MS), Relaxed);
+        }
         let flag = |is_set, flag| if is_set { flag } else { 0 };
         let flags = cleanup.map_or(0, |cleanup| {
             IS_KNOWN | flag(cleanup.deletes, DELETES) | flag(cleanup.compacts, COMPACTS)

@@ -10,21 +10,21 @@ mod settings;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::describe_configs_response::DescribeConfigsResult;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
-use kafka_protocol::messages::{DescribeConfigsRequest, MetadataRequest, TopicName};
+use kafka_protocol::messages::{MetadataRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use sizegate_config::HostPort;
 use sizegate_net::deadline_in;
 use sizegate_policy::findings::{
     AclResource, BrokerFacts, ClusterFacts, Commands, TopicFacts, UnreadFact,
 };
-use sizegate_protocol::error_code::{
-    TOPIC_AUTHORIZATION_FAILED, UNKNOWN_TOPIC_OR_PARTITION, UNSUPPORTED_VERSION,
-};
+use sizegate_policy::lifetime::RetentionSettings;
+use sizegate_protocol::error_code::{TOPIC_AUTHORIZATION_FAILED, UNKNOWN_TOPIC_OR_PARTITION};
+use sizegate_protocol::vocabulary::{MAX_MESSAGE_BYTES, MESSAGE_MAX_BYTES};
 use sizegate_protocol::wire::config_requests::{RESOURCE_BROKER, RESOURCE_TOPIC};
 use tokio::task::JoinSet;
+use uuid::Uuid;
 
 use self::settings::{BROKER, TOPIC};
 use crate::cache::topic::Topic;
@@ -32,7 +32,7 @@ use crate::client::call_error::CallError;
 use crate::client::link::Link;
 use crate::client::responses::{AUTHORIZATION_ERRORS, Metadata, NOT_OFFERED_ERRORS, failure_name};
 use crate::control_plane::ControlPlane;
-use crate::control_plane::describe::{TOPICS_PER_REQUEST, resource};
+use crate::control_plane::describe::{DescribeOutcome, TOPICS_PER_REQUEST, describe, resource};
 use crate::handle::Cluster;
 use crate::timeouts::{OPEN_TIMEOUT, REQUEST_TIMEOUT};
 
@@ -77,7 +77,7 @@ impl Cluster {
                 nodes
             }
         };
-        describe_topics(&mut link, &mut facts, commands).await?;
+        describe_topics(control_plane, &mut link, &mut facts, commands).await?;
         drop(link);
         let own = control_plane.own_nodes(&nodes).await;
         nodes.retain(|(node_id, _)| own.iter().all(|own| own.node_id != *node_id));
@@ -106,9 +106,40 @@ impl Cluster {
         Ok(facts.hidden)
     }
 
+    /// Returns a topic's cached retention settings, all of which are unknown if the topic is.
+    pub fn retention(&self, topic: &str) -> RetentionSettings {
+        self.topic(topic)
+            .map(|it| it.retention())
+            .unwrap_or_default()
+    }
+
     /// Returns a topic's cached settings.
     pub fn known_facts(&self, topic: &Topic) -> TopicFacts {
         settings::known_facts(topic, self.0.control_plane.registry.inherited())
+    }
+
+    /// Lists those of the absent topics whose configs sizegate could not read once they exist. Kafka checks the permission first.
+    ///
+    /// # Errors
+    /// No broker responded, or the connection failed.
+    pub async fn unreadable_once_created(
+        &self,
+        absent: &[String],
+    ) -> Result<Vec<String>, CallError> {
+        let (control_plane, mut unreadable) = (&self.0.control_plane, Vec::new());
+        for names in absent.chunks(TOPICS_PER_REQUEST) {
+            let deadline = deadline_in(OPEN_TIMEOUT);
+            let mut link = control_plane.open_unless_degraded(deadline).await?;
+            let topic =
+                |name: &String| Arc::new(Topic::new(name.as_str().into(), Uuid::nil(), false));
+            let topics = Vec::from_iter(names.iter().map(topic));
+            let outcomes = describe(&mut link, control_plane, &topics, deadline).await?;
+            let denied = (names.iter().zip(outcomes)).filter(|(_, outcome)| {
+                !matches!(outcome, DescribeOutcome::Read | DescribeOutcome::Gone)
+            });
+            unreadable.extend(denied.map(|(name, _)| name.clone()));
+        }
+        Ok(unreadable)
     }
 
     /// Asks a broker whether a topic is compacted. Returns `None` if the topic does not exist or may not be described.
@@ -116,15 +147,14 @@ impl Cluster {
     /// # Errors
     /// No broker responded, or the connection failed.
     pub async fn is_compacted(&self, topic: &str) -> Result<Option<bool>, CallError> {
-        let mut link = self
-            .0
-            .control_plane
+        let control_plane = &self.0.control_plane;
+        let mut link = control_plane
             .open_unless_degraded(deadline_in(OPEN_TIMEOUT))
             .await?;
         let mut facts = ClusterFacts::default();
         let commands = Commands::default();
         add_named_topics(&mut link, &[topic.to_owned()], &mut facts, &commands).await?;
-        describe_topics(&mut link, &mut facts, &commands).await?;
+        describe_topics(control_plane, &mut link, &mut facts, &commands).await?;
         let kept = facts.topic(topic).map(|topic| &topic.kept);
         let cleanup = kept.and_then(|kept| kept.cleanup.as_ref());
         Ok(cleanup.map(|cleanup| cleanup.value().compacts))
@@ -140,9 +170,8 @@ impl Cluster {
         facts: &ClusterFacts,
     ) -> Result<Vec<String>, CallError> {
         const ENABLE: &str = "errors.deadletterqueue.group.enable";
-        let mut link = self
-            .0
-            .control_plane
+        let control_plane = &self.0.control_plane;
+        let mut link = control_plane
             .open_unless_degraded(deadline_in(OPEN_TIMEOUT))
             .await?;
         let (read, unread): (Vec<_>, Vec<_>) = facts
@@ -155,7 +184,10 @@ impl Cluster {
             let resources = page
                 .iter()
                 .map(|topic| resource(RESOURCE_TOPIC, &topic.name, &[ENABLE]));
-            for result in describe(&mut link, resources.collect()).await? {
+            for result in control_plane
+                .describe_configs(&mut link, resources.collect(), deadline_in(REQUEST_TIMEOUT))
+                .await?
+            {
                 let mut configs = result.configs.iter();
                 if configs.any(|config| {
                     config.name.as_str() == ENABLE && config.value.as_deref() == Some("true")
@@ -172,9 +204,8 @@ impl Cluster {
     /// # Errors
     /// No broker responds.
     pub async fn read_cluster_id(&self) -> Result<Option<String>, CallError> {
-        let mut link = self
-            .0
-            .control_plane
+        let control_plane = &self.0.control_plane;
+        let mut link = control_plane
             .open_unless_degraded(deadline_in(OPEN_TIMEOUT))
             .await?;
         // An empty topic list returns only the brokers and the cluster id.
@@ -189,9 +220,8 @@ impl Cluster {
     /// # Errors
     /// No broker responded, or the connection failed.
     pub async fn list_topics(&self) -> Result<Vec<Arc<str>>, CallError> {
-        let mut link = self
-            .0
-            .control_plane
+        let control_plane = &self.0.control_plane;
+        let mut link = control_plane
             .open_unless_degraded(deadline_in(OPEN_TIMEOUT))
             .await?;
         let mut facts = ClusterFacts::default();
@@ -280,18 +310,21 @@ async fn add_named_topics(
 }
 
 async fn describe_topics(
+    control_plane: &ControlPlane,
     link: &mut Link,
     facts: &mut ClusterFacts,
     commands: &Commands,
 ) -> Result<(), CallError> {
     let all = facts.topics.len();
     let (mut forbidden, mut failed, mut deleted) = (Vec::new(), Vec::new(), HashSet::new());
-    let mut not_offered = None;
+    let (mut not_offered, mut without_limit) = (None, Vec::new());
     for page in facts.topics.chunks_mut(TOPICS_PER_REQUEST) {
         let resources = page
             .iter()
             .map(|topic| resource(RESOURCE_TOPIC, &topic.name, &TOPIC.names()));
-        let results = describe(link, resources.collect()).await?;
+        let results = control_plane
+            .describe_configs(link, resources.collect(), deadline_in(REQUEST_TIMEOUT))
+            .await?;
         let by_name: HashMap<&str, &DescribeConfigsResult> = results
             .iter()
             .filter(|result| result.resource_type == RESOURCE_TOPIC)
@@ -305,6 +338,9 @@ async fn describe_topics(
                 0 => {
                     if let Some(result) = by_name.get(&*topic.name) {
                         TOPIC.fill(topic, &result.configs);
+                    }
+                    if topic.max_message_bytes.is_none() {
+                        without_limit.push(topic.name.clone());
                     }
                 }
                 // The topic was deleted after it was listed.
@@ -320,6 +356,12 @@ async fn describe_topics(
     facts.topics.retain(|topic| !deleted.contains(&topic.name));
     facts.omitted.extend(not_offered.map(|error| {
         format!("the limits and retention of topics, which this service does not report ({error})")
+    }));
+    facts.omitted.extend(without_limit.first().map(|first| {
+        format!(
+            "{MAX_MESSAGE_BYTES}, which this service does not report for {} of {all} topics, including {first}",
+            without_limit.len()
+        )
     }));
     if let Some(first) = forbidden.first() {
         let one = forbidden.len() == 1;
@@ -371,21 +413,26 @@ async fn describe_brokers(
             let response = match control_plane.open(&address, deadline).await {
                 Ok(mut link) => {
                     let wanted = resource(RESOURCE_BROKER, &node_id.to_string(), &BROKER.names());
-                    describe(&mut link, vec![wanted]).await
+                    control_plane
+                        .describe_configs(&mut link, vec![wanted], deadline_in(REQUEST_TIMEOUT))
+                        .await
                 }
                 Err(error) => Err(error),
             };
             (node_id, address, response)
         });
     }
-    let (mut forbidden, mut not_offered) = (Vec::new(), None);
+    let (mut forbidden, mut not_offered, mut lacks_limit) = (Vec::new(), None, false);
     while let Some(Ok((node_id, address, response))) = requests.join_next().await {
         let mut broker = BrokerFacts {
             node_id,
             ..BrokerFacts::default()
         };
         match response.as_deref().map(<[_]>::first) {
-            Ok(Some(result)) if result.error_code == 0 => BROKER.fill(&mut broker, &result.configs),
+            Ok(Some(result)) if result.error_code == 0 => {
+                BROKER.fill(&mut broker, &result.configs);
+                lacks_limit |= broker.message_max_bytes.is_none();
+            }
             Ok(Some(result)) if AUTHORIZATION_ERRORS.contains(&result.error_code) => {
                 forbidden.push(node_id)
             }
@@ -431,6 +478,11 @@ async fn describe_brokers(
     omitted.extend(not_offered.map(|error| {
         format!("the settings of the brokers, which this service does not report ({error})")
     }));
+    omitted.extend(
+        lacks_limit.then(|| {
+            format!("the brokers' {MESSAGE_MAX_BYTES}, which this service does not report")
+        }),
+    );
     if !forbidden.is_empty() {
         unseen.push(UnreadFact {
             what: format!(
@@ -439,26 +491,5 @@ async fn describe_brokers(
             ),
             grant: Some(commands.allow(&["DescribeConfigs"], AclResource::Cluster)),
         });
-    }
-}
-
-async fn describe(
-    link: &mut Link,
-    resources: Vec<DescribeConfigsResource>,
-) -> Result<Vec<DescribeConfigsResult>, CallError> {
-    let request = DescribeConfigsRequest::default()
-        .with_include_synonyms(true)
-        .with_resources(resources);
-    let unsupported = |resource: &DescribeConfigsResource| {
-        DescribeConfigsResult::default()
-            .with_resource_type(resource.resource_type)
-            .with_resource_name(resource.resource_name.clone())
-            .with_error_code(UNSUPPORTED_VERSION)
-    };
-    match link.call(&request, deadline_in(REQUEST_TIMEOUT)).await {
-        Err(CallError::Unsupported { .. }) => {
-            Ok(request.resources.iter().map(unsupported).collect())
-        }
-        response => Ok(response?.results),
     }
 }

@@ -1,4 +1,4 @@
-//! Reads the size limits of a page of topics from one broker with DescribeConfigs.
+//! Reads the size limits and the retention of a page of topics from one broker with DescribeConfigs.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -12,16 +12,16 @@ use kafka_protocol::protocol::StrBytes;
 use sizegate_policy::findings::Cleanup;
 use sizegate_protocol::error_code::{
     CLUSTER_AUTHORIZATION_FAILED, TOPIC_AUTHORIZATION_FAILED, UNKNOWN_TOPIC_OR_PARTITION,
+    UNSUPPORTED_VERSION,
 };
 use sizegate_protocol::vocabulary::{
     CLEANUP_POLICY, COMPRESSION_TYPE, CompressionType, MAX_DECOMPRESSED_MESSAGE_BYTES,
-    MAX_MESSAGE_BYTES, SEGMENT_BYTES,
+    MAX_MESSAGE_BYTES, RETENTION_MS, SEGMENT_BYTES, SEGMENT_MS,
 };
 use sizegate_protocol::wire::config_requests::RESOURCE_TOPIC;
 use tokio::time::Instant;
 
 use crate::cache::limits::{LearnedLimit, Origin};
-use crate::cache::registry::Registry;
 use crate::cache::topic::Topic;
 use crate::cache::topic_configs::TopicConfigs;
 use crate::client::SOURCE_TOPIC;
@@ -29,6 +29,7 @@ use crate::client::call_error::CallError;
 use crate::client::link::Link;
 use crate::client::responses::NOT_OFFERED_ERRORS;
 use crate::client::responses::failure_name;
+use crate::control_plane::ControlPlane;
 
 /// The maximum number of topics in one request, which keeps the response under 1 MiB.
 pub(crate) const TOPICS_PER_REQUEST: usize = 500;
@@ -48,31 +49,64 @@ pub(crate) enum DescribeOutcome {
     Failed,
 }
 
+impl ControlPlane {
+    /// Returns the configs of topics or brokers, without the limits that this cluster reports but does not enforce.
+    pub(crate) async fn describe_configs(
+        &self,
+        link: &mut Link,
+        resources: Vec<DescribeConfigsResource>,
+        deadline: Instant,
+    ) -> Result<Vec<DescribeConfigsResult>, CallError> {
+        let request = DescribeConfigsRequest::default()
+            .with_include_synonyms(true)
+            .with_resources(resources);
+        let unsupported = |resource: &DescribeConfigsResource| {
+            DescribeConfigsResult::default()
+                .with_resource_type(resource.resource_type)
+                .with_resource_name(resource.resource_name.clone())
+                .with_error_code(UNSUPPORTED_VERSION)
+        };
+        let mut results: Vec<_> = match link.call(&request, deadline).await {
+            Err(CallError::Unsupported { .. }) => {
+                request.resources.iter().map(unsupported).collect()
+            }
+            response => response?.results,
+        };
+        // Redpanda stores a batch that is larger than a segment.
+        if self
+            .identity
+            .id()
+            .is_some_and(|id| id.starts_with("redpanda."))
+        {
+            for result in &mut results {
+                result
+                    .configs
+                    .retain(|it| !matches!(it.name.as_str(), SEGMENT_BYTES | "log.segment.bytes"));
+            }
+        }
+        Ok(results)
+    }
+}
+
 /// Reads the limits of `topics` (at most [`TOPICS_PER_REQUEST`]) from one broker. Stores them in the topics, and the broker's
 /// defaults in its node. The outcomes are in the order of `topics`.
 pub(crate) async fn describe(
     link: &mut Link,
-    registry: &Registry,
+    control_plane: &ControlPlane,
     topics: &[Arc<Topic>],
     deadline: Instant,
 ) -> Result<Vec<DescribeOutcome>, CallError> {
     let sent_at = crate::clock::now();
-    let request = DescribeConfigsRequest::default()
-        .with_include_synonyms(true)
-        .with_resources(topics.iter().map(|topic| limits_of(topic)).collect());
-    let response = match link.call(&request, deadline).await {
-        Err(CallError::Unsupported { .. }) => {
-            return Ok(vec![DescribeOutcome::NotOffered; topics.len()]);
-        }
-        response => response?,
-    };
-    let mut by_name: HashMap<&str, &DescribeConfigsResult> = response
-        .results
+    let resources = topics.iter().map(|topic| limits_of(topic)).collect();
+    let results = control_plane
+        .describe_configs(link, resources, deadline)
+        .await?;
+    let mut by_name: HashMap<&str, &DescribeConfigsResult> = results
         .iter()
         .filter(|result| result.resource_type == RESOURCE_TOPIC)
         .map(|result| (result.resource_name.as_str(), result))
         .collect();
-    let node = registry.node_at(link.peer());
+    let node = control_plane.registry.node_at(link.peer());
     let mut outcomes = Vec::with_capacity(topics.len());
     for topic in topics {
         let Some(result) = by_name.remove(&*topic.name) else {
@@ -80,14 +114,21 @@ pub(crate) async fn describe(
             continue;
         };
         let outcome = outcome(result);
+        topic.set_configs_denied(matches!(
+            outcome,
+            DescribeOutcome::Forbidden | DescribeOutcome::NotOffered
+        ));
         if outcome == DescribeOutcome::Read {
             let (own, inherited) = parse_configs(&result.configs);
-            let cleanup = result
-                .configs
-                .iter()
-                .find(|config| config.name.as_str() == CLEANUP_POLICY);
-            topic.learn_cleanup(
-                cleanup.and_then(|config| Cleanup::read(config.value.as_ref()?.as_str())),
+            let value = |key: &str| {
+                let config = result.configs.iter().find(|it| it.name.as_str() == key)?;
+                Some(config.value.as_ref()?.as_str())
+            };
+            let times_ms = [RETENTION_MS, SEGMENT_MS].map(|key| value(key)?.parse().ok());
+            topic.learn_retention(
+                value(CLEANUP_POLICY).and_then(Cleanup::read),
+                times_ms,
+                sent_at,
             );
             topic.learn(&own, sent_at);
             if let Some(node) = &node {
@@ -106,6 +147,8 @@ fn limits_of(topic: &Topic) -> DescribeConfigsResource {
         COMPRESSION_TYPE,
         MAX_DECOMPRESSED_MESSAGE_BYTES,
         CLEANUP_POLICY,
+        RETENTION_MS,
+        SEGMENT_MS,
     ];
     resource(RESOURCE_TOPIC, &topic.name, &keys)
 }

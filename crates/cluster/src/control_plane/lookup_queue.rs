@@ -368,8 +368,7 @@ impl LookupQueue {
             topics.extend(self.find(link, entries, ids, results, deadline).await?);
         }
         for page in topics.chunks(describe::TOPICS_PER_REQUEST) {
-            let read =
-                describe::describe(link, &self.control_plane.registry, page, deadline).await?;
+            let read = describe::describe(link, &self.control_plane, page, deadline).await?;
             for (topic, outcome) in page.iter().zip(read) {
                 results.limits.insert(Arc::clone(&topic.name), outcome);
             }

@@ -156,7 +156,7 @@ async fn refresh(
             sleep(delay).await;
         }
         let deadline = deadline_in(REQUEST_TIMEOUT);
-        let outcomes = describe::describe(link, &control_plane.registry, page, deadline).await?;
+        let outcomes = describe::describe(link, control_plane, page, deadline).await?;
         let hidden = outcomes
             .iter()
             .filter(|outcome| **outcome == DescribeOutcome::Forbidden);

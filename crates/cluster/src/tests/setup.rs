@@ -107,5 +107,8 @@ pub(super) fn config_with(bootstrap_servers: &[HostPort]) -> Config {
         .into_iter()
         .map(|(key, value)| (format!("{ENV_PREFIX}{key}"), value))
         .collect();
-    sizegate_config::load(None, &Overrides::default(), &env, |_, _| true).unwrap()
+    sizegate_config::load(None, &Overrides::default(), &env, |_, key| {
+        Some(key.to_owned())
+    })
+    .unwrap()
 }

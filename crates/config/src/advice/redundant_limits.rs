@@ -141,7 +141,7 @@ mod tests {
             Some(&file),
             &crate::sources::layers::Overrides::default(),
             &crate::sources::layers::Env::new(),
-            |_, _| true,
+            |_, key| Some(key.to_owned()),
         );
         let _ = std::fs::remove_file(&file);
         let advice = config.unwrap().advice().into_iter();

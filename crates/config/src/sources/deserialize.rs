@@ -72,7 +72,7 @@ impl ValueAt<'_> {
         // Users often mistake this section for a boolean.
         let hint = match self.path.as_str() {
             "cluster.tls" => {
-                "; for TLS with the system's CAs write `tls: {}`, for plaintext leave the key out"
+                "; for TLS with the system's CAs set it to `{}`, for plaintext leave the key out"
             }
             _ => "",
         };
@@ -221,8 +221,10 @@ impl<'a, 'de> Deserializer<'de> for ValueAt<'a> {
 impl ValueAt<'_> {
     /// Returns the entries of a section with these keys, and reports any others. It is not generic, so it is compiled only once.
     fn section(&self, fields: &'static [&'static str]) -> Result<SectionAccess<'_>, Reported> {
-        let section = match &self.value.kind {
-            ValueKind::Table(section) => section,
+        let mut keys: Vec<(&String, &Value)> = match &self.value.kind {
+            ValueKind::Table(section) => section.iter().collect(),
+            // A variable's value is always a string.
+            ValueKind::String(text) if text == "{}" => Vec::new(),
             _ => {
                 let keys = fields.join(", ");
                 return Err(
@@ -230,7 +232,6 @@ impl ValueAt<'_> {
                 );
             }
         };
-        let mut keys: Vec<(&String, &Value)> = section.iter().collect();
         keys.sort_by_key(|(key, _)| *key);
         // Users also write the secret itself where only its file is accepted, as in `token` for `token_file`.
         let has_secret = fields

@@ -12,6 +12,7 @@ use crate::files::{self, DecodedText};
 use crate::mistakes::suggestions::unknown_key_message;
 use crate::mistakes::{Report, child_path};
 use crate::raw::known_keys;
+use crate::sources::content::FileContent;
 use crate::sources::yaml;
 
 /// Environment variables by name.
@@ -43,12 +44,13 @@ pub fn process_env() -> Env {
 /// Merges all layers into one tree. Returns `None` if the file cannot be read.
 pub(crate) fn merge(
     path: Option<&Path>,
+    content: Option<&FileContent>,
     overrides: &Overrides,
     env: &Env,
     report: &mut Report,
 ) -> Option<Value> {
     let mut root = match path {
-        Some(path) => read_file(path, report)?,
+        Some(path) => read_file(path, content, report)?,
         None => Value::new(None, ValueKind::Table(Map::new())),
     };
     // Record the locations first: the `config` crate drops the origin of sections that it merges.
@@ -74,9 +76,10 @@ pub(crate) fn merge(
     }
 }
 
-fn read_file(path: &Path, report: &mut Report) -> Option<Value> {
+fn read_file(path: &Path, content: Option<&FileContent>, report: &mut Report) -> Option<Value> {
     let name = path.display().to_string();
-    let bytes = match files::read_bounded(path) {
+    let read = content.map_or_else(|| files::read_bounded(path), |it| files::bounded(&*it.0));
+    let bytes = match read {
         Ok(bytes) => bytes,
         Err(error) => {
             report.add_at(name, "", format!("cannot be read: {error}"));
@@ -187,9 +190,9 @@ impl Source for FlagLayer {
 }
 
 /// Collects the variables that set a key. Empty ones are ignored, because that is how Compose and Helm leave a value
-/// unset.
+/// unset. Two variables may not set the same key, or a key and a part of it, because they have no order.
 fn env_values(env: &Env, file: &Value, report: &mut Report) -> Map<String, Value> {
-    let mut values = Map::new();
+    let mut variables = Vec::new();
     for (name, value) in env.range(ENV_PREFIX.to_owned()..) {
         let Some(keys) = name.strip_prefix(ENV_PREFIX) else {
             break;
@@ -198,10 +201,23 @@ fn env_values(env: &Env, file: &Value, report: &mut Report) -> Map<String, Value
             continue;
         }
         match env_path(keys, file) {
-            Ok(path) => {
-                values.insert(path, Value::new(Some(name), value.as_str()));
-            }
+            Ok(path) => variables.push((path, name, value)),
             Err(text) => report.add_at(name, "", text),
+        }
+    }
+    let mut values = Map::new();
+    for (path, name, value) in &variables {
+        let inner = variables.iter().find(|(other_path, other, _)| {
+            let rest = other_path.strip_prefix(path).filter(|_| other != name);
+            rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
+        });
+        if let Some((_, other, _)) = inner {
+            let text = format!(
+                "conflicts with {other}, which sets this key or a part of it: remove one of the two"
+            );
+            report.add_at(*name, path, text);
+        } else {
+            values.insert(path.clone(), Value::new(Some(name), value.as_str()));
         }
     }
     values

@@ -259,7 +259,10 @@ mod tests {
         let file = tempfile::NamedTempFile::with_suffix(".yaml").unwrap();
         std::fs::write(&file, yaml).unwrap();
         let (overrides, env) = Default::default();
-        let config = crate::load(Some(file.path()), &overrides, &env, |_, _| true).unwrap();
+        let config = crate::load(Some(file.path()), &overrides, &env, |_, key| {
+            Some(key.to_owned())
+        })
+        .unwrap();
         MemoryPlan::new(&config, || container_mib.map(|mib| mib * MIB))
     }
 

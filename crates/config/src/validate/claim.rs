@@ -1,5 +1,6 @@
 //! Validates the `claim_check` section and a rule's `offload`, applies their defaults and reads their secrets.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use sizegate_protocol::vocabulary::Action;
@@ -15,7 +16,7 @@ use crate::raw::{
 };
 use crate::sources::interpolate::read_secret_file;
 use crate::types::claim::{
-    ClaimCheck, ClaimKey, Fallback, Offload, Redeem, ReferenceStore, StoreOption, StoreOptionCheck,
+    ClaimCheck, ClaimKey, Fallback, Offload, Redeem, ReferenceStore, StoreOption, StoreOptionName,
 };
 use crate::types::defaults;
 
@@ -27,7 +28,7 @@ const GENERATE_SECRET: &str = "generate a secret with `openssl rand -base64 32`"
 /// Validates `claim_check`. Returns `None` if a required key is missing or invalid; the mistake is then in `report`.
 pub(super) fn section(
     raw: RawClaimCheck,
-    is_store_option: StoreOptionCheck,
+    store_option_name: StoreOptionName,
     report: &mut Report,
 ) -> Option<ClaimCheck> {
     if raw.store.is_absent() {
@@ -42,7 +43,9 @@ pub(super) fn section(
     let options = raw.store_options.section();
     let store_options = store
         .as_ref()
-        .map(|store| self::store_options(options, "store_options", store, is_store_option, report))
+        .map(|store| {
+            self::store_options(options, "store_options", store, store_option_name, report)
+        })
         .unwrap_or_default();
     for (key, is_absent) in [
         (
@@ -71,7 +74,7 @@ pub(super) fn section(
                 own.section(),
                 "reference_store_options",
                 &uri,
-                is_store_option,
+                store_option_name,
                 report,
             ),
         };
@@ -203,10 +206,10 @@ fn store_options(
     raw: RawOptions,
     section: &str,
     store: &StoreUri,
-    is_store_option: StoreOptionCheck,
+    store_option_name: StoreOptionName,
     report: &mut Report,
 ) -> Vec<StoreOption> {
-    let mut options: Vec<StoreOption> = Vec::new();
+    let (mut options, mut spellings) = (Vec::new(), BTreeMap::new());
     for (written, value) in raw.0 {
         let path = &child_path(&child_path(SECTION, section), &written);
         let Some(text) = value.value() else {
@@ -214,12 +217,12 @@ fn store_options(
         };
         let from_file = written
             .strip_suffix("_file")
-            .filter(|_| !is_store_option(store, &written));
+            .filter(|_| store_option_name(store, &written).is_none());
         let key = from_file.unwrap_or(&written);
-        if !is_store_option(store, key) {
+        let Some(name) = store_option_name(store, key) else {
             report.add(path, "is not an option of this store");
             continue;
-        }
+        };
         let value = match from_file {
             Some(_) => {
                 let file = Path::new(trim_secret(text.expose()));
@@ -228,10 +231,10 @@ fn store_options(
             }
             None => Some(text),
         };
-        if options.iter().any(|option| option.key == key) {
+        if let Some(other) = spellings.insert(name, written.clone()) {
             report.add(
                 path,
-                format!("cannot be combined with `{key}`: write one of the two"),
+                format!("cannot be combined with `{other}`, which is the same option: write one of the two"),
             );
         }
         options.extend(value.map(|value| StoreOption {

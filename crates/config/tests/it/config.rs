@@ -48,7 +48,7 @@ fn load_with(
         .iter()
         .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()))
         .collect();
-    sizegate_config::load(Some(&path), overrides, &env, sizegate_store::has_option).map_err(
+    sizegate_config::load(Some(&path), overrides, &env, sizegate_store::option_name).map_err(
         |errors| {
             let text = errors
                 .to_string()

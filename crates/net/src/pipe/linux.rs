@@ -1,7 +1,7 @@
 //! Pipes on Linux, which has splice(2).
 
 use std::cell::{Cell, RefCell};
-use std::io;
+use std::io::{self, Write as _};
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
@@ -29,6 +29,20 @@ static MAX_PIPES: AtomicUsize = AtomicUsize::new(usize::MAX);
 /// Limits the pipes that are open at once, so that they do not take the file descriptors of connections.
 pub fn limit_pipes(max_pipes: usize) {
     MAX_PIPES.store(max_pipes, Relaxed);
+}
+
+/// Moves one byte between two pipes. If that fails, as under a seccomp profile, no pipe is lent from then on.
+///
+/// # Errors
+/// The system forbids splice(2).
+pub fn try_splice() -> io::Result<()> {
+    let tried = (|| {
+        let ((from, mut source), (_sink, to)) = (io::pipe()?, io::pipe()?);
+        source.write_all(&[0])?;
+        splice(from, None, to, None, 1, FLAGS)?;
+        Ok(())
+    })();
+    tried.inspect_err(|_| limit_pipes(0))
 }
 
 /// A pipe and the number of bytes in it.

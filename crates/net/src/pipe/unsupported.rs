@@ -8,6 +8,14 @@ use tokio::net::TcpStream;
 /// Does nothing, because no pipe is ever opened.
 pub fn limit_pipes(_: usize) {}
 
+/// Does nothing, because copying is expected on this system.
+///
+/// # Errors
+/// Never.
+pub fn try_splice() -> io::Result<()> {
+    Ok(())
+}
+
 /// A pipe, which cannot be created on this system.
 #[derive(Debug)]
 pub struct Pipe(());

@@ -8,6 +8,7 @@ use super::{EstimatedRecord, ExplainInputs, Question};
 use crate::findings::{Setting, TopicFacts};
 use crate::libraries::framework::Framework;
 use crate::libraries::large_values::{Needs, Situation, needs};
+use crate::lifetime::Placement;
 use crate::rules::clients::{Client, ClientRules};
 use crate::rules::{LearnedBatchLimit, TopicPolicy};
 
@@ -52,6 +53,8 @@ pub(super) struct Case<'a> {
     pub rule: Option<&'a Rule>,
     pub policy: TopicPolicy,
     pub is_side_compacted: bool,
+    /// The destination of large values, if the rule offloads. [`Placement::Nowhere`] removes `policy.offload`.
+    pub placement: Option<Placement>,
     /// The topic's own limit at the broker.
     pub own: Option<LearnedBatchLimit>,
     /// The smallest of that limit and those derived from the topic's family.
@@ -74,6 +77,18 @@ impl<'a> Case<'a> {
         if producer.has_old_format {
             (policy.offload, policy.side_topic) = (None, None);
         }
+        let retention_of = |name: &str| {
+            let kept = match facts.topic {
+                Some(topic) if name == question.topic => Some(topic.kept.settings()),
+                _ => topic_facts(name).map(|topic| topic.kept.settings()),
+            };
+            kept.unwrap_or_default()
+        };
+        let placement = (policy.offload.as_ref())
+            .map(|it| it.placement(&question.topic.as_str().into(), retention_of));
+        if let Some(Placement::Nowhere(_)) = placement {
+            policy.offload = None;
+        }
         let own = facts
             .topic
             .and_then(TopicFacts::batch_limit)
@@ -83,6 +98,7 @@ impl<'a> Case<'a> {
         let cleanup = side.and_then(|side| side.kept.cleanup);
         Self {
             is_side_compacted: cleanup.is_some_and(|cleanup| cleanup.value().compacts),
+            placement,
             question,
             producer,
             facts,
@@ -98,6 +114,7 @@ impl<'a> Case<'a> {
     pub(super) fn with_policy(&self, policy: TopicPolicy) -> Self {
         Self {
             client: self.client.clone(),
+            placement: self.placement.clone(),
             policy,
             ..*self
         }

@@ -19,7 +19,7 @@ pub(super) fn for_prediction(case: &Case<'_>, prediction: &Prediction) -> Option
     let (question, first) = (case.question, prediction.refusal()?);
     let is_divertible =
         first.check.by == Party::Sizegate && !matches!(first.gate?, Gate::Frame | Gate::Codec);
-    let is_handled = case.policy.side_topic.is_some() || case.policy.offload.is_some();
+    let is_handled = case.policy.side_topic.is_some() || case.placement.is_some();
     let is_possible = is_divertible
         && !is_handled
         // The Java client resends the other records, so it gains nothing from a placeholder.

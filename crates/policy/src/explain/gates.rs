@@ -17,6 +17,7 @@ use super::memory::Ceiling;
 use super::record::BATCH_HEADER_BYTES;
 use super::{EstimatedRecord, GateLimit, offloaded};
 use crate::findings::TopicFacts;
+use crate::lifetime::Placement;
 use crate::refusal::error_code::error_code;
 use crate::rules::TopicPolicy;
 use crate::violation::Violation;
@@ -26,6 +27,16 @@ const TRAILER_BYTES: std::ops::RangeInclusive<u64> = 128..=MAX_TRAILER_BYTES;
 
 /// Adds sizegate's checks to a prediction.
 pub(super) fn predict(case: &Case<'_>, prediction: &mut Prediction) {
+    if matches!(case.placement, Some(Placement::LastResort(_)))
+        && case.policy.offload.is_some()
+        && !limit_rows(case, &prediction.record)
+            .iter()
+            .any(|row| row.is(Refuses))
+    {
+        let mut unchanged = case.with_policy(case.policy.clone());
+        unchanged.policy.offload = None;
+        return predict(&unchanged, prediction);
+    }
     let Some(inherited) = &case.policy.inherited else {
         return predict_under(case, prediction);
     };
@@ -386,15 +397,20 @@ fn divert(case: &Case<'_>, prediction: &mut Prediction, rows: &mut Vec<Row>) {
         )
     } else if !is_oversized {
         return split(case, prediction, rows);
+    } else if case.is_compacted() == Some(true) {
+        (
+            "the topic is compacted, so the key would keep its old value".to_owned(),
+            None,
+        )
     } else if fit == Unknown && case.own.is_some() && case.facts.unseen.is_empty() {
         let create = Cure::Raise(Target::NewTopic(side.to_owned()), copy_bytes);
         (
             format!("the side topic {side} does not exist"),
             Some(create),
         )
-    } else if case.is_side_compacted && record.key_bytes.is_none() {
+    } else if case.is_side_compacted {
         (
-            format!("the side topic {side} is compacted, and the record has no key"),
+            format!("the side topic {side} is compacted, and would lose records"),
             None,
         )
     } else if fit == Refuses {

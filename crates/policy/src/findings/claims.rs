@@ -10,7 +10,7 @@ pub mod keys;
 
 use std::time::Duration;
 
-use sizegate_config::ClaimCheck;
+use sizegate_config::{ClaimCheck, Lifetime};
 use sizegate_ticket::{RetentionCoverage, RetentionRequirement};
 
 pub use self::fallback::{DEFAULT_FALLBACK_SUFFIX, fallback_names};
@@ -21,6 +21,7 @@ use super::{
     Severity, prerequisites,
 };
 use crate::families::MemberRecords;
+use crate::lifetime::Placement;
 
 /// Advises how to stop issuing tickets that expire, without stranding the existing ones.
 fn stop_expiring(claim: &ClaimCheck, topic: &str) -> Fix {
@@ -41,10 +42,32 @@ pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Occurrence>) {
     };
     let held = holders(comparison, Duration::ZERO);
     for holder in &held {
-        found.extend(retention_findings(comparison, claim, holder));
+        for mut finding in retention_findings(comparison, claim, holder) {
+            if finding.rule != FindingRule::ClaimCompactedFallback {
+                finding.why += consequence(comparison, holder);
+            }
+            found.push(finding);
+        }
     }
     found.extend(missing_fallbacks(comparison, claim, &held));
     inline_members(comparison, found);
+}
+
+/// Returns the sentence on what happens to the values of a topic that would outlive their objects.
+fn consequence(comparison: &Comparison<'_>, holder: &TicketHolder<'_>) -> &'static str {
+    match comparison
+        .placement(holder.topic)
+        .filter(|_| holder.role == HolderRole::Own)
+    {
+        Some(Placement::Nowhere(_)) => {
+            " sizegate therefore offloads none of the topic's values, and refuses a batch above its limits."
+        }
+        Some(Placement::LastResort(_)) => {
+            " sizegate therefore offloads none of its main topic's values, and this member's only from a batch that it would \
+             otherwise refuse."
+        }
+        Some(Placement::Store(_)) | None => "",
+    }
 }
 
 /// Compares the retention settings of a topic with the lifetime of its tickets' objects.
@@ -55,7 +78,8 @@ fn retention_findings(
 ) -> Vec<Occurrence> {
     // No retention covers a topic that keeps records indefinitely. Such a topic is accepted once it receives no
     // further tickets that expire.
-    let is_offloaded_by_age = comparison.policy.offloading_by_age(holder.topic).is_some();
+    let is_offloaded_by_age = holder.lifetime == Lifetime::Age
+        && comparison.policy.offloading_by_age(holder.topic).is_some();
     if holder.is_compacted() {
         if !is_offloaded_by_age && holder.role != HolderRole::Fallback {
             return Vec::new();
@@ -121,8 +145,7 @@ fn compacted(
              same key are lost, only one is recorded."
         }
         _ => {
-            "A compacted topic keeps the latest record of each key indefinitely, but the objects of its tickets expire. The \
-             tickets of its oldest keys will refer to deleted objects."
+            "A compacted topic keeps the latest record of each key indefinitely, but the objects of its tickets expire."
         }
     };
     Occurrence {

@@ -164,11 +164,7 @@ fn origins_by_side_topic<'a>(comparison: &Comparison<'a>) -> BTreeMap<String, Ve
 pub(super) fn find(comparison: &Comparison<'_>, access: &AccessFacts, found: &mut Vec<Occurrence>) {
     for (side, origins) in origins_by_side_topic(comparison) {
         found.extend(unusable(comparison, access, &side, &origins));
-        found.extend(
-            origins
-                .iter()
-                .filter_map(|origin| compacted_origin(comparison, origin)),
-        );
+        found.extend(origins.iter().filter_map(|origin| compacted_origin(origin)));
         if let Some(side) = comparison.topic(&side) {
             found.extend(compacted_side_topic(comparison, side));
             found.extend(retention::too_short(comparison, side, &origins));
@@ -285,21 +281,18 @@ fn compacted(topic: &TopicFacts, why: &str, fix: Fix) -> Option<Occurrence> {
     })
 }
 
-fn compacted_origin(comparison: &Comparison<'_>, origin: &TopicFacts) -> Option<Occurrence> {
-    let mut why = "The topic is compacted. If an update is diverted, the key keeps its old value although the producer is told \
-                   that the update was delivered."
-        .to_owned();
-    if has_placeholder(comparison, origin) {
-        why += " divert.placeholder does not apply, because it would replace the key's value, so idempotent batches are refused.";
-    }
+fn compacted_origin(origin: &TopicFacts) -> Option<Occurrence> {
+    let why = "The topic is compacted, so a diverted update would leave its key with the old value. sizegate refuses a batch with an \
+               oversized record instead.";
     compacted(
         origin,
-        &why,
+        why,
         "Use action: reject for the topic, without a divert section, or offload it with a claim check".into(),
     )
 }
 
 fn compacted_side_topic(comparison: &Comparison<'_>, side: &TopicFacts) -> Option<Occurrence> {
-    let why = "The side topic is compacted, so it refuses records without a key and keeps only the last record of each key.";
+    let why = "The side topic is compacted, so it would keep only the last record of each key. sizegate refuses a batch with an \
+               oversized record instead.";
     compacted(side, why, comparison.stop_compacting(&side.name))
 }

@@ -53,6 +53,8 @@ impl SettingSource {
     }
 }
 
+use crate::lifetime::RetentionSettings;
+
 /// A config value and its source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct Synonym<T> {
@@ -190,6 +192,16 @@ impl Cleanup {
 }
 
 impl TopicRetention {
+    /// Returns the values of the settings.
+    pub fn settings(&self) -> RetentionSettings {
+        let cleanup = self.cleanup.as_ref().map(Setting::value);
+        RetentionSettings {
+            retention_ms: self.retention_ms.as_ref().map(Setting::value),
+            segment_ms: self.segment_ms.as_ref().map(Setting::value),
+            cleanup: cleanup.map(|cleanup| (cleanup.deletes, cleanup.compacts)),
+        }
+    }
+
     /// Returns the age from which the broker may delete a record; `None` if unknown.
     pub fn time_limit(&self) -> Option<MaxRecordAge> {
         let deletes = self.cleanup.as_ref()?.value().deletes;
@@ -306,6 +318,8 @@ pub struct ClusterFacts {
     pub absent: Vec<String>,
     /// The requested topics that sizegate is not authorised to see.
     pub hidden: Vec<String>,
+    /// The absent topics whose configs sizegate could not read, if that was asked.
+    pub unreadable: Vec<String>,
     /// The information that could not be read.
     pub unseen: Vec<UnreadFact>,
     /// The information that the service does not offer to anyone. Unlike `unseen`, it is not a failure.
@@ -315,6 +329,15 @@ pub struct ClusterFacts {
 }
 
 impl ClusterFacts {
+    /// Returns whether sizegate may read the configs of a topic that does not exist yet, as far as is known.
+    pub fn may_read_once_created(&self, name: &str) -> bool {
+        !self
+            .hidden
+            .iter()
+            .chain(&self.unreadable)
+            .any(|other| other == name)
+    }
+
     /// Looks up a topic by name.
     pub fn topic(&self, name: &str) -> Option<&TopicFacts> {
         let index = self

@@ -7,6 +7,7 @@ use std::time::Duration;
 use sizegate_config::{Lifetime, Redeem, Rule, TopicPattern, TrustedOrigin};
 use sizegate_ticket::Origin;
 
+use crate::rules::clients::ClientRules;
 use crate::rules::{Policy, TicketRule};
 
 /// The placeholder in the names of fallback topics and copies.
@@ -57,6 +58,12 @@ impl Policy {
 
     /// Like [`Policy::offloading_by_age`], but includes the topics whose tickets may be copied to this one.
     fn expiring_rule(&self, topic: &str) -> Option<&Rule> {
+        self.offloading_by_age(topic)
+            .or_else(|| self.expiring_copies(topic))
+    }
+
+    /// Returns a rule whose expiring tickets may be copied to this topic.
+    pub fn expiring_copies(&self, topic: &str) -> Option<&Rule> {
         let of_family = || {
             self.families().of_member(topic).find_map(|family| {
                 let redeem = &self.may_offload(&family.main)?.redeem;
@@ -69,14 +76,22 @@ impl Policy {
             let mut sources = origins.flat_map(|origin| local_sources(origin, topic));
             sources.find_map(|source| self.offloading_by_age(&source))
         };
-        self.offloading_by_age(topic)
-            .or_else(of_family)
-            .or_else(of_origin)
+        of_family().or_else(of_origin)
     }
 
     /// Returns the rules that decide the lifetime of a topic's own tickets: those that offload it for some producer,
     /// or else those that redeem it.
     fn ticket_rules(&self, topic: &str) -> Vec<&Rule> {
+        let own = self.own_ticket_rules(topic);
+        if own.is_empty() {
+            self.own_ticket_rules(self.rule_owner(topic, &ClientRules::default()))
+        } else {
+            own
+        }
+    }
+
+    /// Like [`Policy::ticket_rules`], without those that a family member inherits.
+    fn own_ticket_rules(&self, topic: &str) -> Vec<&Rule> {
         let tickets = self.ticket_policy(topic);
         if tickets.is_none_or(|tickets| tickets.rule == TicketRule::Absent) {
             return Vec::new();

@@ -59,6 +59,8 @@ pub enum RefusalNote {
     WouldDivide,
     /// The batch is too large even with tickets.
     TooLargeWithTickets,
+    /// Nothing is offloaded, because this topic or family member would outlive the objects.
+    Outlives(Arc<str>),
     /// The batch decompresses to more than this many bytes, so it cannot be offloaded.
     TooLargeToOffload(u64),
     /// The topic only inherits the limit.
@@ -165,6 +167,7 @@ pub(super) fn write(refusal: &RefusalBuilder<'_>, message: &mut Message) {
                 "No record is too large on its own, so all would be delivered in several batches."
                     .to_owned(),
             ),
+            RefusalNote::Outlives(topic) => (Role::Rewriting, not_offloaded(&message.name(topic))),
             RefusalNote::TooLargeWithTickets => (
                 Role::Rewriting,
                 "That size includes the tickets for its large values, so nothing was offloaded."
@@ -252,6 +255,14 @@ fn cannot_offload(max_bytes: u64) -> String {
     format!(
         "The batch cannot be offloaded, because it decompresses to more than {} bytes, a quarter of the memory budget.",
         grouped(max_bytes)
+    )
+}
+
+/// Says why nothing is offloaded because of `outliving`, and names the cures.
+pub(crate) fn not_offloaded(outliving: &str) -> String {
+    format!(
+        "No value is offloaded, because {outliving} keeps records for longer than the store keeps objects: set \
+         claim_check.reference_store, or extend the store's expiry and then claim_check.retention."
     )
 }
 

@@ -329,7 +329,8 @@ fn write_offloading(refusal: &RefusalBuilder<'_>, message: &mut Message) -> bool
     let offloads = refusal.policy.is_some_and(|it| it.offload.is_some())
         && refusal.enforcement == Enforcement::Refused
         && refusal.codecs.is_none()
-        && !notes.contains(&RefusalNote::OldFormat);
+        && !(notes.iter())
+            .any(|note| matches!(note, RefusalNote::OldFormat | RefusalNote::Outlives(_)));
     let Some(facts) = refusal.facts.as_ref().filter(|_| offloads) else {
         return false;
     };

@@ -41,7 +41,7 @@ fn user_and_topic_names_stay_one_word_whatever_they_contain() {
             Some(&file),
             &Overrides::default(),
             &Env::default(),
-            sizegate_store::has_option,
+            sizegate_store::option_name,
         )
         .unwrap();
         let commands = Commands::new(&sizegate_config);

@@ -18,7 +18,7 @@ fn with(text: &str) -> Config {
         Some(&path),
         &Overrides::default(),
         &Env::new(),
-        sizegate_store::has_option,
+        sizegate_store::option_name,
     )
     .unwrap_or_else(|mistakes| panic!("{text}\n{mistakes}"))
 }

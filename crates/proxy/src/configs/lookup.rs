@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use sizegate_cluster::TopicSelection;
+use sizegate_cluster::{CallError, TopicSelection};
 use sizegate_policy::Policy;
 use sizegate_policy::findings::{ClusterFacts, Commands};
 
@@ -103,10 +103,20 @@ async fn read(shared: &Shared, lookup: &mut ConfigLookup) -> LookupResult {
         let _permit = shared.governing.acquire().await.ok()?;
         let (extended, names) = related_topics(shared, &policy, lookup.topics.clone()).await?;
         let commands = Commands::default();
-        let cluster = shared
-            .cluster
-            .survey(TopicSelection::Named(&names), &commands)
-            .await;
+        let survey = async {
+            let mut facts = shared
+                .cluster
+                .survey(TopicSelection::Named(&names), &commands)
+                .await?;
+            let mut new = facts.absent.clone();
+            new.retain(|name| {
+                lookup.topics.iter().any(|it| **it == **name)
+                    && extended.expiring_tickets(name).is_some()
+            });
+            facts.unreadable = shared.cluster.unreadable_once_created(&new).await?;
+            Ok::<_, CallError>(facts)
+        };
+        let cluster = survey.await;
         let log_error = |error| {
             tracing::debug!(
                 %error,

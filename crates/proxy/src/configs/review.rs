@@ -289,6 +289,9 @@ impl<'a> Review<'a> {
                 ops,
                 before: topic.map(|_| before),
                 after: before.after(change.manner, overrides, ops),
+                is_readable: self
+                    .cluster()
+                    .is_some_and(|it| it.may_read_once_created(&change.name)),
             };
             let action = self.action(Action::Reject);
             let id = || self.shared.next_refusal_id();
@@ -355,18 +358,10 @@ const fn enforcement(action: Action) -> Enforcement {
 /// Returns a topic's retention settings, and which of them are topic-level overrides.
 fn retention_of(facts: &TopicFacts) -> (RetentionSettings, RetentionOverrides) {
     let kept = &facts.kept;
-    let life = RetentionSettings {
-        retention_ms: kept.retention_ms.as_ref().map(Setting::value),
-        segment_ms: kept.segment_ms.as_ref().map(Setting::value),
-        cleanup: kept
-            .cleanup
-            .as_ref()
-            .map(|cleanup| (cleanup.value().deletes, cleanup.value().compacts)),
-    };
     let overrides = RetentionOverrides {
         retention_ms: kept.retention_ms.as_ref().is_some_and(Setting::is_override),
         segment_ms: kept.segment_ms.as_ref().is_some_and(Setting::is_override),
         cleanup: kept.cleanup.as_ref().is_some_and(Setting::is_override),
     };
-    (life, overrides)
+    (kept.settings(), overrides)
 }

@@ -11,6 +11,7 @@
 mod divert;
 mod offload;
 pub(super) mod plan;
+mod settings;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -76,7 +77,7 @@ impl Rewriter {
         }
         if let Some(offloaded) = batches
             .iter()
-            .find(|batch| batch.kind == RewriteKind::Offload)
+            .find(|batch| batch.kind == RewriteKind::Offload && !is_observed(batch))
         {
             offload::confirm_cluster(&self.shared, offloaded.node_id, deadline).await;
         }
@@ -182,6 +183,7 @@ impl Rewriter {
             Obstacle::Store(failure) if may_inline => Some(Attempt::Inline(failure)),
             Obstacle::Store(failure) => return offload_error(OffloadError::Failed(failure)),
             Obstacle::TooLargeToOffload => Some(Attempt::TooLargeToOffload),
+            Obstacle::Outlives(topic) => Some(Attempt::Outlives(topic)),
             Obstacle::NothingToOffload => None,
         };
         // The batch may exceed only the offload threshold, which is not a limit.

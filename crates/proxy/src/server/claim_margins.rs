@@ -12,6 +12,8 @@ use sizegate_cluster::TopicSelection;
 use sizegate_policy::ClaimRules;
 use sizegate_policy::findings::claims::required_retention;
 use sizegate_policy::findings::{Commands, TopicFacts};
+use sizegate_policy::lifetime::Placement;
+use sizegate_ticket::StoreKind;
 use tokio_util::sync::CancellationToken;
 
 use crate::shared::Shared;
@@ -75,9 +77,12 @@ async fn update(shared: &Shared, short: &mut BTreeSet<String>) -> Option<()> {
             }
             None => false,
         };
-        if names.len() < MAX_TOPICS
-            && (policy.expiring_tickets(topic).is_some() || has_objects().await)
-        {
+        let placement = policy.placement(&topic.into(), |name| shared.cluster.retention(name));
+        let may_expire = match placement {
+            Some(Placement::Store(StoreKind::Reference)) => policy.expiring_copies(topic).is_some(),
+            _ => policy.expiring_tickets(topic).is_some(),
+        };
+        if names.len() < MAX_TOPICS && (may_expire || has_objects().await) {
             names.push(topic.to_owned());
         }
     }
@@ -106,8 +111,8 @@ async fn update(shared: &Shared, short: &mut BTreeSet<String>) -> Option<()> {
         tracing::warn!(
             target: "sizegate::redeem",
             topic,
-            "the topic is compacted or keeps tickets longer than claim_check.retention, so values that expire by age \
-             can be lost: run `sizegate claim retention-check`"
+            "the topic is compacted or keeps records longer than claim_check.retention, which stops offloading by age; any \
+             tickets that it has can outlive their objects: run `sizegate claim retention-check`"
         );
     }
     *short = now_short;

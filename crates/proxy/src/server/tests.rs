@@ -20,7 +20,7 @@ async fn start() -> (RunningServer, SocketAddr) {
     );
     std::fs::write(&file, yaml).unwrap();
     let (overrides, env) = Default::default();
-    let config = sizegate_config::load(Some(&file), &overrides, &env, sizegate_store::has_option)
+    let config = sizegate_config::load(Some(&file), &overrides, &env, sizegate_store::option_name)
         .unwrap_or_else(|errors| panic!("{errors}"));
     let server = Server::bind(&config, Some(2)).await.unwrap();
     let ports: Vec<u16> = server.addresses().iter().map(SocketAddr::port).collect();

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
+use futures_util::TryStreamExt as _;
 use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStoreExt, PutMode, PutOptions, PutPayload};
 use sizegate_ticket::{FailureClass, ObjectKey};
@@ -18,27 +19,46 @@ const MAX_BLIND_PUT_BYTES: usize = 1024 * 1024;
 /// Linux buffers up to this many bytes of an upload (`net.ipv4.tcp_wmem`); their progress cannot be observed.
 const SOCKET_BUFFER_BYTES: usize = 4 * 1024 * 1024;
 
+/// The condition under which an existing, recent object is used as it is.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reuse {
+    /// It was read back, and has the same bytes. Writing a value every time would pile up versions, and needs the permission to
+    /// delete on GCS.
+    SameBytes,
+    /// It has the same size.
+    SameSize,
+}
+
 /// One object to be written, across all attempts.
 struct PendingPut<'a> {
     path: Path,
     object: &'a Bytes,
     renew_after: Duration,
+    reuse: Reuse,
     /// Whether to check for the object before sending it.
     checks_first: AtomicBool,
 }
 
 impl PendingPut<'_> {
-    /// Returns whether an existing object can be used as it is. A store whose clock is ahead has just written it.
-    fn is_satisfied_by(&self, existing: &ObjectMeta) -> bool {
+    /// Returns whether an existing object is recent and has the right size. A store whose clock is ahead has just written it.
+    fn may_reuse(&self, existing: &ObjectMeta) -> bool {
         let written: SystemTime = existing.last_modified.into();
         existing.size == self.object.len() as u64
             && system::age_of(written).unwrap_or_default() <= self.renew_after
     }
 }
 
+/// Returns a read's result, or `None` after an error that a retry cannot fix.
+fn unless_transient<T>(read: Result<T, object_store::Error>) -> Result<Option<T>, Failure> {
+    match read.map_err(|error| Failure::of(&error)) {
+        Err(failure) if failure.class == FailureClass::Transient => Err(failure),
+        read => Ok(read.ok()),
+    }
+}
+
 impl Store {
     /// Ensures that the object exists. An existing one is written again if it is older than `renew_after` or has
-    /// another size. A ticket may be forwarded only after this has succeeded.
+    /// other bytes. A ticket may be forwarded only after this has succeeded.
     ///
     /// # Errors
     /// The object may or may not exist.
@@ -48,10 +68,23 @@ impl Store {
         object: &Bytes,
         renew_after: Duration,
     ) -> Result<PutOutcome, Failure> {
+        self.put_unless(Reuse::SameBytes, key, object, renew_after)
+            .await
+    }
+
+    /// Writes an object unless one exists that meets `reuse` and is not older than `renew_after`.
+    pub(crate) async fn put_unless(
+        &self,
+        reuse: Reuse,
+        key: &ObjectKey,
+        object: &Bytes,
+        renew_after: Duration,
+    ) -> Result<PutOutcome, Failure> {
         let put = PendingPut {
             path: self.path(key.key()),
             object,
             renew_after,
+            reuse,
             checks_first: AtomicBool::new(object.len() > MAX_BLIND_PUT_BYTES),
         };
         let unobserved_bytes = if self.is_local() {
@@ -130,13 +163,20 @@ impl Store {
     /// Returns `None` unless the object is known to exist. Writing it is harmless in every other case, including the
     /// 403 that S3 returns for a missing key to credentials that may not list.
     async fn find_existing(&self, path: &Path) -> Result<Option<ObjectMeta>, Failure> {
-        match self.client().head(path).await {
-            Ok(existing) => Ok(Some(existing)),
-            Err(error) => match Failure::of(&error) {
-                failure if failure.class == FailureClass::Transient => Err(failure),
-                _ => Ok(None),
-            },
+        unless_transient(self.client().head(path).await)
+    }
+
+    /// Compares an existing object with the new one, piece by piece.
+    async fn has_same_bytes(&self, put: &PendingPut<'_>) -> Result<bool, object_store::Error> {
+        let mut pieces = self.client().get(&put.path).await?.into_stream();
+        let mut rest: &[u8] = put.object;
+        while let Some(piece) = pieces.try_next().await? {
+            let Some(after) = rest.strip_prefix(&*piece) else {
+                return Ok(false);
+            };
+            rest = after;
         }
+        Ok(rest.is_empty())
     }
 
     async fn renew(
@@ -144,7 +184,10 @@ impl Store {
         put: &PendingPut<'_>,
         existing: &ObjectMeta,
     ) -> Result<PutOutcome, Failure> {
-        if put.is_satisfied_by(existing) {
+        if put.may_reuse(existing)
+            && (put.reuse == Reuse::SameSize
+                || unless_transient(self.has_same_bytes(put).await)? == Some(true))
+        {
             return Ok(PutOutcome::There);
         }
         self.overwrite(put).await.map(|()| PutOutcome::Renewed)

@@ -7,6 +7,7 @@ use serde::Serialize;
 use sizegate_cluster::{Cluster, TopicSelection};
 use sizegate_config::Mirror;
 use sizegate_policy::findings::{Commands, Comparison};
+use sizegate_protocol::count::Count as _;
 use sizegate_protocol::text::{counted, first_chars};
 use sizegate_ticket::{Digest, Namespace, VerifiedTicket};
 
@@ -59,7 +60,7 @@ pub(super) struct OtherRecord {
     pub uri: Option<String>,
     /// Its ticket, if that is valid and the record is in this cluster.
     #[serde(skip)]
-    verified: Option<VerifiedTicket>,
+    pub verified: Option<VerifiedTicket>,
 }
 
 /// The result of the search.
@@ -67,6 +68,9 @@ pub(super) struct OtherRecord {
 pub(super) struct Copies {
     /// The other records that reference the object.
     pub sharing: Listed<OtherRecord>,
+    /// The number of records in the ticket's own topic that reference the object, including the named one. The records of other
+    /// topics are copies of these.
+    pub originals: u64,
     /// The records that have the same value in another object or in Kafka, unless that object is erased.
     pub same_value: Listed<OtherRecord>,
     /// The addresses of the family's other objects that are named after the same digest.
@@ -104,7 +108,10 @@ impl Copies {
             context,
             root: Finder::new(&namespace.root()).into_owned(),
             origins: BTreeSet::from([(origin.cluster.clone(), origin.topic.clone())]),
-            found: Self::default(),
+            found: Self {
+                originals: (origin.cluster == own_id && origin.topic == record.topic).into(),
+                ..Self::default()
+            },
         };
         if let Err(why) = search.own_cluster(cluster, own_id, commands).await {
             search.found.unread.push(why);
@@ -251,6 +258,9 @@ impl Search<'_> {
             let verifier = &view.rules.verifier;
             if let Some(Ok(other)) = verifier.verify(view.id, topic, record.batch, record.parts) {
                 self.found.newest_ticket_ms = self.found.newest_ticket_ms.max(other.ticket.at_ms);
+                if location.origin.cluster == view.id && location.origin.topic == topic {
+                    self.found.originals.increment();
+                }
             }
             &mut self.found.sharing
         } else if is_same_value() {

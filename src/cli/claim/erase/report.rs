@@ -10,6 +10,7 @@ use sizegate_ticket::{KeyLayout, ObjectKey, StoreKind, VerifiedTicket};
 
 use super::EraseArgs;
 use super::copies::{Copies, Listed, OtherRecord};
+use super::tombstones::Tombstones;
 use crate::cli::claim::{ClaimContext, CommandOutput, exit_code};
 
 /// The maximum number of entries of each list in the text output.
@@ -55,15 +56,27 @@ pub(super) struct ErasureReport<'a> {
     pub verified: &'a VerifiedTicket,
     pub before: ObjectState,
     pub copies: Copies,
+    pub tombstones: Tombstones,
     /// Whether the store is likely to keep deleted objects as old versions.
     pub keeps_versions: bool,
     pub is_written_again: bool,
 }
 
 impl ErasureReport<'_> {
+    /// Returns whether the erasure would take the value from another record that its producer has sent, without the user's consent.
+    const fn lacks_consent(&self) -> bool {
+        let exists = self.before.has_object || self.before.has_trash_copy;
+        exists && self.copies.originals > 1 && !self.args.include_shared
+    }
+
+    /// Returns whether this run erases the object.
+    pub(super) const fn is_applied(&self) -> bool {
+        self.args.apply && !self.lacks_consent()
+    }
+
     pub(super) fn outcome(&self) -> CommandOutput {
         let (record, location, copies) = (&self.args.record, &self.verified.location, &self.copies);
-        let is_erased = if self.args.apply {
+        let is_erased = if self.is_applied() {
             !self.is_written_again
         } else {
             self.before.is_erased()
@@ -74,7 +87,7 @@ impl ErasureReport<'_> {
                 "topic": record.topic,
                 "partition": record.partition,
                 "offset": record.offset,
-                "applied": self.args.apply,
+                "applied": self.is_applied(),
                 "erased": is_erased,
                 "uri": self.context.uri_of(self.verified),
                 "store": location.store.label(),
@@ -85,6 +98,7 @@ impl ErasureReport<'_> {
                 "written_again": self.is_written_again,
                 "served_for_seconds": SERVED_FOR.as_secs(),
                 "shared_with": copies.sharing,
+                "tombstones": self.tombstones,
                 "searched": copies.searched,
                 "unread": copies.unread,
                 "not_erased": {
@@ -94,7 +108,7 @@ impl ErasureReport<'_> {
                     "records": copies.same_value,
                 },
             }),
-            exit: exit_code(!is_erased, false),
+            exit: exit_code(!is_erased || !self.tombstones.needed.is_empty(), false),
         }
     }
 
@@ -143,6 +157,20 @@ impl ErasureReport<'_> {
         }
         section("This command does not erase:", self.remaining());
         section(&self.conclusion(), Vec::new());
+        let Tombstones { needed, unread } = &self.tombstones;
+        if !needed.is_empty() {
+            section(
+                "Consumers of a compacted topic keep a key's earlier value when its latest record is erased. To finish, produce a \
+                 tombstone or a new value for the key of:",
+                needed.iter().map(ToString::to_string).collect(),
+            );
+        }
+        if !unread.is_empty() {
+            section(
+                "A key may need a tombstone if its topic is compacted. The following could not be read:",
+                unread.clone(),
+            );
+        }
         text
     }
 
@@ -200,6 +228,18 @@ impl ErasureReport<'_> {
             "The object was deleted, but it was written again meanwhile. Stop the producer of this value, and run the \
              command again."
                 .to_owned()
+        } else if self.lacks_consent() {
+            format!(
+                "{} The object holds the value of {} of {}. Use --apply with --include-shared to erase the {erased} of all of them \
+                 permanently.",
+                if self.args.apply {
+                    "Nothing was erased."
+                } else {
+                    "Dry run: nothing was changed."
+                },
+                counted(self.copies.originals, "record"),
+                self.verified.location.origin.topic
+            )
         } else if self.args.apply {
             format!("The {erased} is erased. Replicas stop serving it within {seconds} seconds.")
         } else if self.before.is_erased() {

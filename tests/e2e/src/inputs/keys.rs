@@ -49,7 +49,7 @@ fn tokens_and_store_options_lose_byte_order_marks_and_line_ends() {
         Some(file.as_ref()),
         &Default::default(),
         &Default::default(),
-        sizegate_store::has_option,
+        sizegate_store::option_name,
     )
     .unwrap();
     let token = config.admin_token.unwrap().secret;

@@ -6,11 +6,11 @@ use sizegate_net::deadline_in;
 use sizegate_policy::findings::{Replication, Setting, SettingSource};
 
 use super::settings::{number, setting};
-use super::{RESOURCE_TOPIC, describe, metadata_of, resource};
+use super::{RESOURCE_TOPIC, metadata_of, resource};
 use crate::client::call_error::CallError;
 use crate::control_plane::describe::TOPICS_PER_REQUEST;
 use crate::handle::Cluster;
-use crate::timeouts::OPEN_TIMEOUT;
+use crate::timeouts::{OPEN_TIMEOUT, REQUEST_TIMEOUT};
 
 const MIN_IN_SYNC_REPLICAS: &str = "min.insync.replicas";
 
@@ -35,7 +35,9 @@ impl Cluster {
             let resources = page
                 .iter()
                 .map(|topic| resource(RESOURCE_TOPIC, topic, &[MIN_IN_SYNC_REPLICAS]));
-            let results = describe(&mut link, resources.collect()).await?;
+            let results = control_plane
+                .describe_configs(&mut link, resources.collect(), deadline_in(REQUEST_TIMEOUT))
+                .await?;
             let min_in_sync = |topic: &str| {
                 let result = results
                     .iter()

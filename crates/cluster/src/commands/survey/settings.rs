@@ -164,6 +164,9 @@ pub(super) fn known_facts(topic: &Topic, inherited: Option<TopicConfigs>) -> Top
         };
         Setting::of(codec, source)
     };
+    let (retention, time) = (topic.retention(), |ms| {
+        Setting::of(ms, SettingSource::Broker)
+    });
     TopicFacts {
         name: Arc::clone(&topic.name),
         is_internal: topic.is_internal,
@@ -175,6 +178,8 @@ pub(super) fn known_facts(topic: &Topic, inherited: Option<TopicConfigs>) -> Top
         ),
         compression_type: own.compression_type.map(codec),
         kept: TopicRetention {
+            retention_ms: retention.retention_ms.map(time),
+            segment_ms: retention.segment_ms.map(time),
             cleanup: topic
                 .cleanup()
                 .map(|cleanup| Setting::of(cleanup, SettingSource::Broker)),

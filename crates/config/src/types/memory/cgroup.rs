@@ -6,8 +6,8 @@ use std::path::Path;
 /// Version 1 reports "no limit" as a number above this.
 const MAX_LIMIT_BYTES: u64 = 1 << 60;
 
-/// The largest limit of an enclosing cgroup that counts. Such a limit is shared with other processes, so it may lower the
-/// default budget but must not raise it much.
+/// The largest limit that counts for a cgroup without a limit of its own. An enclosing cgroup's limit is shared with other
+/// processes, so it may lower the default budget but must not raise it much.
 const MAX_SHARED_LIMIT_BYTES: u64 = 1280 * 1024 * 1024;
 
 /// Returns the limit, or `None` if there is none or it cannot be read.
@@ -20,56 +20,53 @@ pub(super) fn limit_bytes() -> Option<u64> {
 }
 
 fn limit_below(mount: &Path, memberships: &str) -> Option<u64> {
-    let mut limits = Vec::new();
+    let (mut limits, mut has_own) = (Vec::new(), false);
     for line in memberships.lines() {
-        match line
+        let (hard, others) = match line
             .split_once(':')
             .and_then(|(_, rest)| rest.split_once(':'))
         {
-            Some(("", path)) => {
-                let max_bytes = limit_in(mount, path, "memory.max");
-                // Without a limit of the container's own, Kubernetes derives `memory.high` from the node's memory (KEP-2570).
-                let high_bytes = limit_in(mount, path, "memory.high")
-                    .filter(|bytes| max_bytes.is_some() || *bytes <= MAX_SHARED_LIMIT_BYTES);
-                limits.extend([max_bytes, high_bytes]);
-            }
+            // `memory.high` is not the container's own: Kubernetes can derive it from the node's memory (KEP-2570).
+            Some(("", path)) => (
+                limits_in(mount, path, "memory.max"),
+                limits_in(mount, path, "memory.high"),
+            ),
             Some((controllers, path)) if controllers.split(',').any(|name| name == "memory") => {
                 let root = mount.join("memory");
-                limits.extend([
-                    limit_in(&root, path, "memory.limit_in_bytes"),
-                    inherited_limit(&root),
-                ]);
+                (
+                    limits_in(&root, path, "memory.limit_in_bytes"),
+                    vec![inherited_limit(&root)],
+                )
             }
-            _ => {}
-        }
+            _ => continue,
+        };
+        has_own |= matches!(hard.first(), Some(Some(_)));
+        limits.extend(hard.into_iter().chain(others).flatten());
     }
-    limits.into_iter().flatten().min()
+    let lowest = limits.into_iter().min();
+    lowest.filter(|bytes| has_own || *bytes <= MAX_SHARED_LIMIT_BYTES)
 }
 
 /// Returns the limit that version 1 reports for the enclosing cgroups, which a container cannot see.
 fn inherited_limit(root: &Path) -> Option<u64> {
     let stat = fs::read_to_string(root.join("memory.stat")).ok()?;
-    let text = stat
-        .lines()
-        .find_map(|line| line.strip_prefix("hierarchical_memory_limit "))?;
-    text.parse()
-        .ok()
-        .filter(|bytes| *bytes <= MAX_SHARED_LIMIT_BYTES)
+    let mut lines = stat.lines();
+    parse(lines.find_map(|line| line.strip_prefix("hierarchical_memory_limit "))?)
 }
 
-/// Returns the lowest limit on the way from a cgroup to the root. Without a cgroup namespace, a container sees its own
+/// Returns each level's limit on the way from a cgroup to the root. Without a cgroup namespace, a container sees its own
 /// cgroup at the root, although `path` is that of the host.
-fn limit_in(root: &Path, path: &str, file: &str) -> Option<u64> {
+fn limits_in(root: &Path, path: &str, file: &str) -> Vec<Option<u64>> {
     let cgroups = Path::new(path.trim_start_matches('/')).ancestors();
     let texts = cgroups.filter_map(|cgroup| fs::read_to_string(root.join(cgroup).join(file)).ok());
-    let limits = texts.enumerate().filter_map(|(level, text)| {
-        let max_bytes = match level {
-            0 => MAX_LIMIT_BYTES,
-            _ => MAX_SHARED_LIMIT_BYTES,
-        };
-        text.trim().parse().ok().filter(|bytes| *bytes <= max_bytes)
-    });
-    limits.min()
+    texts.map(|text| parse(&text)).collect()
+}
+
+fn parse(text: &str) -> Option<u64> {
+    text.trim()
+        .parse()
+        .ok()
+        .filter(|bytes| *bytes <= MAX_LIMIT_BYTES)
 }
 
 #[cfg(test)]
@@ -131,6 +128,21 @@ mod tests {
             let files = [("memory.max", max), ("memory.high", &high)];
             assert_eq!(limit("0::/", &files), expected_mib.map(|mib| mib << 20));
         }
+    }
+
+    #[test]
+    fn a_cgroup_with_its_own_limit_takes_the_lowest_of_all_levels() {
+        let (unit, slice) = ("8589934592", "2147483648");
+        for file in ["a/memory.max", "a/memory.high"] {
+            let files = [(file, slice), ("a/b/memory.max", unit)];
+            assert_eq!(limit("0::/a/b", &files), Some(2 << 30), "{file}");
+        }
+        let stat = format!("hierarchical_memory_limit {slice}");
+        let files = [
+            ("memory/memory.limit_in_bytes", unit),
+            ("memory/memory.stat", &stat),
+        ];
+        assert_eq!(limit("4:memory:/ecs/1/2", &files), Some(2 << 30));
     }
 
     #[test]

@@ -87,7 +87,7 @@ proptest! {
     #[test]
     fn arbitrary_text_and_variables_never_panic(text in any::<String>(), name in "(SIZEGATE__)?\\PC{0,40}", value in any::<String>()) {
         let env = BTreeMap::from([(name, value)]);
-        let _ = sizegate_config::load(None, &Overrides { bootstrap_servers: Some(text.clone()) }, &env, sizegate_store::has_option);
+        let _ = sizegate_config::load(None, &Overrides { bootstrap_servers: Some(text.clone()) }, &env, sizegate_store::option_name);
         let _ = load(&text);
     }
 }

@@ -18,7 +18,7 @@ fn bootstrap_servers_alone_give_a_valid_config_with_the_defaults() {
         bootstrap_servers: Some("kafka-1:9092,[::1]:9093".to_owned()),
     };
     let sizegate_config =
-        sizegate_config::load(None, &overrides, &Env::new(), sizegate_store::has_option)
+        sizegate_config::load(None, &overrides, &Env::new(), sizegate_store::option_name)
             .expect("a valid configuration");
     let servers: Vec<String> = sizegate_config
         .cluster
@@ -81,7 +81,7 @@ fn the_missing_bootstrap_servers_error_lists_the_three_ways_to_set_them() {
         None,
         &Overrides::default(),
         &Env::new(),
-        sizegate_store::has_option,
+        sizegate_store::option_name,
     )
     .expect_err("bootstrap servers should be required");
     assert_eq!(
@@ -98,7 +98,7 @@ fn a_file_that_cannot_be_read_is_named() {
         Some(path),
         &Overrides::default(),
         &Env::new(),
-        sizegate_store::has_option,
+        sizegate_store::option_name,
     )
     .expect_err("a missing file should be an error");
     assert_eq!(
@@ -281,7 +281,7 @@ fn a_rendered_config_round_trips_except_for_the_password() {
             Some(&path),
             &Overrides::default(),
             &Env::new(),
-            sizegate_store::has_option,
+            sizegate_store::option_name,
         )
         .expect("a config");
         let rendered = serde_json::to_string_pretty(&sizegate_config.to_json()).expect("JSON");
@@ -290,7 +290,7 @@ fn a_rendered_config_round_trips_except_for_the_password() {
             Some(&path),
             &Overrides::default(),
             &Env::new(),
-            sizegate_store::has_option,
+            sizegate_store::option_name,
         );
         if let Some(sasl) = &mut sizegate_config.cluster.admin_sasl {
             assert!(!rendered.contains(&sasl.password));

@@ -96,7 +96,7 @@ fn a_letter_in_another_encoding_is_reported_with_its_line() {
         Some(&path),
         &Overrides::default(),
         &Env::default(),
-        |_, _| true,
+        |_, key| Some(key.to_owned()),
     )
     .unwrap_err();
     assert!(

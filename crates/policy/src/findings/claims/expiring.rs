@@ -1,5 +1,5 @@
 //! Finds tickets whose objects expire by age in topics that keep them for longer, where the rules do not reveal it: the
-//! topic was switched to `lifetime: reference`, or its tickets were issued by another cluster.
+//! topic now uses the reference store, or its tickets were issued by another cluster.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -69,9 +69,10 @@ fn outlives_unnoticed(
         topic.is_some_and(|topic| is_trusted_copy(comparison, claim, topic))
     };
     holder.role != HolderRole::Fallback
-        && comparison.policy.expiring_tickets(&holder.holder).is_none()
         && (holder.lifetime == Lifetime::Reference
-            || ((need.needed.is_none() || holder.is_compacted()) && is_copy()))
+            || (comparison.policy.expiring_tickets(&holder.holder).is_none()
+                && (need.needed.is_none() || holder.is_compacted())
+                && is_copy()))
 }
 
 fn finding(claim: &ClaimCheck, holder: &TicketHolder<'_>, example: &SeenTicket) -> Occurrence {
@@ -91,7 +92,7 @@ fn finding(claim: &ClaimCheck, holder: &TicketHolder<'_>, example: &SeenTicket) 
         ],
         why: format!(
             "The topic holds a ticket that was issued with lifetime by age. Its object is kept for only {retention}, \
-             but the topic can keep the ticket for longer. A rule's lifetime applies only to new tickets."
+             but the topic can keep the ticket for longer. Only new values go to the reference store."
         ),
         fix: "Produce these values again under a rule with `lifetime: reference` before their objects expire. The \
               finding remains until the old tickets have been compacted or deleted"

@@ -109,6 +109,7 @@ impl Evaluator {
         let (topic, client) = (&measured.topic, batch.client);
         let metrics = topic.refusal_metrics(&self.shared);
         metrics.observed.inc();
+        let may_offload = !matches!(measured.attempt.as_deref(), Some(Attempt::Outlives(_)));
         let is_inherited = topic.policy.is_inherited(&violation);
         let (would_divert, note) = if is_inherited {
             (false, Some(RefusalNote::Exempt))
@@ -117,7 +118,8 @@ impl Evaluator {
         };
         let also = also.into_iter().map(|violation| (violation, true));
         for (violation, is_additional) in std::iter::once((violation, false)).chain(also) {
-            let enforcement = match (topic.policy.would_offload(&violation), is_additional) {
+            let would_offload = may_offload && topic.policy.would_offload(&violation);
+            let enforcement = match (would_offload, is_additional) {
                 _ if would_divert && violation.limit.gate != Gate::Codec => {
                     Enforcement::WouldDivert
                 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use sizegate_policy::LearnedBatchLimit;
+use sizegate_policy::lifetime::Placement;
 use sizegate_protocol::inspect::Scratch;
 use sizegate_protocol::wire::produce::{FIRST_FLEXIBLE_VERSION, ProduceLayout};
 
@@ -62,7 +63,12 @@ impl Evaluator {
         let candidate = |evaluated: &Evaluated| {
             let (measured, violation) = evaluated.outcome.violation()?;
             let (topic, partition_entry) = (&measured.topic, evaluated.partition_entry);
-            let kind = RewriteKind::of(&topic.policy, violation)?;
+            let kind = RewriteKind::of(&topic.policy, violation).or_else(|| {
+                // Observe mode only estimates an offload, unless the retention may prevent it.
+                let is_in_doubt = topic.policy.would_offload(violation)
+                    && !matches!(self.shared.placement(topic), Some(Placement::Store(_)));
+                is_in_doubt.then_some(RewriteKind::Offload)
+            })?;
             let is_fixable = match kind {
                 RewriteKind::Divert => divert_obstacle(measured).is_none(),
                 RewriteKind::Offload => true,

@@ -112,13 +112,19 @@ impl MergedResponse {
         }
     }
 
-    /// Returns whether a partition has a result, and no error.
-    pub(crate) fn is_stored(&self, topic_key: &[u8], partition: i32) -> bool {
-        let result = self.topics.get(topic_key).and_then(|topic| {
-            let position = self.partitions.get(&(*topic, partition))?;
-            self.response.topics.get(*topic)?.partitions.get(*position)
-        });
-        result.is_some_and(|result| result.error_code == 0)
+    /// Returns a partition's result, if it has one.
+    pub(crate) fn result_mut(
+        &mut self,
+        topic_key: &[u8],
+        partition: i32,
+    ) -> Option<&mut PartitionResult> {
+        let topic = *self.topics.get(topic_key)?;
+        let position = *self.partitions.get(&(topic, partition))?;
+        self.response
+            .topics
+            .get_mut(topic)?
+            .partitions
+            .get_mut(position)
     }
 
     /// Estimates the memory in use.

@@ -40,6 +40,8 @@ pub(crate) struct RewrittenBatch {
     pub in_flight: std::ops::Range<i32>,
     /// The header and the request of each later part.
     pub later: VecDeque<(BatchHeader, Vec<Bytes>)>,
+    /// The base offset to report if the client's records do not have consecutive offsets.
+    pub unknown_offset: i64,
 }
 
 impl Reply {
@@ -53,28 +55,42 @@ impl Reply {
         })
     }
 
-    /// Adds the response to the request in flight, with record indexes that refer to the client's batches.
+    /// Adds the response to the request in flight, with record indexes and offsets that refer to the client's batches.
     pub(crate) fn on_response(&mut self, mut response: ProduceResponse) {
-        for topic in &mut response.topics {
-            for result in topic
-                .partitions
+        for batch in &self.rewritten {
+            let topics = response
+                .topics
                 .iter_mut()
-                .filter(|result| !result.record_errors.is_empty())
+                .filter(|it| it.key == batch.topic_key);
+            let mut results = topics.flat_map(|topic| &mut topic.partitions);
+            let Some(result) = results.find(|result| result.index == batch.partition) else {
+                continue;
+            };
+            for (index, _) in &mut result.record_errors {
+                *index = batch.client_index(*index);
+            }
+            if result.error_code != 0 {
+                continue;
+            }
+            // The client adds each record's index to the first part's offset. Another producer's batch can land between two parts.
+            let offset = result.base_offset;
+            let first = self
+                .merged
+                .result_mut(&batch.topic_key, batch.partition)
+                .unwrap_or(result);
+            if !batch.removed.is_empty()
+                || first
+                    .base_offset
+                    .saturating_add(batch.in_flight.start.into())
+                    != offset
             {
-                let is_answered = |batch: &&RewrittenBatch| {
-                    batch.partition == result.index && batch.topic_key == topic.key
-                };
-                if let Some(batch) = self.rewritten.iter().find(is_answered) {
-                    result
-                        .record_errors
-                        .iter_mut()
-                        .for_each(|(index, _)| *index = batch.client_index(*index));
-                }
+                first.base_offset = batch.unknown_offset;
             }
         }
         self.merged.add(response);
         self.rewritten.retain(|batch| {
-            !batch.later.is_empty() && self.merged.is_stored(&batch.topic_key, batch.partition)
+            let result = self.merged.result_mut(&batch.topic_key, batch.partition);
+            !batch.later.is_empty() && result.is_some_and(|result| result.error_code == 0)
         });
     }
 

@@ -44,6 +44,8 @@ pub(crate) enum Obstacle {
     Divert(DivertError),
     NothingToOffload,
     TooLargeToOffload,
+    /// This topic or family member would keep a ticket for longer than its object.
+    Outlives(Arc<str>),
     /// The record with this index has the ticket header but is not a valid ticket.
     Forged(u32, TicketVerifyError),
     Store(Failure),

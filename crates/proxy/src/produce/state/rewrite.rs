@@ -153,6 +153,8 @@ pub(crate) enum Attempt {
     TooLargeToOffload,
     /// The batch would exceed the limit only with its tickets.
     TooLargeWithTickets,
+    /// This topic or family member would keep a ticket for longer than its object.
+    Outlives(Arc<str>),
     /// The store has failed, and the batch fits without offloading.
     Inline(Failure),
 }
@@ -181,9 +183,7 @@ pub(crate) enum DivertError {
         "the batch is transactional, and a copy would outlive an abort; use action: offload for this producer"
     )]
     Transactional,
-    #[error(
-        "the batch is idempotent, and divert.placeholder would replace the key's value in this compacted topic"
-    )]
+    #[error("the topic is compacted, so the key would keep its old value; use action: offload")]
     Compacted,
     #[error(
         "the batch is idempotent, and divert.placeholder needs Describe and DescribeConfigs on the topic to rule out compaction"
@@ -215,8 +215,10 @@ pub(crate) enum DivertError {
     NoLogin(Arc<str>),
     #[error("the broker refused sizegate's own write ({0})")]
     Refused(String),
-    #[error("the side topic {0} is compacted, and the record has no key")]
-    NoKey(Arc<str>),
+    #[error(
+        "the side topic {0} is compacted, and would lose records: set its cleanup.policy to delete"
+    )]
+    SideCompacted(Arc<str>),
     /// A retry by the client may succeed.
     #[error("the side topic could not be written in time ({0}); retry the request")]
     Transient(String),

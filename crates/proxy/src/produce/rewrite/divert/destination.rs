@@ -1,16 +1,13 @@
 //! Looks up the conditions under which a side topic accepts copies.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use sizegate_cluster::{DegradationCause, LimitsError, Lookup, TopicName};
+use sizegate_cluster::{DegradationCause, LimitsError, Lookup, Topic, TopicName};
 use sizegate_protocol::vocabulary::{Action, CompressionType};
 
 use crate::produce::rewrite::Rewriter;
+use crate::produce::rewrite::settings::{MAX_SETTINGS_AGE, current_topic};
 use crate::produce::state::{DivertError, ToRewrite};
-
-/// The maximum age of a topic's cached settings.
-pub(super) const MAX_LIMIT_AGE: Duration = Duration::from_secs(1);
 
 /// A side topic.
 pub(crate) struct Destination {
@@ -18,8 +15,6 @@ pub(crate) struct Destination {
     /// The largest batch that it accepts.
     pub limit_bytes: u64,
     pub compression: Option<CompressionType>,
-    /// It is known to be compacted, so it refuses records without a key.
-    pub needs_keys: bool,
     /// The value of the record that each copy leaves behind, if there is one.
     pub placeholder: Option<Arc<str>>,
 }
@@ -47,6 +42,11 @@ pub(super) async fn destination(
         None => {}
     }
     let placeholder = super::placeholder::text(shared, batch).await?;
+    let is_compacted = |topic: &Topic| topic.cleanup().is_some_and(|it| it.compacts);
+    let origin = current_topic(cluster, &batch.topic.name, batch.node_id, is_compacted).await;
+    if origin.is_some_and(|origin| is_compacted(&origin)) {
+        return Err(DivertError::Compacted);
+    }
     let topic = match cluster
         .find_topic_at(TopicName::Name(&name), batch.node_id)
         .await
@@ -57,7 +57,7 @@ pub(super) async fn destination(
         Lookup::Unreachable => return Err(unreachable()),
     };
     let limits = match cluster
-        .read_limits(&topic, batch.node_id, MAX_LIMIT_AGE)
+        .read_limits(&topic, batch.node_id, MAX_SETTINGS_AGE)
         .await
     {
         Ok(limits) => Some(limits),
@@ -67,22 +67,24 @@ pub(super) async fn destination(
         // The broker will enforce the limit.
         Err(LimitsError::Forbidden | LimitsError::Unreachable) => None,
     };
-    // A plan that is not executed needs the checks that the broker would make on the write. A dry run may have another login
-    // than the proxy, so its own permissions say nothing.
-    let (is_observed, mut needs_keys) = (policy.action == Action::Observe, false);
-    if is_observed || rewriter.permissions.is_none() {
-        let facts = shared.side_topics.facts(cluster, &name).await;
-        if is_observed && facts.is_write_denied {
-            return Err(DivertError::NoLogin(name));
-        }
-        needs_keys = facts.is_compacted;
+    if is_compacted(&topic) {
+        return Err(DivertError::SideCompacted(name));
+    }
+    // An observed plan needs the check that the broker would make on the write. A dry run may have another login than the proxy,
+    // so its own permissions say nothing.
+    if policy.action == Action::Observe
+        && shared
+            .side_permissions
+            .is_write_denied(cluster, &name)
+            .await
+    {
+        return Err(DivertError::NoLogin(name));
     }
     let limit = limits.as_ref().and_then(|limits| limits.batch_limit());
     Ok(Destination {
         topic: name,
         limit_bytes: limit.map_or(u64::MAX, |(bytes, _)| bytes),
         compression: limits.and_then(|limits| limits.compression_type),
-        needs_keys,
         placeholder,
     })
 }

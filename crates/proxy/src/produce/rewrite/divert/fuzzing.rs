@@ -34,7 +34,6 @@ pub fn plan_diversion(
         topic: batch.topic.policy.side_topic.clone()?,
         limit_bytes: u64::MAX,
         compression: None,
-        needs_keys: false,
         placeholder: batch.topic.policy.placeholder.clone(),
     });
     let (job, attribution) = (

@@ -8,10 +8,11 @@ use sizegate_protocol::batch::RecordParts;
 use sizegate_protocol::inspect::{Scratch, safe_alone_bytes};
 use sizegate_ticket::{OpenBatch, Replacement, RewriteError, Subset};
 
-use super::destination::{Destination, MAX_LIMIT_AGE};
+use super::destination::Destination;
 use super::divide::stored_limit;
 use crate::memory::budget::NoMemory;
 use crate::produce::rewrite::plan::Job;
+use crate::produce::rewrite::settings::MAX_SETTINGS_AGE;
 use crate::produce::state::{DivertError, Outcome, ToRewrite};
 use crate::shared::Shared;
 
@@ -119,7 +120,7 @@ fn without_placeholders<T: Default>(
 
 /// Returns the text of a batch's placeholders, or `None` if its oversized records are removed instead.
 ///
-/// A topic that is or may be compacted gets no placeholder, because that would replace the value of its key.
+/// A topic that may be compacted gets no placeholder, because that would replace the value of its key.
 pub(super) async fn text(
     shared: &Shared,
     batch: &ToRewrite,
@@ -137,11 +138,11 @@ pub(super) async fn text(
     };
     let read = shared
         .cluster
-        .read_limits(&topic, batch.node_id, MAX_LIMIT_AGE)
+        .read_limits(&topic, batch.node_id, MAX_SETTINGS_AGE)
         .await;
     let obstacle = match (read, topic.cleanup()) {
         (Err(LimitsError::Forbidden), _) | (Ok(_), None) => DivertError::MayBeCompacted,
-        (_, Some(cleanup)) if cleanup.compacts => DivertError::Compacted,
+        (_, Some(cleanup)) if cleanup.compacts => return Err(DivertError::Compacted),
         (_, Some(_)) => return Ok(Some(Arc::clone(text))),
         (Err(LimitsError::Gone | LimitsError::Unreachable), None) => return Err(unanswered()),
     };

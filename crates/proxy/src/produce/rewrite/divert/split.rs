@@ -63,9 +63,6 @@ pub(crate) fn split(
             return Err(DivertError::Ticket.into());
         }
         let destination = destination.as_ref().map_err(DivertError::clone)?;
-        if destination.needs_keys && parts.key.is_none() {
-            return Err(DivertError::NoKey(Arc::clone(&destination.topic)).into());
-        }
         oversized.indexes.push(index);
         oversized_parts.push(parts.clone());
         if (oversized.indexes.len() as u64).saturating_mul(MAX_TRAILER_BYTES) > max_bytes {
