@@ -258,7 +258,8 @@ limits:
       # it fits.
       #above: 64KiB
       # How long objects live. `age` objects expire after `claim_check.retention`. `reference` objects stay in
-      # `claim_check.reference_store` until no ticket refers to them, which compacted topics and unlimited retention need.
+      # `claim_check.reference_store` until no ticket refers to them. With `age`, a topic that is compacted or keeps
+      # records for longer uses the reference store too, or is not offloaded if there is none.
       #lifetime: age
       # How to handle a failed upload. `refuse` returns `NOT_ENOUGH_REPLICAS (19)`, which clients retry.
       # `inline_if_fits` forwards the batch unchanged if it is within the limits.

@@ -45,8 +45,8 @@ export function troubles({ claims }) {
     found.push(["over", el("strong", {}, `Writes to the fallback topic for ${topic.topic} are failing. `), `${count(topic.fallback_failures, "attempt")} failed. Consumers are blocked until a write succeeds.`, more()]);
   }
   for (const topic of (claims.short_retention_topics ?? []).slice(0, 3)) {
-    found.push(["over", el("strong", {}, `Values of ${topic} can expire before their records. `),
-      "The topic is compacted, or keeps tickets longer than claim_check.retention. Run sizegate claim retention-check."]);
+    found.push(["over", el("strong", {}, `${topic} can keep records for longer than the store keeps objects. `),
+      "That stops offloading by age, and endangers the tickets that the topic already has. Run sizegate claim retention-check."]);
   }
   const missing = claims.missing_fallback_topics ?? [];
   if (missing.length) {

@@ -156,7 +156,7 @@ fn describe_excluded(excluded: &Excluded) -> Option<String> {
 fn would_gain(gain: &Gain) -> String {
     format!(
         "the claim check would offload {} of {} and at least {:.0}% of the topic's uncompressed bytes: action: \
-         offload, above: {}, and lifetime: reference if the topic is compacted or has unlimited retention \
+         offload, above: {}, and claim_check.reference_store if the topic is compacted or has a long retention \
          (docs/claim-check.md)",
         gain.records,
         counted(gain.measured, "record"),

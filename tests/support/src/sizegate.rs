@@ -98,7 +98,7 @@ pub struct Builder {
     env: Vec<(String, String)>,
     args: Vec<String>,
     file: Option<PathBuf>,
-    output: Option<PathBuf>,
+    launcher: Vec<String>,
 }
 
 impl Sizegate {
@@ -120,7 +120,7 @@ impl Sizegate {
             env: Vec::new(),
             args: Vec::new(),
             file: None,
-            output: None,
+            launcher: Vec::new(),
         }
     }
 
@@ -268,8 +268,13 @@ impl Builder {
     }
 
     /// Sends both output streams to this file, so that [`Sizegate::log`] stays empty.
-    pub fn output_to(mut self, path: &Path) -> Self {
-        self.output = Some(path.to_owned());
+    pub fn output_to(self, path: &Path) -> Self {
+        self.launcher(&["bash", "-c", "exec \"$@\" &>\"$0\"", path.to_str().unwrap()])
+    }
+
+    /// Starts sizegate through a command that executes its further arguments.
+    pub fn launcher(mut self, command: &[&str]) -> Self {
+        self.launcher = command.iter().map(ToString::to_string).collect();
         self
     }
 
@@ -299,14 +304,9 @@ impl Builder {
             self.yaml,
         );
         let dir = new_dir("proxy");
-        let mut command = Command::new(program());
-        if let Some(output) = &self.output {
-            command = Command::new("bash");
-            command
-                .args(["-c", "exec \"$@\" &>\"$0\""])
-                .arg(output)
-                .arg(program());
-        }
+        let mut words = self.launcher.iter().map(String::as_str).chain([program()]);
+        let mut command = Command::new(words.next().unwrap());
+        command.args(words);
         let file = if let Some(file) = self.file {
             command.envs([
                 (

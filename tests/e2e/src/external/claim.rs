@@ -12,6 +12,7 @@ pub(crate) mod maintenance;
 pub(crate) mod mirror_maker;
 pub(crate) mod moves;
 pub(crate) mod offload;
+mod outliving;
 pub(crate) mod producers;
 pub(crate) mod readers;
 pub(crate) mod recompressed;

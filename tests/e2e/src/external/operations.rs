@@ -9,5 +9,6 @@ pub(crate) mod neighbours;
 pub(crate) mod older_brokers;
 pub(crate) mod own_addresses;
 pub(crate) mod reload;
+mod seccomp;
 pub(crate) mod soak;
 pub(crate) mod test_support;

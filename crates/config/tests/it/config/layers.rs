@@ -362,3 +362,62 @@ fn the_first_node_port_follows_the_bind_port() {
         }
     }
 }
+
+#[test]
+fn a_variable_for_a_key_conflicts_with_one_for_a_part_of_it() {
+    for (outer, inner) in [
+        (
+            ("SIZEGATE__CLUSTER__TLS", "{}"),
+            ("SIZEGATE__CLUSTER__TLS__CA_FILE", "ca.pem"),
+        ),
+        (
+            ("SIZEGATE__CLUSTER__BOOTSTRAP_SERVERS", "a:1"),
+            ("SIZEGATE__CLUSTER__BOOTSTRAP_SERVERS__0", "c:1"),
+        ),
+        (("SIZEGATE__MODE", "observe"), ("SIZEGATE__mode", "enforce")),
+    ] {
+        let errors = load_with(MINIMAL, &Overrides::default(), &[outer, inner]).unwrap_err();
+        let conflict = format!("conflicts with {},", inner.0);
+        assert!(
+            errors
+                .iter()
+                .any(|line| line.starts_with(outer.0) && line.contains(&conflict)),
+            "{errors:?}"
+        );
+    }
+    let siblings = [
+        ("SIZEGATE__ADMIN__BIND", "127.0.0.1:1"),
+        ("SIZEGATE__ADMIN__PEERS", "a:1"),
+        ("SIZEGATE__ADMIN", ""),
+    ];
+    load_with(MINIMAL, &Overrides::default(), &siblings).unwrap();
+}
+
+#[test]
+fn the_advice_for_tls_works_in_a_variable() {
+    let load = |value| {
+        load_with(
+            MINIMAL,
+            &Overrides::default(),
+            &[("SIZEGATE__CLUSTER__TLS", value)],
+        )
+    };
+    assert!(load("true").unwrap_err()[0].contains("set it to `{}`"));
+    assert!(load("{}").unwrap().cluster.tls.is_some());
+}
+
+#[test]
+fn two_spellings_of_a_store_option_conflict() {
+    let file = format!(
+        "{MINIMAL}claim_check: {{store: 's3://b', store_options: {{endpoint: 'https://a'}}, keys: [{{id: k, secret: {}}}]}}",
+        "s".repeat(32)
+    );
+    let load = |name| load_with(&file, &Overrides::default(), &[(name, "https://b")]);
+    let errors = load("SIZEGATE__CLAIM_CHECK__STORE_OPTIONS__AWS_ENDPOINT").unwrap_err();
+    assert!(
+        errors[0].contains("cannot be combined with `aws_endpoint`"),
+        "{errors:?}"
+    );
+    load("SIZEGATE__CLAIM_CHECK__STORE_OPTIONS__ENDPOINT").unwrap();
+    load("AWS_ENDPOINT").unwrap();
+}

@@ -8,7 +8,7 @@ use sizegate_test_support::command::CommandOutput;
 use sizegate_test_support::fixtures::secured::{WRITE, allow, secured_kafka};
 use sizegate_test_support::kafka::ACL_TEST_USER;
 use sizegate_test_support::{
-    Connection, Kafka, LATEST_KAFKA, Sizegate, admin, command, eventually,
+    Connection, Kafka, LATEST_KAFKA, Part, Record, Sizegate, admin, batch, command, eventually,
 };
 
 use crate::external::families::limits::known;
@@ -227,4 +227,20 @@ fn a_gate_above_the_brokers_limit_is_hidden_if_lower_limits_refuse_all_of_its_st
             .contains("A lower limit hides these gates: batch, uncompressed."),
         "{ran:?}"
     );
+}
+
+#[test]
+fn a_script_writes_to_a_live_topic_only_with_its_consent() {
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    let sizegate = Sizegate::start(kafka, RULES);
+    let topic = kafka.topic("live", 1, &[]);
+    let record = Part::new(&topic, batch([Record::value("order")]).build());
+    Connection::open(kafka.bootstrap()).produce(9, -1, &[record]);
+
+    let ran = probe(&kafka.bootstrap(), &sizegate, "", &[&topic.name]);
+    assert!(ran.code == 2 && (ran.out + &ran.err).contains("confirm with --yes"));
+    assert_eq!(kafka.latest_offset(&topic.name, 0), 1);
+    let ran = probe(&kafka.bootstrap(), &sizegate, "", &[&topic.name, "--yes"]);
+    assert_eq!(ran.code, 0, "{ran:?}");
+    assert!(kafka.latest_offset(&topic.name, 0) > 1);
 }

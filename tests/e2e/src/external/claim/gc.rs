@@ -10,6 +10,7 @@ mod procedures;
 mod redriven_headers;
 mod released;
 mod restored;
+mod shared_objects;
 mod trust;
 
 use std::collections::BTreeSet;

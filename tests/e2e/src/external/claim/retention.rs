@@ -95,19 +95,13 @@ fn every_advised_retention_clears_the_check_and_the_alert() {
         days.map(|days| days.as_str().parse::<u64>().unwrap()).sum()
     };
 
-    // A new topic's inherited `segment.ms` is unknown.
     let month = [("retention.ms", Some(MONTH_MS))];
-    let (_, said) = create(&mut connection, 7, &[(&main, &month)]).remove(0);
-    assert_mentions(&said, "needed=31d kept=16d");
-    let with_segment = r"expiry to (\d+)d plus the inherited segment\.ms \((\d+)d by default\),";
-    let mut advised = vec![advised_days(with_segment, &said)];
-
     deployment.create_topic("", 1, &WEEK);
     let change = [(0, "retention.ms", Some(MONTH_MS))];
     let (_, said) = set(&mut connection, &main, &change);
     assert_mentions(&said, "needed=38d kept=16d");
     assert_mentions(&said, "at least two days below 16d");
-    advised.push(advised_days(r"expiry to (\d+)d,", &said));
+    let mut advised = vec![advised_days(r"expiry to (\d+)d,", &said)];
 
     deployment.kafka.alter_topic_config(&main, &month);
     let fix = findings(&deployment)[0]["fix"].to_string();
@@ -119,7 +113,7 @@ fn every_advised_retention_clears_the_check_and_the_alert() {
         let checked = claim_text(&deployment.yaml(), &["retention-check"], 1);
         advised.push(advised_days(r"expiry to (\d+)d", &checked.out));
     }
-    assert_eq!(advised, [30 + 7 + 2; 6]);
+    assert_eq!(advised, [30 + 7 + 2; 5]);
 
     deployment.options = "  retention: 39d\n".to_owned();
     assert_eq!(findings(&deployment), [] as [Value; 0]);

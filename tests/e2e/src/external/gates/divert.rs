@@ -1,9 +1,11 @@
 //! Tests `action: divert`, which writes oversized records to a side topic and forwards the others.
 
 mod clients;
+mod compacted;
 mod dividing;
 mod failures;
 mod observe;
+mod offsets;
 mod paused_broker;
 mod placeholders;
 mod trailer;

@@ -179,3 +179,56 @@ fn an_invalid_config_is_logged_once_and_the_previous_one_is_kept() {
         (running.metric("config_last_reload_success", &[]) == 1.0).then_some(())
     });
 }
+
+#[test]
+fn a_half_written_or_emptied_file_is_never_enforced() {
+    let (dir, file) = folder();
+    // Only the last line allows the batch.
+    let lines = Vec::from_iter(
+        ([
+            "limits: {batch_bytes: 1000}\n".to_owned(),
+            "rules:\n".to_owned(),
+        ]
+        .into_iter())
+        .chain((0..20).map(|n| {
+            format!("- {{name: r{n}, topics: [other-{n}], limits: {{batch_bytes: 1000}}}}\n")
+        }))
+        .chain(["- {name: large, topics: ['halves*'], limits: {batch_bytes: 5000}}\n".to_owned()]),
+    );
+    std::fs::write(&file, lines.concat()).unwrap();
+    let mut running = Running::start("halves", dir, &file);
+    running.holds(5_000);
+
+    // The writer takes longer than two polls.
+    let mut writer = std::fs::File::create(&file).unwrap();
+    for line in &lines {
+        writer.write_all(line.as_bytes()).unwrap();
+        std::thread::sleep(Duration::from_millis(250));
+        assert_eq!(running.code(5_000), 0, "after {line}");
+    }
+
+    std::fs::write(&file, "# generated\n").unwrap();
+    running.proxy.log_line(&["has lost all its settings"]);
+    assert_eq!(running.metric("config_last_reload_success", &[]), 0.0);
+    assert_eq!(running.code(5_001), 10);
+    std::fs::write(&file, "{}\n").unwrap();
+    running.proxy.process().signal("HUP");
+    eventually(HANG_TIMEOUT, "no limit", || {
+        (running.code(5_001) == 0).then_some(())
+    });
+}
+
+#[test]
+fn a_file_whose_comment_changes_all_the_time_is_applied() {
+    let (dir, file) = folder();
+    std::fs::write(&file, limited(1_000)).unwrap();
+    let mut running = Running::start("commented", dir, &file);
+    let mut round = 0;
+    eventually(HANG_TIMEOUT, "the new limit", || {
+        round += 1;
+        let next = file.with_extension("next");
+        std::fs::write(&next, format!("# round {round}\n{}", limited(2_000))).unwrap();
+        std::fs::rename(next, &file).unwrap();
+        (running.code(2_000) == 0).then_some(())
+    });
+}

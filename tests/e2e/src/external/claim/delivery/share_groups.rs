@@ -462,3 +462,42 @@ fn a_replica_that_cannot_list_the_store_withholds_tickets_until_it_can_redeem_th
     wait_for_all(&[&consumer], &topic, &expected);
     assert_no_ticket(&consumer);
 }
+
+#[test]
+fn large_values_that_follow_many_small_records_arrive_on_their_first_delivery() {
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    let store = Store::folder();
+    let topic = with_fallback(kafka, &[]);
+    let proxy = Replica::start(kafka, &offloading(&store.yaml()));
+    let mut expected = produce(&proxy, &topic, 0, &values(1, 900_000));
+    let group = unique("workers");
+    let consumers = [(); 4].map(|()| {
+        let program = share_consumer(&proxy, &[&topic]);
+        program.arg("group", &group).spawn()
+    });
+    let consumers = consumers.each_ref();
+    for _ in 0..100 {
+        expected.extend(produce_batch(
+            &proxy,
+            &topic,
+            Codec::None,
+            &vec![b"small".to_vec(); 50],
+        ));
+    }
+    wait_for_all(&consumers, &topic, &expected);
+
+    // One batch per ticket, which are all there before the next request.
+    for consumer in consumers {
+        consumer.signal("STOP");
+    }
+    let large = produce(&proxy, &topic, 0, &values(170, 900_000));
+    for consumer in consumers {
+        consumer.signal("CONT");
+    }
+    expected.extend(large);
+    wait_for_all(&consumers, &topic, &expected);
+    let mut repeated = records(&consumers, &topic);
+    repeated.retain(|record| record["deliveries"] != 1);
+    assert_eq!(repeated, [] as [Value; 0]);
+    assert_eq!(fallback_records(kafka, &topic), BTreeSet::new());
+}

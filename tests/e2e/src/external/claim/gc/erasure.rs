@@ -49,19 +49,25 @@ fn a_consumer_of_a_compacted_topic_moves_past_an_erased_value() {
     for words in [
         "present, with a copy in the trash",
         &format!("shared with 1 record:\n  {name}-0 at offset 2"),
-        "within 35 seconds",
+        "--include-shared",
         "Dry run",
     ] {
         assert_mentions(&plan, words);
     }
     assert_holds(&deployment.reference, &[1, 2, 3], &[2]);
 
-    let erased = claim(&yaml, &["erase", name, "0", "1", "--apply"], 0);
+    // Both records are their key's latest.
+    let erased = claim(
+        &yaml,
+        &["erase", name, "0", "1", "--apply", "--include-shared"],
+        1,
+    );
+    assert_eq!(erased["tombstones"]["needed"].as_array().unwrap().len(), 2);
     let flags = ["erased", "had_object", "had_trash_copy", "already_erased"];
     assert_eq!(flags.map(|flag| &erased[flag]), [true, true, true, false]);
     assert_eq!(positions(&erased["shared_with"]), [(name, 2)]);
     assert_holds(&deployment.reference, &[1, 3], &[]);
-    let again = claim(&yaml, &["erase", name, "0", "1", "--apply"], 0);
+    let again = claim(&yaml, &["erase", name, "0", "1", "--apply"], 1);
     assert_eq!(flags.map(|flag| &again[flag]), [true, false, false, true]);
 
     eventually(HANG_TIMEOUT, "the cached value expires", || {

@@ -13,10 +13,7 @@ fn observe_mode_predicts_whether_a_diversion_fails() {
     let kafka = Kafka::shared(VERSION);
     let observing = Sizegate::start(kafka, &format!("mode: observe\n{RULE}"));
     let enforcing = Sizegate::start(kafka, RULE);
-    let (default, compacted) = (
-        Some(("cleanup.policy", "delete")),
-        Some(("cleanup.policy", "compact")),
-    );
+    let default = Some(("cleanup.policy", "delete"));
     let second_too_large = batch([Record::filled(40_000), Record::filled(90_000)]);
     for (side_config, batch, obstacle) in [
         (default, mixed(), None),
@@ -26,8 +23,6 @@ fn observe_mode_predicts_whether_a_diversion_fails() {
             second_too_large,
             Some("is too small"),
         ),
-        (compacted, mixed(), Some("has no key")),
-        (compacted, batch([Record::filled(40_000).key("k")]), None),
         (default, mixed().producer(7, 0, 0), Some("is idempotent")),
     ] {
         let (main, batch) = (kafka.topic("logs", 1, &[]), batch.build());

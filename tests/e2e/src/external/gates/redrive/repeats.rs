@@ -124,7 +124,7 @@ fn copies_that_differ_in_one_field_or_have_no_timestamp_are_not_repeats() {
         ("app", 0, TIME, record()),
         ("other", 0, TIME, record()),
         ("app", 1, TIME, record()),
-        ("app", 0, TIME + 120_001, record()),
+        ("app", 0, TIME + 1, record()),
         ("app", 0, TIME, record().key("")),
         ("app", 0, TIME, Record::filled(2_001)),
         ("app", 0, TIME, record().header("trace", "1")),
@@ -160,4 +160,24 @@ fn attempts_with_new_timestamps_return_once() {
         topics.run(&format!("redrive --apply {flag}"), HIGH, 0)["back"],
         2
     );
+}
+
+#[test]
+fn equal_records_that_librdkafka_sends_one_after_another_all_return() {
+    let topics = Topics::new(&[]);
+    let proxy = topics.proxy();
+    let trace = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&trace, "at com.example.Orders.place\n".repeat(100)).unwrap();
+    for _ in 0..5 {
+        Program::python("produce.py")
+            .arg("client", "confluent")
+            .arg("bootstrap", proxy.bootstrap())
+            .arg("topic", &topics.main.name)
+            .arg("file", trace.path().display())
+            .arg("values", 2_000)
+            .run();
+    }
+    assert_eq!(topics.run("list", HIGH, 1)["topics"][0]["waiting"], 5);
+    assert_eq!(topics.run("redrive --apply", HIGH, 0)["back"], 5);
+    assert_eq!(topics.stored().len(), 5);
 }

@@ -3,9 +3,9 @@
 use std::process::Command;
 
 use sizegate_test_support::fixtures::cli::file;
-use sizegate_test_support::{Connection, Part, batch, command, sizegate};
+use sizegate_test_support::{Connection, Part, Sizegate, batch, command, sizegate};
 
-use super::{HIGH, TIME, Topics, kafka, large, send, with_trailer};
+use super::{HIGH, KEPT, LOW, TIME, Topics, kafka, large, send, with_trailer};
 
 const ODD_CLIENT: &str = "-it's $(an)  app";
 
@@ -104,4 +104,50 @@ fn an_invalid_time_or_an_empty_period_is_a_usage_error() {
             assert!(ran.code == 64 && ran.err.contains(error), "{line}: {ran:?}");
         }
     }
+}
+
+#[test]
+fn a_record_still_waits_after_its_rule_has_stopped_diverting_or_changed_its_side_topic() {
+    let [stopped, kept] = ["stopped", "kept"].map(|stem| {
+        let topic = kafka().topic(stem, 1, &[]);
+        kafka().create_topic(&format!("{}.oversized", topic.name), 1, 1, &KEPT);
+        topic
+    });
+    let rules = |settings: &str| {
+        format!(
+            "rules: [{{name: a, topics: [{}], {settings}}}, {{name: b, topics: [{}], action: divert, {LOW}}}]\n",
+            stopped.name, kept.name
+        )
+    };
+    let proxy = Sizegate::start(kafka(), &rules(&format!("action: divert, {LOW}")));
+    send(&proxy.node(1), &stopped, 0, batch([large(0)]).build());
+
+    let run = |arguments: &[&str], settings: &str| {
+        let cluster = format!(
+            "cluster: {{bootstrap_servers: ['{}']}}\n",
+            kafka().bootstrap()
+        );
+        command::sizegate(
+            &[&["divert"], arguments, &["--output=json"]].concat(),
+            &(cluster + &rules(settings)),
+        )
+    };
+    let moved = format!(
+        "action: divert, divert: {{topic: {}.oversized}}, {HIGH}",
+        kept.name
+    );
+    for settings in [HIGH, &moved] {
+        let ran = run(&["list"], settings);
+        let listed = ran.json();
+        let mut topics = listed["topics"].as_array().unwrap().iter();
+        let waiting = topics
+            .find(|it| it["topic"] == *stopped.name)
+            .map(|it| &it["waiting"]);
+        assert!(
+            ran.code == 1 && waiting.is_some_and(|it| it == 1),
+            "{ran:?}"
+        );
+    }
+    let ran = run(&["redrive", &stopped.name, "--apply"], &moved);
+    assert!(ran.code == 0 && ran.json()["back"] == 1, "{ran:?}");
 }

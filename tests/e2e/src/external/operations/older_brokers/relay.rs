@@ -2,10 +2,12 @@
 
 use std::io;
 use std::net::TcpStream;
-use std::sync::{Arc, Mutex, mpsc};
+use std::sync::{Arc, Mutex, OnceLock, mpsc};
 
 use bytes::BytesMut;
-use kafka_protocol::messages::{ApiKey, ApiVersionsResponse, MetadataResponse};
+use kafka_protocol::messages::{
+    ApiKey, ApiVersionsResponse, DescribeConfigsResponse, MetadataResponse,
+};
 use kafka_protocol::protocol::{Decodable, Encodable};
 use sizegate_test_support::tcp::{self, read_frame, write_frame};
 
@@ -21,6 +23,10 @@ pub struct OldBrokers {
     /// The relay's port for each broker, starting with broker 1.
     ports: Mutex<Vec<u16>>,
     rejected: Mutex<Vec<String>>,
+    /// The cluster id to report instead of the brokers' own.
+    pub cluster_id: OnceLock<&'static str>,
+    /// The configs to report with another value, or to omit.
+    pub configs: OnceLock<&'static [(&'static str, Option<&'static str>)]>,
 }
 
 impl OldBrokers {
@@ -30,6 +36,8 @@ impl OldBrokers {
             versions,
             ports: Mutex::default(),
             rejected: Mutex::default(),
+            cluster_id: OnceLock::new(),
+            configs: OnceLock::new(),
         });
         for broker in brokers {
             let (shared, broker) = (Arc::clone(&relay), broker.clone());
@@ -116,6 +124,29 @@ impl OldBrokers {
                 let mut response = MetadataResponse::decode(&mut body, version).unwrap();
                 for broker in &mut response.brokers {
                     broker.port = self.port(broker.node_id.0).into();
+                }
+                response.cluster_id = self
+                    .cluster_id
+                    .get()
+                    .map(|id| (*id).into())
+                    .or(response.cluster_id);
+                response.encode(&mut frame, version).unwrap();
+            } else if let Some(configs) = self
+                .configs
+                .get()
+                .filter(|_| api_key == ApiKey::DescribeConfigs as i16)
+            {
+                let mut response = DescribeConfigsResponse::decode(&mut body, version).unwrap();
+                for result in &mut response.results {
+                    result.configs.retain_mut(|config| {
+                        let other = configs
+                            .iter()
+                            .find(|(name, _)| config.name.as_str() == *name);
+                        other.is_none_or(|(_, value)| {
+                            config.value = value.map(Into::into);
+                            value.is_some()
+                        })
+                    });
                 }
                 response.encode(&mut frame, version).unwrap();
             }
