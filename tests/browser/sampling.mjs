@@ -39,16 +39,6 @@ await run({
     assert.match(await view(page, `#/topics/${exact}`), /Largest record forwarded since startup: 510 bytes\./);
   },
 
-  "an older replica makes the sizes inexact": async (open) => {
-    const page = await open();
-    await page.route("**/api/v1/topics*", async (route) => {
-      const json = await (await route.fetch()).json();
-      for (const topic of json.topics) Object.assign(topic, { at_least_gates: null, unmeasured_records: null });
-      await route.fulfill({ json });
-    });
-    assert.match(await view(page, `#/topics/${exact}?of=record`), /largest at least 510 bytes.*measured 300 records, but an older replica/);
-  },
-
   "these views fit phones and laptops": async (open) => {
     for (const width of [375, 768, 1366]) {
       const page = await open({ width });

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU8};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU8};
 use std::time::{Duration, Instant};
 
 use sizegate_policy::findings::Cleanup;
@@ -23,8 +23,6 @@ use crate::clock;
 const IS_KNOWN: u8 = 1;
 const DELETES: u8 = 2;
 const COMPACTS: u8 = 4;
-/// The value of a time that was not read. Kafka allows none below −1.
-const UNKNOWN_MS: i64 = i64::MIN;
 
 /// A topic of the cluster. Sessions hold a reference and check [`Topic::is_retired`] from time to time.
 #[derive(Debug)]
@@ -46,8 +44,6 @@ pub struct Topic {
     settings: TopicConfigsCell,
     /// The flags of the `cleanup.policy`, or 0 if it is unknown.
     cleanup: AtomicU8,
-    /// `retention.ms` and `segment.ms`, or [`UNKNOWN_MS`].
-    times_ms: [AtomicI64; 2],
     /// Whether the last request for the configs was denied.
     are_configs_denied: AtomicBool,
 }
@@ -66,7 +62,6 @@ impl Topic {
             batch_limit: BatchLimitCell::default(),
             settings: TopicConfigsCell::default(),
             cleanup: AtomicU8::new(0),
-            times_ms: [UNKNOWN_MS; 2].map(AtomicI64::new),
             are_configs_denied: AtomicBool::new(false),
         }
     }
@@ -116,13 +111,15 @@ impl Topic {
         })
     }
 
-    /// Returns the retention settings that were read last.
+    /// Returns settings that keep a record for as long as those that were read last. `retention_ms` includes `segment.ms`.
     pub fn retention(&self) -> RetentionSettings {
-        let known = |ms: &AtomicI64| Some(ms.load(Relaxed)).filter(|ms| *ms != UNKNOWN_MS);
-        let [retention_ms, segment_ms] = self.times_ms.each_ref().map(known);
         RetentionSettings {
-            retention_ms,
-            segment_ms,
+            retention_ms: match self.settings.kept_seconds.load(Relaxed) {
+                0 => None,
+                u32::MAX => Some(-1),
+                seconds => Some(i64::from(seconds).saturating_mul(1_000)),
+            },
+            segment_ms: None,
             cleanup: self.cleanup().map(|it| (it.deletes, it.compacts)),
         }
     }
@@ -146,9 +143,15 @@ impl Topic {
         if self.read_at.get().is_some_and(|known| known > at) {
             return;
         }
-        for (known, ms) in self.times_ms.iter().zip(times_ms) {
-            known.store(ms.unwrap_or(UNKNOWN_MS), Relaxed);
-        }
+        // A negative retention is unlimited.
+        let times_ms = times_ms.map(|ms| u64::try_from(ms.unwrap_or(0)).unwrap_or(u64::MAX));
+        let seconds = times_ms
+            .into_iter()
+            .fold(0, u64::saturating_add)
+            .div_ceil(1_000);
+        self.settings
+            .kept_seconds
+            .store(seconds.try_into().unwrap_or(u32::MAX), Relaxed);
         let flag = |is_set, flag| if is_set { flag } else { 0 };
         let flags = cleanup.map_or(0, |cleanup| {
             IS_KNOWN | flag(cleanup.deletes, DELETES) | flag(cleanup.compacts, COMPACTS)

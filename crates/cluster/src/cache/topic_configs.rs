@@ -1,5 +1,7 @@
 //! The size-related configs of a topic, and how its overrides combine with a broker's defaults.
 
+use std::sync::atomic::AtomicU32;
+
 use std::time::Instant;
 
 use sizegate_protocol::vocabulary::{CompressionType, LimitSource};
@@ -15,6 +17,8 @@ pub(crate) struct TopicConfigsCell {
     segment_bytes: LimitCell,
     max_decompressed_message_bytes: LimitCell,
     pub(crate) compression_type: CompressionCell,
+    /// A topic's `retention.ms` plus `segment.ms`: 0 if unknown, and the maximum if unlimited. Here it takes no extra memory.
+    pub(crate) kept_seconds: AtomicU32,
 }
 
 /// The four size-related configs of a topic, each with its origin, as one response reports them.

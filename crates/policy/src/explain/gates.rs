@@ -385,7 +385,17 @@ fn divert(case: &Case<'_>, prediction: &mut Prediction, rows: &mut Vec<Row>) {
                 > safe_alone_bytes(bytes, Codec::Snappy)
         });
     let placeholder = case.placeholder();
-    let (reason, cure) = if case.is_idempotent() && (placeholder.is_none() || !is_oversized) {
+    let (reason, cure) = if is_oversized && case.is_compacted() == Some(true) {
+        (
+            "the topic is compacted, so the key would keep its old value".to_owned(),
+            None,
+        )
+    } else if is_oversized && case.is_side_compacted {
+        (
+            format!("the side topic {side} is compacted, and would lose records"),
+            None,
+        )
+    } else if case.is_idempotent() && (placeholder.is_none() || !is_oversized) {
         (sequenced_reason(case), None)
     } else if let Some((max_bytes, cure)) = too_large_to_open(case, &record) {
         (
@@ -397,21 +407,11 @@ fn divert(case: &Case<'_>, prediction: &mut Prediction, rows: &mut Vec<Row>) {
         )
     } else if !is_oversized {
         return split(case, prediction, rows);
-    } else if case.is_compacted() == Some(true) {
-        (
-            "the topic is compacted, so the key would keep its old value".to_owned(),
-            None,
-        )
     } else if fit == Unknown && case.own.is_some() && case.facts.unseen.is_empty() {
         let create = Cure::Raise(Target::NewTopic(side.to_owned()), copy_bytes);
         (
             format!("the side topic {side} does not exist"),
             Some(create),
-        )
-    } else if case.is_side_compacted {
-        (
-            format!("the side topic {side} is compacted, and would lose records"),
-            None,
         )
     } else if fit == Refuses {
         (
@@ -453,18 +453,13 @@ fn sequenced_reason(case: &Case<'_>) -> String {
             case.question.library()
         ),
     };
-    let why = match (
-        &case.policy.placeholder,
-        case.placeholder(),
-        case.is_compacted(),
-    ) {
-        (None, ..) => &format!(
+    let why = match (&case.policy.placeholder, case.is_compacted()) {
+        (None, _) => &format!(
             "the rule has no divert.placeholder, which is safe {}",
             crate::refusal::PLACEHOLDER_CONDITION
         ),
-        (_, Some(_), _) => "its batch cannot be divided",
-        (.., Some(_)) => "a compacted topic gets no placeholder",
-        (.., None) => "a topic whose cleanup.policy cannot be read gets no placeholder",
+        (_, Some(_)) => "its batch cannot be divided",
+        (_, None) => "a topic whose cleanup.policy cannot be read gets no placeholder",
     };
     format!("{producer}, and {why}")
 }

@@ -64,24 +64,17 @@ fn forwarded(broker: &Broker) -> Vec<usize> {
 #[test]
 fn only_a_value_that_can_be_replaced_gets_a_placeholder() {
     let framed_text = RULE.replace("'{}'", r#""\0\0\0\0\x01""#);
-    for (cleanup, rule, prefix, placeholder_bytes, obstacle) in [
-        ("delete", RULE, &b""[..], Some(2), ""),
-        ("delete", RULE, &[0; 9], Some(2), ""),
-        ("delete", &framed_text, FRAMING, Some(5), ""),
-        (
-            "delete",
-            RULE,
-            FRAMING,
-            None,
-            "framing; use action: offload",
-        ),
-        ("compact", RULE, b"", None, "this compacted topic"),
+    for (rule, prefix, placeholder_bytes, obstacle) in [
+        (RULE, &b""[..], Some(2), ""),
+        (RULE, &[0; 9], Some(2), ""),
+        (&framed_text, FRAMING, Some(5), ""),
+        (RULE, FRAMING, None, "framing; use action: offload"),
     ] {
-        let broker = broker(cleanup);
+        let broker = broker("delete");
         let proxy = Inside::start(&broker, &[], rule);
         assert_eq!(send(&proxy, &broker, mixed(prefix)).code, 0);
         let kept = Vec::from_iter([prefix.len() + 1].into_iter().chain(placeholder_bytes));
-        assert_eq!(forwarded(&broker), kept, "{cleanup} {prefix:?}");
+        assert_eq!(forwarded(&broker), kept, "{prefix:?}");
 
         let copies = broker.control_requests(ApiKey::Produce);
         let response = send(&proxy, &broker, mixed(prefix).producer(7, 0, 0));

@@ -201,7 +201,7 @@ fn a_kafka_setting_name_gets_the_equivalent_key_as_a_suggestion() {
 fn a_boolean_tls_value_is_rejected_with_the_correct_syntax() {
     let error = mistakes(sample("tls-true.yaml"));
     assert_has(&error, "is a single value, not a section");
-    assert_has(&error, "write `tls: {}`");
+    assert_has(&error, "set it to `{}`");
 }
 
 #[test]

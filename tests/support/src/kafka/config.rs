@@ -152,11 +152,8 @@ impl Kafka {
             "log.cleaner.dedupe.buffer.size=4194304".into(),
             // The default backoff would delay tests that wait for compaction by up to 15 s.
             "log.cleaner.backoff.ms=500".into(),
-            // Tests send records with old timestamps, which the next retention check would delete. A topic may set its own
-            // retention, so the broker also runs that check only at startup.
-            "log.retention.ms=-1".into(),
-            "log.initial.task.delay.ms=0".into(),
-            format!("log.retention.check.interval.ms={}", i32::MAX),
+            // Tests send records with old timestamps, which a retention check would delete.
+            format!("log.initial.task.delay.ms={}", i32::MAX),
             // By default, a controller writes a no-op record twice a second, which causes half of an idle node's load.
             "metadata.max.idle.interval.ms=0".into(),
         ];

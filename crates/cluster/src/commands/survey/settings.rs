@@ -179,7 +179,6 @@ pub(super) fn known_facts(topic: &Topic, inherited: Option<TopicConfigs>) -> Top
         compression_type: own.compression_type.map(codec),
         kept: TopicRetention {
             retention_ms: retention.retention_ms.map(time),
-            segment_ms: retention.segment_ms.map(time),
             cleanup: topic
                 .cleanup()
                 .map(|cleanup| Setting::of(cleanup, SettingSource::Broker)),

@@ -18,14 +18,13 @@ pub(super) async fn current_topic(
     node_id: Option<i32>,
     prevents: impl Fn(&Topic) -> bool,
 ) -> Option<Arc<Topic>> {
-    // The topic may have been changed or created again. Any broker may answer, so that a slow one does not delay the queue of the
-    // batch's broker, which also confirms the cluster id.
+    // The topic may have been changed or created again.
     let recheck = async {
-        let found = cluster.recheck_topic(TopicName::Name(name), None, MAX_SETTINGS_AGE);
+        let found = cluster.recheck_topic(TopicName::Name(name), node_id, MAX_SETTINGS_AGE);
         if let Lookup::Found(topic) = found.await
             && !topic.are_configs_denied()
         {
-            let _ = cluster.read_limits(&topic, None, MAX_SETTINGS_AGE).await;
+            let _ = cluster.read_limits(&topic, node_id, MAX_SETTINGS_AGE).await;
         }
     };
     if cluster

@@ -280,8 +280,8 @@ fn probe_like_predicts_what_a_client_sees_and_leaves_the_real_topic_untouched() 
     assert_eq!(rung("value", 40_001)["through"]["refused_by"], "sizegate");
     assert_eq!(real.produce("40000,40001"), [true, false]);
 
-    // Without a terminal, `probe TOPIC` prints a warning and writes to the real topic. Its results match those of `--like`.
-    let direct = real.probe(&[name]);
+    // `probe TOPIC --yes` prints a warning and writes to the real topic. Its results match those of `--like`.
+    let direct = real.probe(&[name, "--yes"]);
     assert_eq!(direct.code, 0, "{direct:?}");
     for words in [
         "is not empty (about 2 records)",

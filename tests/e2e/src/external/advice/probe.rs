@@ -109,7 +109,7 @@ fn probe_reports_which_layer_refuses_each_size_and_deletes_its_temporary_topic()
         kafka.bootstrap()
     );
     let table = command::sizegate(
-        &["probe", &topic, "--through", &sizegate.bootstrap()],
+        &["probe", &topic, "--yes", "--through", &sizegate.bootstrap()],
         &yaml,
     );
     for words in [

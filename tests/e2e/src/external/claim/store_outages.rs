@@ -134,11 +134,13 @@ fn a_lost_value_holds_a_compacted_topic_and_check_reports_the_risk() {
     let kafka = Kafka::shared(LATEST_KAFKA);
     let folder = Folder::new();
     let sizegate = folder.start(kafka, SOON);
-    let topic = kafka.topic("claims", 1, &[("cleanup.policy", "compact")]);
+    let topic = kafka.topic("claims", 1, &[]);
     kafka.create_topic(&format!("{}.claim.missing", topic.name), 1, 1, &[]);
     let bare = kafka.topic("claims", 1, &[]);
     let values: Vec<Vec<u8>> = (1..=2).map(|n| value(100_000, 420 + n)).collect();
     produce(&sizegate, &topic, &values);
+    kafka.alter_topic_config(&topic.name, &[("cleanup.policy", Some("compact"))]);
+    let sizegate = folder.start(kafka, SOON);
     let object = folder.object_of(&values[1]);
     let kept = fs::read(&object).unwrap();
     fs::remove_file(&object).unwrap();

@@ -205,7 +205,10 @@ fn align_plans_for_the_ticket_size_if_the_main_topic_offloads(kafka: &Kafka) {
         let found = findings(&found);
         assert!(found.contains(&too_small), "{found:?}");
     }
-    let originals = align(&yaml("[loans]", true));
+    let originals = align(&yaml(
+        "[loans-dlt], limits: {record_bytes: 1MiB}}, {name: main, topics: [loans]",
+        true,
+    ));
     assert_eq!(changes(&originals), [], "{originals:?}");
     assert_eq!(
         originals.json()["not_planned"]["inline"],

@@ -19,6 +19,8 @@ use sizegate_test_support::{
 
 const VERSION: &str = LATEST_KAFKA;
 const LIMIT: usize = 32 * 1024;
+/// The base offset that stays negative when a client adds a record's index.
+const UNKNOWN_OFFSET: i64 = -(1 << 31);
 const RULE: &str =
     "rules: [{name: logs, topics: ['logs*'], limits: {record_bytes: 32KiB}, action: divert}]\n";
 
@@ -101,7 +103,7 @@ fn copies_and_the_other_records_keep_their_content_order_and_codec() {
         );
         assert_eq!(
             (response.code, response.base_offset),
-            (0, 0),
+            (0, UNKNOWN_OFFSET),
             "{response:?}"
         );
 
@@ -205,7 +207,7 @@ fn sizegate_acknowledges_a_batch_whose_records_are_all_diverted() {
         .iter()
         .map(|response| (response.code, response.base_offset))
         .collect();
-    assert_eq!(results, [(0, -1), (0, 0)], "{responses:?}");
+    assert_eq!(results, [(0, UNKNOWN_OFFSET), (0, 0)], "{responses:?}");
     assert_eq!(counts(kafka, &main, &side), (0, 25));
 
     // With acks=0, the connection stays open and later requests keep their order.

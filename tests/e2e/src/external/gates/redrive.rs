@@ -359,8 +359,9 @@ fn the_senders_rule_applies_and_other_records_of_the_side_topic_are_left_alone()
 
 #[test]
 fn a_compacted_origin_is_skipped() {
-    let topics = Topics::new(&[("cleanup.policy", "compact")]);
+    let topics = Topics::new(&[]);
     topics.divert([Record::filled(2_000).key("k")]);
+    kafka().alter_topic_config(&topics.main.name, &[("cleanup.policy", Some("compact"))]);
     let ran = topics.run("redrive --apply", HIGH, 1);
     assert!(
         ran["records"][0]["why"]

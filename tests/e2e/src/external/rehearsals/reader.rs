@@ -56,7 +56,7 @@ fn start_kafka(firewall: &Firewall, has_tls: bool) -> Kafka {
     let options = options
         .with_acls_except_for(&[PLAIN_USER.0, SCRAM_256_USER.0])
         .property("listener.security.protocol.map", &protocols)
-        .property("log.retention.ms", "604800000")
+        .property("log.initial.task.delay.ms", "0")
         .property("log.retention.check.interval.ms", "500");
     let kafka = Kafka::start(LATEST_KAFKA, options);
     firewall.set_upstream(kafka.sasl_bootstrap());

@@ -57,13 +57,9 @@ impl Application {
 
     /// Runs a new instance, which has no local state, until it has processed all parts or has failed.
     fn run(&self, sizegate: &Sizegate) -> Value {
-        self.run_as(&self.id, sizegate)
-    }
-
-    fn run_as(&self, id: &str, sizegate: &Sizegate) -> Value {
         let done = Program::java_with("StreamsMerge", VERSION, "streams")
             .arg("bootstrap", sizegate.bootstrap())
-            .arg("application", id)
+            .arg("application", &self.id)
             .arg("input", &self.input.name)
             .arg("output", &self.output.name)
             .arg("state", new_dir("state").display())
@@ -93,18 +89,9 @@ fn processes_and_restores_large_values(protocol: &'static str) {
     let fallback = kafka.topic("lost", 1, &[]).name;
     let mut deployment = deploy(kafka);
     deployment.options = format!("  fallback: {{topic: {fallback}}}\n");
-    let rules = |lifetime| format!("rules: [{}]", rule("merge", &format!("{id}-*"), lifetime));
 
-    // With `lifetime: age`, sizegate refuses to create the internal topics, and the application reports the remedy. This run
-    // uses its own application id, because a failed instance stays in its group until its session expires.
-    deployment.rules = rules("age");
-    let failure =
-        application.run_as(&format!("{id}-refused"), &deployment.start())["failure"].to_string();
-    for words in ["sizegate refused to create", "lifetime: reference"] {
-        assert!(failure.contains(words), "{words}: {failure}");
-    }
-
-    deployment.rules = rules("reference");
+    // The internal topics outlive the objects, so their values go to the reference store whatever the rule says.
+    deployment.rules = format!("rules: [{}]", rule("merge", &format!("{id}-*"), "age"));
     let sizegate = deployment.start();
     for document in ["a", "b", "a"] {
         application.add_part(&sizegate, document);
@@ -126,8 +113,8 @@ fn processes_and_restores_large_values(protocol: &'static str) {
     assert_eq!(application.run(&sizegate), application.expected(3));
 
     // Each of the four parts creates one object in each of four topics: input, repartition, changelog and output.
-    assert_eq!(deployment.reference.keys().len(), 16);
-    assert_eq!(deployment.store.keys().len(), 0);
+    assert_eq!(deployment.reference.keys().len(), 8);
+    assert_eq!(deployment.store.keys().len(), 8);
     assert_eq!(kafka.latest_offset(&fallback, 0), 0);
     kafka.delete_topic(&repartition);
     kafka.delete_topic(&changelog);

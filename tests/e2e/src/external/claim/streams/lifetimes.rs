@@ -56,19 +56,24 @@ fn the_config_gate_accepts_any_retention_after_its_advice_is_followed() {
         let sizegate = deployment.start();
         let mut connection = Connection::open(sizegate.bootstrap());
         for (name, (key, value)) in UNCOVERED {
-            let new = format!("{stem}-{name}");
+            let new = format!("{stem}-{lifetime}-{name}");
             let explained = deployment.run(&["explain", &new, "--set", &format!("{key}={value}")]);
             let created = create(&mut connection, 7, &[(&new, &[(key, Some(value))])]).remove(0);
             let changed = set(&mut connection, &existing.name, &[(0, key, Some(value))]);
+            // A new topic has no tickets yet, and gets none that expire.
+            assert_eq!(
+                (created.0, explained.code),
+                (0, 0),
+                "{created:?} {explained:?}"
+            );
+            kafka.delete_topic(&new);
             if lifetime == "age" {
-                is_refused(&created, &[REMEDY, "rule=first"]);
-                is_refused(&changed, &[REMEDY, "applies only to new tickets"]);
-                assert!(explained.out.contains(REMEDY), "{explained:?}");
-                assert_eq!(explained.code, 1);
+                is_refused(
+                    &changed,
+                    &[REMEDY, "rule=first", "applies only to new tickets"],
+                );
             } else {
-                assert_eq!((created.0, changed.0), (0, 0), "{created:?} {changed:?}");
-                assert_eq!(explained.code, 0, "{explained:?}");
-                kafka.delete_topic(&new);
+                assert_eq!(changed.0, 0, "{changed:?}");
             }
         }
 
@@ -100,7 +105,8 @@ fn the_checks_accept_any_retention_after_their_advice_is_followed() {
     let pattern = format!("{stem}-*");
 
     deployment.rules = format!("rules: [{}]", rule("large", &pattern, "age"));
-    let findings = deployment.findings(&stem);
+    let without_reference = deployment.with_store(&deployment.store.yaml());
+    let findings = without_reference.findings(&stem);
     assert_eq!(
         summary(&findings),
         [
@@ -113,9 +119,9 @@ fn the_checks_accept_any_retention_after_their_advice_is_followed() {
     for finding in &findings {
         assert!(finding["fix"].to_string().contains(REMEDY), "{finding}");
     }
-    let checked = deployment.run(&["claim", "retention-check"]);
+    let checked = without_reference.run(&["claim", "retention-check"]);
     assert!(
-        checked.code == 1 && checked.out.contains(REMEDY),
+        checked.code == 1 && checked.out.contains("claim_check.reference_store"),
         "{checked:?}"
     );
 
@@ -157,12 +163,13 @@ fn the_checks_accept_any_retention_after_their_advice_is_followed() {
 #[test]
 fn tickets_from_before_a_switch_to_reference_are_reported_until_they_are_gone() {
     let kafka = Kafka::shared(LATEST_KAFKA);
-    let topic = kafka.topic("switched", 1, &[("retention.ms", "-1")]);
+    let topic = kafka.topic("switched", 1, &WEEK);
     let mut deployment = deploy_with_fallback(kafka);
     for lifetime in ["age", "reference"] {
         deployment.rules = format!("rules: [{}]", rule("large", &topic.name, lifetime));
         produce(&deployment.start(), &topic, "key", &value(100_000, 1));
     }
+    kafka.alter_topic_config(&topic.name, &[("retention.ms", Some("-1"))]);
     let findings = deployment.findings(&topic.name);
     assert_eq!(
         summary(&findings),
@@ -202,7 +209,7 @@ fn compacting_a_topic_with_tickets_from_before_a_switch_to_reference_causes_warn
         .0,
         0
     );
-    sizegate.log_line(&[&topic.name, "values that expire by age can be lost"]);
+    sizegate.log_line(&[&topic.name, "can outlive their objects"]);
     let checked = check();
     assert!(
         checked.code == 1 && checked.out.contains("claim_compacted"),

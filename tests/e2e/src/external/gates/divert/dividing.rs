@@ -134,14 +134,18 @@ fn the_copies_of_pipelined_requests_keep_their_order() {
 #[test]
 fn the_brokers_record_errors_refer_to_the_clients_batch() {
     let kafka = Kafka::shared(VERSION);
-    let main = kafka.topic("logs", 1, &[("cleanup.policy", "compact")]);
+    let main = kafka.topic("logs", 1, &[("message.timestamp.after.max.ms", "3600000")]);
     kafka.create_topic(&format!("{}.oversized", main.name), 1, 1, &[]);
     let large = || Record::filled(40_000).key("large");
-    let records = [large(), line(1), large(), Record::value("no key"), large()];
+    let future = Record {
+        timestamp_delta: 1 << 41,
+        ..Record::value("in 70 years")
+    };
+    let records = [large(), line(1), large(), future, large()];
     let result = send(&Sizegate::start(kafka, RULE), &main, batch(records).build());
     assert_eq!(
         (result.code, result.record_errors[0].0),
-        (87, 3),
+        (32, 3),
         "{result:?}"
     );
 }

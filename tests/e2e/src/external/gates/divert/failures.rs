@@ -87,7 +87,7 @@ fn check_warns_about_compacted_topics() {
     let response = send(&Sizegate::start(kafka, RULE), &main, mixed().build());
     assert_eq!(response.code, 10);
     assert!(
-        response.text.as_ref().unwrap().contains("INVALID_RECORD"),
+        response.text.as_ref().unwrap().contains("is compacted"),
         "{response:?}"
     );
 }

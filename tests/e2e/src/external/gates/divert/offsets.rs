@@ -7,7 +7,7 @@ use sizegate_test_support::{
     Connection, Kafka, LATEST_KAFKA, Part, Program, Record, Sizegate, batch,
 };
 
-use super::{RULE, VERSION, counts, send, stored, topics};
+use super::{RULE, UNKNOWN_OFFSET, VERSION, counts, send, stored, topics};
 
 #[test]
 fn clients_report_no_offset_for_a_batch_that_has_lost_a_record() {
@@ -88,7 +88,7 @@ fn a_divided_batch_has_a_base_offset_exactly_if_its_parts_are_consecutive() {
         let expected = if offsets[19] - offsets[0] == 19 {
             offsets[0]
         } else {
-            i32::MIN.into()
+            UNKNOWN_OFFSET
         };
         assert_eq!(*base_offset, expected, "{offsets:?}");
     }

@@ -182,28 +182,22 @@ fn a_compacted_topic_gets_no_placeholder() {
         "the proxy learns that the topic is compacted",
         || send(&sizegate, &main, idempotent(keyed()).build()).text,
     );
-    assert!(
-        text.contains("divert.placeholder would replace the key's value"),
-        "{text}"
-    );
+    assert!(text.contains("the topic is compacted"), "{text}");
     let (kept, copies) = counts(kafka(), &main, &side);
-    assert_eq!(send(&sizegate, &main, keyed().build()).code, 0);
-    assert_eq!(counts(kafka(), &main, &side), (kept + 1, copies + 1));
+    assert_eq!(send(&sizegate, &main, keyed().build()).code, 10);
+    assert_eq!(counts(kafka(), &main, &side), (kept, copies));
     let own = rules.replace("logs*", &main.name);
     assert!(
         run("check --cluster", &own)
             .out
-            .contains("divert.placeholder does not apply")
+            .contains("divert_compacted")
     );
     let explained = run(
         &format!("explain {} --value-bytes 40000 --client java", main.name),
         &rules,
     );
     assert!(
-        explained.code == 1
-            && explained
-                .out
-                .contains("a compacted topic gets no placeholder"),
+        explained.code == 1 && explained.out.contains("compacted"),
         "{explained:?}"
     );
 }

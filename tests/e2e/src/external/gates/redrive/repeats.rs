@@ -148,10 +148,10 @@ fn copies_that_differ_in_one_field_or_have_no_timestamp_are_not_repeats() {
 }
 
 #[test]
-fn attempts_with_new_timestamps_return_once() {
+fn only_attempts_with_the_same_timestamp_are_repeats() {
     let topics = Topics::new(&[]);
     let proxy = topics.proxy();
-    for attempt_ms in [0, 100, 200, 120_001] {
+    for attempt_ms in [0, 0, 0, 1] {
         topics.send_at(&proxy.node(1), TIME + attempt_ms, [large("retried")]);
     }
     assert_eq!(topics.run("redrive --apply", HIGH, 0)["back"], 2);

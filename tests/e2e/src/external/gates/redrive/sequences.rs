@@ -74,8 +74,8 @@ fn a_redrive_by_0_6_0_is_recognised_although_it_has_the_sequence_header_and_the_
     let topics = with_append_time(&[]);
     let proxy = topics.proxy();
     // The second copy simulates a retry. It remains after the first copy is deleted below.
-    for _attempt in 0..2 {
-        topics.send_at(&proxy.node(1), now_ms() - 1_000, [large(0)]);
+    for produced_ms in [now_ms() - 1_000; 2] {
+        topics.send_at(&proxy.node(1), produced_ms, [large(0)]);
     }
     let listed = &topics.run("list", HIGH, 1)["topics"][0];
     let written_ms = listed["records"][0]["timestamp_ms"].to_string();

@@ -70,12 +70,7 @@ fn a_topic_does_not_keep_tickets_for_longer_than_their_objects_are_kept() {
             1,
             "[gate=config key=cleanup.policy value=compact source=rule",
         ),
-        (
-            &new,
-            "retention.ms=-1",
-            1,
-            "refused: sizegate refused to create ",
-        ),
+        (&new, "retention.ms=-1", 0, "passes: "),
         (&own, &three_days, 0, "passes: "),
         (&other, "retention.ms=-1", 0, "passes: "),
     ] {
@@ -100,19 +95,13 @@ fn a_topic_does_not_keep_tickets_for_longer_than_their_objects_are_kept() {
     let (told, said) = set(&mut connection, &other, &[(0, "retention.ms", Some("-1"))]);
     assert_eq!(told, 0, "{said}");
 
-    // The same check applies to AlterConfigs, which replaces all overrides, and to CreateTopics.
+    // The same check applies to AlterConfigs, which replaces all overrides. A new topic has no tickets that could expire.
     let long = days(20);
     let (told, said) = replace(&mut connection, 1, &own, &[("retention.ms", Some(&long))]);
     assert_eq!(told, 44, "{said}");
     let new = format!("{stem}-new");
-    let mut create_with = |retention_ms: &str| {
-        let configs = [("retention.ms", Some(retention_ms))];
-        create(&mut connection, 7, &[(&new, &configs)]).remove(0)
-    };
-    let (told, said) = create_with(&long);
-    assert_eq!(told, 44, "{said}");
-    assert!(said.contains("needed for 21d"), "{said}");
-    let (told, said) = create_with(&week);
+    let configs = [("retention.ms", Some(&*long))];
+    let (told, said) = create(&mut connection, 7, &[(&new, &configs)]).remove(0);
     assert_eq!(told, 0, "{said}");
     let _ = std::fs::remove_dir_all(&folder);
 }

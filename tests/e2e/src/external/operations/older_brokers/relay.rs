@@ -144,6 +144,10 @@ impl OldBrokers {
                             .find(|(name, _)| config.name.as_str() == *name);
                         other.is_none_or(|(_, value)| {
                             config.value = value.map(Into::into);
+                            config
+                                .synonyms
+                                .iter_mut()
+                                .for_each(|it| it.value = value.map(Into::into));
                             value.is_some()
                         })
                     });

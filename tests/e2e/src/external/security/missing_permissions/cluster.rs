@@ -50,9 +50,7 @@ impl Cluster {
             sasl: true,
             ..KafkaOptions::default()
         };
-        let options = options
-            .with_acls_except_for(&[])
-            .property("log.retention.ms", "604800000");
+        let options = options.with_acls_except_for(&[]);
         let (kafka, store, dir) = (
             Kafka::start(LATEST_KAFKA, options),
             Store::folder(),
