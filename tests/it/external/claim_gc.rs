@@ -28,6 +28,8 @@ const HANG_TIMEOUT: Duration = Duration::from_secs(120);
 struct Setup {
     kafka: &'static Kafka,
     store: Store,
+    /// The store for lifetime by age.
+    unused: Store,
     stem: String,
     retention: &'static str,
     /// A scripted S3 server that replaces `store`, if set.
@@ -41,21 +43,22 @@ impl Setup {
         Self {
             kafka,
             store,
+            unused: Store::folder(),
             stem,
             retention: "2s",
             s3: None,
         }
     }
 
-    /// Returns the claim check configuration. `gc` may collect an object once its age exceeds `retention / 2 + grace`.
+    /// Returns the claim check configuration. `gc` may collect an object once its age exceeds `retention / 2 + grace`. Every
+    /// topic outlives such a retention, so its values go to the reference store.
     fn claims(&self) -> String {
+        let store = self.s3.as_ref().map_or_else(|| self.store.yaml(), S3::yaml);
         format!(
-            "claim_check:\n{}  keys: [{{id: k1, secret: '{SECRET}'}}]\n  retention: {}\n  grace: 2s\n\
+            "claim_check:\n{}{}  keys: [{{id: k1, secret: '{SECRET}'}}]\n  retention: {}\n  grace: 2s\n\
              rules:\n- name: large\n  topics: ['{}*']\n  limits: {{record_bytes: 64KiB}}\n  action: offload\n",
-            match &self.s3 {
-                Some(s3) => s3.yaml(),
-                None => self.store.yaml(),
-            },
+            self.unused.yaml(),
+            store.replace("  store", "  reference_store"),
             self.retention,
             self.stem
         )

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU8};
+use std::sync::atomic::{AtomicBool, AtomicI32};
 use std::time::{Duration, Instant};
 
 use sizegate_policy::findings::Cleanup;
@@ -42,8 +42,6 @@ pub struct Topic {
     read_at: AtomicInstant,
     batch_limit: BatchLimitCell,
     settings: TopicConfigsCell,
-    /// The flags of the `cleanup.policy`, or 0 if it is unknown.
-    cleanup: AtomicU8,
     /// Whether the last request for the configs was denied.
     are_configs_denied: AtomicBool,
 }
@@ -61,7 +59,6 @@ impl Topic {
             read_at: AtomicInstant::default(),
             batch_limit: BatchLimitCell::default(),
             settings: TopicConfigsCell::default(),
-            cleanup: AtomicU8::new(0),
             are_configs_denied: AtomicBool::new(false),
         }
     }
@@ -104,7 +101,7 @@ impl Topic {
 
     /// Returns the `cleanup.policy` that was read last.
     pub fn cleanup(&self) -> Option<Cleanup> {
-        let flags = self.cleanup.load(Relaxed);
+        let flags = self.settings.cleanup.load(Relaxed);
         (flags != 0).then_some(Cleanup {
             deletes: flags & DELETES != 0,
             compacts: flags & COMPACTS != 0,
@@ -156,7 +153,7 @@ impl Topic {
         let flags = cleanup.map_or(0, |cleanup| {
             IS_KNOWN | flag(cleanup.deletes, DELETES) | flag(cleanup.compacts, COMPACTS)
         });
-        self.cleanup.store(flags, Relaxed);
+        self.settings.cleanup.store(flags, Relaxed);
     }
 
     /// Returns the limits that were read last, from any broker, or `None` before the first response.

@@ -1,6 +1,6 @@
 //! The size-related configs of a topic, and how its overrides combine with a broker's defaults.
 
-use std::sync::atomic::AtomicU32;
+use std::sync::atomic::{AtomicU8, AtomicU32};
 
 use std::time::Instant;
 
@@ -17,8 +17,10 @@ pub(crate) struct TopicConfigsCell {
     segment_bytes: LimitCell,
     max_decompressed_message_bytes: LimitCell,
     pub(crate) compression_type: CompressionCell,
-    /// A topic's `retention.ms` plus `segment.ms`: 0 if unknown, and the maximum if unlimited. Here it takes no extra memory.
+    /// A topic's `retention.ms` plus `segment.ms`: 0 if unknown, and the maximum if unlimited.
     pub(crate) kept_seconds: AtomicU32,
+    /// The flags of a topic's `cleanup.policy`, or 0 if it is unknown.
+    pub(crate) cleanup: AtomicU8,
 }
 
 /// The four size-related configs of a topic, each with its origin, as one response reports them.

@@ -72,12 +72,13 @@ impl ControlPlane {
             }
             response => response?.results,
         };
+        // Only the proxy follows the cluster's id, so a command has to ask.
+        let id = match self.identity.id() {
+            Some(id) => Some(id),
+            None => link.brokers(deadline).await?.cluster_id().map(Arc::from),
+        };
         // Redpanda stores a batch that is larger than a segment.
-        if self
-            .identity
-            .id()
-            .is_some_and(|id| id.starts_with("redpanda."))
-        {
+        if id.is_some_and(|id| id.starts_with("redpanda.")) {
             for result in &mut results {
                 result
                     .configs

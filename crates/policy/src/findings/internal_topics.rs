@@ -11,6 +11,7 @@ use super::{
     prerequisites,
 };
 use crate::libraries::internal_topics::{InternalTopicOwner, internal_topic_owner};
+use crate::lifetime::Placement;
 use crate::rules::{Policy, TopicPolicy};
 
 /// A topic, and the limits in force that are below what its broker accepts.
@@ -125,7 +126,8 @@ fn limits_below_broker(topic: &TopicFacts, policy: &TopicPolicy) -> Vec<Limit> {
     };
     let configured = policy.batch.iter().chain(policy.inside_limits());
     let offload = policy.offload.as_ref();
-    let offloads = offload.is_some_and(|offload| offload.store == StoreKind::Reference);
+    let placement = offload.map(|it| it.placement(&topic.name, |_| topic.kept.settings()));
+    let offloads = placement == Some(Placement::Store(StoreKind::Reference));
     let refusing = configured.filter(|limit| !(offloads && limit.gate.is_reduced_by_offloading()));
     refusing.filter(is_below).cloned().collect()
 }

@@ -9,6 +9,7 @@ use sizegate_config::Mirror;
 use sizegate_policy::findings::{Commands, Comparison};
 use sizegate_protocol::count::Count as _;
 use sizegate_protocol::text::{counted, first_chars};
+use sizegate_store::Failure;
 use sizegate_ticket::{Digest, Namespace, VerifiedTicket};
 
 use crate::cli::claim::holders::{ClusterView, Issuers};
@@ -89,6 +90,16 @@ impl Copies {
     /// Returns whether another record or object has the value after the erasure.
     pub(super) const fn has_value_elsewhere(&self) -> bool {
         self.same_value.count > 0 || self.same_digest.count > 0
+    }
+
+    /// Returns whether an earlier erasure covers each listed record that shares the object, as after a restore has brought it back.
+    pub(super) async fn are_all_erased(&self, context: &ClaimContext<'_>) -> Result<bool, Failure> {
+        for verified in self.sharing.first.iter().flat_map(|it| &it.verified) {
+            if !context.is_erased(verified).await? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Searches this cluster, its mirrors and the stores.

@@ -31,11 +31,15 @@ pub(super) struct ObjectState {
 impl ObjectState {
     /// Returns whether nothing in the store shows that the object was ever there.
     pub(super) const fn is_absent(&self) -> bool {
-        !self.has_marker && !self.has_object && !self.has_trash_copy
+        !self.has_marker && self.is_gone()
+    }
+
+    pub(super) const fn is_gone(&self) -> bool {
+        !self.has_object && !self.has_trash_copy
     }
 
     const fn is_erased(&self) -> bool {
-        self.has_marker && !self.has_object && !self.has_trash_copy
+        self.has_marker && self.is_gone()
     }
 
     const fn describe(&self) -> &'static str {
@@ -57,21 +61,17 @@ pub(super) struct ErasureReport<'a> {
     pub before: ObjectState,
     pub copies: Copies,
     pub tombstones: Tombstones,
+    /// Whether the erasure would take the value from another record of its topic, and `--include-shared` is missing.
+    pub lacks_consent: bool,
     /// Whether the store is likely to keep deleted objects as old versions.
     pub keeps_versions: bool,
     pub is_written_again: bool,
 }
 
 impl ErasureReport<'_> {
-    /// Returns whether the erasure would take the value from another record that its producer has sent, without the user's consent.
-    const fn lacks_consent(&self) -> bool {
-        let exists = self.before.has_object || self.before.has_trash_copy;
-        exists && self.copies.originals > 1 && !self.args.include_shared
-    }
-
     /// Returns whether this run erases the object.
     pub(super) const fn is_applied(&self) -> bool {
-        self.args.apply && !self.lacks_consent()
+        self.args.apply && !self.lacks_consent
     }
 
     pub(super) fn outcome(&self) -> CommandOutput {
@@ -228,7 +228,7 @@ impl ErasureReport<'_> {
             "The object was deleted, but it was written again meanwhile. Stop the producer of this value, and run the \
              command again."
                 .to_owned()
-        } else if self.lacks_consent() {
+        } else if self.lacks_consent {
             format!(
                 "{} The object holds the value of {} of {}. Use --apply with --include-shared to erase the {erased} of all of them \
                  permanently.",

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use serde::Serialize;
 use sizegate_cluster::{Cluster, ReadError};
-use sizegate_policy::findings::Commands;
+use sizegate_policy::findings::{AclResource, Commands};
 
 use super::copies::Copies;
 use crate::cli::claim::read_error;
@@ -52,7 +52,10 @@ impl Tombstones {
                     let added = found.add_latest(cluster, topic, &partitions).await;
                     added.err().map(|error| read_error(&error, commands))
                 }
-                Ok(None) | Err(_) => Some(format!("the cleanup.policy of {topic}")),
+                Ok(None) | Err(_) => Some(format!(
+                    "the cleanup.policy of {topic}. Grant: {}",
+                    commands.allow(&["DescribeConfigs"], AclResource::Topic(topic))
+                )),
             };
             found.unread.extend(unread);
         }

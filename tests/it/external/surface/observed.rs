@@ -504,6 +504,8 @@ fn list_commands(sizegate: &mut Sizegate) -> Entries {
     for line in COMMANDS {
         list_command(line, &["--config", config.to_str().unwrap()], &mut entries);
     }
+    let lagging = ["--config", config.to_str().unwrap(), "--lag", "30d"];
+    list_command("claim retention-check", &lagging, &mut entries);
     assert_all_commands_are_run(&Cli::definition(), "", &entries);
     entries
 }

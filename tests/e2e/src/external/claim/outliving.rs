@@ -137,7 +137,7 @@ fn a_longer_retention_of_the_store_resumes_offloading_by_age() {
 fn a_dead_letter_topic_that_outlives_the_store_stops_its_main_topic_but_refuses_nothing() {
     let mut deployment = deploy();
     let main = deployment.create_topic("", 1, &WEEK);
-    let member = deployment.create_topic("-dlt", 1, &[MONTH]);
+    let member = deployment.create_topic("-dlt", 1, &[MONTH, ("max.message.bytes", "400000")]);
     deployment.rules += &format!(
         "families: {{members: [{{main: {}, dead_letter: [{}], writer_max_request_size: none}}]}}\n",
         main.name, member.name
@@ -156,8 +156,8 @@ fn a_dead_letter_topic_that_outlives_the_store_stops_its_main_topic_but_refuses_
     assert_eq!(send(&proxy.bootstrap(), &member, FITTING_BYTES).code, 0);
     assert_eq!(objects(&deployment), [0, 0]);
     // The broker would refuse this dead letter.
-    assert_eq!(send(&proxy.bootstrap(), &member, 2_000_000).code, 0);
-    assert_eq!(explained(&deployment, &member, 2_000_000).0, 0);
+    assert_eq!(send(&proxy.bootstrap(), &member, 500_000).code, 0);
+    assert_eq!(explained(&deployment, &member, 500_000).0, 0);
     assert_eq!(objects(&deployment), [1, 0]);
 
     deployment.stores = both_stores(&deployment.store, &deployment.reference);

@@ -193,7 +193,11 @@ fn a_redeemed_batch_keeps_its_log_append_time() {
 fn consumers_advance_past_a_batch_whose_last_record_was_compacted_away() {
     let kafka = Kafka::shared(LATEST_KAFKA);
     let folder = Folder::new();
-    let sizegate = folder.start(kafka, "");
+    let reference = Folder::new();
+    let sizegate = folder.start(
+        kafka,
+        &format!("  reference_store: file://{}\n", reference.0.display()),
+    );
     let configs = [
         ("cleanup.policy", "compact"),
         ("min.cleanable.dirty.ratio", "0.001"),

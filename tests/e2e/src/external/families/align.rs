@@ -205,10 +205,8 @@ fn align_plans_for_the_ticket_size_if_the_main_topic_offloads(kafka: &Kafka) {
         let found = findings(&found);
         assert!(found.contains(&too_small), "{found:?}");
     }
-    let originals = align(&yaml(
-        "[loans-dlt], limits: {record_bytes: 1MiB}}, {name: main, topics: [loans]",
-        true,
-    ));
+    let with_own_rule = "[loans-dlt], limits: {record_bytes: 1MiB}}, {name: main, topics: [loans]";
+    let originals = align(&yaml(with_own_rule, true));
     assert_eq!(changes(&originals), [], "{originals:?}");
     assert_eq!(
         originals.json()["not_planned"]["inline"],
@@ -217,7 +215,7 @@ fn align_plans_for_the_ticket_size_if_the_main_topic_offloads(kafka: &Kafka) {
     assert_eq!(originals.code, FINDINGS);
     let found = findings(&command::sizegate(
         &["check", "--cluster", "--output", "json"],
-        &yaml("[loans]", true),
+        &yaml(with_own_rule, true),
     ));
     let inline = (
         "claim_member_inline".to_owned(),

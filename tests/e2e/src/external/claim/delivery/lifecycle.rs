@@ -192,8 +192,7 @@ impl Model {
         model
     }
 
-    /// Returns a replica's configuration. Its `retention` and `grace` let `claim gc` delete an unreferenced object after a
-    /// few seconds.
+    /// Returns a replica's configuration.
     fn yaml(&self, settings: Settings, store: &str) -> String {
         let keys = (0..=settings.newest_key).rev();
         let keys: Vec<_> = keys
@@ -224,7 +223,7 @@ impl Model {
             Rule::TicketsOnly => both("offload", false),
         };
         format!(
-            "claim_check:\n{}  keys: [{}]\n  layout: {}\n  retention: 2s\n  grace: 1s\nrules: [{}]\n",
+            "claim_check:\n{}  keys: [{}]\n  layout: {}\n  grace: 1s\nrules: [{}]\n",
             self.stores(store),
             keys.join(", "),
             settings.layout,
@@ -309,7 +308,9 @@ impl Model {
     }
 
     fn run(&self, replica: usize, arguments: &[&str]) -> i32 {
-        let yaml = self.yaml(self.replicas[replica].1, &self.bucket.yaml());
+        // This retention lets `claim gc` delete an unreferenced object after a few seconds.
+        let store = self.bucket.yaml() + "  retention: 2s\n";
+        let yaml = self.yaml(self.replicas[replica].1, &store);
         let yaml = format!(
             "cluster: {{bootstrap_servers: ['{}']}}\n{yaml}",
             self.kafka.bootstrap()
@@ -442,9 +443,10 @@ impl Model {
         for topic in [self.random.index(2), TABLE] {
             let (offset, id) = self.offload(replica, topic);
             let (name, offset) = (&self.topics[topic].name, offset.to_string());
+            // In the compacted topic, the command asks for a tombstone.
             assert_eq!(
                 self.run(replica, &["erase", name, "0", &offset, "--apply"]),
-                0
+                i32::from(topic == TABLE)
             );
             // A new record with the same value must be readable, and must not make the erased record readable again.
             self.next_value = Some(self.values[&id].clone());

@@ -42,7 +42,7 @@ fn tickets_are_redeemed_after_their_rule_is_changed_or_removed() {
     let output = consumer.arg("topic", &topic.name).run();
     assert!(seen(&output.lines).into_iter().eq(sent));
 
-    proxy.reload("");
+    proxy.reload("{}");
     proxy.log_line(&["level=error", "claim_check was removed", &topic.name]);
 }
 

@@ -18,6 +18,7 @@ use sizegate_test_support::{
 use sizegate_ticket::Namespace;
 
 use super::{Digests, HANG_TIMEOUT, Replica, claim_check, offloading, produce, rule, values};
+use crate::external::claim::deployment::both_stores;
 use crate::external::claim::redeem::{fallen, sha256, with_fallback};
 
 /// The duration of an acquisition lock on [`broker_with_short_locks`].
@@ -411,7 +412,9 @@ fn a_compacted_topic_is_refused_unless_both_actions_are_pass() {
     let store = Store::folder();
     let topic = kafka.topic("claims", 1, &[("cleanup.policy", "compact")]);
     let ordinary = kafka.topic("plain", 1, &[]);
-    let yaml = |fallback: &str| claim_check(&store.yaml()) + fallback + &rule("claims*", "offload");
+    let reference = Store::folder();
+    let stores = both_stores(&store, &reference);
+    let yaml = |fallback: &str| claim_check(&stores) + fallback + &rule("claims*", "offload");
     let mut proxy = Replica::start(kafka, &yaml(&on_missing("pass")));
     let expected = produce_batch(&proxy, &topic, Codec::None, &values(1, 100_000));
     produce(&proxy, &ordinary, 0, &["first".into()]);

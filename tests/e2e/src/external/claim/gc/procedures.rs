@@ -240,7 +240,7 @@ fn a_compacted_topic_gets_no_expiring_ticket_and_its_old_ones_are_reported() {
         "action: offload, offload: {lifetime: reference}}",
     );
     let proxy = Sizegate::start(deployment.kafka, &by_reference);
-    proxy.log_line(&["values that expire by age can be lost", &changed.name]);
+    proxy.log_line(&["can outlive their objects", &changed.name]);
     eventually(HANG_TIMEOUT, "the page lists the topic", || {
         (proxy.json("/api/v1/claims")["short_retention_topics"] == json!([changed.name]))
             .then_some(())

@@ -24,7 +24,11 @@ fn each_record_of_a_restored_object_is_reported_with_the_command_that_erases_it(
         deployment.produce(&topic, "key", seed);
     }
     let object = object_of(&deployment.store, 2);
-    claim(&yaml, &["erase", name, "0", "1", "--apply"], 0);
+    claim(
+        &yaml,
+        &["erase", name, "0", "1", "--apply", "--include-shared"],
+        0,
+    );
     fs::write(&object, value(2)).unwrap();
 
     let counts = |flags: &[&str], code| {

@@ -231,6 +231,11 @@ fn gc_does_not_treat_a_topic_hidden_by_acls_as_deleted() {
     stops_for(&exact, &dead_letters.name);
 
     acl(&dead_letters.name, READ, true);
+    acl(
+        &format!("{}.claim.missing", dead_letters.name),
+        DESCRIBE,
+        true,
+    );
     let ran = exact.json(&["gc", "--apply"], 0);
     // `gc` collects the first object, because the record with its ticket was deleted.
     assert_eq!(deployment.objects(), 1, "{ran:?}");

@@ -25,7 +25,7 @@ fn switching_to_action_redeem_clears_the_findings_and_keeps_old_values_readable(
         (("cleanup.policy", "compact"), 2),
         (("retention.ms", "-1"), 1),
     ] {
-        let deployment = deploy_on(Kafka::shared(LATEST_KAFKA), Store::folder(), 1, &[config]);
+        let deployment = deploy_on(Kafka::shared(LATEST_KAFKA), Store::folder(), 1, &[]);
         let topic = deployment.main_topic();
         deployment.sibling(".claim.missing");
         let produce = |proxy: &Sizegate| {
@@ -33,6 +33,9 @@ fn switching_to_action_redeem_clears_the_findings_and_keeps_old_values_readable(
             Connection::open(proxy.bootstrap()).produce(9, -1, &[Part::new(topic, sent)])[0].code
         };
         assert_eq!(produce(deployment.proxy()), 0);
+        deployment
+            .kafka
+            .alter_topic_config(&topic.name, &[(config.0, Some(config.1))]);
         let found = claim_findings(&deployment.yaml(), topic);
         assert_eq!(found.len(), count, "{found:#?}");
         found

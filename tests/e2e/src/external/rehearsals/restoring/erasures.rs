@@ -103,6 +103,8 @@ fn an_expired_record_is_left_out_without_an_error() {
 fn a_value_stays_erased_on_a_compacted_topic_although_the_backup_has_it_in_the_trash_too() {
     let mut site = Site::start(kafka());
     let mut expected = site.fill(100_000);
+    // The erased record must not be its key's latest.
+    expected.extend(produce(&site.replicas[0], &site.topic, 0, &["new".into()]));
     kafka().alter_topic_config(&site.topic.name, &[("cleanup.policy", Some("compact"))]);
     site.back_up();
     let line = site.list_erasure();
@@ -119,7 +121,7 @@ fn a_value_stays_erased_on_a_compacted_topic_although_the_backup_has_it_in_the_t
     site.lose_store();
     assert_eq!(site.run_restore(), "");
     expected.remove(&ERASED);
-    assert_eq!(site.read_from_store(RECORDS), expected);
+    assert_eq!(site.read_from_store(RECORDS + 1), expected);
 }
 
 #[test]
