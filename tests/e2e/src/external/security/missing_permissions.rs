@@ -54,7 +54,7 @@ const COMMANDS: [(&str, &str, i32); 22] = [
 
 /// The commands that would change something. They run only in cases in which they must be refused.
 const WRITING_COMMANDS: [(&str, &str); 3] = [
-    ("probe-orders", "probe orders"),
+    ("probe-orders", "probe orders --yes"),
     ("apply-logs", "divert redrive logs --exceed-rule --apply"),
     ("apply-scans", "claim redrive scans --apply"),
 ];
