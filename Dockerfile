@@ -42,7 +42,8 @@ LABEL org.opencontainers.image.title="sizegate" \
 COPY --from=build /root-fs /
 USER 65532:65532
 # Listen on all interfaces, because clients and Prometheus connect from outside the container. Set the address that
-# clients should use with listener.advertised_host or SIZEGATE__LISTENER__ADVERTISED_HOST.
+# clients should use with listener.advertised_host or SIZEGATE__LISTENER__ADVERTISED_HOST. The page and the API answer other hosts only
+# with admin.token_file or admin.trusted_networks.
 ENV SIZEGATE__LISTENER__BIND=0.0.0.0:19092 \
     SIZEGATE__ADMIN__BIND=0.0.0.0:9644
 EXPOSE 19092 19093-19102 9644

@@ -37,8 +37,8 @@ cluster:
     # A PEM file of CAs to trust instead of the system's.
     #ca_file: /etc/sizegate/brokers-ca.pem
     # A PEM client certificate, for brokers that set `ssl.client.auth`. It is presented on every client's broker
-    # connection, so without SASL every client has this certificate's permissions. Put a certificate for sizegate's
-    # own use in `cluster.admin.tls`.
+    # connection, so clients must log in with SASL unless `listener.bind` is a loopback address. Put a certificate for
+    # sizegate's own use in `cluster.admin.tls`.
     #cert_file: /etc/sizegate/client.pem
     # The unencrypted PEM private key of `cert_file`. Set both or neither.
     #key_file: /etc/sizegate/client-key.pem
@@ -320,7 +320,8 @@ families:
       # values.
       #trust_tickets: false
 
-# Acknowledged findings. `check --cluster` still shows them, but they do not affect its exit code. [live]
+# Acknowledged findings. `check --cluster` still shows them, but they do not affect its exit code. Without a `topic`,
+# `client_certificate_shared` and `acl_by_host` also make the proxy serve the clients that they describe. [live]
 #ignore:
     # Required. The name of the finding.
   #- finding: override_above_broker
@@ -418,8 +419,11 @@ admin:
   # The admin servers of the other replicas. The page and `?peers=1` requests combine their data. Names are resolved for
   # each request, so a headless Service covers all pods. A replica skips its own address. [live]
   peers: []
-  # A file that contains the bearer token for the page and `/api/v1`. The token is also sent to `peers`. Generate one
-  # with `openssl rand -base64 32`. Without this key, no token is required. [live]
+  # The networks that may read the page and `/api/v1` if there is no `token_file`, such as `10.20.0.0/16`. 127.0.0.1, ::1
+  # and the other `peers` always may. [live]
+  trusted_networks: []
+  # A file that contains the bearer token for the page and `/api/v1`. Every address then needs the token, and the token
+  # admits any address. It is also sent to `peers`. Generate one with `openssl rand -base64 32`. [live]
   #token_file: /etc/sizegate/admin-token
   # Requires the token for `/metrics` too. `/livez` and `/readyz` never require it. [live]
   metrics_require_token: false

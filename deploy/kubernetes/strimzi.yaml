@@ -45,9 +45,9 @@ spec:
       # List topics and read their limits, for `batch_bytes: inherit`, families, `check --cluster` and `explain`.
       - resource: {type: topic, name: "*", patternType: literal}
         operations: [Describe, DescribeConfigs]
-      # Read the brokers' default limits and socket.request.max.bytes.
+      # Read the ACLs that deny a host, and the brokers' default limits and socket.request.max.bytes.
       - resource: {type: cluster}
-        operations: [DescribeConfigs]
+        operations: [Describe, DescribeConfigs]
       # Write refusals to a topic. Required only if you set `refusals.topic`.
       - resource: {type: topic, name: sizegate-refusals, patternType: literal}
         operations: [Write]

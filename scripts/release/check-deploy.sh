@@ -127,6 +127,7 @@ reload config.claim_check.mirrors[0].cluster_id=west,config.claim_check.mirrors[
 restart config.cluster.admin.bootstrap_servers={other:9098}
 restart config.cluster.admin.sasl.mechanism=OAUTHBEARER,config.cluster.admin.sasl.token_file=/token
 restart config.listener.proxy_protocol.trusted_networks={10.0.0.0/8}
+reload config.admin.trusted_networks={10.20.0.0/16}
 restart listener.nodePortCount=20
 restart listener.advertisedFirstNodePort=31093
 restart adminToken.secret=t

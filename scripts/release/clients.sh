@@ -55,3 +55,12 @@ finish_load() {
   sent=$(awk '{sum += $1} END {print sum}' "$work"/sent-*)
   [ "$(stored)" = "$sent" ] || fail "$sent records were sent, and $(stored) are stored"
 }
+
+# expect_forbidden ADDRESS   fails unless the admin server refuses this host the page and the API, and says how to open them.
+expect_forbidden() {
+  local path response
+  for path in / /api/v1/config; do
+    response=$(curl --silent --noproxy '*' --max-time 10 --write-out ' %{http_code}' "$1$path")
+    [[ $response == *admin.trusted_networks*' 403' ]] || fail "$1$path is not forbidden: $response"
+  done
+}

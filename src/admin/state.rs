@@ -54,7 +54,7 @@ impl std::fmt::Debug for AdminState {
 /// The settings and state that a running proxy adds to [`AdminState`]. The default requires no token.
 #[derive(Clone)]
 pub struct AdminOptions {
-    /// The token that readers must present.
+    /// The settings that admit readers.
     pub access: CurrentAccess,
     /// See [`sizegate_config::MemoryPlan::working_bytes`].
     pub working_bytes: Option<u64>,

@@ -1,5 +1,6 @@
 //! Talks to one broker: connects, logs in, and validates the responses.
 
+pub(crate) mod acls;
 pub(crate) mod anonymous;
 pub(crate) mod call_error;
 pub(crate) mod connection;

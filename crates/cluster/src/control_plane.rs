@@ -10,6 +10,7 @@ pub(crate) mod events;
 pub(crate) mod frame_limit;
 pub(crate) mod health;
 pub(crate) mod health_state;
+pub(crate) mod host_denials;
 pub(crate) mod identity;
 pub(crate) mod lookup;
 pub(crate) mod lookup_queue;
@@ -36,6 +37,7 @@ use crate::client::responses::Metadata;
 use crate::control_plane::degradation::DegradationCause;
 use crate::control_plane::events::{SharedTopology, report_of};
 use crate::control_plane::health_state::Health;
+use crate::control_plane::host_denials::HostDenials;
 use crate::control_plane::identity::ClusterIdentity;
 use crate::control_plane::status::{OwnNode, StatusTracker, reached_a_broker};
 use crate::topology::ranking::Ranking;
@@ -62,6 +64,7 @@ pub(crate) struct ControlPlane {
     pub(crate) are_clients_anonymous: AtomicBool,
     pub(crate) anonymous_broker: AnonymousBroker,
     pub(crate) rejections: Arc<Rejections>,
+    pub(crate) host_denials: HostDenials,
 }
 
 impl ControlPlane {
@@ -85,6 +88,7 @@ impl ControlPlane {
             are_clients_anonymous: AtomicBool::new(false),
             anonymous_broker: AnonymousBroker::default(),
             rejections: Arc::default(),
+            host_denials: HostDenials::new(config),
         }
     }
 

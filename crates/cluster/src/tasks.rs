@@ -5,7 +5,9 @@ use std::sync::Arc;
 use sizegate_net::Connector;
 use tokio_util::sync::CancellationToken;
 
-use crate::control_plane::{bootstrap_probe, frame_limit, health, lookup_queue, poll};
+use crate::control_plane::{
+    bootstrap_probe, frame_limit, health, host_denials, lookup_queue, poll,
+};
 use crate::handle::Cluster;
 use crate::producer;
 
@@ -38,6 +40,7 @@ impl Cluster {
                 tokio::join!(
                     poll::run(Arc::clone(control_plane)),
                     frame_limit::run(Arc::clone(control_plane)),
+                    Box::pin(host_denials::run(control_plane)),
                     lookup_queue::dispatch(Arc::clone(control_plane), &mut queues.queries),
                     self.refresh_outdated(&mut queues.outdated),
                     producer::run(Arc::clone(control_plane), generation, &mut queues.records)

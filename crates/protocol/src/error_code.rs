@@ -33,6 +33,12 @@ pub const TRANSACTIONAL_ID_AUTHORIZATION_FAILED: i16 = 53;
 pub const ILLEGAL_SASL_STATE: i16 = 34;
 /// The request version is not supported. An ApiVersions response with this code always has version 0.
 pub const UNSUPPORTED_VERSION: i16 = 35;
+/// A topic of that name exists.
+pub const TOPIC_ALREADY_EXISTS: i16 = 36;
+/// The number of partitions is invalid.
+pub const INVALID_PARTITIONS: i16 = 37;
+/// A config's name or value is invalid.
+pub const INVALID_CONFIG: i16 = 40;
 /// `INVALID_REQUEST`
 pub const INVALID_REQUEST: i16 = 42;
 /// The request violates a policy of the cluster's operator.
@@ -45,6 +51,8 @@ pub const DUPLICATE_SEQUENCE_NUMBER: i16 = 46;
 pub const INVALID_PRODUCER_EPOCH: i16 = 47;
 /// The producer id is assigned to another transactional id.
 pub const INVALID_PRODUCER_ID_MAPPING: i16 = 49;
+/// The broker has no authorizer.
+pub const SECURITY_DISABLED: i16 = 54;
 /// The broker has no state for the producer id.
 pub const UNKNOWN_PRODUCER_ID: i16 = 59;
 /// The broker has no such fetch session. The consumer then sends a full Fetch request.

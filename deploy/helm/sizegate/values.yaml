@@ -63,8 +63,9 @@ adminSasl:
   # A Secret with the key `password`.
   secret: ""
 
-# A bearer token for the page and /api/v1. Set config.admin.metrics_require_token to protect /metrics too; the
-# ServiceMonitor presents the token. Health checks do not need it.
+# A bearer token for the page and /api/v1. Without it, they answer only `kubectl port-forward`, the other replicas and
+# config.admin.trusted_networks. Set config.admin.metrics_require_token to protect /metrics too; the ServiceMonitor
+# presents the token. Health checks do not need it.
 adminToken:
   # A Secret with the key `token`.
   secret: ""

@@ -31,6 +31,7 @@ grep -m 1 'sizegate refused' "$work/producer.log"
 engine stop -t 0 "$producer" >/dev/null
 proxy=localhost:19092
 expect_refusal || fail "a client on the host was not refused"
+expect_page
 eventually "Prometheus has scraped sizegate" has_series sizegate_violations_total
 compose down --volumes --timeout 1 >"$work/compose.log" 2>&1 || fail "$(cat "$work/compose.log")"
-echo "compose: its producer and a client on the host are refused, and Prometheus counts that."
+echo "compose: its producer and a client on the host are refused, and the page and Prometheus show that."

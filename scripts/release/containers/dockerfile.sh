@@ -17,6 +17,7 @@ if PATH=$tools:$PATH bash -c "$(readme_command kafka-console-producer.sh)" >"$wo
   fail "the console producer reported success"
 fi
 grep -m 1 'sizegate refused quickstart-0' "$work/producer.log" || fail "no refusal was shown: $(cat "$work/producer.log")"
+expect_page
 engine cp quick-start:/licenses/THIRD-PARTY-NOTICES.gz "$work"
 zgrep -q 'package_name: tokio$' "$work/THIRD-PARTY-NOTICES.gz" || fail "the image lacks its licence notices"
 engine rm -f quick-start >/dev/null

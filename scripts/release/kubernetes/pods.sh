@@ -19,6 +19,21 @@ logged() { [[ $(kubectl logs "$1" -c sizegate) == *"$2"* ]]; }
 # admin POD PATH   requests a path from the pod's admin port.
 admin() { get "$(field "$1" '{.status.podIP}'):9644$2"; }
 
+# local_admin POD PATH   requests a path from inside the pod's network, as `kubectl port-forward` does.
+local_admin() {
+  local client
+  enter "$1" sizegate
+  "${client[@]}" curl --fail --silent --noproxy '*' --max-time 10 "localhost:9644$2"
+}
+
+# has_peers POD COUNT   succeeds if the pod can read the status of this many other replicas, and none fails.
+has_peers() {
+  local_admin "$1" '/api/v1/status?peers=1' | "$python" -c '
+import json, sys
+replicas = json.load(sys.stdin)["replicas"]
+sys.exit(len(replicas) != int(sys.argv[1]) + 1 or any(replica.get("error") for replica in replicas))' "$2"
+}
+
 # signal SIGNAL POD CONTAINER   bypasses Kubernetes, so that SIGKILL looks like a crash.
 signal() { ctr task kill --signal "$1" "$(container_id "$2" "$3")"; }
 

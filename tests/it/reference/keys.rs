@@ -131,7 +131,7 @@ claim_check:
 near_limit: 0.1
 memory: {limit: 2GiB, budget: 1GiB, socket_buffer: 200KiB}
 inspection: {decode: always}
-admin: {bind: '127.0.0.1:2', peers: ['b:1'], token_file: DIR/b, metrics_require_token: true}
+admin: {bind: '127.0.0.1:2', peers: ['b:1'], trusted_networks: [10.0.0.0/8], token_file: DIR/b, metrics_require_token: true}
 refusals: {topic: refusals, record_key: hash}
 telemetry: {topics: 1, histograms: all, log: json, log_level: debug}
 ",

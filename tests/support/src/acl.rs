@@ -133,7 +133,7 @@ pub fn create(address: &str, acl: &AclCreation) {
 }
 
 /// Deletes an ACL, and waits until the broker at `address` no longer applies it.
-pub(crate) fn delete(address: &str, acl: &AclCreation) {
+pub fn delete(address: &str, acl: &AclCreation) {
     let filter = DeleteAclsFilter::default()
         .with_resource_type_filter(acl.resource_type)
         .with_resource_name_filter(Some(acl.resource_name.clone()))

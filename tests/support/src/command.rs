@@ -41,6 +41,13 @@ pub fn sizegate(arguments: &[&str], yaml: &str) -> CommandOutput {
     run(Command::new(super::sizegate::program()), arguments, yaml)
 }
 
+/// Runs `sizegate` with only these arguments.
+pub fn sizegate_without_config(arguments: &[&str]) -> CommandOutput {
+    let mut command = Command::new(super::sizegate::program());
+    command.args(arguments);
+    CommandOutput::run(command)
+}
+
 /// Runs the command like [`sizegate`], but limits its private memory, including thread stacks, to `data_kib` KiB.
 pub fn sizegate_with_memory_limit(
     data_kib: usize,

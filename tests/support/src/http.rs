@@ -19,10 +19,27 @@ pub fn request(
     path: &str,
     body: &str,
 ) -> std::io::Result<(u16, String)> {
-    let mut stream = TcpStream::connect_timeout(&address, HANG_TIMEOUT)?;
+    exchange(
+        TcpStream::connect_timeout(&address, HANG_TIMEOUT)?,
+        method,
+        path,
+        "",
+        body,
+    )
+}
+
+/// Sends a request on this connection. `headers` holds further lines, each ending with CRLF.
+pub fn exchange(
+    mut stream: TcpStream,
+    method: &str,
+    path: &str,
+    headers: &str,
+    body: &str,
+) -> std::io::Result<(u16, String)> {
+    let address = stream.peer_addr()?;
     stream.set_read_timeout(Some(HANG_TIMEOUT))?;
     let head = format!(
-        "{method} {path} HTTP/1.0\r\nHost: {address}\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n",
+        "{method} {path} HTTP/1.0\r\nHost: {address}\r\n{headers}Content-Type: application/json\r\nContent-Length: {}\r\n\r\n",
         body.len()
     );
     stream.write_all(head.as_bytes())?;

@@ -99,6 +99,7 @@ pub struct Builder {
     args: Vec<String>,
     file: Option<PathBuf>,
     launcher: Vec<String>,
+    bind_ip: &'static str,
 }
 
 impl Sizegate {
@@ -121,6 +122,7 @@ impl Sizegate {
             args: Vec::new(),
             file: None,
             launcher: Vec::new(),
+            bind_ip: "127.0.0.1",
         }
     }
 
@@ -278,6 +280,12 @@ impl Builder {
         self
     }
 
+    /// Binds the listener and the admin server to all interfaces, as the image does.
+    pub fn on_all_interfaces(mut self) -> Self {
+        self.bind_ip = "0.0.0.0";
+        self
+    }
+
     /// Starts sizegate and waits until it is ready.
     pub fn start(self) -> Sizegate {
         let sizegate = self.start_unready();
@@ -289,10 +297,11 @@ impl Builder {
     pub fn start_unready(self) -> Sizegate {
         let first_port = ports::free_ports(NODE_PORTS + 2);
         let admin_port = first_port + NODE_PORTS + 1;
+        let ip = self.bind_ip;
         let servers: Vec<&str> = self.bootstrap.split(',').collect();
         let config = format!(
-            "cluster:\n  bootstrap_servers: [{}]\n{}listener:\n  bind: 127.0.0.1:{first_port}\n  {}\n{}admin: \
-             {{bind: 127.0.0.1:{admin_port}}}\n{}\n",
+            "cluster:\n  bootstrap_servers: [{}]\n{}listener:\n  bind: {ip}:{first_port}\n  {}\n{}admin: \
+             {{bind: {ip}:{admin_port}}}\n{}\n",
             servers.join(", "),
             self.cluster,
             self.advertise.unwrap_or_else(|| format!(
@@ -313,10 +322,7 @@ impl Builder {
                     "SIZEGATE__CLUSTER__BOOTSTRAP_SERVERS",
                     self.bootstrap.clone(),
                 ),
-                (
-                    "SIZEGATE__LISTENER__BIND",
-                    format!("127.0.0.1:{first_port}"),
-                ),
+                ("SIZEGATE__LISTENER__BIND", format!("{ip}:{first_port}")),
                 ("SIZEGATE__LISTENER__ADVERTISED_HOST", "127.0.0.1".into()),
                 (
                     "SIZEGATE__LISTENER__NODE_PORTS__FIRST",
@@ -326,7 +332,7 @@ impl Builder {
                     "SIZEGATE__LISTENER__NODE_PORTS__NODE_IDS",
                     format!("1-{NODE_PORTS}"),
                 ),
-                ("SIZEGATE__ADMIN__BIND", format!("127.0.0.1:{admin_port}")),
+                ("SIZEGATE__ADMIN__BIND", format!("{ip}:{admin_port}")),
             ]);
             file
         } else {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::thread;
 
 use bytes::Bytes;
+use socket2::{Domain, Socket, Type};
 
 /// Listens on a free loopback port until the process ends, and serves each connection on its own thread.
 pub fn listen(serve: impl Fn(&TcpStream) -> io::Result<()> + Send + Sync + 'static) -> SocketAddr {
@@ -53,6 +54,19 @@ pub fn forward(
         close();
     });
     Ok(())
+}
+
+/// Connects to a local server from this loopback address, so that the client appears to be another host.
+pub fn connect_from(source: &str, server: impl ToSocketAddrs) -> TcpStream {
+    let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
+    socket
+        .bind(&SocketAddr::new(source.parse().unwrap(), 0).into())
+        .unwrap();
+    socket
+        .connect(&server.to_socket_addrs().unwrap().next().unwrap().into())
+        .unwrap();
+    socket.set_tcp_nodelay(true).unwrap();
+    socket.into()
 }
 
 /// Reads a Kafka frame and returns it without its length prefix.

@@ -5,14 +5,13 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
-use kafka_protocol::messages::{
-    ApiKey, DescribeAclsRequest, DescribeAclsResponse, MetadataRequest, TopicName,
-};
+use kafka_protocol::messages::{ApiKey, DescribeAclsResponse, MetadataRequest, TopicName};
 use sizegate_config::HostPort;
 use sizegate_net::{Connector, deadline_in, race};
 use sizegate_policy::findings::access::{AccessFacts, HostAcl};
 use sizegate_protocol::error_code::{CLUSTER_AUTHORIZATION_FAILED, TOPIC_AUTHORIZATION_FAILED};
 
+use crate::client::acls::{self, ANY, DENY};
 use crate::client::call_error::CallError;
 use crate::client::link::Link;
 use crate::client::responses::METADATA_WITH_PERMISSIONS;
@@ -20,10 +19,6 @@ use crate::handle::Cluster;
 use crate::timeouts::{OPEN_TIMEOUT, REQUEST_TIMEOUT};
 use crate::topology::Source;
 
-/// `ANY` in `ResourceType`, `PatternType`, `AclOperation` and `AclPermissionType`.
-const ANY: i8 = 1;
-/// `AclPermissionType.DENY`
-const DENY: i8 = 2;
 /// The host of an ACL that applies to every address.
 const EVERY_HOST: &str = "*";
 
@@ -38,8 +33,7 @@ impl Cluster {
         AccessFacts {
             cluster_ids: ids.into_iter().flatten().collect(),
             host_acls: acls.unwrap_or_default(),
-            client_connection_error: None,
-            unwritable: Vec::new(),
+            ..AccessFacts::default()
         }
     }
 
@@ -130,14 +124,7 @@ impl Cluster {
             .control_plane
             .open_any(deadline_in(OPEN_TIMEOUT))
             .await?;
-        let request = DescribeAclsRequest::default()
-            .with_resource_type_filter(ANY)
-            .with_resource_name_filter(resource.map(Into::into))
-            .with_pattern_type_filter(ANY)
-            .with_principal_filter(None)
-            .with_host_filter(None)
-            .with_operation(ANY)
-            .with_permission_type(ANY);
+        let request = acls::request(ANY).with_resource_name_filter(resource.map(Into::into));
         link.call(&request, deadline_in(REQUEST_TIMEOUT)).await
     }
 

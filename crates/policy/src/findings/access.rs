@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::num::NonZeroU16;
 
-use sizegate_config::{Advertise, HostPort};
+use sizegate_config::{Advertise, Config, HostPort};
 use sizegate_protocol::text::{counted, printable};
 
 use super::{ComparedValue, Comparison, Finding, FindingRule, Severity};
@@ -21,6 +21,8 @@ pub struct AccessFacts {
     pub host_acls: Vec<HostAcl>,
     /// The error with which every broker rejects the TLS settings used for client connections.
     pub client_connection_error: Option<String>,
+    /// Whether the clients' listener requires SASL, if it was asked and has answered.
+    pub requires_sasl: Option<bool>,
     /// The side topics to which sizegate may not write.
     pub unwritable: Vec<String>,
 }
@@ -46,6 +48,7 @@ pub(super) fn find(comparison: &Comparison<'_>, facts: &AccessFacts, found: &mut
         None => outside_node_ids(comparison),
     });
     found.extend(host_acls(facts));
+    found.extend(shared_certificate(comparison.config, facts));
     found.extend(unreachable_brokers(comparison));
     found.extend(clients_cannot_connect(facts, has_admin_listener));
 }
@@ -248,17 +251,40 @@ fn host_acls(facts: &AccessFacts) -> Option<Finding> {
         topics: Vec::new(),
         values: values.collect(),
         why: format!(
-            "The cluster has {} for a specific host. Brokers see sizegate's address for every client that connects \
-             through it: an ACL for a client's host no longer applies, even one that denies, and an ACL for sizegate's \
-             host applies to clients from any address.",
+            "The cluster has {} for a specific host, but brokers see sizegate's address for every client. sizegate does not \
+             serve a client that a Deny ACL names, for any topic. An ACL that allows a client's host no longer applies, and \
+             one for sizegate's host applies to clients from any address.",
             counted(acls.len() as u64, "ACL")
         ),
         fix: "Replace these ACLs with ACLs for all hosts (*), and restrict addresses with a firewall or network policy \
-              in front of sizegate."
+              in front of sizegate. Adding this finding to `ignore` makes sizegate serve the denied clients."
             .to_owned(),
         also: Some(
             "Per-IP quotas (max.connections.per.ip, connection_creation_rate) also count all clients of a replica as \
              one address."
+                .to_owned(),
+        ),
+    })
+}
+
+/// Finds a client certificate whose permissions every client would have.
+fn shared_certificate(config: &Config, facts: &AccessFacts) -> Option<Finding> {
+    let requires_sasl = facts
+        .requires_sasl
+        .unwrap_or_else(|| config.implies_client_logins());
+    (config.shares_client_certificate() && !requires_sasl).then(|| Finding {
+        severity: Severity::Error,
+        rule: FindingRule::ClientCertificateShared,
+        topics: Vec::new(),
+        values: vec![ComparedValue::new("sizegate", "listener.bind", config.listener.bind.to_string(), "config")],
+        why: "sizegate presents cluster.tls.cert_file on every client's connection, and the brokers require no SASL. Every \
+              client would have that certificate's permissions, so sizegate starts only if `ignore` lists this finding."
+            .to_owned(),
+        fix: "Use a broker listener with SASL, or run sizegate next to each application with a loopback listener.bind"
+            .to_owned(),
+        also: Some(
+            "If the brokers also accept connections without a certificate (ssl.client.auth=requested), you can move it to \
+             cluster.admin.tls. With ssl.client.auth=required, that locks out every client"
                 .to_owned(),
         ),
     })

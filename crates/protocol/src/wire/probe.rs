@@ -2,7 +2,11 @@
 //! show whether the broker has accepted the client's login, which topics the client may write to, and the names of
 //! topic ids.
 //!
+//! [`configs`] has the probe for config requests.
+//!
 //! Source: MetadataRequest.json and MetadataResponse.json of Apache Kafka; KIP-430 for authorized operations.
+
+pub mod configs;
 
 use super::{FrameHead, Malformed, Reader, Writer, api};
 use crate::error_code::TOPIC_AUTHORIZATION_FAILED;
@@ -74,7 +78,7 @@ pub fn request_without_permissions(topics: &[&str]) -> (FrameHead, Vec<u8>) {
 
 /// Builds a probe that asks for the topics with these ids. [`read_result`] does not read its response.
 pub fn request_by_id(ids: impl ExactSizeIterator<Item = [u8; 16]>) -> (FrameHead, Vec<u8>) {
-    let mut w = begin(BY_ID_VERSION);
+    let mut w = begin(api::METADATA, BY_ID_VERSION);
     // The header's tagged fields.
     w.unsigned_varint(0);
     w.count(true, ids.len());
@@ -85,11 +89,11 @@ pub fn request_by_id(ids: impl ExactSizeIterator<Item = [u8; 16]>) -> (FrameHead
     }
     // allow_auto_topic_creation, include_topic_authorized_operations, tagged fields
     w.raw(&[0, 0, 0]);
-    finish(w, BY_ID_VERSION)
+    finish(w, api::METADATA, BY_ID_VERSION)
 }
 
 fn request_by_name(topics: &[&str], version: i16) -> (FrameHead, Vec<u8>) {
-    let mut w = begin(version);
+    let mut w = begin(api::METADATA, version);
     w.count(false, topics.len());
     for topic in topics {
         w.string(false, Some(topic.as_bytes()));
@@ -100,24 +104,24 @@ fn request_by_name(topics: &[&str], version: i16) -> (FrameHead, Vec<u8>) {
         // include_cluster_authorized_operations, include_topic_authorized_operations
         w.raw(&[0, 1]);
     }
-    finish(w, version)
+    finish(w, api::METADATA, version)
 }
 
-fn begin(version: i16) -> Writer {
+fn begin(api_key: i16, version: i16) -> Writer {
     let mut w = Writer::frame(64);
-    w.int16(api::METADATA);
+    w.int16(api_key);
     w.int16(version);
     w.int32(CORRELATION_ID);
     w.string(false, Some(CLIENT_ID));
     w
 }
 
-fn finish(w: Writer, version: i16) -> (FrameHead, Vec<u8>) {
+fn finish(w: Writer, api_key: i16, version: i16) -> (FrameHead, Vec<u8>) {
     let frame = w.into_frame();
     let head = FrameHead {
         request_bytes: u32::try_from(frame.len().saturating_sub(api::PREFIX_BYTES))
             .unwrap_or(u32::MAX),
-        api_key: api::METADATA,
+        api_key,
         api_version: version,
         correlation_id: CORRELATION_ID,
     };

@@ -15,7 +15,7 @@ use tokio::task::coop::unconstrained;
 use crate::advertised::Route;
 use crate::shared::Shared;
 
-/// A session's subscription to changes of the brokers and of the cluster.
+/// A session's subscription to changes of the brokers, the cluster and the ACLs that deny hosts.
 pub(super) struct RouteWatch {
     /// The address that the client connected to.
     port: Route,

@@ -147,11 +147,12 @@ impl Session {
         self.poll_timers(cx)
     }
 
-    /// Ends the session if it no longer leads to the broker that its client has addressed.
+    /// Ends the session if it no longer leads to the broker that its client has addressed, or an ACL now denies the client.
     #[cold]
     fn check_route(&mut self, cx: &mut task::Context<'_>) -> Result<(), Close> {
         self.route_watch.rearm(cx);
         self.link.upstream.check_cluster()?;
+        self.requests.screen_again(&self.link)?;
         let shared = &self.link.ctx.shared;
         if self.route_watch.is_reassigned(shared) {
             return Err(Close::PortReassigned);

@@ -9,6 +9,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use sizegate_protocol::wire::probe;
 use tokio::sync::oneshot;
 use uuid::Uuid;
 
@@ -27,7 +28,8 @@ pub(crate) fn by_id<S>(
     let ids: Vec<Uuid> = ids.iter().copied().filter(|id| !id.is_nil()).collect();
     (!ids.is_empty()).then(|| {
         let (waiter, answer) = oneshot::channel();
-        out.probe_ids(&ids, ctx.now, Probe::Topics(waiter));
+        let request = probe::request_by_id(ids.iter().map(|id| id.into_bytes()));
+        out.probe_with(request, ctx.now, Probe::Topics(waiter));
         answer
     })
 }

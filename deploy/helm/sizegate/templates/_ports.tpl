@@ -4,7 +4,7 @@
 {{- define "sizegate.adminPort" -}}
 {{- $bind := (.Values.config.admin).bind | default ":9644" | toString -}}
 {{- if regexMatch "^(127[.]|localhost:|\\[::1\\])" $bind -}}
-{{- fail (printf "config.admin.bind: the probes cannot reach %s; use 0.0.0.0 or [::], and set adminToken.secret to restrict access" $bind) -}}
+{{- fail (printf "config.admin.bind: the probes cannot reach %s; use 0.0.0.0 or [::]" $bind) -}}
 {{- end -}}
 {{- regexFind ":[0-9]+$" $bind | default ":9644" | trimPrefix ":" -}}
 {{- end -}}

@@ -16,7 +16,7 @@ spec:
       {{- with .Values.networkPolicy.clients }}
       from: {{- toYaml . | nindent 8 }}
       {{- end }}
-    # Without adminToken.secret, only this rule restricts who can read the admin server.
+    # By default, only this rule restricts who can read /metrics.
     - ports:
         - {port: admin, protocol: TCP}
       {{- with .Values.networkPolicy.monitoring }}

@@ -1,11 +1,15 @@
 # shellcheck shell=bash disable=SC2034,SC2154
-# A new installation forwards records, and `helm test` reports on the cluster without counting as a replica.
+# A new installation forwards records, shows its page only to port-forwarding and its peers, and
+# `helm test` reports on the cluster without counting as a replica.
 
 use_release
 start_traffic
 for pod in "${pods[@]}"; do
   logged "$pod" "768MiB (the container's limit)" || fail "$pod did not find its memory limit"
   [[ $(admin "$pod" /metrics) == *sizegate_config_last_reload_success* ]] || fail "$pod serves no metrics"
+  expect_forbidden "$(field "$pod" '{.status.podIP}'):9644"
+  [[ $(local_admin "$pod" /) == *'<html'* ]] || fail "$pod serves no page"
+  eventually "$pod reads the other replica" has_peers "$pod" 1
 done
 # The chart only observes by default.
 produce 100000

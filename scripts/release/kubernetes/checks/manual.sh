@@ -17,6 +17,6 @@ for pod in "${pods[@]}"; do
   for name in tcp_rmem tcp_wmem; do
     [[ $("${client[@]}" cat /proc/sys/net/ipv4/$name) == *4194304 ]] || fail "$pod lacks its $name"
   done
-  [[ $(admin "$pod" /api/v1/config) == *'"socket_buffer":"system"'* ]] || fail "$pod bounds its socket buffers"
+  [[ $(local_admin "$pod" /api/v1/config) == *'"socket_buffer":"system"'* ]] || fail "$pod bounds its socket buffers"
 done
 uninstall

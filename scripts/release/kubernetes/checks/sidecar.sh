@@ -14,6 +14,8 @@ address=$(field "$pod" '{.status.podIP}')
 for port in {19092..19124}; do
   if (exec 3<>"/dev/tcp/$address/$port") 2>/dev/null; then fail "port $port is reachable from outside the pod"; fi
 done
+expect_forbidden "$address:9644"
+[[ $(local_admin "$pod" /) == *'<html'* ]] || fail "the sidecar serves no page"
 enter "$pod" orders
 proxy=$(field "$pod" '{.spec.containers[0].env[?(@.name=="KAFKA_BOOTSTRAP_SERVERS")].value}')
 start_traffic

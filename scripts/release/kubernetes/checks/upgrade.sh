@@ -18,6 +18,7 @@ upgrade --set divertList.enabled=true
 kubectl get cronjob sizegate-divert-list >/dev/null
 settle
 expect_traffic
+eventually "the new pods read each other" has_peers "${pods[0]}" 1
 # The next upgrade removes the ConfigMap of the pods that have been replaced.
 upgrade
 [ "$(objects configmap | wc -l)" = 1 ] || fail "old ConfigMaps remain: $(objects configmap)"

@@ -20,7 +20,8 @@ import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 /**
  * Reads several topics from their start in a share group, until it is stopped or five minutes have passed.
  *
- * <p>{@code bootstrap= topics=a,b [group=]}. Prints {@code topic}, {@code offset}, {@code deliveries}, {@code sha256},
+ * <p>{@code bootstrap= topics=a,b [group=] [msPerMegabyte=]}. The last is the time that it spends on a value.
+ * Prints {@code topic}, {@code offset}, {@code deliveries}, {@code sha256},
  * {@code error} (the header {@code x-claim-error}) and the start of {@code value} for each record. Prints
  * {@code acknowledged} with the topic and {@code offset} for each acknowledgement that the broker accepts, and
  * {@code unauthorized} once for each topic that is refused.
@@ -36,6 +37,7 @@ public final class ShareTopics {
             admin.incrementalAlterConfigs(Map.of(resource, List.of(new AlterConfigOp(
                 new ConfigEntry("share.auto.offset.reset", "earliest"), AlterConfigOp.OpType.SET)))).all().get();
         }
+        long msPerMegabyte = Long.parseLong(cli.get("msPerMegabyte", "0"));
         Set<String> refused = new HashSet<>();
         try (KafkaShareConsumer<byte[], byte[]> consumer = new KafkaShareConsumer<>(
                 cli.client("group.id", group), new ByteArrayDeserializer(), new ByteArrayDeserializer())) {
@@ -51,6 +53,7 @@ public final class ShareTopics {
                 try {
                     for (ConsumerRecord<byte[], byte[]> record : consumer.poll(Duration.ofMillis(500))) {
                         print(record);
+                        Thread.sleep(msPerMegabyte * record.value().length / 1_000_000);
                     }
                 } catch (TopicAuthorizationException e) {
                     for (String topic : e.unauthorizedTopics()) {

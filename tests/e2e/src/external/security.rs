@@ -1,5 +1,6 @@
 //! Tests TLS, logins, principals and secrets.
 
+pub(crate) mod admission;
 pub(crate) mod client_identity;
 pub(crate) mod client_rules;
 pub(crate) mod failed_logins;

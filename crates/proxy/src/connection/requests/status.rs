@@ -24,13 +24,13 @@ impl Requests {
         }
     }
 
-    /// Returns whether a request waits for memory or for its handler. A login probe does not count, because it is a
+    /// Returns whether a request waits for memory, the ACLs or its handler. A login probe does not count, because it is a
     /// request in flight and has that timeout.
     pub(in crate::connection) const fn is_waiting(&self) -> bool {
         self.turns.is_waiting()
             || matches!(
                 self.state,
-                State::AwaitingMemory { .. } | State::AwaitingHandler
+                State::AwaitingMemory { .. } | State::AwaitingAcls(_) | State::AwaitingHandler
             )
     }
 

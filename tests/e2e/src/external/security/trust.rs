@@ -1,7 +1,7 @@
 //! Tests that sizegate grants no access that the broker would not grant.
 
 mod bounds;
-mod config_changes;
+pub(crate) mod config_changes;
 mod logins;
 mod refusals;
 mod uploads;

@@ -474,17 +474,18 @@ fn large_values_that_follow_many_small_records_arrive_on_their_first_delivery() 
     let proxy = Replica::start(kafka, &offloading(&store.yaml()));
     let mut expected = produce(&proxy, &topic, 0, &values(1, 900_000));
     let group = unique("workers");
+    // All large values together take 46 s, which is longer than the default lock of 30 s.
     let consumers = [(); 4].map(|()| {
-        let program = share_consumer(&proxy, &[&topic]);
+        let program = share_consumer(&proxy, &[&topic]).arg("msPerMegabyte", 300);
         program.arg("group", &group).spawn()
     });
     let consumers = consumers.each_ref();
-    for _ in 0..100 {
+    for _ in 0..60 {
         expected.extend(produce_batch(
             &proxy,
             &topic,
             Codec::None,
-            &vec![b"small".to_vec(); 50],
+            &vec![b"small".to_vec(); 500],
         ));
     }
     wait_for_all(&consumers, &topic, &expected);

@@ -36,6 +36,28 @@ fn at_most_48_pipelined_requests_are_uploaded_or_diverted_after_a_revocation() {
 }
 
 #[test]
+fn nothing_is_uploaded_or_diverted_a_second_after_a_revocation() {
+    for action in ["offload", "divert"] {
+        let (topic, store) = (secured().topic("revoked", 1, &[]), Store::folder());
+        let side = secured().create_topic(&format!("{}.oversized", topic.name), 1, 1, &[]);
+        let rules = format!(
+            "rules: [{{name: r, topics: [{}], limits: {{record_bytes: 64KiB}}, action: {action}}}]\n",
+            topic.name
+        );
+        let sizegate = secured_proxy(&store, &rules);
+        set_write_access(&topic, true);
+        let mut connection = logged_in(&sizegate.node(1), UNAUTHORIZED);
+        assert_eq!(connection.produce(9, -1, &[large(&topic, 0)])[0].code, 0);
+
+        set_write_access(&topic, false);
+        std::thread::sleep(std::time::Duration::from_secs(1));
+        let code = connection.produce(9, -1, &[large(&topic, 1)])[0].code;
+        let written = objects(&store, &topic).len() as i64 + secured().latest_offset(&side.name, 0);
+        assert_eq!((code, written), (TOPIC_AUTHORIZATION_FAILED, 1), "{action}");
+    }
+}
+
+#[test]
 fn a_client_without_a_login_cannot_keep_an_incomplete_produce_request_buffered() {
     let (topic, store) = (secured().topic("incomplete", 1, &[]), Store::folder());
     let sizegate = secured_proxy(&store, "limits: {record_bytes: 64KiB}\n");

@@ -56,7 +56,7 @@ fn case<R: Request + 'static>(
 }
 
 impl Case {
-    /// Expects sizegate to refuse the request with `code` if the client may write, and TOPIC_AUTHORIZATION_FAILED (29) otherwise.
+    /// Expects sizegate to refuse the request with `code` if the client is authorized, and TOPIC_AUTHORIZATION_FAILED (29) otherwise.
     fn refused_if_authorized(self, code: i16) -> Self {
         Self {
             unauthorized: Some(Ok(29)),
@@ -205,23 +205,24 @@ impl Scene {
             case("CreateTopics", create(&unique("limited")), 7, |r| {
                 r.topics[0].error_code
             })
-            .refused_with(44),
+            .refused_if_authorized(44),
             case("CreateTopics, exists", create(&self.limited.name), 7, |r| {
                 r.topics[0].error_code
             })
-            .refused_with(36),
-            case("AlterConfigs", replace, 2, |r| r.responses[0].error_code).refused_with(44),
+            .refused_if_authorized(36),
+            case("AlterConfigs", replace, 2, |r| r.responses[0].error_code)
+                .refused_if_authorized(44),
             case("IncrementalAlterConfigs", change, 1, |r| {
                 r.responses[0].error_code
             })
-            .refused_with(44),
+            .refused_if_authorized(44),
             Case {
                 name: "StreamsGroupHeartbeat",
                 send: Box::new(send_heartbeat),
                 unauthorized: None,
                 authorized: None,
             }
-            .refused_with(44),
+            .refused_if_authorized(44),
         ]
     }
 

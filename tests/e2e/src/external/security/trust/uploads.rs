@@ -64,14 +64,20 @@ fn uploads_stop_when_the_permission_is_revoked_and_resume_when_it_is_granted_aga
             TOPIC_AUTHORIZATION_FAILED
         );
     }
-    assert_eq!((objects(&store, &topic).len(), orphans(&sizegate)), (3, 1));
+    // Each connection uploads one more value if its last check is less than a second old, and counts that as an orphan.
+    let referenced_with_orphans_up_to = |max| {
+        let orphans = orphans(&sizegate);
+        assert!(orphans <= max, "{orphans}");
+        objects(&store, &topic).len() - orphans as usize
+    };
+    assert_eq!(referenced_with_orphans_up_to(1), 2);
     without_acks.send_produce(9, 0, &[large(&topic, 6)]);
     assert!(without_acks.is_closed_within(HANG_TIMEOUT));
-    assert_eq!((objects(&store, &topic).len(), orphans(&sizegate)), (4, 2));
+    assert_eq!(referenced_with_orphans_up_to(2), 2);
 
     set_write_access(&topic, true);
     assert_eq!(produce_large(&mut connection, &topic, 7), 0);
-    assert_eq!((objects(&store, &topic).len(), orphans(&sizegate)), (5, 2));
+    assert_eq!(referenced_with_orphans_up_to(2), 3);
 }
 
 #[test]
@@ -88,4 +94,32 @@ fn uploads_stop_after_a_transactional_id_is_denied() {
         assert_eq!(response.responses[0].partition_responses[0].error_code, 53);
     }
     assert_eq!((objects(&store, &topic).len(), orphans(&sizegate)), (1, 1));
+}
+
+#[test]
+fn a_new_folder_store_is_closed_to_other_users_and_an_existing_one_is_unchanged() {
+    use std::os::unix::fs::PermissionsExt as _;
+    let mode =
+        |path: &std::path::Path| std::fs::metadata(path).unwrap().permissions().mode() & 0o777;
+    let parent = sizegate_test_support::process::new_dir("store");
+    let (new, existing) = (parent.join("missing/claims"), parent.join("existing"));
+    std::fs::create_dir(&existing).unwrap();
+    let before = mode(&existing);
+    let (topic, key) = (
+        secured().topic("private", 1, &[]),
+        "0123456789abcdef".repeat(2),
+    );
+    let proxy = sizegate_test_support::Sizegate::start(
+        secured(),
+        &format!(
+            "claim_check: {{store: 'file://{}', reference_store: 'file://{}', keys: [{{id: k, secret: {key}}}]}}\n\
+             rules: [{{name: r, topics: [{}], limits: {{record_bytes: 64KiB}}, action: offload}}]",
+            new.display(),
+            existing.display(),
+            topic.name
+        ),
+    );
+    let mut connection = sizegate_test_support::Connection::open(proxy.node(1));
+    assert_eq!(connection.produce(9, -1, &[large(&topic, 0)])[0].code, 0);
+    assert_eq!((mode(&new), mode(&existing)), (before & 0o770, before));
 }
