@@ -76,8 +76,8 @@ impl ClientInfo {
         Framework::of(self.client_id_text())
     }
 
-    /// Returns the base offset that tells the client that no record's offset is known. Most libraries add each record's index even
-    /// to −1, so they get a number that stays negative.
+    /// Returns the base offset that tells the client that no record's offset is known. Most libraries add each record's index
+    /// even to −1, so they get a number that stays negative.
     pub(crate) fn unknown_offset(&self) -> i64 {
         match self.library() {
             Some(Library::Java | Library::KafkaPython) => -1,

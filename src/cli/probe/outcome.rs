@@ -41,7 +41,8 @@ impl SendOutcome {
             Self::Response(response) if response.error_code == 0 => RefusedBy::Nobody,
             Self::Response(response) => {
                 let text = response.text.as_deref().unwrap_or_default();
-                // Only the text identifies the sender. One that starts with "sizegate forwarded" explains a refusal by the broker.
+                // Only the text identifies the sender. One that starts with "sizegate forwarded" explains a refusal by the
+                // broker.
                 if text.starts_with("sizegate refused ") || text.starts_with("sizegate: ") {
                     RefusedBy::Sizegate
                 } else {

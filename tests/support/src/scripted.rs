@@ -15,10 +15,13 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use kafka_protocol::messages::create_topics_response::CreatableTopicResult;
+use kafka_protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use kafka_protocol::messages::produce_response::{PartitionProduceResponse, TopicProduceResponse};
 use kafka_protocol::messages::{
-    ApiKey, ProduceRequest, ProduceResponse, RequestHeader, ResponseHeader,
-    SaslAuthenticateResponse, SaslHandshakeResponse, ShareFetchResponse,
+    ApiKey, CreateTopicsRequest, CreateTopicsResponse, IncrementalAlterConfigsRequest,
+    IncrementalAlterConfigsResponse, ProduceRequest, ProduceResponse, RequestHeader,
+    ResponseHeader, SaslAuthenticateResponse, SaslHandshakeResponse, ShareFetchResponse,
     share_fetch_response as share,
 };
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion};
@@ -434,6 +437,30 @@ pub fn default_response(request: &Request, cluster: &Cluster) -> Option<Vec<u8>>
         ApiKey::Metadata => Some(request.response(&cluster.metadata(&request.decode()))),
         ApiKey::DescribeConfigs => {
             Some(request.response(&cluster.describe_configs(&request.decode())))
+        }
+        // sizegate's checks of a client's permissions, as a broker answers an authorized client.
+        ApiKey::CreateTopics if request.is_from_control_plane() => {
+            let topics = request.decode::<CreateTopicsRequest>().topics.into_iter();
+            let invalid = topics.map(|topic| {
+                CreatableTopicResult::default()
+                    .with_name(topic.name)
+                    .with_error_code(37)
+            });
+            Some(request.response(&CreateTopicsResponse::default().with_topics(invalid.collect())))
+        }
+        ApiKey::IncrementalAlterConfigs if request.is_from_control_plane() => {
+            let resources = request
+                .decode::<IncrementalAlterConfigsRequest>()
+                .resources
+                .into_iter();
+            let valid = resources.map(|resource| {
+                AlterConfigsResourceResponse::default()
+                    .with_resource_type(resource.resource_type)
+                    .with_resource_name(resource.resource_name)
+            });
+            Some(request.response(
+                &IncrementalAlterConfigsResponse::default().with_responses(valid.collect()),
+            ))
         }
         ApiKey::SaslHandshake if cluster.session_lifetime_ms.is_some() => {
             let response = SaslHandshakeResponse::default().with_mechanisms(vec![text("PLAIN")]);

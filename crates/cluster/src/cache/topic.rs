@@ -130,7 +130,8 @@ impl Topic {
         self.are_configs_denied.store(are_denied, Relaxed);
     }
 
-    /// Stores `cleanup.policy`, `retention.ms` and `segment.ms` from a request that was sent at `at`, unless newer ones are stored.
+    /// Stores `cleanup.policy`, `retention.ms` and `segment.ms` from a request that was sent at `at`, unless newer ones are
+    /// stored.
     pub(crate) fn learn_retention(
         &self,
         cleanup: Option<Cleanup>,

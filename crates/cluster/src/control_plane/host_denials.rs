@@ -5,10 +5,12 @@
 //! Invariant: no broker is asked before a client has connected from another host, so a sidecar never asks.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use arc_swap::ArcSwapOption;
 use ipnet::IpNet;
 use kafka_protocol::messages::DescribeAclsResponse;
 use sizegate_config::Config;
@@ -16,7 +18,7 @@ use sizegate_net::deadline_in;
 use sizegate_protocol::error_code::{CLUSTER_AUTHORIZATION_FAILED, SECURITY_DISABLED};
 use sizegate_protocol::text::printable;
 use sizegate_protocol::vocabulary::FindingRule;
-use tokio::sync::{SetOnce, watch};
+use tokio::sync::{Notify, SetOnce};
 use tokio::time::{sleep, timeout};
 
 use crate::client::acls::{self, DENY};
@@ -34,7 +36,8 @@ const REFUSED_INTERVAL: Duration = Duration::from_secs(600);
 #[derive(Default)]
 pub(crate) struct HostDenials {
     /// `None` until a broker of the current cluster has answered.
-    acls: watch::Sender<Option<Vec<HostDenial>>>,
+    acls: ArcSwapOption<Vec<HostDenial>>,
+    answered: Notify,
     /// Set by the first client from another host.
     wanted: SetOnce<()>,
     is_ignored: AtomicBool,
@@ -89,19 +92,19 @@ impl HostDenials {
 /// Keeps the ACLs current. A failed request keeps the last list. Never returns.
 pub(crate) async fn run(control_plane: &ControlPlane) {
     let denials = &control_plane.host_denials;
-    denials.acls.send_replace(None);
+    denials.acls.store(None);
     denials.wanted.wait().await;
     let mut was_hidden = false;
     loop {
         let answer = if denials.is_ignored.load(Relaxed) {
             // The list would be out of date when a reload needs it again.
-            denials.acls.send_replace(None);
+            denials.acls.store(None);
             None
         } else {
             ask(control_plane).await
         };
         let Some(answer) = answer else {
-            let is_known = denials.acls.borrow().is_some();
+            let is_known = denials.acls.load().is_some();
             sleep(if is_known {
                 control_plane.refresh_interval
             } else {
@@ -122,8 +125,9 @@ pub(crate) async fn run(control_plane: &ControlPlane) {
             Answer::Listed(acls) => (acls, control_plane.refresh_interval),
             Answer::Hidden | Answer::NoAuthorizer => (Vec::new(), REFUSED_INTERVAL),
         };
-        let is_new = !acls.is_empty() && denials.acls.borrow().as_ref() != Some(&acls);
-        denials.acls.send_replace(Some(acls));
+        let is_new = !acls.is_empty() && denials.acls.load().as_deref() != Some(&acls);
+        denials.acls.store(Some(Arc::new(acls)));
+        denials.answered.notify_waiters();
         if is_new {
             // Every session checks its client again.
             control_plane.topology.changed.send_replace(());
@@ -176,12 +180,16 @@ impl Cluster {
     ) -> Option<impl Future<Output = ()> + Send + use<>> {
         let denials = &self.0.control_plane.host_denials;
         let must_wait = denials.apply_to(address.to_canonical())
-            && denials.acls.borrow().is_none()
+            && denials.acls.load().is_none()
             && !self.is_degraded();
         must_wait.then(|| {
-            let mut acls = denials.acls.subscribe();
+            let control_plane = Arc::clone(&self.0.control_plane);
             async move {
-                let _ = timeout(LOOKUP_TIMEOUT, acls.wait_for(Option::is_some)).await;
+                let denials = &control_plane.host_denials;
+                let answered = denials.answered.notified();
+                if denials.acls.load().is_none() {
+                    let _ = timeout(LOOKUP_TIMEOUT, answered).await;
+                }
             }
         })
     }
@@ -192,8 +200,8 @@ impl Cluster {
         if !denials.apply_to(address) {
             return None;
         }
-        let acls = denials.acls.borrow();
-        let acl = acls.iter().flatten().find(|acl| acl.names(address, user))?;
+        let acls = denials.acls.load_full()?;
+        let acl = acls.iter().find(|acl| acl.names(address, user))?;
         let [principal, resource] =
             [&acl.principal, &acl.resource].map(|text| printable(text.as_bytes()));
         Some(format!("{principal} from {} on {resource}", acl.network))

@@ -282,8 +282,8 @@ fn compacted(topic: &TopicFacts, why: &str, fix: Fix) -> Option<Occurrence> {
 }
 
 fn compacted_origin(origin: &TopicFacts) -> Option<Occurrence> {
-    let why = "The topic is compacted, so a diverted update would leave its key with the old value. sizegate refuses a batch with an \
-               oversized record instead.";
+    let why = "The topic is compacted, so a diverted update would leave its key with the old value. sizegate refuses a batch \
+               with an oversized record instead.";
     compacted(
         origin,
         why,

@@ -24,7 +24,8 @@ pub enum Placement {
 }
 
 impl OffloadPolicy {
-    /// Returns the destination of `topic`'s values. `retention_of` returns the known settings of that topic or one of its members.
+    /// Returns the destination of `topic`'s values. `retention_of` returns the known settings of that topic or one of its
+    /// members.
     pub fn placement(
         &self,
         topic: &Arc<str>,

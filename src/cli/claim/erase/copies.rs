@@ -92,7 +92,8 @@ impl Copies {
         self.same_value.count > 0 || self.same_digest.count > 0
     }
 
-    /// Returns whether an earlier erasure covers each listed record that shares the object, as after a restore has brought it back.
+    /// Returns whether an earlier erasure covers each listed record that shares the object, as after a restore has brought it
+    /// back.
     pub(super) async fn are_all_erased(&self, context: &ClaimContext<'_>) -> Result<bool, Failure> {
         for verified in self.sharing.first.iter().flat_map(|it| &it.verified) {
             if !context.is_erased(verified).await? {

@@ -160,8 +160,8 @@ impl ErasureReport<'_> {
         let Tombstones { needed, unread } = &self.tombstones;
         if !needed.is_empty() {
             section(
-                "Consumers of a compacted topic keep a key's earlier value when its latest record is erased. To finish, produce a \
-                 tombstone or a new value for the key of:",
+                "Consumers of a compacted topic keep a key's earlier value when its latest record is erased. To finish, \
+                 produce a tombstone or a new value for the key of:",
                 needed.iter().map(ToString::to_string).collect(),
             );
         }
@@ -230,8 +230,8 @@ impl ErasureReport<'_> {
                 .to_owned()
         } else if self.lacks_consent {
             format!(
-                "{} The object holds the value of {} of {}. Use --apply with --include-shared to erase the {erased} of all of them \
-                 permanently.",
+                "{} The object holds the value of {} of {}. Use --apply with --include-shared to erase the {erased} of all of \
+                 them permanently.",
                 if self.args.apply {
                     "Nothing was erased."
                 } else {

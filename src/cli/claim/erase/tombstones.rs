@@ -1,5 +1,5 @@
-//! Finds the erased records that are their key's latest in a compacted topic. Consumers skip such a record, so they keep the key's
-//! earlier value.
+//! Finds the erased records that are their key's latest in a compacted topic. Consumers skip such a record, so they keep the
+//! key's earlier value.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 

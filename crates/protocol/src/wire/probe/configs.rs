@@ -26,7 +26,10 @@ const CREATE_TIMEOUT_MS: i32 = 30_000;
 
 /// The broker's answer for each resource type and name: `None` if the client is authorized, and otherwise an error.
 #[derive(Debug, Default)]
-pub struct ConfigAccess(BTreeMap<(i8, Vec<u8>), Option<(i16, String)>>);
+pub struct ConfigAccess(BTreeMap<(i8, Vec<u8>), Option<BrokerError>>);
+
+/// An error code and its message.
+type BrokerError = (i16, String);
 
 /// Builds the probe for a request of this API that names these resources, each with its type.
 pub fn request(api_key: i16, resources: &BTreeSet<(i8, &str)>) -> (FrameHead, Vec<u8>) {

@@ -186,8 +186,8 @@ impl Backlog {
         }
     }
 
-    /// Returns the number of records that a request may acquire. `response_bytes` is its response's limit, if one of its topics has
-    /// had a value offloaded. Small records then do not raise the number above what a run of large ones leaves room for.
+    /// Returns the number of records that a request may acquire. `response_bytes` is its response's limit, if one of its topics
+    /// has had a value offloaded. Small records then do not raise the number above what a run of large ones leaves room for.
     pub(super) fn window(&self, response_bytes: Option<u64>) -> i32 {
         let cap = response_bytes.map_or(u64::MAX, |bytes| {
             (bytes / ASSUMED_VALUE_BYTES).max(INITIAL_WINDOW)

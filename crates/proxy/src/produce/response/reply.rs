@@ -72,7 +72,8 @@ impl Reply {
             if result.error_code != 0 {
                 continue;
             }
-            // The client adds each record's index to the first part's offset. Another producer's batch can land between two parts.
+            // The client adds each record's index to the first part's offset. Another producer's batch can land between two
+            // parts.
             let offset = result.base_offset;
             let first = self
                 .merged

@@ -494,6 +494,8 @@ fn large_values_that_follow_many_small_records_arrive_on_their_first_delivery() 
     for consumer in consumers {
         consumer.signal("STOP");
     }
+    // A request that still waits at the broker would take the first ticket alone. Clients let it wait for 500 ms.
+    std::thread::sleep(Duration::from_secs(2));
     let large = produce(&proxy, &topic, 0, &values(170, 900_000));
     for consumer in consumers {
         consumer.signal("CONT");

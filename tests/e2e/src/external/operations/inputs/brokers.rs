@@ -1,15 +1,11 @@
 //! Tests which certificate sizegate presents to a real broker, and which broker certificates sizegate accepts.
 
-use std::net::TcpListener;
 use std::sync::OnceLock;
 
-use serde_json::Value;
 use sizegate_test_support::command::CommandOutput;
-use sizegate_test_support::fixtures::secured::secured_kafka;
 use sizegate_test_support::kafka::PLAIN_USER;
 use sizegate_test_support::{
     Connection, KAFKA_VERSIONS, Kafka, KafkaOptions, Part, Sizegate, batch_of_bytes, eventually,
-    ports,
 };
 
 use super::{MAKE_CERTIFICATES, MAKE_VERSION_1};

@@ -68,7 +68,7 @@ fn uploads_stop_when_the_permission_is_revoked_and_resume_when_it_is_granted_aga
     let referenced_with_orphans_up_to = |max| {
         let orphans = orphans(&sizegate);
         assert!(orphans <= max, "{orphans}");
-        objects(&store, &topic).len() - orphans as usize
+        objects(&store, &topic).len() - orphans
     };
     assert_eq!(referenced_with_orphans_up_to(1), 2);
     without_acks.send_produce(9, 0, &[large(&topic, 6)]);
